@@ -1,17 +1,18 @@
 //! Tables of subcommands.
 //!
 //! Invariant: a subcommand is found once, by its name in upper or lower case, and has as many arguments as its row
-//! allows.
+//! allows. A table with a subcommand that access rules do not know does not compile.
 
 use std::ops::RangeInclusive;
 
 use crate::command::error::{CommandError, WrongWord, small_letters};
+use crate::command::users::categories::has_categories;
 use crate::protocol::resp::request::Arguments;
 
 /// The subcommands of a command.
 pub(crate) struct Subcommands<T: 'static> {
-    pub(crate) of: &'static str,
-    pub(crate) rows: &'static [Row<T>],
+    of: &'static str,
+    rows: &'static [Row<T>],
 }
 
 /// Lower-case name, allowed number of words in the whole request, and meaning.
@@ -21,6 +22,16 @@ pub(crate) type Row<T> = (&'static str, RangeInclusive<usize>, T);
 pub(crate) const ANY: RangeInclusive<usize> = 2..=usize::MAX;
 
 impl<T: Copy> Subcommands<T> {
+    /// The table of the command `of`; for constants.
+    pub(crate) const fn new(of: &'static str, rows: &'static [Row<T>]) -> Self {
+        let mut unchecked = rows;
+        while let [(name, ..), others @ ..] = unchecked {
+            assert!(has_categories(of, name), "add the subcommand to command/users/categories.rs");
+            unchecked = others;
+        }
+        Self { of, rows }
+    }
+
     /// The subcommand that the first argument names.
     pub(crate) fn choose(&self, arguments: &Arguments<'_>) -> Result<T, CommandError> {
         let given = &arguments[1];

@@ -336,3 +336,17 @@ fn a_user_can_log_in_while_its_rights_change() {
         assert_eq!(refused, 0);
     });
 }
+
+#[test]
+fn only_administrators_change_the_ring() {
+    let node = node(|_| {});
+    let mut admin = Client::connect(node.address());
+    for rules in ["+@all -@admin", "+@all -@dangerous", "+@slow -@admin"] {
+        done(&mut admin, &format!("ACL SETUSER app reset on >secret {rules}"));
+        let mut app = client(&node, "app", "secret");
+        for change in ["LEAVE n1", "REMOVE n1", "WEIGHT n1 9", "PLAN LEAVE n1", "PAUSE", "RESUME", "CANCEL"] {
+            refused(&mut app, &format!("CLUSTER {change}"), "NOPERM");
+        }
+        assert!(matches!(app.call(&["CLUSTER", "HELP"]), Reply::List(_)));
+    }
+}

@@ -102,21 +102,19 @@ enum Asked {
     Usage,
 }
 
-const OBJECT: Subcommands<Asked> = Subcommands {
-    of: "object",
-    rows: &[
+const OBJECT: Subcommands<Asked> = Subcommands::new(
+    "object",
+    &[
         ("encoding", 3..=3, Asked::Read(Read::Encoding)),
         ("freq", 3..=3, Asked::Read(Read::Frequency)),
         ("help", 2..=2, Asked::Help),
         ("idletime", 3..=3, Asked::Read(Read::IdleTime)),
         ("refcount", 3..=3, Asked::Read(Read::References)),
     ],
-};
+);
 
-const MEMORY: Subcommands<Asked> = Subcommands {
-    of: "memory",
-    rows: &[("help", 2..=2, Asked::Help), ("usage", 3..=usize::MAX, Asked::Usage)],
-};
+const MEMORY: Subcommands<Asked> =
+    Subcommands::new("memory", &[("help", 2..=2, Asked::Help), ("usage", 3..=usize::MAX, Asked::Usage)]);
 
 /// OBJECT ENCODING | REFCOUNT | IDLETIME | FREQ key, OBJECT HELP
 pub(crate) fn object<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {

@@ -143,7 +143,6 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
             "flushslots",
             "forget",
             "meet",
-            "recover",
             "replicas",
             "replicate",
             "reset",
@@ -153,6 +152,8 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
             "slaves",
         ],
     ),
+    // Annulus's own.
+    ("cluster", OPERATOR, &["cancel", "leave", "pause", "plan", "recover", "remove", "resume", "weight"]),
     ("command", SESSION, &["count", "docs", "getkeys", "getkeysandflags", "help", "info", "list"]),
     ("config", PLAIN, &["help"]),
     ("config", OPERATOR, &["get", "resetstat", "rewrite", "set"]),
@@ -173,6 +174,22 @@ fn subcommands() -> impl Iterator<Item = (&'static str, &'static str, Categories
             names.iter().map(move |name| (*command, *name, *categories))
         };
     SUBCOMMANDS.iter().flat_map(each)
+}
+
+/// Whether a subcommand has categories. Otherwise it would be allowed to all who may run the harmless ones.
+pub(crate) const fn has_categories(command: &str, subcommand: &str) -> bool {
+    let mut rows = SUBCOMMANDS;
+    while let [(of, _, names), other_rows @ ..] = rows {
+        let mut names = *names;
+        while let [name, other_names @ ..] = names {
+            if of.eq_ignore_ascii_case(command) && name.eq_ignore_ascii_case(subcommand) {
+                return true;
+            }
+            names = other_names;
+        }
+        rows = other_rows;
+    }
+    false
 }
 
 /// Whether the command with this name has subcommands with permissions of their own.

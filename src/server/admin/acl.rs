@@ -71,9 +71,9 @@ enum Asked {
     WhoAmI,
 }
 
-const ACL: Subcommands<Asked> = Subcommands {
-    of: "acl",
-    rows: &[
+const ACL: Subcommands<Asked> = Subcommands::new(
+    "acl",
+    &[
         ("cat", ANY, Asked::Categories),
         ("deluser", 3..=usize::MAX, Asked::Delete),
         ("dryrun", 4..=usize::MAX, Asked::DryRun),
@@ -88,7 +88,7 @@ const ACL: Subcommands<Asked> = Subcommands {
         ("users", 2..=2, Asked::Users),
         ("whoami", 2..=2, Asked::WhoAmI),
     ],
-};
+);
 
 pub(super) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let version = context.session.resp;

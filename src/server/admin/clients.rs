@@ -194,9 +194,9 @@ enum Asked {
     Unblock,
 }
 
-const CLIENT: Subcommands<Asked> = Subcommands {
-    of: "client",
-    rows: &[
+const CLIENT: Subcommands<Asked> = Subcommands::new(
+    "client",
+    &[
         ("caching", 3..=3, Asked::Caching),
         ("getname", 2..=2, Asked::Name),
         ("getredir", 2..=2, Asked::Redirection),
@@ -216,7 +216,7 @@ const CLIENT: Subcommands<Asked> = Subcommands {
         ("unblock", 3..=4, Asked::Unblock),
         ("unpause", ANY, Asked::Pause),
     ],
-};
+);
 
 pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match CLIENT.choose(arguments)? {

@@ -67,9 +67,9 @@ enum Asked {
     Slots,
 }
 
-const CLUSTER: Subcommands<Asked> = Subcommands {
-    of: "cluster",
-    rows: &[
+const CLUSTER: Subcommands<Asked> = Subcommands::new(
+    "cluster",
+    &[
         ("cancel", 2..=2, Asked::Cancel),
         ("help", 2..=2, Asked::Help),
         ("info", 2..=2, Asked::Info),
@@ -86,7 +86,7 @@ const CLUSTER: Subcommands<Asked> = Subcommands {
         ("slots", 2..=2, Asked::Slots),
         ("weight", ANY, Asked::Change),
     ],
-};
+);
 
 pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let asked = CLUSTER.choose(arguments)?;

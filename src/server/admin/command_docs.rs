@@ -34,9 +34,9 @@ enum Asked {
     List,
 }
 
-const COMMAND: Subcommands<Asked> = Subcommands {
-    of: "command",
-    rows: &[
+const COMMAND: Subcommands<Asked> = Subcommands::new(
+    "command",
+    &[
         ("count", 2..=2, Asked::Count),
         ("docs", ANY, Asked::Docs),
         ("getkeys", 4..=usize::MAX, Asked::Keys),
@@ -44,7 +44,7 @@ const COMMAND: Subcommands<Asked> = Subcommands {
         ("info", ANY, Asked::Info),
         ("list", ANY, Asked::List),
     ],
-};
+);
 
 pub(super) fn command(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let asked = if arguments.len() == 1 { Asked::Info } else { COMMAND.choose(arguments)? };

@@ -55,16 +55,16 @@ enum Asked {
     Rewrite,
 }
 
-const CONFIG: Subcommands<Asked> = Subcommands {
-    of: "config",
-    rows: &[
+const CONFIG: Subcommands<Asked> = Subcommands::new(
+    "config",
+    &[
         ("get", 3..=usize::MAX, Asked::Get),
         ("help", 2..=2, Asked::Help),
         ("resetstat", 2..=2, Asked::ForgetStatistics),
         ("rewrite", 2..=2, Asked::Rewrite),
         ("set", 4..=usize::MAX, Asked::Set),
     ],
-};
+);
 
 pub(super) fn config(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     check_names(arguments.len() - 2)?;

@@ -81,9 +81,9 @@ enum Latency {
     Advice,
 }
 
-const LATENCY: Subcommands<Latency> = Subcommands {
-    of: "latency",
-    rows: &[
+const LATENCY: Subcommands<Latency> = Subcommands::new(
+    "latency",
+    &[
         ("doctor", ANY, Latency::Advice),
         ("graph", ANY, Latency::Advice),
         ("help", 2..=2, Latency::Help),
@@ -92,7 +92,7 @@ const LATENCY: Subcommands<Latency> = Subcommands {
         ("latest", 2..=2, Latency::Events),
         ("reset", ANY, Latency::ForgetEvents),
     ],
-};
+);
 
 pub(super) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match LATENCY.choose(arguments)? {
@@ -122,15 +122,15 @@ enum SlowLog {
     Forget,
 }
 
-const SLOWLOG: Subcommands<SlowLog> = Subcommands {
-    of: "slowlog",
-    rows: &[
+const SLOWLOG: Subcommands<SlowLog> = Subcommands::new(
+    "slowlog",
+    &[
         ("get", 2..=3, SlowLog::Get),
         ("help", 2..=2, SlowLog::Help),
         ("len", 2..=2, SlowLog::Length),
         ("reset", 2..=2, SlowLog::Forget),
     ],
-};
+);
 
 pub(super) fn slowlog(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match SLOWLOG.choose(arguments)? {
