@@ -350,3 +350,23 @@ fn only_administrators_change_the_ring() {
         assert!(matches!(app.call(&["CLUSTER", "HELP"]), Reply::List(_)));
     }
 }
+
+#[test]
+fn replies_that_come_later_are_skipped_too() {
+    let node = node(|_| {});
+    let mut client = Client::connect(node.address());
+    let lines = [
+        "ACL SETUSER app on >secret +@all",
+        "ACL DELUSER other",
+        "CONFIG RESETSTAT",
+        "CLIENT KILL ID 99999",
+        "AUTH app wrong",
+        "AUTH app secret",
+    ];
+    for line in lines {
+        client.send(&[request(&["CLIENT", "REPLY", "SKIP"]), request(&words(line))].concat());
+        assert_eq!(client.call(&["ECHO", line]), Reply::bulk(line));
+    }
+    assert_eq!(client.call(&["ACL", "WHOAMI"]), Reply::bulk("app"));
+    done(&mut client, "CONFIG RESETSTAT");
+}

@@ -36,8 +36,6 @@ pub(crate) struct Unfinished {
     pub(crate) excerpt: Vec<Vec<u8>>,
     /// The total time of its parts.
     pub(crate) spent_ns: u64,
-    /// Whether the client wants no reply.
-    pub(crate) silent: bool,
 }
 
 impl std::fmt::Debug for Unfinished {
@@ -52,7 +50,7 @@ impl std::fmt::Debug for Unfinished {
 impl Unfinished {
     /// The rest of `work`, counted as `operation`.
     pub(crate) fn new(work: impl LongCommand + 'static, dialect: Dialect, operation: u16) -> Self {
-        Self { work: Box::new(work), dialect, operation, excerpt: Vec::new(), spent_ns: 0, silent: false }
+        Self { work: Box::new(work), dialect, operation, excerpt: Vec::new(), spent_ns: 0 }
     }
 }
 

@@ -91,6 +91,8 @@ pub(crate) struct Session {
     pub(crate) closing: bool,
     /// The connection waits for a query; later requests wait too.
     pub(crate) waiting: bool,
+    /// The client wants no reply to the query that it waits for.
+    pub(crate) drops_answer: bool,
 }
 
 impl Session {
@@ -118,6 +120,7 @@ impl Session {
             plain: trusted && !replicated,
             closing: false,
             waiting: false,
+            drops_answer: false,
         }
     }
 

@@ -383,18 +383,20 @@ impl Connections {
         connection.map_or(Presence::Gone, Connection::presence)
     }
 
-    /// The output of a waiting connection, which now continues; `None` if it is gone.
+    /// The buffer for the reply to a waiting connection, which now continues; `None` if it is gone.
     pub(super) fn resume(&mut self, slot: usize, session: u64) -> Option<Box<Output>> {
         let connection = self.slab.get_mut(slot)?;
         if connection.session.id != session || !connection.session.waiting {
             return None;
         }
         connection.session.waiting = false;
-        Some(self.take_output(slot))
+        Some(if connection.session.drops_answer { Box::default() } else { self.take_output(slot) })
     }
 
-    /// Sends a waiting connection its reply.
+    /// Sends a waiting connection its reply, if the client wants it.
     pub(super) fn deliver(&mut self, engine: &mut Engine, slot: usize, output: Box<Output>) {
+        let is_dropped = mem::take(&mut self.slab[slot].session.drops_answer);
+        let output = if is_dropped { self.take_output(slot) } else { output };
         self.send(engine, slot, output);
         self.settle(engine, slot);
     }

@@ -184,7 +184,7 @@ impl Ran<'_> {
         }
         connection.session.begin_command();
         let mark = output.mark();
-        let mut query = if begun == Dispatch::Started {
+        let query = if begun == Dispatch::Started {
             connection.session.end_command();
             return Ok(None);
         } else if in_transaction && connection.session.is_authenticated() {
@@ -210,11 +210,10 @@ impl Ran<'_> {
             return Ok(query);
         }
         output.rewind(mark);
-        if let Some(Query::Rest(unfinished)) = query.as_deref_mut() {
-            unfinished.silent = true;
-        }
         // A query with an effect is carried out even if no reply is wanted.
-        Ok(query.filter(|query| query.has_effect()))
+        let query = query.filter(|query| query.has_effect());
+        connection.session.drops_answer = query.is_some();
+        Ok(query)
     }
 
     /// Starts a request at the replicas of its keys, if it concerns keys.

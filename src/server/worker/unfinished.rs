@@ -130,17 +130,13 @@ fn give_up(engine: &mut Engine, connections: &mut Connections, slot: usize) {
 /// Writes the reply to a finished command, or its error.
 fn finish(pending: Pending, error: Option<CommandError>, engine: &mut Engine, connections: &mut Connections) {
     let Some(mut output) = connections.resume(pending.connection, pending.session) else { return };
-    let Unfinished { mut work, dialect, operation, excerpt, spent_ns, silent } = *pending.unfinished;
+    let Unfinished { mut work, dialect, operation, excerpt, spent_ns } = *pending.unfinished;
     let connection = &connections.slab[pending.connection];
     engine.peer = connection.peer;
     log_if_slow(engine, &connection.session, operation, spent_ns / 1000, || excerpt);
-    let mark = output.mark();
     match error {
         Some(error) => fail(engine, &mut output, dialect, operation, &error),
         None => work.answer(&mut output),
-    }
-    if silent {
-        output.rewind(mark);
     }
     connections.deliver(engine, pending.connection, output);
 }
