@@ -14,7 +14,7 @@ pub const PATTERNS_MAX: usize = 64;
 pub const SELECTORS_MAX: usize = 16;
 /// Maximum length of a pattern, in bytes.
 pub const RULE_BYTES_MAX: usize = 512;
-/// Maximum number of changes of users that wait for the thread that hashes passwords, and of logins of one origin.
+/// Maximum number of changes of users that wait for the thread that hashes passwords, and of logins of one address.
 pub const WAITING_MAX: usize = 1024;
 /// Number of refusals that ACL LOG keeps.
 pub const LOG_ENTRIES_MAX: usize = 128;

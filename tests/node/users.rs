@@ -370,3 +370,15 @@ fn replies_that_come_later_are_skipped_too() {
     assert_eq!(client.call(&["ACL", "WHOAMI"]), Reply::bulk("app"));
     done(&mut client, "CONFIG RESETSTAT");
 }
+
+#[test]
+fn guesses_of_clients_that_have_left_are_dropped() {
+    let node = node(|_| {});
+    let mut admin = Client::connect(node.address());
+    done(&mut admin, "ACL SETUSER app on >secret >second >third >fourth");
+    for _ in 0..400 {
+        Client::connect(node.address()).send(&request(&["AUTH", "app", "wrong"]));
+    }
+    client(&node, "app", "secret");
+    assert!(admin.info("timed_out_connections") > 0, "all were hashed");
+}

@@ -14,13 +14,11 @@ use ring::rand::SystemRandom;
 use subtle::ConstantTimeEq;
 
 use crate::command::users::{DEFAULT_USER, User};
+use crate::config::users::PASSWORDS_MAX;
 use crate::config::{
     PASSWORD_BYTES_MAX, Password, WRONG_PASSWORD_ADDRESSES_MAX, WRONG_PASSWORD_DELAY, WRONG_PASSWORDS_BACKLOG,
 };
 use crate::types::Timestamp;
-
-/// Number of right passwords of a user that need no slow hashing.
-const KNOWN_PASSWORDS_MAX: usize = 2;
 
 /// The password that clients must send, if there is one. It can be replaced while the node runs.
 pub(crate) struct NodePassword(Option<RwLock<Password>>);
@@ -65,7 +63,7 @@ pub(crate) struct Account {
     pub(crate) user: User,
     /// The revision of the users that created it.
     created_at: u64,
-    /// The digests of the last right passwords, the latest first: clients use two while one replaces the other.
+    /// The digests of the last right passwords, the latest first.
     known: Mutex<Vec<hmac::Tag>>,
 }
 
@@ -90,7 +88,8 @@ impl Account {
     /// Whether this was one of the last right passwords; answers at once.
     pub(crate) fn knows(&self, key: &PasswordKey, password: &[u8]) -> bool {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.iter().any(|known| hmac::verify(&key.0, password, known.as_ref()).is_ok())
+        let digest = hmac::sign(&key.0, password);
+        known.iter().any(|known| known.as_ref().ct_eq(digest.as_ref()).into())
     }
 
     /// Whether the password is right; may take long.
@@ -102,7 +101,7 @@ impl Account {
         if accepts {
             let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
             known.insert(0, hmac::sign(&key.0, password));
-            known.truncate(KNOWN_PASSWORDS_MAX);
+            known.truncate(PASSWORDS_MAX);
         }
         accepts
     }
@@ -262,11 +261,8 @@ mod tests {
         assert!(account.accepts(&key, b"secret") && account.knows(&key, b"secret"));
         assert!(!account.knows(&key, b"Secret") && !account.knows(&PasswordKey::new(), b"secret"));
         let account = Account::new(User::parse("a", "on nopass -@all").expect("they are valid"), 1);
-        for password in [b"first", b"other", b"third"] {
-            assert!(account.accepts(&key, password));
-        }
-        assert!(
-            !account.knows(&key, b"first") && account.knows(&key, b"other") && account.knows(&key, b"third")
-        );
+        let passwords = 0..=PASSWORDS_MAX as u8;
+        assert!(passwords.clone().all(|password| account.accepts(&key, &[password])));
+        assert!(passwords.into_iter().all(|password| account.knows(&key, &[password]) == (password > 0)));
     }
 }

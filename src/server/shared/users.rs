@@ -2,7 +2,8 @@
 //!
 //! Invariant: the users change as a whole, and their version rises with each change. Workers compare the version with
 //! that of their sessions before they run requests. Refusals that are kept, and log lines about users, are bounded.
-//! Changes wait for no login, and a login only for one of each other origin: guessing passwords locks out no client.
+//! Changes wait for no login, and a login only for one of each other address. Its place does not depend on its
+//! user, or the time of a refusal would tell which users exist.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -23,7 +24,7 @@ use crate::server::session::password::{Account, PasswordKey, source};
 use crate::server::shared::messages::Requester;
 use crate::types::Timestamp;
 
-/// Maximum number of logins of all origins that wait for the thread that hashes passwords.
+/// Maximum number of logins of all addresses that wait for the thread that hashes passwords.
 const LOGINS_WAITING_MAX: usize = 4 * WAITING_MAX;
 
 /// All users at one moment.
@@ -117,16 +118,13 @@ pub(crate) enum UserTask {
     Stop,
 }
 
-/// The address that a login comes from, and its user; `None` stands for any user that does not exist.
-type Origin = (IpAddr, Option<String>);
-
 /// Tasks that wait for the thread that hashes passwords.
 #[derive(Default)]
 struct Tasks {
     is_stopped: bool,
     changes: VecDeque<UserTask>,
-    /// The logins of each origin, and the origins in the order of their turns.
-    logins: VecDeque<(Origin, VecDeque<UserTask>)>,
+    /// The logins of each address, and the addresses in the order of their turns.
+    logins: VecDeque<(IpAddr, VecDeque<UserTask>)>,
     /// Number of all logins.
     login_count: usize,
 }
@@ -142,7 +140,7 @@ impl Tasks {
     }
 
     /// Adds a login; returns `false` if too many wait.
-    fn add_login(&mut self, origin: Origin, login: UserTask) -> bool {
+    fn add_login(&mut self, origin: IpAddr, login: UserTask) -> bool {
         let place = self.logins.iter().position(|(of, _)| *of == origin);
         let same = place.map_or(0, |place| self.logins[place].1.len());
         if self.login_count >= LOGINS_WAITING_MAX || same >= WAITING_MAX {
@@ -156,7 +154,7 @@ impl Tasks {
         true
     }
 
-    /// Removes the next task: a change, or a login of the next origin.
+    /// Removes the next task: a change, or a login of the next address.
     fn next(&mut self) -> Option<UserTask> {
         if self.is_stopped {
             return Some(UserTask::Stop);
@@ -259,22 +257,14 @@ impl UserRegistry {
 
     /// Queues a task; returns `false` if too many wait.
     pub(crate) fn send(&self, task: UserTask) -> bool {
-        let origin = match &task {
-            UserTask::Login(login, _) => {
-                let current = self.current();
-                let user = current.get(&login.user).map(|account| account.user.name().to_owned());
-                Some((source(login.peer), user))
-            }
-            UserTask::Change(..) | UserTask::Stop => None,
-        };
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_added = match (task, origin) {
-            (login, Some(origin)) => tasks.add_login(origin, login),
-            (UserTask::Stop, None) => {
+        let is_added = match &task {
+            UserTask::Login(login, _) => tasks.add_login(source(login.peer), task),
+            UserTask::Change(..) => tasks.add_change(task),
+            UserTask::Stop => {
                 tasks.is_stopped = true;
                 true
             }
-            (change, None) => tasks.add_change(change),
         };
         drop(tasks);
         self.task_added.notify_one();
@@ -420,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_waits_for_one_of_each_other_origin_and_a_change_for_none() {
+    fn a_login_waits_for_one_of_each_other_address_and_a_change_for_none() {
         let registry = UserRegistry::new(UserTable::default(), true);
         let requester = |session| Requester { worker: 0, connection: 0, session, count: None };
         let login = |user: &str, address: &str, session| {
@@ -444,13 +434,12 @@ mod tests {
             (0..LOGINS_WAITING_MAX).filter(|number| registry.send(guess(*number))).count(),
             WAITING_MAX
         );
-        assert!(
-            registry.send(login("default", "10.0.0.1:1", 2)) && registry.send(login("a", "10.0.0.2:1", 3))
-        );
+        assert!(!registry.send(login("default", "10.0.0.1:1", 2)), "a user that exists is treated alike");
+        assert!(registry.send(login("a", "10.0.0.2:1", 3)));
         let actor = Actor { user: DEFAULT_USER.into(), peer: None };
         let change = UserCommand::Delete { names: Vec::new() };
         assert!(registry.send(UserTask::Change(change, requester(4), actor)));
-        assert_eq!([next(), next(), next(), next(), next()], [4, 1, 2, 3, 1].map(Some));
+        assert_eq!([next(), next(), next(), next(), next()], [4, 1, 3, 1, 1].map(Some));
         while next().is_some() {}
         assert!(registry.send(guess(0)), "there is room again");
     }

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Limits, turn};
+use crate::config::{Limits, turn, work};
 use crate::server::admin::client_line::{self, Traffic};
 use crate::server::execute::engine::Engine;
 use crate::server::net::input::Input;
@@ -224,7 +224,9 @@ impl Connection {
         let half_said =
             !self.input.is_empty() && !self.has_requests() && longer(self.active_at, limits.stalled_timeout);
         let idle = idle_timeout.is_some_and(|timeout| longer(self.active_at, timeout));
-        first_byte_late || deaf || half_said || idle
+        // A client that has closed its sending side may be gone, and its guess would delay the logins of others.
+        let abandoned = self.awaits_login() && self.read_closed && longer(self.active_at, work::AFTER_CLOSE);
+        first_byte_late || deaf || half_said || idle || abandoned
     }
 
     /// The state for CLIENT LIST.

@@ -390,6 +390,7 @@ impl Connections {
             return None;
         }
         connection.session.waiting = false;
+        connection.login = None;
         Some(if connection.session.drops_answer { Box::default() } else { self.take_output(slot) })
     }
 
