@@ -164,37 +164,62 @@ fn a_node_is_who_its_certificate_says() {
     }
 }
 
+/// Has all nodes read the files of three steps while a client writes, and then make new links. No request may fail.
+fn exchange_identities(cluster: &mut Cluster, write_files: impl Fn(usize)) {
+    let done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let _ending = Ending(&done);
+        scope.spawn(|| {
+            let mut client = cluster.resp(0);
+            for written in (1..).take_while(|_| !done.load(Ordering::Relaxed)) {
+                assert_eq!(client.call(&["INCR", "written"]), Reply::Integer(written));
+            }
+        });
+        wait_until("the client writes", || cluster.resp(0).call(&["GET", "written"]) != Reply::Null);
+        for step in 0..3 {
+            write_files(step);
+            cluster.nodes.iter().for_each(|node| node.signal(Signal::HUP));
+            let read = |node: usize| cluster.log(node).matches("identity again").count() > step;
+            wait_until("all have read them", || (0..3).all(read));
+        }
+    });
+    cluster.nodes[2].signal(Signal::KILL);
+    cluster.restart(2);
+    cluster.serves_again(2);
+}
+
+#[test]
+fn certificates_and_their_authority_are_exchanged_while_clients_write() {
+    let files = Files::new("authorities");
+    let [old, new] = [(); 2].map(|()| Authority::generate(valid(-1, 30)));
+    let issue = |(ca, ca_key): &(String, String)| {
+        let authority = Authority::from_pem(ca, ca_key).expect("they belong together");
+        for name in (0..3).map(name) {
+            let issued = authority.issue(std::slice::from_ref(&name), Holder::Node, valid(-1, 30)).unwrap();
+            files.write(&format!("{name}.pem"), &issued.0);
+            files.write(&format!("{name}.key"), &issued.1);
+        }
+    };
+    issue(&old);
+    let (ca, certificate, key) = (files.write("ca.pem", &old.0), files.path("%.pem"), files.path("%.key"));
+    let mut cluster =
+        Cluster::start_with_options(3, &["--tls-cert", &certificate, "--tls-key", &key, "--tls-ca", &ca]);
+    exchange_identities(&mut cluster, |step| match step {
+        0 => _ = files.write("ca.pem", &format!("{}{}", old.0, new.0)),
+        1 => issue(&new),
+        _ => _ = files.write("ca.pem", &new.0),
+    });
+}
+
 #[test]
 fn a_secret_is_exchanged_while_clients_write() {
     let files = Files::new("secret");
     let [old, new] = ["o", "n"].map(|byte| byte.repeat(40));
     let path = files.write("secret", &old);
     let mut cluster = Cluster::start_with_options(3, &["--cluster-secret-file", &path]);
-    let done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let written = scope.spawn(|| {
-            let (mut client, mut written) = (cluster.resp(0), 0);
-            while !done.load(Ordering::Relaxed) {
-                assert_eq!(client.call(&["INCR", "written"]), Reply::Integer(written + 1));
-                written += 1;
-            }
-            written
-        });
-        // First all accept the new one, then all use it, then none accepts the old one.
-        let steps = [format!("{old}\n{new}\n"), format!("{new}\n{old}\n"), new.clone()];
-        for (times, secrets) in (1..).zip(&steps) {
-            files.write("secret", secrets);
-            cluster.nodes.iter().for_each(|node| node.signal(Signal::HUP));
-            let read = |node: usize| cluster.log(node).matches("identity again").count() == times;
-            wait_until("all have read it", || (0..3).all(read));
-        }
-        done.store(true, Ordering::Relaxed);
-        assert!(written.join().unwrap() > 0);
-    });
-    // New links are made with the new secret, and the old one is of no use any more.
-    cluster.nodes[2].signal(Signal::KILL);
-    cluster.restart(2);
-    cluster.serves_again(2);
+    // First all accept the new one, then all use it, then none accepts the old one.
+    let steps = [format!("{old}\n{new}\n"), format!("{new}\n{old}\n"), new.clone()];
+    exchange_identities(&mut cluster, |step| _ = files.write("secret", &steps[step]));
     let old = files.write("old", &old);
     let seed = cluster.peers_at(0);
     let mut joining = joining(seed, &files.0.join("joining"));
