@@ -133,6 +133,9 @@ fn keys_are_shown_to_those_with_the_token_or_on_this_machine_alone() {
             ("[::1]:1", "200"),
             ("localhost", "200"),
             ("rebound.example:7480", "403"),
+            ("localhost\r\nSec-Fetch-Site: same-origin", "200"),
+            ("localhost\r\nSec-Fetch-Site: same-site", "403"),
+            ("localhost\r\nSec-Fetch-Site: cross-site", "403"),
         ] {
             assert_eq!(status(address, path, host), expected, "{path} of {host}");
         }

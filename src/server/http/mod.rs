@@ -206,12 +206,15 @@ impl Endpoint {
     }
 
     /// Whether a browser may have sent the request for a foreign page, which could give its name this node's address
-    /// to read the answer. Without a token, clients use an IP address or `localhost`.
+    /// to read the answer, or take the places of all consoles. Without a token, clients use an IP address or
+    /// `localhost`.
     fn is_foreign(&self, request: &Request<Incoming>) -> bool {
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
         let is_local = name == "localhost" || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        self.token.is_none() && !is_local
+        let site = request.headers().get("sec-fetch-site");
+        let is_own = site.is_none_or(|site| site == "same-origin" || site == "none");
+        self.token.is_none() && !(is_local && is_own)
     }
 
     fn is_authorized(&self, request: &Request<Incoming>) -> bool {
@@ -250,7 +253,10 @@ fn unauthorized() -> Response<Body> {
 }
 
 fn foreign() -> Response<Body> {
-    text(StatusCode::FORBIDDEN, "without a token, use an IP address or localhost in the URL\n".into())
+    text(
+        StatusCode::FORBIDDEN,
+        "without a token, use an IP address or localhost in the URL, and open it directly\n".into(),
+    )
 }
 
 fn no_answer() -> Response<Body> {
