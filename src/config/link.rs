@@ -59,6 +59,10 @@ pub const OUTPUT_STALLED_MAX: Duration = Duration::from_secs(10);
 pub const ANSWERS_BYTES_HIGH: usize = 1 << 20;
 /// … and the same for responses with long values.
 pub const LONG_ANSWERS_BYTES_HIGH: usize = 8 << 20;
+/// Reads of values of at least this length are postponed from half of these limits on, so that other requests pass.
+pub const BULKY_VALUE_BYTES_MIN: usize = 2 << 10;
+/// Memory of the postponed reads of a link, in bytes; further ones are refused.
+pub const POSTPONED_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum delay of a message that no client waits for, so that it can be sent with others.
 pub const COMPANY_TIME_MAX: Duration = Duration::from_micros(500);

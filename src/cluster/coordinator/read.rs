@@ -12,6 +12,7 @@ use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::coordinator::write_back::WriteBack;
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::seeded_bug::SeededBug;
+use crate::config::link::BULKY_VALUE_BYTES_MIN;
 use crate::message::Reply;
 use crate::message::failure::Cause;
 use crate::message::peer::{Cell, Content, Kind, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
@@ -122,8 +123,10 @@ impl Read {
                 let coming = |place: &usize| context.is_in_transfer(*place, env);
                 let coming = others.iter().filter(coming).fold(Set::default(), Set::with);
                 // One transfer of the value is enough: a second one would only wait for the first.
+                // Nor is a bulky one that is at hand fetched again, which would delay a busy link further.
+                let whole = coming.is_empty() && context.value().len() < BULKY_VALUE_BYTES_MIN;
                 for place in others.without(coming).iter() {
-                    self.ask(place, coming.is_empty(), context, env);
+                    self.ask(place, whole, context, env);
                 }
                 self.judge(coming.is_empty(), context, env)
             }

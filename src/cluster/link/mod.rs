@@ -6,6 +6,7 @@
 mod incoming;
 mod liveness;
 mod outgoing;
+mod postponed;
 mod retry;
 mod staged;
 mod stall;
@@ -13,5 +14,6 @@ mod stall;
 pub use incoming::{Incoming, ReceivedMessage};
 pub use liveness::LinkLiveness;
 pub use outgoing::{Long, Outgoing, Taken};
+pub use postponed::{PostponedRead, PostponedReads};
 pub use retry::Retry;
 pub use staged::Staged;

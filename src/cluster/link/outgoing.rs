@@ -132,9 +132,17 @@ impl Outgoing {
         self.short_bytes() + self.long_bytes - self.sent + in_chunk
     }
 
-    /// Whether so many bytes wait that no further requests should be served on this link.
+    /// Whether so many bytes wait that no further requests should be served on this link. One long message does not
+    /// fill a link that was not busy before.
     pub fn is_full(&self) -> bool {
-        self.short_bytes() >= ANSWERS_BYTES_HIGH || self.long_bytes - self.sent >= LONG_ANSWERS_BYTES_HIGH
+        let before_last = self.long_bytes - self.long.back().map_or(0, Long::total);
+        self.short_bytes() >= ANSWERS_BYTES_HIGH || before_last >= self.sent + LONG_ANSWERS_BYTES_HIGH
+    }
+
+    /// Whether so many bytes wait that no further bulky value should be added.
+    pub fn is_busy(&self) -> bool {
+        self.short_bytes() >= ANSWERS_BYTES_HIGH / 2
+            || self.long_bytes - self.sent >= LONG_ANSWERS_BYTES_HIGH / 2
     }
 
     /// Bytes of allocated memory for short messages, and of queued long messages.

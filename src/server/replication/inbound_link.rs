@@ -1,8 +1,8 @@
 //! A link that another node has opened to this worker: requests come in, answers go out.
 //!
 //! Invariant: no request is read before the handshake has identified a node of this cluster and its present process.
-//! Each request then gets exactly one answer, in order. Proposals are answered when they are decided, and requests for
-//! pages when the budget for background work allows it.
+//! Each request then gets one answer, in order. But proposals are answered when they are decided, requests for pages
+//! when the budget for background work allows it, and reads of bulky values if the link has room in their time.
 
 use std::net::SocketAddr;
 
@@ -11,13 +11,14 @@ use mio::event::Event;
 
 use crate::cluster::anti_entropy::answer;
 use crate::cluster::forwarding::OwnedProposal;
-use crate::cluster::link::{Long, Outgoing, ReceivedMessage};
+use crate::cluster::link::{Long, Outgoing, PostponedReads, ReceivedMessage};
 use crate::cluster::replica::{Cells, Replica};
 use crate::cluster::view::RoutingView;
-use crate::config::link::{HANDSHAKE_TIMEOUT, LONG_VALUE_BYTES_MIN};
+use crate::config::link::{BULKY_VALUE_BYTES_MIN, HANDSHAKE_TIMEOUT, LONG_VALUE_BYTES_MIN};
 use crate::config::work;
 use crate::message::peer::{
-    CollectionFloor, Fetch, OperationId, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
+    CollectionFloor, Fetch, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult,
+    ReplicaTask,
 };
 use crate::operation::budget::Budget;
 use crate::protocol::FrameLimits;
@@ -65,6 +66,7 @@ pub(super) struct InboundLink {
     node: NodeNumber,
     /// Answers that wait until changes are saved.
     unsaved: UnsavedAnswers,
+    postponed: PostponedReads,
 }
 
 /// Counters of requests from other nodes.
@@ -93,6 +95,7 @@ pub(super) struct Host<'h> {
     pub(super) replica: &'h Replica,
     pub(super) view: &'h RoutingView,
     pub(super) store: &'h Store,
+    pub(super) now: Timestamp,
     pub(super) wall: WallTime,
     pub(super) limits: &'h FrameLimits,
     /// The latest floor of anti-entropy rounds that this replica accepts.
@@ -110,6 +113,7 @@ impl InboundLink {
             serial,
             node: NodeNumber(0),
             unsaved: UnsavedAnswers::default(),
+            postponed: PostponedReads::default(),
         }
     }
 
@@ -119,7 +123,7 @@ impl InboundLink {
     }
 
     pub(super) fn has_more(&self) -> bool {
-        self.wire.has_more()
+        self.wire.has_more() || !self.postponed.is_empty() && !self.wire.is_busy()
     }
 
     /// The address of the other end.
@@ -150,7 +154,7 @@ impl InboundLink {
     /// Bytes of memory in its buffers.
     #[inline]
     pub(super) fn held_bytes(&self) -> usize {
-        self.wire.held_bytes()
+        self.wire.held_bytes() + self.postponed.held_bytes()
     }
 
     /// Frees unused capacity of its buffers.
@@ -214,7 +218,8 @@ impl InboundLink {
             }
         }
         let (writer, unsaved, journal) = (AnswerWriter::default(), &mut self.unsaved, store.journal());
-        let mut answers = Answers { writer, replica_requests, unsaved, journal };
+        let mut answers =
+            Answers { writer, replica_requests, unsaved, postponed: &mut self.postponed, journal };
         // What other parts of this turn depend on is no reason to wait.
         journal.take_awaited();
         self.wire.messages_together(limits, |messages, output| {
@@ -244,6 +249,7 @@ impl InboundLink {
             }
             Ok::<_, LinkError>(served)
         })?;
+        answers.serve_postponed(host, self.wire.outgoing());
         // Proposals are mostly answered in this turn too, so one write is enough for both.
         if said.proposals.is_empty() {
             self.wire.flush()?;
@@ -290,6 +296,7 @@ struct Answers<'i> {
     writer: AnswerWriter,
     replica_requests: &'i mut ReplicaRequests,
     unsaved: &'i mut UnsavedAnswers,
+    postponed: &'i mut PostponedReads,
     journal: &'i Journal,
 }
 
@@ -303,6 +310,39 @@ impl Answers<'_> {
             None => write_answer(answer, &mut self.writer, output.short())
                 .into_iter()
                 .for_each(|long| output.push(long)),
+        }
+    }
+
+    /// Serves a request, or postpones it if it reads a bulky value while the link is busy.
+    #[inline]
+    fn serve(&mut self, request: &ReplicaRequest<'_>, host: &Host<'_>, output: &mut Outgoing) {
+        let Host { cluster, replica, store, now, wall, .. } = *host;
+        serve_request(request, cluster, replica, store, wall, |answer| {
+            let is_bulky = matches!(request.task, ReplicaTask::Read)
+                && answer.result.value().len() >= BULKY_VALUE_BYTES_MIN;
+            if !is_bulky || self.postponed.is_empty() && !output.is_busy() {
+                self.add(answer, output);
+            } else if !self.postponed.add(now, request) {
+                self.add(
+                    &ReplicaResponse {
+                        result: ReplicaResult::Refused(ReplicaRefusal::NotServing),
+                        ..*answer
+                    },
+                    output,
+                );
+            }
+        });
+    }
+
+    /// Serves postponed reads while the link has room.
+    fn serve_postponed(&mut self, host: &Host<'_>, output: &mut Outgoing) {
+        let Host { cluster, replica, store, now, wall, .. } = *host;
+        while !output.is_busy()
+            && let Some(read) = self.postponed.take(now)
+        {
+            serve_request(&read.request(now), cluster, replica, store, wall, |answer| {
+                self.add(answer, output);
+            });
         }
     }
 
@@ -338,14 +378,14 @@ fn serve(
     answers: &mut Answers<'_>,
     output: &mut Outgoing,
 ) -> Result<(), LinkError> {
-    let Host { cluster, replica, view, store, wall, .. } = *host;
+    let Host { cluster, replica, view, store, .. } = *host;
     match message {
         PeerMessage::ReplicaRequest(request) => {
             // The answer to the first copy of this request is still being sent.
             if output.holds(request.operation) {
                 return Ok(());
             }
-            serve_request(request, cluster, replica, store, wall, |answer| answers.add(answer, output));
+            answers.serve(request, host, output);
         }
         PeerMessage::Proposal(proposal) => said.proposals.push(OwnedProposal::of(proposal)),
         PeerMessage::Fetch(fetch) => said.fetch = Some(*fetch),

@@ -430,7 +430,7 @@ impl Replication {
         self.inbound_links.accept(now, registry, &self.cluster.identity);
         let Self { cluster, replica, grace, operations: Operations { view, limits, .. }, .. } = self;
         let old = floor_at(grace, replica, now, wall);
-        let host = Host { cluster, replica, view, store, wall, limits, old };
+        let host = Host { cluster, replica, view, store, now, wall, limits, old };
         self.inbound_links.attend(now, &host, registry, &mut self.received, budget);
         // A node that can connect to this one can probably be reached too.
         for node in self.received.newcomers.drain(..) {

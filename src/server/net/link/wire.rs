@@ -82,6 +82,11 @@ impl Wire {
         more_to_read || self.has_room
     }
 
+    /// See [`Outgoing::is_busy`].
+    pub(crate) fn is_busy(&self) -> bool {
+        self.outgoing.is_busy()
+    }
+
     /// Bytes of memory that it takes, including long messages that wait to be sent.
     #[inline]
     pub(crate) fn held_bytes(&self) -> usize {
