@@ -7,52 +7,27 @@
 mod moves;
 mod plan;
 mod revoking;
+mod settings;
+mod users;
 
 use crate::cluster::ring::{Member, Ring};
-use crate::cluster::topology::validate::{are_few_users, is_time_of_a_stamp};
+use crate::cluster::topology::validate::is_time_of_a_stamp;
 use crate::cluster::topology::{RaftEffect, RaftEffects};
 use crate::config::REPLICAS_MAX;
-use crate::config::topology::{
-    DRIFT_MS_BOUNDS, NODES_MAX, OPERATION_TIMEOUT_MS_BOUNDS, VALUE_BYTES_MAX_BOUNDS, VIRTUAL_NODES_MAX,
-    ZONES_MAX,
-};
+use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX, ZONES_MAX};
 use crate::message::topology::{
     Denial, JoinRequest, Loss, Name, Node, NodeState, ProtocolVersions, RingMembers, Setting, Settings,
-    StoredUser, Topology, TopologyChange, UserChange, UserTable,
+    Topology, TopologyChange, UserChange, UserTable,
 };
 use crate::types::{ClusterId, Epoch, INCARNATIONS_MAX, Incarnation, NodeNumber, WallTime, Zone};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 
 pub(crate) use plan::RingChange;
+pub(crate) use users::change_users;
 
-/// Applies changes that were checked.
-pub(crate) fn change_users(table: &mut UserTable, changes: &[UserChange]) {
-    table.revision = table.revision.saturating_add(1);
-    for UserChange { name, rules } in changes {
-        match rules {
-            Some(rules) => {
-                let (rules, changed_at) = (rules.clone(), table.revision);
-                let created_at = table.users.get(name).map_or(changed_at, |present| present.created_at);
-                table.users.insert(name.clone(), StoredUser { rules, created_at, changed_at });
-            }
-            None if table.users.remove(name).is_some() => table.deleted_at = table.revision,
-            None => {}
-        }
-    }
-}
-
-/// Checks that none of the users has changed since a revision.
-fn judge_users(table: &UserTable, since: u64, changes: &[UserChange]) -> Result<(), Denial> {
-    let changed_at = |name| table.users.get(name).map_or(table.deleted_at, |user| user.changed_at);
-    if let Some(change) = changes.iter().find(|change| changed_at(&change.name) > since) {
-        return Err(Denial::UserChanged(change.name.clone()));
-    }
-    let mut changed = table.clone();
-    change_users(&mut changed, changes);
-    let text = || "there are too many users, or rules of them".to_owned();
-    if are_few_users(&changed) { Ok(()) } else { Err(Denial::OutOfBounds(text())) }
-}
+use settings::judge_setting;
+use users::judge_users;
 
 pub(super) fn judge_replicas(replicas: u8) -> Result<(), Denial> {
     let text = || format!("the replication factor is 1 to {REPLICAS_MAX}");
@@ -156,10 +131,6 @@ impl Topology {
     /// # Errors
     /// [`Denial`].
     pub fn judge(&self, command: &TopologyChange) -> Result<(), Denial> {
-        let within = |what: &str, value: u32, bounds: std::ops::RangeInclusive<u32>| {
-            let text = || format!("{what} is {} to {} milliseconds", bounds.start(), bounds.end());
-            if bounds.contains(&value) { Ok(()) } else { Err(Denial::OutOfBounds(text())) }
-        };
         let latest = match command {
             TopologyChange::Recovered { latest, .. } | TopologyChange::Transferred { latest, .. } => *latest,
             TopologyChange::BoundStreamed { until, .. } => *until,
@@ -170,19 +141,7 @@ impl Topology {
         }
         match command {
             TopologyChange::Join(join_request) => self.judge_entrance(join_request),
-            TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => match setting {
-                Setting::DriftMaxMs(ms) => within("the drift allowed", *ms, DRIFT_MS_BOUNDS),
-                Setting::OperationTimeoutMs(ms) => {
-                    within("an operation's time", *ms, OPERATION_TIMEOUT_MS_BOUNDS)
-                }
-                Setting::ReplicationFactor(replication_factor) => judge_replicas(*replication_factor),
-                Setting::ValueBytesMax(bytes) => {
-                    let bounds = VALUE_BYTES_MAX_BOUNDS;
-                    let text =
-                        || format!("the longest value is {} to {} bytes", bounds.start(), bounds.end());
-                    if bounds.contains(bytes) { Ok(()) } else { Err(Denial::OutOfBounds(text())) }
-                }
-            },
+            TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => judge_setting(*setting),
             TopologyChange::BoundStreamed { node, incarnation, .. } => match self.nodes.get(node) {
                 Some(present) if present.incarnation == *incarnation => Ok(()),
                 _ => Err(Denial::StaleIncarnation(*node)),
