@@ -9,7 +9,6 @@ pub mod background;
 pub mod clock;
 pub mod coordinator;
 pub mod expiry;
-pub mod flush;
 pub mod forwarding;
 mod invariant;
 pub mod kept_values;

@@ -147,6 +147,8 @@ pub enum ReplicaRole {
     /// It serves no requests.
     #[default]
     Absent,
+    /// It may have cells from before a flush. It answers as if it were in another epoch, so that it is asked again.
+    Flushing,
     /// It has lost its data: it stores writes, and answers no reads.
     Recovering,
     /// It serves all requests and counts toward quorums.
@@ -264,7 +266,7 @@ impl Replica {
     }
 
     fn mistimed(&self, epoch: Epoch, remaining_ms: Option<u16>) -> Option<ReplicaRefusal> {
-        if epoch != self.epoch {
+        if epoch != self.epoch || self.role == ReplicaRole::Flushing {
             return Some(ReplicaRefusal::Epoch(self.epoch));
         }
         let overdue = remaining_ms.is_some_and(|remaining_ms| u64::from(remaining_ms) < self.suspended_ms);
@@ -288,7 +290,7 @@ impl Replica {
         match (self.role, request.task) {
             (ReplicaRole::Active, _)
             | (ReplicaRole::Recovering, ReplicaTask::Write(_) | ReplicaTask::Repair(_)) => {}
-            (ReplicaRole::Absent | ReplicaRole::Recovering, _) => return Some(ReplicaRefusal::NotServing),
+            _ => return Some(ReplicaRefusal::NotServing),
         }
         let wall_of_it = request.task.version()?.stamp.wall();
         // Another replica has stored it, so its version was within the drift there. But no correct clock is minutes

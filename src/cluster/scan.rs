@@ -50,16 +50,6 @@ pub struct ScanPart {
     pub entries: Vec<ScanEntry>,
 }
 
-/// Which keys a page lists.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ListedKeys {
-    /// Those whose newest cell has a value that has not expired at this time.
-    Live(WallTime),
-    /// Those of which any node has a value. If only some nodes know of a removal, its outcome is open, and the value
-    /// may still win.
-    Stored,
-}
-
 /// A page.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterPage {
@@ -136,7 +126,7 @@ impl PageInProgress {
         &mut self,
         view: &RoutingView,
         accept_majority: bool,
-        listed: ListedKeys,
+        now: WallTime,
     ) -> Option<Result<ClusterPage, TooFew>> {
         // The seeded bug is always `None` outside the simulator.
         let accept_majority =
@@ -158,11 +148,6 @@ impl PageInProgress {
             assert_invariants(self.first_violation(view, end));
         }
         let total = self.total(view);
-        let lives = |kind: Kind| match (kind, listed) {
-            (Kind::Value { expires_at }, ListedKeys::Live(now)) => expires_at.is_none_or(|at| at > now),
-            (Kind::Value { .. }, ListedKeys::Stored) => true,
-            (Kind::Expired | Kind::Hollow { .. } | Kind::Tombstone, _) => false,
-        };
         let mut newest: BTreeMap<Place, (Rank, Kind)> = BTreeMap::new();
         for entry in std::mem::take(&mut self.parts).into_values().flat_map(|part| part.entries) {
             if !(self.cursor..end).contains(&(entry.token.0 >> CURSOR_SHIFT)) {
@@ -171,15 +156,11 @@ impl PageInProgress {
             let known = newest.entry((entry.token, entry.key)).or_insert((entry.rank, entry.kind));
             // Of two cells with the same rank, the hollow one counts: its replica knows that the value has expired.
             let hollow = matches!(entry.kind, Kind::Hollow { .. });
-            let counts = match listed {
-                ListedKeys::Live(_) => entry.rank > known.0 || (entry.rank == known.0 && hollow),
-                ListedKeys::Stored => lives(entry.kind),
-            };
-            if counts {
+            if entry.rank > known.0 || (entry.rank == known.0 && hollow) {
                 *known = (entry.rank, entry.kind);
             }
         }
-        let alive = newest.into_iter().filter(|(_, (_, kind))| lives(*kind));
+        let alive = newest.into_iter().filter(|(_, (_, kind))| kind.is_live(now));
         let keys = alive.map(|((_, key), _)| key).collect();
         Some(Ok(ClusterPage { next: if end == u64::MAX { 0 } else { end }, keys, total }))
     }
@@ -271,11 +252,11 @@ mod tests {
         assert_eq!(scan.expected().len(), 6);
         (1..=3).for_each(|node| scan.add(NodeNumber(node), part(0, &[])));
         assert!(
-            scan.conclude::<Nothing>(&view, true, ListedKeys::Live(NOW)).is_none(),
+            scan.conclude::<Nothing>(&view, true, NOW).is_none(),
             "others may serve without them already"
         );
         (4..=6).for_each(|node| scan.add(NodeNumber(node), part(0, &[])));
-        assert!(scan.conclude::<Nothing>(&view, true, ListedKeys::Live(NOW)).unwrap().is_ok());
+        assert!(scan.conclude::<Nothing>(&view, true, NOW).unwrap().is_ok());
     }
 
     fn entry(place: u64, stamp: u64, kind: Kind) -> ScanEntry {
@@ -306,20 +287,9 @@ mod tests {
         scan.add(NodeNumber(2), part(0, &[(5, 2, Kind::Tombstone), (7, 2, Kind::Tombstone)]));
         let late = Kind::Value { expires_at: Some(WallTime(999)) };
         scan.add(NodeNumber(3), part(0, &[(9, 2, late), (11, 1, VALUE), (13, 1, Kind::Tombstone)]));
-        let page = scan.conclude::<Nothing>(&view, false, ListedKeys::Live(NOW)).unwrap().unwrap();
+        let page = scan.conclude::<Nothing>(&view, false, NOW).unwrap().unwrap();
         assert_eq!((page.next, names(&page)), (0, vec!["key 7".to_owned(), "key 11".to_owned()]));
         assert_eq!(page.total, 3, "8 cells on 3 nodes, each with the whole ring: 3 keys");
-    }
-
-    #[test]
-    fn a_flush_lists_a_value_that_only_some_nodes_have_removed() {
-        let view = view(3);
-        let mut scan = PageInProgress::begin(&view, 0);
-        scan.add(NodeNumber(1), part(0, &[(5, 2, Kind::Tombstone), (7, 2, Kind::Tombstone)]));
-        scan.add(NodeNumber(2), part(0, &[(5, 1, VALUE), (7, 2, Kind::Tombstone)]));
-        scan.add(NodeNumber(3), part(0, &[(5, 2, Kind::Tombstone)]));
-        let page = scan.conclude::<Nothing>(&view, false, ListedKeys::Stored).unwrap().unwrap();
-        assert_eq!(names(&page), ["key 5"]);
     }
 
     #[test]
@@ -328,11 +298,8 @@ mod tests {
         let mut scan = PageInProgress::begin(&view, 0);
         scan.add(NodeNumber(1), part(8, &[(5, 1, VALUE), (7, 1, VALUE)]));
         scan.add(NodeNumber(2), part(6, &[(5, 1, VALUE)]));
-        assert!(
-            scan.conclude::<Nothing>(&view, false, ListedKeys::Live(NOW)).is_none(),
-            "the third has not answered"
-        );
-        let page = scan.conclude::<Nothing>(&view, true, ListedKeys::Live(NOW)).unwrap().unwrap();
+        assert!(scan.conclude::<Nothing>(&view, false, NOW).is_none(), "the third has not answered");
+        let page = scan.conclude::<Nothing>(&view, true, NOW).unwrap().unwrap();
         assert_eq!((page.next, names(&page)), (6, vec!["key 5".to_owned()]));
     }
 
@@ -343,7 +310,7 @@ mod tests {
         for (node, next) in [(1, 5), (2, 8), (3, 9)] {
             scan.add(NodeNumber(node), part(next, &[(6, 1, VALUE)]));
         }
-        let page = scan.conclude::<Nothing>(&view, false, ListedKeys::Live(NOW)).unwrap().unwrap();
+        let page = scan.conclude::<Nothing>(&view, false, NOW).unwrap().unwrap();
         assert_eq!((page.next, names(&page)), (8, vec!["key 6".to_owned()]), "two of three suffice");
     }
 
@@ -376,19 +343,16 @@ mod tests {
         let mut view = view(3);
         let mut scan = PageInProgress::begin(&view, 0);
         scan.add(NodeNumber(2), part(0, &[(5, 1, VALUE)]));
-        assert!(
-            scan.conclude::<Nothing>(&view, true, ListedKeys::Live(NOW)).is_none(),
-            "the others may still answer"
-        );
+        assert!(scan.conclude::<Nothing>(&view, true, NOW).is_none(), "the others may still answer");
         scan.exclude(NodeNumber(1));
         scan.exclude(NodeNumber(3));
-        assert_eq!(scan.conclude::<Nothing>(&view, true, ListedKeys::Live(NOW)), Some(Err(TooFew)));
+        assert_eq!(scan.conclude::<Nothing>(&view, true, NOW), Some(Err(TooFew)));
         let mut scan = PageInProgress::begin(&view, 0);
         scan.add(NodeNumber(2), part(0, &[]));
         scan.exclude(NodeNumber(2));
         scan.add(NodeNumber(1), part(0, &[]));
         assert!(
-            scan.conclude::<Nothing>(&view, false, ListedKeys::Live(NOW)).is_none(),
+            scan.conclude::<Nothing>(&view, false, NOW).is_none(),
             "the third has not answered, though two of two have"
         );
         view.set_recovering([NodeNumber(2)]);
@@ -403,7 +367,7 @@ mod tests {
             scan.add(NodeNumber(node), part(0, &[]));
         }
         assert!(
-            scan.conclude::<Nothing>(&view, true, ListedKeys::Live(NOW)).unwrap().is_ok(),
+            scan.conclude::<Nothing>(&view, true, NOW).unwrap().is_ok(),
             "one of five missing is one of three at most"
         );
         let mut scan = PageInProgress::begin(&view, 0);
@@ -411,7 +375,7 @@ mod tests {
             scan.add(NodeNumber(node), part(0, &[]));
         }
         assert!(
-            scan.conclude::<Nothing>(&view, true, ListedKeys::Live(NOW)).is_none(),
+            scan.conclude::<Nothing>(&view, true, NOW).is_none(),
             "two of five missing are two of three somewhere"
         );
     }

@@ -61,8 +61,12 @@ pub enum SeededBug {
     OtherBaseSpliced,
     /// A late replica that cannot apply a splice never gets the whole value.
     RefusedSpliceForgotten,
-    /// FLUSHALL repeats a removal that an unreachable node may still carry out.
-    LostRemovalRepeated,
+    /// A write that replicas may have applied before a flush is sent again after it.
+    WritesOutliveFlush,
+    /// A replica serves the epoch of a flush before it has emptied its store.
+    ServedBeforeFlushed,
+    /// A flush is acknowledged as soon as the log has it.
+    FlushAnsweredEarly,
     /// An attempt counts as refused for good as soon as one replica refuses it for good.
     RefusalOfOneSuffices,
     /// A replica that refuses a later copy of an acceptance counts as one that refused the first.

@@ -13,6 +13,8 @@ use crate::types::{Epoch, NodeNumber, Token, Version, WallTime};
 pub struct RoutingView {
     /// The version of the ownership.
     pub epoch: Epoch,
+    /// The epoch of the last flush.
+    pub flushed: Epoch,
     /// The owners of keys in this epoch.
     pub ring: Arc<Ring>,
     /// The future owners, during a rebalance.
@@ -56,6 +58,7 @@ impl RoutingView {
         let mut view = Self {
             epoch,
             ring,
+            flushed: Epoch(0),
             next_ring: None,
             own,
             reachable: Vec::new(),

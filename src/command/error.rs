@@ -95,9 +95,6 @@ pub(crate) enum CommandError {
     Replicas(#[from] Failure),
     #[error("UNAVAILABLE {0}")]
     ScanEnded(ScanEnd),
-    /// FLUSHALL had removed keys before it failed.
-    #[error("TIMEOUT {removed} keys removed, {unknown} unknown, others may remain: {reason}")]
-    FlushedInPart { removed: usize, unknown: usize, reason: ScanEnd },
     /// The bytes of a request in a batch are malformed.
     #[error("ERR {0}")]
     NoRequest(ProtocolError),
@@ -340,8 +337,6 @@ pub(crate) enum ScanEnd {
     GivenUp,
     #[error("too few owners of some keys can be reached")]
     TooFewReachable,
-    #[error("they could not be removed for too long, try again")]
-    NotRemoved,
 }
 
 /// The error code for RESP clients.
@@ -411,10 +406,9 @@ impl CommandError {
             | Self::TooManyKeys(_)
             | Self::TooManyNames(_) => ErrorKind::TooLarge,
             Self::OutOfMemory | Self::DiskFull => ErrorKind::OutOfMemory,
-            Self::DoneInPart { .. }
-            | Self::DoneAtReplicas { .. }
-            | Self::FlushedInPart { .. }
-            | Self::Replicas(Failure::Unknown(_)) => ErrorKind::Unknown,
+            Self::DoneInPart { .. } | Self::DoneAtReplicas { .. } | Self::Replicas(Failure::Unknown(_)) => {
+                ErrorKind::Unknown
+            }
             Self::NotInCluster | Self::ScanEnded(_) => ErrorKind::Unavailable,
             Self::Replicas(Failure::Refused(cause)) => match cause.refusal() {
                 Refusal::OutOfMemory | Refusal::DeadCells => ErrorKind::OutOfMemory,

@@ -118,5 +118,8 @@ pub const MARK_PAUSE: Duration = Duration::from_millis(5);
 /// Pause between two such turns.
 pub const TIDY_PAUSE: Duration = Duration::from_millis(1);
 
+/// Interval at which a flush checks whether the workers and the disk have followed.
+pub const FLUSH_PAUSE: Duration = Duration::from_millis(1);
+
 /// The time in use is slewed by one part in this many.
 pub const SLEW_SHARE: u64 = 10;

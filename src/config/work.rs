@@ -85,12 +85,6 @@ pub const FILTERS_AT_ONCE_MAX: usize = 4;
 /// Cost of combining the workers' answers about the node, in steps, approximately.
 pub const STEPS_PER_ANSWER: usize = 50_000;
 
-/// How often FLUSHALL tries to remove a key in a cluster, with pauses.
-pub const FLUSH_TRIES: u32 = 32;
-
-/// The pause before FLUSHALL tries to remove a key again.
-pub const FLUSH_RETRY_PAUSE: Duration = Duration::from_millis(100);
-
 const _: () = assert!(SLOW_ENTRY_BYTES_MAX * 16 <= SLOW_LOG_BYTES_MAX);
 
 /// Maximum number of arguments in a slow log entry. The entry contains the number of omitted ones.

@@ -5,6 +5,7 @@
 //! are ordered, so their iteration is the same on every node.
 
 mod denial;
+mod layout;
 mod protocol_versions;
 mod users;
 
@@ -14,7 +15,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::message::endpoint::Endpoint;
-use crate::types::{ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, WallTime, Zone};
+use crate::types::{ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Timestamp, WallTime, Zone};
 
 pub use denial::Denial;
 pub use protocol_versions::ProtocolVersions;
@@ -199,6 +200,7 @@ pub enum Setting {
 
 /// What the nodes of a cluster agree on.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Topology {
     /// The version of the protocol that all nodes use. It rises when all speak a newer one, and determines the layout
     /// of what follows.
@@ -235,6 +237,20 @@ pub struct Topology {
     pub greatest_loss: Option<Loss>,
     /// The users that operators have created or changed.
     pub users: UserTable,
+    /// The last removal of all keys. Since version 13.
+    #[serde(skip)]
+    pub flush: Box<Flush>,
+}
+
+/// A flush: an epoch that every node begins with an empty store.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Flush {
+    /// The epoch; 0 if there was no flush.
+    pub epoch: Epoch,
+    /// The nodes that may still have cells of earlier epochs. Their replicas serve nothing.
+    pub pending: BTreeSet<NodeNumber>,
+    /// The latest request of each node that has led to a flush, so that a repeated one leads to no other.
+    pub requests: BTreeMap<NodeNumber, (Incarnation, Timestamp)>,
 }
 
 /// A loss of acknowledged writes.
@@ -379,4 +395,33 @@ pub enum TopologyChange {
         /// The epoch of the request.
         epoch: Epoch,
     },
+    /// Removes all keys.
+    Flush {
+        /// The node whose client requests it.
+        node: NodeNumber,
+        /// Its incarnation.
+        incarnation: Incarnation,
+        /// Its monotonic time after the request had arrived.
+        requested_at: Timestamp,
+    },
+    /// A node has emptied its store, on disk too.
+    Flushed {
+        /// The node.
+        node: NodeNumber,
+        /// Its incarnation.
+        incarnation: Incarnation,
+        /// The epoch of the flush.
+        epoch: Epoch,
+    },
+}
+
+impl TopologyChange {
+    /// The version of the protocol that a cluster must use before this may be sent or logged.
+    #[must_use]
+    pub const fn protocol(&self) -> u8 {
+        match self {
+            Self::Flush { .. } | Self::Flushed { .. } => ProtocolVersions::V13,
+            _ => 0,
+        }
+    }
 }

@@ -12,7 +12,7 @@ use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::memory::Memory;
 use crate::store::table::Taken;
 use crate::store::{Store, expired};
-use crate::types::WallTime;
+use crate::types::{Stamp, WallTime};
 
 /// One worker's sweep over its share of the shards.
 #[derive(Debug)]
@@ -158,5 +158,15 @@ impl Store {
         let taken = self.table.take_all();
         self.memory.release_reserved(self.memory.reserved_bytes());
         Garbage { taken, memory: Arc::clone(&self.memory) }
+    }
+
+    /// The same for a replica, which has no version beyond `latest`. It refuses new ones up to then, so that the
+    /// versions of a key still rise. When the journal is saved next, the removal survives a loss of power.
+    pub fn clear_replica(&self, latest: WallTime) -> Garbage {
+        self.table.note_issued(Stamp::last_of(latest));
+        self.floors.raise_fence(Stamp::last_of(latest));
+        let garbage = self.clear();
+        self.journal().note_all_relied_on();
+        garbage
     }
 }

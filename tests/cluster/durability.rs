@@ -240,3 +240,25 @@ fn old_copies_of_a_nodes_files_are_refused_in_words() {
     wait_until("it has recovered", || cluster.state(2) == "active");
     wait_until("it serves", || cluster.resp(2).call(&["GET", "k"]) == Reply::bulk("3"));
 }
+
+#[test]
+fn a_node_that_missed_a_flush_brings_nothing_back_and_keeps_what_follows() {
+    let mut cluster = Cluster::start_with_options(3, &["--durability", "interval"]);
+    let mut client = cluster.resp(0);
+    assert_eq!(client.call(&["AT", "all", "MSET", "old", "1", "removed", "1"]), Reply::ok());
+    assert_eq!(client.call(&["DEL", "removed"]), Reply::Integer(1));
+    crate::moves::kill_and_wait(&mut cluster, 2, 0);
+    wait_until("it is flushed", || client.call(&["FLUSHALL"]) == Reply::ok());
+    assert_eq!((client.info("cells"), client.info("used_memory_dead")), (0, 0));
+    assert_eq!(client.call(&["SET", "new", "2"]), Reply::ok());
+    for (step, node) in [2, 0, 1, 2].into_iter().enumerate() {
+        if step > 0 {
+            cluster.nodes[node].signal(Signal::KILL);
+            cluster.nodes[node].exit();
+        }
+        cluster.restart(node);
+        let mut client = cluster.resp(node);
+        wait_until("all serve", || client.call(&["AT", "all", "GET", "new"]) == Reply::bulk("2"));
+        assert_eq!(client.info("cells"), 1);
+    }
+}

@@ -32,6 +32,10 @@ pub(crate) enum Event {
     AskToRecover { node: usize, restarts: u32 },
     /// A process reports up to which time it may hold streamed cells.
     BoundStreamed { node: usize, restarts: u32 },
+    /// The client of FLUSHALL continues.
+    Flush,
+    /// A node empties its store for a flush, or reports that.
+    Empty { node: usize, restarts: u32 },
     /// A client starts its next operation.
     Client { client: usize },
     /// A client requests several keys at once.
@@ -97,6 +101,7 @@ impl Event {
             | Self::Join { node, restarts }
             | Self::Report { node, restarts, .. }
             | Self::AskToRecover { node, restarts }
+            | Self::Empty { node, restarts }
             | Self::BoundStreamed { node, restarts } => (node, restarts, true),
             Self::Deliver { to: node, to_restarts: restarts, .. }
             | Self::Send { node, restarts, .. }

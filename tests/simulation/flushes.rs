@@ -1,176 +1,127 @@
-//! FLUSHALL: a scanning client removes all keys that it finds.
+//! FLUSHALL: its client, and the nodes that empty their stores.
 //!
-//! Invariant: in the history, a flush removes every key at some time between its start and end, in addition to the
-//! removals that it sends. A key may be removed twice if a page is read again. All removals are complete when the
-//! client gets the reply.
+//! Invariant: in the history, a flush removes every key once, at some time between its start and its reply.
 
-use std::collections::BTreeMap;
-
-use annulus::cluster::coordinator::{Action, ClientTag};
-use annulus::cluster::flush::{Next, Removals};
 use annulus::cluster::seeded_bug::SeededBug;
-use annulus::config::work::FLUSH_RETRY_PAUSE;
-use annulus::history::{Answer, ClientId, Invocation, InvocationId, Key};
-use annulus::types::{Level, Timestamp};
+use annulus::history::{Answer, ClientId, Invocation, InvocationId};
+use annulus::message::topology::TopologyChange;
+use annulus::types::{Incarnation, Level, Timestamp};
 
-use crate::changes;
-use crate::clients::{CLIENTS, Clients};
-use crate::node::OperationResult;
-use crate::seeded::{seeded_bug, with_bug};
-use crate::stage::{KEY, Stage, begin, cell, coordinator, put, replicas, view};
-use crate::walks::FLUSHER;
-use crate::world::World;
+use crate::agenda::Event;
+use crate::clients::Clients;
+use crate::node::Node;
+use crate::seeded::seeded_bug;
+use crate::service::name_of;
+use crate::world::{MS, World};
 
-/// A running flush.
-#[derive(Default)]
-pub(crate) struct Flush {
-    pub(crate) removals: Removals,
-    /// Where the next page begins, while keys of this one are removed.
-    pub(crate) next: Option<u64>,
-    /// The removal of each key in the history, and the outstanding removals by their position in the page.
-    all: Vec<InvocationId>,
-    ordered: BTreeMap<usize, InvocationId>,
-    /// Removals with an unknown outcome.
-    doubtful: Vec<InvocationId>,
+/// Interval at which the client and the nodes continue, and how long the client waits.
+const LOOK_NS: u64 = 10 * MS;
+const TIMEOUT_NS: u64 = 2000 * MS;
+
+/// The client.
+pub(crate) struct Flusher {
+    random: fastrand::Rng,
+    /// Number of flushes that it may still request.
+    left: u8,
+    running: Option<Running>,
+}
+
+/// A flush without a reply.
+struct Running {
+    node: usize,
+    restarts: u32,
+    since_ns: u64,
+    command: TopologyChange,
+    /// The removal of each key in the history.
+    removals: Vec<InvocationId>,
+}
+
+impl Flusher {
+    pub(crate) fn new(seed: u64, flushes: bool) -> Self {
+        Self { random: fastrand::Rng::with_seed(!seed), left: if flushes { 2 } else { 0 }, running: None }
+    }
+}
+
+/// The incarnation of a process that runs, and knows that the log has it.
+fn incarnation(node: &Node) -> Option<Incarnation> {
+    let own = node.log.topology().nodes.get(&node.number)?;
+    let runs = node.up && node.paused == 0 && own.process_id.0.get() == node.process_id;
+    runs.then_some(own.incarnation)
 }
 
 impl World {
-    /// Starts a flush: in the history, each key may be removed from now on.
-    pub(crate) fn begin_flush(&mut self) {
-        let (history, now_ns) = (&mut self.clients.history, self.now_ns);
-        let removal =
-            |key| history.invoke(ClientId(u32::MAX), key, Level::Linearizable, Invocation::remove(), now_ns);
-        let all = Clients::keys().map(removal).collect();
-        self.walkers[FLUSHER].flush = Some(Flush { all, ..Flush::default() });
-    }
-
-    /// Ends a flush that has removed every key or has failed.
-    pub(crate) fn end_flush(&mut self, done: bool) {
-        let Some(flush) = self.walkers[FLUSHER].flush.take() else { return };
-        for id in flush.ordered.into_values() {
-            self.clients.history.unknown(id, self.now_ns);
-        }
-        for id in flush.doubtful {
-            // Later removals are impossible, so every key was removed by now.
-            if done {
-                self.clients.history.done(id, Answer::Applied, None, self.now_ns);
-            } else {
-                self.clients.history.unknown(id, self.now_ns);
-            }
-        }
-        for id in flush.all {
-            if done {
-                self.clients.history.done(id, Answer::Applied, None, self.now_ns);
-            } else {
-                self.clients.history.refused(id, self.now_ns);
-            }
-        }
-        self.count.flushes += u64::from(done);
-    }
-
-    /// Removes the keys at these positions of the page, as DEL does.
-    pub(crate) fn remove_all(&mut self, places: &[usize]) {
-        let state = &mut self.walkers[FLUSHER];
-        let (node, round) = (state.node, state.round);
-        let Some(flush) = &mut state.flush else { return };
-        flush.removals.begin(places.len());
-        let keys = flush.removals.keys.clone();
-        for &place in places {
-            let key = Key(u64::from_le_bytes(keys[place][..].try_into().expect("keys have eight bytes")));
-            let (client, level) = (ClientId(u32::MAX - 1 - place as u32), Level::Linearizable);
-            let id = self.clients.history.invoke(client, key, level, Invocation::remove(), self.now_ns);
-            if let Some(flush) = &mut self.walkers[FLUSHER].flush {
-                flush.ordered.insert(place, id);
-            }
-            // Tags above those of clients are removals, identified by page and position.
-            let tag = ClientTag((CLIENTS as u64) << 32 | u64::from(round) << 8 | place as u64);
-            self.change(node, 0, tag, &keys[place], &changes::bytes_of(Invocation::remove(), None, false));
+    /// The client begins a flush now and then, or looks at the one that runs.
+    pub(crate) fn flush_on(&mut self) {
+        let may_begin = self.flusher.left > 0 && !self.healing;
+        self.flusher.running = match self.flusher.running.take() {
+            Some(running) => self.resume_flush(running),
+            None if may_begin && self.flusher.random.u8(..64) == 0 => self.begin_flush(),
+            None => None,
+        };
+        if may_begin || self.flusher.running.is_some() {
+            self.plan(self.now_ns + LOOK_NS, Event::Flush);
         }
     }
 
-    /// The result of a removal.
-    pub(crate) fn handle_removal(&mut self, tag: u64, told: &OperationResult) {
-        let state = &mut self.walkers[FLUSHER];
-        if u64::from(state.round) != tag >> 8 {
+    fn begin_flush(&mut self) -> Option<Running> {
+        let (node, since_ns) = (self.flusher.random.usize(..self.nodes.len()), self.now_ns);
+        let asked = &self.nodes[node];
+        let (incarnation, requested_at) = (incarnation(asked)?, Timestamp(since_ns));
+        let command = TopologyChange::Flush { node: asked.number, incarnation, requested_at };
+        self.flusher.left -= 1;
+        let history = &mut self.clients.history;
+        let remove = |key| {
+            history.invoke(ClientId(u32::MAX), key, Level::Linearizable, Invocation::remove(), since_ns)
+        };
+        let removals = Clients::keys().map(remove).collect();
+        Some(Running { node, restarts: asked.restarts, since_ns, command, removals })
+    }
+
+    /// Returns the flush unless it has ended.
+    fn resume_flush(&mut self, running: Running) -> Option<Running> {
+        let (asked, now_ns) = (&self.nodes[running.node], self.now_ns);
+        let is_gone = incarnation(asked).is_none() || asked.restarts != running.restarts || asked.replaced;
+        if is_gone || now_ns > running.since_ns + TIMEOUT_NS {
+            running.removals.into_iter().for_each(|id| self.clients.history.unknown(id, now_ns));
+            return None;
+        }
+        // Any node may be taken for dead.
+        let is_flushed =
+            asked.log.topology().is_flushed(|_| true) || seeded_bug() == SeededBug::FlushAnsweredEarly;
+        if !self.retry(running.node, &running.command) || !is_flushed {
+            return Some(running);
+        }
+        running
+            .removals
+            .into_iter()
+            .for_each(|id| self.clients.history.done(id, Answer::Applied, None, now_ns));
+        self.count.flushes += 1;
+        None
+    }
+
+    /// A node that is pending empties its store once no worker serves it, and reports that once it is saved.
+    pub(crate) fn empty_store(&mut self, number: usize) {
+        let node = &mut self.nodes[number];
+        let flush = &node.log.topology().flush;
+        let Some(incarnation) = incarnation(node).filter(|_| flush.pending.contains(&node.number)) else {
             return;
+        };
+        let (epoch, restarts) = (flush.epoch, node.restarts);
+        if node.emptied != epoch && node.adopted() >= epoch {
+            node.emptied = epoch;
+            // As after a collection, a change that finds no cell has not passed over these.
+            let version = |key| {
+                node.store.inspect(node.store.hash(&name_of(key)), &name_of(key), |cell| Some(cell?.version))
+            };
+            self.collected = Clients::mixed().filter_map(version).fold(self.collected, Ord::max);
+            drop(node.store.clear_replica(node.wanted));
         }
-        let (done, place) = (matches!(told, OperationResult::Changed(..)), tag as usize & 0xFF);
-        if let Some(flush) = &mut state.flush {
-            flush.removals.note_outcome(place, done, Timestamp(self.now_ns));
-            let id = flush.ordered.remove(&place).expect("it is told of once");
-            match told {
-                OperationResult::Changed(..) => {
-                    self.clients.history.done(id, Answer::Applied, None, self.now_ns);
-                }
-                OperationResult::Refused => self.clients.history.refused(id, self.now_ns),
-                _ => flush.doubtful.push(id),
-            }
+        if !node.store.journal().is_saved() {
+            self.write_soon(number);
+        } else if node.emptied == epoch && !node.replaced {
+            let report = TopologyChange::Flushed { node: node.number, incarnation, epoch };
+            self.retry(number, &report);
         }
-        self.resume_flushing();
+        self.plan(self.now_ns + LOOK_NS, Event::Empty { node: number, restarts });
     }
-
-    /// Continues after the removals of a page.
-    pub(crate) fn resume_flushing(&mut self) {
-        let now = Timestamp(self.now_ns);
-        let state = &mut self.walkers[FLUSHER];
-        let Some(flush) = &mut state.flush else { return };
-        let Some(next) = flush.next else { return };
-        match flush.removals.next(now) {
-            Next::Wait => {}
-            Next::Page if next == 0 => {
-                state.cursor = 0;
-                self.end_flush(true);
-            }
-            Next::Page => {
-                (flush.next, state.cursor) = (None, next);
-                let node = state.node;
-                self.turn_page(FLUSHER, node);
-            }
-            Next::Again(places) => self.remove_all(&places),
-            Next::GiveUp => {
-                state.cursor = 0;
-                self.end_flush(false);
-            }
-        }
-    }
-}
-
-/// FLUSHALL sends a removal to a node and loses the link. The node removes the key after a client has written it again.
-/// Returns whether the client of FLUSHALL got a success reply, and the remaining value of the key.
-fn a_removal_at_a_node_that_was_lost() -> (bool, Vec<String>) {
-    let stage = Stage::new(3);
-    let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"old"));
-    let remove = |node, writer, ahead_ms| {
-        let (mut remover, mut told) = coordinator(view(node, &[n0, n1]), writer, ahead_ms);
-        begin((&mut remover, &mut told), KEY, Level::Quorum, Action::Remove);
-        stage.deliver(&mut remover, &mut told, &[n0, n1, n0, n1]);
-    };
-    let now = Timestamp(1);
-    let mut removals = Removals::default();
-    removals.begin(1);
-    if seeded_bug() != SeededBug::LostRemovalRepeated {
-        removals.link_lost();
-    }
-    removals.note_outcome(0, false, now);
-    if let Next::Again(places) = removals.next(now.after(FLUSH_RETRY_PAUSE)) {
-        removals.begin(places.len());
-        remove(n0, 2, 10);
-        removals.note_outcome(0, true, now);
-    }
-    let done = matches!(removals.next(now.after(FLUSH_RETRY_PAUSE)), Next::Page);
-    let (mut writer, mut told) = coordinator(view(n0, &[n0, n1]), 3, 20);
-    begin((&mut writer, &mut told), KEY, Level::Quorum, put(b"new"));
-    stage.deliver(&mut writer, &mut told, &[n0, n1, n0, n1]);
-    assert_eq!(told.told, ["written"]);
-    remove(n1, 4, 30);
-    (done, stage.read(view(n0, &[n0, n1]), KEY, 40))
-}
-
-#[test]
-fn a_flush_is_not_done_while_a_lost_node_may_still_remove_a_key() {
-    let absent = vec!["absent".to_owned()];
-    assert_eq!(a_removal_at_a_node_that_was_lost(), (false, absent.clone()));
-    let too_late = with_bug(SeededBug::LostRemovalRepeated, a_removal_at_a_node_that_was_lost);
-    assert_eq!(too_late, (true, absent), "what was written after FLUSHALL is gone");
 }

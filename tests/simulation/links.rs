@@ -26,7 +26,6 @@ use crate::agenda::Event;
 use crate::network::{Network, REPEATED_WITHIN_NS, Traffic};
 use crate::reconnects::Knowledge;
 use crate::seeded::seeded_bug;
-use crate::walks::FLUSHER;
 use crate::world::{MS, World};
 
 /// Maximum number of messages in a run: a hundred times the usual number.
@@ -438,12 +437,6 @@ impl World {
         own.coordinator.adopt(Arc::new(own.view.clone()), &mut self.sink);
         if !reachable {
             own.coordinator.link_lost(target, &mut self.sink);
-            let flusher = &mut self.walkers[FLUSHER];
-            if let Some(flush) = flusher.flush.as_mut().filter(|_| (flusher.node, 0) == (number, worker))
-                && seeded_bug() != SeededBug::LostRemovalRepeated
-            {
-                flush.removals.link_lost();
-            }
             if let Some(recovery) = node.recovery.as_mut().filter(|_| worker == 0) {
                 recovery.link_lost(target);
             }

@@ -170,6 +170,8 @@ pub(crate) struct Node {
     pub(crate) fence: WallTime,
     /// The rebalance for which it lacks data.
     pub(crate) receiving: Option<Epoch>,
+    /// The last flush for which its process has emptied the store.
+    pub(crate) emptied: Epoch,
     /// Whether it ends during its next write of metadata.
     pub(crate) ends_writing: bool,
     /// The transfer of missing data.
@@ -254,6 +256,7 @@ impl Node {
             wall: WallTime(0),
             fence: WallTime(0),
             receiving: None,
+            emptied: Epoch(0),
             ends_writing: false,
             recovery: None,
             background: Background::new(1),
@@ -302,6 +305,7 @@ impl Node {
         self.background = Background::new(1);
         self.recover_ns = u64::MAX;
         (self.rounds, self.compare_ns) = (AntiEntropy::new(PART_BITS), u64::MAX);
+        self.emptied = Epoch(0);
         self.fence = self.clock_bound;
         self.store = new_store();
         let disk = self.disk.as_ref().filter(|_| !loses_disk);

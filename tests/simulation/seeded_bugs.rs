@@ -10,7 +10,7 @@ use crate::world::Bias;
 
 /// The list of bugs, and the tests that find them.
 const BUGS: &str = include_str!("../../src/cluster/seeded_bug.rs");
-const HUNTS: [&str; 17] = [
+const HUNTS: [&str; 16] = [
     include_str!("seeded_bugs.rs"),
     include_str!("streamed.rs"),
     include_str!("clocks.rs"),
@@ -20,7 +20,6 @@ const HUNTS: [&str; 17] = [
     include_str!("comparisons.rs"),
     include_str!("rounds.rs"),
     include_str!("votes.rs"),
-    include_str!("flushes.rs"),
     include_str!("interrupted.rs"),
     include_str!("leaves.rs"),
     include_str!("splices.rs"),
@@ -395,4 +394,12 @@ fn a_revoked_node_that_stays_in_quorum() {
 #[test]
 fn old_cells_that_a_node_keeps_of_keys_that_it_receives() {
     is_found_where(SeededBug::LeftoversKept, ROUNDS_AND_MOVES, 515, &COLLECTED);
+}
+
+#[test]
+fn faults_of_flushes_are_found() {
+    let finders = [&COLLECTED[..], &[WalksSeeWhatIsThere]].concat();
+    is_found_where(SeededBug::FlushAnsweredEarly, WALKS, 0, &finders);
+    is_found_where(SeededBug::ServedBeforeFlushed, WALKS, 0, &finders);
+    is_found_where(SeededBug::WritesOutliveFlush, WALKS, 0, &finders);
 }

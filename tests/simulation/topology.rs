@@ -88,6 +88,14 @@ pub(crate) fn revoked(topology: &Topology) -> impl Iterator<Item = NodeNumber> {
     revoked.map(|(&number, _)| number)
 }
 
+/// A topology, for the trace.
+fn described(topology: &Topology) -> String {
+    let Topology { epoch, replicas_per_key, rebalance, flush, nodes, .. } = topology;
+    let states: Vec<String> =
+        nodes.iter().map(|(number, node)| format!("{} {}", number.0, node.state)).collect();
+    format!("{epoch:?}: {replicas_per_key} replicas, {}, {rebalance:?}, {flush:?}", states.join(", "))
+}
+
 /// The initial disk contents of nodes in a cluster that has just opened.
 pub(crate) fn founded(
     nodes: usize,
@@ -305,19 +313,15 @@ impl World {
         let Some(own) = own else { return };
         let Worker { coordinator, view, replica, entered, .. } = &mut node.workers[worker];
         view.set_streamed(topology.streamed());
-        if view.epoch == topology.epoch && *entered {
+        let flushes =
+            topology.flush.pending.contains(&node.number) && seeded_bug() != SeededBug::ServedBeforeFlushed;
+        if view.epoch == topology.epoch && *entered && flushes == (replica.role == ReplicaRole::Flushing) {
             coordinator.adopt(Arc::new(view.clone()), &mut self.sink);
             return self.carry_out(number, worker);
         }
         let epoch = topology.epoch;
         self.trace.note(self.now_ns, &[7, number as u64, worker as u64, epoch.0], || {
-            let (factor, rebalance) = (topology.replicas_per_key, &topology.rebalance);
-            let states: Vec<String> =
-                topology.nodes.iter().map(|(number, node)| format!("{} {}", number.0, node.state)).collect();
-            let states = states.join(", ");
-            format!(
-                "worker {worker} of node {number} adopts {epoch:?}: {factor} replicas, {states}, {rebalance:?}"
-            )
+            format!("worker {worker} of node {number} adopts {}", described(topology))
         });
         self.count.epochs += 1;
         let incarnation = match seeded_bug() {
@@ -329,7 +333,7 @@ impl World {
         let timeout_ms = topology.settings.operation_timeout_ms;
         coordinator.set_times(Duration::from_millis(u64::from(timeout_ms)), replica.drift_max);
         *entered = true;
-        view.epoch = epoch;
+        (view.epoch, view.flushed) = (epoch, topology.flush.epoch);
         let moved = view.next_ring.is_some();
         (view.ring, view.next_ring) = self.rings.of(topology);
         self.count.moves += u64::from(moved && topology.rebalance.is_none());
@@ -342,6 +346,7 @@ impl World {
         let counts = seeded_bug() == SeededBug::RevokedCounted;
         view.set_revoked(revoked(topology).filter(|_| !counts));
         replica.role = match own.state {
+            _ if flushes => ReplicaRole::Flushing,
             NodeState::Revoked if counts => ReplicaRole::Active,
             NodeState::Unassigned | NodeState::Revoked => ReplicaRole::Absent,
             _ if own_recovers => ReplicaRole::Recovering,
@@ -375,6 +380,11 @@ impl World {
         let node = &mut self.nodes[number];
         let keeps_values = own_recovers && node.keep_values();
         let topology = node.log.topology();
+        if topology.flush.pending.contains(&node.number) {
+            node.recovery = None;
+            let restarts = node.restarts;
+            return self.plan(self.now_ns, Event::Empty { node: number, restarts });
+        }
         let (receiving, bounds) =
             (topology.receiving(node.number), topology.is_to_bound_streamed(node.number));
         if receiving != node.receiving || !own_recovers && receiving.is_none() {

@@ -16,7 +16,6 @@ use annulus::types::{Timestamp, Version};
 
 use crate::agenda::Event;
 use crate::batches::FIRST_BATCHER;
-use crate::clients::CLIENTS;
 use crate::comparisons::FIRST_COMPARER;
 use crate::flawed::Flawed;
 use crate::links::{Origin, Packet, next_message};
@@ -257,9 +256,6 @@ impl World {
     /// Returns the result of an operation to its client.
     pub(crate) fn reply_to_client(&mut self, ClientTag(tag): ClientTag, told: OperationResult) {
         let (client, begun) = ((tag >> 32) as usize, tag & 0xFFFF_FFFF);
-        if client == CLIENTS {
-            return self.handle_removal(begun, &told);
-        }
         if client >= FIRST_COMPARER {
             return self.repaired(client - FIRST_COMPARER, begun, &told);
         }

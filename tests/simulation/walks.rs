@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use annulus::cluster::scan::{ListedKeys, PageInProgress, ScanEntry, ScanPart};
+use annulus::cluster::scan::{PageInProgress, ScanEntry, ScanPart};
 use annulus::cluster::seeded_bug::SeededBug;
 use annulus::history::{Answer as Told, Invocation, KeyHistory, ObservedOutcome, Operation};
 use annulus::message::peer::{Cell, List, OperationId, ReplicaResponse, ReplicaResult};
@@ -15,7 +15,6 @@ use annulus::types::Level;
 
 use crate::agenda::Event;
 use crate::clients::Clients;
-use crate::flushes::Flush;
 use crate::links::Origin;
 use crate::network::REPEATED_WITHIN_NS;
 use crate::node::Sink;
@@ -23,9 +22,8 @@ use crate::seeded::seeded_bug;
 use crate::service::name_of;
 use crate::world::{MS, World};
 
-/// Number of scanning clients. The last one runs a flush in some worlds.
-pub(crate) const WALKERS: usize = 3;
-pub(crate) const FLUSHER: usize = WALKERS - 1;
+/// Number of scanning clients.
+pub(crate) const WALKERS: usize = 2;
 
 /// Keys per page; few, so that scans take long.
 const PAGE_KEYS: u32 = 12;
@@ -52,7 +50,6 @@ pub(crate) struct Walker {
     pub(crate) round: u32,
     walk: Option<PageInProgress>,
     pub(crate) cursor: u64,
-    pub(crate) flush: Option<Flush>,
     began_ns: u64,
     seen: BTreeSet<Vec<u8>>,
 }
@@ -60,14 +57,13 @@ pub(crate) struct Walker {
 impl Walker {
     pub(crate) fn new(seed: u64, number: usize) -> Self {
         Self {
-            random: fastrand::Rng::with_seed(seed.wrapping_mul(WALKERS as u64).wrapping_add(number as u64)),
+            random: fastrand::Rng::with_seed(seed.wrapping_mul(3).wrapping_add(number as u64)),
             node: 0,
             restarts: 0,
             asked_ns: 0,
             round: 0,
             walk: None,
             cursor: 0,
-            flush: None,
             began_ns: 0,
             seen: BTreeSet::new(),
         }
@@ -78,9 +74,6 @@ impl World {
     /// A scanning client checks whether it can continue.
     pub(crate) fn walk_on(&mut self, walker: usize) {
         let now_ns = self.now_ns;
-        if walker == FLUSHER {
-            return self.flush_on();
-        }
         let state = &mut self.walkers[walker];
         let node = &self.nodes[state.node];
         let gone = !node.up || node.restarts != state.restarts || now_ns > state.asked_ns + PAGE_NS_MAX;
@@ -102,35 +95,6 @@ impl World {
         // In addition to checks after responses, idle clients check periodically.
         if !self.healing {
             self.plan(now_ns + LOOK_NS, Event::Scan { walker });
-        }
-    }
-
-    /// The client with the flush checks whether it can continue or start.
-    fn flush_on(&mut self) {
-        let now_ns = self.now_ns;
-        let state = &mut self.walkers[FLUSHER];
-        let node = &self.nodes[state.node];
-        let gone = !node.up || node.restarts != state.restarts || now_ns > state.asked_ns + 3 * PAGE_NS_MAX;
-        let outdated = state.walk.as_ref().is_some_and(|walk| walk.is_outdated(node.view()));
-        if state.flush.is_some() && gone {
-            (state.walk, state.cursor) = (None, 0);
-            self.end_flush(false);
-        } else if state.flush.is_some() && outdated {
-            self.turn_page(FLUSHER, self.walkers[FLUSHER].node);
-        } else if state.flush.is_some() {
-            self.conclude(FLUSHER);
-            self.resume_flushing();
-        } else if self.flushes && !self.healing && self.walkers[FLUSHER].random.u8(..16) == 0 {
-            let up: Vec<usize> = (0..self.nodes.len()).filter(|&node| self.nodes[node].up).collect();
-            if !up.is_empty() {
-                let node = up[self.walkers[FLUSHER].random.usize(..up.len())];
-                self.flushes = false;
-                self.begin_flush();
-                self.turn_page(FLUSHER, node);
-            }
-        }
-        if !self.healing || self.walkers[FLUSHER].flush.is_some() {
-            self.plan(now_ns + LOOK_NS, Event::Scan { walker: FLUSHER });
         }
     }
 
@@ -215,26 +179,10 @@ impl World {
         if walk.is_outdated(node.view()) {
             return;
         }
-        let listed = if walker == FLUSHER { ListedKeys::Stored } else { ListedKeys::Live(node.wall) };
-        match walk.conclude::<Sink>(node.view(), impatient, listed) {
+        match walk.conclude::<Sink>(node.view(), impatient, node.wall) {
             None => {}
-            // As in production, it does not ask again at once.
-            Some(Err(_)) if walker == FLUSHER && !impatient => {}
-            Some(Err(_)) if walker == FLUSHER => {
-                let node = state.node;
-                self.turn_page(FLUSHER, node);
-            }
             // It retries through any node.
             Some(Err(_)) => state.walk = None,
-            Some(Ok(page)) if walker == FLUSHER => {
-                state.walk = None;
-                let places: Vec<usize> = (0..page.keys.len()).collect();
-                if let Some(flush) = &mut state.flush {
-                    (flush.removals.keys, flush.next) = (page.keys, Some(page.next));
-                }
-                self.remove_all(&places);
-                self.resume_flushing();
-            }
             Some(Ok(page)) => {
                 state.seen.extend(page.keys.into_iter().map(Vec::from));
                 (state.walk, state.cursor) = (None, page.next);

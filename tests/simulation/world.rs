@@ -15,6 +15,7 @@ use crate::clients::{CLIENTS, Clients, PlannedOperation};
 use crate::clocks::ClockExchange;
 use crate::comparisons::TIMEOUT_MS;
 use crate::faults::{Fault, Kind, plan, plan_operations, plan_power_loss};
+use crate::flushes::Flusher;
 use crate::invariants::Leaders;
 use crate::links::{Links, WORKERS_MAX};
 use crate::losses::{CountedLoss, GivenUp};
@@ -139,8 +140,8 @@ pub(crate) struct World {
     pub(crate) leaders: Leaders,
     /// Whether gossip detects failures.
     pub(crate) gossips: bool,
-    /// Whether a flush removes all keys once.
-    pub(crate) flushes: bool,
+    /// The client of FLUSHALL.
+    pub(crate) flusher: Flusher,
     /// Events of topology logs, which wait until clocks are correct again.
     pub(crate) logs_sleep: Option<Vec<Event>>,
     /// Maximum pause between two operations of a client.
@@ -212,7 +213,7 @@ impl World {
             rings: Rings::default(),
             leaders: Leaders::default(),
             gossips: apart.bool(),
-            flushes: apart.u8(..8) == 0,
+            flusher: Flusher::new(seed, apart.u8(..8) == 0),
             logs_sleep: None,
             think_ns_max,
             sink: Sink::default(),
@@ -242,6 +243,9 @@ impl World {
         }
         for walker in (0..WALKERS).filter(|_| bias.walks) {
             world.plan(WARM_UP_NS, Event::Scan { walker });
+        }
+        if bias.walks {
+            world.plan(WARM_UP_NS, Event::Flush);
         }
         world.plan_batches(bias.whole);
         world
@@ -391,6 +395,8 @@ impl World {
             Event::Compare { node, .. } => self.compare(node),
             Event::Save { node, .. } => self.save(node),
             Event::Adopt { node, worker, .. } => self.adopt(node, worker),
+            Event::Flush => self.flush_on(),
+            Event::Empty { node, .. } => self.empty_store(node),
             Event::Scan { walker } => self.walk_on(walker),
             Event::Replace => self.replace(),
             Event::AcceptLoss { fault, asked } => self.accept_loss(fault, asked),

@@ -336,6 +336,12 @@ impl Coordinator {
         // A node that was unreachable may have missed writes.
         self.repair_sampler = ReadRepairSampler::default();
         let same_epoch = view.epoch == self.common.view.epoch;
+        if view.flushed != self.common.view.flushed && O::seeded_bug() != SeededBug::WritesOutliveFlush {
+            for slot in self.slots() {
+                self.with(slot, out, Operation::end_before_flush);
+            }
+            self.with_proposers(out, Proposers::end_before_flush);
+        }
         self.common.view = view;
         if !same_epoch {
             for slot in self.slots() {

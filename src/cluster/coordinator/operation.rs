@@ -189,6 +189,14 @@ impl Operation {
         self.enter(env)
     }
 
+    /// Ends a write that a replica may have applied: it could be read, be removed by the flush, and be read again.
+    pub(super) fn end_before_flush<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Progress {
+        match &self.state {
+            State::Write(write) if write.may_be_applied(&self.context) => self.expire(env),
+            _ => Ok(()),
+        }
+    }
+
     /// Starts over, because the replicas of the key may have changed.
     pub(super) fn start_over<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Progress {
         let context = &mut self.context;

@@ -74,6 +74,11 @@ impl Write {
         self.learned = false;
     }
 
+    /// Whether any replica may have applied it, or may still do so.
+    pub(super) fn may_be_applied(&self, context: &OperationContext) -> bool {
+        self.touched || !context.pending.is_empty()
+    }
+
     /// Returns the value, to be proposed as a change, and the effects that the write may already have had.
     pub(super) fn handed_over<'v>(&self, value: &'v [u8]) -> (Proposed<'v>, Traces) {
         let copies = self.version.filter(|_| self.touched);
@@ -178,7 +183,7 @@ impl Write {
             NoAnswer::Expired if O::seeded_bug() == SeededBug::UnknownReportedAsRefused => {
                 self.refused(context, env)
             }
-            NoAnswer::Expired if self.touched || !context.pending.is_empty() => self.unknown(context, env),
+            NoAnswer::Expired if self.may_be_applied(context) => self.unknown(context, env),
             NoAnswer::Expired => self.refused(context, env),
         }
     }

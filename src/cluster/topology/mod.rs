@@ -225,7 +225,8 @@ impl TopologyLog {
         if topology.has(command) {
             return ChangeStatus::Done;
         }
-        if !self.leads() {
+        // The leader may run a release that cannot read a newer command: that is denied here.
+        if !self.leads() && command.protocol() <= topology.protocol {
             return ChangeStatus::NotLeader(self.leadership.leader);
         }
         let holder = match command {
@@ -259,9 +260,12 @@ impl TopologyLog {
             self.resume(now, out);
             return ChangeStatus::InProgress;
         }
+        let is_urgent = matches!(command, TopologyChange::Flushed { .. });
         // If a proposal is dropped because too many are in progress, the request will be repeated.
         let log = &self.raft.raft.raft_log;
-        if log.last_index() - log.committed < UNCOMMITTED_ENTRIES_MAX / 2 && self.proposals.admit(now) {
+        if log.last_index() - log.committed < UNCOMMITTED_ENTRIES_MAX / 2
+            && (is_urgent || self.proposals.admit(now))
+        {
             let bytes = convert::command_bytes(&Change::Topology(command.clone()));
             let _ = self.raft.propose(Vec::new(), bytes);
         }

@@ -4,6 +4,7 @@
 //! every change of ownership and every incarnation of an owner; a denied command changes nothing. Which nodes are alive
 //! is not known here: the leader checks that before it proposes.
 
+mod flushing;
 mod moves;
 mod plan;
 mod revoking;
@@ -65,6 +66,7 @@ impl Topology {
             next_incarnation: Incarnation(1),
             greatest_loss: None,
             users: UserTable::default(),
+            flush: Box::default(),
         }
     }
 
@@ -117,6 +119,11 @@ impl Topology {
             TopologyChange::StepClocks { .. } => self.epoch.0 += 1,
             TopologyChange::Users { .. } if self.has(command) => {}
             TopologyChange::Users { changes, .. } => change_users(&mut self.users, changes),
+            TopologyChange::Flush { .. } | TopologyChange::Flushed { .. } if self.has(command) => {}
+            TopologyChange::Flush { node, incarnation, requested_at } => {
+                self.begin_flush(*node, (*incarnation, *requested_at));
+            }
+            TopologyChange::Flushed { node, .. } => _ = self.flush.pending.remove(node),
             TopologyChange::Recover { .. } if self.has(command) => {}
             TopologyChange::Recover { node, .. } => {
                 self.nodes.entry(*node).and_modify(|node| node.state = NodeState::Recovering);
@@ -140,9 +147,12 @@ impl Topology {
             return Err(Denial::OutOfBounds(format!("no version is of the time {}", latest.0)));
         }
         match command {
+            _ if command.protocol() > self.protocol => Err(Denial::NeedsUpgrade(command.protocol())),
             TopologyChange::Join(join_request) => self.judge_entrance(join_request),
             TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => judge_setting(*setting),
-            TopologyChange::BoundStreamed { node, incarnation, .. } => match self.nodes.get(node) {
+            TopologyChange::BoundStreamed { node, incarnation, .. }
+            | TopologyChange::Flush { node, incarnation, .. }
+            | TopologyChange::Flushed { node, incarnation, .. } => match self.nodes.get(node) {
                 Some(present) if present.incarnation == *incarnation => Ok(()),
                 _ => Err(Denial::StaleIncarnation(*node)),
             },
@@ -230,6 +240,12 @@ impl Topology {
                 self.nodes.get(node).is_some_and(|present| {
                     present.incarnation == *incarnation && present.state != NodeState::Revoked
                 })
+            }
+            TopologyChange::Flush { node, incarnation, requested_at } => {
+                self.flush.requests.get(node) >= Some(&(*incarnation, *requested_at))
+            }
+            TopologyChange::Flushed { node, epoch, .. } => {
+                *epoch != self.flush.epoch || !self.flush.pending.contains(node)
             }
             TopologyChange::StepClocks { epoch, .. } => *epoch < self.epoch,
             TopologyChange::Users { since, changes } => {

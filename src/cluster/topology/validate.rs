@@ -182,6 +182,8 @@ impl Topology {
             ("places on the ring", distinct(of(|node| u64::from(node.token_owner.0)))),
             ("zones", zones.len() == self.zones.len() && zones.len() <= ZONES_MAX),
             ("users", are_few_users(&self.users) && have_known_revisions(&self.users)),
+            ("flushes", self.flush.epoch <= self.epoch),
+            ("flushes", self.flush.pending.len().max(self.flush.requests.len()) <= usize::from(NODES_MAX)),
             ("nodes", self.nodes.values().all(|node| self.is_possible(node))),
             ("protocol", self.nodes.values().all(|node| node.protocol.contain(self.protocol))),
             (

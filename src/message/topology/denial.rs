@@ -145,6 +145,11 @@ pub enum Denial {
         "the data of {0} cannot be given up: another replica of its keys is missing, or too few would be left"
     )]
     IsNeeded(Name),
+    /// The command belongs to a version of the protocol that the cluster does not use yet.
+    #[error(
+        "nothing was changed: this needs version {0} of the protocol between nodes: upgrade all nodes first"
+    )]
+    NeedsUpgrade(u8),
 }
 
 impl Denial {

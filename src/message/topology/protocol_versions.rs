@@ -16,7 +16,11 @@ pub struct ProtocolVersions {
 
 impl ProtocolVersions {
     /// Those of this program: the version of this release, and that of the one before.
-    pub const OWN: Self = Self { oldest: 12, newest: 12 };
+    pub const OWN: Self = Self { oldest: 12, newest: Self::V13 };
+
+    /// The version that adds flushes, changes of zones, pages without what their receiver holds, and the slow log of
+    /// other nodes.
+    pub const V13: u8 = 13;
 
     /// Whether the program speaks this version.
     #[must_use]

@@ -37,6 +37,12 @@ impl Pending {
     }
 }
 
+/// Whether a command that the log has is complete: a flush waits for the nodes.
+fn has_taken_effect(core: &Core, command: &TopologyChange) -> bool {
+    !matches!(command, TopologyChange::Flush { .. })
+        || core.log.topology().is_flushed(|node| core.suspected_or_dead.contains_key(node))
+}
+
 /// All requested changes.
 #[derive(Default)]
 pub(super) struct Wanted {
@@ -138,6 +144,7 @@ impl Wanted {
                 continue;
             };
             match verdict {
+                ChangeStatus::Done if !has_taken_effect(core, &pending.command) => pending.sent = true,
                 ChangeStatus::Done => {
                     self.answer(&pending.requesters, &Ok(()));
                     continue;

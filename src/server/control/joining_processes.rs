@@ -124,7 +124,9 @@ impl JoiningProcesses {
                 judge_report(core, speaker, *node, *latest)?;
                 Ok(true)
             }
-            TopologyChange::Recover { node, .. } => {
+            TopologyChange::Recover { node, .. }
+            | TopologyChange::Flush { node, .. }
+            | TopologyChange::Flushed { node, .. } => {
                 judge_report(core, speaker, *node, WallTime(0))?;
                 Ok(true)
             }

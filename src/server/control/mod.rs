@@ -16,6 +16,7 @@ mod clock_bound;
 mod clocks;
 mod core;
 mod file;
+mod flushing;
 mod gossip;
 mod inbound_links;
 mod inspection;
@@ -59,6 +60,7 @@ use asking::Wanted;
 use clock_bound::ClockBound;
 use clocks::Clocks;
 use core::Core;
+use flushing::Flushing;
 use gossip::{Gossip, Reach};
 use inspection::Inspection;
 use joining_processes::{JOINING_LINKS, JoiningProcesses, needs_no_number, was_just_admitted};
@@ -99,6 +101,7 @@ pub(crate) struct Control {
     removal: Removal,
     stopped: Stopped,
     tidiness: Tidiness,
+    flushing: Flushing,
     next_tick_at: Timestamp,
     stop_at: Option<Timestamp>,
 }
@@ -140,6 +143,7 @@ impl Control {
             removal: Removal::default(),
             stopped: Stopped::default(),
             tidiness: Tidiness::default(),
+            flushing: Flushing::default(),
             next_tick_at: Timestamp::default(),
             stop_at: None,
         }
@@ -180,6 +184,7 @@ impl Control {
             self.clocks.attend(&mut self.core, now)?;
             self.inspection.attend(&mut self.core, now);
             self.join(now)?;
+            self.flushing.attend(&self.core, &mut self.wanted, now);
             self.wanted.retry(&mut self.core, now)?;
             self.clock_bound.raise(&mut self.core, now)?;
             self.reports.report_whole(&self.core, &mut self.clock_bound, &mut self.wanted, now);
@@ -211,7 +216,11 @@ impl Control {
         let gossip = self.gossip.next_timeout().unwrap_or(self.next_tick_at);
         let next = log.next_timeout().min(self.next_tick_at).min(gossip);
         let idle = Duration::from_nanos(next.nanos_since(clock.now()));
-        let idle = self.tidiness.idle_for().map_or(idle, |pause| idle.min(pause));
+        let idle = self
+            .flushing
+            .idle_for(&self.core)
+            .or(self.tidiness.idle_for())
+            .map_or(idle, |pause| idle.min(pause));
         if shared.stopping.load(Ordering::Relaxed) { idle.min(STOP_PAUSE) } else { idle }
     }
 

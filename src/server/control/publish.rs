@@ -83,12 +83,14 @@ impl Publisher {
         let milliseconds = |ms: u32| Duration::from_millis(u64::from(ms));
         let cluster_view = PublishedView {
             epoch: topology.epoch,
+            flushed: topology.flush.epoch,
             ring,
             next_ring,
             receiving: topology.receiving(own),
             paused: topology.paused,
             incarnation: node.map(|node| node.incarnation),
             role: match node.map(|node| node.state) {
+                Some(_) if serves && topology.flush.pending.contains(&own) => ReplicaRole::Flushing,
                 Some(NodeState::Active | NodeState::Joining) if serves => ReplicaRole::Active,
                 Some(NodeState::Recovering) if serves => ReplicaRole::Recovering,
                 _ => ReplicaRole::Absent,

@@ -22,7 +22,6 @@ mod multi_key;
 mod native;
 mod operations;
 mod outbox;
-mod own_tasks;
 mod pending_replies;
 mod replica_requests;
 mod reply_to;
@@ -190,6 +189,7 @@ impl Replication {
         operations.view.set_recovering(cluster_view.recovering.iter().copied());
         operations.view.set_revoked(cluster_view.revoked.iter().copied());
         operations.view.set_streamed(cluster_view.streamed.iter().copied());
+        operations.view.flushed = cluster_view.flushed;
         operations.view.next_ring = cluster_view.next_ring.clone();
         operations.adopt_view();
         self.cluster.note_serving(self.index as usize, cluster_view.ring.replicas() > 0);

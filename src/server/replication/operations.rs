@@ -199,7 +199,7 @@ impl Operations {
         };
         let begun = match &waiting {
             Waiting::Client(reply_to) => reply_to.begun,
-            Waiting::Clients { begun, .. } | Waiting::Own { begun, .. } => *begun,
+            Waiting::Clients { begun, .. } | Waiting::Repair { begun, .. } => *begun,
             Waiting::Requester(_) | Waiting::Comparison => self.turn_at,
         };
         let client = self.outbox.expect(waiting);

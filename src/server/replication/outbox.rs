@@ -21,7 +21,6 @@ use crate::message::peer::{
 use crate::operation::Current;
 use crate::operation::budget::Budget;
 use crate::protocol::peer::{encode_answer, encode_last_acceptance, encode_proposal, encode_replica_request};
-use crate::server::replication::own_tasks::OwnTask;
 use crate::server::replication::replica_requests::ReplicaRequests;
 use crate::server::replication::reply_to::{Finished, KeptReply, ReplyTo};
 use crate::store::{is_long, shared_or_copied, slice_of, with_shareable};
@@ -57,8 +56,8 @@ pub(super) enum Waiting {
     Requester(ProposalRequester),
     /// No client: replicas are compared after the reply to a read.
     Comparison,
-    /// This node itself.
-    Own { task: OwnTask, begun: Timestamp },
+    /// The anti-entropy round with this number, which repairs a key.
+    Repair { round: u32, begun: Timestamp },
 }
 
 /// Messages and replies that were not sent yet.
@@ -92,8 +91,8 @@ pub(crate) struct Outbox {
     pub(super) finished: Vec<Finished>,
     /// Their short values.
     pub(super) bytes: Vec<u8>,
-    /// Ended operations of this node itself, and whether each was done.
-    pub(super) ended: Vec<(OwnTask, bool)>,
+    /// Ended repairs: their round, and whether each was done.
+    pub(super) ended: Vec<(u32, bool)>,
     /// Operations for which the local replica was asked in this batch.
     pub(super) served: Vec<ClientTag>,
     /// Bytes of long values that were processed and not charged yet.
@@ -200,11 +199,9 @@ impl Outbox {
             Waiting::Requester(requester) => {
                 self.answers.push((requester.destination, answer_to(&requester, *result)));
             }
-            Waiting::Own { task, .. } => {
-                let done = matches!(
-                    *result, ReplicaResult::Proposal(ProposalOutcome::Done(reply)) if task.is_done_by(reply)
-                );
-                self.ended.push((task, done));
+            Waiting::Repair { round, .. } => {
+                let done = matches!(*result, ReplicaResult::Proposal(ProposalOutcome::Done(_)));
+                self.ended.push((round, done));
             }
             Waiting::Comparison => {}
             Waiting::Client(_) | Waiting::Clients { .. } => match *result {
@@ -291,7 +288,7 @@ impl Outbox {
                 let (first, others) = self.combined.remove(place);
                 (Some(first), others)
             }
-            Waiting::Requester(_) | Waiting::Comparison | Waiting::Own { .. } => (None, Vec::new()),
+            Waiting::Requester(_) | Waiting::Comparison | Waiting::Repair { .. } => (None, Vec::new()),
         };
         first.into_iter().chain(others)
     }
@@ -440,13 +437,13 @@ impl Effects for Outbox {
                 let answer = effect.as_answer().map(|(_, result)| answer_to(&requester, result));
                 self.answers.extend(answer.map(|answer| (requester.destination, answer)));
             }
-            (Waiting::Own { task, .. }, effect) => {
+            (Waiting::Repair { round, .. }, effect) => {
                 let done = match effect {
-                    Effect::ChangeDone { reply, .. } => task.is_done_by(reply),
+                    Effect::ChangeDone { .. } => true,
                     Effect::Reply { outcome, .. } => outcome.is_ok(),
                     _ => false,
                 };
-                self.ended.push((task, done));
+                self.ended.push((round, done));
             }
             (Waiting::Client(_) | Waiting::Clients { .. } | Waiting::Comparison, _) => {}
         }

@@ -7,7 +7,7 @@ use crate::command::codec::OVERHEAD_BYTES_MAX;
 use crate::command::level::Leveled;
 use crate::command::policy::Policy;
 use crate::command::spec::{CommandId, Spec, Subject, entry};
-use crate::command::{Command, CommandError, Dialect, PerKey, Read, Scan};
+use crate::command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::backend::{Backend, carry_out};
 use crate::server::execute::context::fail;
@@ -227,6 +227,19 @@ impl Dispatcher<'_, '_> {
         Dispatch::Started
     }
 
+    /// Leaves FLUSHALL to this worker, which asks the topology log, unless it could not be completed now.
+    fn begin_flush(&mut self) -> Result<Dispatch, CommandError> {
+        let view = &self.operations.view;
+        let reached =
+            |list: &[_]| list.iter().filter(|node| view.is_reachable(**node)).count() > list.len() / 2;
+        let is_possible = view.ring.replicas() > 0 && view.ring.arcs().all(|(_, list)| reached(list));
+        if is_possible {
+            Ok(self.begin_other())
+        } else {
+            Err(CommandError::ScanEnded(ScanEnd::TooFewReachable))
+        }
+    }
+
     /// Starts a scan of all keys, after all earlier requests. No request is started before it ends.
     fn begin_scan(&mut self, given: Given, scan: Scan) -> Dispatch {
         if self.waits_for_all() {
@@ -279,6 +292,7 @@ impl Backend for Replicas<'_, '_, '_> {
             (Command::PerKey { each, keys, arguments }, Policy::PerKey(level)) => {
                 dispatcher.begin_each(Given { level, ..*given }, each, keys, &arguments)
             }
+            (Command::Scan(scan), _) if matches!(*scan, Scan::Flush) => dispatcher.begin_flush()?,
             (Command::Scan(scan), _) => dispatcher.begin_scan(*given, *scan),
             (_, Policy::MultiKey) => return Err(CommandError::NotInCluster),
             (command, _) => match KeyOperation::of(&command, given.level, given.dialect) {

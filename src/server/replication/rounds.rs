@@ -18,7 +18,6 @@ use crate::server::machine::clock::Clock;
 use crate::server::replication::key_operation::KeyOperation;
 use crate::server::replication::operations::Operations;
 use crate::server::replication::outbox::Waiting;
-use crate::server::replication::own_tasks::OwnTask;
 use crate::server::replication::serve::next_message;
 use crate::server::shared::Shared;
 use crate::store::Store;
@@ -95,13 +94,7 @@ impl Rounds {
     /// Continues, if it is time to or something has arrived. Returns how long it took, in nanoseconds.
     pub(super) fn attend(&mut self, context: &RoundContext<'_>, operations: &mut Operations) -> u64 {
         let Some(machine) = &mut self.machine else { return 0 };
-        operations.outbox.ended.retain(|(task, done)| match task {
-            OwnTask::Repair(number) => {
-                machine.repaired(*number, *done);
-                false
-            }
-            OwnTask::Remove(_) => true,
-        });
+        operations.outbox.ended.drain(..).for_each(|(round, done)| machine.repaired(round, done));
         let store = &context.shared.store;
         let own = operations.view.own;
         while let Some((_, bytes)) = self.unsaved.pop_front_if(|(group, _)| *group <= store.journal().saved())
@@ -145,7 +138,7 @@ impl Rounds {
                     encode_range_request(&request, staged.urgent());
                 }
                 RoundOrder::Repair(number, key) => {
-                    let waiting = Waiting::Own { task: OwnTask::Repair(number), begun: now };
+                    let waiting = Waiting::Repair { round: number, begun: now };
                     let repair = KeyOperation::Write(Action::Repair);
                     operations.begin(None, waiting, &key, store.hash(&key), Level::All, &repair);
                 }

@@ -1,35 +1,29 @@
-//! Scans of the whole cluster: SCAN, KEYS, DBSIZE, RANDOMKEY and FLUSHALL.
+//! Scans of the whole cluster: SCAN, KEYS, DBSIZE and RANDOMKEY.
 //!
 //! Invariant: in a turn a worker handles at most one page of each scan, and matches keys only within the turn's budget,
 //! so a large scan does not delay others. [`PageInProgress`] merges the answers of nodes into a page. The client's
-//! worker does the matching; other nodes send all their keys. FLUSHALL removes keys by consensus as DEL does, and
-//! retries. If the client is gone, the scan is cancelled.
+//! worker does the matching; other nodes send all their keys. If the client is gone, the scan is cancelled.
 
 use slab::Slab;
 
-use crate::cluster::flush::{Next, Removal, Removals};
-use crate::cluster::scan::{
-    CURSOR_SHIFT, ClusterPage, ListedKeys, PageInProgress, ScanEntry, ScanPart, TooFew,
-};
+use crate::cluster::scan::{CURSOR_SHIFT, ClusterPage, PageInProgress, ScanEntry, ScanPart, TooFew};
 use crate::command::scan::{Listing, Needs};
-use crate::command::{CommandError, PerKey, Reply, Scan, ScanEnd};
+use crate::command::{CommandError, Reply, Scan, ScanEnd};
 use crate::config::link::TICK_INTERVAL;
 use crate::config::work;
 use crate::message::peer::{List, OperationId};
 use crate::operation::budget::Budget;
 use crate::protocol::page::{self, encode_list};
 use crate::protocol::peer::PeerMessage;
-use crate::server::replication::key_operation::KeyOperation;
 use crate::server::replication::operations::Operations;
-use crate::server::replication::outbox::{Outbox, Waiting};
-use crate::server::replication::own_tasks::OwnTask;
+use crate::server::replication::outbox::Outbox;
 use crate::server::replication::reply_to::{KeptReply, ReplyTo};
 use crate::server::replication::serve::next_message;
 use crate::server::replication::serve_pages::list;
 use crate::server::session::Presence;
 use crate::server::shared::Shared;
 use crate::store::Store;
-use crate::types::{Level, NodeNumber, Timestamp, Version, WallTime};
+use crate::types::{NodeNumber, Timestamp, Version, WallTime};
 
 /// The purpose of a scan.
 enum Purpose {
@@ -39,8 +33,6 @@ enum Purpose {
     Count,
     /// Draw a random key; `turned` if the scan has started again at 0.
     Draw { turned: bool },
-    /// Remove all keys.
-    Flush(Removals),
 }
 
 impl Purpose {
@@ -50,7 +42,6 @@ impl Purpose {
             Self::List(listing) => listing.missing().unwrap_or(work::PAGE_KEYS),
             Self::Count => 0,
             Self::Draw { .. } => work::DRAWN_FROM,
-            Self::Flush(_) => work::PAGE_KEYS,
         }
     }
 }
@@ -114,9 +105,6 @@ impl ClusterScans {
     pub(super) fn link_lost(&mut self, node: NodeNumber) {
         for (slot, task) in &mut self.tasks {
             task.page_in_progress.exclude(node);
-            if let Purpose::Flush(removals) = &mut task.purpose {
-                removals.link_lost();
-            }
             self.ready.push(slot);
         }
     }
@@ -131,15 +119,6 @@ impl ClusterScans {
         let slot = slot as usize;
         let task = self.tasks.get_mut(slot).filter(|task| task.round == round)?;
         Some((slot, task))
-    }
-
-    /// Records the outcome of a removal.
-    fn removed(&mut self, removal: Removal, done: bool, now: Timestamp) {
-        let task = self.tasks.get_mut(removal.slot).filter(|task| task.round == removal.page);
-        if let Some(Task { purpose: Purpose::Flush(removals), .. }) = task {
-            removals.note_outcome(removal.key, done, now);
-            self.ready.push(removal.slot);
-        }
     }
 
     /// Starts a scan.
@@ -162,7 +141,7 @@ impl ClusterScans {
             }
             Scan::Count => (Purpose::Count, 0),
             Scan::Random => (Purpose::Draw { turned: false }, fastrand::u64(..) >> CURSOR_SHIFT),
-            Scan::Flush => (Purpose::Flush(Removals::default()), 0),
+            Scan::Flush => unreachable!("the topology log carries it out"),
         };
         let page_in_progress = PageInProgress::begin(&operations.view, cursor);
         let task = Task {
@@ -202,8 +181,10 @@ impl ClusterScans {
         for &node in task.page_in_progress.expected().iter().filter(|node| **node != own) {
             encode_list(&asks, operations.outbox.staged[usize::from(node.0)].urgent());
         }
-        if shared.cluster.as_ref().is_some_and(|cluster| cluster.latest_epoch() > epoch) {
-            // Other workers may serve other owners already; this one will soon.
+        if shared.cluster.as_ref().is_some_and(|cluster| {
+            cluster.latest_epoch() > epoch || cluster.snapshot().topology.flush.pending.contains(&own)
+        }) {
+            // Other workers may serve other owners already, as this one will soon; or the keys were flushed.
             task.page_in_progress.exclude(own);
         } else if task.page_in_progress.expected().contains(&own) {
             let mut listing = Vec::new();
@@ -260,13 +241,6 @@ impl ClusterScans {
         wall: WallTime,
         budget: &mut Budget,
     ) {
-        operations.outbox.ended.retain(|(task, done)| match task {
-            OwnTask::Remove(removal) => {
-                self.removed(*removal, *done, now);
-                false
-            }
-            OwnTask::Repair(_) => true,
-        });
         let mut ready = std::mem::take(&mut self.ready);
         ready.sort_unstable();
         ready.dedup();
@@ -289,11 +263,8 @@ impl ClusterScans {
         budget: &mut Budget,
     ) {
         let Some(task) = self.tasks.get_mut(slot) else { return };
-        if let Some(next) = task.next {
-            return match task.purpose {
-                Purpose::Flush(_) => self.resume_flushing(operations, shared, slot, next, now),
-                _ => self.resume_listing(operations, shared, slot, now, budget),
-            };
+        if task.next.is_some() {
+            return self.resume_listing(operations, shared, slot, now, budget);
         }
         if task.page_in_progress.is_outdated(&operations.view) {
             let cursor = task.page_in_progress.cursor();
@@ -302,10 +273,7 @@ impl ClusterScans {
         let accept_majority = now > task.asked.after(TICK_INTERVAL);
         let overdue =
             now.nanos_since(task.since) > u64::from(operations.coordinator.timeout_ms()) * 1_000_000;
-        // A flush removes values too that have expired and that no replica has freed.
-        let flushes = matches!(task.purpose, Purpose::Flush(_));
-        let listed = if flushes { ListedKeys::Stored } else { ListedKeys::Live(wall) };
-        match task.page_in_progress.conclude::<Outbox>(&operations.view, accept_majority, listed) {
+        match task.page_in_progress.conclude::<Outbox>(&operations.view, accept_majority, wall) {
             Some(Ok(page)) => self.take_page(operations, shared, slot, &page, now),
             None if !overdue => {}
             Some(Err(TooFew)) if accept_majority && !overdue => {
@@ -319,41 +287,10 @@ impl ClusterScans {
         }
     }
 
-    /// Ends a scan with an error: refused, if nothing was changed.
+    /// Ends a scan with an error.
     fn refuse(&mut self, operations: &mut Operations, slot: usize, reason: ScanEnd) {
         let Some(task) = self.tasks.try_remove(slot) else { return };
-        let unfinished = match &task.purpose {
-            Purpose::Flush(removals) => removals.unfinished(),
-            _ => None,
-        };
-        let error = match unfinished {
-            None => CommandError::ScanEnded(reason),
-            Some((removed, unknown)) => CommandError::FlushedInPart { removed, unknown, reason },
-        };
-        operations.outbox.finish(task.reply_to, error.into());
-    }
-
-    /// Continues with the next page when all keys of this one are removed, and retries failed removals.
-    fn resume_flushing(
-        &mut self,
-        operations: &mut Operations,
-        shared: &Shared,
-        slot: usize,
-        next: u64,
-        now: Timestamp,
-    ) {
-        let Some(Task { purpose: Purpose::Flush(removals), .. }) = self.tasks.get_mut(slot) else {
-            return;
-        };
-        match removals.next(now) {
-            Next::Wait => {}
-            Next::Page if next == 0 => self.finish(operations, slot, Reply::Done),
-            Next::Page => self.turn_page(operations, shared, slot, next, now),
-            Next::Again(places) => self.remove_all(operations, shared, slot, &places, now),
-            Next::GiveUp => {
-                self.refuse(operations, slot, ScanEnd::NotRemoved);
-            }
-        }
+        operations.outbox.finish(task.reply_to, CommandError::ScanEnded(reason).into());
     }
 
     /// Matches the keys of a page, then continues with the next page.
@@ -416,49 +353,7 @@ impl ClusterScans {
                     return self.finish(operations, slot, Reply::Value(drawn));
                 }
             },
-            Purpose::Flush(removals) => {
-                removals.keys.clone_from(&page.keys);
-                task.next = Some(page.next);
-                self.ready.push(slot);
-                let all: Vec<usize> = (0..page.keys.len()).collect();
-                return self.remove_all(operations, shared, slot, &all, now);
-            }
         };
         self.turn_page(operations, shared, slot, next, now);
-    }
-
-    /// Removes the keys at the indexes `places` of a page, as DEL does.
-    fn remove_all(
-        &mut self,
-        operations: &mut Operations,
-        shared: &Shared,
-        slot: usize,
-        places: &[usize],
-        now: Timestamp,
-    ) {
-        let Some(task) = self.tasks.get_mut(slot) else { return };
-        let round = task.round;
-        let Purpose::Flush(removals) = &mut task.purpose else { return };
-        removals.begin(places.len());
-        let keys = std::mem::take(&mut removals.keys);
-        for &place in places {
-            let key = &keys[place];
-            let command = PerKey::Remove.of_key(key, || &[]);
-            let key_operation = KeyOperation::of(&command, Level::Linearizable, task.reply_to.dialect);
-            let (key, key_operation) = key_operation.expect("it is about a key");
-            let hash = shared.store.hash(key);
-            let removal = Removal { slot, page: round, key: place };
-            operations.begin(
-                None,
-                Waiting::Own { task: OwnTask::Remove(removal), begun: now },
-                key,
-                hash,
-                Level::Linearizable,
-                &key_operation,
-            );
-        }
-        if let Some(Task { purpose: Purpose::Flush(removals), .. }) = self.tasks.get_mut(slot) {
-            removals.keys = keys;
-        }
     }
 }

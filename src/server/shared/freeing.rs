@@ -3,7 +3,10 @@
 //! Invariant: memory that other threads free costs a worker time when it collects its heap. So a thread that frees very
 //! much does it in steps, and after each one waits until all workers have collected, or for a bounded time.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use crate::config::purge;
+use crate::store::Garbage;
 
 /// The steps of a node.
 pub(crate) struct Freeing {
@@ -20,6 +23,22 @@ impl Freeing {
     /// The number of the last step.
     pub(crate) fn last(&self) -> u32 {
         self.taken.load(Ordering::Relaxed)
+    }
+
+    /// Frees cleared cells in steps. Each costs the workers time for everything else in their heaps too, so there must
+    /// not be too many.
+    pub(super) fn free(&self, mut garbage: Garbage, stopping: &AtomicBool) {
+        let cells = purge::STEP_CELLS.max(garbage.cells() / purge::STEPS_MAX);
+        let bytes = purge::STEP_BYTES.max(garbage.bytes() / purge::STEPS_MAX);
+        while garbage.free_some(cells, bytes) {
+            let step = self.step();
+            for _ in 0..purge::STEP_PAUSES_MAX {
+                std::thread::park_timeout(purge::STEP_PAUSE);
+                if self.is_followed(step) || stopping.load(Ordering::Relaxed) {
+                    break;
+                }
+            }
+        }
     }
 
     /// Records a step; returns its number.

@@ -23,12 +23,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::Notify;
 
 use crate::config::Limits;
+use crate::config::work::FREED_AT_ONCE_MAX;
 use crate::message::description::Cluster;
 use crate::message::topology::UserTable;
 use crate::server::net::link::LinkBuffers;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::session::password::{NodePassword, WrongPasswords};
-use crate::store::Store;
+use crate::store::{Garbage, Store};
 use crate::tls::CurrentIdentity;
 use crate::types::Timestamp;
 
@@ -76,6 +77,18 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Frees the cells of a cleared store; many of them on a thread of their own, because that takes long.
+    pub(crate) fn free(self: &Arc<Self>, garbage: Garbage) {
+        if garbage.cells() <= FREED_AT_ONCE_MAX {
+            return;
+        }
+        let shared = Arc::clone(self);
+        let free = move || shared.freeing.free(garbage, &shared.stopping);
+        if let Err(error) = std::thread::Builder::new().name("free".into()).spawn(free) {
+            tracing::warn!(%error, "no thread to free memory in: freed in the event loop");
+        }
+    }
+
     /// Number of connections.
     pub(crate) fn connections(&self) -> usize {
         self.loads.iter().map(|load| load.load(Ordering::Relaxed)).sum()

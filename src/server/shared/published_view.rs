@@ -14,6 +14,8 @@ use crate::types::{Epoch, Incarnation, NodeNumber, WallTime};
 pub(crate) struct PublishedView {
     /// The version number of the ownership.
     pub(crate) epoch: Epoch,
+    /// The epoch of the last flush.
+    pub(crate) flushed: Epoch,
     /// The owners of keys; empty before the cluster is open and the log has this process's incarnation.
     pub(crate) ring: Arc<Ring>,
     /// The future owners, during a rebalance.

@@ -133,7 +133,8 @@ impl Saving {
         self.marks.lock().unwrap_or_else(PoisonError::into_inner).0 = Some(mark);
     }
 
-    fn wake(&self) {
+    /// Has the saver look for changes.
+    pub(crate) fn wake(&self) {
         if self.sleeps.swap(false, Ordering::SeqCst) {
             self.saver.get().into_iter().for_each(Thread::unpark);
         }

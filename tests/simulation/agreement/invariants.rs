@@ -105,6 +105,8 @@ pub(crate) fn lost_agreement(world: &World) -> Option<String> {
         | TopologyChange::UseProtocol(_)
         | TopologyChange::Revoke { .. }
         | TopologyChange::RevokeReplica { .. }
+        | TopologyChange::Flush { .. }
+        | TopologyChange::Flushed { .. }
         | TopologyChange::Recover { .. } => false,
         // The setting or user may have been changed again.
         TopologyChange::Set(_) | TopologyChange::SetForced(_) | TopologyChange::Users { .. } => {

@@ -40,7 +40,7 @@ fn some_nodes(random: &mut Rng) -> Vec<NodeNumber> {
 fn some_command(random: &mut Rng) -> TopologyChange {
     let (node, incarnation) = (some_node(random), Incarnation(random.u32(..6)));
     let (latest, since, epoch) = (WallTime(near(random, 1)), Epoch(near(random, 3)), Epoch(near(random, 3)));
-    match random.u8(..11) {
+    match random.u8(..14) {
         0 => TopologyChange::Recovered { node, incarnation, epoch, latest, complete: random.bool() },
         1 => TopologyChange::Transferred { node, incarnation, since, epoch, latest },
         2 => TopologyChange::Remove { node },
@@ -54,6 +54,8 @@ fn some_command(random: &mut Rng) -> TopologyChange {
         8 => TopologyChange::PauseRebalances(random.bool()),
         7 => TopologyChange::Recover { node, incarnation, epoch },
         9 => TopologyChange::RevokeReplica { node, epoch },
+        10 => TopologyChange::Flush { node, incarnation, requested_at: Timestamp(near(random, 3)) },
+        11 => TopologyChange::Flushed { node, incarnation, epoch },
         6 => {
             let rules = random.bool().then(|| UserRules("on".into()));
             let change = UserChange { name: random.u8(..3).to_string(), rules };

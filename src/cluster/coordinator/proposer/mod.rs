@@ -219,6 +219,13 @@ impl Proposers {
         }
     }
 
+    /// Ends what must not continue after a flush.
+    pub(super) fn end_before_flush<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        for slot in self.slots() {
+            self.with(slot, env, Proposer::end_before_flush);
+        }
+    }
+
     /// Starts over in a new epoch.
     pub(super) fn start_over<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         self.promised_ballots.clear();

@@ -378,6 +378,18 @@ impl Proposer {
         self.resume(env);
     }
 
+    /// Ends changes that replicas may have accepted: the empty replicas would suggest that they had no effect. Late
+    /// answers must not lead to the last value being sent again.
+    pub(super) fn end_before_flush<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        if !self.is_idle() && !self.attempts.is_empty() {
+            self.give_up(env);
+        }
+        if self.is_idle() {
+            self.round = Round::default();
+            self.resume(env);
+        }
+    }
+
     /// Starts over: the replicas may have changed, so earlier promises and acceptances no longer count.
     pub(super) fn start_over<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         self.move_to_epoch(env);

@@ -239,9 +239,12 @@ impl Topology {
         let (incarnation, epoch) = match command {
             TopologyChange::Recovered { incarnation, epoch, .. }
             | TopologyChange::Transferred { incarnation, epoch, .. }
+            | TopologyChange::Flushed { incarnation, epoch, .. }
             | TopologyChange::Recover { incarnation, epoch, .. } => (*incarnation, *epoch),
             TopologyChange::RevokeReplica { epoch, .. } => (Incarnation(0), *epoch),
-            TopologyChange::BoundStreamed { incarnation, .. } => (*incarnation, self.epoch),
+            TopologyChange::BoundStreamed { incarnation, .. } | TopologyChange::Flush { incarnation, .. } => {
+                (*incarnation, self.epoch)
+            }
             _ => return false,
         };
         incarnation >= self.next_incarnation || epoch > self.epoch

@@ -4,6 +4,7 @@ mod ring_changes;
 
 use super::*;
 use crate::config::topology::USERS_BYTES_MAX;
+use crate::config::topology::VALUE_BYTES_MAX_BOUNDS;
 use crate::message::topology::UserRules;
 use crate::types::{ProcessId, Stamp};
 use std::collections::BTreeSet;

@@ -1,0 +1,61 @@
+//! The encoding of a topology in each version of the protocol.
+//!
+//! Invariant: a topology begins with the fields of version 12. Later fields follow only if its `protocol` has them, so
+//! the former release reads and writes the same bytes until the version is raised. When no release speaks version 12
+//! any more, only the order of the fields remains of this.
+
+use std::fmt;
+
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::{Flush, ProtocolVersions, Topology};
+
+/// The fields of version 12. The functions that `with` names are the derived ones, which skip the others.
+#[derive(Serialize)]
+struct Written<'t>(#[serde(with = "Topology")] &'t Topology);
+
+/// See [`Written`].
+#[derive(Deserialize)]
+struct Read(#[serde(with = "Topology")] Topology);
+
+/// The fields that version 13 adds.
+#[derive(Serialize, Deserialize)]
+struct Added {
+    flush: Box<Flush>,
+}
+
+impl Serialize for Topology {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.protocol < ProtocolVersions::V13 {
+            return (Written(self),).serialize(serializer);
+        }
+        (Written(self), Added { flush: self.flush.clone() }).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Topology {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_tuple(2, Parts)
+    }
+}
+
+/// Reads the parts that a topology has.
+struct Parts;
+
+impl<'de> Visitor<'de> for Parts {
+    type Value = Topology;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a topology")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Topology, A::Error> {
+        let Read(mut topology) = parts.next_element()?.ok_or_else(|| Error::invalid_length(0, &self))?;
+        if topology.protocol >= ProtocolVersions::V13 {
+            let added: Added = parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?;
+            topology.flush = added.flush;
+        }
+        Ok(topology)
+    }
+}

@@ -1,0 +1,55 @@
+//! This node's part in a flush: it empties its store, and reports that to the topology log.
+//!
+//! Invariant: the store is emptied while no worker serves it, and the report waits until no restart can undo that.
+
+use std::time::Duration;
+
+use crate::config::control::FLUSH_PAUSE;
+use crate::message::topology::TopologyChange;
+use crate::server::control::asking::Wanted;
+use crate::server::control::core::Core;
+use crate::types::{Epoch, Timestamp};
+
+/// The progress.
+#[derive(Default)]
+pub(super) struct Flushing {
+    /// The flush for which the store was last emptied, and the group of changes that has that.
+    emptied: Epoch,
+    group: u64,
+    /// The epoch of the last report; it is repeated in each.
+    reported: Epoch,
+}
+
+impl Flushing {
+    fn is_due(&self, core: &Core) -> bool {
+        let topology = core.log.topology();
+        core.admitted
+            && topology.flush.pending.contains(&core.metadata.number)
+            && self.reported != topology.epoch
+    }
+
+    /// How long there is nothing to do, if known.
+    pub(super) fn idle_for(&self, core: &Core) -> Option<Duration> {
+        self.is_due(core).then_some(FLUSH_PAUSE)
+    }
+
+    /// Takes the next step, if this node is pending.
+    pub(super) fn attend(&mut self, core: &Core, wanted: &mut Wanted, now: Timestamp) {
+        let (node, topology, store) = (core.metadata.number, core.log.topology(), &core.shared.store);
+        if !self.is_due(core) || core.changed || core.cluster.adopted() < topology.epoch {
+            return;
+        }
+        let epoch = topology.flush.epoch;
+        if self.emptied != epoch {
+            let garbage = store.clear_replica(core.cluster.wanted_clock_bound());
+            tracing::info!(epoch = epoch.0, cells = garbage.cells(), "removed all keys for FLUSHALL");
+            (self.emptied, self.group) = (epoch, store.journal().last());
+            core.shared.saving.wake();
+            core.shared.free(garbage);
+        }
+        if let Some(own) = topology.nodes.get(&node).filter(|_| store.journal().saved() >= self.group) {
+            self.reported = topology.epoch;
+            wanted.add_own(now, TopologyChange::Flushed { node, incarnation: own.incarnation, epoch });
+        }
+    }
+}
