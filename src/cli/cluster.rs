@@ -142,10 +142,21 @@ Examples:
         #[command(flatten)]
         target: Target,
     },
+    /// Puts a node into another zone, and moves keys so that their replicas are in different zones.
+    #[command(after_help = "Example:\n  annulus cluster zone n3 rack-2")]
+    Zone {
+        /// Name of the node.
+        node: String,
+        /// Name of its new zone.
+        zone: String,
+        /// Which node to ask.
+        #[command(flatten)]
+        target: Target,
+    },
     /// Shows what a change would do, and changes nothing.
     #[command(after_help = "Example:\n  annulus cluster plan leave n3")]
     Plan {
-        /// The change: `leave NODE…`, `remove NODE…`, `weight NODE VIRTUAL-NODES` or `replicas COUNT`.
+        /// The change: `leave NODE…`, `remove NODE…`, `weight NODE VIRTUAL-NODES`, `zone NODE ZONE` or `replicas COUNT`.
         #[arg(required = true, num_args = 2..)]
         change: Vec<String>,
         /// Which node to ask.
@@ -237,6 +248,9 @@ impl ClusterCommand {
             Self::Weight { node, virtual_nodes, target } => {
                 let words = ["WEIGHT", node, &virtual_nodes.to_string()];
                 changes::start(target, &words, &format!("then {node} has {virtual_nodes} virtual nodes"))
+            }
+            Self::Zone { node, zone, target } => {
+                changes::start(target, &["ZONE", node, zone], &format!("then {node} is in {zone}"))
             }
             Self::Plan { change, target } => changes::plan(target, change),
             Self::Pause { target } => changes::control(target, "PAUSE", "rebalances are paused"),

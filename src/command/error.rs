@@ -198,8 +198,8 @@ pub(crate) enum CommandError {
     #[error("ERR syntax: CLUSTER RECOVER ACCEPT-LOSS CONFIRM-STOPPED node [node ...]")]
     RecoverSyntax,
     #[error(
-        "ERR syntax: CLUSTER [PLAN] LEAVE node [node ...] | REMOVE node [node ...] | WEIGHT node virtual-nodes; \
-         CLUSTER PLAN REPLICAS count"
+        "ERR syntax: CLUSTER [PLAN] LEAVE node [node ...] | REMOVE node [node ...] | WEIGHT node virtual-nodes | \
+         ZONE node zone; CLUSTER PLAN REPLICAS count"
     )]
     RingSyntax,
     #[error("ERR nothing was cancelled: no keys move")]

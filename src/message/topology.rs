@@ -153,6 +153,9 @@ pub struct RingMembers {
     pub owners: BTreeMap<NodeNumber, u16>,
     /// Number of replicas of each key, if there are enough nodes.
     pub replicas_per_key: u8,
+    /// A node that is in another zone than at present. Since version 13; only [`TopologyChange::ChangeZone`] sets it.
+    #[serde(skip)]
+    pub other_zone: Option<(NodeNumber, Zone)>,
 }
 
 /// A rebalance: keys move from their present owners to their future owners.
@@ -413,6 +416,15 @@ pub enum TopologyChange {
         /// The epoch of the flush.
         epoch: Epoch,
     },
+    /// Starts a rebalance after which an owner is in another zone.
+    ChangeZone {
+        /// The epoch whose ring it changes.
+        epoch: Epoch,
+        /// The node.
+        node: NodeNumber,
+        /// Its new zone.
+        zone: Name,
+    },
 }
 
 impl TopologyChange {
@@ -420,7 +432,7 @@ impl TopologyChange {
     #[must_use]
     pub const fn protocol(&self) -> u8 {
         match self {
-            Self::Flush { .. } | Self::Flushed { .. } => ProtocolVersions::V13,
+            Self::Flush { .. } | Self::Flushed { .. } | Self::ChangeZone { .. } => ProtocolVersions::V13,
             _ => 0,
         }
     }

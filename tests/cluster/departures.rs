@@ -62,6 +62,12 @@ fn nodes_leave_are_removed_and_get_other_weights_while_no_request_fails() {
     let asked = std::thread::scope(|scope| {
         let stops = StopOnDrop(&stop);
         let client = scope.spawn(|| ask_once_each(&cluster, stays, &stop));
+        // The only node of a zone has a replica of every key.
+        done(&["zone", &name(weighed), "other"]);
+        wait_until("it is in another zone", || {
+            known(&cluster, stays).nodes.iter().any(|node| node.zone == "other")
+        });
+        assert!(cluster.resp(weighed).info("cells") >= KEYS as u64);
         let said = done(&["plan", "leave", &name(leader)]);
         assert!(
             said.contains(&format!("{} would receive", name(stays)))

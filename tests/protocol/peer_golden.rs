@@ -392,7 +392,7 @@ fn parts_of_long_messages() {
 #[test]
 fn movements() {
     let node = NodeNumber(3);
-    let next = RingMembers { owners: [(node, 64)].into(), replicas_per_key: 3 };
+    let next = RingMembers { owners: [(node, 64)].into(), replicas_per_key: 3, other_zone: None };
     change_is(
         TopologyChange::Rebalance { epoch: Epoch(7), next },
         "0E 00 00 00 42 00 00 00 00 00 00 00 04 07 01 03 40 03",

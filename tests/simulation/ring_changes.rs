@@ -80,7 +80,14 @@ impl World {
             return;
         }
         let next = changed(topology, number, self.faults[fault]);
-        let command = next.map(|next| TopologyChange::Rebalance { epoch: topology.epoch, next });
+        // A node that is alone in its zone has the greatest weight of all.
+        let (epoch, by_zone) = (topology.epoch, kind == Kind::Weight && self.faults[fault].measure % 3 == 0);
+        let command = next.map(|next| match by_zone {
+            true => {
+                TopologyChange::ChangeZone { epoch, node: number, zone: "other".parse().expect("a name") }
+            }
+            false => TopologyChange::Rebalance { epoch, next },
+        });
         if command.is_some_and(|command| self.retry(other, &command)) {
             self.count.ring_changes += 1;
         } else {

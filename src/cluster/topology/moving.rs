@@ -26,6 +26,9 @@ impl TopologyLog {
             TopologyChange::Rebalance { next, .. } if topology.judge(command).is_ok() => {
                 topology.denies_move(next, &self.dead)
             }
+            TopologyChange::ChangeZone { node, zone, .. } if topology.judge(command).is_ok() => {
+                topology.denies_move(&topology.members_with_zone(*node, zone), &self.dead)
+            }
             TopologyChange::Revoke { nodes } => nodes.iter().find_map(alive),
             TopologyChange::RevokeReplica { node, epoch } => {
                 alive(node).or_else(|| topology.judge_replica(*node, *epoch, &self.dead).err())

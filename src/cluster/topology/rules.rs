@@ -10,17 +10,18 @@ mod plan;
 mod revoking;
 mod settings;
 mod users;
+mod zones;
 
 use crate::cluster::ring::{Member, Ring};
 use crate::cluster::topology::validate::is_time_of_a_stamp;
 use crate::cluster::topology::{RaftEffect, RaftEffects};
 use crate::config::REPLICAS_MAX;
-use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX, ZONES_MAX};
+use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use crate::message::topology::{
     Denial, JoinRequest, Loss, Name, Node, NodeState, ProtocolVersions, RingMembers, Setting, Settings,
     Topology, TopologyChange, UserChange, UserTable,
 };
-use crate::types::{ClusterId, Epoch, INCARNATIONS_MAX, Incarnation, NodeNumber, WallTime, Zone};
+use crate::types::{ClusterId, Epoch, INCARNATIONS_MAX, Incarnation, NodeNumber, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 
@@ -103,6 +104,11 @@ impl Topology {
             TopologyChange::Remove { node } => _ = self.nodes.remove(node),
             TopologyChange::Rebalance { next, .. } if self.moves_to(next) => {}
             TopologyChange::Rebalance { next, .. } => self.begin_move::<O>(next),
+            TopologyChange::ChangeZone { .. } if self.has(command) => {}
+            TopologyChange::ChangeZone { node, zone, .. } => {
+                self.zone(zone);
+                self.begin_move::<O>(&self.members_with_zone(*node, zone));
+            }
             TopologyChange::Transferred { node, latest, .. } => self.transferred(*node, *latest),
             TopologyChange::CancelRebalance { keeps_out, .. } => {
                 self.call_off::<O>(if *keeps_out { NodeState::Cancelled } else { NodeState::Unassigned });
@@ -172,7 +178,10 @@ impl Topology {
                 Some(present) if !present.state.is_idle() => Err(Denial::OwnsRanges(*node)),
                 _ => Ok(()),
             },
-            TopologyChange::Rebalance { next, .. } if self.moves_to(next) => Ok(()),
+            TopologyChange::Rebalance { .. } | TopologyChange::ChangeZone { .. } if self.has(command) => {
+                Ok(())
+            }
+            TopologyChange::ChangeZone { epoch, node, zone } => self.judge_other_zone(*epoch, *node, zone),
             TopologyChange::Rebalance { epoch, next } => self.judge_move(*epoch, next),
             TopologyChange::Transferred { node, incarnation, since, epoch, .. } => {
                 self.judge_filled(*node, *incarnation, *since, *epoch)
@@ -223,6 +232,9 @@ impl Topology {
             }
             TopologyChange::Remove { node } => !self.nodes.contains_key(node),
             TopologyChange::Rebalance { next, .. } => self.moves_to(next),
+            TopologyChange::ChangeZone { node, zone, .. } => {
+                self.moves_to(&self.members_with_zone(*node, zone))
+            }
             TopologyChange::Transferred { node, since, .. } => {
                 let moves = self.rebalance.as_ref().filter(|rebalance| rebalance.since == *since);
                 moves.is_none_or(|rebalance| !rebalance.pending.contains(node))
@@ -281,12 +293,7 @@ impl Topology {
             (None, None) if self.nodes.len() >= usize::from(NODES_MAX) => {
                 Err(Denial::TooManyNodes(NODES_MAX))
             }
-            (None, None) if self.zones.len() >= ZONES_MAX && !self.zones.contains(&join_request.zone) => {
-                let text =
-                    format!("a cluster remembers {ZONES_MAX} zones, and has had so many: use one of them");
-                Err(Denial::OutOfBounds(text))
-            }
-            (None, None) => Ok(()),
+            (None, None) => self.judge_zone(&join_request.zone),
         }
     }
 
@@ -368,14 +375,6 @@ impl Topology {
         let number = self.next_node;
         self.next_node.0 += 1;
         number
-    }
-
-    fn zone(&mut self, name: &Name) -> Zone {
-        let place = self.zones.iter().position(|zone| zone == name).unwrap_or_else(|| {
-            self.zones.push(name.clone());
-            self.zones.len() - 1
-        });
-        Zone(u16::try_from(place).expect("the number of zones is bounded"))
     }
 
     /// Opens the cluster when it has enough nodes.
@@ -463,6 +462,8 @@ impl Topology {
     pub fn ring_of(&self, members: &RingMembers) -> Ring {
         let member = |(&number, &virtual_nodes): (&NodeNumber, &u16)| {
             let Node { token_owner, zone, .. } = *self.nodes.get(&number)?;
+            let zone =
+                members.other_zone.filter(|(node, _)| *node == number).map_or(zone, |(_, other)| other);
             Some(Member { node: number, token_owner, zone, virtual_nodes })
         };
         let present: Vec<Member> = members.owners.iter().filter_map(member).collect();

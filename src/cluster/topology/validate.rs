@@ -218,6 +218,7 @@ impl Topology {
             && (1..=REPLICAS_MAX).contains(&usize::from(rebalance.next.replicas_per_key))
             && rebalance.next.owners.keys().all(|node| self.nodes.contains_key(node))
             && rebalance.next.owners.values().all(|count| (1..=VIRTUAL_NODES_MAX).contains(count))
+            && rebalance.next.other_zone.is_none_or(|(_, zone)| usize::from(zone.0) < self.zones.len())
             && rebalance.pending.len() <= usize::from(NODES_MAX)
             && rebalance.pending.iter().all(|node| node.0 > 0 && *node < self.next_node)
     }

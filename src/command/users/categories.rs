@@ -153,7 +153,11 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
         ],
     ),
     // Annulus's own.
-    ("cluster", OPERATOR, &["cancel", "leave", "pause", "plan", "recover", "remove", "resume", "weight"]),
+    (
+        "cluster",
+        OPERATOR,
+        &["cancel", "leave", "pause", "plan", "recover", "remove", "resume", "weight", "zone"],
+    ),
     ("command", SESSION, &["count", "docs", "getkeys", "getkeysandflags", "help", "info", "list"]),
     ("config", PLAIN, &["help"]),
     ("config", OPERATOR, &["get", "resetstat", "rewrite", "set"]),

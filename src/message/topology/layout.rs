@@ -10,6 +10,7 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Flush, ProtocolVersions, Topology};
+use crate::types::{NodeNumber, Zone};
 
 /// The fields of version 12. The functions that `with` names are the derived ones, which skip the others.
 #[derive(Serialize)]
@@ -23,6 +24,7 @@ struct Read(#[serde(with = "Topology")] Topology);
 #[derive(Serialize, Deserialize)]
 struct Added {
     flush: Box<Flush>,
+    other_zone: Option<(NodeNumber, Zone)>,
 }
 
 impl Serialize for Topology {
@@ -30,7 +32,8 @@ impl Serialize for Topology {
         if self.protocol < ProtocolVersions::V13 {
             return (Written(self),).serialize(serializer);
         }
-        (Written(self), Added { flush: self.flush.clone() }).serialize(serializer)
+        let other_zone = self.rebalance.as_ref().and_then(|rebalance| rebalance.next.other_zone);
+        (Written(self), Added { flush: self.flush.clone(), other_zone }).serialize(serializer)
     }
 }
 
@@ -55,6 +58,7 @@ impl<'de> Visitor<'de> for Parts {
         if topology.protocol >= ProtocolVersions::V13 {
             let added: Added = parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?;
             topology.flush = added.flush;
+            topology.rebalance.iter_mut().for_each(|rebalance| rebalance.next.other_zone = added.other_zone);
         }
         Ok(topology)
     }

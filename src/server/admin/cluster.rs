@@ -30,7 +30,7 @@ const HELP: &[&str] = &[
     "    Return the nodes, with their addresses, health and slots.",
     "PAUSE",
     "    Pause rebalances: none starts, and the present one makes no progress.",
-    "PLAN LEAVE|REMOVE|WEIGHT|REPLICAS <arg> [<arg> ...]",
+    "PLAN LEAVE|REMOVE|WEIGHT|ZONE|REPLICAS <arg> [<arg> ...]",
     "    Return what the change would do, as JSON; nothing is changed.",
     "RECOVER ACCEPT-LOSS CONFIRM-STOPPED <node> [<node> ...]",
     "    Give up what only these dead nodes have, so that those that lost their data need not wait for them. Their",
@@ -46,6 +46,8 @@ const HELP: &[&str] = &[
     "    Return the same in another form.",
     "WEIGHT <node> <virtual-nodes>",
     "    Change the number of virtual nodes of a node, and so its share of the keys.",
+    "ZONE <node> <zone>",
+    "    Put a node into another zone, and move keys so that their replicas are in different zones.",
     "HELP",
     "    Prints this help.",
 ];
@@ -85,6 +87,7 @@ const CLUSTER: Subcommands<Asked> = Subcommands::new(
         ("shards", 2..=2, Asked::Shards),
         ("slots", 2..=2, Asked::Slots),
         ("weight", ANY, Asked::Change),
+        ("zone", ANY, Asked::Change),
     ],
 );
 

@@ -21,7 +21,7 @@ fn parse(arguments: &Arguments<'_>, first: usize) -> Result<RingChange, CommandE
         let word = arguments.get(place).ok_or(CommandError::RingSyntax)?;
         std::str::from_utf8(word).map(str::to_owned).map_err(|_| CommandError::RingSyntax)
     };
-    fn number<T: std::str::FromStr>(text: &str) -> Result<T, CommandError> {
+    fn parsed<T: std::str::FromStr>(text: &str) -> Result<T, CommandError> {
         text.parse().map_err(|_| CommandError::RingSyntax)
     }
     let names = || (first + 1..arguments.len()).map(text).collect::<Result<Vec<String>, _>>();
@@ -29,8 +29,9 @@ fn parse(arguments: &Arguments<'_>, first: usize) -> Result<RingChange, CommandE
     match (text(first)?.to_ascii_lowercase().as_str(), words) {
         ("leave", 2..) => Ok(RingChange::Leave(names()?)),
         ("remove", 2..) => Ok(RingChange::Remove(names()?)),
-        ("weight", 3) => Ok(RingChange::Weight(text(first + 1)?, number(&text(first + 2)?)?)),
-        ("replicas", 2) => Ok(RingChange::Replicas(number(&text(first + 1)?)?)),
+        ("weight", 3) => Ok(RingChange::Weight(text(first + 1)?, parsed(&text(first + 2)?)?)),
+        ("zone", 3) => Ok(RingChange::Zone(text(first + 1)?, parsed(&text(first + 2)?)?)),
+        ("replicas", 2) => Ok(RingChange::Replicas(parsed(&text(first + 1)?)?)),
         _ => Err(CommandError::RingSyntax),
     }
 }
@@ -43,7 +44,7 @@ fn known(context: &Context<'_>) -> Result<(Topology, BTreeSet<NodeNumber>), Comm
     Ok((snapshot.topology.clone(), dead.map(|(&number, _)| number).collect()))
 }
 
-/// CLUSTER LEAVE, REMOVE and WEIGHT.
+/// CLUSTER LEAVE, REMOVE, WEIGHT and ZONE.
 pub(super) fn change(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let change = parse(arguments, 1)?;
     let (topology, dead) = known(context)?;
@@ -59,6 +60,7 @@ pub(super) fn plan(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
     let command = topology.command_for(&change, &dead).map_err(CommandError::Denied)?;
     let next = match command {
         TopologyChange::Rebalance { next, .. } => next,
+        TopologyChange::ChangeZone { node, zone, .. } => topology.members_with_zone(node, &zone),
         _ => topology.members(),
     };
     let plan = serde_json::to_string(&topology.plan(&next, &dead)).expect("names and numbers are valid JSON");

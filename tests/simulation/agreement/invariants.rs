@@ -107,6 +107,7 @@ pub(crate) fn lost_agreement(world: &World) -> Option<String> {
         | TopologyChange::RevokeReplica { .. }
         | TopologyChange::Flush { .. }
         | TopologyChange::Flushed { .. }
+        | TopologyChange::ChangeZone { .. }
         | TopologyChange::Recover { .. } => false,
         // The setting or user may have been changed again.
         TopologyChange::Set(_) | TopologyChange::SetForced(_) | TopologyChange::Users { .. } => {

@@ -46,7 +46,7 @@ fn some_command(random: &mut Rng) -> TopologyChange {
         2 => TopologyChange::Remove { node },
         3 => {
             let owners = some_nodes(random).into_iter().map(|node| (node, random.u16(..20))).collect();
-            let next = RingMembers { owners, replicas_per_key: random.u8(..) };
+            let next = RingMembers { owners, replicas_per_key: random.u8(..), other_zone: None };
             TopologyChange::Rebalance { epoch, next }
         }
         4 => TopologyChange::Revoke { nodes: some_nodes(random).into_iter().collect() },
@@ -56,6 +56,7 @@ fn some_command(random: &mut Rng) -> TopologyChange {
         9 => TopologyChange::RevokeReplica { node, epoch },
         10 => TopologyChange::Flush { node, incarnation, requested_at: Timestamp(near(random, 3)) },
         11 => TopologyChange::Flushed { node, incarnation, epoch },
+        12 => TopologyChange::ChangeZone { epoch, node, zone: "other".parse().expect("a name") },
         6 => {
             let rules = random.bool().then(|| UserRules("on".into()));
             let change = UserChange { name: random.u8(..3).to_string(), rules };

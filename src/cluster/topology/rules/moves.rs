@@ -31,6 +31,7 @@ impl Topology {
         RingMembers {
             owners: owners.map(|(&number, node)| (number, node.virtual_nodes)).collect(),
             replicas_per_key: self.replicas_per_key,
+            other_zone: None,
         }
     }
 
@@ -273,7 +274,10 @@ impl Topology {
             return;
         };
         self.epoch.0 += 1;
-        let RingMembers { owners, replicas_per_key } = *rebalance.next;
+        let RingMembers { owners, replicas_per_key, other_zone } = *rebalance.next;
+        if let Some((number, zone)) = other_zone {
+            self.nodes.entry(number).and_modify(|node| node.zone = zone);
+        }
         self.replicas_per_key = replicas_per_key;
         self.nodes.retain(|number, node| !node.state.owns() || owners.contains_key(number));
         for (number, virtual_nodes) in owners {
@@ -346,6 +350,10 @@ impl Topology {
         before.iter().for_each(|before| _ = rebalance.pending.remove(before));
         if let Some(virtual_nodes) = before.and_then(|before| rebalance.next.owners.remove(&before)) {
             rebalance.next.owners.insert(now, virtual_nodes);
+        }
+        if let Some((node, _)) = rebalance.next.other_zone.as_mut().filter(|(node, _)| Some(*node) == before)
+        {
+            *node = now;
         }
         self.await_if_lacking::<O>(now);
         self.end_move_if_due();

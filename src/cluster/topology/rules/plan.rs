@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cluster::ring::{lacks, share};
 use crate::cluster::topology::rules::{judge_replicas, judge_virtual_nodes};
 use crate::message::description::RingPlan;
-use crate::message::topology::{Denial, Node, RingMembers, Topology, TopologyChange};
+use crate::message::topology::{Denial, Name, Node, RingMembers, Topology, TopologyChange};
 use crate::types::NodeNumber;
 
 /// A change of the ring.
@@ -20,6 +20,8 @@ pub(crate) enum RingChange {
     Remove(Vec<String>),
     /// A node gets another number of virtual nodes, and so another share of the keys.
     Weight(String, u16),
+    /// A node is in another zone.
+    Zone(String, Name),
     /// Each key gets another number of replicas.
     Replicas(u8),
 }
@@ -62,6 +64,10 @@ impl Topology {
                     return Err(Denial::NothingToRecover(number));
                 }
                 next.owners.insert(number, *virtual_nodes);
+            }
+            RingChange::Zone(name, zone) => {
+                let (node, zone) = (self.known(name)?.0, zone.clone());
+                return Ok(TopologyChange::ChangeZone { epoch: self.epoch, node, zone });
             }
             RingChange::Replicas(replicas) => {
                 judge_replicas(*replicas)?;
