@@ -14,6 +14,7 @@ pub mod link;
 pub mod local;
 mod memory;
 pub mod metrics;
+pub mod streaming;
 pub mod topology;
 pub mod turn;
 pub mod users;

@@ -11,6 +11,9 @@
 //! too, a recovering node takes what all of those have. Anything else is lost, and the topology log counts it. A node
 //! that gets new keys waits instead until the others have recovered, except for those that leave and whose data an
 //! operator has given up.
+//!
+//! A request has digests of what the node holds, and the source leaves that out. Sources take turns, the one that is
+//! furthest behind first: so it finds what the others have sent, and a cell on which they agree is sent once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +22,7 @@ use std::time::Duration;
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::ring::Ring;
 use crate::cluster::view::RoutingView;
+use crate::config::streaming::TURNS_PER_TIMEOUT;
 use crate::message::peer::{Fetch, OperationId};
 use crate::types::{Epoch, NodeNumber, Timestamp, Token, WallTime};
 /// The progress of a source.
@@ -30,6 +34,13 @@ struct Source {
     asked: Option<(u32, Timestamp)>,
     /// No page is requested before this time, to spare clients.
     rests_until: Timestamp,
+}
+
+impl Source {
+    /// When it may be asked next.
+    fn due_at(&self, page_timeout: Duration) -> Timestamp {
+        self.asked.map_or(self.rests_until, |(_, at)| at.after(page_timeout))
+    }
 }
 
 /// The result of a page after its cells were merged.
@@ -52,6 +63,8 @@ pub struct Recovery {
     rings: Option<(Arc<Ring>, Option<Arc<Ring>>)>,
     sources: BTreeMap<NodeNumber, Source>,
     rounds: u32,
+    /// When the next source has its turn.
+    turn_at: Timestamp,
     /// The latest time of any version that a source has stored or promised.
     latest: WallTime,
     /// The node has reported for these rings that it is complete.
@@ -69,16 +82,19 @@ impl Recovery {
             rings: None,
             sources: BTreeMap::new(),
             rounds: 0,
+            turn_at: Timestamp::default(),
             latest: WallTime(0),
             closed: false,
             page_timeout,
         }
     }
 
-    /// Requests the next page of every source that is reachable and has none outstanding.
+    /// Requests the next page of the sources that are reachable, have none outstanding and have their turn.
     pub fn resume(&mut self, now: Timestamp, view: &RoutingView, mut ask: impl FnMut(NodeNumber, Fetch)) {
         if self.others.0 != view.epoch {
             self.others = (view.epoch, others(view));
+            // A late page for an earlier recovery of this process must not be taken for a requested one.
+            self.rounds = (view.epoch.0 as u32).reverse_bits();
             let rings = Some((Arc::clone(&view.ring), view.next_ring.clone()));
             if self.rings != rings {
                 // A source that had delivered everything may have more for the new rings.
@@ -94,25 +110,29 @@ impl Recovery {
         if self.closed {
             return;
         }
-        for &node in &self.others.1 {
-            if !view.is_reachable(node) || !view.in_quorum(node) {
-                continue;
-            }
+        let mut due = Vec::new();
+        for &node in self.others.1.iter().filter(|&&node| view.is_reachable(node) && view.in_quorum(node)) {
             let source = self.sources.entry(node).or_insert(Source {
                 next: Some(Token(0)),
                 asked: None,
                 rests_until: now,
             });
-            let Some(from) = source.next else { continue };
-            if now < source.rests_until
-                || source.asked.is_some_and(|(_, at)| now < at.after(self.page_timeout))
-            {
-                continue;
+            due.extend(
+                source.next.filter(|_| now >= source.due_at(self.page_timeout)).map(|from| (from, node)),
+            );
+        }
+        if view.streams_differences {
+            due.sort_unstable();
+        }
+        for (from, node) in due {
+            let Some(source) = self.sources.get_mut(&node).filter(|_| now >= self.turn_at) else { break };
+            // The others do not wait for a source that has left a request unanswered.
+            if view.streams_differences && source.asked.is_none() {
+                self.turn_at = now.after(self.page_timeout / TURNS_PER_TIMEOUT);
             }
             self.rounds = self.rounds.wrapping_add(1);
             source.asked = Some((self.rounds, now));
-            let operation = page_of(node, self.rounds);
-            ask(node, Fetch { operation, epoch: view.epoch, from });
+            ask(node, Fetch { operation: page_of(node, self.rounds), epoch: view.epoch, from });
         }
         assert_invariants(self.first_violation(view));
     }
@@ -140,6 +160,9 @@ impl Recovery {
         if source.asked.is_some_and(|(round, _)| operation == page_of(from, round)) {
             self.latest = self.latest.max(latest);
             *source = Source { next, asked: None, rests_until: next_at };
+            if operation == page_of(from, self.rounds) {
+                self.turn_at = self.turn_at.min(next_at);
+            }
         }
     }
 
@@ -176,12 +199,8 @@ impl Recovery {
     /// When [`resume`](Self::resume) must be called next, because of a timeout or the end of a pause.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Timestamp> {
-        let waits = |source: &Source| match source.asked {
-            Some((_, at)) => at.after(self.page_timeout),
-            None => source.rests_until,
-        };
         let open = self.sources.values().filter(|source| source.next.is_some() && !self.closed);
-        open.map(waits).min()
+        open.map(|source| source.due_at(self.page_timeout).max(self.turn_at)).min()
     }
 
     /// The progress from 0 to 1. Each source delivers its ranges in the order of the ring.
@@ -299,6 +318,33 @@ mod tests {
         let last = recovery.rounds;
         page(&mut recovery, 60, 3, page_of(NodeNumber(3), last), None);
         assert!(recovery.is_recovered(&view));
+    }
+
+    #[test]
+    fn sources_take_turns_and_a_silent_one_delays_the_others_once() {
+        let (mut view, mut recovery) = (view(3, &[1]), Recovery::new(Duration::from_nanos(100)));
+        view.streams_differences = true;
+        let mut asked_at = |now, next: Option<u64>| {
+            let asked = ask(&mut recovery, now, &view);
+            if let (Some((node, fetch)), Some(next)) = (asked.last(), next) {
+                page(&mut recovery, now, *node, fetch.operation, Some(Token(next)));
+            }
+            asked.iter().map(|(node, _)| *node).collect::<Vec<_>>()
+        };
+        assert_eq!([asked_at(0, Some(9)), asked_at(10, Some(5)), asked_at(20, None)], [[2], [3], [3]]);
+        assert!(asked_at(30, None).is_empty());
+        assert_eq!([asked_at(45, Some(20)), asked_at(55, Some(30))], [[2], [2]]);
+        assert_eq!(asked_at(120, None), [3, 2]);
+    }
+
+    #[test]
+    fn a_page_for_an_earlier_recovery_is_not_awaited() {
+        let mut view = view(3, &[1]);
+        let [mut earlier, mut later] = [(); 2].map(|()| Recovery::new(Duration::from_nanos(100)));
+        let (node, late) = ask(&mut earlier, 0, &view)[0];
+        view.epoch.0 += 1;
+        ask(&mut later, 0, &view);
+        assert!(!later.awaits(NodeNumber(node), late.operation));
     }
 
     #[test]

@@ -67,6 +67,8 @@ pub enum SeededBug {
     ServedBeforeFlushed,
     /// A flush is acknowledged as soon as the log has it.
     FlushAnsweredEarly,
+    /// A source leaves out every span of which the receiver holds any cells.
+    HeldNotCompared,
     /// An attempt counts as refused for good as soon as one replica refuses it for good.
     RefusalOfOneSuffices,
     /// A replica that refuses a later copy of an acceptance counts as one that refused the first.

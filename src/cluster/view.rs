@@ -19,6 +19,8 @@ pub struct RoutingView {
     pub ring: Arc<Ring>,
     /// The future owners, during a rebalance.
     pub next_ring: Option<Arc<Ring>>,
+    /// Whether pages leave out what their receiver holds; not before all nodes are upgraded.
+    pub streams_differences: bool,
     /// The local node.
     pub own: NodeNumber,
     /// One bit per node number: whether the node is reachable.
@@ -59,6 +61,7 @@ impl RoutingView {
             epoch,
             ring,
             flushed: Epoch(0),
+            streams_differences: false,
             next_ring: None,
             own,
             reachable: Vec::new(),
@@ -135,28 +138,27 @@ impl RoutingView {
         self.ring.preference_list(token).contains(&node)
     }
 
-    /// Whether `node` owns keys at `token` now, or will do so.
-    #[must_use]
-    pub fn holds(&self, node: NodeNumber, token: Token) -> bool {
-        self.owns(node, token) || self.next_list(token).contains(&node)
-    }
-
-    /// Whether this node sends its cells at `token` to `requester`, which recovers or receives keys. Only owners do:
+    /// Whether `source` sends its cells at `token` to `receiver`, which recovers or receives keys. Only owners do:
     /// others may still have cells of keys whose removal the owners have forgotten.
     #[must_use]
-    pub fn sends_to(&self, requester: NodeNumber, token: Token) -> bool {
-        self.owns(self.own, token) && self.holds(requester, token)
+    pub fn sends(&self, source: NodeNumber, receiver: NodeNumber, token: Token) -> bool {
+        let (old, new) = (self.ring.preference_list(token), self.next_list(token));
+        let is_kept = !self.streams_differences && old.contains(&receiver);
+        old.contains(&source) && (is_kept || self.lacks(receiver, old, new))
     }
 
-    /// The owners of what this node lacks, one list per arc: data that it has lost or that moves to it.
+    /// Whether `node` has lost the keys with these present and future owners, or they move to it.
+    fn lacks(&self, node: NodeNumber, old: &[NodeNumber], new: &[NodeNumber]) -> bool {
+        if self.in_quorum(node) { lacks(node, old, new) } else { old.contains(&node) || new.contains(&node) }
+    }
+
+    /// The owners of what this node lacks, one list per arc.
     pub fn holders_of_what_is_lacking(&self) -> Vec<&[NodeNumber]> {
         let next = self.next_ring.as_ref().unwrap_or(&self.ring);
-        let recovers = !self.in_quorum(self.own);
-        let lacking = |(old, new): &(&[NodeNumber], &[NodeNumber])| {
-            let holds = old.contains(&self.own) || new.contains(&self.own);
-            if recovers { holds } else { lacks(self.own, old, new) }
-        };
-        pairs(&self.ring, next).filter(lacking).map(|(old, _)| old).collect()
+        pairs(&self.ring, next)
+            .filter(|(old, new)| self.lacks(self.own, old, new))
+            .map(|(old, _)| old)
+            .collect()
     }
 
     /// Whether all nodes answer and reach each other, as far as this node knows, except for unreachable ones.
@@ -249,7 +251,7 @@ mod tests {
             let mut view = RoutingView::new(Epoch(2), ring(1), own, []);
             view.next_ring = Some(ring(3));
             for requester in (1..=3).map(NodeNumber) {
-                assert_eq!(view.sends_to(requester, token), own == owner, "{own:?} to {requester:?}");
+                assert_eq!(view.sends(own, requester, token), own == owner, "{own:?} to {requester:?}");
             }
         }
     }

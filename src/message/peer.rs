@@ -6,13 +6,15 @@
 
 mod anti_entropy;
 mod carried;
+mod fetch;
 mod refusal;
 mod splice;
 
 use crate::message::Refusal;
-use crate::types::{Epoch, Stamp, Token, Version, WallTime};
+use crate::types::{Epoch, Stamp, Version, WallTime};
 
 pub use anti_entropy::{CollectionFloor, RangeRequest, RangeStep, SliceDigest, TokenSpan};
+pub use fetch::{Fetch, HeldSpan};
 pub use refusal::ReplicaRefusal;
 pub use splice::Splice;
 
@@ -261,17 +263,6 @@ impl Room {
             Self::NoNewKeys => false,
         }
     }
-}
-
-/// A request for the next page of cells, from a node that recovers or receives new keys.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Fetch {
-    /// The id of the page.
-    pub operation: OperationId,
-    /// The sender's epoch.
-    pub epoch: Epoch,
-    /// The token at which the page begins.
-    pub from: Token,
 }
 
 /// A request for a list of keys without values, for a scan of the cluster.

@@ -10,8 +10,10 @@ use super::frame::{begin_frame, finish_frame};
 use super::peer::{PeerMessage, put_head};
 use super::{Fault, Field, FrameLimits};
 use crate::config::anti_entropy::{DIGEST_BITS, DIGEST_BITS_MAX, SLICES_MAX};
+use crate::config::streaming::HELD_SPANS_MAX;
 use crate::message::peer::{
-    Cell, CollectionFloor, Fetch, Kind, List, OperationId, RangeRequest, RangeStep, SliceDigest, TokenSpan,
+    Cell, CollectionFloor, Fetch, HeldSpan, Kind, List, OperationId, RangeRequest, RangeStep, SliceDigest,
+    TokenSpan,
 };
 use crate::types::{Epoch, Stamp, Token, WallTime};
 
@@ -55,6 +57,12 @@ pub struct Listing<'a> {
 pub struct EncodedCells<'a>(&'a [u8]);
 
 impl<'a> EncodedCells<'a> {
+    /// Their length in bytes.
+    #[must_use]
+    pub const fn bytes(self) -> usize {
+        self.0.len()
+    }
+
     /// Iterates over keys and cells.
     pub fn iter(self) -> impl Iterator<Item = (&'a [u8], Cell<'a>)> {
         let mut reader = Reader::new(self.0);
@@ -62,12 +70,38 @@ impl<'a> EncodedCells<'a> {
     }
 }
 
-/// Appends a frame with `fetch` to `out`.
-pub fn encode_fetch(fetch: &Fetch, out: &mut Vec<u8>) {
+/// What the sender of a [`Fetch`] holds, still encoded.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct HeldSpans<'a>(&'a [u8]);
+
+impl<'a> HeldSpans<'a> {
+    /// Checks that they are few, and follow each other from the token `from` on.
+    fn decode(bytes: &'a [u8], from: Token) -> Result<Self, Malformed> {
+        let ends = || Self(bytes).iter().map(|span| span.last);
+        let is_valid = bytes.len().is_multiple_of(16)
+            && bytes.len() / 16 <= HELD_SPANS_MAX
+            && ends().all(|last| last >= from)
+            && ends().is_sorted_by(|one, next| one < next);
+        if is_valid { Ok(Self(bytes)) } else { Err(Malformed::new(Field::End, Fault::Misplaced)) }
+    }
+
+    /// The spans, in the order of their tokens.
+    pub fn iter(self) -> impl Iterator<Item = HeldSpan> {
+        let span = |[last, digest]: &[[u8; 8]; 2]| HeldSpan {
+            last: Token(u64::from_le_bytes(*last)),
+            digest: u64::from_le_bytes(*digest),
+        };
+        self.0.as_chunks().0.as_chunks().0.iter().map(span)
+    }
+}
+
+/// Appends a frame with `fetch` to `out`. Before version 13 of the protocol, `held` must be empty.
+pub fn encode_fetch(fetch: &Fetch, held: impl IntoIterator<Item = HeldSpan>, out: &mut Vec<u8>) {
     let start = begin_frame(out);
     put_head(FETCH, 0, 0, fetch.operation, out);
     out.extend_from_slice(&fetch.epoch.0.to_le_bytes());
     out.extend_from_slice(&fetch.from.0.to_le_bytes());
+    out.extend(held.into_iter().flat_map(|span| [span.last.0, span.digest]).flat_map(u64::to_le_bytes));
     finish_frame(start, 0, out);
 }
 
@@ -165,11 +199,15 @@ pub(super) fn decode<'a>(
     }
     let epoch = Epoch(reader.u64(Field::Operands)?);
     let from = reader.u64(Field::Operands)?;
-    let message = if kind == FETCH {
-        PeerMessage::Fetch(Fetch { operation, epoch, from: Token(from) })
-    } else {
-        PeerMessage::List(List { operation, epoch, cursor: from, count: reader.u32(Field::Operands)? })
-    };
+    if kind == FETCH {
+        let from = Token(from);
+        return Ok(PeerMessage::Fetch(
+            Fetch { operation, epoch, from },
+            HeldSpans::decode(reader.rest(), from)?,
+        ));
+    }
+    let message =
+        PeerMessage::List(List { operation, epoch, cursor: from, count: reader.u32(Field::Operands)? });
     reader.end()?;
     Ok(message)
 }

@@ -30,7 +30,7 @@ pub enum PeerMessage<'a> {
     /// A proposer's last accept request, sent to the coordinator of the operation.
     LastAcceptance(OperationId, LastAcceptance<'a>),
     /// A recovering node's request for a page of cells.
-    Fetch(Fetch),
+    Fetch(Fetch, page::HeldSpans<'a>),
     /// A request for a page of keys.
     List(List),
     /// A page of cells for a recovering node.
@@ -340,7 +340,7 @@ mod tests {
         let requests = steps.into_iter().map(move |step| {
             PeerMessage::RangeRequest(RangeRequest { operation: OPERATION, epoch: Epoch(3), floor, step })
         });
-        requests.chain([PeerMessage::Fetch(fetch), PeerMessage::List(list)])
+        requests.chain([PeerMessage::Fetch(fetch, page::HeldSpans::default()), PeerMessage::List(list)])
     }
 
     fn messages() -> Vec<PeerMessage<'static>> {
@@ -422,7 +422,7 @@ mod tests {
             PeerMessage::LastAcceptance(operation, acceptance) => {
                 encode_last_acceptance(*operation, acceptance, &mut out);
             }
-            PeerMessage::Fetch(fetch) => encode_fetch(fetch, &mut out),
+            PeerMessage::Fetch(fetch, held) => encode_fetch(fetch, held.iter(), &mut out),
             PeerMessage::RangeRequest(request) => page::encode_range_request(request, &mut out),
             PeerMessage::RangeDigests(digests) => {
                 let all: Vec<_> = digests.iter().collect();

@@ -22,7 +22,7 @@ fn is_collected(cell: &Cell, floor: CollectionFloor) -> bool {
 }
 
 /// The contribution of a cell to a digest.
-fn hash_of(hash: KeyHash, cell: &Cell) -> u64 {
+pub(super) fn hash_of(hash: KeyHash, cell: &Cell) -> u64 {
     let rank = rank(cell);
     let WriterId(writer) = rank.version.writer;
     let mut bytes = [0; 21];

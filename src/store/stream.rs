@@ -1,15 +1,26 @@
 //! Reads the cells of ranges page by page, in token order, for a recovery or rebalance.
 //!
 //! Invariant: a cell that exists from the first page to the last is visited, including dead ones. A page locks one
-//! shard after another, each only while its cells are visited.
+//! shard after another, each only while its cells are visited. It may leave out cells of which the receiver has
+//! shown by a digest that it holds the same versions.
 
 use crate::config::store::SHARDS_PER_PAGE;
-use crate::message::peer::Cell as PeerCell;
+use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, PAGE_CELLS_MAX};
+use crate::message::peer::{Cell as PeerCell, HeldSpan};
 use crate::store::Store;
 use crate::store::cell::Cell;
+use crate::store::compare::hash_of;
 use crate::store::memory::hollow_bytes;
 use crate::store::peer_cell::describe;
-use crate::types::Token;
+use crate::types::{KeyHash, Token};
+
+/// The end of the ring.
+const LAST: Token = Token(u64::MAX);
+
+/// A digest with one more cell.
+fn and_cell(digest: u64, token: Token, cell: &Cell) -> u64 {
+    digest.wrapping_add(hash_of(KeyHash(token.0), cell))
+}
 
 impl Store {
     /// Drops the cells whose tokens this node does not own, from `shards` shards beginning with `first`. Returns the
@@ -40,35 +51,134 @@ impl Store {
         &self,
         from: Token,
         wants: impl Fn(Token) -> bool,
+        visit: impl FnMut(&[u8], PeerCell<'_>) -> bool,
+    ) -> Option<Token> {
+        self.stream_missing(from, &[], wants, visit)
+    }
+
+    /// The same without the spans in `held` that have the same cells here. It ends with the last of them.
+    pub fn stream_missing(
+        &self,
+        from: Token,
+        held: &[HeldSpan],
+        wants: impl Fn(Token) -> bool,
         mut visit: impl FnMut(&[u8], PeerCell<'_>) -> bool,
     ) -> Option<Token> {
-        let first = self.table.shard_of(from);
-        for shard in first..self.table.shards().min(first + SHARDS_PER_PAGE) {
-            let mut next = None;
+        let place_of = |token| held.partition_point(|span| span.last < token);
+        let (mut digests, mut last) = (vec![0; held.len()], held.last().map_or(LAST, |span| span.last));
+        if let Some(filled) = held.iter().rfind(|span| span.digest != 0) {
+            let compared = self.in_order((from, filled.last), PAGE_CELLS_MAX, &wants, |token, cell| {
+                let digest = &mut digests[place_of(token)];
+                *digest = and_cell(*digest, token, cell);
+                true
+            });
+            last = if compared < filled.last { compared } else { last };
+        }
+        let is_held = |place: usize| {
+            held.get(place).is_some_and(|span| span.digest != 0 && span.digest == digests[place])
+        };
+        let is_missing = |token| !is_held(place_of(token)) && wants(token);
+        let visit = |_, cell: &Cell| cell.with_shareable_value(|| visit(cell.key(), describe(cell)));
+        self.in_order((from, last), PAGE_CELLS_MAX, is_missing, visit).0.checked_add(1).map(Token)
+    }
+
+    /// Digests of the next cells from `from` on whose tokens are wanted, for [`Self::stream_missing`] on another node.
+    pub fn held_spans(&self, from: Token, wants: impl Fn(Token) -> bool) -> Vec<HeldSpan> {
+        let (mut spans, mut bytes) = (Vec::<HeldSpan>::new(), 0);
+        let last = self.in_order((from, LAST), HELD_CELLS_MAX, wants, |token, cell| {
+            let open = spans.pop_if(|span| bytes < HELD_SPAN_BYTES || span.last == token);
+            bytes = open.map_or(0, |_| bytes) + cell.key().len() + describe(cell).value().len();
+            spans.push(HeldSpan {
+                last: token,
+                digest: and_cell(open.map_or(0, |span| span.digest), token, cell),
+            });
+            spans.len() + 1 < HELD_SPANS_MAX
+        });
+        if spans.last().is_none_or(|span| span.last < last) {
+            spans.push(HeldSpan { last, digest: 0 });
+        }
+        spans
+    }
+
+    /// Visits the wanted cells of a span in the order of their tokens, until `visit` returns `false` or about
+    /// `cells_max` cells were looked at. Returns the token up to which all were visited.
+    fn in_order(
+        &self,
+        (from, last): (Token, Token),
+        cells_max: usize,
+        wants: impl Fn(Token) -> bool,
+        mut visit: impl FnMut(Token, &Cell) -> bool,
+    ) -> Token {
+        let (mut seen, mut reached) = (0, last);
+        for shard in (self.table.shard_of(from)..=self.table.shard_of(last)).take(SHARDS_PER_PAGE) {
+            let mut enough_at = None;
+            reached = self.table.last_token(shard).min(last);
             self.table.for_each(shard, |cells| {
-                let wanted = |(token, _): &(Token, &Cell)| *token >= from && wants(*token);
-                let mut cells: Vec<(Token, &Cell)> = cells.filter(wanted).collect();
+                let wanted = |(token, _): &(Token, &Cell)| (from..=last).contains(token) && wants(*token);
+                let mut cells: Vec<(Token, &Cell)> = cells.inspect(|_| seen += 1).filter(wanted).collect();
                 cells.sort_unstable_by_key(|&(token, _)| token);
-                let mut enough_at = None;
                 for (token, cell) in cells {
                     if enough_at.is_some_and(|enough_at| enough_at < token) {
-                        next = Some(token);
+                        reached = Token(token.0 - 1);
                         break;
                     }
-                    if !cell.with_shareable_value(|| visit(cell.key(), describe(cell))) {
+                    if !visit(token, cell) {
                         enough_at.get_or_insert(token);
                     }
                 }
-                if next.is_none() && enough_at.is_some() {
-                    next = Some(self.table.first_token(shard + 1));
-                }
             });
-            if next.is_some() {
-                // The ring ends after the last shard.
-                return next.filter(|next| next.0 != 0);
+            if enough_at.is_some() || seen >= cells_max {
+                break;
             }
         }
-        let behind = first + SHARDS_PER_PAGE;
-        (behind < self.table.shards()).then(|| self.table.first_token(behind))
+        reached
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::message::peer::Content;
+    use crate::store::tests::store;
+    use crate::types::{Stamp, Version, WallTime, WriterId};
+
+    #[test]
+    fn pages_have_all_that_the_receiver_lacks_and_little_else() {
+        const KEYS: u32 = 30_000;
+        let put = |store: &Store, key: u32, stamp| {
+            let (key, version) = (key.to_le_bytes(), Version { stamp: Stamp(stamp), writer: WriterId(1) });
+            let cell = PeerCell { version, content: Content::Value { value: &[0; 252], expires_at: None } };
+            store.merge_streamed(store.hash(&key), &key, cell, WallTime(0)).expect("there is no limit");
+        };
+        // Of so many keys, the receiver lacks one and has an older version of another.
+        for period in [1, 3, 1000, KEYS] {
+            let (source, receiver) = (store(64, None), store(1024, None));
+            (0..KEYS).for_each(|key| put(&source, key, 2));
+            (0..KEYS)
+                .filter(|key| key % period > 0)
+                .for_each(|key| put(&receiver, key, (key % period).min(2).into()));
+            let (mut sent, mut next) = (BTreeSet::new(), Some(Token(0)));
+            while let Some(from) = next {
+                let held = receiver.held_spans(from, |_| true);
+                assert!(held.len() <= HELD_SPANS_MAX);
+                next = source.stream_missing(
+                    from,
+                    &held,
+                    |_| true,
+                    |key, _| {
+                        assert!(sent.insert(u32::from_le_bytes(key.try_into().unwrap())), "it is sent once");
+                        sent.len() % 500 != 0
+                    },
+                );
+            }
+            let lacking: BTreeSet<u32> = (0..KEYS).filter(|key| key % period < 2).collect();
+            assert!(
+                sent.is_superset(&lacking) && sent.len() <= 9 * lacking.len(),
+                "{period}: {}",
+                sent.len()
+            );
+        }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use annulus::message::consensus::Message;
 use annulus::message::control::{ClockMessage, ClockReadings, ControlMessage};
 use annulus::message::peer::{
-    Cell, Content, Fetch, List, OperationId, Proposal, Proposed, ReplicaRequest, ReplicaTask,
+    Cell, Content, Fetch, HeldSpan, List, OperationId, Proposal, Proposed, ReplicaRequest, ReplicaTask,
 };
 use annulus::message::topology::{Topology, TopologyChange};
 use annulus::protocol::FrameLimits;
@@ -55,7 +55,13 @@ fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
         3 => ReplicaTask::Repair(cell),
         4 => ReplicaTask::Prepare { ballot: version, whole: random.bool() },
         5 => ReplicaTask::Accept { cell, next: random.bool().then_some(next) },
-        6 => return encode_fetch(&Fetch { operation, epoch, from: Token(random.u64(..)) }, out),
+        6 => {
+            let from = Token(random.u64(..));
+            let held = random
+                .bool()
+                .then(|| HeldSpan { last: Token(random.u64(from.0..)), digest: random.u64(..2) });
+            return encode_fetch(&Fetch { operation, epoch, from }, held, out);
+        }
         7 => return encode_list(&List { operation, epoch, cursor: random.u64(..), count: 100 }, out),
         kind => {
             let proposed = match kind {

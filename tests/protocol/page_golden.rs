@@ -21,7 +21,7 @@ fn cell(content: Content<'_>) -> Cell<'_> {
 #[test]
 fn recovery() {
     let mut out = Vec::new();
-    encode_fetch(&Fetch { operation: OPERATION, epoch: Epoch(5), from: Token(0x0706) }, &mut out);
+    encode_fetch(&Fetch { operation: OPERATION, epoch: Epoch(5), from: Token(0x0706) }, [], &mut out);
     assert_eq!(
         hex(&out),
         "1C 00 00 00 09 00 00 00 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 06 07 00 00 00 00 00 00"

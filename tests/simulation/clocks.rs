@@ -100,6 +100,7 @@ impl World {
 
 /// The settings of a world in which all machines' clocks are changed at once.
 const CORRECTED: Bias = Bias {
+    streams_differences: false,
     agreed_of_ten: None,
     surely: Some(Kind::AllClocksSet),
     walks: false,

@@ -105,6 +105,7 @@ fn run(seed: u64, prints: bool, invariants: &[Invariant]) -> Run {
         extended: true,
         whole: true,
         operated: true,
+        streams_differences: !seed.is_multiple_of(5),
         compares,
         durable,
         ..Bias::default()

@@ -7,9 +7,9 @@ use annulus::cluster::recovery::MergedPage;
 use annulus::cluster::replica::Source;
 use annulus::cluster::seeded_bug::SeededBug;
 use annulus::message::peer::{Fetch, ReplicaRefusal, ReplicaResponse, ReplicaResult as Said};
-use annulus::protocol::page::{Page, PageWriter};
+use annulus::protocol::page::{HeldSpans, Page, PageWriter, encode_fetch};
 use annulus::protocol::peer::encode_answer;
-use annulus::types::{Timestamp, WallTime};
+use annulus::types::{NodeNumber, Timestamp, WallTime};
 
 use crate::links::Origin;
 use crate::seeded::seeded_bug;
@@ -24,8 +24,26 @@ const PAGE_NS: u64 = MS / 5;
 const PAGES_ALIKE: u64 = 16;
 
 impl World {
+    /// Requests a page.
+    pub(crate) fn fetch(&mut self, number: usize, source: NodeNumber, fetch: &Fetch) {
+        let (store, view, mut bytes) = (&self.nodes[number].store, self.nodes[number].view(), Vec::new());
+        let held = || store.held_spans(fetch.from, |token| view.sends(source, view.own, token));
+        encode_fetch(fetch, view.streams_differences.then(held).unwrap_or_default(), &mut bytes);
+        // The request does not wait for the disk.
+        store.journal().take_awaited();
+        let source = self.index_of(source).expect("it is in the topology");
+        self.send_request(number, 0, source, &bytes, Some(0));
+    }
+
     /// Sends a page to a recovering node, or the reason for a refusal.
-    pub(crate) fn hand_over(&mut self, number: usize, worker: usize, origin: Origin, fetch: &Fetch) {
+    pub(crate) fn hand_over(
+        &mut self,
+        number: usize,
+        worker: usize,
+        origin: Origin,
+        fetch: &Fetch,
+        held: HeldSpans<'_>,
+    ) {
         let (node, wants) = (&self.nodes[number], self.nodes[origin.node].number);
         let mut bytes = Vec::new();
         // Otherwise, writes that a worker accepts later in an earlier epoch would be missing.
@@ -37,8 +55,12 @@ impl World {
             encode_answer(&ReplicaResponse { operation: fetch.operation, result }, &mut bytes);
         } else {
             let mut page = PageWriter::begin(fetch.operation, &mut bytes);
-            let wanted = |token| own.view.sends_to(wants, token);
-            let next = node.store.stream(fetch.from, wanted, |key, cell| {
+            let held: Vec<_> = held.iter().collect();
+            let has_some =
+                |token| held.iter().find(|span| span.last >= token).is_some_and(|span| span.digest != 0);
+            let is_skipped = |token| seeded_bug() == SeededBug::HeldNotCompared && has_some(token);
+            let wanted = |token| own.view.sends(node.number, wants, token) && !is_skipped(token);
+            let next = node.store.stream_missing(fetch.from, &held, wanted, |key, cell| {
                 page.push(key, &cell);
                 page.bytes() < PAGE_BYTES
             });

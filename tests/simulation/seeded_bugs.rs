@@ -57,6 +57,7 @@ const COLLECTED: [Invariant; 9] = [
 ];
 
 const NOTHING: Bias = Bias {
+    streams_differences: false,
     agreed_of_ten: None,
     surely: None,
     walks: false,
@@ -402,4 +403,9 @@ fn faults_of_flushes_are_found() {
     is_found_where(SeededBug::FlushAnsweredEarly, WALKS, 0, &finders);
     is_found_where(SeededBug::ServedBeforeFlushed, WALKS, 0, &finders);
     is_found_where(SeededBug::WritesOutliveFlush, WALKS, 0, &finders);
+}
+
+#[test]
+fn a_source_that_takes_any_cells_of_the_receiver_for_its_own() {
+    is_found_where(SeededBug::HeldNotCompared, Bias { streams_differences: true, ..LOSSES_MOVE }, 0, &VALUES);
 }

@@ -21,7 +21,6 @@ use annulus::message::topology::{
 use annulus::protocol::FrameLimits;
 use annulus::protocol::control::{decode_control, encode_control};
 use annulus::protocol::frame::{Split, split_frame};
-use annulus::protocol::page::encode_fetch;
 use annulus::types::{ClusterId, Epoch, NodeNumber, ProcessId, Timestamp, WriterId};
 
 use crate::agenda::Event;
@@ -334,6 +333,7 @@ impl World {
         coordinator.set_times(Duration::from_millis(u64::from(timeout_ms)), replica.drift_max);
         *entered = true;
         (view.epoch, view.flushed) = (epoch, topology.flush.epoch);
+        view.streams_differences = self.bias.streams_differences;
         let moved = view.next_ring.is_some();
         (view.ring, view.next_ring) = self.rings.of(topology);
         self.count.moves += u64::from(moved && topology.rebalance.is_none());
@@ -475,11 +475,6 @@ impl World {
         if !self.nodes[number].store.journal().is_saved() {
             self.write_soon(number);
         }
-        for (to, fetch) in asked {
-            let to = self.index_of(to).expect("it is in the topology");
-            let mut bytes = Vec::new();
-            encode_fetch(&fetch, &mut bytes);
-            self.send_request(number, 0, to, &bytes, Some(0));
-        }
+        asked.iter().for_each(|(source, fetch)| self.fetch(number, *source, fetch));
     }
 }

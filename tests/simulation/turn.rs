@@ -96,7 +96,7 @@ impl World {
                 coordinator.accept_last(from, operation, &acceptance, &mut self.sink);
                 self.carry_out(to, worker);
             }
-            PeerMessage::Fetch(fetch) => self.hand_over(to, worker, origin, &fetch),
+            PeerMessage::Fetch(fetch, held) => self.hand_over(to, worker, origin, &fetch, held),
             PeerMessage::Page(page) => self.take_page(to, from, &page),
             PeerMessage::List(list) => self.list(to, worker, origin, &list),
             PeerMessage::Listing(listing) => {

@@ -57,6 +57,8 @@ pub(crate) const MS: u64 = 1_000_000;
 /// Settings of a run that are fixed instead of random, so that bugs are found with fewer seeds.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Bias {
+    /// Whether pages leave out what their receiver holds, as they do once all nodes are upgraded.
+    pub(crate) streams_differences: bool,
     /// How many of ten operations use consensus.
     pub(crate) agreed_of_ten: Option<u8>,
     /// How many of ten operations are on keys with plain writes and changes by consensus.
@@ -237,18 +239,22 @@ impl World {
         }
         world.run_until(WARM_UP_NS);
         world.plan_faults();
-        for client in 0..CLIENTS {
-            let at_ns = WARM_UP_NS + world.random.u64(..MS);
-            world.plan_client(client, at_ns);
-        }
-        for walker in (0..WALKERS).filter(|_| bias.walks) {
-            world.plan(WARM_UP_NS, Event::Scan { walker });
-        }
-        if bias.walks {
-            world.plan(WARM_UP_NS, Event::Flush);
-        }
-        world.plan_batches(bias.whole);
+        world.plan_clients();
         world
+    }
+
+    fn plan_clients(&mut self) {
+        for client in 0..CLIENTS {
+            let at_ns = WARM_UP_NS + self.random.u64(..MS);
+            self.plan_client(client, at_ns);
+        }
+        if self.bias.walks {
+            for walker in 0..WALKERS {
+                self.plan(WARM_UP_NS, Event::Scan { walker });
+            }
+            self.plan(WARM_UP_NS, Event::Flush);
+        }
+        self.plan_batches(self.bias.whole);
     }
 
     fn plan_faults(&mut self) {

@@ -178,7 +178,9 @@ pub fn peer_message(bytes: &[u8]) {
             inventory.cells.iter().for_each(|(key, cell)| writer.push_key(key, &cell));
             writer.finish_listing(inventory.next.map_or(0, |next| next.0));
         }),
-        Ok(PeerMessage::Fetch(fetch)) => is_canonical(frame, |out| encode_fetch(&fetch, out)),
+        Ok(PeerMessage::Fetch(fetch, held)) => {
+            is_canonical(frame, |out| encode_fetch(&fetch, held.iter(), out))
+        }
         Ok(PeerMessage::List(list)) => is_canonical(frame, |out| encode_list(&list, out)),
         Ok(PeerMessage::Listing(listing)) => is_canonical(frame, |out| {
             let mut writer = PageWriter::begin_listing(listing.operation, listing.keys, out);

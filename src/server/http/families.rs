@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 88] = [
+pub(super) static FAMILIES: [Family; 89] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -128,6 +128,7 @@ pub(super) static FAMILIES: [Family; 88] = [
     gauge("recovery_cells", "Cells that the latest recovery or rebalance has received."),
     gauge("recovery_left_seconds", "Time that the recovery or rebalance still takes at its average speed."),
     counter("recovery_pages", "Pages of cells received in recoveries and rebalances."),
+    counter("recovery_bytes", "Bytes of cells received, and of digests sent, in recoveries and rebalances."),
     counter("leaders_elected", "How often a new leader, or the same one in a new term, became known."),
     counter("leaders_lost", "How often no leader was known any more."),
     counter("nodes_suspected", "How often this node suspected another one because it did not answer."),

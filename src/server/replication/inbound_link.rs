@@ -17,8 +17,8 @@ use crate::cluster::view::RoutingView;
 use crate::config::link::{BULKY_VALUE_BYTES_MIN, HANDSHAKE_TIMEOUT, LONG_VALUE_BYTES_MIN};
 use crate::config::work;
 use crate::message::peer::{
-    CollectionFloor, Fetch, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult,
-    ReplicaTask,
+    CollectionFloor, Fetch, HeldSpan, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse,
+    ReplicaResult, ReplicaTask,
 };
 use crate::operation::budget::Budget;
 use crate::protocol::FrameLimits;
@@ -84,7 +84,7 @@ pub(super) struct Said {
     /// Proposals.
     pub(super) proposals: Vec<OwnedProposal>,
     /// The latest request for a page.
-    pub(super) fetch: Option<Fetch>,
+    pub(super) fetch: Option<(Fetch, Vec<HeldSpan>)>,
     /// Answers of the other node's replica to last acceptances.
     pub(super) answers: Vec<ReplicaResponse<'static>>,
 }
@@ -388,7 +388,7 @@ fn serve(
             answers.serve(request, host, output);
         }
         PeerMessage::Proposal(proposal) => said.proposals.push(OwnedProposal::of(proposal)),
-        PeerMessage::Fetch(fetch) => said.fetch = Some(*fetch),
+        PeerMessage::Fetch(fetch, held) => said.fetch = Some((*fetch, held.iter().collect())),
         PeerMessage::List(list) => {
             answers
                 .add_frame(output, |out| list_for(list, cluster.latest_epoch(), replica, view, store, out));

@@ -107,7 +107,7 @@ impl Listeners<'_> {
                 }
             }
             PeerMessage::ReplicaRequest(_)
-            | PeerMessage::Fetch(_)
+            | PeerMessage::Fetch(..)
             | PeerMessage::List(_)
             | PeerMessage::RangeRequest(_)
             | PeerMessage::Proposal(_)

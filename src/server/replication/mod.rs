@@ -190,6 +190,7 @@ impl Replication {
         operations.view.set_revoked(cluster_view.revoked.iter().copied());
         operations.view.set_streamed(cluster_view.streamed.iter().copied());
         operations.view.flushed = cluster_view.flushed;
+        operations.view.streams_differences = cluster_view.streams_differences;
         operations.view.next_ring = cluster_view.next_ring.clone();
         operations.adopt_view();
         self.cluster.note_serving(self.index as usize, cluster_view.ring.replicas() > 0);

@@ -12,7 +12,7 @@ use crate::cluster::view::RoutingView;
 use crate::config::background::QUIET_PAGE_BYTES;
 use crate::config::recovery::PAGE_BYTES;
 use crate::config::turn;
-use crate::message::peer::{Fetch, List, ReplicaRefusal, ReplicaResponse, ReplicaResult};
+use crate::message::peer::{Fetch, HeldSpan, List, ReplicaRefusal, ReplicaResponse, ReplicaResult};
 use crate::protocol::page::PageWriter;
 use crate::protocol::peer::encode_answer;
 use crate::server::machine::clock::Clock;
@@ -22,11 +22,11 @@ use crate::store::Store;
 use crate::types::{Epoch, NodeNumber, Timestamp, Token};
 
 /// A request for a page, and the link that it came from.
-#[derive(Clone, Copy)]
 pub(super) struct WantedPage {
     pub(super) slot: usize,
     pub(super) serial: u64,
     pub(super) fetch: Fetch,
+    pub(super) held: Vec<HeldSpan>,
 }
 
 /// The requests for pages that were not answered yet: of each node the latest, because it waits for no other.
@@ -53,13 +53,13 @@ impl WantedPages {
         }
         let begun = clock.now();
         let mut now = begun;
-        self.0.retain(|&requester, WantedPage { slot, serial, fetch }| {
+        self.0.retain(|&requester, wanted| {
             let job = Job::Deliver(requester);
             if cluster.background.next(job, now) > now {
                 return true;
             }
-            let page = page_for(requester, fetch, cluster, replica, view, store);
-            inbound_links.send_answer(store.journal().take_awaited(), *slot, *serial, &page);
+            let page = page_for(requester, wanted, cluster, replica, view, store);
+            inbound_links.send_answer(store.journal().take_awaited(), wanted.slot, wanted.serial, &page);
             let ended = clock.now();
             cluster.background.spent(job, ended, ended.nanos_since(now));
             now = ended;
@@ -83,7 +83,7 @@ impl WantedPages {
 /// The page that `requester` has requested, or the reason for a refusal.
 fn page_for(
     requester: NodeNumber,
-    fetch: &Fetch,
+    WantedPage { fetch, held, .. }: &WantedPage,
     cluster: &ClusterHandle,
     replica: &Replica,
     view: &RoutingView,
@@ -98,10 +98,10 @@ fn page_for(
         return frame;
     }
     let mut page = PageWriter::begin(fetch.operation, &mut frame);
-    let wants = |token| view.sends_to(requester, token);
+    let wants = |token| view.sends(view.own, requester, token);
     let quiet = cluster.background.read(Background::is_quiet);
     let bytes_max = if quiet { QUIET_PAGE_BYTES } else { PAGE_BYTES };
-    let next = store.stream(fetch.from, wants, |key, cell| {
+    let next = store.stream_missing(fetch.from, held, wants, |key, cell| {
         page.push(key, &cell);
         page.bytes() < bytes_max
     });

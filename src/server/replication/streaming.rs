@@ -89,6 +89,7 @@ impl Recovering {
         let next_at = cluster.background.spent(Job::Receive, merged_at, worked_ns);
         self.machine.page(next_at, from, &MergedPage { operation, next, latest });
         cluster.events.note(ClusterEvent::PageMerged);
+        cluster.events.add(ClusterEvent::ByteMoved, page.cells.bytes());
         cluster.events.note_recovery(self.cells, self.machine.share(), now.nanos_since(self.since));
     }
 }
@@ -211,9 +212,13 @@ impl Recoveries {
                 return;
             }
         }
-        let staged = &mut operations.outbox.staged;
-        let ask = |node: NodeNumber, fetch| encode_fetch(&fetch, staged[usize::from(node.0)].urgent());
-        recovering.machine.resume(now, &operations.view, ask);
+        let Operations { outbox, view, .. } = operations;
+        recovering.machine.resume(now, view, |node, fetch| {
+            let held = || store.held_spans(fetch.from, |token| view.sends(node, view.own, token));
+            let held = view.streams_differences.then(held).unwrap_or_default();
+            cluster.events.add(ClusterEvent::ByteMoved, size_of_val(held.as_slice()));
+            encode_fetch(&fetch, held, outbox.staged[usize::from(node.0)].urgent());
+        });
     }
 
     fn report_if_whole(&mut self, view: &RoutingView, cluster: &ClusterHandle) {

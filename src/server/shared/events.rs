@@ -26,6 +26,8 @@ pub(crate) enum ClusterEvent {
     LinkCut,
     /// A page of cells was merged, in a recovery or rebalance.
     PageMerged,
+    /// A byte of such a page was received, or one of the digests in its request was sent.
+    ByteMoved,
     /// An invalid or too frequent message of the topology log was dropped.
     ConsensusRejected,
     /// A message was refused because it has a time more than minutes ahead of this node's clock.
@@ -33,7 +35,7 @@ pub(crate) enum ClusterEvent {
 }
 
 /// The names in metrics, in the order of the events.
-const NAMES: [&str; 11] = [
+const NAMES: [&str; 12] = [
     "leaders_elected",
     "leaders_lost",
     "nodes_suspected",
@@ -43,6 +45,7 @@ const NAMES: [&str; 11] = [
     "links_lost",
     "links_cut",
     "recovery_pages",
+    "recovery_bytes",
     "consensus_rejected",
     "stamps_rejected",
 ];
@@ -60,7 +63,11 @@ pub(crate) struct ClusterEvents {
 
 impl ClusterEvents {
     pub(crate) fn note(&self, event: ClusterEvent) {
-        self.counts[event as usize].fetch_add(1, Ordering::Relaxed);
+        self.add(event, 1);
+    }
+
+    pub(crate) fn add(&self, event: ClusterEvent, count: usize) {
+        self.counts[event as usize].fetch_add(count as u64, Ordering::Relaxed);
     }
 
     /// Records the progress of a recovery: the number of cells, the share of the data, and the time that it took.

@@ -22,6 +22,8 @@ pub(crate) struct PublishedView {
     pub(crate) next_ring: Option<Arc<Ring>>,
     /// The rebalance for which this node lacks data.
     pub(crate) receiving: Option<Epoch>,
+    /// Whether pages leave out what their receiver holds.
+    pub(crate) streams_differences: bool,
     /// Whether rebalances are paused.
     pub(crate) paused: bool,
     /// This process's incarnation, when the log has it.
