@@ -56,6 +56,44 @@ pub enum ControlMessage {
     },
     /// The live nodes that the sender does not reach; repeated while there are any.
     Unreached(Vec<NodeNumber>),
+    /// A request for the latest slow commands, for an operator. Since version 13.
+    FindSlow {
+        /// Identifies the answer.
+        id: u32,
+    },
+    /// The answer to such a request.
+    SlowFound {
+        /// The id of the request.
+        id: u32,
+        /// The commands, the latest first.
+        entries: Vec<SlowEntry>,
+    },
+}
+
+/// An entry of the slow log.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SlowEntry {
+    /// Unique in the node, and rising.
+    pub id: u64,
+    /// When the command ended.
+    pub at: WallTime,
+    /// How long it took, in microseconds.
+    pub duration_us: u64,
+    /// Its name and arguments, truncated.
+    pub arguments: Vec<Vec<u8>>,
+    /// The address of its client.
+    pub peer: Option<SocketAddr>,
+    /// The name of its client.
+    pub client_name: Box<[u8]>,
+}
+
+impl SlowEntry {
+    /// Bytes of memory that it takes.
+    #[must_use]
+    pub fn held_bytes(&self) -> usize {
+        let arguments = self.arguments.iter().map(|argument| size_of::<Vec<u8>>() + argument.capacity());
+        size_of::<Self>() + arguments.sum::<usize>() + self.client_name.len()
+    }
 }
 
 /// What a node stores of a key, without the value.

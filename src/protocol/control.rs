@@ -22,6 +22,8 @@ mod kind {
     pub(super) const FIND_KEY: u8 = 70;
     pub(super) const KEY_FOUND: u8 = 71;
     pub(super) const UNREACHED: u8 = 72;
+    pub(super) const FIND_SLOW: u8 = 73;
+    pub(super) const SLOW_FOUND: u8 = 74;
 }
 
 /// Bytes before the content: the kind, zeros, and from the fifth byte the number of a request or 0.
@@ -40,6 +42,8 @@ pub fn encode_control(control: &ControlMessage, out: &mut Vec<u8>) {
         ControlMessage::FindKey { id, .. } => (kind::FIND_KEY, *id),
         ControlMessage::KeyFound { id, .. } => (kind::KEY_FOUND, *id),
         ControlMessage::Unreached(_) => (kind::UNREACHED, 0),
+        ControlMessage::FindSlow { id } => (kind::FIND_SLOW, *id),
+        ControlMessage::SlowFound { id, .. } => (kind::SLOW_FOUND, *id),
     };
     out.extend_from_slice(&[kind, 0, 0, 0]);
     out.extend_from_slice(&id.to_le_bytes());
@@ -53,6 +57,8 @@ pub fn encode_control(control: &ControlMessage, out: &mut Vec<u8>) {
         ControlMessage::FindKey { key, .. } => out.extend_from_slice(key),
         ControlMessage::KeyFound { copy, .. } => write(copy, out),
         ControlMessage::Unreached(nodes) => write(nodes, out),
+        ControlMessage::FindSlow { .. } => {}
+        ControlMessage::SlowFound { entries, .. } => write(entries, out),
     }
     finish_frame(start, 0, out);
 }
@@ -68,7 +74,10 @@ pub fn decode_control(frame: Frame<'_>) -> Result<ControlMessage, ProtocolError>
     };
     let [_, reserved @ .., a, b, c, d] = *header;
     let id = u32::from_le_bytes([a, b, c, d]);
-    let has_id = matches!(header[0], kind::ASK | kind::TOLD | kind::FIND_KEY | kind::KEY_FOUND);
+    let has_id = matches!(
+        header[0],
+        kind::ASK | kind::TOLD | kind::FIND_KEY | kind::KEY_FOUND | kind::FIND_SLOW | kind::SLOW_FOUND
+    );
     if reserved != [0; 3] || id != 0 && !has_id {
         return Err(broken(Field::Reserved, Fault::Undefined));
     }
@@ -82,6 +91,8 @@ pub fn decode_control(frame: Frame<'_>) -> Result<ControlMessage, ProtocolError>
         kind::FIND_KEY => Ok(ControlMessage::FindKey { id, key: content.to_vec() }),
         kind::KEY_FOUND => read(content).map(|copy| ControlMessage::KeyFound { id, copy }),
         kind::UNREACHED => read(content).map(ControlMessage::Unreached),
+        kind::FIND_SLOW => read(content).map(|()| ControlMessage::FindSlow { id }),
+        kind::SLOW_FOUND => read(content).map(|entries| ControlMessage::SlowFound { id, entries }),
         _ => Err(broken(Field::Opcode, Fault::Undefined)),
     }
 }
@@ -111,6 +122,8 @@ fn messages_for_operators_have_these_bytes() {
     for (message, kind, id, content) in [
         (ControlMessage::Received { permille: 300 }, 69, 0, &b"\xAC\x02"[..]),
         (ControlMessage::FindKey { id: 7, key: b"k".to_vec() }, 70, 7, b"k"),
+        (ControlMessage::FindSlow { id: 7 }, 73, 7, b""),
+        (ControlMessage::SlowFound { id: 7, entries: Vec::new() }, 74, 7, b"\0"),
         (ControlMessage::KeyFound { id: 7, copy: None }, 71, 7, b"\0"),
         (ControlMessage::KeyFound { id: 7, copy }, 71, 7, b"\x01\x80\x02\x09\0\x03\x01\x05"),
     ] {

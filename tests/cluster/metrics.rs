@@ -210,3 +210,16 @@ fn an_operator_sees_every_copy_of_a_key_and_the_recovery_of_other_nodes() {
     cluster.restart(2);
     wait_until("its recovery is known to others", || received(&cluster) == 1000);
 }
+
+#[test]
+fn an_operator_sees_the_slow_commands_of_all_nodes() {
+    let cluster = Cluster::start_with_options(3, &["--http-listen", "127.0.0.1:0"]);
+    let mut client = cluster.resp(1);
+    assert_eq!(client.call(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]), Reply::ok());
+    cluster.nodes[2].signal(Signal::STOP);
+    wait_until("the first node shows it", || {
+        client.call(&["ECHO", "slowly"]);
+        let logs = &ask(&cluster, 0, "/debug")["slow_logs_of_other_nodes"];
+        logs["n2"][0]["command"][1] == "slowly" && logs["n3"].is_null()
+    });
+}

@@ -1,4 +1,4 @@
-//! What nodes tell each other for their operators: the copies of a key, and how far a recovery or rebalance is.
+//! What nodes tell each other for their operators: copies of a key, slow commands, and how far a transfer is.
 //!
 //! Invariant: no decision depends on it. A search ends with the request that began it, and answers that come later are
 //! ignored. A node tells its progress only while it receives data, and once afterwards.
@@ -7,30 +7,38 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use crate::config::control::CLOCK_CHECK_INTERVAL;
+use crate::config::metrics::KEYS_SHOWN;
 use crate::message::control::ControlMessage;
-use crate::message::topology::NodeState;
+use crate::message::topology::{NodeState, ProtocolVersions};
 use crate::server::control::core::Core;
 use crate::server::control::lines::Source;
-use crate::server::shared::collection::{KeySearch, copy_of};
+use crate::server::shared::collection::{ClusterSearch, Collection, Sought, Wanted, copy_of};
 use crate::types::{NodeNumber, Timestamp};
 
 /// The searches of this node, and when it tells its progress next.
 #[derive(Default)]
 pub(super) struct Inspection {
     last_id: u32,
-    searches: BTreeMap<u32, Weak<KeySearch>>,
+    searches: BTreeMap<u32, Weak<ClusterSearch>>,
+    /// The latest request of each node for the slow log, and the collection that answers them all.
+    slow_requests: BTreeMap<NodeNumber, u32>,
+    slow_log: Option<Arc<Collection>>,
     tell_at: Timestamp,
     /// The progress that the others know, in thousandths.
     told_permille: u16,
 }
 
 impl Inspection {
-    /// Asks other nodes for their copies of a key.
-    pub(super) fn search(&mut self, core: &mut Core, search: &Arc<KeySearch>) {
+    /// Asks other nodes.
+    pub(super) fn search(&mut self, core: &mut Core, search: &Arc<ClusterSearch>) {
         self.searches.retain(|_, search| search.strong_count() > 0);
         self.last_id = self.last_id.wrapping_add(1);
         self.searches.insert(self.last_id, Arc::downgrade(search));
-        let question = ControlMessage::FindKey { id: self.last_id, key: search.key.clone() };
+        let question = match &search.sought {
+            Sought::Key(key) => ControlMessage::FindKey { id: self.last_id, key: key.clone() },
+            Sought::SlowLog if core.log.topology().protocol < ProtocolVersions::V13 => return,
+            Sought::SlowLog => ControlMessage::FindSlow { id: self.last_id },
+        };
         for &node in &search.nodes {
             // The search reports a node without a link as one that does not answer.
             core.lines.send_to(node, &question);
@@ -38,15 +46,22 @@ impl Inspection {
     }
 
     /// Answers a question of another node, or records its answer or progress.
-    pub(super) fn handle(&self, core: &mut Core, from: NodeNumber, source: Source, message: ControlMessage) {
+    pub(super) fn handle(
+        &mut self,
+        core: &mut Core,
+        from: NodeNumber,
+        source: Source,
+        message: ControlMessage,
+    ) {
         match message {
             ControlMessage::FindKey { id, key } => {
                 let copy = copy_of(&core.shared.store, &key);
                 core.lines.send_message(source, &ControlMessage::KeyFound { id, copy });
             }
-            ControlMessage::KeyFound { id, copy } => {
+            ControlMessage::FindSlow { id } => _ = self.slow_requests.insert(from, id),
+            ControlMessage::KeyFound { id, .. } | ControlMessage::SlowFound { id, .. } => {
                 if let Some(search) = self.searches.get(&id).and_then(Weak::upgrade) {
-                    search.add(from, copy);
+                    search.add(from, message);
                 }
             }
             ControlMessage::Received { permille } => core.cluster.note_received(from, permille),
@@ -54,8 +69,25 @@ impl Inspection {
         }
     }
 
+    /// Collects the slow logs of the workers, and sends the latest entries to the nodes that have asked.
+    fn send_slow_log(&mut self, core: &mut Core) {
+        self.slow_log.get_or_insert_with(|| {
+            Collection::begin(None, Wanted { slow_log: true, ..Wanted::default() }, &core.shared.mailboxes)
+        });
+        let Some(collection) = self.slow_log.take_if(|collection| collection.is_complete()) else { return };
+        let mut entries = collection.merged_parts().unwrap_or_default().slow;
+        entries.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.id));
+        entries.truncate(KEYS_SHOWN);
+        for (node, id) in std::mem::take(&mut self.slow_requests) {
+            core.lines.send_to(node, &ControlMessage::SlowFound { id, entries: entries.clone() });
+        }
+    }
+
     /// Tells the other nodes once a second how much of its data this node has received, if it lacks some.
     pub(super) fn attend(&mut self, core: &mut Core, now: Timestamp) {
+        if !self.slow_requests.is_empty() {
+            self.send_slow_log(core);
+        }
         if now < self.tell_at {
             return;
         }

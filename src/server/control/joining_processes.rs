@@ -227,6 +227,8 @@ pub(super) fn needs_no_number(message: &ControlMessage) -> bool {
         | ControlMessage::Response { .. }
         | ControlMessage::Received { .. }
         | ControlMessage::FindKey { .. }
+        | ControlMessage::FindSlow { .. }
+        | ControlMessage::SlowFound { .. }
         | ControlMessage::KeyFound { .. }
         | ControlMessage::Unreached(_) => false,
     }

@@ -246,7 +246,7 @@ impl Control {
                         lines.try_now(theirs.node);
                     }
                 }
-                ToControl::FindKey(search) => self.inspection.search(&mut self.core, &search),
+                ToControl::Search(search) => self.inspection.search(&mut self.core, &search),
                 ToControl::Ask(command, requester) => self.wanted.add(now, command, requester),
                 ToControl::Whole(whole) => {
                     self.reports.whole =
@@ -298,6 +298,8 @@ impl Control {
             }
             message @ (ControlMessage::Received { .. }
             | ControlMessage::FindKey { .. }
+            | ControlMessage::FindSlow { .. }
+            | ControlMessage::SlowFound { .. }
             | ControlMessage::KeyFound { .. }) => {
                 if let Some(from) = speaker {
                     self.inspection.handle(core, from, source, message);

@@ -18,12 +18,12 @@ use super::{Endpoint, health};
 use crate::cluster::placement::{Placement, replicas};
 use crate::command::counted::operation_name;
 use crate::config::metrics::{KEYS_SHOWN, WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX};
-use crate::message::control::{CopyState, KeyCopy};
+use crate::message::control::{ControlMessage, CopyState, KeyCopy};
 use crate::message::description::{Cluster, ClusterNode};
 use crate::metrics::Recorder;
 use crate::server::admin::info::stats_counters;
 use crate::server::shared::Shared;
-use crate::server::shared::collection::{Collected, Wanted, collect, copy_of, find_key};
+use crate::server::shared::collection::{Collected, Sought, Wanted, collect, copy_of, search};
 use crate::types::{Level, NodeNumber, Timestamp, WallTime};
 
 const PAGE: &str = include_str!("console.html");
@@ -221,7 +221,11 @@ pub(super) async fn locate(shared: &Shared, now: Timestamp, wall: WallTime, key:
     {
         let (own, list) = (handle.own.node, placement.ring.preference_list(placement.token(key)));
         let others = list.iter().copied().filter(|node| *node != own).collect();
-        let mut found = find_key(handle, key, others).await;
+        let copy = |(node, answer)| {
+            if let ControlMessage::KeyFound { copy, .. } = answer { Some((node, copy)) } else { None }
+        };
+        let answers = search(handle, Sought::Key(key.into()), others).await;
+        let mut found: BTreeMap<_, _> = answers.into_iter().filter_map(copy).collect();
         found.insert(own, here.clone());
         placed = json!(replicas(&cluster, list));
         for (replica, node) in placed.as_array_mut().into_iter().flatten().zip(list) {

@@ -10,9 +10,11 @@ use serde_json::{Value, json};
 use crate::cluster::scan::CURSOR_SHIFT;
 use crate::config::metrics::{CELLS_PER_PLACE, KEYS_SHOWN, PLACES_SAMPLED};
 use crate::config::work::REQUESTS_PER_SAMPLE;
+use crate::message::control::{ControlMessage, SlowEntry};
 use crate::metrics::Latencies;
-use crate::server::shared::collection::Collected;
-use crate::server::shared::slow_log::{SlowEntry, cut};
+use crate::server::shared::cluster::ClusterHandle;
+use crate::server::shared::collection::{Collected, Sought, search};
+use crate::server::shared::slow_log::cut;
 use crate::store::{Around, Store};
 use crate::types::{KeyHash, WallTime};
 
@@ -29,6 +31,18 @@ pub(super) fn describe(store: &Store, wall: WallTime, mut collected: Collected) 
         "largest_keys": largest(store, wall),
         "most_used_keys": most_used(store, wall, &collected.key_samples),
     })
+}
+
+/// The latest slow commands of the other nodes, by their names; `null` for those that do not answer.
+pub(super) async fn slow_elsewhere(cluster: &ClusterHandle) -> Value {
+    let snapshot = cluster.snapshot();
+    let others = snapshot.topology.nodes.iter().filter(|(number, _)| **number != cluster.own.node);
+    let answers = search(cluster, Sought::SlowLog, others.clone().map(|(number, _)| *number).collect()).await;
+    let log = |number| match answers.get(number) {
+        Some(ControlMessage::SlowFound { entries, .. }) => entries.iter().map(slow).collect(),
+        _ => Value::Null,
+    };
+    others.map(|(number, node)| (node.name.text(), log(number))).collect()
 }
 
 pub(super) fn slow(entry: &SlowEntry) -> Value {

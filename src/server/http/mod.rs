@@ -184,8 +184,14 @@ impl Endpoint {
                     heaviest: KEYS_SHOWN,
                     ..Wanted::default()
                 };
-                let collected = collect(&self.shared.mailboxes, wanted).await;
-                collected.map_or_else(no_answer, |it| json(debug::describe(&self.shared.store, wall, it)))
+                let Some(collected) = collect(&self.shared.mailboxes, wanted).await else {
+                    return no_answer();
+                };
+                let mut described = debug::describe(&self.shared.store, wall, collected);
+                if let Some(cluster) = &self.shared.cluster {
+                    described["slow_logs_of_other_nodes"] = debug::slow_elsewhere(cluster).await;
+                }
+                json(described)
             }
         }
     }

@@ -9,14 +9,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crossbeam::queue::ArrayQueue;
 
 use crate::config::metrics::{COLLECTION_PAUSE, COLLECTION_TIMEOUT};
-use crate::message::control::{CopyState, KeyCopy};
+use crate::message::control::{ControlMessage, CopyState, KeyCopy, SlowEntry};
 use crate::message::peer::{Cell, Content};
 use crate::metrics::Recorder;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::session::client_filter::ClientFilter;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::{ToControl, ToWorker};
-use crate::server::shared::slow_log::SlowEntry;
 use crate::store::Store;
 use crate::types::{KeyHash, NodeNumber};
 
@@ -90,6 +89,22 @@ impl Collection {
         Self { requester, wanted, parts: ArrayQueue::new(others.max(1)), missing: AtomicUsize::new(others) }
     }
 
+    /// Requests data from all workers but the requester. One with a full mailbox is left out.
+    pub(crate) fn begin(
+        requester: Option<usize>,
+        wanted: Wanted,
+        workers: &[Mailbox<ToWorker>],
+    ) -> Arc<Self> {
+        let others = workers.iter().enumerate().filter(|(index, _)| Some(*index) != requester);
+        let collection = Arc::new(Self::new(requester, wanted, others.clone().count()));
+        for (_, mailbox) in others {
+            if mailbox.send(ToWorker::Collect(Arc::clone(&collection))).is_err() {
+                collection.leave_out();
+            }
+        }
+        collection
+    }
+
     /// Adds a worker's part; returns `true` if it was the last one.
     pub(crate) fn add(&self, part: Collected) -> bool {
         // The queue has room for each worker.
@@ -139,34 +154,42 @@ pub(crate) async fn collect(workers: &[Mailbox<ToWorker>], wanted: Wanted) -> Op
     collection.merged_parts()
 }
 
-/// A search for the copies of a key on other nodes.
-pub(crate) struct KeySearch {
-    pub(crate) key: Vec<u8>,
-    pub(crate) nodes: Vec<NodeNumber>,
-    found: Mutex<BTreeMap<NodeNumber, Option<KeyCopy>>>,
+/// What other nodes are asked for.
+pub(crate) enum Sought {
+    /// Their copies of this key.
+    Key(Vec<u8>),
+    /// Their latest slow commands.
+    SlowLog,
 }
 
-impl KeySearch {
+/// A search on other nodes.
+pub(crate) struct ClusterSearch {
+    pub(crate) sought: Sought,
+    pub(crate) nodes: Vec<NodeNumber>,
+    found: Mutex<BTreeMap<NodeNumber, ControlMessage>>,
+}
+
+impl ClusterSearch {
     /// Records the answer of a node.
-    pub(crate) fn add(&self, from: NodeNumber, copy: Option<KeyCopy>) {
+    pub(crate) fn add(&self, from: NodeNumber, answer: ControlMessage) {
         if self.nodes.contains(&from) {
-            self.found.lock().unwrap_or_else(PoisonError::into_inner).insert(from, copy);
+            self.found.lock().unwrap_or_else(PoisonError::into_inner).insert(from, answer);
         }
     }
 
-    fn found(&self) -> BTreeMap<NodeNumber, Option<KeyCopy>> {
+    fn found(&self) -> BTreeMap<NodeNumber, ControlMessage> {
         self.found.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-/// Asks other nodes for their copies of a key; returns those of the nodes that answer in time.
-pub(crate) async fn find_key(
+/// Asks other nodes; returns the answers that arrive in time.
+pub(crate) async fn search(
     cluster: &ClusterHandle,
-    key: &[u8],
+    sought: Sought,
     nodes: Vec<NodeNumber>,
-) -> BTreeMap<NodeNumber, Option<KeyCopy>> {
-    let search = Arc::new(KeySearch { key: key.into(), nodes, found: Mutex::default() });
-    if cluster.control.send(ToControl::FindKey(Arc::clone(&search))).is_ok() {
+) -> BTreeMap<NodeNumber, ControlMessage> {
+    let search = Arc::new(ClusterSearch { sought, nodes, found: Mutex::default() });
+    if cluster.control.send(ToControl::Search(Arc::clone(&search))).is_ok() {
         let complete = async {
             while search.found().len() < search.nodes.len() {
                 tokio::time::sleep(COLLECTION_PAUSE).await;

@@ -13,7 +13,7 @@ use crate::protocol::addresses::NodeAddress;
 use crate::protocol::handshake::Handshake;
 use crate::server::net::stream::Stream;
 use crate::server::session::password::Account;
-use crate::server::shared::collection::{Collection, KeySearch};
+use crate::server::shared::collection::{ClusterSearch, Collection};
 use crate::server::shared::published_view::PublishedView;
 use crate::server::shared::users::Login;
 use crate::types::{Epoch, Timestamp, WallTime};
@@ -55,8 +55,8 @@ pub(crate) enum ToControl {
     Serve(Stream, Handshake, Vec<NodeAddress>),
     /// A client requests a change of the topology.
     Ask(TopologyChange, Requester),
-    /// Ask other nodes for their copies of a key.
-    FindKey(Arc<KeySearch>),
+    /// Ask other nodes for what an operator wants to see.
+    Search(Arc<ClusterSearch>),
     /// This node has received all data, for a recovery or a rebalance.
     Whole(Whole),
     /// A worker waits for a higher persisted clock bound.

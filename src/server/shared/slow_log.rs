@@ -4,34 +4,13 @@
 //! execution time on the worker, without waiting for the turn or the socket.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 
 use crate::config::work::{
     SLOW_ARGUMENT_BYTES_MAX, SLOW_ENTRY_ARGUMENTS_MAX, SLOW_ENTRY_BYTES_MAX, SLOW_LOG_BYTES_MAX,
 };
+use crate::message::control::SlowEntry;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
-use crate::types::WallTime;
-
-/// An entry.
-#[derive(Clone, Debug)]
-pub(crate) struct SlowEntry {
-    /// Unique in the node, and rising.
-    pub(crate) id: u64,
-    pub(crate) at: WallTime,
-    pub(crate) duration_us: u64,
-    pub(crate) arguments: Vec<Vec<u8>>,
-    pub(crate) peer: Option<SocketAddr>,
-    pub(crate) client_name: Box<[u8]>,
-}
-
-impl SlowEntry {
-    /// Bytes of memory that it takes.
-    fn held_bytes(&self) -> usize {
-        let arguments = self.arguments.iter().map(|argument| size_of::<Vec<u8>>() + argument.capacity());
-        size_of::<Self>() + arguments.sum::<usize>() + self.client_name.len()
-    }
-}
 
 /// The entries of one worker, the newest last.
 #[derive(Default)]
@@ -107,6 +86,7 @@ pub(crate) fn answer(entries: &[SlowEntry], count: usize, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::WallTime;
 
     fn entry(id: u64, arguments: usize, bytes: usize) -> SlowEntry {
         let arguments = vec![vec![b'a'; bytes]; arguments];

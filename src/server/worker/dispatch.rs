@@ -9,6 +9,7 @@ use crate::command::counted::{operation_name, tells_secrets};
 use crate::command::level::Leveled;
 use crate::command::spec::{CommandId, GET, SET, Subject, entry, named};
 use crate::command::{CommandError, Dialect};
+use crate::message::control::SlowEntry;
 use crate::protocol::FrameLimits;
 use crate::protocol::resp::request::Arguments;
 use crate::server::admin;
@@ -21,7 +22,7 @@ use crate::server::execute::query::Query;
 use crate::server::execute::{native, reads, updates};
 use crate::server::net::output::Output;
 use crate::server::session::Session;
-use crate::server::shared::slow_log::{SlowEntry, cut, excerpt};
+use crate::server::shared::slow_log::{cut, excerpt};
 use crate::types::{KeyHash, Timestamp};
 
 const AT: CommandId = named("at");

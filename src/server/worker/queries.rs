@@ -271,7 +271,8 @@ impl Queries {
             {
                 self.served.extend(self.waiting.pop_front());
             }
-            self.collection = Some(self.begin_collection(worker.engine, wanted));
+            self.collection =
+                Some(Collection::begin(Some(self.index), wanted, &worker.engine.shared.mailboxes));
         }
         let complete = |collection: &mut Arc<Collection>| collection.is_complete();
         if let Some(collection) = self.collection.take_if(complete) {
@@ -289,19 +290,6 @@ impl Queries {
         if self.served.is_empty() {
             self.merged = None;
         }
-    }
-
-    /// Requests the data in `wanted` from all other workers.
-    fn begin_collection(&self, engine: &Engine, wanted: Wanted) -> Arc<Collection> {
-        let mailboxes = &engine.shared.mailboxes;
-        let collection = Arc::new(Collection::new(Some(self.index), wanted, mailboxes.len() - 1));
-        for (index, mailbox) in mailboxes.iter().enumerate() {
-            let message = ToWorker::Collect(Arc::clone(&collection));
-            if index != self.index && mailbox.send(message).is_err() {
-                collection.leave_out();
-            }
-        }
-        collection
     }
 
     /// Sends delayed errors that are due.
