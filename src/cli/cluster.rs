@@ -6,6 +6,7 @@ mod changes;
 mod differences;
 mod force;
 mod placement;
+mod rounds;
 mod tell;
 mod watch;
 
@@ -19,7 +20,7 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::output::CliError;
-use super::output::{EXIT_NO, print};
+use super::output::{EXIT_NO, print, table};
 use super::target::Target;
 use super::values::Size;
 use crate::client::Operations;
@@ -156,7 +157,8 @@ Examples:
     /// Shows what a change would do, and changes nothing.
     #[command(after_help = "Example:\n  annulus cluster plan leave n3")]
     Plan {
-        /// The change: `leave NODE…`, `remove NODE…`, `weight NODE VIRTUAL-NODES`, `zone NODE ZONE` or `replicas COUNT`.
+        /// The change: `leave NODE…`, `remove NODE…`, `weight NODE VIRTUAL-NODES`, `zone NODE ZONE` or
+        /// `replicas COUNT`.
         #[arg(required = true, num_args = 2..)]
         change: Vec<String>,
         /// Which node to ask.
@@ -197,13 +199,17 @@ impl ClusterCommand {
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
         match self {
             Self::Status { target } => {
-                let cluster = describe(target)?;
+                let mut cluster = describe(target)?;
+                cluster.rounds = rounds::of_all(&cluster, target)?;
                 let differences = differences::differences(&cluster, target)?;
                 let mut value = json!(cluster);
                 value["differences"] = json!(differences);
                 let progress = changes::progress(&cluster, target)?;
                 print(target.json, &value, || {
-                    status(&cluster) + &progress + &differences::in_words(&differences)
+                    status(&cluster)
+                        + &progress
+                        + &rounds::in_words(&cluster.rounds)
+                        + &differences::in_words(&differences)
                 })
             }
             Self::Ring { target } => placement::ring(target),
@@ -403,18 +409,6 @@ const RECOVER: &str = "annulus cluster recover";
 /// What to do about a dead node.
 fn revival(name: &str) -> String {
     format!("start it, or replace it (annulus node --id {name} --join … --replace --confirm-stopped {name})")
-}
-
-/// Formats a table with aligned columns.
-fn table<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
-    let mut text = String::new();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: [usize; COLUMNS] = std::array::from_fn(width);
-    for row in rows {
-        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}"));
-        let _ = writeln!(text, "{}", cells.collect::<Vec<_>>().join("  ").trim_end());
-    }
-    text
 }
 
 fn placement(cluster: &Cluster) -> Result<Placement, CliError> {

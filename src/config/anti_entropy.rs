@@ -37,3 +37,7 @@ pub const TRIES_MAX: u32 = 4;
 pub const SLICES_MAX: u64 = 1 << DIGEST_BITS;
 /// Neighbouring parts of the ring with different floors. A ring has fewer; beyond this, no floor is raised.
 pub const FLOORS_MAX: usize = 1 << 20;
+/// Sets of replicas that a node describes to operators.
+pub const DESCRIBED_SETS_MAX: usize = 32;
+/// Interval at which that description is renewed; ten times as often during a comparison.
+pub const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(1);

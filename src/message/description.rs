@@ -49,6 +49,35 @@ pub struct Cluster {
     pub paused: bool,
     /// The nodes, in the order of their numbers.
     pub nodes: Vec<ClusterNode>,
+    /// The anti-entropy rounds that the node drives which sends the description.
+    #[serde(default)]
+    pub rounds: RoundsDescription,
+}
+
+/// What anti-entropy rounds have found.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct RoundsDescription {
+    /// An estimate of the cells that each node lacks, by its name.
+    pub behind: BTreeMap<String, u64>,
+    /// A bounded number of the sets of replicas: those that have not agreed for longest.
+    pub sets: Vec<ReplicaSetDescription>,
+}
+
+/// The ranges that have the same replicas.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ReplicaSetDescription {
+    /// The names of the replicas.
+    pub nodes: Vec<String>,
+    /// How many seconds ago a comparison left them equal; `None` if the driving process has not seen that.
+    pub agreed_seconds_ago: Option<u64>,
+    /// Keys that differed in the present or last comparison, and were repaired.
+    pub repaired: u64,
+    /// Bytes of the digests and lists in it.
+    pub compared_bytes: u64,
+    /// An estimate of their dead cells on the driving node.
+    pub dead_cells: u64,
+    /// What their comparison waits for: the name of a replica, `(rebalance)` or `(retry)`.
+    pub waits_for: Option<String>,
 }
 
 /// A loss of acknowledged writes.

@@ -325,6 +325,12 @@ pub struct RangeDigests<'a> {
 }
 
 impl RangeDigests<'_> {
+    /// Their length in bytes.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.digests.len()
+    }
+
     /// The digests.
     pub fn iter(&self) -> impl Iterator<Item = SliceDigest> {
         self.digests.chunks_exact(DIGEST_BYTES).map(|bytes| {

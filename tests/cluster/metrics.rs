@@ -223,3 +223,24 @@ fn an_operator_sees_the_slow_commands_of_all_nodes() {
         logs["n2"][0]["command"][1] == "slowly" && logs["n3"].is_null()
     });
 }
+
+#[test]
+fn an_operator_sees_what_rounds_wait_for_and_what_they_repair() {
+    let mut cluster = Cluster::start_with_options(3, &["--durability", "interval"]);
+    let mut client = cluster.resp(0);
+    assert_eq!(client.call(&["AT", "all", "SET", "first", "1"]), Reply::ok());
+    let shows = |cluster: &Cluster, words: &str| {
+        cluster.resp(0).info_text("replica_set_0").is_some_and(|set| set.contains(words))
+    };
+    wait_until("they have agreed", || shows(&cluster, "nodes=n1+") && !shows(&cluster, "ago=-1"));
+    crate::moves::kill_and_wait(&mut cluster, 2, 0);
+    assert_eq!(client.call(&["DEL", "first"]), Reply::Integer(1));
+    wait_until("the round waits", || shows(&cluster, "dead_cells=1,waits_for=n3"));
+    let (_, said) = crate::moves::operate(&cluster, 1, &["status"]);
+    assert!(said.lines().any(|line| line.starts_with("n1+") && line.trim_end().ends_with(" n3")), "{said}");
+    assert_eq!(client.call(&["CONFIG", "SET", "anti-entropy-interval", "2"]), Reply::ok());
+    cluster.restart(2);
+    wait_until("the removal is repaired and collected", || {
+        shows(&cluster, "dead_cells=0") && !shows(&cluster, "waits_for=n3")
+    });
+}

@@ -28,17 +28,26 @@ pub(super) struct Difference {
     values: BTreeMap<String, u64>,
 }
 
+/// The live nodes that accept a connection, with their names.
+pub(super) fn clients(
+    cluster: &Cluster,
+    target: &Target,
+) -> Result<impl Iterator<Item = (String, Client)>, CliError> {
+    let (options, alive) = (target.options()?, cluster.nodes.iter().filter(|node| node.is_alive()));
+    Ok(alive.filter_map(move |node| {
+        Some((node.name.clone(), Client::connect_with(&node.clients, options.clone()).ok()?))
+    }))
+}
+
 /// The counters of all live nodes, by the names of the nodes and their own.
 pub(super) fn stats(
     cluster: &Cluster,
     target: &Target,
 ) -> Result<BTreeMap<String, BTreeMap<String, u64>>, CliError> {
-    let options = target.options()?;
-    let told = cluster.nodes.iter().filter(|node| node.liveness == "alive").filter_map(|node| {
-        let mut client = Client::connect_with(&node.clients, options.clone()).ok()?;
+    let told = clients(cluster, target)?.filter_map(|(name, mut client)| {
         let stats = client.stats().ok()?;
         let counters = stats.counters.into_iter().map(|counter| (counter.name.to_string(), counter.value));
-        Some((node.name.clone(), counters.collect()))
+        Some((name, counters.collect()))
     });
     Ok(told.collect())
 }

@@ -7,8 +7,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::super::output::print;
-use super::{describe, placement, table};
+use super::{describe, placement};
 use crate::cli::output::CliError;
+use crate::cli::output::table;
 use crate::cli::target::Target;
 use crate::cluster::placement::{ReplicaLocation, RingShare, replicas};
 use crate::cluster::ring::{Reason, Step};

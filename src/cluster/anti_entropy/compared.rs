@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::anti_entropy::answer::ComparedCells;
+use crate::cluster::anti_entropy::status::{ReplicaSet, share_of};
 use crate::cluster::anti_entropy::{PartWork, RoundSink};
 use crate::cluster::seeded_bug::SeededBug;
-use crate::config::anti_entropy::{DIGEST_BITS_MAX, DIGEST_BITS_MORE, LISTED_CELLS_MAX};
+use crate::config::anti_entropy::{DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, LISTED_CELLS_MAX};
 use crate::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary, TokenSpan};
 use crate::protocol::page::{RangeDigests, RangeInventory};
 use crate::types::{NodeNumber, Stamp, Token};
@@ -23,17 +24,45 @@ pub(super) struct Heard {
     /// The first token that is missing in the list.
     next: Option<Token>,
     cells: Vec<(Token, Box<[u8]>, Summary)>,
+    /// Length of the digests or the list.
+    bytes: usize,
 }
 
 impl Heard {
     pub(super) fn digests(digests: &RangeDigests<'_>) -> Self {
-        Self { lowest: digests.lowest, digests: digests.iter().collect(), next: None, cells: Vec::new() }
+        Self {
+            lowest: digests.lowest,
+            digests: digests.iter().collect(),
+            next: None,
+            cells: Vec::new(),
+            bytes: digests.bytes(),
+        }
     }
 
     pub(super) fn inventory(inventory: &RangeInventory<'_>, store: &impl ComparedCells) -> Self {
         let cell = |(key, cell): (&[u8], Cell<'_>)| (store.token(key), Box::from(key), cell.summary());
         let cells = inventory.cells.iter().map(cell).collect();
-        Self { lowest: inventory.lowest, digests: Vec::new(), next: inventory.next, cells }
+        Self {
+            lowest: inventory.lowest,
+            digests: Vec::new(),
+            next: inventory.next,
+            cells,
+            bytes: inventory.cells.bytes(),
+        }
+    }
+}
+
+/// Records what the answers to a step show about their set of replicas.
+pub(super) fn note(step: RangeStep, heard: &[(NodeNumber, Heard)], set: &mut ReplicaSet) {
+    set.compared_bytes += heard.iter().map(|(_, heard)| heard.bytes as u64).sum::<u64>();
+    let RangeStep::Digest { span, bits: DIGEST_BITS, .. } = step else { return };
+    let slices = heard.iter().map(|(_, heard)| heard.digests.len()).min().unwrap_or(0);
+    set.sample.share += share_of(span).min(slices as f64 / f64::from(1 << DIGEST_BITS));
+    for slice in 0..slices {
+        let most = heard.iter().map(|(_, heard)| heard.digests[slice].cells).max().unwrap_or(0);
+        for (node, heard) in heard {
+            *set.sample.lacking.entry(*node).or_default() += u64::from(most - heard.digests[slice].cells);
+        }
     }
 }
 
@@ -175,7 +204,7 @@ mod tests {
 
     fn digests(sums: &[u64], cells: u32) -> Heard {
         let digests = sums.iter().map(|sum| SliceDigest { cells, sum: *sum }).collect();
-        Heard { lowest: Stamp(3), digests, next: None, cells: Vec::new() }
+        Heard { lowest: Stamp(3), digests, next: None, cells: Vec::new(), bytes: 0 }
     }
 
     #[test]

@@ -16,6 +16,7 @@
 mod answer;
 mod compared;
 mod parts;
+mod status;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,6 +30,7 @@ use crate::protocol::peer::PeerMessage;
 use crate::types::{Epoch, NodeNumber, Stamp, Timestamp};
 
 pub use answer::{ComparedCells, answer};
+pub use status::{ReplicaSet, ReplicaSets};
 
 use compared::{Heard, conclude};
 use parts::{RingPart, driven_parts};
@@ -67,6 +69,7 @@ pub struct AntiEntropy {
     /// Replicas that may have missed writes, or without which parts could not be compared.
     missing: BTreeSet<NodeNumber>,
     counts: RoundCounts,
+    sets: ReplicaSets,
 }
 
 /// A comparison of all parts.
@@ -93,6 +96,8 @@ struct PartWork {
     /// Keys that differ and wait for their repair.
     keys: Vec<Box<[u8]>>,
     repairing: usize,
+    /// Repairs that were not counted for the set of replicas yet.
+    repaired: u64,
     /// Steps to repeat after the repairs.
     again: Vec<RangeStep>,
     tries: u32,
@@ -123,6 +128,7 @@ impl AntiEntropy {
             pass: None,
             missing: BTreeSet::new(),
             counts: RoundCounts::default(),
+            sets: ReplicaSets::new(),
         }
     }
 
@@ -130,6 +136,12 @@ impl AntiEntropy {
     #[must_use]
     pub const fn counts(&self) -> RoundCounts {
         self.counts
+    }
+
+    /// What they have found for each set of replicas.
+    #[must_use]
+    pub const fn sets(&self) -> &ReplicaSets {
+        &self.sets
     }
 
     /// Records that no link to a replica is left. When it is back, the ranges that it owns too are compared at once,
@@ -198,12 +210,11 @@ impl AntiEntropy {
             let missed = std::mem::take(&mut self.missing);
             self.parts.sort_by_key(|part| !part.members.iter().any(|node| missed.contains(node)));
             self.pass = Some(Pass::new(old));
+            self.sets = status::renewed(&self.sets, &self.parts);
         }
-        while self
-            .pass
-            .as_mut()
-            .is_some_and(|pass| pass.conclude_step::<S>(now, view, &self.parts, &mut self.counts))
-        {
+        while self.pass.as_mut().is_some_and(|pass| {
+            pass.conclude_step::<S>(now, view, &self.parts, &mut self.counts, &mut self.sets)
+        }) {
             let Some(pass) = &mut self.pass else { return };
             let Some(part) = self.parts.get(pass.place) else {
                 self.counts.completed += u64::from(!pass.again_soon);
@@ -240,6 +251,7 @@ impl AntiEntropy {
         if self.epoch != view.epoch {
             self.epoch = view.epoch;
             self.parts = driven_parts(view, self.part_bits);
+            self.sets = status::renewed(&self.sets, &self.parts);
             self.pass = None;
             self.next_at = self.next_at.min(now.after(SOON));
         }
@@ -283,6 +295,7 @@ impl AntiEntropy {
         let Some(pass) = self.pass.as_mut().filter(|_| number == self.rounds) else { return };
         pass.work.repairing = pass.work.repairing.saturating_sub(1);
         pass.work.failed |= !done;
+        pass.work.repaired += u64::from(done);
         self.counts.repaired += u64::from(done);
     }
 
@@ -342,7 +355,11 @@ impl Pass {
         view: &RoutingView,
         parts: &[RingPart],
         counts: &mut RoundCounts,
+        sets: &mut ReplicaSets,
     ) -> bool {
+        let Some(part) = parts.get(self.place) else { return true };
+        let set = sets.get_mut(&part.members).expect("each part has its set");
+        set.repaired += std::mem::take(&mut self.work.repaired);
         if let Some(awaited) = &mut self.awaited {
             let late = now >= awaited.since.after(STEP_TIMEOUT);
             let most = awaited.missing.len() == 1 && awaited.heard.len() > 1;
@@ -358,8 +375,12 @@ impl Pass {
             match step {
                 _ if self.work.failed => {}
                 RangeStep::Fence => self.fenced.extend(heard.iter().map(|(node, _)| *node)),
-                RangeStep::Raise { .. } => self.work.raised = true,
+                RangeStep::Raise { .. } => {
+                    self.work.raised = true;
+                    set.note_agreed(now, part.span);
+                }
                 RangeStep::Digest { .. } | RangeStep::List { .. } => {
+                    compared::note(step, &heard, set);
                     conclude::<S>(step, heard, self.floor.stamp, &mut self.work);
                 }
             }
@@ -370,8 +391,8 @@ impl Pass {
         if self.work.repairing > 0 {
             return self.work.repairing < REPAIRS_MAX && !self.work.keys.is_empty();
         }
-        let is_done = self.work.failed || self.work.raised;
-        if is_done && self.place < parts.len() {
+        if self.work.failed || self.work.raised {
+            set.is_postponed |= self.work.failed;
             counts.postponed += u64::from(self.work.failed);
             self.leave_part(self.work.failed);
         }

@@ -9,7 +9,7 @@ use crate::command::CommandError;
 use crate::command::counted::operation_name;
 use crate::command::error::small_letters;
 use crate::config::Durability;
-use crate::message::description::ClusterNode;
+use crate::message::description::{ClusterNode, ReplicaSetDescription, RoundsDescription};
 use crate::message::{Counter, OperationStats, Outcome, Reply, RequestId, Stats};
 use crate::metrics::{ErrorKind, Latencies, Recorder, Stage};
 use crate::protocol::client::encode_response;
@@ -348,11 +348,26 @@ fn cluster(text: &mut String, engine: &Engine, merged: &Recorder) {
         );
         line(text, &format!("node_{}", node.name), described);
     }
+    rounds(text, &cluster.rounds);
     line(text, "operations_under_way", merged.totals.operations_under_way);
     let buffered = engine.shared.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
     line(text, "peer_buffered_bytes", buffered);
     let events = engine.shared.cluster.iter().flat_map(|cluster| cluster.events.named());
     events.for_each(|(name, count)| line(text, name, count));
+}
+
+fn rounds(text: &mut String, rounds: &RoundsDescription) {
+    rounds.behind.iter().for_each(|(node, cells)| line(text, &format!("behind_{node}"), cells));
+    for (number, set) in rounds.sets.iter().enumerate() {
+        let ReplicaSetDescription { repaired, compared_bytes, dead_cells, .. } = set;
+        let (nodes, waits_for) = (set.nodes.join("+"), set.waits_for.as_deref().unwrap_or_default());
+        let ago = set.agreed_seconds_ago.map_or(-1, u64::cast_signed);
+        let described = format!(
+            "nodes={nodes},agreed_seconds_ago={ago},repaired={repaired},compared_bytes={compared_bytes},\
+             dead_cells={dead_cells},waits_for={waits_for}"
+        );
+        line(text, &format!("replica_set_{number}"), described);
+    }
 }
 
 fn keyspace(text: &mut String, engine: &Engine, _merged: &Recorder) {

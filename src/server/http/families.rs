@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 89] = [
+pub(super) static FAMILIES: [Family; 95] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -169,6 +169,18 @@ pub(super) static FAMILIES: [Family; 89] = [
     counter(
         "replica_requests_refused",
         "Requests of other nodes refused: other epoch, out of memory, or recovering.",
+    ),
+    gauge(
+        "node_behind_cells",
+        "Estimated cells that each node lacks, in the ranges that this node compares.",
+    ),
+    gauge("replica_set_agreed_age_seconds", "Time since a comparison left the replicas of a set equal."),
+    gauge("replica_set_repaired_keys", "Keys that differed in the present or last comparison of a set."),
+    gauge("replica_set_compared_bytes", "Digests and lists in the present or last comparison of a set."),
+    gauge("replica_set_dead_cells", "Estimated dead cells of a set on this node."),
+    gauge(
+        "replica_set_waiting",
+        "1 while the comparison of a set waits for a replica, a rebalance or a retry.",
     ),
     gauge(
         "anti_entropy_missing_nodes",

@@ -7,7 +7,7 @@ use super::families::{FAMILIES, Family, Labels, Samples, Value, counter, gauge};
 use super::health;
 use crate::cluster::placement::Placement;
 use crate::command::counted::operation_name;
-use crate::message::description::Cluster;
+use crate::message::description::{Cluster, RoundsDescription};
 use crate::metrics::{ErrorKind, Recorder, Stage};
 use crate::server::admin::info::stats_counters;
 use crate::server::machine::memory;
@@ -73,6 +73,7 @@ pub(super) fn encode(shared: &Shared, now: Timestamp, merged: &Recorder) -> Stri
     if let (Some(handle), Some(cluster)) = (&shared.cluster, shared.described(now)) {
         samples.add("operations_under_way", merged.totals.operations_under_way);
         add_cluster(&mut samples, handle, &cluster);
+        add_rounds(&mut samples, &cluster.rounds);
     }
     samples.encode("annulus", &FAMILIES)
 }
@@ -92,6 +93,28 @@ fn add_latencies(samples: &mut Samples, merged: &Recorder) {
     for (number, level, stages) in merged.stages.iter() {
         for stage in Stage::ALL.into_iter().filter(|stage| stages.of(*stage).count() > 0) {
             add(number, level.name(), stage.name(), stages.of(stage).into());
+        }
+    }
+}
+
+/// The anti-entropy rounds that this node drives.
+fn add_rounds(samples: &mut Samples, rounds: &RoundsDescription) {
+    for (node, cells) in &rounds.behind {
+        samples.add_labelled("node_behind_cells", vec![("node", node.clone())], Value::Whole(*cells));
+    }
+    for set in &rounds.sets {
+        let nodes = ("nodes", set.nodes.join("+"));
+        let mut add = |name, value| samples.add_labelled(name, vec![nodes.clone()], Value::Whole(value));
+        set.agreed_seconds_ago.into_iter().for_each(|ago| add("replica_set_agreed_age_seconds", ago));
+        add("replica_set_repaired_keys", set.repaired);
+        add("replica_set_compared_bytes", set.compared_bytes);
+        add("replica_set_dead_cells", set.dead_cells);
+        if let Some(reason) = &set.waits_for {
+            samples.add_labelled(
+                "replica_set_waiting",
+                vec![nodes, ("reason", reason.clone())],
+                Value::Whole(1),
+            );
         }
     }
 }

@@ -368,6 +368,7 @@ impl Replication {
             self.next_tick_at = now.after(TICK_INTERVAL);
             self.inbound_links.dismiss_late(now);
             self.scans.look_at_all();
+            self.rounds.describe(now, &self.cluster, &self.operations.view, store);
         }
         self.recoveries.attend(now, &mut self.operations, &self.cluster, store);
         let context = RoundContext { clock, wall, grace: &self.grace, replica: &self.replica, shared };

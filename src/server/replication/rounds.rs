@@ -10,7 +10,8 @@ use crate::cluster::background::Job;
 use crate::cluster::coordinator::Action;
 use crate::cluster::expiry::ExpiryGrace;
 use crate::cluster::replica::Replica;
-use crate::config::anti_entropy::PART_BITS;
+use crate::cluster::view::RoutingView;
+use crate::config::anti_entropy::{DESCRIPTION_INTERVAL, PART_BITS};
 use crate::message::peer::CollectionFloor;
 use crate::protocol::page::encode_range_request;
 use crate::protocol::peer::PeerMessage;
@@ -20,6 +21,8 @@ use crate::server::replication::operations::Operations;
 use crate::server::replication::outbox::Waiting;
 use crate::server::replication::serve::next_message;
 use crate::server::shared::Shared;
+use crate::server::shared::cluster::ClusterHandle;
+use crate::server::shared::description::describe_rounds;
 use crate::store::Store;
 use crate::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime};
 
@@ -52,6 +55,8 @@ pub(super) struct Rounds {
     machine: Option<AntiEntropy>,
     /// Clients come first until then.
     rests_until: Timestamp,
+    /// When their description for operators was renewed.
+    described_at: Timestamp,
     /// The answers of the local replica that wait until a group of changes is saved.
     unsaved: VecDeque<(u64, Vec<u8>)>,
 }
@@ -59,7 +64,12 @@ pub(super) struct Rounds {
 impl Rounds {
     pub(super) fn new(index: u32) -> Self {
         let machine = (index == 0).then(|| AntiEntropy::new(PART_BITS));
-        Self { machine, rests_until: Timestamp::default(), unsaved: VecDeque::new() }
+        Self {
+            machine,
+            rests_until: Timestamp::default(),
+            described_at: Timestamp::default(),
+            unsaved: VecDeque::new(),
+        }
     }
 
     /// When there is something to do next.
@@ -77,6 +87,23 @@ impl Rounds {
             ("anti_entropy_repairs", counts.repaired),
             ("anti_entropy_postponed", counts.postponed),
         ]
+    }
+
+    /// Describes them to operators now and then.
+    pub(super) fn describe(
+        &mut self,
+        now: Timestamp,
+        cluster: &ClusterHandle,
+        view: &RoutingView,
+        store: &Store,
+    ) {
+        let is_due = |machine: &&AntiEntropy| {
+            machine.share().is_some() || now >= self.described_at.after(DESCRIPTION_INTERVAL)
+        };
+        if let Some(machine) = self.machine.as_ref().filter(is_due) {
+            self.described_at = now;
+            describe_rounds(cluster, now, machine.sets(), view, store);
+        }
     }
 
     /// Handles a broken link.

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use crate::cluster::membership::Liveness;
 use crate::cluster::topology::Leadership;
 use crate::message::consensus::VoterSet;
+use crate::message::description::RoundsDescription;
 use crate::message::topology::{Name, NodeState, Topology};
 use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose};
 use crate::server::net::link::LinkBuffers;
@@ -48,6 +49,8 @@ pub(crate) struct ClusterHandle {
     received: Mutex<BTreeMap<NodeNumber, u16>>,
     /// Workers, each with a node that does not answer on a link of it.
     silent: Mutex<BTreeSet<(NodeNumber, usize)>>,
+    /// What the anti-entropy rounds that this node drives have found.
+    pub(crate) rounds: Mutex<RoundsDescription>,
     /// Counters of cluster events.
     pub(crate) events: ClusterEvents,
     /// The mailbox of the control thread.
@@ -118,6 +121,7 @@ impl ClusterHandle {
             snapshot: RwLock::new(Arc::new(snapshot)),
             links: Mutex::default(),
             received: Mutex::default(),
+            rounds: Mutex::default(),
             silent: Mutex::default(),
             events: ClusterEvents::default(),
             control,

@@ -1,10 +1,18 @@
 //! Describes the cluster for clients and operators.
 
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+
+use crate::cluster::anti_entropy::{ReplicaSet, ReplicaSets};
 use crate::cluster::membership::Liveness;
+use crate::cluster::view::RoutingView;
+use crate::config::anti_entropy::DESCRIBED_SETS_MAX;
 use crate::message::description::{
-    Cluster, ClusterNode, ClusterSettings, LossDescription, RebalanceDescription,
+    Cluster, ClusterNode, ClusterSettings, LossDescription, RebalanceDescription, ReplicaSetDescription,
+    RoundsDescription,
 };
 use crate::server::shared::cluster::ClusterHandle;
+use crate::store::Store;
 use crate::types::{NodeNumber, Timestamp};
 
 /// The description of the cluster at `now`.
@@ -67,7 +75,45 @@ pub(crate) fn describe(cluster: &ClusterHandle, now: Timestamp) -> Cluster {
         rebalance,
         paused: topology.paused,
         nodes: nodes.collect(),
+        rounds: cluster.rounds.lock().unwrap_or_else(PoisonError::into_inner).clone(),
     }
+}
+
+/// Renews the description of the anti-entropy rounds that this node drives.
+pub(crate) fn describe_rounds(
+    cluster: &ClusterHandle,
+    now: Timestamp,
+    sets: &ReplicaSets,
+    view: &RoutingView,
+    store: &Store,
+) {
+    let snapshot = cluster.snapshot();
+    let name = |node: &NodeNumber| snapshot.topology.nodes.get(node).map(|node| node.name.to_string());
+    let mut behind = BTreeMap::<NodeNumber, u64>::new();
+    sets.values()
+        .flat_map(ReplicaSet::behind)
+        .for_each(|(node, cells)| *behind.entry(node).or_default() += cells);
+    let owned = view.ring.arcs().filter(|(_, list)| list.contains(&view.own));
+    let owned_share = owned.map(|(arc, _)| (arc.end() - arc.start()) as f64).sum::<f64>() / u64::MAX as f64;
+    let dead_cells = store.len().saturating_sub(store.live_len()) as f64;
+    let describe = |(members, set): (&Vec<NodeNumber>, &ReplicaSet)| ReplicaSetDescription {
+        nodes: members.iter().filter_map(name).collect(),
+        agreed_seconds_ago: set.agreed_at.map(|at| now.nanos_since(at) / 1_000_000_000),
+        repaired: set.repaired,
+        compared_bytes: set.compared_bytes,
+        dead_cells: (dead_cells * set.share / owned_share).round() as u64,
+        waits_for: match members.iter().find(|&&node| !view.is_reachable(node) || !view.in_quorum(node)) {
+            Some(away) => name(away),
+            None if view.next_ring.is_some() => Some("(rebalance)".into()),
+            None => set.is_postponed.then(|| "(retry)".into()),
+        },
+    };
+    let mut oldest: Vec<_> = sets.iter().collect();
+    oldest.sort_by_key(|(_, set)| set.agreed_at);
+    *cluster.rounds.lock().unwrap_or_else(PoisonError::into_inner) = RoundsDescription {
+        behind: behind.iter().filter_map(|(node, cells)| Some((name(node)?, *cells))).collect(),
+        sets: oldest.into_iter().take(DESCRIBED_SETS_MAX).map(describe).collect(),
+    };
 }
 
 fn liveness(suspected_or_dead: Option<Liveness>) -> String {
