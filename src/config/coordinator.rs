@@ -117,3 +117,9 @@ pub const ROUNDS_AT_ONCE: u32 = 2;
 
 /// How often an accept request is repeated before the round starts again with a prepare.
 pub const HEDGES_MAX: u32 = 2;
+
+/// Bytes of the replies that one connection may wait for, approximately.
+pub const WINDOW_BYTES: usize = 1 << 20;
+
+/// Operations that a connection may start before the size of any reply is known.
+pub const WINDOW_FIRST: usize = 64;

@@ -262,3 +262,19 @@ fn requests_about_long_values_are_spread_over_turns() {
         assert!(turns >= CLIENTS as u64 / 2, "{CLIENTS} requests, {edit:?}, took {turns} turns");
     }
 }
+
+#[test]
+fn pipelined_reads_of_long_values_are_all_answered_by_a_node_that_lacks_some() {
+    let cluster = Cluster::start_with_options(4, &["--operation-timeout-ms", "20000"]);
+    let (long, keys) = (value(256 << 10, 1), (0..400).map(|key| key.to_string()).collect::<Vec<_>>());
+    let mut writer = cluster.resp(0);
+    keys.iter().for_each(|key| assert_eq!(call(&mut writer, &[b"SET", key.as_bytes(), &long]), Reply::ok()));
+    let pipeline: Vec<u8> = keys.iter().flat_map(|key| request(&["GET", key])).collect();
+    let mut readers: Vec<Client> = (0..4).map(|_| cluster.resp(0)).collect();
+    readers.iter_mut().for_each(|reader| reader.send(&pipeline));
+    let expected = Reply::bulk(&long);
+    for key in &keys {
+        assert!(writer.info("operations_under_way") < 400, "the others wait in their sockets");
+        assert!(readers.iter_mut().all(|reader| reader.reply() == expected), "{key}");
+    }
+}

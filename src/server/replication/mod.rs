@@ -33,6 +33,7 @@ mod serve_pages;
 mod streaming;
 mod timing;
 mod unsaved;
+mod window;
 
 use std::io;
 use std::num::NonZeroUsize;

@@ -128,13 +128,13 @@ impl Operations {
         let max = self.coordinator.operations_max();
         let under_way = self.coordinator.under_way() + self.forwarding.under_way() + self.combined.len();
         let free = max.saturating_sub(under_way);
-        share(pending_replies.under_way(), free, self.connection_operations_max)
+        share(pending_replies.under_way(), free, self.connection_operations_max.min(pending_replies.window()))
     }
 
     /// Whether a connection has the maximum number of requests in progress, including those that only wait for others.
     #[inline]
     pub(super) fn is_full(&self, pending_replies: &PendingReplies) -> bool {
-        pending_replies.len() >= self.connection_operations_max
+        pending_replies.len() >= self.connection_operations_max.min(pending_replies.window())
     }
 
     /// Whether this is a change for which this node proposes.

@@ -16,6 +16,7 @@ use crate::protocol::resp::reply;
 use crate::server::net::output::Output;
 use crate::server::replication::multi_key::Rest;
 use crate::server::replication::reply_to::{KeptReply, OperationResult};
+use crate::server::replication::window::Window;
 use crate::server::session::Presence;
 use crate::server::shared::slow_log::shown;
 use crate::types::{KeyHash, Timestamp};
@@ -33,6 +34,7 @@ pub(crate) struct PendingReplies {
     /// Bytes of the requests, and of replies that wait for earlier ones.
     request_bytes: usize,
     reply_bytes: usize,
+    window: Window,
     /// What the next request waits for.
     until: Until,
     /// The key or pattern of each request, truncated for the slow log.
@@ -161,6 +163,11 @@ impl PendingReplies {
         self.under_way
     }
 
+    /// How many parts may be in progress, judging by the last replies.
+    pub(super) const fn window(&self) -> usize {
+        self.window.operations()
+    }
+
     /// Bytes of the requests in progress.
     pub(super) const fn request_bytes(&self) -> usize {
         self.request_bytes
@@ -224,6 +231,9 @@ impl PendingReplies {
         out: &mut Output,
     ) -> Option<OperationResult> {
         let result = reply.reply.result();
+        if result.is_ok() {
+            self.window.note_reply(reply.short.len() + reply.reply.held_bytes());
+        }
         let place = sequence.checked_sub(self.first)? as usize;
         let awaited = self.awaited.get_mut(place)?;
         awaited.missing = awaited.missing.saturating_sub(1);
