@@ -144,6 +144,11 @@ impl AntiEntropy {
         &self.sets
     }
 
+    /// Has the next comparison begin no later than `at`.
+    pub fn begin_by(&mut self, at: Timestamp) {
+        self.next_at = self.next_at.min(at);
+    }
+
     /// Records that no link to a replica is left. When it is back, the ranges that it owns too are compared at once,
     /// and before others.
     pub fn lost(&mut self, node: NodeNumber) {

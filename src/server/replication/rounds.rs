@@ -130,6 +130,9 @@ impl Rounds {
                 machine.handle(own, &message, store);
             }
         }
+        // The interval may have been shortened.
+        let interval = context.shared.settings.anti_entropy_interval();
+        machine.begin_by(operations.turn_at.after(interval));
         if machine.is_idle(operations.turn_at, &operations.view) {
             return 0;
         }
@@ -142,7 +145,6 @@ impl Rounds {
         // Other clocks may be behind by this much.
         let behind_ms = replica.drift_max.as_millis() as u64;
         let next = floor_at(grace, replica, now, WallTime(wall.0.saturating_sub(behind_ms)));
-        let interval = shared.settings.anti_entropy_interval();
         let mut orders = Vec::new();
         machine.resume(now, &operations.view, next, interval, &mut orders);
         if orders.is_empty() {
