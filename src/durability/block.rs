@@ -104,7 +104,14 @@ impl<F: DiskFile> BlockFile<F> {
         let Some((BlockHead { kind: BlockKind::Begin, number, .. }, content)) = file.read()? else {
             return Ok(None);
         };
-        let Some(id) = content.strip_prefix(&MAGIC).and_then(|id| id.first_chunk()) else { return Ok(None) };
+        let Some(id) = content.strip_prefix(&MAGIC).and_then(|id| id.first_chunk()) else {
+            let (found, own) =
+                (content[..content.len().min(MAGIC.len())].escape_ascii(), MAGIC.escape_ascii());
+            let why = format!(
+                "a file has the format {found}, and this release reads {own}: use the release that wrote it"
+            );
+            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+        };
         file.id = u64::from_le_bytes(*id);
         Ok(Some((file, number)))
     }

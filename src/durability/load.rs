@@ -5,9 +5,9 @@
 
 use std::io;
 
-use crate::durability::block::{BlockFile, BlockKind};
+use crate::durability::block::{BlockFile, BlockKind, SECTOR_BYTES};
 use crate::durability::snapshot::{SnapshotError, SnapshotReader};
-use crate::durability::{Disk, UNFINISHED, number_in, remove_before, segment_name, snapshot_name};
+use crate::durability::{Disk, DiskFile, UNFINISHED, number_in, remove_before, segment_name, snapshot_name};
 use crate::store::Loader;
 
 /// Where the commit log continues.
@@ -113,8 +113,9 @@ fn load_segment<D: Disk>(
 ) -> Result<u64, LoadError> {
     let damaged = |offset| LoadError::Damaged { name: name.to_owned(), offset };
     let Some((mut file, first)) = BlockFile::open(disk.open(name)?)? else {
-        // The process ended before the segment had begun.
-        let Some(next) = expected.filter(|_| is_last) else { return Err(damaged(0)) };
+        // The process ended before the segment had begun: nothing follows its first block until that is on disk.
+        let is_unused = is_last && disk.open(name)?.length()? <= SECTOR_BYTES;
+        let Some(next) = expected.filter(|_| is_unused) else { return Err(damaged(0)) };
         disk.remove(name)?;
         loaded.segment -= 1;
         return Ok(next);

@@ -288,3 +288,26 @@ fn the_setting_is_changed_while_a_node_runs_if_it_saves() {
     let process = directory.start("interval");
     assert_eq!(Client::connect(process.address).call(&["GET", "key"]), Reply::bulk("always"));
 }
+
+#[test]
+fn a_log_whose_beginning_is_damaged_or_of_another_format_is_refused_and_kept() {
+    let directory = Directory::new("beginning");
+    let process = directory.start("always");
+    assert_eq!(Client::connect(process.address).call(&["SET", "key", "value"]), Reply::ok());
+    end(process, Signal::KILL);
+    let path = directory.path().join("values/log-00000001");
+    let mut damaged = std::fs::read(&path).unwrap();
+    // The number of the format.
+    damaged[47] += 1;
+    let mut newer = damaged.clone();
+    newer[..8].copy_from_slice(&xxhash_rust::xxh3::xxh3_64(&damaged[8..56]).to_le_bytes());
+    for (bytes, why) in [(damaged, "log-00000001 is damaged at byte 0"), (newer, "the format ANNULUS2")] {
+        std::fs::write(&path, &bytes).unwrap();
+        let options = ["--data-dir", directory.path().to_str().unwrap(), "--durability", "always"];
+        let mut node = Process::command(&options).stderr(Stdio::piped()).spawn().unwrap();
+        wait_until("it ends", || node.try_wait().unwrap().is_some());
+        let said = String::from_utf8(node.wait_with_output().unwrap().stderr).unwrap();
+        assert!(said.contains(why), "{said}");
+        assert_eq!(std::fs::read(&path).unwrap(), bytes);
+    }
+}
