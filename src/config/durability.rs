@@ -66,3 +66,6 @@ pub const IDLE: Duration = Duration::from_millis(100);
 
 /// Pause before a failed snapshot is tried again.
 pub const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// Pause between two checks of all saved files, in seconds: a week.
+pub const SCRUB_INTERVAL_SECONDS_DEFAULT: u64 = 7 * 24 * 60 * 60;

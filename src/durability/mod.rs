@@ -14,11 +14,13 @@ mod block;
 mod commit_log;
 mod disk;
 mod load;
+mod scrub;
 mod snapshot;
 
 pub use commit_log::CommitLog;
 pub use disk::{Disk, DiskFile};
 pub use load::{LoadError, Loaded, load};
+pub use scrub::scrub;
 pub use snapshot::{
     NO_SEGMENT, SnapshotError, SnapshotReader, SnapshotWriter, WrittenSnapshot, write_snapshot,
 };

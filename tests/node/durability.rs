@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Read;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
@@ -310,4 +311,32 @@ fn a_log_whose_beginning_is_damaged_or_of_another_format_is_refused_and_kept() {
         assert!(said.contains(why), "{said}");
         assert_eq!(std::fs::read(&path).unwrap(), bytes);
     }
+}
+
+#[test]
+fn files_that_rot_or_vanish_while_the_node_runs_are_replaced() {
+    let directory = Directory::new("scrub");
+    let process = directory.start("always");
+    let mut client = Client::connect(process.address);
+    assert_eq!(client.call(&["SET", "key", "value"]), Reply::ok());
+    assert_eq!(client.call(&["CONFIG", "SET", "scrub-interval", "1"]), Reply::ok());
+    wait_until("intact files were checked", || directory.path().join("values/log-00000003").exists());
+    for (found, (prefix, rots)) in (0..).zip([("log-", true), ("snapshot-", true), ("snapshot-", false)]) {
+        assert_eq!(client.info("scrubs_failed"), found);
+        let files = directory.path().join("values").read_dir().unwrap().map(Result::unwrap);
+        let path = files
+            .filter(|file| file.file_name().to_str().unwrap().starts_with(prefix))
+            .map(|file| file.path())
+            .min()
+            .unwrap();
+        if rots {
+            std::fs::File::options().write(true).open(path).unwrap().write_all_at(b"rot", 530).unwrap();
+        } else {
+            std::fs::remove_file(path).unwrap();
+        }
+        wait_until("a snapshot replaces it", || client.info("snapshots") > found);
+    }
+    end(process, Signal::KILL);
+    let process = directory.start("always");
+    assert_eq!(Client::connect(process.address).call(&["GET", "key"]), Reply::bulk("value"));
 }

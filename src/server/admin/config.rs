@@ -4,6 +4,7 @@
 //! read-only. No file is written.
 
 use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::command::error::{
@@ -111,6 +112,7 @@ enum Change {
     BackgroundObjective(Duration),
     AntiEntropyInterval(u64),
     RemoveDeadAfter(u64),
+    ScrubInterval(u64),
     /// Whether each write is synced before it is acknowledged.
     Syncs(bool),
     Cluster(Setting),
@@ -166,6 +168,9 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
             }
             Change::RemoveDeadAfter(seconds) => {
                 shared.settings.set_remove_dead_after(Duration::from_secs(seconds));
+            }
+            Change::ScrubInterval(seconds) => {
+                shared.saving.scrub_interval_s.store(seconds, Ordering::Relaxed);
             }
             Change::Syncs(syncs) => {
                 shared.saving.set_syncs(syncs);
@@ -255,6 +260,7 @@ impl Change {
                 whole(1..=anti_entropy::INTERVAL_SECONDS_MAX).map(Self::AntiEntropyInterval)
             }
             "remove-dead-after" => whole(0..=i64::from(u32::MAX)).map(Self::RemoveDeadAfter),
+            "scrub-interval" => whole(1..=i64::from(u32::MAX)).map(Self::ScrubInterval),
             "slowlog-log-slower-than" => number(-1..=i64::MAX).map(Self::SlowThreshold),
             "slowlog-max-len" => count(0..=i64::MAX).map(Self::SlowEntries),
             "cluster-drift-max-ms" => of_cluster(Setting::DriftMaxMs, DRIFT_MS_BOUNDS),
@@ -300,6 +306,9 @@ fn settings(engine: &Engine) -> Vec<(&'static str, String)> {
         ("slowlog-max-len", shared.settings.slow_entries_max().to_string()),
         ("timeout", shared.settings.idle_timeout().map_or(0, |timeout| timeout.as_secs()).to_string()),
     ];
+    if durability != Durability::None {
+        settings.push(("scrub-interval", shared.saving.scrub_interval_s.load(Ordering::Relaxed).to_string()));
+    }
     if let Some(cluster) = &shared.cluster {
         let told = &cluster.snapshot().topology.settings;
         let interval = shared.settings.anti_entropy_interval();

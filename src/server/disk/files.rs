@@ -83,6 +83,14 @@ impl Directory {
         File::open(self.path.join(name))
     }
 
+    /// Drops the files from the system's cache, so that the next reads come from the disk.
+    pub(super) fn forget_cached(&self) {
+        for file in self.names().into_iter().flatten().filter_map(|name| self.open_to_read(&name).ok()) {
+            // It is only advice.
+            let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+        }
+    }
+
     /// Marks what the values are, for the next process.
     pub(super) fn mark(&self, kept: KeptValues, durability: Durability) -> io::Result<()> {
         let numbers = |Owners { joined, loaded }| {

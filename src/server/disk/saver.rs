@@ -1,4 +1,4 @@
-//! The thread that writes the commit log, and begins snapshots.
+//! The thread that writes the commit log, and begins snapshots and checks of the files.
 //!
 //! Invariant: what arrives while a group is being written is the next group, so the cost of a sync is shared by all
 //! clients that wait for it. While the disk is full, new values are refused, and what was recorded before waits.
@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use crate::cluster::background::Job;
 use crate::cluster::kept_values::KeptValues;
@@ -16,7 +17,7 @@ use crate::config::durability::{
     SYNC_INTERVAL,
 };
 use crate::config::store::DOMAINS;
-use crate::durability::{CommitLog, DiskFile, WrittenSnapshot, is_full, write_snapshot};
+use crate::durability::{CommitLog, DiskFile, LoadError, WrittenSnapshot, is_full, scrub, write_snapshot};
 use crate::server::disk::Opened;
 use crate::server::disk::files::Directory;
 use crate::server::machine::clock::{Clock, pause};
@@ -55,6 +56,11 @@ pub(crate) struct Saver {
     /// Length of the last snapshot, and when the next one may begin.
     snapshot_bytes: u64,
     snapshot_at: Timestamp,
+    /// The check of the files that is running, and when the last one ended.
+    scrub: Option<JoinHandle<Result<(), LoadError>>>,
+    scrubbed_at: Timestamp,
+    /// Whether it has found damage that no snapshot has replaced.
+    is_damaged: bool,
     /// When the free space was looked up.
     space_at: Option<Timestamp>,
 }
@@ -75,6 +81,9 @@ impl Saver {
             snapshot: None,
             snapshot_bytes,
             snapshot_at: Timestamp::default(),
+            scrub: None,
+            scrubbed_at: clock.now(),
+            is_damaged: false,
             space_at: None,
         }
     }
@@ -112,6 +121,7 @@ impl Saver {
             // It stops with the node, and is not needed: the log is complete.
             let _ = thread.join();
         }
+        self.scrub.take().into_iter().for_each(|thread| _ = thread.join());
         self.sync().map_err(failed)?;
         self.log.end().map_err(failed)
     }
@@ -120,6 +130,7 @@ impl Saver {
     fn attend(&mut self) -> io::Result<()> {
         self.attend_space()?;
         self.attend_mark()?;
+        self.attend_scrub()?;
         self.attend_snapshot()
     }
 
@@ -277,7 +288,7 @@ impl Saver {
         }
         let is_long = self.log.bytes() > LOG_BYTES_MIN.max(self.snapshot_bytes) || self.frees_space();
         let may_begin = self.clock.now() >= self.snapshot_at && !self.shared.saving.ends();
-        if is_long && self.snapshot.is_none() && may_begin {
+        if (is_long || self.is_damaged) && self.snapshot.is_none() && self.scrub.is_none() && may_begin {
             match self.begin_snapshot() {
                 Err(error) if is_full(&error) => self.note_failed(&error),
                 begun => begun?,
@@ -298,7 +309,7 @@ impl Saver {
         match thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread has panicked"))) {
             Ok(Some(WrittenSnapshot { cells, bytes })) => {
                 self.log.note_replaced(replaces_bytes);
-                self.snapshot_bytes = bytes;
+                (self.snapshot_bytes, self.is_damaged) = (bytes, false);
                 self.shared.saving.snapshots.fetch_add(1, Ordering::Relaxed);
                 tracing::info!(cells, bytes, "wrote a snapshot");
             }
@@ -317,23 +328,61 @@ impl Saver {
         );
     }
 
+    /// Checks the files now and then, between two snapshots.
+    fn attend_scrub(&mut self) -> io::Result<()> {
+        let (saving, now) = (&self.shared.saving, self.clock.now());
+        if let Some(thread) = self.scrub.take_if(|thread| thread.is_finished()) {
+            self.scrubbed_at = now;
+            let Ok(Err(error)) = thread.join() else { return Ok(()) };
+            let found = match error {
+                LoadError::Damaged { name, offset } => format!("{name} is damaged at byte {offset}"),
+                LoadError::Missing(name) => format!("{name} is missing"),
+                LoadError::Io(error) => format!("a file cannot be read: {error}"),
+            };
+            tracing::error!(
+                "{}: {found}: writing all values again; check the disk",
+                self.disk.path().display()
+            );
+            saving.scrubs_failed.fetch_add(1, Ordering::Relaxed);
+            self.is_damaged = true;
+        }
+        let is_due = now
+            >= self.scrubbed_at.after(Duration::from_secs(saving.scrub_interval_s.load(Ordering::Relaxed)));
+        if !is_due || self.is_damaged || self.scrub.is_some() || self.snapshot.is_some() {
+            return Ok(());
+        }
+        self.scrubbed_at = now;
+        let open = match self.log.begin_segment() {
+            Err(error) if is_full(&error) => return Ok(()),
+            begun => begun?,
+        };
+        let (disk, rest) = (self.disk.clone(), self.rests());
+        let check = move || {
+            disk.forget_cached();
+            scrub(&disk, open, rest)
+        };
+        self.scrub = Some(std::thread::Builder::new().name("scrub".into()).spawn(check)?);
+        Ok(())
+    }
+
+    /// Returns a function that rests as the budget for background work says, and returns whether the work goes on.
+    fn rests(&self) -> impl FnMut() -> bool + use<> {
+        let (shared, clock, mut begun) = (Arc::clone(&self.shared), self.clock, self.clock.now());
+        move || {
+            let now = clock.now();
+            let next = shared.background.spent(Job::Snapshot, now, now.nanos_since(begun));
+            pause(Duration::from_nanos(next.nanos_since(clock.now())));
+            begun = clock.now();
+            // A snapshot must not take the space that the commit log needs.
+            let has_space = shared.saving.free_bytes.load(Ordering::Relaxed) > SNAPSHOT_LEAVES_BYTES;
+            has_space && !shared.stopping.load(Ordering::Relaxed)
+        }
+    }
+
     fn begin_snapshot(&mut self) -> io::Result<()> {
         let segment = self.log.begin_segment()?;
         let replaces_bytes = self.log.bytes();
-        let (disk, shared, clock) = (self.disk.clone(), Arc::clone(&self.shared), self.clock);
-        let mut begun = clock.now();
-        let rest = {
-            let shared = Arc::clone(&shared);
-            move || {
-                let now = clock.now();
-                let next = shared.background.spent(Job::Snapshot, now, now.nanos_since(begun));
-                pause(std::time::Duration::from_nanos(next.nanos_since(clock.now())));
-                begun = clock.now();
-                // A snapshot must not take the space that the commit log needs.
-                let has_space = shared.saving.free_bytes.load(Ordering::Relaxed) > SNAPSHOT_LEAVES_BYTES;
-                has_space && !shared.stopping.load(Ordering::Relaxed)
-            }
-        };
+        let (disk, shared, rest) = (self.disk.clone(), Arc::clone(&self.shared), self.rests());
         let write = move || write_snapshot(&disk, &shared.store, segment, fastrand::u64(..), rest);
         let thread = std::thread::Builder::new().name("snapshot".into()).spawn(write)?;
         self.snapshot = Some(Writing { thread, replaces_bytes });

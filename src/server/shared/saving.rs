@@ -9,6 +9,7 @@ use std::thread::Thread;
 
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
+use crate::config::durability::SCRUB_INTERVAL_SECONDS_DEFAULT;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::shared::messages::ToWorker;
 
@@ -36,6 +37,10 @@ pub(crate) struct Saving {
     /// Snapshots that were written, and those that failed.
     pub(crate) snapshots: AtomicU64,
     pub(crate) snapshots_failed: AtomicU64,
+    /// Checks of all files that have found damage.
+    pub(crate) scrubs_failed: AtomicU64,
+    /// Pause between two such checks, in seconds.
+    pub(crate) scrub_interval_s: AtomicU64,
     /// Free space on the disk in bytes.
     pub(crate) free_bytes: AtomicU64,
 }
@@ -46,6 +51,7 @@ impl Saving {
             is_on: durability != Durability::None,
             syncs: AtomicBool::new(durability == Durability::Always),
             waiting: (0..workers).map(|_| AtomicBool::new(false)).collect(),
+            scrub_interval_s: AtomicU64::new(SCRUB_INTERVAL_SECONDS_DEFAULT),
             ..Self::default()
         }
     }
@@ -65,12 +71,13 @@ impl Saving {
     }
 
     /// The state, with the names that INFO and the metrics share.
-    pub(crate) fn named(&self) -> [(&'static str, u64); 5] {
+    pub(crate) fn named(&self) -> [(&'static str, u64); 6] {
         [
             ("commit_log_bytes", &self.log_bytes),
             ("commit_log_sync_ns", &self.sync_ns),
             ("snapshots", &self.snapshots),
             ("snapshots_failed", &self.snapshots_failed),
+            ("scrubs_failed", &self.scrubs_failed),
             ("disk_free_bytes", &self.free_bytes),
         ]
         .map(|(name, value)| (name, value.load(Ordering::Relaxed)))
