@@ -7,6 +7,7 @@ use std::error::Error;
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::num::NonZeroUsize;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -26,8 +27,11 @@ use crate::types::{Level, WallTime};
 /// Options of the `backup` command.
 #[derive(Args, Clone, Debug)]
 pub struct Backup {
-    /// The new file.
+    /// The new file; or a directory, in which it is named by its time.
     file: PathBuf,
+    /// Afterwards, remove all but this many backups from that directory.
+    #[arg(long, value_name = "COUNT")]
+    keep: Option<NonZeroUsize>,
     /// Which node to ask, and how.
     #[command(flatten)]
     target: Target,
@@ -57,33 +61,52 @@ fn connect(target: &Target) -> Result<ClusterClient, CliError> {
     Ok(target.connect()?.with_level(Level::Quorum))
 }
 
+/// The name of a backup in a directory: this, then its time in milliseconds since 1970.
+const PREFIX: &str = "annulus-backup-";
+
 impl Backup {
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
+        let (path, written) = match (self.file.is_dir(), self.keep) {
+            (false, Some(_)) => return Err(CliError::Usage("--keep needs a directory that exists".into())),
+            (false, None) => (self.file.clone(), self.file.clone()),
+            (true, _) => {
+                let path = self.file.join(format!("{PREFIX}{}", since_1970().as_millis()));
+                // One that was interrupted must not count among those that are kept.
+                (path.clone(), path.with_extension("unfinished"))
+            }
+        };
         let mut client = connect(&self.target)?;
-        let failed =
-            |error: &dyn Error| CliError::NotDone(format!("cannot write {}: {error}", self.file.display()));
-        let mut options = OpenOptions::new();
+        let failed = |error| CliError::NotDone(format!("cannot write {}: {error}", path.display()));
         // Never overwrites a file or follows a link.
-        let file = options.read(true).write(true).create_new(true).mode(0o600).open(&self.file);
-        let copied = back_up(&mut client, file.map_err(|error| failed(&error))?, fastrand::u64(..));
-        let copied = copied.map_err(|error| {
+        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&written);
+        let copied = back_up(&mut client, file.map_err(failed)?, fastrand::u64(..)).map_err(|error| {
             // The first error is reported.
-            let _ = fs::remove_file(&self.file);
+            let _ = fs::remove_file(&written);
             CliError::NotDone(format!("the backup is not complete, and was removed: {error}"))
         })?;
-        let directory = self.file.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let directory = File::open(directory.unwrap_or(Path::new(".")));
-        directory.and_then(|directory| directory.sync_all()).map_err(|error| failed(&error))?;
-        let value = json!({ "keys": copied.keys, "bytes": copied.bytes });
+        fs::rename(&written, &path).map_err(failed)?;
+        let directory =
+            path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)?;
+        if let Some(keep) = self.keep {
+            let stay =
+                |error| CliError::NotDone(format!("the backup is complete, but old ones remain: {error}"));
+            remove_old(directory, &path, keep).map_err(stay)?;
+        }
+        let value = json!({ "keys": copied.keys, "bytes": copied.bytes, "file": path.to_string_lossy() });
         print(self.target.json, &value, || {
             let size = ByteSize(copied.bytes).display().iec();
-            format!(
-                "{} keys, {size}: restore them with `annulus restore {}`",
-                copied.keys,
-                self.file.display()
-            )
+            format!("{} keys, {size}: restore them with `annulus restore {}`", copied.keys, path.display())
         })
     }
+}
+
+/// Removes the oldest backups from a directory until `keep` are left; never the `new` one, whatever the clock says.
+fn remove_old(directory: &Path, new: &Path, keep: NonZeroUsize) -> io::Result<()> {
+    let dated = |path: PathBuf| Some((path.file_name()?.to_str()?.strip_prefix(PREFIX)?.parse().ok()?, path));
+    let paths = directory.read_dir()?.flatten().map(|entry| entry.path());
+    let others: BTreeMap<u64, PathBuf> = paths.filter(|path| path != new).filter_map(dated).collect();
+    others.values().rev().skip(keep.get() - 1).try_for_each(fs::remove_file)
 }
 
 /// What a file has.

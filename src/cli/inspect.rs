@@ -26,6 +26,9 @@ pub struct Inspect {
     /// Print all keys as SET commands of the Redis protocol, for `redis-cli --pipe`.
     #[arg(long, conflicts_with = "json")]
     commands: bool,
+    /// Print a line of JSON for each key. Keys and values that are not UTF-8 are lists of their bytes.
+    #[arg(long, conflicts_with_all = ["json", "commands"])]
+    dump: bool,
     /// Let a node of a cluster use this copy of its files. They must be its last ones: what was written later is lost.
     #[arg(long)]
     adopt: bool,
@@ -34,10 +37,18 @@ pub struct Inspect {
     json: bool,
 }
 
+/// Appends a key with its value and expiry time.
+type KeyFormat = fn(&mut Vec<u8>, &[u8], &[u8], Option<WallTime>);
+
 /// How much is written at once.
 const PART_BYTES: usize = 1 << 20;
 
 impl Inspect {
+    /// How keys are printed, if they are.
+    fn format(&self) -> Option<KeyFormat> {
+        if self.dump { Some(put_line) } else { self.commands.then_some(put_command) }
+    }
+
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
         if !self.path.is_dir() {
             return self.inspect_file();
@@ -47,8 +58,8 @@ impl Inspect {
         if self.adopt {
             adopt_values(&self.path).map_err(|error| failed(&error))?;
         }
-        if self.commands {
-            print_commands(&store)?;
+        if let Some(put) = self.format() {
+            print_keys(&store, put)?;
             return Ok(ExitCode::SUCCESS);
         }
         let (keys, expiring) = (store.live_len(), store.expiring_len());
@@ -75,15 +86,15 @@ impl Inspect {
             return Err(CliError::Usage("--adopt is for the --data-dir of a node".into()));
         }
         let contents = FileContents::of(&self.path, 0)?;
-        if !self.commands {
+        let Some(put) = self.format() else {
             return print(self.json, &contents, || format!("{contents}\nthe file is intact"));
-        }
+        };
         let mut out = Vec::new();
         for found in open(&self.path, 0)? {
             if let Found::Key(SavedKey { key, value, expires_at }) =
                 found.map_err(|error| unreadable(&self.path, &error))?
             {
-                put_command(&mut out, &key, &value, expires_at);
+                put(&mut out, &key, &value, expires_at);
             }
             if out.len() >= PART_BYTES {
                 write(&out)?;
@@ -105,7 +116,14 @@ fn put_command(out: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<W
     }
 }
 
-fn print_commands(store: &Store) -> io::Result<()> {
+/// Appends a line of JSON.
+fn put_line(out: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<WallTime>) {
+    let shown = |bytes| str::from_utf8(bytes).map_or_else(|_| json!(bytes), |text| json!(text));
+    let line = json!({ "key": shown(key), "value": shown(value), "expires_ms": expires_at.map(|at| at.0) });
+    out.extend_from_slice(format!("{line}\n").as_bytes());
+}
+
+fn print_keys(store: &Store, put: KeyFormat) -> io::Result<()> {
     let (mut out, mut from) = (Vec::new(), Some(Token(0)));
     while let Some(token) = from {
         from = store.stream(
@@ -113,7 +131,7 @@ fn print_commands(store: &Store) -> io::Result<()> {
             |_| true,
             |key, cell| {
                 if let Content::Value { value, expires_at } = cell.content {
-                    put_command(&mut out, key, value, expires_at);
+                    put(&mut out, key, value, expires_at);
                 }
                 out.len() < PART_BYTES
             },

@@ -52,3 +52,22 @@ fn files_with_keys_are_restored_whole_or_not_at_all() {
     }
     std::fs::remove_dir_all(directory).expect("it is there");
 }
+
+#[test]
+fn a_directory_keeps_its_last_backups_and_all_other_files() {
+    let local = Local::start();
+    let directory = std::env::temp_dir().join(format!("annulus-kept-{}", std::process::id()));
+    std::fs::create_dir_all(&directory).expect("there is space");
+    std::fs::write(directory.join("annulus-backup-notes"), "").expect("there is space");
+    let files = ["1", "2", "3"].map(|value| {
+        assert_eq!(local.run(&["put", "key", value]).0, 0);
+        let made = local.json(&["backup", directory.to_str().expect("text"), "--keep", "2"]);
+        made["file"].as_str().expect("a path").to_owned()
+    });
+    let dumped = files
+        .map(|file| serde_json::from_slice::<Value>(&annulus(&["inspect", &file, "--dump"]).stdout).ok());
+    let line = |value| Some(serde_json::json!({ "key": "key", "value": value, "expires_ms": null }));
+    assert_eq!(dumped, [None, line("2"), line("3")]);
+    assert_eq!(directory.read_dir().expect("it is there").count(), 3);
+    std::fs::remove_dir_all(directory).expect("it is there");
+}
