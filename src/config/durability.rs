@@ -69,3 +69,15 @@ pub const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 /// Pause between two checks of all saved files, in seconds: a week.
 pub const SCRUB_INTERVAL_SECONDS_DEFAULT: u64 = 7 * 24 * 60 * 60;
+
+/// Maximum number of threads that load values. Each looks at every key, so more would gain little.
+pub const LOADERS_MAX: usize = 8;
+
+/// Bytes that these threads get at once, approximately …
+pub const LOAD_BATCH_BYTES: usize = 1 << 20;
+
+/// … and how many times that may wait for them.
+pub const LOAD_BATCHES_MAX: usize = 4;
+
+/// How often a node that loads its values answers the clients that have connected meanwhile.
+pub const LOADING_ANSWER_INTERVAL: Duration = Duration::from_millis(500);

@@ -12,7 +12,7 @@ use std::io;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::durability::DiskFile;
+use crate::durability::disk::DiskFile;
 
 /// The unit in which disks write.
 pub(super) const SECTOR_BYTES: u64 = 512;
@@ -75,7 +75,8 @@ fn checksum(id: u64, offset: u64, head: &[u8], parts: &[&[u8]]) -> u64 {
 }
 
 /// Length of a block on disk.
-const fn padded(content: u64) -> u64 {
+#[must_use]
+pub const fn bytes_on_disk(content: u64) -> u64 {
     (content + HEAD_BYTES as u64).next_multiple_of(SECTOR_BYTES)
 }
 
@@ -128,13 +129,13 @@ impl<F: DiskFile> BlockFile<F> {
         let mut bytes = head.encode(length);
         let checksum = checksum(self.id, self.offset, &bytes, parts);
         bytes[..8].copy_from_slice(&checksum.to_le_bytes());
-        let padding = padded(length) - length - HEAD_BYTES as u64;
+        let padding = bytes_on_disk(length) - length - HEAD_BYTES as u64;
         let mut all = Vec::with_capacity(parts.len() + 2);
         all.push(&bytes[..]);
         all.extend_from_slice(parts);
         all.push(&ZEROS[..padding as usize]);
         self.file.write(self.offset, &all)?;
-        self.offset += padded(length);
+        self.offset += bytes_on_disk(length);
         Ok(())
     }
 
@@ -142,7 +143,7 @@ impl<F: DiskFile> BlockFile<F> {
     pub(super) fn read(&mut self) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
         let block = self.read_at(self.offset)?;
         if let Some((_, content)) = &block {
-            self.offset += padded(content.len() as u64);
+            self.offset += bytes_on_disk(content.len() as u64);
         }
         Ok(block)
     }

@@ -50,11 +50,23 @@ pub enum LoadError {
     },
 }
 
+/// The receiver of the saved groups of records, in their order.
+pub trait Replay {
+    /// Applies a group; `None` if it is malformed.
+    fn replay(&mut self, group: Vec<u8>) -> Option<()>;
+}
+
+impl Replay for Loader<'_> {
+    fn replay(&mut self, group: Vec<u8>) -> Option<()> {
+        self.apply(&group)
+    }
+}
+
 /// Loads a store, and repairs the end of the log.
 ///
 /// # Errors
 /// [`LoadError`]. The files are as they were.
-pub fn load<D: Disk>(disk: &D, loader: &mut Loader<'_>) -> Result<Loaded, LoadError> {
+pub fn load<D: Disk>(disk: &D, loader: &mut impl Replay) -> Result<Loaded, LoadError> {
     let names = disk.names()?;
     let last = |prefix| names.iter().filter_map(|name| number_in(name, prefix)).max();
     let snapshot = last("snapshot-");
@@ -84,7 +96,7 @@ pub fn load<D: Disk>(disk: &D, loader: &mut Loader<'_>) -> Result<Loaded, LoadEr
 }
 
 /// Returns the length of the snapshot.
-fn load_snapshot<D: Disk>(disk: &D, number: u64, loader: &mut Loader<'_>) -> Result<u64, LoadError> {
+fn load_snapshot<D: Disk>(disk: &D, number: u64, loader: &mut impl Replay) -> Result<u64, LoadError> {
     let name = &snapshot_name(number);
     let damaged = |offset| LoadError::Damaged { name: name.to_owned(), offset };
     let failed = |error| match error {
@@ -98,7 +110,7 @@ fn load_snapshot<D: Disk>(disk: &D, number: u64, loader: &mut Loader<'_>) -> Res
     loop {
         let offset = snapshot.offset();
         let Some(page) = snapshot.page().map_err(failed)? else { return Ok(snapshot.offset()) };
-        loader.apply(&page).ok_or_else(|| damaged(offset))?;
+        loader.replay(page).ok_or_else(|| damaged(offset))?;
     }
 }
 
@@ -108,7 +120,7 @@ fn load_segment<D: Disk>(
     name: &str,
     expected: Option<u64>,
     is_last: bool,
-    loader: &mut Loader<'_>,
+    loader: &mut impl Replay,
     loaded: &mut Loaded,
 ) -> Result<u64, LoadError> {
     let damaged = |offset| LoadError::Damaged { name: name.to_owned(), offset };
@@ -128,7 +140,7 @@ fn load_segment<D: Disk>(
         let offset = file.offset;
         match file.read()? {
             Some((head, content)) if head.kind == BlockKind::Records && head.number == next => {
-                loader.apply(&content).ok_or_else(|| damaged(offset))?;
+                loader.replay(content).ok_or_else(|| damaged(offset))?;
                 next += 1;
             }
             Some((head, _)) if head.kind == BlockKind::End && head.number + 1 == next => {

@@ -17,9 +17,10 @@ mod load;
 mod scrub;
 mod snapshot;
 
+pub use block::bytes_on_disk;
 pub use commit_log::CommitLog;
 pub use disk::{Disk, DiskFile};
-pub use load::{LoadError, Loaded, load};
+pub use load::{LoadError, Loaded, Replay, load};
 pub use scrub::scrub;
 pub use snapshot::{
     NO_SEGMENT, SnapshotError, SnapshotReader, SnapshotWriter, WrittenSnapshot, write_snapshot,

@@ -196,7 +196,7 @@ impl RunningNode {
         let threads = Vec::with_capacity(count + 1);
         let mut node = Self { shared, tls_address, http_address: None, threads, saver: None };
         let process = membership.as_ref().map(|(cluster, _)| cluster.own.process_id);
-        let keeps_data = node.load_values(config, process, time)?;
+        let keeps_data = node.load_values(config, process, time, &listeners)?;
         let users = UserThread::new(Arc::clone(&node.shared), time, file);
         node.spawn("users", move || users.run())?;
         node.begin_helpers(config, time)?;
@@ -220,10 +220,13 @@ impl RunningNode {
         config: &Config,
         process: Option<ProcessId>,
         time: Clock,
+        clients: &[TcpListener],
     ) -> Result<bool, StartError> {
         let directory = config.cluster.as_ref().map(|cluster| &cluster.data_dir).or(config.data_dir.as_ref());
         let directory = directory.map(PathBuf::as_path);
-        let opened = disk::open(directory, config.durability, &self.shared.store, process, time)?;
+        let opened = control::while_loading(clients, |percent| {
+            disk::open(directory, config.durability, &self.shared.store, process, time, percent)
+        })?;
         let Some(opened) = opened else { return Ok(false) };
         let keeps_data = matches!(opened.kept, KeptValues::All(_));
         let saver = Saver::new(Arc::clone(&self.shared), time, opened);

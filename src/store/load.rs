@@ -13,18 +13,18 @@ use crate::store::Store;
 use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::memory::{Exchange, hollow_bytes};
 use crate::store::peer_cell::rank;
-use crate::types::Stamp;
+use crate::types::{KeyHash, Stamp};
 
 /// A store that is being loaded.
 pub struct Loader<'s> {
     store: &'s Store,
     /// Whether memory is reserved for the dead cells that values leave when they expire, as in a cluster.
     reserves: bool,
+    /// It loads the shards whose numbers leave the first as the remainder of a division by the second.
+    part: (usize, usize),
     memory_bytes_max: Option<u64>,
     /// The highest stamp of all.
     latest: Stamp,
-    /// Is told the length of each group that is applied.
-    progress: Box<dyn FnMut(usize) + 's>,
 }
 
 impl<'s> Loader<'s> {
@@ -33,18 +33,22 @@ impl<'s> Loader<'s> {
     pub fn new(store: &'s Store, reserves: bool) -> Self {
         let memory_bytes_max = store.memory_bytes_max();
         store.set_memory_bytes_max(None);
-        Self { store, reserves, memory_bytes_max, latest: Stamp(0), progress: Box::new(drop) }
+        Self { store, reserves, memory_bytes_max, latest: Stamp(0), part: (0, 1) }
     }
 
-    /// Has `progress` told the length of each group that is applied.
-    #[must_use]
-    pub fn telling(self, progress: impl FnMut(usize) + 's) -> Self {
-        Self { progress: Box::new(progress), ..self }
+    /// Divides the shards among `count` loaders. Each must get all groups, and all must be finished after the last.
+    pub fn divide(self, count: usize) -> impl Iterator<Item = Self> {
+        (0..count).map(move |index| Self { part: (index, count), ..self })
+    }
+
+    /// The hash of a key in one of its shards.
+    fn own_hash(&self, key: &[u8]) -> Option<KeyHash> {
+        Some(self.store.hash(key))
+            .filter(|hash| self.store.table.shard_of(hash.token()) % self.part.1 == self.part.0)
     }
 
     /// Applies the records of a group; `None` if one is malformed.
     pub fn apply(&mut self, group: &[u8]) -> Option<()> {
-        (self.progress)(group.len());
         // The last removal of each key, and of all keys.
         let (mut dropped, mut cleared) = (HashMap::new(), 0);
         for record in Record::all(group) {
@@ -79,7 +83,7 @@ impl<'s> Loader<'s> {
 
     fn clear(&mut self, until: Stamp) {
         self.latest = self.latest.max(until);
-        for shard in 0..self.store.table.shards() {
+        for shard in (self.part.0..self.store.table.shards()).step_by(self.part.1) {
             let mut keys: Vec<Box<[u8]>> = Vec::new();
             self.store.table.for_each(shard, |cells| {
                 let old = cells.filter(|(_, cell)| cell.version().stamp <= until);
@@ -98,7 +102,8 @@ impl<'s> Loader<'s> {
     fn put(&mut self, key: &[u8], cell: &PeerCell<'_>) {
         self.latest = self.latest.max(cell.version.stamp);
         let store = self.store;
-        let entry = store.table.entry(store.hash(key), key);
+        let Some(hash) = self.own_hash(key) else { return };
+        let entry = store.table.entry(hash, key);
         if entry.cell().is_some_and(|present| rank(present) >= cell.rank()) {
             return;
         }
@@ -123,7 +128,8 @@ impl<'s> Loader<'s> {
     /// Removes the cell of a key if it is not newer than `until`.
     fn remove(&mut self, key: &[u8], until: Stamp) {
         self.latest = self.latest.max(until);
-        let entry = self.store.table.entry(self.store.hash(key), key);
+        let Some(hash) = self.own_hash(key) else { return };
+        let entry = self.store.table.entry(hash, key);
         let Some(cell) = entry.cell().filter(|cell| cell.version().stamp <= until) else { return };
         let reserved = self.reserves && cell.expires();
         self.store.remove(entry, until);

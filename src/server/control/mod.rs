@@ -71,8 +71,8 @@ use reports::{Reports, note_revoked};
 use seeds::{SEEDS, Seeds};
 use survivor::Stopped;
 use tidy::Tidiness;
-pub(crate) use waiting::Ports;
 use waiting::WaitLog;
+pub(crate) use waiting::{Ports, while_loading};
 
 pub(crate) const WAKER: Token = Token(0);
 

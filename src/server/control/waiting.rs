@@ -1,16 +1,19 @@
-//! What a process answers and logs while it waits to join its cluster.
+//! What a process answers and logs while it waits to join its cluster, or loads its values.
 //!
 //! Invariant: the node is not running yet, so answering blocks, for a bounded time each. Clients are told the reason
 //! for waiting.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use mio::net::TcpListener;
 
 use crate::config::control::{PROBE_TIMEOUT, PROBES_AT_ONCE, WAITING_LOG_INTERVAL};
+use crate::config::durability::LOADING_ANSWER_INTERVAL;
 use crate::protocol::handshake::{
     HANDSHAKE_BYTES, Handshake, Purpose, decode_handshake, encode_handshake, extension_bytes,
 };
@@ -33,19 +36,35 @@ impl Ports<'_> {
         identity: Option<&Identity>,
         waits_for: &Mutex<String>,
     ) {
-        let callers = |listener: &TcpListener| {
-            let accepted = std::iter::from_fn(|| listener.accept().ok()).take(PROBES_AT_ONCE);
-            accepted.map(|(stream, _)| TcpStream::from(stream)).collect::<Vec<_>>()
-        };
         // Failures do not matter: the leader tries again.
         for stream in self.peers.iter().flat_map(callers) {
             let _ = introduce(stream, process_id, identity);
         }
         for stream in self.clients.iter().flat_map(callers) {
             let reason = waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            let _ = put_off(stream, &reason);
+            let _ = put_off(stream, &format!("waiting to join its cluster: {reason}"));
         }
     }
+}
+
+/// Runs `load`, which notes its progress in percent. If that takes long, clients are told so.
+pub(crate) fn while_loading<R>(clients: &[TcpListener], load: impl FnOnce(&AtomicU64) -> R) -> R {
+    let percent = &AtomicU64::new(0);
+    std::thread::scope(|scope| {
+        let (_loads, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while ended.recv_timeout(LOADING_ANSWER_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let reason = format!("loading its values: {}%", percent.load(Ordering::Relaxed));
+                clients.iter().flat_map(callers).for_each(|stream| _ = put_off(stream, &reason));
+            }
+        });
+        load(percent)
+    })
+}
+
+/// Accepts some connections.
+fn callers(listener: &TcpListener) -> impl Iterator<Item = TcpStream> {
+    std::iter::from_fn(|| listener.accept().ok()).take(PROBES_AT_ONCE).map(|(stream, _)| stream.into())
 }
 
 fn begin(stream: &TcpStream) -> io::Result<()> {
@@ -67,7 +86,7 @@ fn put_off(mut stream: TcpStream, reason: &str) -> io::Result<()> {
     begin(&stream)?;
     // If the connection were closed before its request is read, it would be reset and the reply lost.
     let _ = stream.read(&mut [0; 4096])?;
-    write!(stream, "-LOADING this node is waiting to join its cluster: {reason}\r\n")
+    write!(stream, "-LOADING this node is {reason}\r\n")
 }
 
 /// Reads a handshake, and skips its extension.
@@ -100,4 +119,16 @@ impl WaitLog {
         self.again_at = now.after(WAITING_LOG_INTERVAL);
         tracing::warn!("waiting to join the cluster, retrying: {waits_for}");
     }
+}
+
+#[test]
+fn clients_are_told_how_much_is_loaded() {
+    let listener = TcpListener::bind(([127, 0, 0, 1], 0).into()).expect("a port is free");
+    let mut client = TcpStream::connect(listener.local_addr().expect("it is bound")).expect("it listens");
+    client.write_all(b"PING\r\n").expect("it is connected");
+    let reply = while_loading(&[listener], |percent| {
+        percent.store(42, Ordering::Relaxed);
+        io::read_to_string(client).expect("it is answered")
+    });
+    assert_eq!(reply, "-LOADING this node is loading its values: 42%\r\n");
 }

@@ -11,15 +11,17 @@
 
 mod files;
 mod inspect;
+mod loading;
 mod saver;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
 use crate::config::durability::PROGRESS_INTERVAL;
-use crate::durability::{CommitLog, Disk, LoadError, load};
+use crate::durability::{CommitLog, Disk, LoadError};
 use crate::server::machine::clock::Clock;
 use crate::server::machine::files::VALUES;
 use crate::store::{Loader, Store};
@@ -78,11 +80,12 @@ pub(crate) struct Opened {
     pub(crate) kept: KeptValues,
 }
 
-/// Logs now and then how much was loaded of so many bytes.
-fn progress(clock: Clock, total: u64) -> impl FnMut(usize) {
+/// Notes in `percent` how much was loaded of so many bytes, and logs it now and then.
+fn progress(clock: Clock, total: u64, percent: &AtomicU64) -> impl FnMut(usize) {
     let (mut loaded, mut logged_at) = (0, clock.now());
     move |bytes| {
         loaded += bytes as u64;
+        percent.store(loaded * 100 / total.max(1), Ordering::Relaxed);
         if clock.now() >= logged_at.after(PROGRESS_INTERVAL) {
             logged_at = clock.now();
             tracing::info!("loading values: {} of {} MiB", loaded >> 20, total >> 20);
@@ -91,7 +94,7 @@ fn progress(clock: Clock, total: u64) -> impl FnMut(usize) {
 }
 
 /// Loads the store from the node's directory, and begins to record its changes; `None` if nothing is to be saved.
-/// `process` is this process as its cluster will know it, if there is one.
+/// `process` is this process as its cluster will know it, if there is one. `percent` shows the progress.
 ///
 /// # Errors
 /// [`ValuesError`].
@@ -101,6 +104,7 @@ pub(crate) fn open(
     store: &Store,
     process: Option<ProcessId>,
     clock: Clock,
+    percent: &AtomicU64,
 ) -> Result<Option<Opened>, ValuesError> {
     let Some(path) = directory.map(|directory| directory.join(VALUES)) else { return Ok(None) };
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
@@ -112,10 +116,9 @@ pub(crate) fn open(
     let begun = clock.now();
     let is_new = disk.names().map_err(failed)?.is_empty();
     let total = disk.bytes().map_err(failed)?;
-    let mut loader = Loader::new(store, process.is_some()).telling(progress(clock, total));
-    let loaded =
-        load(&disk, &mut loader).map_err(|source| ValuesError::Load { path: path.clone(), source })?;
-    loader.finish();
+    let loader = Loader::new(store, process.is_some());
+    let loaded = loading::load_on_all_cores(&disk, loader, progress(clock, total, percent))
+        .map_err(|source| ValuesError::Load { path: path.clone(), source })?;
     if !is_new {
         let seconds = clock.now().nanos_since(begun) as f64 / 1e9;
         tracing::info!("loaded {} keys from {} in {seconds:.1} s", store.live_len(), path.display());

@@ -1,0 +1,70 @@
+//! Loads the store on several threads.
+//!
+//! Invariant: one thread reads and checks the files. Each of the others gets every group, in order, and applies it to
+//! its own shards, so the result is that of a single thread. The bytes in between are bounded.
+
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::{mem, thread};
+
+use crate::config::durability::{LOAD_BATCH_BYTES, LOAD_BATCHES_MAX, LOADERS_MAX};
+use crate::durability::{Disk, LoadError, Loaded, Replay, bytes_on_disk, load};
+use crate::protocol::record::Record;
+use crate::store::Loader;
+
+/// Groups that are handed over together.
+type Groups = Arc<Vec<Vec<u8>>>;
+
+/// The reader's end.
+struct Feed<P> {
+    loaders: Vec<SyncSender<Groups>>,
+    groups: Vec<Vec<u8>>,
+    bytes: usize,
+    progress: P,
+}
+
+impl<P: FnMut(usize)> Feed<P> {
+    fn hand_over(&mut self) {
+        let groups = Arc::new(mem::take(&mut self.groups));
+        // A loader ends early only by a panic, which is passed on when it is joined.
+        self.loaders.iter().for_each(|loader| _ = loader.send(Arc::clone(&groups)));
+        (self.progress)(mem::take(&mut self.bytes));
+    }
+}
+
+impl<P: FnMut(usize)> Replay for Feed<P> {
+    fn replay(&mut self, group: Vec<u8>) -> Option<()> {
+        Record::all(&group).try_for_each(|record| record.map(drop))?;
+        self.bytes += bytes_on_disk(group.len() as u64) as usize;
+        self.groups.push(group);
+        if self.bytes >= LOAD_BATCH_BYTES {
+            self.hand_over();
+        }
+        Some(())
+    }
+}
+
+/// Loads a store like [`load`], and finishes the loader. `progress` is told how many more bytes were read.
+pub(super) fn load_on_all_cores(
+    disk: &impl Disk,
+    loader: Loader<'_>,
+    progress: impl FnMut(usize),
+) -> Result<Loaded, LoadError> {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let mut loaders: Vec<Loader<'_>> = loader.divide(cores.min(LOADERS_MAX)).collect();
+    let loaded = thread::scope(|scope| {
+        let mut feed = Feed { loaders: Vec::new(), groups: Vec::new(), bytes: 0, progress };
+        for loader in &mut loaders {
+            let (sender, batches) = sync_channel::<Groups>(LOAD_BATCHES_MAX);
+            feed.loaders.push(sender);
+            thread::Builder::new().name("loader".into()).spawn_scoped(scope, move || {
+                for groups in batches {
+                    groups.iter().for_each(|group| loader.apply(group).expect("the reader has checked it"));
+                }
+            })?;
+        }
+        load(disk, &mut feed).inspect(|_| feed.hand_over())
+    });
+    loaders.into_iter().for_each(Loader::finish);
+    loaded
+}
