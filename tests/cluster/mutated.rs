@@ -21,7 +21,7 @@ use annulus::protocol::peer::{PeerMessage, decode_peer, encode_proposal, encode_
 use annulus::types::{NodeNumber, Stamp, Timestamp, Token, Version, WriterId};
 use fastrand::Rng;
 use support::MESSAGE_KINDS;
-use support::harness::Reply;
+use support::harness::{Reply, wait_until};
 
 use crate::forged::{Forger, assert_unharmed, introduction, join_request, message};
 use crate::machine_clocks::now;
@@ -81,7 +81,8 @@ fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
 
 /// A message of the topology log, of gossip or about time, from `from` to `to`.
 fn control(random: &mut Rng, known: &Topology, from: u16, to: u16, out: &mut Vec<u8>) {
-    let said = match random.u8(..9) {
+    let said = match random.u8(..10) {
+        9 => ControlMessage::FindSlow { id: random.u32(..) },
         8 => ControlMessage::Unreached((0..random.u16(..6)).map(|_| NodeNumber(random.u16(..6))).collect()),
         0 => ControlMessage::Gossip((0..random.usize(..80)).map(|_| random.u8(..)).collect()),
         1 => {
@@ -232,6 +233,9 @@ fn mutated_messages_of_a_known_node_end_nothing_and_lose_nothing() {
         println!("{count} messages on {links} links, beside {} of {} requests done", counted.0, counted.1);
     });
     assert!(counted.0 > 0 && written.0 > 0, "clients are served meanwhile");
+    // A coordinator that has seen a version ahead of the clocks issues later ones, which replicas refuse until then.
+    let latest = now().after(SOON);
+    wait_until("all versions are in the past", || now() > latest);
     assert_unharmed(&mut cluster);
     let mut client = cluster.resp(0);
     let counter = client.call(&["INCRBY", "counter", "0"]);
