@@ -1,7 +1,8 @@
 //! Pins the bytes of messages between nodes about many keys, as `peer_golden` does for single keys.
 
 use annulus::message::peer::{
-    Cell, CollectionFloor, Content, Fetch, List, OperationId, RangeRequest, RangeStep, SliceDigest, TokenSpan,
+    Cell, CollectionFloor, Content, Fetch, HeldSpan, List, OperationId, RangeRequest, RangeStep, SliceDigest,
+    TokenSpan,
 };
 use annulus::protocol::page::{
     PageWriter, begin_inventory, encode_digests, encode_fetch, encode_list, encode_range_request,
@@ -26,6 +27,9 @@ fn recovery() {
         hex(&out),
         "1C 00 00 00 09 00 00 00 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 06 07 00 00 00 00 00 00"
     );
+    let (mut out, held) = (Vec::new(), [HeldSpan { last: Token(9), digest: 0x0B0A }]);
+    encode_fetch(&Fetch { operation: OPERATION, epoch: Epoch(5), from: Token(6) }, held, &mut out);
+    assert_eq!(hex(&out[32..]), "09 00 00 00 00 00 00 00 0A 0B 00 00 00 00 00 00");
     let mut out = Vec::new();
     let mut page = PageWriter::begin(OPERATION, &mut out);
     page.push(b"key", &cell(Content::Value { value: b"v", expires_at: Some(EXPIRES_AT) }));

@@ -13,7 +13,8 @@ use annulus::message::peer::{
     Supersession,
 };
 use annulus::message::topology::{
-    Denial, JoinRequest, ProtocolVersions, RingMembers, Setting, Settings, Topology, TopologyChange,
+    Denial, JoinRequest, ProtocolVersions, Rebalance, RingMembers, Setting, Settings, Topology,
+    TopologyChange,
 };
 use annulus::protocol::FrameLimits;
 use annulus::protocol::acknowledgement::AnswerWriter;
@@ -25,7 +26,7 @@ use annulus::protocol::peer::{
     encode_proposal, encode_replica_request,
 };
 use annulus::types::{
-    ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Stamp, Timestamp, Version, WallTime, WriterId,
+    ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Stamp, Timestamp, Version, WallTime, WriterId, Zone,
 };
 
 use crate::{hex, only_frame};
@@ -283,7 +284,7 @@ fn join_request() -> JoinRequest {
         client_address: "[::1]:7400".parse().expect("an address"),
         zone: "a".parse().expect("a name"),
         virtual_nodes: 256,
-        protocol: ProtocolVersions::OWN,
+        protocol: ProtocolVersions { oldest: 12, newest: 12 },
     }
 }
 
@@ -296,6 +297,7 @@ fn topology() -> Topology {
         value_bytes_max: 16 << 20,
     };
     let mut topology = Topology::new(ClusterId(7), 8, settings);
+    topology.protocol = 12;
     let join_request = JoinRequest { previous_number: None, ..join_request() };
     topology.apply(&TopologyChange::Join(join_request)).expect("it may enter");
     topology
@@ -460,4 +462,28 @@ fn metadata() {
          80 02 01 02 00 0C 0C 01 01 61 02 02 00 00 00 00 01 03 0A 02 01 01 02"
     );
     assert_eq!(decode_metadata(&bytes), Ok((metadata, 9)));
+}
+
+#[test]
+fn what_version_13_adds() {
+    let (node, incarnation, epoch) = (NodeNumber(1), Incarnation(1), Epoch(2));
+    let flush = TopologyChange::Flush { node, incarnation, requested_at: Timestamp(5) };
+    change_is(flush.clone(), "0C 00 00 00 42 00 00 00 00 00 00 00 10 01 01 05");
+    change_is(
+        TopologyChange::Flushed { node, incarnation, epoch },
+        "0C 00 00 00 42 00 00 00 00 00 00 00 11 01 01 02",
+    );
+    let zone = "b".parse().expect("a name");
+    change_is(
+        TopologyChange::ChangeZone { epoch, node, zone },
+        "0D 00 00 00 42 00 00 00 00 00 00 00 12 02 01 01 62",
+    );
+    let mut topology = persistent_state().snapshot.topology;
+    topology.protocol = 13;
+    topology.apply(&flush).expect("it is possible");
+    let next = Box::new(RingMembers { other_zone: Some((node, Zone(7))), ..topology.members() });
+    topology.rebalance = Some(Rebalance { since: epoch, next, pending: [node].into() });
+    let bytes = postcard::to_stdvec(&topology).expect("it can be written");
+    assert!(hex(&bytes).ends_with("03 01 01 01 01 01 05 01 01 07"), "{}", hex(&bytes));
+    assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
 }
