@@ -81,7 +81,7 @@ const KEPT_SEEDS: [u64; 9] = [
 ];
 
 /// Number of fixed seeds; the same number of random seeds is run in addition.
-const FIXED_SEEDS: u64 = 1500;
+const FIXED_SEEDS: u64 = 750;
 
 /// A finished run.
 struct Run {

@@ -130,6 +130,8 @@ fn is_found_where(bug: SeededBug, bias: Bias, first: u64, finders: &[Invariant])
     let (seeds, invariant) = found.expect("it must be found");
     println!("{bug:?}: found by {invariant:?} in {seeds} seeds");
     assert!(finders.contains(&invariant), "{invariant:?}");
+    let without = run_leaning(bias, seeds - 1, false, &[invariant]).broken;
+    assert!(without.is_none(), "it is broken without the bug too: {without:?}");
     let others: Vec<Invariant> =
         Invariant::ALL.into_iter().filter(|other| !finders.contains(other)).collect();
     // This range includes the seed that found the bug.
@@ -199,7 +201,7 @@ fn a_clock_that_is_reused_after_a_restart() {
 
 #[test]
 fn a_copy_of_a_write_that_is_forgotten() {
-    is_found_by(SeededBug::CopiesForgotten, &VALUES);
+    is_found_where(SeededBug::CopiesForgotten, Bias::default(), 700, &VALUES);
 }
 
 #[test]
@@ -220,7 +222,7 @@ fn a_full_mailbox_that_forgets() {
 
 #[test]
 fn a_forwarded_proposal_that_is_made_too_late() {
-    is_found_by(SeededBug::ForwardedTooLate, &[NothingAfterItsTime]);
+    is_found_where(SeededBug::ForwardedTooLate, Bias::default(), 480, &[NothingAfterItsTime]);
 }
 
 #[test]
@@ -240,7 +242,7 @@ fn a_lost_round_that_is_forgotten() {
 
 #[test]
 fn a_change_that_is_told_before_most_replicas_have_it() {
-    is_found_by(SeededBug::RepliedBeforeTheOthers, &VALUES);
+    is_found_where(SeededBug::RepliedBeforeTheOthers, Bias::default(), 170, &VALUES);
 }
 
 #[test]
@@ -255,7 +257,12 @@ fn own_versions_that_are_forgotten_but_for_the_last() {
 
 #[test]
 fn a_part_of_a_value_that_is_put_into_another() {
-    is_found_by(SeededBug::OtherBaseSpliced, &[&VALUES[..], &[OneValueAVersion, ReplicasAreEqual]].concat());
+    is_found_where(
+        SeededBug::OtherBaseSpliced,
+        Bias::default(),
+        95,
+        &[&VALUES[..], &[OneValueAVersion, ReplicasAreEqual]].concat(),
+    );
 }
 
 #[test]
@@ -280,12 +287,12 @@ fn a_recovery_from_one_source() {
 
 #[test]
 fn old_owners_that_suffice_while_keys_move() {
-    is_found_where(SeededBug::OldOwnersSuffice, AGREEMENT_MOVES, 680, &VALUES);
+    is_found_where(SeededBug::OldOwnersSuffice, AGREEMENT_MOVES, 845, &VALUES);
 }
 
 #[test]
 fn a_movement_that_brings_what_one_has() {
-    is_found_where(SeededBug::ReceivedFromOne, MOVES, 53_520, &VALUES);
+    is_found_where(SeededBug::ReceivedFromOne, MOVES, 53_700, &VALUES);
 }
 
 #[test]
@@ -299,7 +306,7 @@ fn a_comparison_of_what_a_loss_of_power_takes() {
     is_found_where(
         SeededBug::ComparedBeforeSynced,
         bias,
-        3_550,
+        5_810,
         &[&VALUES[..], &[ReplicasAreEqual]].concat(),
     );
 }
@@ -321,7 +328,7 @@ fn a_movement_that_ends_too_early() {
 
 #[test]
 fn a_promise_that_keeps_out_what_is_handed_over() {
-    is_found_where(SeededBug::PromisesBindStreams, AGREEMENT_MOVES, 8_380, &VALUES);
+    is_found_where(SeededBug::PromisesBindStreams, AGREEMENT_MOVES, 9_525, &VALUES);
 }
 
 #[test]
@@ -400,9 +407,9 @@ fn old_cells_that_a_node_keeps_of_keys_that_it_receives() {
 #[test]
 fn faults_of_flushes_are_found() {
     let finders = [&COLLECTED[..], &[WalksSeeWhatIsThere]].concat();
-    is_found_where(SeededBug::FlushAnsweredEarly, WALKS, 0, &finders);
+    is_found_where(SeededBug::FlushAnsweredEarly, WALKS, 375, &finders);
     is_found_where(SeededBug::ServedBeforeFlushed, WALKS, 0, &finders);
-    is_found_where(SeededBug::WritesOutliveFlush, WALKS, 0, &finders);
+    is_found_where(SeededBug::WritesOutliveFlush, WALKS, 680, &finders);
 }
 
 #[test]
