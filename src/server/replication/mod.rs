@@ -389,7 +389,9 @@ impl Replication {
 
     /// Whether answers wait until changes are saved.
     pub(crate) fn awaits_saving(&self) -> bool {
-        self.inbound_links.awaits_saving() || !self.operations.unsaved.is_empty()
+        self.inbound_links.awaits_saving()
+            || !self.operations.unsaved.is_empty()
+            || self.rounds.awaits_saving()
     }
 
     /// Counters of replication.

@@ -106,6 +106,11 @@ impl Rounds {
         }
     }
 
+    /// Whether an answer of the local replica waits until changes are saved.
+    pub(super) fn awaits_saving(&self) -> bool {
+        !self.unsaved.is_empty()
+    }
+
     /// Handles a broken link.
     pub(super) fn link_lost(&mut self, node: NodeNumber) {
         self.machine.iter_mut().for_each(|machine| machine.lost(node));
