@@ -262,3 +262,18 @@ fn a_node_that_missed_a_flush_brings_nothing_back_and_keeps_what_follows() {
         assert_eq!(client.info("cells"), 1);
     }
 }
+
+#[test]
+fn the_others_refuse_no_write_while_a_node_returns_with_its_data() {
+    let mut cluster =
+        Cluster::start_with_options(3, &["--durability", "interval", "--operation-timeout-ms", "20000"]);
+    let mut client = cluster.resp(0);
+    assert_eq!(client.call(&["AT", "all", "SET", "key", "1"]), Reply::ok());
+    cluster.nodes[2].signal(Signal::KILL);
+    cluster.nodes[2].exit();
+    cluster.restart(2);
+    wait_until("it takes writes again", || {
+        assert_eq!(client.call(&["SET", "key", "2"]), Reply::ok());
+        client.call(&["AT", "all", "SET", "other", "3"]) == Reply::ok()
+    });
+}

@@ -93,6 +93,13 @@ impl ClockBound {
         (present < wanted.after(CLOCK_BOUND_NEAR)).then(|| wanted.after(CLOCK_BOUND_AHEAD))
     }
 
+    /// Whether this node may count toward quorums. Before its clock has passed the fence, its refusals would set the
+    /// clocks of coordinators ahead, and the other replicas would refuse all their writes.
+    pub(super) fn is_fence_past(&mut self, core: &Core, now: Timestamp) -> bool {
+        self.log_wait(now, Duration::from_millis(self.fence.0.saturating_sub(core.wall.0)));
+        core.wall > self.fence
+    }
+
     /// Logs from time to time how long this node still waits for its clock.
     pub(super) fn log_wait(&mut self, now: Timestamp, left: Duration) {
         if now >= self.wait_logged_at && left >= WAIT_LOGGED_MIN {

@@ -453,6 +453,9 @@ impl Control {
         core.knows_time = true;
         core.read_clocks();
         self.clock_bound.judge(core).map_err(io::Error::other)?;
+        if self.join_request.keeps_data && !self.clock_bound.is_fence_past(core, now) {
+            return Ok(());
+        }
         let command = TopologyChange::Join(self.join_request.clone());
         match core.act(|log, out| log.ask(now, &command, out))? {
             ChangeStatus::Done => {
