@@ -276,8 +276,9 @@ impl Listing {
     /// Records that all keys up to `next` were added, `keys` in number; `next` is 0 at the end.
     pub(crate) fn end_page(&mut self, next: u64, keys: usize) {
         self.next = (next != 0).then_some(next);
-        // If the page was not truncated, it has as many keys as requested.
-        let left = |missing: usize| if self.page.is_full() { missing.saturating_sub(keys) } else { 0 };
+        // If the page was not truncated, it has as many keys as requested. One with only dead cells is not returned.
+        let left =
+            |missing: usize| if self.page.is_full() || keys == 0 { missing.saturating_sub(keys) } else { 0 };
         self.missing = self.missing.map(left);
     }
 

@@ -288,3 +288,19 @@ fn every_command_with_any_number_of_words_is_answered() {
     assert!(asked > 1_000, "{asked}");
     assert_eq!(cluster.resp(0).call(&["PING"]), Reply::Simple("PONG".into()));
 }
+
+#[test]
+fn no_page_but_the_last_is_empty_however_many_keys_were_removed() {
+    let cluster = Cluster::start(3);
+    let mut client = cluster.resp(0);
+    let names = fill(&mut client);
+    let removed: Vec<&str> = names.iter().skip(3).map(String::as_str).collect();
+    assert_eq!(client.call(&[&["DEL"], removed.as_slice()].concat()), Reply::Integer(KEYS as i64 - 3));
+    let (mut cursor, mut found) = (b"0".to_vec(), 0);
+    while found < 3 {
+        let Reply::List(page) = client.call(&[&b"SCAN"[..], &cursor]) else { panic!("a page") };
+        let [Reply::Bulk(next), Reply::List(keys)] = &page[..] else { panic!("a cursor and keys") };
+        assert!(!keys.is_empty(), "after {found} keys");
+        (cursor, found) = (next.clone(), found + keys.len());
+    }
+}

@@ -56,6 +56,8 @@ struct Task {
     /// When its page was last requested, and when first.
     asked: Timestamp,
     since: Timestamp,
+    /// The least number of cells that are requested; it doubles after each page without a live key.
+    cells_min: usize,
     /// The cursor of the next page.
     next: Option<u64>,
     /// When the client was first seen to have closed its sending side.
@@ -152,6 +154,7 @@ impl ClusterScans {
             asked: reply_to.begun,
             since: reply_to.begun,
             next: None,
+            cells_min: 0,
             closed_since: None,
         };
         let slot = self.tasks.insert(task);
@@ -175,7 +178,7 @@ impl ClusterScans {
         (task.page_in_progress, task.round, task.asked, task.next) =
             (PageInProgress::begin(&operations.view, cursor), round, now, None);
         let operation = OperationId::Keys { slot: slot as u32, round };
-        let (epoch, count) = (operations.view.epoch, task.purpose.page_keys() as u32);
+        let (epoch, count) = (operations.view.epoch, task.purpose.page_keys().max(task.cells_min) as u32);
         let asks = List { operation, epoch, cursor, count };
         let own = operations.view.own;
         for &node in task.page_in_progress.expected().iter().filter(|node| **node != own) {
@@ -333,6 +336,9 @@ impl ClusterScans {
         now: Timestamp,
     ) {
         let Some(task) = self.tasks.get_mut(slot) else { return };
+        if page.keys.is_empty() {
+            task.cells_min = (2 * task.cells_min).clamp(1, work::PAGE_KEYS);
+        }
         let next = match &mut task.purpose {
             Purpose::List(listing) => {
                 page.keys.iter().for_each(|key| _ = listing.add(key));
