@@ -67,8 +67,8 @@ use world::{Bias, World};
 /// Seeds that once violated an invariant, in the version of that time: 5003742 two copies of a message were treated
 /// differently, 5004274 endless messages, 3894 and 100381 quorum reads of values that were never committed, 1001168 a
 /// refused page was taken for a refused change, 1044715 a change outranked a committed one whose promise had been
-/// forgotten, 1019871 a timer of the slot's previous user.
-const KEPT_SEEDS: [u64; 9] = [
+/// forgotten, 1019871 a timer of the slot's previous user, 100000026114 a flush that did not wait for a revoked node.
+const KEPT_SEEDS: [u64; 11] = [
     5_003_742,
     5_004_274,
     3_894,
@@ -76,6 +76,8 @@ const KEPT_SEEDS: [u64; 9] = [
     1_001_168,
     1_044_715,
     1_019_871,
+    100_000_026_114,
+    100_000_013_653,
     6_436_388_776_159_594_897,
     411_861_725_712_319_828,
 ];

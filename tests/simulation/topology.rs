@@ -280,7 +280,7 @@ impl World {
                     place = self.index_of(leader).expect("nobody has gone");
                 }
                 // The report is repeated later with its current state; or the leader does not consider a node dead yet,
-                // or too many are; or the node was removed from the ring while it recovered.
+                // or too many are; or the node was removed from the ring while it recovered, or was revoked.
                 ChangeStatus::Denied(
                     Denial::ReportOutdated(_)
                     | Denial::NodesMissing { .. }
@@ -288,6 +288,7 @@ impl World {
                     | Denial::RingChanged(_)
                     | Denial::CannotRebalance
                     | Denial::NothingToRecover(_)
+                    | Denial::StillRecovering(_)
                     | Denial::Alive(_)
                     | Denial::HolderAlive(_)
                     | Denial::IsNeeded(_),

@@ -8,7 +8,7 @@ use crate::config::control::FLUSH_PAUSE;
 use crate::message::topology::TopologyChange;
 use crate::server::control::asking::Wanted;
 use crate::server::control::core::Core;
-use crate::types::{Epoch, Timestamp};
+use crate::types::{Epoch, Timestamp, WallTime};
 
 /// The progress.
 #[derive(Default)]
@@ -16,6 +16,8 @@ pub(super) struct Flushing {
     /// The flush for which the store was last emptied, and the group of changes that has that.
     emptied: Epoch,
     group: u64,
+    /// The time up to which the store refuses versions since.
+    fence: WallTime,
     /// The epoch of the last report; it is repeated in each.
     reported: Epoch,
 }
@@ -41,13 +43,16 @@ impl Flushing {
         }
         let epoch = topology.flush.epoch;
         if self.emptied != epoch {
-            let garbage = store.clear_replica(core.cluster.wanted_clock_bound());
+            self.fence = core.cluster.wanted_clock_bound();
+            let garbage = store.clear_replica(self.fence);
             tracing::info!(epoch = epoch.0, cells = garbage.cells(), "removed all keys for FLUSHALL");
             (self.emptied, self.group) = (epoch, store.journal().last());
             core.shared.saving.wake();
             core.shared.free(garbage);
         }
-        if let Some(own) = topology.nodes.get(&node).filter(|_| store.journal().saved() >= self.group) {
+        // Refusals by a fence in the future would set the clocks of coordinators ahead.
+        let is_ready = store.journal().saved() >= self.group && core.wall > self.fence;
+        if let Some(own) = topology.nodes.get(&node).filter(|_| is_ready) {
             self.reported = topology.epoch;
             wanted.add_own(now, TopologyChange::Flushed { node, incarnation: own.incarnation, epoch });
         }

@@ -190,6 +190,7 @@ impl Replication {
         operations.view.set_recovering(cluster_view.recovering.iter().copied());
         operations.view.set_revoked(cluster_view.revoked.iter().copied());
         operations.view.set_streamed(cluster_view.streamed.iter().copied());
+        operations.local_is_behind |= role == ReplicaRole::Flushing;
         operations.view.flushed = cluster_view.flushed;
         operations.view.streams_differences = cluster_view.streams_differences;
         operations.view.next_ring = cluster_view.next_ring.clone();
@@ -350,7 +351,7 @@ impl Replication {
         scans.resume(operations, shared, now, wall, budget);
         let proposals =
             LocalReplica { cluster, replica, store, wall }.answer_all(operations, clock, peer_budget);
-        operations.local_is_behind = operations.outbox.asks_here();
+        operations.local_is_behind = operations.outbox.asks_here() || replica.role == ReplicaRole::Flushing;
         operations.pass_on(shared, &proposals);
         operations.refuse_unsendable();
         let (pages, links) = (&mut self.received.wanted_pages, &mut self.inbound_links);

@@ -62,8 +62,8 @@ pub(super) struct Operations {
     /// Maximum number of operations per connection.
     connection_operations_max: usize,
     pub(super) limits: FrameLimits,
-    /// Whether the last turn left requests for the local replica. It may then lack a write that was already
-    /// acknowledged.
+    /// Whether the last turn left requests for the local replica, or it has yet to be flushed. It may then lack a
+    /// change that was already acknowledged.
     pub(super) local_is_behind: bool,
     /// Answers of the local replica that wait until changes are saved.
     pub(super) unsaved: OwnAnswers,

@@ -8,7 +8,7 @@
 //! Flush ─► epoch E, all nodes pending ─► each: all workers in E ─► empty the store ─► sync ─► Flushed ─► serves
 //! ```
 
-use crate::message::topology::{NodeState, Topology};
+use crate::message::topology::Topology;
 use crate::types::{Incarnation, NodeNumber, Timestamp};
 
 impl Topology {
@@ -24,10 +24,8 @@ impl Topology {
     /// quorum of an earlier epoch, which would still read old values and acknowledge writes that are then removed.
     #[must_use]
     pub fn is_flushed(&self, is_away: impl Fn(&NodeNumber) -> bool) -> bool {
-        let is_pending = |number: &&NodeNumber| {
-            self.flush.pending.contains(number)
-                && self.nodes.get(number).is_some_and(|node| node.state != NodeState::Revoked)
-        };
+        // A revoked node counts too: it may run, and not know it.
+        let is_pending = |node: &&NodeNumber| self.flush.pending.contains(node);
         let are_few = |list: &[NodeNumber]| list.iter().filter(is_pending).count() <= list.len() / 2;
         self.nodes.keys().filter(is_pending).all(is_away) && self.ring().arcs().all(|(_, list)| are_few(list))
     }
@@ -64,6 +62,7 @@ mod tests {
     fn a_flush_waits_for_all_live_nodes_and_for_a_majority() {
         let mut topology = three();
         topology.apply(&flush(5)).unwrap();
+        topology.apply(&TopologyChange::Revoke { nodes: [NodeNumber(3)].into() }).unwrap();
         for (node, expected) in [(1, (false, false)), (2, (true, false)), (3, (true, true))] {
             topology.apply(&report(&topology, node)).unwrap();
             assert_eq!((topology.is_flushed(|_| true), topology.is_flushed(|_| false)), expected);
