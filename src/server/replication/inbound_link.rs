@@ -123,7 +123,7 @@ impl InboundLink {
     }
 
     pub(super) fn has_more(&self) -> bool {
-        self.wire.has_more() || !self.postponed.is_empty() && !self.wire.is_busy()
+        self.wire.has_more() || !self.postponed.is_empty() && !self.wire.is_busy() && !self.unsaved.is_busy()
     }
 
     /// The address of the other end.
@@ -320,7 +320,7 @@ impl Answers<'_> {
         serve_request(request, cluster, replica, store, wall, |answer| {
             let is_bulky = matches!(request.task, ReplicaTask::Read)
                 && answer.result.value().len() >= BULKY_VALUE_BYTES_MIN;
-            if !is_bulky || self.postponed.is_empty() && !output.is_busy() {
+            if !is_bulky || self.postponed.is_empty() && !output.is_busy() && !self.unsaved.is_busy() {
                 self.add(answer, output);
             } else if !self.postponed.add(now, request) {
                 self.add(
@@ -338,6 +338,7 @@ impl Answers<'_> {
     fn serve_postponed(&mut self, host: &Host<'_>, output: &mut Outgoing) {
         let Host { cluster, replica, store, now, wall, .. } = *host;
         while !output.is_busy()
+            && !self.unsaved.is_busy()
             && let Some(read) = self.postponed.take(now)
         {
             serve_request(&read.request(now), cluster, replica, store, wall, |answer| {

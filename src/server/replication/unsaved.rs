@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::cluster::link::{Long, Outgoing};
-use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::config::link::{ANSWERS_BYTES_HIGH, LONG_VALUE_BYTES_MIN};
 use crate::message::peer::ReplicaResponse;
 use crate::protocol::acknowledgement::AnswerWriter;
 use crate::protocol::peer::encode_answer;
@@ -48,6 +48,12 @@ impl UnsavedAnswers {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether so many bytes wait that no further bulky value should be added.
+    pub(super) fn is_busy(&self) -> bool {
+        let long = self.0.iter().flat_map(|unsaved| &unsaved.long).map(|long| long.value.len());
+        self.0.iter().map(|unsaved| unsaved.short.len()).chain(long).sum::<usize>() >= ANSWERS_BYTES_HIGH
     }
 
     /// Adds an answer that waits for `group`.
