@@ -321,7 +321,8 @@ fn files_that_rot_or_vanish_while_the_node_runs_are_replaced() {
     assert_eq!(client.call(&["SET", "key", "value"]), Reply::ok());
     assert_eq!(client.call(&["CONFIG", "SET", "scrub-interval", "1"]), Reply::ok());
     wait_until("intact files were checked", || directory.path().join("values/log-00000003").exists());
-    for (found, (prefix, rots)) in (0..).zip([("log-", true), ("snapshot-", true), ("snapshot-", false)]) {
+    let damages = [("log-", "cut"), ("snapshot-", "rot"), ("snapshot-", "cut"), ("snapshot-", "gone")];
+    for (found, (prefix, damage)) in (0..).zip(damages) {
         assert_eq!(client.info("scrubs_failed"), found);
         let files = directory.path().join("values").read_dir().unwrap().map(Result::unwrap);
         let path = files
@@ -329,10 +330,11 @@ fn files_that_rot_or_vanish_while_the_node_runs_are_replaced() {
             .map(|file| file.path())
             .min()
             .unwrap();
-        if rots {
-            std::fs::File::options().write(true).open(path).unwrap().write_all_at(b"rot", 530).unwrap();
-        } else {
-            std::fs::remove_file(path).unwrap();
+        let file = std::fs::File::options().write(true).open(&path).unwrap();
+        match damage {
+            "cut" => file.set_len(512).unwrap(),
+            "rot" => file.write_all_at(b"rot", 530).unwrap(),
+            _ => std::fs::remove_file(path).unwrap(),
         }
         wait_until("a snapshot replaces it", || client.info("snapshots") > found);
     }
