@@ -199,17 +199,20 @@ fn a_full_disk_refuses_values_until_there_is_space() {
     let process = Process::spawn(&mut in_namespace(&program));
     let mut client = Client::connect(process.address);
     assert_eq!(client.call(&["SET", "before", "1"]), Reply::ok());
+    // Its removal needs space, and is accepted even if the node has already noticed that there is none.
+    let long_key = "k".repeat(20_000);
+    assert_eq!(client.call(&["SET", &long_key, "1"]), Reply::ok());
     let filler = PathBuf::from(format!("/proc/{}/root{place}/filler", process.child.id()));
     // Something else takes all of the space at once, so the next change cannot be written at all.
     let full = std::fs::write(&filler, vec![1; 200 << 20]).unwrap_err();
     assert_eq!(full.kind(), std::io::ErrorKind::StorageFull);
-    client.send(&request(&["SET", "waits", &"v".repeat(100_000)]));
+    client.send(&request(&["DEL", &long_key]));
     let mut other = Client::connect(process.address);
     wait_until("values are refused", || other.info("disk_full") == 1);
     assert!(other.call(&["SET", "refused", "1"]).error().starts_with("OOM the disk is full"));
     assert_eq!(other.call(&["GET", "before"]), Reply::bulk("1"));
     std::fs::remove_file(&filler).unwrap();
-    assert_eq!(client.reply(), Reply::ok(), "it is written as soon as there is space");
+    assert_eq!(client.reply(), Reply::Integer(1), "it is written as soon as there is space");
     wait_until("there is space again", || other.info("disk_full") == 0);
     assert_eq!(other.call(&["SET", "after", "1"]), Reply::ok());
     // The node itself fills the disk up to the reserve.
