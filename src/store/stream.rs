@@ -4,6 +4,7 @@
 //! shard after another, each only while its cells are visited. It may leave out cells of which the receiver has
 //! shown by a digest that it holds the same versions.
 
+use crate::config::recovery::PAGE_BYTES;
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, PAGE_CELLS_MAX};
 use crate::message::peer::{Cell as PeerCell, HeldSpan};
@@ -67,10 +68,17 @@ impl Store {
         let place_of = |token| held.partition_point(|span| span.last < token);
         let (mut digests, mut last) = (vec![0; held.len()], held.last().map_or(LAST, |span| span.last));
         if let Some(filled) = held.iter().rfind(|span| span.digest != 0) {
+            // Bytes that differ before the present span, and those of that span. More than a page is not compared.
+            let (mut place, mut differing_bytes, mut span_bytes) = (0, 0, 0);
             let compared = self.in_order((from, filled.last), PAGE_CELLS_MAX, &wants, |token, cell| {
-                let digest = &mut digests[place_of(token)];
-                *digest = and_cell(*digest, token, cell);
-                true
+                if token > held[place].last {
+                    differing_bytes += if digests[place] == held[place].digest { 0 } else { span_bytes };
+                    (place, span_bytes) = (place_of(token), 0);
+                }
+                let has_room = differing_bytes + span_bytes < PAGE_BYTES;
+                digests[place] = and_cell(digests[place], token, cell);
+                span_bytes += cell.key().len() + describe(cell).value().len();
+                has_room
             });
             last = if compared < filled.last { compared } else { last };
         }
