@@ -110,8 +110,12 @@ class Node:
 def check_metrics(nodes):
     """All metrics of the reference are there, and a strict parser takes them."""
     names = re.findall(r"^\| `(annulus_\w+)` \| (\w+) \|", (ROOT / "docs/reference/metrics.md").read_text(), re.M)
-    expected = {(name.removesuffix("_total"), kind) for name, kind in names if "certificate" not in name}
-    families = list(text_string_to_metric_families(get(nodes[0].http, "/metrics")))
+    # These have series only with TLS, and while a comparison waits.
+    at_times = re.compile("certificate|replica_set_waiting")
+    expected = {(name.removesuffix("_total"), kind) for name, kind in names if not at_times.search(name)}
+    text = eventually("replicas were compared", lambda: get(nodes[0].http, "/metrics"),
+                      lambda text: "agreed_age_seconds{" in text and "behind_cells{" in text)
+    families = [family for family in text_string_to_metric_families(text) if not at_times.search(family.name)]
     check("families of /metrics", {(family.name, family.type) for family in families}, expected)
 
 
