@@ -8,14 +8,15 @@
 //! the report does not cover them.
 //!
 //! With N replicas and a majority of W, N-W+1 other replicas suffice. If fewer are left, because others lost their data
-//! too, a recovering node takes what all of those have. Anything else is lost, and the topology log counts it. A node
-//! that gets new keys waits instead until the others have recovered, except for those that leave and whose data an
-//! operator has given up.
+//! too, a recovering node takes what all of those have. A node with a disk then also takes what the other recovering
+//! replicas have: after a loss of power, one of them may be the only one that has saved a write. Anything else is lost,
+//! and the topology log counts it. A node that gets new keys waits instead until the others have recovered, except for
+//! those that leave and whose data an operator has given up.
 //!
 //! A request has digests of what the node holds, and the source leaves that out. Sources take turns, the one that is
 //! furthest behind first: so it finds what the others have sent, and a cell on which they agree is sent once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use crate::cluster::view::RoutingView;
 use crate::config::streaming::TURNS_PER_TIMEOUT;
 use crate::message::peer::{Fetch, OperationId};
 use crate::types::{Epoch, NodeNumber, Timestamp, Token, WallTime};
+
 /// The progress of a source.
 #[derive(Clone, Copy, Debug)]
 struct Source {
@@ -34,6 +36,8 @@ struct Source {
     asked: Option<(u32, Timestamp)>,
     /// No page is requested before this time, to spare clients.
     rests_until: Timestamp,
+    /// Whether it counted toward quorums when it began. What it delivers while it recovers itself may be incomplete.
+    is_intact: bool,
 }
 
 impl Source {
@@ -71,6 +75,9 @@ pub struct Recovery {
     closed: bool,
     /// How long a page may take before it is requested again.
     page_timeout: Duration,
+    /// Whether recovering replicas are sources where too few others are left, and those that are so in this epoch.
+    salvages: bool,
+    salvaged: Vec<NodeNumber>,
 }
 
 impl Recovery {
@@ -86,7 +93,15 @@ impl Recovery {
             latest: WallTime(0),
             closed: false,
             page_timeout,
+            salvages: false,
+            salvaged: Vec::new(),
         }
+    }
+
+    /// Sets whether recovering replicas are sources where too few others are left. Without disks they have nothing.
+    #[must_use]
+    pub fn salvaging(self, salvages: bool) -> Self {
+        Self { salvages, ..self }
     }
 
     /// Requests the next page of the sources that are reachable, have none outstanding and have their turn.
@@ -102,6 +117,10 @@ impl Recovery {
                 self.closed = false;
                 self.rings = rings;
             }
+            self.salvaged = if self.salvages { salvaged(view) } else { Vec::new() };
+            // A source that has recovered meanwhile has more than before, and one that has lost its data has less.
+            let has_delivered = |source: &Source| source.is_intact && source.next.is_none();
+            self.sources.retain(|&node, source| has_delivered(source) || source.is_intact == view.in_quorum(node));
         }
         if self.closed && !self.is_recovered(view) {
             // Other nodes have completed their recovery, and this one lacks data of theirs: its report is void.
@@ -111,11 +130,13 @@ impl Recovery {
             return;
         }
         let mut due = Vec::new();
-        for &node in self.others.1.iter().filter(|&&node| view.is_reachable(node) && view.in_quorum(node)) {
+        let is_source = |node: NodeNumber| view.in_quorum(node) || self.salvaged.contains(&node);
+        for &node in self.others.1.iter().filter(|&&node| view.is_reachable(node) && is_source(node)) {
             let source = self.sources.entry(node).or_insert(Source {
                 next: Some(Token(0)),
                 asked: None,
                 rests_until: now,
+                is_intact: view.in_quorum(node),
             });
             due.extend(
                 source.next.filter(|_| now >= source.due_at(self.page_timeout)).map(|from| (from, node)),
@@ -159,7 +180,7 @@ impl Recovery {
         let MergedPage { operation, next, latest } = *page;
         if source.asked.is_some_and(|(round, _)| operation == page_of(from, round)) {
             self.latest = self.latest.max(latest);
-            *source = Source { next, asked: None, rests_until: next_at };
+            *source = Source { next, asked: None, rests_until: next_at, ..*source };
             if operation == page_of(from, self.rounds) {
                 self.turn_at = self.turn_at.min(next_at);
             }
@@ -221,7 +242,9 @@ impl Recovery {
     /// replicas have lost their data too.
     #[must_use]
     pub fn is_complete(&self, view: &RoutingView) -> bool {
-        let done = |node: &&NodeNumber| self.sources.get(node).is_some_and(|source| source.next.is_none());
+        let done = |node: &&NodeNumber| {
+            self.sources.get(node).is_some_and(|source| source.is_intact && source.next.is_none())
+        };
         view.holders_of_what_is_lacking().into_iter().all(|list| {
             let own = usize::from(view.in_quorum(view.own) && list.contains(&view.own));
             let handed = list.iter().filter(|&&node| node != view.own).filter(done).count();
@@ -237,6 +260,9 @@ impl Recovery {
             return false;
         }
         let done = |node: &&NodeNumber| self.sources.get(node).is_some_and(|source| source.next.is_none());
+        if !self.salvaged.iter().all(|node| done(&node)) {
+            return false;
+        }
         view.holders_of_what_is_lacking().into_iter().all(|list| {
             let others = || list.iter().filter(|&&node| node != view.own);
             let counting = || others().filter(|&&node| view.in_quorum(node));
@@ -262,6 +288,18 @@ fn others(view: &RoutingView) -> Vec<NodeNumber> {
     nodes.sort_unstable();
     nodes.dedup();
     nodes
+}
+
+/// The other recovering replicas of those ranges of a recovering node that have too few intact ones.
+fn salvaged(view: &RoutingView) -> Vec<NodeNumber> {
+    if view.in_quorum(view.own) {
+        return Vec::new();
+    }
+    let intact = |list: &[NodeNumber]| list.iter().filter(|&&node| view.in_quorum(node)).count();
+    let short = view.holders_of_what_is_lacking().into_iter().filter(|list| intact(list) < view.ring.sources());
+    let recovers = |&node: &NodeNumber| node != view.own && !view.in_quorum(node) && !view.is_revoked(node);
+    let nodes: BTreeSet<NodeNumber> = short.flatten().copied().filter(recovers).collect();
+    nodes.into_iter().collect()
 }
 
 #[cfg(test)]
@@ -398,6 +436,21 @@ mod tests {
         let asked = ask(&mut recovery, 400, &after);
         assert_eq!(asked.iter().map(|(node, _)| *node).collect::<Vec<_>>(), [2, 3, 4]);
         assert!(asked.iter().all(|(_, fetch)| fetch.from == Token(0)) && recovery.is_open());
+    }
+
+    #[test]
+    fn after_a_loss_of_power_a_node_waits_for_what_each_replica_has_saved() {
+        let mut recovery = Recovery::new(Duration::from_nanos(100)).salvaging(true);
+        let all = view(3, &[1, 2, 3]);
+        for (node, fetch) in ask(&mut recovery, 0, &all) {
+            assert!(!recovery.is_recovered(&all));
+            page(&mut recovery, 10, node, fetch.operation, None);
+        }
+        assert!(recovery.is_recovered(&all) && !recovery.is_complete(&all));
+        let mut later = view(3, &[1]);
+        later.epoch = Epoch(5);
+        assert_eq!(ask(&mut recovery, 20, &later).len(), 2, "both have more now");
+        assert!(!recovery.is_recovered(&later));
     }
 
     #[test]

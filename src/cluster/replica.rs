@@ -265,6 +265,12 @@ impl Replica {
         self.refuses(epoch, None).or((latest > epoch).then_some(ReplicaRefusal::Epoch(latest)))
     }
 
+    /// Why a page of cells in `epoch` is refused. A recovering replica delivers what it has.
+    #[must_use]
+    pub fn refuses_page(&self, epoch: Epoch) -> Option<ReplicaRefusal> {
+        self.mistimed(epoch, None).or((self.role == ReplicaRole::Absent).then_some(ReplicaRefusal::NotServing))
+    }
+
     fn mistimed(&self, epoch: Epoch, remaining_ms: Option<u16>) -> Option<ReplicaRefusal> {
         if epoch != self.epoch || self.role == ReplicaRole::Flushing {
             return Some(ReplicaRefusal::Epoch(self.epoch));

@@ -165,6 +165,8 @@ pub enum SeededBug {
     OldCopyTrusted,
     /// A node that may lack its last writes drops all of them.
     SavedValuesDropped,
+    /// After a loss of power, a node does not take what other recovering replicas have saved.
+    SavedElsewhereIgnored,
     /// A worker lists keys in an old epoch although others of its node serve a later one.
     OldEpochListed,
     /// A voter answers before its state is on disk.

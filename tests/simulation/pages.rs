@@ -50,7 +50,7 @@ impl World {
         let early = node.adopted() < fetch.epoch && seeded_bug() != SeededBug::HandedOverTooEarly;
         let own = &node.workers[worker];
         let early = (early || own.view.is_revoked(wants)).then_some(ReplicaRefusal::NotServing);
-        if let Some(refusal) = own.replica.refuses(fetch.epoch, None).or(early) {
+        if let Some(refusal) = own.replica.refuses_page(fetch.epoch).or(early) {
             let result = Said::Refused(refusal);
             encode_answer(&ReplicaResponse { operation: fetch.operation, result }, &mut bytes);
         } else {

@@ -400,7 +400,8 @@ impl World {
                     |token| (!own_recovers || keeps_values) && ring.preference_list(token).contains(&number);
                 node.store.drop_unowned(0, usize::MAX / 2, keeps);
             }
-            node.recovery = Some(Recovery::new(Duration::from_millis(100)));
+            let salvages = node.disk.is_some() && seeded_bug() != SeededBug::SavedElsewhereIgnored;
+            node.recovery = Some(Recovery::new(Duration::from_millis(100)).salvaging(salvages));
         }
         let restarts = node.restarts;
         if topology.nodes.get(&node.number).is_some_and(|own| own.state == NodeState::Revoked) {

@@ -5,9 +5,10 @@
 //! them.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use crate::cluster::background::{Background, Job};
-use crate::cluster::replica::Replica;
+use crate::cluster::replica::{Replica, ReplicaRole};
 use crate::cluster::view::RoutingView;
 use crate::config::background::QUIET_PAGE_BYTES;
 use crate::config::recovery::PAGE_BYTES;
@@ -90,9 +91,12 @@ fn page_for(
     store: &Store,
 ) -> Vec<u8> {
     let mut frame = Vec::new();
-    let left_out = cluster.adopted() < fetch.epoch || view.is_revoked(requester);
+    // The worker that recovers sets the flag before it has adopted the epoch.
+    let is_early = cluster.adopted() < fetch.epoch
+        || replica.role == ReplicaRole::Recovering && cluster.has_leftovers.load(Ordering::SeqCst);
+    let left_out = is_early || view.is_revoked(requester);
     let left_out = left_out.then_some(ReplicaRefusal::NotServing);
-    if let Some(refusal) = replica.refuses(fetch.epoch, None).or(left_out) {
+    if let Some(refusal) = replica.refuses_page(fetch.epoch).or(left_out) {
         let result = ReplicaResult::Refused(refusal);
         encode_answer(&ReplicaResponse { operation: fetch.operation, result }, &mut frame);
         return frame;

@@ -126,9 +126,10 @@ impl Recoveries {
         let recovering = self.0.get_or_insert_with(|| {
             // It may lack cells below the floors that it has.
             store.forget_floors();
+            cluster.has_leftovers.store(true, Ordering::SeqCst);
             cluster.events.note_recovery(0, 0.0, 0);
             Recovering {
-                machine: Recovery::new(PAGE_TIMEOUT),
+                machine: Recovery::new(PAGE_TIMEOUT).salvaging(store.journal().is_on()),
                 receiving,
                 leftovers: Some(0),
                 paused: false,
@@ -211,6 +212,7 @@ impl Recoveries {
             if recovering.leftovers.is_some() {
                 return;
             }
+            cluster.has_leftovers.store(false, Ordering::SeqCst);
         }
         let Operations { outbox, view, .. } = operations;
         recovering.machine.resume(now, view, |node, fetch| {

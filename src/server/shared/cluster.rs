@@ -75,6 +75,8 @@ pub(crate) struct ClusterHandle {
     pub(crate) time: ClusterTime,
     /// Whether this node recovers, but keeps the values that it has.
     pub(crate) keeps_values: AtomicBool,
+    /// Whether it has yet to drop the cells that it must not keep.
+    pub(crate) has_leftovers: AtomicBool,
 }
 
 /// The cluster's time, as the control thread publishes it.
@@ -134,6 +136,7 @@ impl ClusterHandle {
             wanted_clock_bound_ms: AtomicU64::new(0),
             time: ClusterTime::default(),
             keeps_values: AtomicBool::new(false),
+            has_leftovers: AtomicBool::new(false),
             clock_bound_requested: AtomicBool::new(false),
         }
     }
