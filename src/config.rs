@@ -5,6 +5,7 @@
 
 pub mod anti_entropy;
 pub mod background;
+pub mod cache;
 pub mod client;
 pub mod control;
 pub mod coordinator;

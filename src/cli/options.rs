@@ -64,8 +64,8 @@ pub struct Options {
     #[arg(long, value_name = "SIZE")]
     memory_max: Option<Size<MEMORY_BYTES_MAX_LEAST, { u64::MAX }>>,
 
-    /// Which keys are removed to make room for a write at --memory-max, those written longest ago first; not in a
-    /// cluster [default: noeviction].
+    /// Which keys are removed to make room for a write at --memory-max, those written longest ago first [default:
+    /// noeviction].
     #[arg(long, value_name = "POLICY")]
     memory_policy: Option<Eviction>,
 

@@ -303,8 +303,6 @@ pub(crate) enum SettingError {
     LogLevel,
     #[error("argument(s) must be one of the following: noeviction, allkeys, volatile, or a policy of Redis")]
     Eviction,
-    #[error("in a cluster no key is removed to make room for others yet: only noeviction is possible")]
-    EvictsInCluster,
     #[error("argument must be a memory value")]
     NotASize,
     #[error("argument must be a memory value of 16mb or more")]

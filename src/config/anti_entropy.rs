@@ -10,6 +10,8 @@ pub const INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
 pub const INTERVAL_SECONDS_MAX: i64 = 24 * 60 * 60;
 /// Pause after a comparison that has found differences or could not be completed.
 pub const SOON: Duration = Duration::from_secs(2);
+/// Pause between two comparisons while dead cells take more than a quarter of their limit.
+pub const CROWDED_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a replica may take for a step.
 pub const STEP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Cells that a replica examines in one step, approximately: about a millisecond.

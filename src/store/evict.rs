@@ -3,15 +3,78 @@
 //! Invariant: a write at the limit frees at least twice what it takes, or is refused, so the memory in use never rises
 //! above the limit and falls back below a lowered one. Keys are chosen by their versions, among a few cells next to
 //! each other: approximately the oldest ones go. Reads change no version, so this is no LRU. Without cache mode nothing
-//! here runs. A cluster must not use it: a removed cell leaves no tombstone, and other replicas would return the key.
+//! here runs. A replica only chooses keys, which its node then removes from all replicas.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use crate::config::Eviction;
+use crate::config::cache::{DEAD_PERCENT_MAX, EVICTS_ABOVE_PERCENT, RESERVED_PERCENT_MAX, WAITS_ABOVE_PERCENT};
 use crate::config::store::EVICTED_AT_ONCE_MAX;
+use crate::store::Store;
 use crate::store::cell::Cell;
 use crate::store::memory::{Exchange, Memory, OutOfMemory};
 use crate::store::table::Table;
+use crate::types::{KeyHash, Version};
+
+/// One write makes room for at most the limit divided by this, so that it does not remove most other keys.
+const WRITE_SHARE_MAX: i64 = 4;
+
+/// How near a replica is to its limits.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Pressure {
+    /// Bytes of cells that should be evicted.
+    pub excess_bytes: usize,
+    /// Whether only keys with an expiry time help.
+    pub needs_expiring: bool,
+    /// Bytes that may be written before that is done.
+    pub room_bytes: usize,
+    /// Size of the largest write for which room is made.
+    pub write_bytes_max: usize,
+}
+
+/// A key of a replica that should be evicted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Victim {
+    /// The key.
+    pub key: Box<[u8]>,
+    /// Its hash.
+    pub hash: KeyHash,
+    /// The version that was found to be old.
+    pub version: Version,
+    /// The size of its cell.
+    pub bytes: usize,
+}
+
+impl Store {
+    /// How near this replica is to its limits, if it is to store `wanted_bytes` more.
+    #[must_use]
+    pub fn pressure(&self, wanted_bytes: usize) -> Pressure {
+        let (max, dead_max) = self.memory.limits();
+        let (used, dead) = (self.used_bytes() as i64, self.dead_bytes() as i64);
+        let reserved = self.memory.reserved_bytes();
+        let excess = used + wanted_bytes as i64 - max / 100 * EVICTS_ABOVE_PERCENT;
+        let is_crowded = dead + reserved > dead_max / 100 * DEAD_PERCENT_MAX;
+        let bytes = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
+        Pressure {
+            excess_bytes: bytes(excess.max(reserved - dead_max / 100 * RESERVED_PERCENT_MAX)),
+            needs_expiring: excess <= 0 || self.evictor.policy() == Eviction::Volatile,
+            room_bytes: if is_crowded { 0 } else { bytes(max / 100 * WAITS_ABOVE_PERCENT - used) },
+            write_bytes_max: bytes(max / WRITE_SHARE_MAX),
+        }
+    }
+
+    /// Chooses the oldest of a few keys; `None` if there is none, or none that expires if that is required.
+    #[must_use]
+    pub fn victim(&self, expiring: bool) -> Option<Victim> {
+        let victim = |cell: &Cell| Victim {
+            key: cell.key().into(),
+            hash: self.hash(cell.key()),
+            version: cell.version(),
+            bytes: cell.charged_bytes(),
+        };
+        self.evictor.sample(&self.table, expiring, |shard, from, fit| self.table.read_oldest(shard, from, fit, victim))
+    }
+}
 
 /// The policy and its effects.
 #[derive(Debug, Default)]
@@ -45,6 +108,11 @@ impl Evictor {
         self.evicted.load(Ordering::Relaxed)
     }
 
+    /// Counts a key that was removed to make room.
+    pub fn note_evicted(&self) {
+        self.evicted.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Counts the removed keys from 0 again.
     pub fn forget(&self) {
         self.evicted.store(0, Ordering::Relaxed);
@@ -61,8 +129,7 @@ impl Evictor {
         error: OutOfMemory,
     ) -> Result<(), OutOfMemory> {
         let (policy, bytes) = (self.policy(), exchange.values_bytes());
-        // One value does not remove most of the others.
-        let fits = memory.bytes_max().is_some_and(|max| bytes.unsigned_abs() <= max / 4);
+        let fits = memory.bytes_max().is_some_and(|max| bytes.unsigned_abs() <= max / WRITE_SHARE_MAX as u64);
         if policy == Eviction::Never || error != OutOfMemory::Values || !fits {
             return Err(error);
         }
@@ -79,22 +146,26 @@ impl Evictor {
 
     /// Removes the oldest of a few cells; returns the freed bytes, or `None` if no shard has a suitable cell.
     fn evict_one(&self, table: &Table, memory: &Memory, volatile: bool) -> Option<i64> {
+        let (cell, table_change) = self.sample(table, volatile, |shard, from, fit| table.evict(shard, from, fit))?;
+        let bytes = cell.charged_bytes() as i64 - table_change;
+        // Long values are freed here, without the lock.
+        drop(cell);
+        memory.release_at_once(bytes);
+        self.note_evicted();
+        Some(bytes)
+    }
+
+    /// Calls `take` for shards from a random one on, with a random slot and the test for suitable cells, until it
+    /// returns something.
+    fn sample<R>(&self, table: &Table, volatile: bool, take: impl Fn(usize, usize, fn(&Cell) -> bool) -> Option<R>) -> Option<R> {
         let fit: fn(&Cell) -> bool = match volatile {
             true => |cell| cell.dead_kind().is_none() && cell.expires(),
             false => |cell| cell.dead_kind().is_none(),
         };
         let (random, shards) = (self.random(), table.shards());
-        // Any other shard will do if this one has no such cell, or is locked.
         let shards = (0..shards).map(|step| (random as usize).wrapping_add(step) % shards);
-        let mut used = shards.filter(|shard| !table.is_vacant(*shard));
-        let evicted = used.find_map(|shard| table.evict(shard, (random >> 32) as usize, fit));
-        let (cell, table_change) = evicted?;
-        let bytes = cell.charged_bytes() as i64 - table_change;
-        // Long values are freed here, without the lock.
-        drop(cell);
-        memory.release_at_once(bytes);
-        self.evicted.fetch_add(1, Ordering::Relaxed);
-        Some(bytes)
+        let mut used = shards.filter(|shard| !table.is_vacant(*shard) && (!volatile || table.notes.expiring(*shard) > 0));
+        used.find_map(|shard| take(shard, (random >> 32) as usize, fit))
     }
 
     /// A pseudo-random number (`SplitMix64`; Steele, Lea and Flood, 2014).

@@ -138,6 +138,11 @@ impl Memory {
         limit(self.max_set.load(Ordering::Relaxed))
     }
 
+    /// The present limits of values and of dead cells.
+    pub(super) fn limits(&self) -> (i64, i64) {
+        (self.max.load(Ordering::Relaxed), self.dead_max())
+    }
+
     /// Sets the limit. Memory in use beyond it stays, and nothing is added.
     pub(super) fn set_bytes_max(&self, bytes_max: Option<u64>) {
         self.max_set.store(signed(bytes_max), Ordering::Relaxed);

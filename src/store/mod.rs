@@ -37,7 +37,7 @@ use bytes::Bytes;
 
 pub use allocator::Allocator;
 pub use cell::SharedCell;
-pub use evict::Evictor;
+pub use evict::{Evictor, Pressure, Victim};
 pub use journal::{Journal, Records};
 pub use load::Loader;
 pub use locked_shards::LockedShards;

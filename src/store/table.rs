@@ -10,7 +10,7 @@ use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dashmap::{DashMap, RwLock, RwLockWriteGuard, SharedValue};
-use hashbrown::raw::RawTable;
+use hashbrown::raw::{Bucket, RawTable};
 
 use crate::cell_size::SLOT_BYTES;
 use crate::config::store::{SAMPLED_CELLS, SAMPLED_SLOTS_MAX, SHRINK_BUCKETS_MIN};
@@ -286,15 +286,9 @@ impl Table {
     /// with the change in the table's size; `None` if none fits, or the shard is locked, perhaps by the caller.
     pub(super) fn evict(&self, index: usize, from: usize, fit: fn(&Cell) -> bool) -> Option<(Cell, i64)> {
         let mut shard = self.lock(index).try_write()?;
-        let buckets = shard.buckets();
-        let slots = (from..).take(SAMPLED_SLOTS_MAX.min(buckets)).map(|slot| slot & (buckets - 1));
-        // SAFETY: these slots exist, only full ones are read, and the exclusive lock is held until the end.
-        let ((cell, _), _) = unsafe {
-            let full = slots.filter(|slot| shard.is_bucket_full(*slot)).map(|slot| shard.bucket(slot));
-            let fitting = full.filter(|bucket| fit(&bucket.as_ref().0)).take(SAMPLED_CELLS);
-            let oldest = fitting.min_by_key(|bucket| bucket.as_ref().0.version())?;
-            shard.remove(oldest)
-        };
+        let oldest = oldest(&shard, from, fit)?;
+        // SAFETY: the bucket was found under the exclusive lock, which is still held.
+        let ((cell, _), _) = unsafe { shard.remove(oldest) };
         self.notes.note_removed(index, cell.version().stamp);
         self.notes.count(index, -i32::from(cell.expires()), 0);
         if self.journal.is_on() {
@@ -302,6 +296,13 @@ impl Table {
             self.journal.record_dropped(hash, cell.key(), cell.version().stamp);
         }
         Some((cell, self.shrink_if_sparse(index, &mut shard)))
+    }
+
+    /// Passes the cell that [`evict`](Self::evict) would remove to `read`, under the shared lock.
+    pub(super) fn read_oldest<R>(&self, index: usize, from: usize, fit: fn(&Cell) -> bool, read: impl FnOnce(&Cell) -> R) -> Option<R> {
+        let shard = self.lock(index).read();
+        // SAFETY: the bucket was found under the lock, which is held while the cell is borrowed.
+        oldest(&shard, from, fit).map(|bucket| read(unsafe { &bucket.as_ref().0 }))
     }
 
     /// Detaches all cells without visiting them; the caller drops them after the locks are released.
@@ -374,6 +375,18 @@ impl Table {
         shard.shrink_to(shard.len() * 2, |(cell, _)| KeyHash::of(cell.key(), self.seed).0);
         self.publish(index, shard);
         signed(table_bytes(shard)) - signed(bytes)
+    }
+}
+
+/// The slot of the cell with the lowest version among the next few that `fit`, from a slot on.
+fn oldest(shard: &Shard, from: usize, fit: fn(&Cell) -> bool) -> Option<Bucket<Element>> {
+    let buckets = shard.buckets();
+    let slots = (from..).take(SAMPLED_SLOTS_MAX.min(buckets)).map(|slot| slot & (buckets - 1));
+    // SAFETY: these slots exist, only full ones are read, and the shard is borrowed meanwhile.
+    unsafe {
+        let full = slots.filter(|slot| shard.is_bucket_full(*slot)).map(|slot| shard.bucket(slot));
+        let fitting = full.filter(|bucket| fit(&bucket.as_ref().0)).take(SAMPLED_CELLS);
+        fitting.min_by_key(|bucket| bucket.as_ref().0.version())
     }
 }
 

@@ -10,6 +10,7 @@
 mod agreement;
 mod backups;
 mod buffers;
+mod cache;
 mod clients;
 mod departures;
 mod durability;

@@ -5,7 +5,7 @@
 use std::net::Ipv6Addr;
 
 use super::{Options, OptionsError};
-use crate::config::{Durability, Eviction, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
+use crate::config::{Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use crate::message::endpoint::Endpoint;
 use crate::message::topology::Name;
 
@@ -34,9 +34,6 @@ impl Options {
         }
         if self.replace && self.confirm_stopped.as_ref() != Some(name) {
             errors.push(OptionsError::NotStopped(name.clone()));
-        }
-        if self.memory_policy.is_some_and(|policy| policy != Eviction::Never) {
-            errors.push(OptionsError::EvictsInCluster);
         }
         let peer_listen = self.peer_listen.unwrap_or(PEER_LISTEN_DEFAULT);
         let listen = self.listen.unwrap_or(LISTEN_DEFAULT);

@@ -26,11 +26,6 @@ pub enum OptionsError {
     /// An option for cluster nodes was given for a standalone one.
     #[error("{0} is for a node of a cluster: name this node with --id")]
     NeedsId(&'static str),
-    /// Other replicas would return keys that were removed to make room.
-    #[error(
-        "--memory-policy is for standalone nodes: in a cluster no key is removed to make room for others yet"
-    )]
-    EvictsInCluster,
     /// Others would connect to an address that does not work.
     #[error(
         "no other machine can connect to {listens} {address}: give an address that it can connect to with {advertises}"
@@ -118,7 +113,6 @@ impl OptionsError {
             Self::Exposed(_) => vec!["--listen", "--password-file", "--insecure"],
             Self::PeersExposed(_) => vec!["--peer-listen", "--cluster-secret-file", "--tls-cert"],
             Self::NeedsId(option) => vec![option, "--id"],
-            Self::EvictsInCluster => vec!["--memory-policy", "--id"],
             Self::NotAddressable { listens, advertises, .. } => vec![listens, advertises],
             Self::NoPort(_) => vec!["--join"],
             Self::NeedsJoin => vec!["--replace", "--join"],

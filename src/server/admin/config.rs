@@ -35,8 +35,7 @@ const HELP: &[&str] = &[
     "    Return parameters matching the patterns and their values.",
     "SET <parameter> <value> [<parameter> <value> ...]",
     "    Set maxmemory, maxclients, timeout, loglevel, slowlog-log-slower-than, slowlog-max-len, background-p99,",
-    "    appendfsync; in a cluster also maxmemory-dead, anti-entropy-interval and remove-dead-after, and on a",
-    "    standalone node maxmemory-policy.",
+    "    appendfsync, maxmemory-policy; in a cluster also maxmemory-dead, anti-entropy-interval and remove-dead-after.",
     "SET <cluster parameter> <value> [FORCE]",
     "    Set cluster-drift-max-ms, cluster-operation-timeout-ms, cluster-replication-factor or cluster-value-max",
     "    for all nodes of the cluster. The answer tells the outcome. FORCE sets the replication factor though a",
@@ -130,11 +129,6 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
         let change = match names[..place].contains(name) {
             true => Err(SettingError::Duplicate),
             false => Change::read(name, &arguments[3 + 2 * place]),
-        };
-        let evicts = matches!(change, Ok(Change::Eviction(policy)) if policy != Eviction::Never);
-        let change = match context.engine.standalone || !evicts {
-            true => change,
-            false => Err(SettingError::EvictsInCluster),
         };
         let saves = context.engine.shared.saving.durability() != Durability::None;
         let change = match change {

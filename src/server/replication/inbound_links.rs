@@ -21,7 +21,7 @@ use crate::protocol::handshake::LinkRefusal;
 use crate::server::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
 use crate::server::net::stream::Stream;
 use crate::server::replication::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Welcome};
-use crate::server::replication::outbox::Destination;
+use crate::server::replication::waiting::{Destination};
 use crate::server::replication::serve_pages::{WantedPage, WantedPages};
 use crate::server::shared::messages::ToControl;
 use crate::tls::CurrentIdentity;

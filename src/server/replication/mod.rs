@@ -11,6 +11,7 @@
 //! ```
 
 mod buffers;
+mod cache;
 mod combining;
 mod inbound_link;
 mod inbound_links;
@@ -33,6 +34,7 @@ mod serve_pages;
 mod streaming;
 mod timing;
 mod unsaved;
+mod waiting;
 mod window;
 
 use std::io;
@@ -293,7 +295,7 @@ impl Replication {
 
     /// Number of operations in progress.
     pub(crate) fn under_way(&self) -> usize {
-        self.operations.coordinator.under_way()
+        self.operations.coordinator.under_way() + self.operations.cache.len()
     }
 
     /// Records an I/O event.
@@ -321,6 +323,7 @@ impl Replication {
     ) {
         let store = &shared.store;
         self.release_saved(store);
+        self.operations.make_room(store, self.replica.role == ReplicaRole::Active);
         self.operations.begin_combined(store);
         self.operations.send_forwarded(shared);
         // The worker runs at least once per interval; a longer pause means that the process was suspended. Requests

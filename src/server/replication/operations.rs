@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::cluster::coordinator::{Action, Ask, ClientTag, Coordinator};
+use crate::cluster::coordinator::{Action, Ask, ClientTag, Coordinator, Effects};
 use crate::cluster::forwarding::{Forwarded, Forwarding, OwnedProposal};
 use crate::cluster::replica::Replica;
 use crate::cluster::view::RoutingView;
@@ -21,11 +21,13 @@ use crate::operation::budget::Budget;
 use crate::protocol::FrameLimits;
 use crate::protocol::peer::PeerMessage;
 use crate::protocol::resp::request::Arguments;
+use crate::server::replication::cache::Cache;
 use crate::server::replication::combining::{CombinedChange, CombinedChanges};
 use crate::server::replication::inbound_links::InboundLinks;
 use crate::server::replication::key_operation::{KeyOperation, Part};
 use crate::server::replication::multi_key::{BatchParts, KeyParts, Parts};
-use crate::server::replication::outbox::{Destination, Outbox, ProposalRequester, Waiting};
+use crate::server::replication::outbox::{Outbox};
+use crate::server::replication::waiting::{Destination, ProposalRequester, Waiting};
 use crate::server::replication::pending_replies::PendingReplies;
 use crate::server::replication::reply_to::ReplyTo;
 use crate::server::replication::serve::next_message;
@@ -33,7 +35,7 @@ use crate::server::replication::unsaved::OwnAnswers;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
-use crate::store::Store;
+use crate::store::{Store, is_long};
 use crate::types::{KeyHash, Level, NodeNumber, Timestamp};
 
 /// The request to which a part belongs.
@@ -55,6 +57,8 @@ pub(super) struct Operations {
     pub(super) view: RoutingView,
     /// Changes that were not started yet.
     combined: CombinedChanges,
+    /// Evictions, and writes that wait for them.
+    pub(super) cache: Cache,
     /// Proposals that were forwarded to other workers, and who waits for them.
     forwarding: Forwarding<Waiting>,
     /// Requests that look for their next key in the next turn; they may have no operation in progress.
@@ -88,6 +92,7 @@ impl Operations {
             outbox,
             view,
             combined: CombinedChanges::default(),
+            cache: Cache::default(),
             forwarding: Forwarding::new(index),
             unscanned: Vec::new(),
             connection_operations_max,
@@ -127,7 +132,7 @@ impl Operations {
     pub(super) fn share(&self, pending_replies: &PendingReplies) -> usize {
         let max = self.coordinator.operations_max();
         let under_way = self.coordinator.under_way() + self.forwarding.under_way() + self.combined.len();
-        let free = max.saturating_sub(under_way);
+        let free = max.saturating_sub(under_way + self.cache.len());
         share(pending_replies.under_way(), free, self.connection_operations_max.min(pending_replies.window()))
     }
 
@@ -168,7 +173,37 @@ impl Operations {
                 Waiting::Clients { place: self.outbox.combined.insert((first, others)), begun }
             };
             let key_operation = KeyOperation::Change { change, reads: false, is_combinable: true };
-            self.begin(Some(store), waiting, &key, hash, Level::Linearizable, &key_operation);
+            self.begin_or_postpone(store, waiting, (&key, hash), Level::Linearizable, &key_operation);
+        }
+    }
+
+    /// Starts evictions, and the writes that have waited for room. `serves` says whether the local replica is active.
+    #[inline]
+    pub(super) fn make_room(&mut self, store: &Store, serves: bool) {
+        let writers = self.coordinator.share().workers as usize * self.view.ring.replicas();
+        let under_way = self.coordinator.under_way() + self.forwarding.under_way();
+        self.cache.observe(store, serves, writers, under_way, &mut self.outbox);
+        for count in 0.. {
+            let Some(mut next) = self.cache.next(self.turn_at, store, count) else { break };
+            next.shared().filter(|value| is_long(value)).into_iter().for_each(|value| self.outbox.announce_shareable(value));
+            let (waiting, hash, level) = (next.waiting.begun_at(self.turn_at), next.hash, next.level);
+            let (key, key_operation) = next.operation();
+            self.begin(Some(store), waiting, key, hash, level, &key_operation);
+        }
+    }
+
+    /// Starts an operation of clients, unless it must wait for room.
+    #[inline]
+    fn begin_or_postpone(
+        &mut self,
+        store: &Store,
+        waiting: Waiting,
+        (key, hash): (&[u8], KeyHash),
+        level: Level,
+        key_operation: &KeyOperation<'_>,
+    ) {
+        if !self.cache.is_on() || !self.cache.postpones(waiting, (key, hash), level, key_operation, &mut self.outbox) {
+            self.begin(Some(store), waiting, key, hash, level, key_operation);
         }
     }
 
@@ -199,7 +234,7 @@ impl Operations {
         };
         let begun = match &waiting {
             Waiting::Client(reply_to) => reply_to.begun,
-            Waiting::Clients { begun, .. } | Waiting::Repair { begun, .. } => *begun,
+            Waiting::Clients { begun, .. } | Waiting::Own { begun, .. } => *begun,
             Waiting::Requester(_) | Waiting::Comparison => self.turn_at,
         };
         let client = self.outbox.expect(waiting);
@@ -237,14 +272,8 @@ impl Operations {
                 self.combined.add(reply_to, part.key, hash, change);
             }
             key_operation => {
-                self.begin(
-                    Some(&shared.store),
-                    Waiting::Client(reply_to),
-                    part.key,
-                    hash,
-                    part.level,
-                    &key_operation,
-                );
+                let waiting = Waiting::Client(reply_to);
+                self.begin_or_postpone(&shared.store, waiting, (part.key, hash), part.level, &key_operation);
             }
         }
     }

@@ -23,42 +23,9 @@ use crate::operation::budget::Budget;
 use crate::protocol::peer::{encode_answer, encode_last_acceptance, encode_proposal, encode_replica_request};
 use crate::server::replication::replica_requests::ReplicaRequests;
 use crate::server::replication::reply_to::{Finished, KeptReply, ReplyTo};
+use crate::server::replication::waiting::{Destination, OwnOperation, ProposalRequester, Waiting};
 use crate::store::{is_long, shared_or_copied, slice_of, with_shareable};
 use crate::types::{NodeNumber, Timestamp, Version, WallTime};
-
-/// The requester of a proposal.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ProposalRequester {
-    pub(super) destination: Destination,
-    /// The id of the answer.
-    pub(super) operation: OperationId,
-}
-
-/// The destination of an answer.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Destination {
-    /// An inbound link in this slot, if its serial number is still the same.
-    InboundLink { node: NodeNumber, slot: usize, serial: u64 },
-    /// Another worker, which identifies the proposal by this ticket.
-    Worker { index: usize, ticket: usize },
-    /// This worker's own coordinator.
-    Own,
-}
-
-/// Who waits for an operation.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Waiting {
-    /// A client of this worker.
-    Client(ReplyTo),
-    /// Several requests of a client whose changes were combined; `place` is their index in `combined`.
-    Clients { place: usize, begun: Timestamp },
-    /// Another node or worker.
-    Requester(ProposalRequester),
-    /// No client: replicas are compared after the reply to a read.
-    Comparison,
-    /// The anti-entropy round with this number, which repairs a key.
-    Repair { round: u32, begun: Timestamp },
-}
 
 /// Messages and replies that were not sent yet.
 pub(crate) struct Outbox {
@@ -91,8 +58,8 @@ pub(crate) struct Outbox {
     pub(super) finished: Vec<Finished>,
     /// Their short values.
     pub(super) bytes: Vec<u8>,
-    /// Ended repairs: their round, and whether each was done.
-    pub(super) ended: Vec<(u32, bool)>,
+    /// Ended operations of the worker itself, and whether each has removed its key; `None` if it has failed.
+    pub(super) ended: Vec<(OwnOperation, Option<bool>)>,
     /// Operations for which the local replica was asked in this batch.
     pub(super) served: Vec<ClientTag>,
     /// Bytes of long values that were processed and not charged yet.
@@ -199,10 +166,10 @@ impl Outbox {
             Waiting::Requester(requester) => {
                 self.answers.push((requester.destination, answer_to(&requester, *result)));
             }
-            Waiting::Repair { round, .. } => {
-                let done = matches!(*result, ReplicaResult::Proposal(ProposalOutcome::Done(_)));
-                self.ended.push((round, done));
-            }
+            Waiting::Own { operation, .. } => match *result {
+                ReplicaResult::Proposal(ProposalOutcome::Done(reply)) => self.ended.push((operation, Some(has_removed(reply)))),
+                _ => self.ended.push((operation, None)),
+            },
             Waiting::Comparison => {}
             Waiting::Client(_) | Waiting::Clients { .. } => match *result {
                 ReplicaResult::Proposal(ProposalOutcome::Done(reply)) => self.reply_to_all(waiting, reply),
@@ -288,7 +255,7 @@ impl Outbox {
                 let (first, others) = self.combined.remove(place);
                 (Some(first), others)
             }
-            Waiting::Requester(_) | Waiting::Comparison | Waiting::Repair { .. } => (None, Vec::new()),
+            Waiting::Requester(_) | Waiting::Comparison | Waiting::Own { .. } => (None, Vec::new()),
         };
         first.into_iter().chain(others)
     }
@@ -437,13 +404,13 @@ impl Effects for Outbox {
                 let answer = effect.as_answer().map(|(_, result)| answer_to(&requester, result));
                 self.answers.extend(answer.map(|answer| (requester.destination, answer)));
             }
-            (Waiting::Repair { round, .. }, effect) => {
-                let done = match effect {
-                    Effect::ChangeDone { .. } => true,
-                    Effect::Reply { outcome, .. } => outcome.is_ok(),
-                    _ => false,
+            (Waiting::Own { operation, .. }, effect) => {
+                let removed = match effect {
+                    Effect::ChangeDone { reply, .. } => Some(has_removed(reply)),
+                    Effect::Reply { outcome: Ok(_), .. } => Some(false),
+                    _ => None,
                 };
-                self.ended.push((round, done));
+                self.ended.push((operation, removed));
             }
             (Waiting::Client(_) | Waiting::Clients { .. } | Waiting::Comparison, _) => {}
         }
@@ -483,6 +450,11 @@ impl Effects for Outbox {
             }
         }
     }
+}
+
+/// Whether the reply to a change says that it has removed its key.
+fn has_removed(reply: &[u8]) -> bool {
+    matches!(replies(reply).next(), Some(Ok(ChangeReply { reply: Ok(Reply::Removed(true)), .. })))
 }
 
 /// Encodes an answer to `requester`.

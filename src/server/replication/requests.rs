@@ -18,7 +18,7 @@ use crate::server::net::output::Output;
 use crate::server::replication::key_operation::{KeyOperation, Part};
 use crate::server::replication::multi_key::{KeyParts, Parts, Rest};
 use crate::server::replication::operations::{Operations, Owner};
-use crate::server::replication::outbox::Waiting;
+use crate::server::replication::waiting::{Waiting};
 use crate::server::replication::pending_replies::{Combine, PendingReplies, Until};
 use crate::server::replication::reply_to::ReplyTo;
 use crate::server::replication::scans::ClusterScans;

@@ -11,14 +11,14 @@ use crate::cluster::coordinator::Action;
 use crate::cluster::expiry::ExpiryGrace;
 use crate::cluster::replica::Replica;
 use crate::cluster::view::RoutingView;
-use crate::config::anti_entropy::{DESCRIPTION_INTERVAL, PART_BITS};
+use crate::config::anti_entropy::{CROWDED_INTERVAL, DESCRIPTION_INTERVAL, PART_BITS};
 use crate::message::peer::CollectionFloor;
 use crate::protocol::page::encode_range_request;
 use crate::protocol::peer::PeerMessage;
 use crate::server::machine::clock::Clock;
 use crate::server::replication::key_operation::KeyOperation;
 use crate::server::replication::operations::Operations;
-use crate::server::replication::outbox::Waiting;
+use crate::server::replication::waiting::{OwnOperation, Waiting};
 use crate::server::replication::serve::next_message;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
@@ -126,7 +126,11 @@ impl Rounds {
     /// Continues, if it is time to or something has arrived. Returns how long it took, in nanoseconds.
     pub(super) fn attend(&mut self, context: &RoundContext<'_>, operations: &mut Operations) -> u64 {
         let Some(machine) = &mut self.machine else { return 0 };
-        operations.outbox.ended.drain(..).for_each(|(round, done)| machine.repaired(round, done));
+        operations.outbox.ended.retain(|(operation, outcome)| {
+            let OwnOperation::Repair { round } = *operation else { return true };
+            machine.repaired(round, outcome.is_some());
+            false
+        });
         let store = &context.shared.store;
         let own = operations.view.own;
         while let Some((_, bytes)) = self.unsaved.pop_front_if(|(group, _)| *group <= store.journal().saved())
@@ -135,8 +139,9 @@ impl Rounds {
                 machine.handle(own, &message, store);
             }
         }
-        // The interval may have been shortened.
-        let interval = context.shared.settings.anti_entropy_interval();
+        let is_crowded = store.dead_bytes_max().is_some_and(|bytes_max| store.dead_bytes() > bytes_max / 4);
+        let interval = if is_crowded { CROWDED_INTERVAL } else { context.shared.settings.anti_entropy_interval() };
+        // The interval may have become shorter.
         machine.begin_by(operations.turn_at.after(interval));
         if machine.is_idle(operations.turn_at, &operations.view) {
             return 0;
@@ -172,7 +177,7 @@ impl Rounds {
                     encode_range_request(&request, staged.urgent());
                 }
                 RoundOrder::Repair(number, key) => {
-                    let waiting = Waiting::Repair { round: number, begun: now };
+                    let waiting = Waiting::Own { operation: OwnOperation::Repair { round: number }, begun: now };
                     let repair = KeyOperation::Write(Action::Repair);
                     operations.begin(None, waiting, &key, store.hash(&key), Level::All, &repair);
                 }

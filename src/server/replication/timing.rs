@@ -40,6 +40,7 @@ impl Replication {
         // An unreachable source must not keep the worker busy.
         let next = self.recoveries.next_timeout().map_or(next, |at| at.max(now.after(RETRY_PAUSE)).min(next));
         let next = self.rounds.next_timeout().map_or(next, |at| at.max(now.after(RETRY_PAUSE)).min(next));
+        let next = if self.operations.cache.len() > 0 { now.after(RETRY_PAUSE).min(next) } else { next };
         let next = self.received.wanted_pages.next_timeout(next, now, &self.cluster);
         Duration::from_nanos(next.nanos_since(now))
     }

@@ -1,0 +1,25 @@
+//! Limits of cache mode in a cluster.
+//!
+//! Invariant: keys are evicted before writes must wait, and writes wait before a replica must refuse them.
+
+use std::time::Duration;
+
+/// Keys are evicted while values take more than this percentage of their limit …
+pub const EVICTS_ABOVE_PERCENT: i64 = 90;
+/// … and writes wait that would take them above this one.
+pub const WAITS_ABOVE_PERCENT: i64 = 96;
+/// Keys that expire are evicted while their future tombstones take more than this percentage of the limit of dead
+/// cells …
+pub const RESERVED_PERCENT_MAX: i64 = 50;
+/// … and writes wait while those and the present ones take more than this.
+pub const DEAD_PERCENT_MAX: i64 = 85;
+/// How long a write waits for room at most. Tombstones are collected in less.
+pub const WAIT_MAX: Duration = Duration::from_secs(5);
+/// Number of keys that one worker evicts at the same time.
+pub const EVICTIONS_MAX: usize = 1024;
+/// Number of evictions that it begins in one turn.
+pub const EVICTIONS_PER_TURN_MAX: usize = 256;
+/// Pause after an eviction has failed, or no key was found for one.
+pub const PAUSE: Duration = Duration::from_millis(100);
+
+const _: () = assert!(EVICTS_ABOVE_PERCENT < WAITS_ABOVE_PERCENT && RESERVED_PERCENT_MAX < DEAD_PERCENT_MAX);

@@ -1,0 +1,176 @@
+//! Cache mode in a cluster: evicts keys of this replica before its memory is full, and lets writes wait for that.
+//!
+//! Invariant: a key is evicted by consensus, as if a client removed it on condition of its version. So all replicas
+//! agree on it, a newer value is never lost in its place, and no older one returns. A write waits for a bounded time,
+//! and only while evictions succeed.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::cluster::coordinator::{Action, Effects};
+use crate::command::Update;
+use crate::command::codec::encode;
+use crate::config::Eviction;
+use crate::config::cache::{EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, WAIT_MAX};
+use crate::message::Condition;
+use crate::server::replication::key_operation::KeyOperation;
+use crate::server::replication::outbox::Outbox;
+use crate::server::replication::waiting::{OwnOperation, Waiting};
+use crate::store::{Pressure, Store, Victim};
+use crate::types::{KeyHash, Level, Timestamp, WallTime};
+
+/// An operation that has not begun, with its own copy of its bytes.
+pub(super) struct Postponed {
+    pub(super) waiting: Waiting,
+    pub(super) key: Box<[u8]>,
+    pub(super) hash: KeyHash,
+    pub(super) level: Level,
+    write: OwnedWrite,
+    until: Timestamp,
+}
+
+enum OwnedWrite {
+    Put { value: Bytes, expires_at: Option<WallTime> },
+    Change(Vec<u8>),
+}
+
+impl Postponed {
+    /// Takes the operation.
+    pub(super) fn operation(&mut self) -> (&[u8], KeyOperation<'_>) {
+        let operation = match &mut self.write {
+            OwnedWrite::Put { value, expires_at } => KeyOperation::Write(Action::Put { value, expires_at: *expires_at }),
+            OwnedWrite::Change(change) => {
+                KeyOperation::Change { change: std::mem::take(change), reads: false, is_combinable: false }
+            }
+        };
+        (&self.key, operation)
+    }
+
+    /// Its value, if that is shared.
+    pub(super) const fn shared(&self) -> Option<&Bytes> {
+        if let OwnedWrite::Put { value, .. } = &self.write { Some(value) } else { None }
+    }
+
+    fn bytes(&self) -> usize {
+        self.key.len()
+            + match &self.write {
+                OwnedWrite::Put { value, .. } => value.len(),
+                OwnedWrite::Change(change) => change.len(),
+            }
+    }
+}
+
+/// The state of one worker.
+#[derive(Default)]
+pub(super) struct Cache {
+    /// The store's state in this turn; `None` if nothing is evicted.
+    pressure: Option<Pressure>,
+    /// Number of coordinators that may write as much as this one at the same time.
+    writers: usize,
+    /// Sizes of the latest writes, which may not have reached the store yet, and their sum.
+    begun: VecDeque<usize>,
+    begun_bytes: usize,
+    postponed: VecDeque<Postponed>,
+    /// Evictions in progress, and the bytes that they will free.
+    evictions: usize,
+    evicted_bytes: usize,
+    paused_until: Timestamp,
+}
+
+impl Cache {
+    /// Whether writes must be [admitted](Self::postpones).
+    #[inline]
+    pub(super) const fn is_on(&self) -> bool {
+        self.pressure.is_some()
+    }
+
+    /// Number of writes that wait.
+    pub(super) fn len(&self) -> usize {
+        self.postponed.len()
+    }
+
+    /// Keeps a client's write if it must wait for room; returns whether it does.
+    pub(super) fn postpones(
+        &mut self,
+        waiting: Waiting,
+        (key, hash): (&[u8], KeyHash),
+        level: Level,
+        operation: &KeyOperation<'_>,
+        outbox: &mut Outbox,
+    ) -> bool {
+        let bytes = key.len() + operation.bytes();
+        let is_hopeless = self.pressure.is_some_and(|pressure| bytes > pressure.write_bytes_max);
+        let write = match operation {
+            KeyOperation::Read(_) | KeyOperation::Write(Action::Remove) => return false,
+            _ if is_hopeless || self.postponed.is_empty() && self.admits(bytes) => return false,
+            KeyOperation::Write(Action::Put { value, expires_at }) => {
+                OwnedWrite::Put { value: outbox.share_or_copy(value), expires_at: *expires_at }
+            }
+            KeyOperation::Change { change, .. } => OwnedWrite::Change(change.clone()),
+            KeyOperation::Write(_) => return false,
+        };
+        let until = outbox.now.after(WAIT_MAX);
+        self.postponed.push_back(Postponed { waiting, key: key.into(), hash, level, write, until });
+        true
+    }
+
+    /// Takes room for a write, if there is any.
+    fn admits(&mut self, bytes: usize) -> bool {
+        let needed = self.begun_bytes * self.writers + bytes;
+        let fits = self.pressure.is_none_or(|pressure| needed <= pressure.room_bytes);
+        if fits {
+            self.begun.push_back(bytes);
+            self.begun_bytes += bytes;
+        }
+        fits
+    }
+
+    /// Notes the state of the store, and the evictions that have ended. This worker has `under_way` operations.
+    #[inline]
+    pub(super) fn observe(&mut self, store: &Store, serves: bool, writers: usize, under_way: usize, outbox: &mut Outbox) {
+        let evicts = serves && store.evictor().policy() != Eviction::Never;
+        if !evicts && !self.is_on() && self.evictions == 0 {
+            return;
+        }
+        let is_eviction = |(operation, _): &mut (OwnOperation, _)| matches!(operation, OwnOperation::Eviction { .. });
+        for (operation, removed) in outbox.ended.extract_if(.., is_eviction) {
+            let OwnOperation::Eviction { bytes } = operation else { continue };
+            (self.evictions, self.evicted_bytes) = (self.evictions - 1, self.evicted_bytes - bytes);
+            match removed {
+                Some(true) => store.evictor().note_evicted(),
+                Some(false) => {}
+                None => self.paused_until = outbox.now.after(PAUSE),
+            }
+        }
+        // Operations end in about the order in which they began.
+        while self.begun.len() > under_way.saturating_sub(self.evictions) {
+            self.begun_bytes -= self.begun.pop_front().unwrap_or(0);
+        }
+        let wanted_bytes = self.postponed.front().map_or(0, Postponed::bytes);
+        self.pressure = (evicts && outbox.now >= self.paused_until).then(|| store.pressure(wanted_bytes));
+        self.writers = writers;
+    }
+
+    /// Returns the next operation that is to begin: a write that need not wait any more, or an eviction. `count` were
+    /// returned in this turn.
+    #[inline]
+    pub(super) fn next(&mut self, now: Timestamp, store: &Store, count: usize) -> Option<Postponed> {
+        let pressure = self.pressure.filter(|pressure| pressure.excess_bytes > self.evicted_bytes);
+        if let Some(pressure) = pressure.filter(|_| self.evictions < EVICTIONS_MAX && count < EVICTIONS_PER_TURN_MAX) {
+            match store.victim(pressure.needs_expiring) {
+                Some(victim) => return Some(self.evict(now, victim)),
+                None => (self.pressure, self.paused_until) = (None, now.after(PAUSE)),
+            }
+        }
+        let (bytes, until) = self.postponed.front().map(|first| (first.bytes(), first.until))?;
+        if self.admits(bytes) || now >= until { self.postponed.pop_front() } else { None }
+    }
+
+    fn evict(&mut self, now: Timestamp, Victim { key, hash, version, bytes }: Victim) -> Postponed {
+        (self.evictions, self.evicted_bytes) = (self.evictions + 1, self.evicted_bytes + bytes);
+        let change = encode(&Update::Remove { condition: Condition::VersionIs(version) }, false);
+        let waiting = Waiting::Own { operation: OwnOperation::Eviction { bytes }, begun: now };
+        Postponed { waiting, key, hash, level: Level::Linearizable, write: OwnedWrite::Change(change), until: now }
+    }
+}

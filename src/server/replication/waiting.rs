@@ -1,0 +1,61 @@
+//! The parties that wait for the outcome of an operation.
+//!
+//! Invariant: every operation has one, and the outbox passes the outcome to it once.
+
+use crate::message::peer::OperationId;
+use crate::server::replication::reply_to::ReplyTo;
+use crate::types::{NodeNumber, Timestamp};
+
+/// The requester of a proposal.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ProposalRequester {
+    pub(super) destination: Destination,
+    /// The id of the answer.
+    pub(super) operation: OperationId,
+}
+
+/// The destination of an answer.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Destination {
+    /// An inbound link in this slot, if its serial number is still the same.
+    InboundLink { node: NodeNumber, slot: usize, serial: u64 },
+    /// Another worker, which identifies the proposal by this ticket.
+    Worker { index: usize, ticket: usize },
+    /// This worker's own coordinator.
+    Own,
+}
+
+/// Who waits for an operation.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Waiting {
+    /// A client of this worker.
+    Client(ReplyTo),
+    /// Several requests of a client whose changes were combined; `place` is their index in `combined`.
+    Clients { place: usize, begun: Timestamp },
+    /// Another node or worker.
+    Requester(ProposalRequester),
+    /// No client: replicas are compared after the reply to a read.
+    Comparison,
+    /// This worker itself.
+    Own { operation: OwnOperation, begun: Timestamp },
+}
+
+/// An operation that no client has requested.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum OwnOperation {
+    /// The anti-entropy round with this number repairs a key.
+    Repair { round: u32 },
+    /// A key whose cell has this size is removed to make room.
+    Eviction { bytes: usize },
+}
+
+impl Waiting {
+    /// The same for an operation that begins later than was planned.
+    pub(super) const fn begun_at(self, begun: Timestamp) -> Self {
+        match self {
+            Self::Client(reply_to) => Self::Client(ReplyTo { begun, ..reply_to }),
+            Self::Clients { place, .. } => Self::Clients { place, begun },
+            Self::Own { .. } | Self::Requester(_) | Self::Comparison => self,
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Cache mode: a full cluster evicts its oldest keys from all replicas, and refuses no write.
+
+use rustix::process::Signal;
+use support::harness::{Client, Reply, request, wait_until};
+
+use crate::nodes::Cluster;
+
+const LIMIT_BYTES: u64 = 16 << 20;
+
+fn start(nodes: usize, policy: &str) -> Cluster {
+    let limit = LIMIT_BYTES.to_string();
+    Cluster::start_with_options(nodes, &["--memory-max", &limit, "--memory-policy", policy, "--operation-timeout-ms", "3000"])
+}
+
+/// Sets the keys from `name:0` on in pipelines, and returns the errors.
+fn fill(client: &mut Client, name: &str, keys: usize, value_bytes: usize, options: &[&str]) -> Vec<Reply> {
+    let (value, mut errors) = ("v".repeat(value_bytes), Vec::new());
+    for first in (0..keys).step_by(100) {
+        let part = first..keys.min(first + 100);
+        part.clone().for_each(|key| client.send(&request(&[&["SET", &format!("{name}:{key}"), &value], options].concat())));
+        errors.extend(part.map(|_| client.reply()).filter(|reply| *reply != Reply::ok()));
+    }
+    errors
+}
+
+/// Which of these keys exist at a level.
+fn existing(client: &mut Client, level: &str, name: &str, keys: std::ops::Range<usize>) -> Vec<usize> {
+    keys.filter(|key| client.call(&["AT", level, "EXISTS", &format!("{name}:{key}")]) == Reply::Integer(1)).collect()
+}
+
+#[test]
+fn a_full_cluster_evicts_its_oldest_keys_and_takes_values_of_all_sizes() {
+    let cluster = start(3, "allkeys");
+    let mut client = cluster.resp(0);
+    assert_eq!(fill(&mut client, "key", 60_000, 1000, &[]), []);
+    let (oldest, newest) = (existing(&mut client, "quorum", "key", 0..1000), existing(&mut client, "quorum", "key", 59_000..60_000));
+    assert!(oldest.len() < 100 && newest.len() > 900, "{} and {} are left", oldest.len(), newest.len());
+    wait_until("each key is there or was counted as evicted", || {
+        let evicted: u64 = (0..3).map(|node| cluster.resp(node).info("evicted_keys")).sum();
+        let Reply::Integer(left) = client.call(&["DBSIZE"]) else { return false };
+        // The outcome of an eviction can be unknown.
+        (59_000..=60_000).contains(&(evicted + left.unsigned_abs())) && left > 10_000
+    });
+    for (keys, bytes) in [(60, 1 << 20), (8, 3 << 20), (2000, 10)] {
+        assert_eq!(fill(&mut cluster.resp(1), "other", keys, bytes, &[]), [], "{bytes} bytes");
+        assert!((0..3).all(|node| cluster.resp(node).info("used_memory_values") <= LIMIT_BYTES));
+    }
+}
+
+#[test]
+fn a_replica_that_missed_evictions_brings_no_key_back() {
+    let cluster = start(3, "allkeys");
+    let mut client = cluster.resp(0);
+    assert_eq!(fill(&mut client, "old", 1000, 4000, &[]), []);
+    cluster.nodes[2].signal(Signal::STOP);
+    wait_until("it is dead", || cluster.described(0, 2).get("liveness") == "dead");
+    assert_eq!(fill(&mut client, "new", 8000, 4000, &[]), []);
+    let left = existing(&mut client, "quorum", "old", 0..1000);
+    assert!(left.len() < 900, "{} are left", left.len());
+    cluster.nodes[2].signal(Signal::CONT);
+    wait_until("it is back", || client.call(&["AT", "all", "GET", "none"]) == Reply::Null);
+    let later = existing(&mut cluster.resp(2), "all", "old", 0..1000);
+    assert!(later.iter().all(|key| left.contains(key)), "{later:?} after {left:?}");
+}
+
+#[test]
+fn only_keys_that_expire_are_evicted_if_the_policy_says_so() {
+    let cluster = start(4, "volatile");
+    let mut client = cluster.resp(0);
+    assert_eq!(fill(&mut client, "kept", 2000, 2000, &[]), []);
+    assert_eq!(fill(&mut client, "brief", 20_000, 2000, &["EX", "1000"]), []);
+    assert_eq!(existing(&mut client, "quorum", "kept", 0..2000).len(), 2000);
+    let errors = fill(&mut client, "lasting", 15_000, 2000, &[]);
+    assert!(errors.iter().any(|error| format!("{error:?}").contains("OOM")), "{:?}", errors.first());
+}
