@@ -2,7 +2,7 @@
 //!
 //! Invariant: events with the same time happen in the order in which they were scheduled.
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use annulus::cluster::forwarding::Forwarded;
@@ -121,49 +121,33 @@ impl Event {
 /// All scheduled events.
 #[derive(Default)]
 pub(crate) struct Agenda {
-    planned: BinaryHeap<Reverse<Planned>>,
-    sequence: u64,
+    /// Time, sequence number and slot of each. Events are large, so they do not move in the heap.
+    planned: BinaryHeap<Reverse<(u64, u32, u32)>>,
+    slots: Vec<Option<Event>>,
+    free: Vec<u32>,
+    sequence: u32,
 }
 
 impl Agenda {
     pub(crate) fn plan(&mut self, at_ns: u64, event: Event) {
         self.sequence += 1;
-        self.planned.push(Reverse(Planned { at_ns, sequence: self.sequence, event }));
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() as u32 - 1
+        });
+        self.slots[slot as usize] = Some(event);
+        self.planned.push(Reverse((at_ns, self.sequence, slot)));
     }
 
     /// Time of the next event.
     pub(crate) fn next_ns(&self) -> Option<u64> {
-        self.planned.peek().map(|Reverse(next)| next.at_ns)
+        self.planned.peek().map(|Reverse((at_ns, ..))| *at_ns)
     }
 
     /// Removes the next event, and returns it with its time.
     pub(crate) fn take(&mut self) -> Option<(u64, Event)> {
-        self.planned.pop().map(|Reverse(next)| (next.at_ns, next.event))
-    }
-}
-
-struct Planned {
-    at_ns: u64,
-    sequence: u64,
-    event: Event,
-}
-
-impl PartialEq for Planned {
-    fn eq(&self, other: &Self) -> bool {
-        self.sequence == other.sequence
-    }
-}
-
-impl Eq for Planned {}
-
-impl PartialOrd for Planned {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Planned {
-    fn cmp(&self, other: &Self) -> Ordering {
-        (self.at_ns, self.sequence).cmp(&(other.at_ns, other.sequence))
+        let Reverse((at_ns, _, slot)) = self.planned.pop()?;
+        self.free.push(slot);
+        self.slots[slot as usize].take().map(|event| (at_ns, event))
     }
 }

@@ -64,6 +64,9 @@ use seeds::{fixed_and_fresh, hold, many, number_in_environment};
 use trace::Count;
 use world::{Bias, World};
 
+#[global_allocator]
+static ALLOCATOR: annulus::Allocator = annulus::Allocator;
+
 /// Seeds that once violated an invariant, in the version of that time: 5003742 two copies of a message were treated
 /// differently, 5004274 endless messages, 3894 and 100381 quorum reads of values that were never committed, 1001168 a
 /// refused page was taken for a refused change, 1044715 a change outranked a committed one whose promise had been

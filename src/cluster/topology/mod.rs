@@ -484,8 +484,7 @@ impl TopologyLog {
             let leaves = ends && self.topology().is_leaving(node);
             (node, VoterHealth { alive, caught_up, leaves })
         };
-        let nodes: BTreeMap<NodeNumber, VoterHealth> = self.topology().nodes.keys().map(health).collect();
-        let changes = voters::plan(&nodes, self.voter_set(), self.own);
+        let changes = voters::changes(self.topology().nodes.keys().map(health), self.voter_set(), self.own);
         !changes.is_empty()
             && self.raft.propose_conf_change(Vec::new(), convert::to_conf_change(&changes)).is_ok()
     }

@@ -51,6 +51,7 @@ impl TopologyLog {
                 TopologyChange::CancelRebalance { since: rebalance.since, keeps_out: false }
             }
             Some(_) => return false,
+            None if topology.is_as_wanted() => return false,
             None => {
                 let live = topology.nodes.keys().copied().filter(|node| self.is_reachable(*node)).collect();
                 let Some(next) = topology.wanted_move(&live) else { return false };

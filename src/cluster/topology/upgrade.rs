@@ -10,9 +10,11 @@ use crate::message::topology::TopologyChange;
 impl TopologyLog {
     /// As the leader, proposes the newest version that all nodes speak. Returns whether it has proposed anything.
     pub(super) fn raise_protocol(&mut self) -> bool {
+        if !self.leads() || self.raft.raft.raft_log.last_index() > self.applied() {
+            return false;
+        }
         let newest = self.topology().common_protocol();
-        let under_way = self.raft.raft.raft_log.last_index() > self.applied();
-        if !self.leads() || under_way || newest <= self.topology().protocol {
+        if newest <= self.topology().protocol {
             return false;
         }
         let bytes = convert::command_bytes(&Change::Topology(TopologyChange::UseProtocol(newest)));

@@ -25,16 +25,37 @@ fn voters_among(nodes: &BTreeMap<NodeNumber, VoterHealth>, voter_set: &VoterSet)
     let counts = |(node, health): &(&NodeNumber, &VoterHealth)| {
         !health.leaves && (health.alive || voter_set.voters.contains(node))
     };
-    match nodes.iter().filter(counts).count() {
+    voters_of(nodes.iter().filter(counts).count())
+}
+
+const fn voters_of(nodes: usize) -> usize {
+    match nodes {
         0..=2 => 1,
         3..=4 => 3,
         _ => VOTERS_MAX,
     }
 }
 
-/// The changes that are needed now; `leader` stays a voter, unless it leaves. If it does, the next leader removes it:
-/// the Raft library needs to know how far the leader itself is.
-pub(super) fn plan(
+/// The changes that are needed now. The leader asks after every message, and mostly there are none.
+pub(super) fn changes(
+    nodes: impl ExactSizeIterator<Item = (NodeNumber, VoterHealth)> + Clone,
+    voter_set: &VoterSet,
+    leader: NodeNumber,
+) -> Vec<(Role, NodeNumber)> {
+    let VoterSet { voters, learners, .. } = voter_set;
+    let is_well = |(node, health): (NodeNumber, VoterHealth)| {
+        health.alive && !health.leaves && (voters.contains(&node) || learners.contains(&node))
+    };
+    let is_complete = voters.len() == voters_of(nodes.len()) && voters.len() + learners.len() == nodes.len();
+    if is_complete && voters.contains(&leader) && nodes.clone().all(is_well) {
+        return Vec::new();
+    }
+    plan(&nodes.collect(), voter_set, leader)
+}
+
+/// The same in any case; `leader` stays a voter, unless it leaves. If it does, the next leader removes it: the Raft
+/// library needs to know how far the leader itself is.
+fn plan(
     nodes: &BTreeMap<NodeNumber, VoterHealth>,
     voter_set: &VoterSet,
     leader: NodeNumber,

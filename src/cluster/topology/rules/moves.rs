@@ -35,6 +35,12 @@ impl Topology {
         }
     }
 
+    /// Whether no node waits for keys, and keys have the configured number of replicas.
+    pub(in crate::cluster::topology) fn is_as_wanted(&self) -> bool {
+        self.replicas_per_key == self.settings.replication_factor
+            && self.nodes.values().all(|node| node.state != NodeState::Unassigned)
+    }
+
     /// The members of the ring to which keys are to move now, if any: with the unassigned nodes that are in `live`, or
     /// else with the configured replication factor.
     #[must_use]
