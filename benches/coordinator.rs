@@ -108,7 +108,7 @@ fn carry_out(coordinator: &mut Coordinator, replicas: &mut Replicas, now: u64, a
     let number = if matches!(action, Action::Change { .. }) { PROPOSED } else { now % ENTRIES };
     let key = key(number);
     let hash = KeyHash::of(&key, SEED);
-    let ask = Ask { client: ClientTag(now), key: &key, hash, level: Level::Quorum, action };
+    let ask = Ask { client: ClientTag(now), key: &key, hash, level: Level::Quorum, action, durable: false };
     coordinator.begin(Timestamp(now * 1000), &ask, replicas);
     while !replicas.asked.is_empty() {
         for (node, operation, asked) in std::mem::take(&mut replicas.asked) {
@@ -189,7 +189,14 @@ fn codec(criterion: &mut Criterion) {
         });
     };
     for (name, task) in tasks {
-        let request = ReplicaRequest { operation, epoch: Epoch(1), remaining_ms: 1000, key: &key, task };
+        let request = ReplicaRequest {
+            operation,
+            epoch: Epoch(1),
+            remaining_ms: 1000,
+            key: &key,
+            task,
+            durable: false,
+        };
         there_and_back(name, &|bytes| encode_replica_request(&request, bytes));
     }
     for (name, result) in verdicts {

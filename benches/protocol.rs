@@ -29,7 +29,7 @@ fn resp_set() -> Vec<u8> {
 
 fn native(request: Request<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encode_request(&Envelope { id: RequestId(7), level: None, request }, &mut bytes);
+    encode_request(&Envelope { id: RequestId(7), level: None, request, durable: false }, &mut bytes);
     bytes
 }
 

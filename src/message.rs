@@ -36,6 +36,8 @@ pub struct Envelope<'a> {
     pub id: RequestId,
     /// The consistency level; `None` for the default of the connection or, in a batch, of the batch.
     pub level: Option<Level>,
+    /// Whether the response waits until a loss of power cannot undo the request. A batch says so for all its requests.
+    pub durable: bool,
     /// The request.
     pub request: Request<'a>,
 }

@@ -66,6 +66,9 @@ pub struct ClientOptions {
     pub write_timeout: Option<Duration>,
     /// Default consistency level of the connection; `None` for the node's default.
     pub level: Option<Level>,
+    /// Whether responses wait until a loss of power cannot undo their requests, also under `--durability interval`.
+    /// Nodes that save nothing refuse such requests.
+    pub durable: bool,
     /// The name of the user to log in as with the password; empty for the default user.
     pub user: String,
     /// The password, if the nodes require one.
@@ -86,6 +89,7 @@ impl Default for ClientOptions {
             read_timeout: Some(Duration::from_secs(5)),
             write_timeout: Some(Duration::from_secs(5)),
             level: None,
+            durable: false,
             user: String::new(),
             password: None,
             #[cfg(feature = "tls")]
@@ -221,7 +225,8 @@ impl Client {
         let mut received = std::mem::take(&mut self.received);
         sent.clear();
         received.clear();
-        encode_request(&Envelope { id, level: self.level, request }, &mut sent);
+        let durable = self.options.durable && request.key().is_some();
+        encode_request(&Envelope { id, level: self.level, request, durable }, &mut sent);
         let mut place = Places::awaiting(id, 1);
         let exchanged =
             self.with_connection(|connection| connection.exchange(&sent, &mut received, &mut place));

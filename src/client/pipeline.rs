@@ -33,7 +33,10 @@ impl<'c> Pipeline<'c> {
     pub fn push(&mut self, request: Request<'_>) -> Result<&mut Self, Error> {
         self.client.check_size(&request)?;
         let id = RequestId(self.first_id.0.wrapping_add(self.count));
-        encode_request(&Envelope { id, level: self.client.level, request }, &mut self.sent);
+        encode_request(
+            &Envelope { id, level: self.client.level, request, durable: self.client.options.durable },
+            &mut self.sent,
+        );
         self.count += 1;
         Ok(self)
     }
@@ -72,7 +75,7 @@ impl<'c> Batch<'c> {
     pub(super) fn new(client: &'c mut Client) -> Self {
         let mut sent = Vec::new();
         let id = client.next_id();
-        let writer = RequestBatchWriter::begin(id, client.level, &mut sent);
+        let writer = RequestBatchWriter::begin(id, client.level, client.options.durable, &mut sent);
         Self { client, sent, id, writer }
     }
 
@@ -88,7 +91,7 @@ impl<'c> Batch<'c> {
             return Err(Error::TooLarge { field: Field::BatchCount });
         }
         let before = self.sent.len();
-        let envelope = Envelope { id: RequestId(self.writer.count()), level: None, request };
+        let envelope = Envelope { id: RequestId(self.writer.count()), level: None, request, durable: false };
         let writer = self.writer.clone();
         self.writer.push(&envelope, &mut self.sent);
         if self.writer.frame_bytes(&self.sent) > limits.frame_bytes_max as usize {

@@ -147,6 +147,7 @@ pub struct OwnedProposal {
     key: Box<[u8]>,
     holds: Option<Version>,
     proposed: Owned,
+    durable: bool,
 }
 
 /// What is proposed, with owned bytes.
@@ -161,7 +162,7 @@ impl OwnedProposal {
     /// Copies a proposal.
     #[must_use]
     pub fn of(proposal: &Proposal<'_>) -> Self {
-        let Proposal { operation, epoch, remaining_ms, key, holds, proposed } = *proposal;
+        let Proposal { operation, epoch, remaining_ms, key, holds, proposed, durable } = *proposal;
         let proposed = match proposed {
             Proposed::Confirm => Owned::Confirm,
             Proposed::Change(change) => Owned::Change(change.into()),
@@ -169,13 +170,13 @@ impl OwnedProposal {
                 Owned::Write { kind: content.kind(), value: content.value().into(), above }
             }
         };
-        Self { operation, epoch, remaining_ms, key: key.into(), holds, proposed }
+        Self { operation, epoch, remaining_ms, key: key.into(), holds, proposed, durable }
     }
 
     /// Borrows it.
     #[must_use]
     pub fn lend(&self) -> Proposal<'_> {
-        let Self { operation, epoch, remaining_ms, ref key, holds, ref proposed } = *self;
+        let Self { operation, epoch, remaining_ms, ref key, holds, ref proposed, durable } = *self;
         let proposed = match proposed {
             Owned::Confirm => Proposed::Confirm,
             Owned::Change(change) => Proposed::Change(change),
@@ -183,7 +184,7 @@ impl OwnedProposal {
                 Proposed::Write { content: kind.with(value), above: *above }
             }
         };
-        Proposal { operation, epoch, remaining_ms, key, holds, proposed }
+        Proposal { operation, epoch, remaining_ms, key, holds, proposed, durable }
     }
 }
 
@@ -202,6 +203,7 @@ mod tests {
             key: b"k",
             holds: None,
             proposed: Proposed::Change(b"c"),
+            durable: false,
         }
     }
 

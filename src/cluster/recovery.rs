@@ -120,7 +120,8 @@ impl Recovery {
             self.salvaged = if self.salvages { salvaged(view) } else { Vec::new() };
             // A source that has recovered meanwhile has more than before, and one that has lost its data has less.
             let has_delivered = |source: &Source| source.is_intact && source.next.is_none();
-            self.sources.retain(|&node, source| has_delivered(source) || source.is_intact == view.in_quorum(node));
+            self.sources
+                .retain(|&node, source| has_delivered(source) || source.is_intact == view.in_quorum(node));
         }
         if self.closed && !self.is_recovered(view) {
             // Other nodes have completed their recovery, and this one lacks data of theirs: its report is void.
@@ -142,13 +143,13 @@ impl Recovery {
                 source.next.filter(|_| now >= source.due_at(self.page_timeout)).map(|from| (from, node)),
             );
         }
-        if view.streams_differences {
+        if view.is_upgraded {
             due.sort_unstable();
         }
         for (from, node) in due {
             let Some(source) = self.sources.get_mut(&node).filter(|_| now >= self.turn_at) else { break };
             // The others do not wait for a source that has left a request unanswered.
-            if view.streams_differences && source.asked.is_none() {
+            if view.is_upgraded && source.asked.is_none() {
                 self.turn_at = now.after(self.page_timeout / TURNS_PER_TIMEOUT);
             }
             self.rounds = self.rounds.wrapping_add(1);
@@ -296,7 +297,8 @@ fn salvaged(view: &RoutingView) -> Vec<NodeNumber> {
         return Vec::new();
     }
     let intact = |list: &[NodeNumber]| list.iter().filter(|&&node| view.in_quorum(node)).count();
-    let short = view.holders_of_what_is_lacking().into_iter().filter(|list| intact(list) < view.ring.sources());
+    let short =
+        view.holders_of_what_is_lacking().into_iter().filter(|list| intact(list) < view.ring.sources());
     let recovers = |&node: &NodeNumber| node != view.own && !view.in_quorum(node) && !view.is_revoked(node);
     let nodes: BTreeSet<NodeNumber> = short.flatten().copied().filter(recovers).collect();
     nodes.into_iter().collect()
@@ -361,7 +363,7 @@ mod tests {
     #[test]
     fn sources_take_turns_and_a_silent_one_delays_the_others_once() {
         let (mut view, mut recovery) = (view(3, &[1]), Recovery::new(Duration::from_nanos(100)));
-        view.streams_differences = true;
+        view.is_upgraded = true;
         let mut asked_at = |now, next: Option<u64>| {
             let asked = ask(&mut recovery, now, &view);
             if let (Some((node, fetch)), Some(next)) = (asked.last(), next) {

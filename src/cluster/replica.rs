@@ -55,6 +55,14 @@ pub trait Cells {
     /// # Errors
     /// [`Full`] if there is not enough memory; then nothing was changed.
     fn splice(&self, key: &[u8], splice: &Splice<'_>, now: WallTime) -> Result<Accepted, Full>;
+
+    /// Whether they can survive a loss of power.
+    fn can_sync(&self) -> bool {
+        false
+    }
+
+    /// Has the next answer wait until everything that was stored survives a loss of power.
+    fn sync(&self) {}
 }
 
 /// The result of accepting a cell.
@@ -193,9 +201,16 @@ impl Replica {
         reply: impl FnOnce(ReplicaResponse<'_>) -> R,
     ) -> R {
         let operation = request.operation;
-        if let Some(refusal) = self.refusal(request, now) {
+        let has_no_disk = || (request.durable && !cells.can_sync()).then_some(ReplicaRefusal::NotServing);
+        if let Some(refusal) = self.refusal(request, now).or_else(has_no_disk) {
             return reply(ReplicaResponse { operation, result: ReplicaResult::Refused(refusal) });
         }
+        let reply = |response: ReplicaResponse<'_>| {
+            if request.durable {
+                cells.sync();
+            }
+            reply(response)
+        };
         let result = match request.task {
             ReplicaTask::Read => {
                 let answer = |cell: Option<Cell<'_>>| {
@@ -268,7 +283,8 @@ impl Replica {
     /// Why a page of cells in `epoch` is refused. A recovering replica delivers what it has.
     #[must_use]
     pub fn refuses_page(&self, epoch: Epoch) -> Option<ReplicaRefusal> {
-        self.mistimed(epoch, None).or((self.role == ReplicaRole::Absent).then_some(ReplicaRefusal::NotServing))
+        self.mistimed(epoch, None)
+            .or((self.role == ReplicaRole::Absent).then_some(ReplicaRefusal::NotServing))
     }
 
     fn mistimed(&self, epoch: Epoch, remaining_ms: Option<u16>) -> Option<ReplicaRefusal> {
@@ -332,7 +348,14 @@ mod tests {
             let cell = Cell { version, content: Content::Tombstone };
             let operation = OperationId::Operation { slot: 0, round: 0 };
             let task = task(cell);
-            let request = ReplicaRequest { operation, epoch: Epoch(epoch), remaining_ms: 9, key: b"k", task };
+            let request = ReplicaRequest {
+                operation,
+                epoch: Epoch(epoch),
+                remaining_ms: 9,
+                key: b"k",
+                task,
+                durable: false,
+            };
             replica.bound_needed(&request, now)
         };
         let after = |ms| now.after(Duration::from_millis(ms));
@@ -356,6 +379,7 @@ mod tests {
             remaining_ms: 9,
             key: b"k",
             task,
+            durable: false,
         };
         assert_eq!(replica.bound_needed(&request(ReplicaTask::Read), now), None);
     }
@@ -405,7 +429,14 @@ mod tests {
         let cell = Cell { version, content: Content::Tombstone };
         let told = |task| {
             let operation = OperationId::Operation { slot: 0, round: 0 };
-            let request = ReplicaRequest { operation, epoch: Epoch(4), remaining_ms: 9, key: b"k", task };
+            let request = ReplicaRequest {
+                operation,
+                epoch: Epoch(4),
+                remaining_ms: 9,
+                key: b"k",
+                task,
+                durable: false,
+            };
             violated(|| replica.serve(&request, &Lying(version), now, |_| ()))
         };
         assert_eq!(told(ReplicaTask::Write(cell)), "a superseding version is not below the refused one");

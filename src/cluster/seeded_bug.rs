@@ -167,6 +167,14 @@ pub enum SeededBug {
     SavedValuesDropped,
     /// After a loss of power, a node does not take what other recovering replicas have saved.
     SavedElsewhereIgnored,
+    /// A replica answers a durable request before it has synced.
+    DurableBeforeSynced,
+    /// A proposer does not pass on that a change is durable.
+    AcceptedBeforeSynced,
+    /// A node reports that it has received its keys before they survive a loss of power.
+    ReportedBeforeSynced,
+    /// A node drops expired cells when it loads its values.
+    ExpiredDroppedAtLoad,
     /// A worker lists keys in an old epoch although others of its node serve a later one.
     OldEpochListed,
     /// A voter answers before its state is on disk.

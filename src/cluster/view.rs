@@ -19,8 +19,8 @@ pub struct RoutingView {
     pub ring: Arc<Ring>,
     /// The future owners, during a rebalance.
     pub next_ring: Option<Arc<Ring>>,
-    /// Whether pages leave out what their receiver holds; not before all nodes are upgraded.
-    pub streams_differences: bool,
+    /// Whether all nodes speak version 13: pages leave out what their receiver holds, and requests may be durable.
+    pub is_upgraded: bool,
     /// The local node.
     pub own: NodeNumber,
     /// One bit per node number: whether the node is reachable.
@@ -61,7 +61,7 @@ impl RoutingView {
             epoch,
             ring,
             flushed: Epoch(0),
-            streams_differences: false,
+            is_upgraded: false,
             next_ring: None,
             own,
             reachable: Vec::new(),
@@ -143,7 +143,7 @@ impl RoutingView {
     #[must_use]
     pub fn sends(&self, source: NodeNumber, receiver: NodeNumber, token: Token) -> bool {
         let (old, new) = (self.ring.preference_list(token), self.next_list(token));
-        let is_kept = !self.streams_differences && old.contains(&receiver);
+        let is_kept = !self.is_upgraded && old.contains(&receiver);
         old.contains(&source) && (is_kept || self.lacks(receiver, old, new))
     }
 

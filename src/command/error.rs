@@ -109,6 +109,8 @@ pub(crate) enum CommandError {
         "UNAVAILABLE a cluster has no commands that change several keys atomically: use commands for single keys"
     )]
     NotInCluster,
+    #[error("UNAVAILABLE nothing was changed: DURABLE needs a node that saves its values, with --durability")]
+    NotDurable,
     #[error("OOM command not allowed when used memory > 'maxmemory': remove keys or raise --memory-max")]
     OutOfMemory,
     #[error("OOM the disk is full, or slower than the writes: look at that of --data-dir")]
@@ -407,7 +409,7 @@ impl CommandError {
             Self::DoneInPart { .. } | Self::DoneAtReplicas { .. } | Self::Replicas(Failure::Unknown(_)) => {
                 ErrorKind::Unknown
             }
-            Self::NotInCluster | Self::ScanEnded(_) => ErrorKind::Unavailable,
+            Self::NotInCluster | Self::NotDurable | Self::ScanEnded(_) => ErrorKind::Unavailable,
             Self::Replicas(Failure::Refused(cause)) => match cause.refusal() {
                 Refusal::OutOfMemory | Refusal::DeadCells => ErrorKind::OutOfMemory,
                 Refusal::Overloaded => ErrorKind::Overloaded,
@@ -427,7 +429,9 @@ impl CommandError {
             Self::ValueTooLarge => Refusal::ValueTooLarge,
             Self::AnswerTooLarge(_) => Refusal::AnswerTooLarge,
             Self::OutOfMemory | Self::DiskFull => Refusal::OutOfMemory,
-            Self::NotInCluster | Self::Unknown | Self::ScanEnded(_) => Refusal::Unavailable,
+            Self::NotInCluster | Self::NotDurable | Self::Unknown | Self::ScanEnded(_) => {
+                Refusal::Unavailable
+            }
             Self::Replicas(Failure::Refused(cause)) => cause.refusal(),
             Self::NoRequest(error) => error.refusal(),
             Self::NotAuthenticated => Refusal::AuthenticationRequired,

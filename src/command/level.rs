@@ -1,4 +1,4 @@
-//! AT level command [argument …]: runs a command at a consistency level.
+//! AT level \[DURABLE\] command \[argument …\]: runs a command at a consistency level.
 
 use crate::command::error::{CommandError, WrongWord};
 use crate::command::spec::{CommandId, Spec, Subject, entry, find};
@@ -8,6 +8,8 @@ use crate::types::Level;
 /// The command after AT.
 pub(crate) struct Leveled<'a> {
     pub(crate) level: Level,
+    /// Whether the reply waits until a loss of power cannot undo the command.
+    pub(crate) durable: bool,
     pub(crate) id: CommandId,
     pub(crate) spec: &'static Spec,
     /// Its arguments, beginning with its name.
@@ -21,13 +23,15 @@ impl<'a> Leveled<'a> {
     /// The level or the command is unknown.
     pub(crate) fn of(arguments: &Arguments<'a>) -> Result<Self, CommandError> {
         let level = level_named(&arguments[1])?;
-        let name = &arguments[2];
+        let durable = arguments.len() > 3 && arguments[2].eq_ignore_ascii_case(b"durable");
+        let first = 2 + usize::from(durable);
+        let name = &arguments[first];
         let id = find(name).ok_or_else(|| CommandError::name(WrongWord::CommandAtLevel, name))?;
         let spec = entry(id);
         if let Subject::AtLevel = spec.subject {
             return Err(CommandError::LevelTwice);
         }
-        Ok(Self { level, id, spec, arguments: arguments.behind(2) })
+        Ok(Self { level, durable, id, spec, arguments: arguments.behind(first) })
     }
 
     /// The first key, if there is one.

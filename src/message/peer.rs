@@ -95,6 +95,8 @@ pub struct ReplicaRequest<'a> {
     pub key: &'a [u8],
     /// The task.
     pub task: ReplicaTask<'a>,
+    /// Whether the answer waits until a loss of power cannot undo what was done or found.
+    pub durable: bool,
 }
 
 /// The task of a replica.
@@ -141,6 +143,8 @@ pub struct Proposal<'a> {
     pub holds: Option<Version>,
     /// What is proposed.
     pub proposed: Proposed<'a>,
+    /// Whether replicas answer only when a loss of power cannot undo what they have done or found.
+    pub durable: bool,
 }
 
 /// The content of a proposal.

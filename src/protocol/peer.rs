@@ -71,6 +71,8 @@ pub(super) mod kind {
     pub(in crate::protocol) const ACCEPT: u8 = 7;
     pub(in crate::protocol) const PROPOSE: u8 = 8;
     pub(in crate::protocol) const SPLICE: u8 = 11;
+    /// Added to the kind of a durable request about one key. Since version 13.
+    pub(in crate::protocol) const DURABLE: u8 = 128;
     pub(in crate::protocol) const CELL: u8 = 16;
     pub(in crate::protocol) const SUMMARY: u8 = 17;
     pub(in crate::protocol) const APPLIED: u8 = 18;
@@ -107,6 +109,7 @@ pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
         ReplicaTask::Prepare { whole, .. } => u8::from(whole),
         _ => cell.map_or(content::NONE, |cell| content_of(&cell.summary().kind)),
     };
+    let kind = if request.durable { kind | kind::DURABLE } else { kind };
     put_head(kind, detail, request.remaining_ms, request.operation, out);
     out.extend_from_slice(&request.epoch.0.to_le_bytes());
     out.extend_from_slice(&wire_length(request.key.len()).to_le_bytes());
@@ -162,47 +165,40 @@ fn splice<'a>(splice: Splice<'a>, limits: &FrameLimits) -> Result<ReplicaTask<'a
 fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, Malformed> {
     let mut reader = Reader::new(body);
     let kind = reader.u8(Field::Header)?;
+    let (kind, durable) = (kind & !kind::DURABLE, kind & kind::DURABLE != 0);
     let detail = reader.u8(Field::Header)?;
     let remaining_ms = u16::from_le_bytes([reader.u8(Field::Header)?, reader.u8(Field::Header)?]);
     let asks = matches!(kind, kind::READ..=kind::REPAIR | kind::PREPARE..=kind::PROPOSE | kind::SPLICE);
-    if remaining_ms != 0 && !asks {
+    if (remaining_ms != 0 || durable) && !asks {
         return Err(Malformed::new(Field::Reserved, Fault::Undefined));
     }
     let operation = OperationId::from_numbers(reader.u32(Field::Header)?, reader.u32(Field::Header)?);
     match kind {
         kind::READ..=kind::REPAIR | kind::PREPARE | kind::ACCEPT | kind::SPLICE => {
             let epoch = Epoch(reader.u64(Field::Operands)?);
-            let key_bytes = key_bytes(&mut reader, limits)?;
-            let ballot = match kind {
-                kind::PREPARE | kind::ACCEPT | kind::SPLICE => reader.version(Field::Version)?,
-                _ => Version::default(),
-            };
-            let offset = if kind == kind::SPLICE { reader.u32(Field::Operands)? } else { 0 };
-            let summary = if kind == kind::PREPARE { None } else { summary(detail, &mut reader)? };
-            let key = reader.bytes(key_bytes, Field::Key)?;
-            let cell = cell(summary, reader, limits)?;
-            let task = match (kind, cell) {
-                (kind::PREPARE, None) if detail <= 1 => ReplicaTask::Prepare { ballot, whole: detail == 1 },
-                (kind::ACCEPT, Some(cell)) => {
-                    ReplicaTask::Accept { cell, next: (ballot != Version::default()).then_some(ballot) }
-                }
-                (
-                    kind::SPLICE,
-                    Some(Cell { version, content: Content::Value { value: part, expires_at } }),
-                ) => splice(Splice { base: ballot, version, expires_at, offset, part }, limits)?,
-                (kind::READ, None) => ReplicaTask::Read,
-                (kind::READ_VERSION, None) => ReplicaTask::ReadVersion,
-                (kind::WRITE, Some(cell)) => ReplicaTask::Write(cell),
-                (kind::REPAIR, Some(cell)) => ReplicaTask::Repair(cell),
-                _ => return Err(Malformed::new(Field::Value, Fault::Misplaced)),
-            };
-            Ok(PeerMessage::ReplicaRequest(ReplicaRequest { operation, epoch, remaining_ms, key, task }))
+            let (key, task) = task(kind, detail, reader, limits)?;
+            Ok(PeerMessage::ReplicaRequest(ReplicaRequest {
+                operation,
+                epoch,
+                remaining_ms,
+                key,
+                task,
+                durable,
+            }))
         }
         kind::PROPOSE => {
             let epoch = Epoch(reader.u64(Field::Operands)?);
             let key_bytes = key_bytes(&mut reader, limits)?;
             let (key, proposed, holds) = proposal::decode(detail, key_bytes, reader, limits)?;
-            Ok(PeerMessage::Proposal(Proposal { operation, epoch, remaining_ms, key, holds, proposed }))
+            Ok(PeerMessage::Proposal(Proposal {
+                operation,
+                epoch,
+                remaining_ms,
+                key,
+                holds,
+                proposed,
+                durable,
+            }))
         }
         kind if page::KINDS.contains(&kind) => page::decode(kind, detail, operation, reader, limits),
         kind::APPLIED if detail <= 1 && !reader.is_empty() => {
@@ -227,6 +223,40 @@ fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, M
         }
         _ => Err(Malformed::new(Field::Opcode, Fault::Undefined)),
     }
+}
+
+/// Decodes what follows the epoch in a request to a replica: its key and its task.
+#[inline]
+fn task<'a>(
+    kind: u8,
+    detail: u8,
+    mut reader: Reader<'a>,
+    limits: &FrameLimits,
+) -> Result<(&'a [u8], ReplicaTask<'a>), Malformed> {
+    let key_bytes = key_bytes(&mut reader, limits)?;
+    let ballot = match kind {
+        kind::PREPARE | kind::ACCEPT | kind::SPLICE => reader.version(Field::Version)?,
+        _ => Version::default(),
+    };
+    let offset = if kind == kind::SPLICE { reader.u32(Field::Operands)? } else { 0 };
+    let summary = if kind == kind::PREPARE { None } else { summary(detail, &mut reader)? };
+    let key = reader.bytes(key_bytes, Field::Key)?;
+    let cell = cell(summary, reader, limits)?;
+    let task = match (kind, cell) {
+        (kind::PREPARE, None) if detail <= 1 => ReplicaTask::Prepare { ballot, whole: detail == 1 },
+        (kind::ACCEPT, Some(cell)) => {
+            ReplicaTask::Accept { cell, next: (ballot != Version::default()).then_some(ballot) }
+        }
+        (kind::SPLICE, Some(Cell { version, content: Content::Value { value: part, expires_at } })) => {
+            splice(Splice { base: ballot, version, expires_at, offset, part }, limits)?
+        }
+        (kind::READ, None) => ReplicaTask::Read,
+        (kind::READ_VERSION, None) => ReplicaTask::ReadVersion,
+        (kind::WRITE, Some(cell)) => ReplicaTask::Write(cell),
+        (kind::REPAIR, Some(cell)) => ReplicaTask::Repair(cell),
+        _ => return Err(Malformed::new(Field::Value, Fault::Misplaced)),
+    };
+    Ok((key, task))
 }
 
 /// Decodes the length of the key.
@@ -384,6 +414,7 @@ mod tests {
                 remaining_ms: 999,
                 key: b"the key",
                 task,
+                durable: false,
             })
         };
         let answer = |result| PeerMessage::ReplicaResponse(ReplicaResponse { operation: OPERATION, result });
@@ -397,17 +428,20 @@ mod tests {
                 key: b"the key",
                 holds: None,
                 proposed,
+                durable: false,
             })
         };
         let PeerMessage::Proposal(over) = proposal(Proposed::Change(b"a change")) else { unreachable!() };
         let over = Proposal { holds: Some(VERSION), ..over };
+        let PeerMessage::ReplicaRequest(read) = request(ReplicaTask::Read) else { unreachable!() };
         let proposals = proposed().map(proposal);
         tasks
             .into_iter()
             .map(request)
             .chain(requests_about_ranges())
             .chain(proposals)
-            .chain([PeerMessage::Proposal(over)])
+            .chain([over, Proposal { durable: true, ..over }].map(PeerMessage::Proposal))
+            .chain([PeerMessage::ReplicaRequest(ReplicaRequest { durable: true, ..read })])
             .chain(left)
             .chain(verdicts.into_iter().map(answer))
             .chain(heartbeats)
@@ -503,7 +537,7 @@ mod tests {
         let task = ReplicaTask::Write(Cell { version: VERSION, content: value });
         for (key, field) in [(&b"long"[..], Field::Key), (b"key", Field::Value)] {
             let (operation, epoch) = (OPERATION, Epoch(1));
-            let request = ReplicaRequest { operation, epoch, remaining_ms: 1, key, task };
+            let request = ReplicaRequest { operation, epoch, remaining_ms: 1, key, task, durable: false };
             let bytes = encode(&PeerMessage::ReplicaRequest(request));
             let error = decode_peer(frame(&bytes), &limits).unwrap_err();
             assert_eq!((error.field, error.fault), (field, Fault::TooLarge));

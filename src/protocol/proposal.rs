@@ -30,7 +30,8 @@ pub fn encode_proposal(proposal: &Proposal<'_>, out: &mut Vec<u8>) {
         Proposed::Change(change) => (proposed::CHANGE, change),
         Proposed::Write { content, .. } => (proposed::WRITE + content_of(&content.kind()), content.value()),
     };
-    put_head(kind::PROPOSE, detail, proposal.remaining_ms, proposal.operation, out);
+    let kind = if proposal.durable { kind::PROPOSE | kind::DURABLE } else { kind::PROPOSE };
+    put_head(kind, detail, proposal.remaining_ms, proposal.operation, out);
     out.extend_from_slice(&proposal.epoch.0.to_le_bytes());
     out.extend_from_slice(&wire_length(proposal.key.len()).to_le_bytes());
     if let Proposed::Write { content, above } = proposal.proposed {

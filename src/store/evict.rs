@@ -8,7 +8,9 @@
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use crate::config::Eviction;
-use crate::config::cache::{DEAD_PERCENT_MAX, EVICTS_ABOVE_PERCENT, RESERVED_PERCENT_MAX, WAITS_ABOVE_PERCENT};
+use crate::config::cache::{
+    DEAD_PERCENT_MAX, EVICTS_ABOVE_PERCENT, RESERVED_PERCENT_MAX, WAITS_ABOVE_PERCENT,
+};
 use crate::config::store::EVICTED_AT_ONCE_MAX;
 use crate::store::Store;
 use crate::store::cell::Cell;
@@ -72,7 +74,9 @@ impl Store {
             version: cell.version(),
             bytes: cell.charged_bytes(),
         };
-        self.evictor.sample(&self.table, expiring, |shard, from, fit| self.table.read_oldest(shard, from, fit, victim))
+        self.evictor.sample(&self.table, expiring, |shard, from, fit| {
+            self.table.read_oldest(shard, from, fit, victim)
+        })
     }
 }
 
@@ -146,7 +150,8 @@ impl Evictor {
 
     /// Removes the oldest of a few cells; returns the freed bytes, or `None` if no shard has a suitable cell.
     fn evict_one(&self, table: &Table, memory: &Memory, volatile: bool) -> Option<i64> {
-        let (cell, table_change) = self.sample(table, volatile, |shard, from, fit| table.evict(shard, from, fit))?;
+        let (cell, table_change) =
+            self.sample(table, volatile, |shard, from, fit| table.evict(shard, from, fit))?;
         let bytes = cell.charged_bytes() as i64 - table_change;
         // Long values are freed here, without the lock.
         drop(cell);
@@ -157,14 +162,20 @@ impl Evictor {
 
     /// Calls `take` for shards from a random one on, with a random slot and the test for suitable cells, until it
     /// returns something.
-    fn sample<R>(&self, table: &Table, volatile: bool, take: impl Fn(usize, usize, fn(&Cell) -> bool) -> Option<R>) -> Option<R> {
+    fn sample<R>(
+        &self,
+        table: &Table,
+        volatile: bool,
+        take: impl Fn(usize, usize, fn(&Cell) -> bool) -> Option<R>,
+    ) -> Option<R> {
         let fit: fn(&Cell) -> bool = match volatile {
             true => |cell| cell.dead_kind().is_none() && cell.expires(),
             false => |cell| cell.dead_kind().is_none(),
         };
         let (random, shards) = (self.random(), table.shards());
         let shards = (0..shards).map(|step| (random as usize).wrapping_add(step) % shards);
-        let mut used = shards.filter(|shard| !table.is_vacant(*shard) && (!volatile || table.notes.expiring(*shard) > 0));
+        let mut used = shards
+            .filter(|shard| !table.is_vacant(*shard) && (!volatile || table.notes.expiring(*shard) > 0));
         used.find_map(|shard| take(shard, (random >> 32) as usize, fit))
     }
 

@@ -126,6 +126,8 @@ struct Domain {
 #[derive(Default)]
 pub struct Journal {
     is_on: AtomicBool,
+    /// The files lack what was stored before it began to record.
+    is_partial: AtomicBool,
     /// The disk is full: values of clients are refused.
     is_full: AtomicBool,
     /// The disk is slower than the writes, which would take ever more memory: values of clients are refused until what
@@ -155,6 +157,24 @@ impl Journal {
         self.saved.store(saved, Ordering::Relaxed);
         self.last.store(saved, Ordering::Relaxed);
         self.is_on.store(true, Ordering::Release);
+    }
+
+    /// Stops recording. What is recorded meanwhile must still be taken, and count as saved.
+    pub fn end(&self) {
+        for flag in [&self.is_on, &self.syncs_later, &self.is_full, &self.is_behind] {
+            flag.store(false, Ordering::SeqCst);
+        }
+    }
+
+    /// Records whether the files lack what was stored before [`begin`](Self::begin).
+    pub fn set_partial(&self, is_partial: bool) {
+        self.is_partial.store(is_partial, Ordering::SeqCst);
+    }
+
+    /// Whether the next process finds everything that is saved.
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        self.is_on.load(Ordering::Acquire) && !self.is_partial.load(Ordering::SeqCst)
     }
 
     /// Whether changes are recorded.
@@ -267,10 +287,10 @@ impl Journal {
         }
     }
 
-    /// The same for an operation whose answer lets other nodes forget something: everything that it has seen must
-    /// survive a loss of power.
+    /// The same for an operation whose answer lets other nodes forget something, or is durable: everything that it has
+    /// seen must survive a loss of power.
     #[inline]
-    pub(super) fn note_all_relied_on(&self) {
+    pub fn note_all_relied_on(&self) {
         if self.syncs_later.load(Ordering::Relaxed) {
             self.begin_synced_group();
         }

@@ -104,6 +104,14 @@ impl Cells for Store {
         with_shareable(&value, || self.put(entry, key, cell, Source::Client, now, || ()))?;
         Ok(Accepted::Stored { promises_next: false })
     }
+
+    fn can_sync(&self) -> bool {
+        self.journal().is_whole()
+    }
+
+    fn sync(&self) {
+        self.journal().note_all_relied_on();
+    }
 }
 
 impl Store {

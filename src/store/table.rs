@@ -299,7 +299,13 @@ impl Table {
     }
 
     /// Passes the cell that [`evict`](Self::evict) would remove to `read`, under the shared lock.
-    pub(super) fn read_oldest<R>(&self, index: usize, from: usize, fit: fn(&Cell) -> bool, read: impl FnOnce(&Cell) -> R) -> Option<R> {
+    pub(super) fn read_oldest<R>(
+        &self,
+        index: usize,
+        from: usize,
+        fit: fn(&Cell) -> bool,
+        read: impl FnOnce(&Cell) -> R,
+    ) -> Option<R> {
         let shard = self.lock(index).read();
         // SAFETY: the bucket was found under the lock, which is held while the cell is borrowed.
         oldest(&shard, from, fit).map(|bucket| read(unsafe { &bucket.as_ref().0 }))

@@ -63,7 +63,14 @@ pub(crate) fn a_coordinator_allocates_nothing() {
             let put = Action::Put { value: &[7; 100], expires_at: None };
             let action = if number % 2 == 0 { Action::Get } else { put };
             let hash = KeyHash::of(&key, 1);
-            let ask = Ask { client: ClientTag(number), key: &key, hash, level: Level::Quorum, action };
+            let ask = Ask {
+                client: ClientTag(number),
+                key: &key,
+                hash,
+                level: Level::Quorum,
+                action,
+                durable: false,
+            };
             coordinator.begin(now, &ask, &mut replicas);
             while let Some((node, operation, writes)) = replicas.asked.pop() {
                 let result = if writes {
@@ -93,11 +100,14 @@ pub(crate) fn serving_requests_allocates_nothing() {
         expiry: ExpiryChange::AfterMs(1),
     };
     for request in [Request::Get { key: b"key" }, put, Request::Increment { key: b"key", delta: 1 }] {
-        encode_request(&Envelope { id, level: None, request }, &mut input);
+        encode_request(&Envelope { id, level: None, request, durable: false }, &mut input);
     }
-    let mut writer = RequestBatchWriter::begin(id, None, &mut input);
+    let mut writer = RequestBatchWriter::begin(id, None, false, &mut input);
     for _ in 0..100 {
-        writer.push(&Envelope { id, level: None, request: Request::Get { key: b"key" } }, &mut input);
+        writer.push(
+            &Envelope { id, level: None, request: Request::Get { key: b"key" }, durable: false },
+            &mut input,
+        );
     }
     writer.finish(&mut input);
     let mut out = Vec::with_capacity(1 << 16);

@@ -71,7 +71,10 @@ impl Dialect {
                         expiry: ExpiryChange::Clear,
                     },
                 };
-                encode_request(&Envelope { id: RequestId(number as u32), level: None, request }, out);
+                encode_request(
+                    &Envelope { id: RequestId(number as u32), level: None, request, durable: false },
+                    out,
+                );
                 return;
             }
         }

@@ -156,8 +156,14 @@ fn a_peer_that_takes_no_answers_is_served_no_more_until_it_does() {
     let mut requests = Vec::new();
     for slot in 0..300 {
         let operation = OperationId::Operation { slot, round: 1 };
-        let request =
-            ReplicaRequest { operation, epoch, remaining_ms: 60_000, key: b"k", task: ReplicaTask::Read };
+        let request = ReplicaRequest {
+            operation,
+            epoch,
+            remaining_ms: 60_000,
+            key: b"k",
+            task: ReplicaTask::Read,
+            durable: false,
+        };
         encode_replica_request(&request, &mut requests);
     }
     let before = observer.info("replica_requests");

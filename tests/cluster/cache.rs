@@ -9,7 +9,10 @@ const LIMIT_BYTES: u64 = 16 << 20;
 
 fn start(nodes: usize, policy: &str) -> Cluster {
     let limit = LIMIT_BYTES.to_string();
-    Cluster::start_with_options(nodes, &["--memory-max", &limit, "--memory-policy", policy, "--operation-timeout-ms", "3000"])
+    Cluster::start_with_options(
+        nodes,
+        &["--memory-max", &limit, "--memory-policy", policy, "--operation-timeout-ms", "3000"],
+    )
 }
 
 /// Sets the keys from `name:0` on in pipelines, and returns the errors.
@@ -17,7 +20,9 @@ fn fill(client: &mut Client, name: &str, keys: usize, value_bytes: usize, option
     let (value, mut errors) = ("v".repeat(value_bytes), Vec::new());
     for first in (0..keys).step_by(100) {
         let part = first..keys.min(first + 100);
-        part.clone().for_each(|key| client.send(&request(&[&["SET", &format!("{name}:{key}"), &value], options].concat())));
+        part.clone().for_each(|key| {
+            client.send(&request(&[&["SET", &format!("{name}:{key}"), &value], options].concat()))
+        });
         errors.extend(part.map(|_| client.reply()).filter(|reply| *reply != Reply::ok()));
     }
     errors
@@ -25,7 +30,8 @@ fn fill(client: &mut Client, name: &str, keys: usize, value_bytes: usize, option
 
 /// Which of these keys exist at a level.
 fn existing(client: &mut Client, level: &str, name: &str, keys: std::ops::Range<usize>) -> Vec<usize> {
-    keys.filter(|key| client.call(&["AT", level, "EXISTS", &format!("{name}:{key}")]) == Reply::Integer(1)).collect()
+    keys.filter(|key| client.call(&["AT", level, "EXISTS", &format!("{name}:{key}")]) == Reply::Integer(1))
+        .collect()
 }
 
 #[test]
@@ -33,7 +39,10 @@ fn a_full_cluster_evicts_its_oldest_keys_and_takes_values_of_all_sizes() {
     let cluster = start(3, "allkeys");
     let mut client = cluster.resp(0);
     assert_eq!(fill(&mut client, "key", 60_000, 1000, &[]), []);
-    let (oldest, newest) = (existing(&mut client, "quorum", "key", 0..1000), existing(&mut client, "quorum", "key", 59_000..60_000));
+    let (oldest, newest) = (
+        existing(&mut client, "quorum", "key", 0..1000),
+        existing(&mut client, "quorum", "key", 59_000..60_000),
+    );
     assert!(oldest.len() < 100 && newest.len() > 900, "{} and {} are left", oldest.len(), newest.len());
     wait_until("each key is there or was counted as evicted", || {
         let evicted: u64 = (0..3).map(|node| cluster.resp(node).info("evicted_keys")).sum();

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use annulus::client::{Client as NativeClient, ClientOptions, Operations};
 use rustix::process::Signal;
 use support::harness::{Client, Reply, program, request, wait_until};
 use support::power::strace;
@@ -276,4 +277,24 @@ fn the_others_refuse_no_write_while_a_node_returns_with_its_data() {
         assert_eq!(client.call(&["SET", "key", "2"]), Reply::ok());
         client.call(&["AT", "all", "SET", "other", "3"]) == Reply::ok()
     });
+}
+
+#[test]
+fn durable_requests_of_both_protocols_need_nodes_that_save() {
+    let cluster = Cluster::start(3);
+    let options = ClientOptions { durable: true, ..ClientOptions::default() };
+    let mut native = NativeClient::connect_with(cluster.nodes[1].address, options).expect("it listens");
+    let mut client = cluster.resp(0);
+    assert!(client.call(&["AT", "quorum", "DURABLE", "SET", "key", "0"]).error().contains("--durability"));
+    assert!(native.put(b"key", b"0").is_err());
+    assert_eq!(client.call(&["AT", "all", "GET", "key"]), Reply::Null);
+    assert_eq!(client.call(&["CONFIG", "SET", "cluster-durability", "interval"]), Reply::ok());
+    wait_until("all save", || {
+        (0..3).all(|node| cluster.resp(node).info_text("durability").as_deref() == Some("interval"))
+    });
+    native.put(b"key", b"1").expect("it is done");
+    client.send(&request(&["AT", "quorum", "DURABLE", "INCR", "key"]).repeat(3));
+    assert_eq!([(); 3].map(|()| client.reply()), [2, 3, 4].map(Reply::Integer));
+    assert_eq!(client.call(&["AT", "all", "DURABLE", "MSET", "one", "1", "other", "2"]), Reply::ok());
+    assert_eq!(client.call(&["AT", "one", "DURABLE", "GET", "other"]), Reply::bulk("2"));
 }

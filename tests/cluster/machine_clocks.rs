@@ -151,7 +151,14 @@ fn a_refused_frame_leaves_the_clock_bound_where_it_is() {
                 let epoch = known.epoch;
                 let mut bytes = Vec::new();
                 encode_replica_request(
-                    &ReplicaRequest { operation, epoch, remaining_ms: 60_000, key: b"k", task },
+                    &ReplicaRequest {
+                        operation,
+                        epoch,
+                        remaining_ms: 60_000,
+                        key: b"k",
+                        task,
+                        durable: false,
+                    },
                     &mut bytes,
                 );
                 forger.send(&bytes);
@@ -234,8 +241,14 @@ fn a_node_that_was_handed_its_cells_refuses_what_may_be_below_a_promise_of_other
     wait_until("it answers in its present epoch", || {
         let operation = OperationId::Operation { slot: 1, round: 1 };
         let epoch = Epoch(cluster.resp(3).info("epoch"));
-        answer =
-            forger.inquire(&ReplicaRequest { operation, epoch, remaining_ms: 60_000, key: b"absent", task });
+        answer = forger.inquire(&ReplicaRequest {
+            operation,
+            epoch,
+            remaining_ms: 60_000,
+            key: b"absent",
+            task,
+            durable: false,
+        });
         !answer.contains("Refused(Epoch(")
     });
     assert!(answer.contains("Superseded") && answer.contains("what: Fence"), "{answer}");

@@ -69,12 +69,20 @@ fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
                 _ => Proposed::Write { content, above: next.stamp },
             };
             let holds = random.bool().then_some(version);
-            let proposal = Proposal { operation, epoch, remaining_ms, key: key.as_bytes(), holds, proposed };
+            let proposal = Proposal {
+                operation,
+                epoch,
+                remaining_ms,
+                key: key.as_bytes(),
+                holds,
+                proposed,
+                durable: false,
+            };
             return encode_proposal(&proposal, out);
         }
     };
     encode_replica_request(
-        &ReplicaRequest { operation, epoch, remaining_ms, key: key.as_bytes(), task },
+        &ReplicaRequest { operation, epoch, remaining_ms, key: key.as_bytes(), task, durable: false },
         out,
     );
 }

@@ -40,7 +40,7 @@ fn lose_power(durability: &str) {
         let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.address).collect();
         let write = |writer: usize| {
             let address = addresses[writer % addresses.len()];
-            scope.spawn(move || KeyHistory::write(address, format!("key{writer}"), stop))
+            scope.spawn(move || KeyHistory::write(address, format!("key{writer}"), &[], stop))
         };
         let writers: Vec<_> = (0..WRITERS).map(write).collect();
         wait_until("many writes are done", || cluster.resp(0).info("total_commands_processed") > 1_000);

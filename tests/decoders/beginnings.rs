@@ -246,14 +246,14 @@ fn requests() -> Vec<Vec<u8>> {
     ];
     let mut inputs: Vec<Vec<u8>> = Vec::new();
     let mut batch = Vec::new();
-    let mut writer = RequestBatchWriter::begin(id, Some(Level::All), &mut batch);
+    let mut writer = RequestBatchWriter::begin(id, Some(Level::All), false, &mut batch);
     for request in list {
-        let envelope = Envelope { id, level: Some(Level::Quorum), request };
+        let envelope = Envelope { id, level: Some(Level::Quorum), request, durable: false };
         let mut input = Vec::new();
         encode_request(&envelope, &mut input);
         inputs.push(input);
         if matches!(request, Request::Get { .. } | Request::Put { .. }) {
-            writer.push(&Envelope { id, level: None, request }, &mut batch);
+            writer.push(&Envelope { id, level: None, request, durable: false }, &mut batch);
         }
     }
     writer.finish(&mut batch);
@@ -311,7 +311,14 @@ fn messages() -> Vec<Vec<u8>> {
     for task in tasks {
         let mut input = Vec::new();
         encode_replica_request(
-            &ReplicaRequest { operation, epoch: Epoch(2), remaining_ms: 7, key: b"key", task },
+            &ReplicaRequest {
+                operation,
+                epoch: Epoch(2),
+                remaining_ms: 7,
+                key: b"key",
+                task,
+                durable: false,
+            },
             &mut input,
         );
         inputs.push(input);

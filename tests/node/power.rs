@@ -13,17 +13,27 @@ const WRITERS: usize = 6;
 
 #[test]
 fn a_loss_of_power_costs_no_write_that_was_acknowledged() {
-    lose_power("always");
+    lose_power("always", &[]);
 }
 
 #[test]
 fn nor_does_it_after_the_setting_was_changed_while_the_node_ran() {
-    lose_power("interval");
+    lose_power("interval", &[]);
 }
 
-/// Starts a node with this setting, has it save always, and tries what the disk may have after a loss of power.
-fn lose_power(durability: &str) {
-    let directory = std::env::temp_dir().join(format!("annulus-power-{durability}-{}", std::process::id()));
+#[test]
+fn nor_a_durable_one_under_interval() {
+    lose_power("interval", &["AT", "quorum", "DURABLE"]);
+}
+
+/// Starts a node with this setting, has it save always unless commands have a `prefix`, and tries what the disk may
+/// have after a loss of power.
+fn lose_power(durability: &str, prefix: &[&str]) {
+    let directory = std::env::temp_dir().join(format!(
+        "annulus-power-{durability}{}-{}",
+        prefix.len(),
+        std::process::id()
+    ));
     let (lived, crashed) = (directory.join("lived"), directory.join("crashed"));
     let Some(program) = recorder(&directory) else { return };
     std::fs::create_dir_all(&lived).expect("there is space");
@@ -34,12 +44,15 @@ fn lose_power(durability: &str) {
         Process::spawn(Process::command_of(program, &options).stderr(Stdio::null()))
     };
     let mut process = start(&program, &lived);
-    let set = Client::connect(process.address).call(&["CONFIG", "SET", "appendfsync", "always"]);
-    assert_eq!(set, Reply::ok());
+    if prefix.is_empty() {
+        let set = Client::connect(process.address).call(&["CONFIG", "SET", "appendfsync", "always"]);
+        assert_eq!(set, Reply::ok());
+    }
     let (stop, begun_us) = (&AtomicBool::new(false), now_us());
     let (ended_us, histories) = std::thread::scope(|scope| {
         let address = process.address;
-        let write = |writer| scope.spawn(move || KeyHistory::write(address, format!("key{writer}"), stop));
+        let write =
+            |writer| scope.spawn(move || KeyHistory::write(address, format!("key{writer}"), prefix, stop));
         let writers: Vec<_> = (0..WRITERS).map(write).collect();
         let mut client = Client::connect(address);
         wait_until("many writes are done", || client.info("total_commands_processed") > 3_000);

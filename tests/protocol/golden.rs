@@ -29,7 +29,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 
 #[track_caller]
 fn request_is(level: Option<Level>, request: Request<'_>, golden: &str) {
-    let envelope = Envelope { id: RequestId(7), level, request };
+    let envelope = Envelope { id: RequestId(7), level, request, durable: false };
     let mut out = Vec::new();
     encode_request(&envelope, &mut out);
     assert_eq!(hex(&out), hex(&bytes(golden)), "encoding {request:?}");
@@ -171,9 +171,9 @@ fn other_writes() {
 fn a_batch_of_requests() {
     let requests = [Request::Get { key: b"k" }, Request::Ping];
     let mut out = Vec::new();
-    let mut writer = RequestBatchWriter::begin(RequestId(7), Some(Level::One), &mut out);
+    let mut writer = RequestBatchWriter::begin(RequestId(7), Some(Level::One), false, &mut out);
     for (id, request) in (0..).zip(requests) {
-        writer.push(&Envelope { id: RequestId(id), level: None, request }, &mut out);
+        writer.push(&Envelope { id: RequestId(id), level: None, request, durable: false }, &mut out);
     }
     writer.finish(&mut out);
     let golden = "31 00 00 00  07 00 00 00  05 01 00 00  00 00 00 00  02 00 00 00

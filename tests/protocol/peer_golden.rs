@@ -37,8 +37,14 @@ const EXPIRES_AT: WallTime = WallTime(0x0198_C868_F000);
 
 #[track_caller]
 fn request_is(task: ReplicaTask<'_>, golden: &str) {
-    let request =
-        ReplicaRequest { operation: OPERATION, epoch: Epoch(5), remaining_ms: 1000, key: b"key", task };
+    let request = ReplicaRequest {
+        operation: OPERATION,
+        epoch: Epoch(5),
+        remaining_ms: 1000,
+        key: b"key",
+        task,
+        durable: false,
+    };
     let mut out = Vec::new();
     encode_replica_request(&request, &mut out);
     assert_eq!(hex(&out), golden, "{task:?}");
@@ -53,8 +59,14 @@ fn a_splice_that_makes_a_value_too_long_is_refused() {
     {
         let (part, expires_at) = (&[b'x'; 10][..bytes], None);
         let task = ReplicaTask::Splice(Splice { base: VERSION, version: VERSION, expires_at, offset, part });
-        let request =
-            ReplicaRequest { operation: OPERATION, epoch: Epoch(5), remaining_ms: 1000, key: b"key", task };
+        let request = ReplicaRequest {
+            operation: OPERATION,
+            epoch: Epoch(5),
+            remaining_ms: 1000,
+            key: b"key",
+            task,
+            durable: false,
+        };
         let mut out = Vec::new();
         encode_replica_request(&request, &mut out);
         assert_eq!(decode_peer(only_frame(&out), &limits).is_ok(), fits, "{bytes} bytes at {offset}");
@@ -174,6 +186,18 @@ fn answers() {
 }
 
 #[test]
+fn a_durable_request() {
+    let (epoch, task, mut out) = (Epoch(5), ReplicaTask::Read, Vec::new());
+    let request =
+        ReplicaRequest { operation: OPERATION, epoch, remaining_ms: 9, key: b"key", task, durable: true };
+    encode_replica_request(&request, &mut out);
+    assert_eq!(
+        hex(&out),
+        "1B 00 00 00 81 00 09 00 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 6B 65 79"
+    );
+}
+
+#[test]
 fn agreement() {
     request_is(
         ReplicaTask::Prepare { ballot: VERSION, whole: true },
@@ -215,10 +239,21 @@ fn agreement() {
     );
     answer_is(Refused(ReplicaRefusal::NotPromised), "0C 00 00 00 14 06 00 00 01 02 00 00 03 04 00 00");
     answer_is(Refused(ReplicaRefusal::Promised), "0C 00 00 00 14 07 00 00 01 02 00 00 03 04 00 00");
+}
+
+#[test]
+fn proposals() {
     let epoch = Epoch(5);
     let proposal = |proposed| {
-        let proposal =
-            Proposal { operation: OPERATION, epoch, remaining_ms: 9, key: b"key", holds: None, proposed };
+        let proposal = Proposal {
+            operation: OPERATION,
+            epoch,
+            remaining_ms: 9,
+            key: b"key",
+            holds: None,
+            proposed,
+            durable: false,
+        };
         let mut out = Vec::new();
         encode_proposal(&proposal, &mut out);
         hex(&out)

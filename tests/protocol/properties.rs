@@ -98,7 +98,7 @@ impl RequestParts {
             10 => Request::Cluster,
             _ => Request::Authenticate { user: key, password: value },
         };
-        Envelope { id: RequestId(*id), level: *level, request }
+        Envelope { id: RequestId(*id), level: *level, request, durable: false }
     }
 }
 
@@ -267,7 +267,7 @@ proptest! {
     #[test]
     fn a_batch_of_requests_decodes_to_itself(items in vec(request_parts(), 0..=16), level in level()) {
         let mut out = Vec::new();
-        let mut writer = RequestBatchWriter::begin(RequestId(7), level, &mut out);
+        let mut writer = RequestBatchWriter::begin(RequestId(7), level, false, &mut out);
         for item in &items {
             writer.push(&item.envelope(), &mut out);
         }

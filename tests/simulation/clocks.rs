@@ -100,7 +100,7 @@ impl World {
 
 /// The settings of a world in which all machines' clocks are changed at once.
 const CORRECTED: Bias = Bias {
-    streams_differences: false,
+    is_upgraded: false,
     agreed_of_ten: None,
     surely: Some(Kind::AllClocksSet),
     walks: false,
@@ -112,6 +112,8 @@ const CORRECTED: Bias = Bias {
     tells_clocks: true,
     operated: false,
     durable: false,
+    durable_requests: false,
+    mixed_disks: false,
     copied: false,
     calm: false,
     compares: false,

@@ -101,7 +101,7 @@ impl World {
                     let node = &mut self.nodes[number];
                     let client = ClientTag(((FIRST_COMPARER + number) as u64) << 32 | u64::from(round));
                     let (hash, level, action) = (node.store.hash(&key), Level::All, Action::Repair);
-                    let ask = Ask { client, key: &key, hash, level, action };
+                    let ask = Ask { client, key: &key, hash, level, action, durable: false };
                     node.workers[0].coordinator.begin(now, &ask, &mut self.sink);
                     self.carry_out(number, 0);
                 }

@@ -17,7 +17,7 @@ use crate::agenda::Event;
 use crate::links::Origin;
 use crate::node::Node;
 use crate::seeded::seeded_bug;
-use crate::world::{MS, World};
+use crate::world::{Bias, MS, World};
 
 /// The commit log of a node, and the answers that wait for it.
 #[derive(Default)]
@@ -41,6 +41,20 @@ fn process(id: u64) -> ProcessId {
     ProcessId(id.try_into().expect("it is not 0"))
 }
 
+/// Gives the nodes their disks. Returns whether a loss of power may cost writes, as far as the nodes know.
+pub(crate) fn give_disks(nodes: &mut [Node], seed: u64, bias: Bias) -> bool {
+    let doubts = bias.durable && (bias.durable_requests || bias.mixed_disks || (seed / 8).is_multiple_of(2));
+    let mut random = fastrand::Rng::with_seed(seed.rotate_left(24));
+    for node in nodes.iter_mut().filter(|_| bias.durable) {
+        match bias.mixed_disks.then(|| random.u8(..5)) {
+            Some(0) => {}
+            Some(setting) => node.get_disk(setting > 2),
+            None => node.get_disk(doubts),
+        }
+    }
+    doubts
+}
+
 impl NodeDisk {
     /// The node has everything that it has acknowledged.
     pub(crate) fn mark_whole(disk: &mut Option<Self>, process_id: u64) {
@@ -52,7 +66,7 @@ impl NodeDisk {
         Self { synced: syncs_later.then_some(0), ..Self::default() }
     }
 
-    /// The power of this machine alone has failed: at most the groups after the last sync are missing.
+    /// The power has failed: at most the groups after the last sync are missing.
     pub(crate) fn lose_tail(&mut self, random: &mut fastrand::Rng) -> usize {
         let Some(synced) = self.synced else { return 0 };
         let kept = random.usize(synced..=self.groups.len());
@@ -78,7 +92,7 @@ impl NodeDisk {
 
     /// The power fails, and the last writes may not have been on disk.
     pub(crate) fn doubt(&mut self) {
-        if let KeptValues::All(owners) = self.kept {
+        if let (KeptValues::All(owners), Some(_)) = (self.kept, self.synced) {
             self.kept = KeptValues::Most(owners);
         }
     }
@@ -104,6 +118,19 @@ impl NodeDisk {
 }
 
 impl Node {
+    /// Whether everything that it has stored survives a loss of power; if not, that is asked for.
+    pub(crate) fn is_synced(&self) -> bool {
+        let (journal, synced) = (self.store.journal(), self.disk.as_ref().and_then(|disk| disk.synced));
+        if synced.is_some_and(|synced| (synced as u64) < journal.last())
+            && journal.is_saved()
+            && seeded_bug() != SeededBug::ReportedBeforeSynced
+        {
+            journal.note_all_relied_on();
+            journal.take_awaited();
+        }
+        journal.is_saved()
+    }
+
     /// Decides whether a node that recovers keeps what it has loaded.
     pub(crate) fn keep_values(&mut self) -> bool {
         if !std::mem::replace(&mut self.knows_values, true) {

@@ -13,7 +13,6 @@ use annulus::types::{Timestamp, WriterId};
 
 use crate::agenda::Event;
 use crate::clients::CLIENTS;
-use crate::disks::NodeDisk;
 use crate::faults::{Fault, Kind};
 use crate::node::{Node, OperationResult};
 use crate::seeded::seeded_bug;
@@ -218,14 +217,17 @@ impl World {
         // Without a node that is gone for good, the others would need an operator to accept the loss.
         let present = self.nodes.iter().all(|node| node.up || node.replaced);
         let doubts = self.doubts_disks && present && !self.lacks_a_node() && !self.gives_up_a_node();
-        for node in 0..self.nodes.len() {
+        let stays_on = begins && self.bias.mixed_disks && !doubts;
+        for node in (0..self.nodes.len()).filter(|_| !stays_on) {
             if !begins {
                 self.restart(node, stood_still);
             } else if self.nodes[node].up {
                 self.crash(node);
                 self.nodes[node].disk_survives = true;
-                if doubts {
-                    self.nodes[node].disk.iter_mut().for_each(NodeDisk::doubt);
+                let Some(disk) = self.nodes[node].disk.as_mut().filter(|_| doubts) else { continue };
+                disk.doubt();
+                if self.bias.durable_requests {
+                    self.count.groups_lost += disk.lose_tail(&mut self.disks);
                 }
             }
         }

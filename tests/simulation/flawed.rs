@@ -86,4 +86,14 @@ impl Cells for Flawed<'_> {
         let base = held.filter(|_| self.bug == SeededBug::OtherBaseSpliced).unwrap_or(splice.base);
         Cells::splice(self.store, key, &Splice { base, ..*splice }, now)
     }
+
+    fn can_sync(&self) -> bool {
+        self.store.can_sync()
+    }
+
+    fn sync(&self) {
+        if self.bug != SeededBug::DurableBeforeSynced {
+            self.store.sync();
+        }
+    }
 }

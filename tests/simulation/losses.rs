@@ -42,8 +42,9 @@ impl World {
         });
         let may_lose = |fault: &Fault| fault.kind.may_lose_data();
         let may_lose = self.faults.iter().any(may_lose);
-        if self.doubts_disks && !may_lose && self.count.groups_lost == 0 {
-            // The nodes doubt it, but have everything.
+        let has_lost = self.count.groups_lost > 0 || self.nodes.iter().any(|node| node.disk.is_none());
+        if self.doubts_disks && !may_lose && (!has_lost || self.bias.durable_requests) {
+            // The nodes doubt it, but have everything that was acknowledged.
             return;
         }
         // One machine may have lost its last writes before all lost power.

@@ -110,9 +110,11 @@ fn run(seed: u64, prints: bool, invariants: &[Invariant]) -> Run {
         extended: true,
         whole: true,
         operated: true,
-        streams_differences: !seed.is_multiple_of(5),
+        is_upgraded: !seed.is_multiple_of(5),
         compares,
         durable,
+        durable_requests: durable && (seed / 16) % 4 == 1,
+        mixed_disks: durable && (seed / 16) % 4 == 3,
         ..Bias::default()
     };
     run_leaning(bias, seed, prints, invariants)

@@ -19,7 +19,7 @@ use annulus::message::peer::{OperationId, ReplicaResponse};
 use annulus::protocol::peer::{
     encode_answer, encode_last_acceptance, encode_proposal, encode_replica_request,
 };
-use annulus::store::Store;
+use annulus::store::{Store, Sweeper};
 use annulus::types::{Epoch, NodeNumber, Timestamp, Version, WallTime};
 
 use crate::agenda::Event;
@@ -316,6 +316,9 @@ impl Node {
             self.get_disk(false);
         } else if let Some(disk) = &mut self.disk {
             disk.load(&self.store, process_id);
+            if seeded_bug() == SeededBug::ExpiredDroppedAtLoad {
+                self.store.sweep(&mut Sweeper::new(0, 1), self.wall, usize::MAX);
+            }
         }
         self.clock = ClusterClock::new(AGREED_FOR);
         self.workers.iter_mut().for_each(|worker| worker.restart(seed));

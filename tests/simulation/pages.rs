@@ -28,7 +28,7 @@ impl World {
     pub(crate) fn fetch(&mut self, number: usize, source: NodeNumber, fetch: &Fetch) {
         let (store, view, mut bytes) = (&self.nodes[number].store, self.nodes[number].view(), Vec::new());
         let held = || store.held_spans(fetch.from, |token| view.sends(source, view.own, token));
-        encode_fetch(fetch, view.streams_differences.then(held).unwrap_or_default(), &mut bytes);
+        encode_fetch(fetch, view.is_upgraded.then(held).unwrap_or_default(), &mut bytes);
         // The request does not wait for the disk.
         store.journal().take_awaited();
         let source = self.index_of(source).expect("it is in the topology");

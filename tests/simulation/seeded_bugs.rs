@@ -57,7 +57,7 @@ const COLLECTED: [Invariant; 9] = [
 ];
 
 const NOTHING: Bias = Bias {
-    streams_differences: false,
+    is_upgraded: false,
     agreed_of_ten: None,
     surely: None,
     walks: false,
@@ -69,6 +69,8 @@ const NOTHING: Bias = Bias {
     tells_clocks: false,
     operated: false,
     durable: false,
+    durable_requests: false,
+    mixed_disks: false,
     copied: false,
     calm: false,
     busy: false,
@@ -322,6 +324,30 @@ fn saved_values_that_are_dropped_when_all_nodes_have_lost_power() {
 }
 
 #[test]
+fn faults_that_a_loss_of_power_shows_are_found() {
+    let durable = Bias { durable_requests: true, ..DISKS };
+    is_found_where(SeededBug::DurableBeforeSynced, durable, 0, &VALUES);
+    is_found_where(SeededBug::AcceptedBeforeSynced, durable, 0, &VALUES);
+}
+
+#[test]
+fn what_only_another_recovering_replica_has_saved() {
+    is_found_where(SeededBug::SavedElsewhereIgnored, Bias { durable_requests: true, ..DISKS }, 0, &VALUES);
+}
+
+#[test]
+fn keys_that_are_reported_as_received_before_they_are_synced() {
+    let bias = Bias { durable_requests: true, three: false, ..DISKS };
+    is_found_where(SeededBug::ReportedBeforeSynced, bias, 0, &VALUES);
+}
+
+#[test]
+fn expired_cells_that_are_dropped_at_load() {
+    let bias = Bias { fleeting_of_ten: Some(9), ..DISKS };
+    is_found_where(SeededBug::ExpiredDroppedAtLoad, bias, 0, &[&VALUES[..], &[ReplicasAreEqual]].concat());
+}
+
+#[test]
 fn a_movement_that_ends_too_early() {
     is_found_by(SeededBug::BarrierSkipped, &VALUES);
 }
@@ -414,5 +440,5 @@ fn faults_of_flushes_are_found() {
 
 #[test]
 fn a_source_that_takes_any_cells_of_the_receiver_for_its_own() {
-    is_found_where(SeededBug::HeldNotCompared, Bias { streams_differences: true, ..LOSSES_MOVE }, 0, &VALUES);
+    is_found_where(SeededBug::HeldNotCompared, Bias { is_upgraded: true, ..LOSSES_MOVE }, 0, &VALUES);
 }

@@ -95,7 +95,14 @@ impl World {
         if let Action::Change { change, .. } = action {
             return self.change(number, worker, tag, &key, change);
         }
-        let request = Request { client: tag, key: &key, hash, level: planned.level, action };
+        let request = Request {
+            client: tag,
+            key: &key,
+            hash,
+            level: planned.level,
+            action,
+            durable: self.bias.durable_requests,
+        };
         node.workers[worker].coordinator.begin(Timestamp(self.now_ns), &request, &mut self.sink);
         self.carry_out(number, worker);
     }
@@ -115,13 +122,21 @@ impl World {
             let operation = OperationId::Operation { slot: 0, round: 0 };
             let (epoch, remaining_ms) = (own.view.epoch, own.coordinator.timeout_ms());
             let proposed = Proposed::Change(change);
-            let proposal = Proposal { operation, epoch, remaining_ms, key, holds: None, proposed };
+            let proposal = Proposal {
+                operation,
+                epoch,
+                remaining_ms,
+                key,
+                holds: None,
+                proposed,
+                durable: self.bias.durable_requests,
+            };
             let requester = Requester { destination: Destination::Client(client), operation };
             return self.propose(number, worker, requester, &proposal);
         }
         let holds = node.store.inspect(hash, key, |cell| cell.map(|cell| cell.version));
         let (level, action) = (Level::Linearizable, Action::Change { change, holds });
-        let request = Request { client, key, hash, level, action };
+        let request = Request { client, key, hash, level, action, durable: self.bias.durable_requests };
         own.coordinator.begin(Timestamp(self.now_ns), &request, &mut self.sink);
         self.carry_out(number, worker);
     }

@@ -359,7 +359,15 @@ pub(crate) fn change(
     change: &[u8],
 ) {
     let (operation, proposed) = (OperationId::Operation { slot: 0, round: 0 }, Proposed::Change(change));
-    let proposal = Proposal { operation, epoch: Epoch(1), remaining_ms: 1000, key, holds: None, proposed };
+    let proposal = Proposal {
+        operation,
+        epoch: Epoch(1),
+        remaining_ms: 1000,
+        key,
+        holds: None,
+        proposed,
+        durable: false,
+    };
     coordinator.propose(ClientTag(0), None, store.hash(key), &proposal, sink);
 }
 
@@ -371,7 +379,11 @@ pub(crate) fn begin(
     action: Action<'_>,
 ) {
     let hash = store().hash(key);
-    coordinator.begin(Timestamp(1), &Ask { client: ClientTag(0), key, hash, level, action }, sink);
+    coordinator.begin(
+        Timestamp(1),
+        &Ask { client: ClientTag(0), key, hash, level, action, durable: false },
+        sink,
+    );
 }
 
 /// A put of a value that does not expire.

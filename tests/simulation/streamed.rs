@@ -128,7 +128,11 @@ fn read_twice() -> Vec<Vec<u8>> {
         coordinator.adopt(view(reached), &mut sink);
         let hash = fourth.hash(KEY);
         let (client, level, action) = (ClientTag(round as u64), Level::Linearizable, Action::Get);
-        coordinator.begin(Timestamp(1), &Ask { client, key: KEY, hash, level, action }, &mut sink);
+        coordinator.begin(
+            Timestamp(1),
+            &Ask { client, key: KEY, hash, level, action, durable: false },
+            &mut sink,
+        );
         while let Some((to, bytes)) = sink.sent.pop() {
             let limits = FrameLimits::default();
             let Ok(Split::Frame(frame)) = split_frame(&bytes, &limits) else { panic!("it was encoded") };

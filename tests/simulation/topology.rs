@@ -334,7 +334,7 @@ impl World {
         coordinator.set_times(Duration::from_millis(u64::from(timeout_ms)), replica.drift_max);
         *entered = true;
         (view.epoch, view.flushed) = (epoch, topology.flush.epoch);
-        view.streams_differences = self.bias.streams_differences;
+        view.is_upgraded = self.bias.is_upgraded;
         let moved = view.next_ring.is_some();
         (view.ring, view.next_ring) = self.rings.of(topology);
         self.count.moves += u64::from(moved && topology.rebalance.is_none());
@@ -434,7 +434,7 @@ impl World {
         let now = Timestamp(self.now_ns);
         let node = &mut self.nodes[number];
         node.observe(self.now_ns);
-        let Some(recovery) = &mut node.recovery else { return };
+        let Some(mut recovery) = node.recovery.take() else { return };
         let mut asked = Vec::new();
         recovery.resume(now, &node.workers[0].view, |to, fetch| asked.push((to, fetch)));
         let one = match seeded_bug() {
@@ -445,8 +445,8 @@ impl World {
         };
         let (whole, restarts) = (one || recovery.is_recovered(&node.workers[0].view), node.restarts);
         let fence = node.fence.max(recovery.latest());
-        // What was received must survive the end of the process, too.
-        let early = node.wall <= fence || !node.store.journal().is_saved();
+        // What was received must survive a loss of power, too.
+        let early = node.wall <= fence || whole && recovery.is_open() && !node.is_synced();
         if whole && !early {
             // It is also bound by the promises of its sources, from the time before it becomes active.
             node.fence = fence;
@@ -466,6 +466,7 @@ impl World {
             NodeDisk::mark_whole(&mut node.disk, node.process_id);
         }
         recovery.report(reports, |_| true);
+        node.recovery = Some(recovery);
         let (receiving, planned_ns) = (node.receiving, node.recover_ns);
         node.recover_ns = planned_ns.min(again_ns);
         if again_ns < planned_ns {

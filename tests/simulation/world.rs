@@ -14,6 +14,7 @@ use crate::batches::{Batcher, batchers};
 use crate::clients::{CLIENTS, Clients, PlannedOperation};
 use crate::clocks::ClockExchange;
 use crate::comparisons::TIMEOUT_MS;
+use crate::disks::give_disks;
 use crate::faults::{Fault, Kind, plan, plan_operations, plan_power_loss};
 use crate::flushes::Flusher;
 use crate::invariants::Leaders;
@@ -58,7 +59,7 @@ pub(crate) const MS: u64 = 1_000_000;
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Bias {
     /// Whether pages leave out what their receiver holds, as they do once all nodes are upgraded.
-    pub(crate) streams_differences: bool,
+    pub(crate) is_upgraded: bool,
     /// How many of ten operations use consensus.
     pub(crate) agreed_of_ten: Option<u8>,
     /// How many of ten operations are on keys with plain writes and changes by consensus.
@@ -86,6 +87,10 @@ pub(crate) struct Bias {
     pub(crate) operated: bool,
     /// Whether nodes save their changes to disk.
     pub(crate) durable: bool,
+    /// Whether they sync later, all requests are durable, and a loss of power takes unsynced writes of all nodes.
+    pub(crate) durable_requests: bool,
+    /// Whether each node has a setting of its own: some sync later, and some have no disk.
+    pub(crate) mixed_disks: bool,
     /// Whether old copies of disks are put back often.
     pub(crate) copied: bool,
     /// Whether there are no faults except those of the test.
@@ -187,8 +192,7 @@ impl World {
         let workers = if bias.busy { WORKERS_MAX } else { apart.usize(1..=WORKERS_MAX) };
         let node = |node| Node::new(node, NodeNumber(node as u16 + 1), &state, workers, seed, Timestamp(0));
         let mut nodes: Vec<Node> = (0..count).map(node).collect();
-        let doubts_disks = bias.durable && (seed / 8).is_multiple_of(2);
-        nodes.iter_mut().filter(|_| bias.durable).for_each(|node| node.get_disk(doubts_disks));
+        let doubts_disks = give_disks(&mut nodes, seed, bias);
         let faults = all_faults(seed, &mut random, count, bias);
         let clocks_are_right = !faults.iter().any(Fault::touches_clocks);
         let agreed_of_ten = bias.agreed_of_ten.unwrap_or([1, 3, 7][random.usize(..3)]);

@@ -330,7 +330,7 @@ impl Reply {
 /// The bytes of a native request.
 pub fn frame(id: u32, request: Request<'_>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encode_request(&Envelope { id: RequestId(id), level: None, request }, &mut bytes);
+    encode_request(&Envelope { id: RequestId(id), level: None, request, durable: false }, &mut bytes);
     bytes
 }
 

@@ -72,7 +72,8 @@ pub struct KeyHistory {
 
 impl KeyHistory {
     /// Changes a key until `stop`, or until the node has ended. Values of different lengths are torn in different ways.
-    pub fn write(address: SocketAddr, key: String, stop: &AtomicBool) -> Self {
+    /// Each command begins with the words of `prefix`.
+    pub fn write(address: SocketAddr, key: String, prefix: &[&str], stop: &AtomicBool) -> Self {
         let mut client = Client::connect(address);
         let mut changes = vec![Change { sent_us: 0, done_us: 0, value: None }];
         while !stop.load(Ordering::Relaxed) {
@@ -81,8 +82,8 @@ impl KeyHistory {
             let value = (!number.is_multiple_of(5)).then(value);
             let sent_us = now_us();
             let asked = match &value {
-                Some(value) => request(&["SET", &key, value]),
-                None => request(&["DEL", &key]),
+                Some(value) => request(&[prefix, &["SET", &key, value]].concat()),
+                None => request(&[prefix, &["DEL", &key]].concat()),
             };
             let done = client.try_send(&asked) && client.next_reply().is_some();
             changes.push(Change { sent_us, done_us: if done { now_us() } else { u64::MAX }, value });

@@ -43,13 +43,13 @@ impl Coordinator {
         proposal: &Proposal<'_>,
         out: &mut impl Effects,
     ) {
-        let Proposal { key, holds, proposed, .. } = *proposal;
+        let Proposal { key, holds, proposed, durable, .. } = *proposal;
         if !is_of_a_clock(proposed.above(), self.common.clock.wall(), self.common.config.drift_max) {
             return out.emit(Effect::Reply { client, outcome: Err(Failure::Refused(Cause::AheadOfClock)) });
         }
         let deadline = self.common.now.after(Duration::from_millis(u64::from(proposal.remaining_ms)));
         let traces = Traces::default();
-        let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline };
+        let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline, durable };
         self.with_proposers(out, |proposers, env| proposers.propose(&wanted, env));
     }
 

@@ -19,6 +19,8 @@ pub struct Ask<'a> {
     pub level: Level,
     /// What is to be done.
     pub action: Action<'a>,
+    /// Whether replicas answer only when a loss of power cannot undo what they have done or found.
+    pub durable: bool,
 }
 
 /// The kinds of operations.

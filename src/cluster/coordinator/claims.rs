@@ -65,7 +65,7 @@ mod tests {
         let proposed_here = |hash: &KeyHash| coordinator.proposer_of(*hash) == Some(NodeNumber(1));
         let mut hashes = (0..64).map(|number: u64| KeyHash(number << 50));
         let hash = hashes.find(proposed_here).expect("it proposes for a part of the ring");
-        let ask = Ask { client: ClientTag(1), key: b"k", hash, level: Level::Quorum, action };
+        let ask = Ask { client: ClientTag(1), key: b"k", hash, level: Level::Quorum, action, durable: false };
         let mut sent: Vec<(NodeNumber, OperationId)> = Vec::new();
         let mut note = |effect: Effect<'_>| {
             if let Effect::Send { to, request, .. } = effect

@@ -59,6 +59,7 @@ pub(super) struct OperationContext {
     pub(super) client: ClientTag,
     pub(super) hash: KeyHash,
     pub(super) level: Level,
+    pub(super) durable: bool,
     pub(super) replicas: Replicas,
     /// The quorum that the level needs.
     pub(super) quorum: Quorum,
@@ -101,6 +102,7 @@ impl OperationContext {
             client: ClientTag(0),
             hash: KeyHash(0),
             level: Level::Quorum,
+            durable: false,
             replicas,
             quorum: replicas.quorum::<Unordered>(Level::Quorum),
             round: 0,
@@ -211,6 +213,7 @@ impl OperationContext {
             remaining_ms: env.remaining_ms,
             key: self.key(),
             task,
+            durable: self.durable,
         };
         let to = self.replicas.node(place);
         let may_wait = self.spare.contains(place) && to != env.view.own;

@@ -66,7 +66,7 @@ mod tests {
         let mut coordinator = Coordinator::new(Arc::new(view(2, 1, 3)), clock, config, 1);
         coordinator.observe(Timestamp(1), WallTime(1));
         let (client, hash, level) = (ClientTag(1), KeyHash(1), Level::Quorum);
-        let ask = Ask { client, key: b"k", hash, level, action: Action::Get };
+        let ask = Ask { client, key: b"k", hash, level, action: Action::Get, durable: false };
         coordinator.begin(Timestamp(1), &ask, &mut |_: Effect<'_>| {});
         assert_eq!((coordinator.under_way(), coordinator.first_violation()), (1, None));
         coordinator

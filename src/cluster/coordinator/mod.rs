@@ -222,11 +222,11 @@ impl Coordinator {
     pub fn begin<O: Effects>(&mut self, now: Timestamp, ask: &Ask<'_>, out: &mut O) {
         self.common.now = now;
         if let Some(proposed) = self.to_propose(ask) {
-            let Ask { client, key, hash, .. } = *ask;
+            let Ask { client, key, hash, durable, .. } = *ask;
             let deadline = now.after(self.common.config.timeout_for(proposed.value().len()));
             let holds = if let Action::Change { holds, .. } = ask.action { holds } else { None };
             let (requester, traces) = (None, Traces::default());
-            let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline };
+            let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline, durable };
             return self.agree(&wanted, out);
         }
         let mut replicas = Replicas::of(&self.common.view, ask.hash.token());
@@ -409,11 +409,12 @@ impl Coordinator {
             let operation = self.operations.remove(slot);
             if ended != Ended::Replied {
                 let ((client, hash, key), (proposed, traces)) = (operation.of(), operation.proposed());
-                let deadline = operation.deadline;
+                let (deadline, durable) = (operation.deadline, operation.is_durable());
                 self.common.counts.reads_confirmed += u64::from(ended == Ended::NeedsConsensus);
                 operation.announce_shareable(out);
                 let (requester, holds) = (None, None);
-                let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline };
+                let wanted =
+                    Wanted { client, requester, key, hash, holds, proposed, traces, deadline, durable };
                 self.agree(&wanted, out);
             }
             self.keep_buffer(operation);

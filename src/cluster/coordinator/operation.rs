@@ -74,6 +74,7 @@ impl Operation {
             client: ask.client,
             hash: ask.hash,
             level: ask.level,
+            durable: ask.durable,
             replicas,
             quorum: replicas.quorum::<O>(ask.level),
             round: 0,
@@ -97,10 +98,10 @@ impl Operation {
         buffer: Vec<u8>,
         out: &mut O,
     ) -> Self {
-        let Wanted { client, key, hash, deadline, ref proposed, .. } = *wanted;
+        let Wanted { client, key, hash, deadline, durable, ref proposed, .. } = *wanted;
         // The bytes of any proposal are stored like those of a change.
         let action = Action::Change { change: proposed.value(), holds: None };
-        let ask = Ask { client, key, hash, level: Level::Linearizable, action };
+        let ask = Ask { client, key, hash, level: Level::Linearizable, action, durable };
         let mut operation = Self::new(&ask, replicas, buffer, deadline, false, out);
         operation.state = State::Forward(Forward::new(wanted));
         operation
@@ -115,6 +116,11 @@ impl Operation {
     #[inline]
     pub(super) fn hash(&self) -> KeyHash {
         self.context.hash
+    }
+
+    /// Whether replicas must sync before they answer.
+    pub(super) fn is_durable(&self) -> bool {
+        self.context.durable
     }
 
     /// The client, the hash of the key, and the key.
@@ -394,7 +400,17 @@ mod tests {
             let proposed = Proposed::Write { content: Kind::Tombstone.with(b""), above: Stamp(above) };
             let (client, hash, deadline) = (ClientTag(0), KeyHash(0), Timestamp(1));
             let (requester, holds) = (None, None);
-            let wanted = Wanted { client, requester, key: b"", hash, holds, proposed, traces, deadline };
+            let wanted = Wanted {
+                client,
+                requester,
+                key: b"",
+                hash,
+                holds,
+                proposed,
+                traces,
+                deadline,
+                durable: false,
+            };
             let mut operation = under_way(State::Forward(Forward::new(&wanted)));
             operation.context.pending = if asks { Set::first(1) } else { Set::default() };
             operation.first_violation(3).unwrap_or("nothing")

@@ -57,7 +57,14 @@ fn an_operation_that_cannot_be_done_is_refused_and_one_that_may_have_been_is_unk
     view.set_reachable(NodeNumber(2), false);
     let coordinator = &mut world.coordinators[0];
     let put = Action::Put { value: &[0; 8], expires_at: None };
-    let ask = Ask { client: ClientTag(1), key: b"k", hash: KeyHash(1), level: Level::Quorum, action: put };
+    let ask = Ask {
+        client: ClientTag(1),
+        key: b"k",
+        hash: KeyHash(1),
+        level: Level::Quorum,
+        action: put,
+        durable: false,
+    };
     let mut keep = |effect: Effect<'_>| {
         if let Effect::Reply { outcome, .. } = effect {
             outcomes.push(match outcome {
@@ -115,6 +122,7 @@ fn a_change_forwarded_to_a_node_that_stands_still_has_no_known_outcome() {
         hash: hash.expect("it proposes for some"),
         level: Level::Linearizable,
         action: change,
+        durable: false,
     };
     let mut keep = |effect: Effect<'_>| match effect {
         Effect::Propose { to, .. } => asked.push(to),
@@ -136,7 +144,8 @@ fn a_level_waits_for_as_few_as_it_takes_and_the_others_may_be_told_later() {
     let waiting = |level: Level| {
         let (mut world, mut sent) = (World::new(1, 0), Vec::new());
         let put = Action::Put { value: &[0; 8], expires_at: None };
-        let ask = Ask { client: ClientTag(1), key: b"k", hash: KeyHash(1), level, action: put };
+        let ask =
+            Ask { client: ClientTag(1), key: b"k", hash: KeyHash(1), level, action: put, durable: false };
         let mut keep = |effect: Effect<'_>| {
             if let Effect::Send { to, may_wait, .. } = effect {
                 sent.push((to.0, may_wait));
@@ -177,8 +186,14 @@ fn what_is_written_back_while_a_key_moves_has_the_bytes_of_its_version() {
     };
     // The newer cell has expired by this node's clock, and perhaps not by others'.
     let (older, newer) = (cell(1, b"older", None), cell(2, b"newer", Some(WallTime(999))));
-    let ask =
-        Ask { client: ClientTag(1), key: b"k", hash: KeyHash(1), level: Level::One, action: Action::Get };
+    let ask = Ask {
+        client: ClientTag(1),
+        key: b"k",
+        hash: KeyHash(1),
+        level: Level::One,
+        action: Action::Get,
+        durable: false,
+    };
     let (mut asked, mut written) = (Vec::new(), 0);
     coordinator.begin(Timestamp(0), &ask, &mut |effect: Effect<'_>| {
         if let Effect::Send { to, request, .. } = effect {
@@ -223,7 +238,14 @@ fn who_came_back_without_its_data_is_told_what_another_has_applied_and_counts_fo
     let coordinator = &mut world.coordinators[0];
     coordinator.adopt(Arc::new(view), &mut keep);
     let put = Action::Put { value: &[0; 8], expires_at: None };
-    let ask = Ask { client: ClientTag(1), key: b"k", hash: KeyHash(1), level: Level::Quorum, action: put };
+    let ask = Ask {
+        client: ClientTag(1),
+        key: b"k",
+        hash: KeyHash(1),
+        level: Level::Quorum,
+        action: put,
+        durable: false,
+    };
     coordinator.begin(Timestamp(0), &ask, &mut keep);
     assert_eq!(sent.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1], "a write that is refused is nowhere");
     let operation = sent[0].1;
@@ -263,7 +285,15 @@ fn changes_that_wait_are_refused_beyond_their_bytes_whatever_their_number() {
         let change = vec![0; bytes];
         let operation = OperationId::Operation { slot: 0, round: 0 };
         let (epoch, proposed) = (Epoch(1), Proposed::Change(&change));
-        let proposal = Proposal { operation, epoch, remaining_ms: 1000, key: b"k", holds: None, proposed };
+        let proposal = Proposal {
+            operation,
+            epoch,
+            remaining_ms: 1000,
+            key: b"k",
+            holds: None,
+            proposed,
+            durable: false,
+        };
         coordinator.propose(ClientTag(1), None, KeyHash(1), &proposal, &mut keep);
         coordinator.proposed_bytes()
     };
@@ -281,8 +311,15 @@ fn a_change_that_runs_out_of_time_while_it_waits_takes_no_room_afterwards() {
     for _ in 0..3 {
         let (operation, proposed) =
             (OperationId::Operation { slot: 0, round: 0 }, Proposed::Change(&[0; 1000]));
-        let proposal =
-            Proposal { operation, epoch: Epoch(1), remaining_ms: 1000, key: b"k", holds: None, proposed };
+        let proposal = Proposal {
+            operation,
+            epoch: Epoch(1),
+            remaining_ms: 1000,
+            key: b"k",
+            holds: None,
+            proposed,
+            durable: false,
+        };
         coordinator.propose(ClientTag(1), None, KeyHash(1), &proposal, &mut keep);
     }
     assert_eq!((coordinator.under_way(), coordinator.proposed_bytes()), (3, 3000));
@@ -302,7 +339,14 @@ fn a_long_value_has_the_time_that_it_may_take_to_go_over() {
         }
     };
     let put = Action::Put { value: &vec![0; 16 << 20], expires_at: None };
-    let ask = Ask { client: ClientTag(1), key: b"k", hash: KeyHash(1), level: Level::Quorum, action: put };
+    let ask = Ask {
+        client: ClientTag(1),
+        key: b"k",
+        hash: KeyHash(1),
+        level: Level::Quorum,
+        action: put,
+        durable: false,
+    };
     coordinator.begin(Timestamp(0), &ask, &mut keep);
     for (ms, expected) in [(2_000, 0), (5_000, 0), (5_200, 1)] {
         coordinator.handle_timeout(Timestamp(ms * 1_000_000), &mut keep);

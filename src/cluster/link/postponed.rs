@@ -17,15 +17,16 @@ pub struct PostponedRead {
     epoch: Epoch,
     deadline: Timestamp,
     key: Box<[u8]>,
+    durable: bool,
 }
 
 impl PostponedRead {
     /// The request, with the time that remains at `now`.
     #[must_use]
     pub fn request(&self, now: Timestamp) -> ReplicaRequest<'_> {
-        let Self { operation, epoch, deadline, ref key } = *self;
+        let Self { operation, epoch, deadline, ref key, durable } = *self;
         let remaining_ms = (deadline.nanos_since(now) / 1_000_000) as u16;
-        ReplicaRequest { operation, epoch, remaining_ms, key, task: ReplicaTask::Read }
+        ReplicaRequest { operation, epoch, remaining_ms, key, task: ReplicaTask::Read, durable }
     }
 
     fn held_bytes(&self) -> usize {
@@ -58,13 +59,13 @@ impl PostponedReads {
 
     /// Postpones a read; returns `false` if there is no room for it.
     pub fn add(&mut self, now: Timestamp, request: &ReplicaRequest<'_>) -> bool {
-        let ReplicaRequest { operation, epoch, remaining_ms, key, .. } = *request;
+        let ReplicaRequest { operation, epoch, remaining_ms, key, durable, .. } = *request;
         if self.held_bytes >= POSTPONED_BYTES_MAX {
             return self.operations.contains(&operation);
         }
         if self.operations.insert(operation) {
             let deadline = now.after(Duration::from_millis(remaining_ms.into()));
-            let read = PostponedRead { operation, epoch, deadline, key: key.into() };
+            let read = PostponedRead { operation, epoch, deadline, key: key.into(), durable };
             self.held_bytes += read.held_bytes();
             self.queue.push_back(read);
         }
@@ -94,7 +95,14 @@ mod tests {
 
     fn read(slot: u32, remaining_ms: u16, key: &[u8]) -> ReplicaRequest<'_> {
         let operation = OperationId::Operation { slot, round: 1 };
-        ReplicaRequest { operation, epoch: Epoch(1), remaining_ms, key, task: ReplicaTask::Read }
+        ReplicaRequest {
+            operation,
+            epoch: Epoch(1),
+            remaining_ms,
+            key,
+            task: ReplicaTask::Read,
+            durable: false,
+        }
     }
 
     #[test]

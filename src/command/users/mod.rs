@@ -517,9 +517,10 @@ mod tests {
         let (user, limits) = (user("~* +get levels=quorum"), FrameLimits::default());
         let forbidden = |of_batch, of_request| {
             let mut frame = Vec::new();
-            let mut batch = RequestBatchWriter::begin(RequestId(1), of_batch, &mut frame);
+            let mut batch = RequestBatchWriter::begin(RequestId(1), of_batch, false, &mut frame);
             let request = Request::Get { key: b"k" };
-            batch.push(&Envelope { id: RequestId(2), level: of_request, request }, &mut frame);
+            batch
+                .push(&Envelope { id: RequestId(2), level: of_request, request, durable: false }, &mut frame);
             batch.finish(&mut frame);
             forbidden_of_frame(&user, &frame, &limits, Level::Quorum, &mut Budget::unlimited())
         };
@@ -538,7 +539,7 @@ mod tests {
             for request in
                 [Request::Put { key, value, condition, expiry }, Request::Remove { key, condition }]
             {
-                let envelope = Envelope { id: RequestId(1), level: None, request };
+                let envelope = Envelope { id: RequestId(1), level: None, request, durable: false };
                 let forbidden = of_request(&writer, &envelope, Level::Quorum, &mut Budget::unlimited());
                 assert_eq!(forbidden.is_none(), may, "{request:?}");
             }

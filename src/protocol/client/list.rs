@@ -3,13 +3,13 @@
 //! Invariant: `finish` writes the frame's length and other fields that are known only at the end. Between `begin` and
 //! `finish`, the buffer may only be appended to. Iterating over a list does not allocate.
 
+use super::request::level_byte;
 use super::request::{decode_request_in, encode_request, refused};
 use super::response::{begin_batch, begin_page, decode_response_in};
 use super::{Place, opcode};
 use crate::message::{Envelope, Keys, Outcome, Outcomes, RequestBatch, RequestId};
 use crate::protocol::codec::{Malformed, Reader, put_counted};
 use crate::protocol::frame::{LENGTH_BYTES, begin_frame, finish_frame, holds_frames, patch_u32, split_inner};
-use crate::protocol::preamble::level_number;
 use crate::protocol::{Fault, Field, FrameLimits, ProtocolError};
 use crate::types::Level;
 
@@ -109,10 +109,10 @@ pub struct RequestBatchWriter {
 
 impl RequestBatchWriter {
     /// Begins a batch; `level` applies to its requests without a level of their own.
-    pub fn begin(id: RequestId, level: Option<Level>, out: &mut Vec<u8>) -> Self {
+    pub fn begin(id: RequestId, level: Option<Level>, durable: bool, out: &mut Vec<u8>) -> Self {
         let start = begin_frame(out);
         out.extend_from_slice(&id.0.to_le_bytes());
-        out.extend_from_slice(&[opcode::BATCH, level_number(level)]);
+        out.extend_from_slice(&[opcode::BATCH, level_byte(level, durable)]);
         // Placeholder for flags, key length and count, which `finish` fills in.
         out.extend_from_slice(&[0; 2 + 4 + 4]);
         Self { start, count: 0 }

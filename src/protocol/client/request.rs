@@ -17,6 +17,9 @@ const HEADER_BYTES: usize = 12;
 /// Maximum length of an opcode's operands: the two ends of a range.
 const OPERAND_BYTES_MAX: usize = 16;
 
+/// Added to the level of a durable request.
+const DURABLE: u8 = 128;
+
 /// Length of a time or duration.
 const EXPIRY_BYTES: usize = 8;
 
@@ -62,7 +65,7 @@ pub(super) fn decode_request_in<'a>(
 ) -> Result<Envelope<'a>, ProtocolError> {
     let id = frame.id();
     match decode(place, frame.body(), limits) {
-        Ok((level, request)) => Ok(Envelope { id, level, request }),
+        Ok((level, durable, request)) => Ok(Envelope { id, level, request, durable }),
         Err(malformed) => Err(refused(malformed, id)),
     }
 }
@@ -77,11 +80,14 @@ fn decode<'a>(
     place: Place,
     body: &'a [u8],
     limits: &FrameLimits,
-) -> Result<(Option<Level>, Request<'a>), Malformed> {
+) -> Result<(Option<Level>, bool, Request<'a>), Malformed> {
     let (header, rest) =
         body.split_first_chunk::<HEADER_BYTES>().ok_or(Malformed::new(Field::Header, Fault::Truncated))?;
     let [_, _, _, _, opcode, level, f0, f1, k0, k1, k2, k3] = *header;
-    let level = level_from_number(level).ok_or(Malformed::new(Field::Level, Fault::Undefined))?;
+    let (level, durable) = match level_from_number(level) {
+        Some(level) => (level, false),
+        None => (durable_level(place, level)?, true),
+    };
     let fields = Fields {
         reader: Reader::new(rest),
         flags: u16::from_le_bytes([f0, f1]),
@@ -93,7 +99,20 @@ fn decode<'a>(
         opcode::PUT => decode_put(fields)?,
         _ => decode_other(place, opcode, fields)?,
     };
-    Ok((level, request))
+    Ok((level, durable, request))
+}
+
+/// Decodes the level of a durable request. In a batch, only the batch itself may be one.
+#[cold]
+fn durable_level(place: Place, byte: u8) -> Result<Option<Level>, Malformed> {
+    let level =
+        byte.checked_sub(DURABLE).filter(|_| matches!(place, Place::Single)).and_then(level_from_number);
+    level.ok_or(Malformed::new(Field::Level, Fault::Undefined))
+}
+
+/// The byte of a request's header that has its level.
+pub(super) fn level_byte(level: Option<Level>, durable: bool) -> u8 {
+    level_number(level) + if durable { DURABLE } else { 0 }
 }
 
 #[inline]
@@ -319,7 +338,7 @@ pub fn encode_request(envelope: &Envelope<'_>, out: &mut Vec<u8>) {
     let parts = Parts::of(envelope.request);
     let start = begin_frame(out);
     out.extend_from_slice(&envelope.id.0.to_le_bytes());
-    out.extend_from_slice(&[parts.opcode, level_number(envelope.level)]);
+    out.extend_from_slice(&[parts.opcode, level_byte(envelope.level, envelope.durable)]);
     out.extend_from_slice(&parts.flags().to_le_bytes());
     out.extend_from_slice(&wire_length(parts.key.len()).to_le_bytes());
     out.extend_from_slice(&parts.operands[..parts.operand_bytes]);

@@ -251,7 +251,11 @@ impl Control {
                 ToControl::Whole(whole) => {
                     self.reports.whole =
                         Some(Whole { latest: whole.latest.max(self.clock_bound.fence), ..whole });
-                    self.reports.whole_group = self.core.shared.store.journal().last();
+                    // After the report, the sources may drop what they have sent.
+                    let Shared { store, saving, .. } = &*self.core.shared;
+                    store.journal().note_all_relied_on();
+                    self.reports.whole_group = store.journal().last();
+                    saving.wake();
                 }
                 // Each turn checks both, and is counted.
                 ToControl::RaiseClockBound | ToControl::Stop | ToControl::Wake => {}

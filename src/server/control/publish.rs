@@ -87,7 +87,7 @@ impl Publisher {
             ring,
             next_ring,
             receiving: topology.receiving(own),
-            streams_differences: topology.protocol >= ProtocolVersions::V13,
+            is_upgraded: topology.protocol >= ProtocolVersions::V13,
             paused: topology.paused,
             incarnation: node.map(|node| node.incarnation),
             role: match node.map(|node| node.state) {

@@ -162,6 +162,14 @@ impl Engine {
         }
     }
 
+    /// Checks that this node can serve durable requests.
+    ///
+    /// # Errors
+    /// It saves nothing.
+    pub(crate) fn check_durable(&self) -> Result<(), CommandError> {
+        if self.shared.store.journal().is_whole() { Ok(()) } else { Err(CommandError::NotDurable) }
+    }
+
     /// Logs in the client whose request is running; returns what to reply.
     ///
     /// # Errors

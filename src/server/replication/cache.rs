@@ -39,7 +39,9 @@ impl Postponed {
     /// Takes the operation.
     pub(super) fn operation(&mut self) -> (&[u8], KeyOperation<'_>) {
         let operation = match &mut self.write {
-            OwnedWrite::Put { value, expires_at } => KeyOperation::Write(Action::Put { value, expires_at: *expires_at }),
+            OwnedWrite::Put { value, expires_at } => {
+                KeyOperation::Write(Action::Put { value, expires_at: *expires_at })
+            }
             OwnedWrite::Change(change) => {
                 KeyOperation::Change { change: std::mem::take(change), reads: false, is_combinable: false }
             }
@@ -128,12 +130,20 @@ impl Cache {
 
     /// Notes the state of the store, and the evictions that have ended. This worker has `under_way` operations.
     #[inline]
-    pub(super) fn observe(&mut self, store: &Store, serves: bool, writers: usize, under_way: usize, outbox: &mut Outbox) {
+    pub(super) fn observe(
+        &mut self,
+        store: &Store,
+        serves: bool,
+        writers: usize,
+        under_way: usize,
+        outbox: &mut Outbox,
+    ) {
         let evicts = serves && store.evictor().policy() != Eviction::Never;
         if !evicts && !self.is_on() && self.evictions == 0 {
             return;
         }
-        let is_eviction = |(operation, _): &mut (OwnOperation, _)| matches!(operation, OwnOperation::Eviction { .. });
+        let is_eviction =
+            |(operation, _): &mut (OwnOperation, _)| matches!(operation, OwnOperation::Eviction { .. });
         for (operation, removed) in outbox.ended.extract_if(.., is_eviction) {
             let OwnOperation::Eviction { bytes } = operation else { continue };
             (self.evictions, self.evicted_bytes) = (self.evictions - 1, self.evicted_bytes - bytes);
@@ -157,7 +167,9 @@ impl Cache {
     #[inline]
     pub(super) fn next(&mut self, now: Timestamp, store: &Store, count: usize) -> Option<Postponed> {
         let pressure = self.pressure.filter(|pressure| pressure.excess_bytes > self.evicted_bytes);
-        if let Some(pressure) = pressure.filter(|_| self.evictions < EVICTIONS_MAX && count < EVICTIONS_PER_TURN_MAX) {
+        if let Some(pressure) =
+            pressure.filter(|_| self.evictions < EVICTIONS_MAX && count < EVICTIONS_PER_TURN_MAX)
+        {
             match store.victim(pressure.needs_expiring) {
                 Some(victim) => return Some(self.evict(now, victim)),
                 None => (self.pressure, self.paused_until) = (None, now.after(PAUSE)),
@@ -171,6 +183,13 @@ impl Cache {
         (self.evictions, self.evicted_bytes) = (self.evictions + 1, self.evicted_bytes + bytes);
         let change = encode(&Update::Remove { condition: Condition::VersionIs(version) }, false);
         let waiting = Waiting::Own { operation: OwnOperation::Eviction { bytes }, begun: now };
-        Postponed { waiting, key, hash, level: Level::Linearizable, write: OwnedWrite::Change(change), until: now }
+        Postponed {
+            waiting,
+            key,
+            hash,
+            level: Level::Linearizable,
+            write: OwnedWrite::Change(change),
+            until: now,
+        }
     }
 }

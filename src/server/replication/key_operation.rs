@@ -82,6 +82,7 @@ pub(super) struct Part<'a> {
     pub(super) number: u32,
     pub(super) operation: u16,
     pub(super) level: Level,
+    pub(super) durable: bool,
     pub(super) dialect: Dialect,
     pub(super) key: &'a [u8],
     /// The key's hash, if known.

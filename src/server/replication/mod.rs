@@ -194,7 +194,7 @@ impl Replication {
         operations.view.set_streamed(cluster_view.streamed.iter().copied());
         operations.local_is_behind |= role == ReplicaRole::Flushing;
         operations.view.flushed = cluster_view.flushed;
-        operations.view.streams_differences = cluster_view.streams_differences;
+        operations.view.is_upgraded = cluster_view.is_upgraded;
         operations.view.next_ring = cluster_view.next_ring.clone();
         operations.adopt_view();
         self.cluster.note_serving(self.index as usize, cluster_view.ring.replicas() > 0);

@@ -105,10 +105,19 @@ impl KeyParts {
         let (number, hash) = std::mem::replace(&mut self.next, self.behind.take())?;
         let place = self.each.place(number);
         let key = arguments.get(place)?;
-        let Given { operation, level, dialect, .. } = self.given;
+        let Given { operation, level, durable, dialect, .. } = self.given;
         let command = self.each.of_key(key, || arguments.get(place + 1).expect("a value follows each key"));
         let (key, key_operation) = KeyOperation::of(&command, level, dialect)?;
-        Some(Part { number: number as u32, operation, level, dialect, key, hash: Some(hash), key_operation })
+        Some(Part {
+            number: number as u32,
+            operation,
+            level,
+            durable,
+            dialect,
+            key,
+            hash: Some(hash),
+            key_operation,
+        })
     }
 
     /// Number of keys that were not started.
@@ -126,6 +135,7 @@ pub(super) struct BatchParts {
     pub(super) at: usize,
     pub(super) all: u32,
     pub(super) level: Level,
+    pub(super) durable: bool,
     pub(super) limits: FrameLimits,
     /// When the batch was received: relative expiry times count from it.
     pub(super) received: WallTime,
@@ -148,7 +158,16 @@ impl BatchParts {
             let (operation, dialect) = (operation_of(&envelope.request), Dialect::Native(envelope.id));
             let (key, key_operation) =
                 KeyOperation::of(&Command::of(&envelope.request, self.received)?, level, dialect)?;
-            return Some(Part { number, operation, level, dialect, key, hash: None, key_operation });
+            return Some(Part {
+                number,
+                operation,
+                level,
+                durable: self.durable,
+                dialect,
+                key,
+                hash: None,
+                key_operation,
+            });
         }
     }
 

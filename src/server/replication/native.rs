@@ -30,15 +30,20 @@ pub(super) fn begin(
 ) -> Dispatch {
     let Ok(Split::Frame(frame)) = split_frame(input, limits) else { return Dispatch::Local };
     let Ok(envelope) = &decode_request(frame, limits) else { return dispatcher.begin_other() };
+    let (operation, dialect, durable) =
+        (operation_of(&envelope.request), Dialect::Native(envelope.id), envelope.durable);
+    let level = envelope.level.unwrap_or(dispatcher.client.session.level);
+    let given = Given { operation, dialect, hash, level, durable, explicit: true };
+    if let Err(error) = dispatcher.check_durable(durable) {
+        return dispatcher.refuse(given, &error);
+    }
     if let Request::Batch(batch) = envelope.request {
         return begin_batch(dispatcher, envelope, batch, limits);
     }
     let Some(command) = Command::of(&envelope.request, dispatcher.engine.clock.wall()) else {
         return dispatcher.begin_other();
     };
-    let (operation, dialect) = (operation_of(&envelope.request), Dialect::Native(envelope.id));
-    let level = envelope.level.unwrap_or(dispatcher.client.session.level);
-    dispatcher.begin_request(command, Given { operation, dialect, hash, level, explicit: true })
+    dispatcher.begin_request(command, given)
 }
 
 /// Starts a batch.
@@ -68,6 +73,7 @@ fn begin_batch(
         at: 0,
         all: batch.count(),
         level: envelope.level.unwrap_or(client.session.level),
+        durable: envelope.durable,
         limits: *limits,
         received: engine.clock.wall(),
     };

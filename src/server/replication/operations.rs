@@ -26,12 +26,12 @@ use crate::server::replication::combining::{CombinedChange, CombinedChanges};
 use crate::server::replication::inbound_links::InboundLinks;
 use crate::server::replication::key_operation::{KeyOperation, Part};
 use crate::server::replication::multi_key::{BatchParts, KeyParts, Parts};
-use crate::server::replication::outbox::{Outbox};
-use crate::server::replication::waiting::{Destination, ProposalRequester, Waiting};
+use crate::server::replication::outbox::Outbox;
 use crate::server::replication::pending_replies::PendingReplies;
 use crate::server::replication::reply_to::ReplyTo;
 use crate::server::replication::serve::next_message;
 use crate::server::replication::unsaved::OwnAnswers;
+use crate::server::replication::waiting::{Destination, ProposalRequester, Waiting};
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
@@ -185,7 +185,10 @@ impl Operations {
         self.cache.observe(store, serves, writers, under_way, &mut self.outbox);
         for count in 0.. {
             let Some(mut next) = self.cache.next(self.turn_at, store, count) else { break };
-            next.shared().filter(|value| is_long(value)).into_iter().for_each(|value| self.outbox.announce_shareable(value));
+            next.shared()
+                .filter(|value| is_long(value))
+                .into_iter()
+                .for_each(|value| self.outbox.announce_shareable(value));
             let (waiting, hash, level) = (next.waiting.begun_at(self.turn_at), next.hash, next.level);
             let (key, key_operation) = next.operation();
             self.begin(Some(store), waiting, key, hash, level, &key_operation);
@@ -202,7 +205,9 @@ impl Operations {
         level: Level,
         key_operation: &KeyOperation<'_>,
     ) {
-        if !self.cache.is_on() || !self.cache.postpones(waiting, (key, hash), level, key_operation, &mut self.outbox) {
+        if !self.cache.is_on()
+            || !self.cache.postpones(waiting, (key, hash), level, key_operation, &mut self.outbox)
+        {
             self.begin(Some(store), waiting, key, hash, level, key_operation);
         }
     }
@@ -217,6 +222,7 @@ impl Operations {
         level: Level,
         key_operation: &KeyOperation<'_>,
     ) {
+        let durable = matches!(waiting, Waiting::Client(ReplyTo { durable: true, .. }));
         let action = match key_operation {
             KeyOperation::Read(_) => Action::Get,
             KeyOperation::Write(action) => *action,
@@ -224,7 +230,8 @@ impl Operations {
                 let operation = OperationId::Operation { slot: 0, round: 0 };
                 let remaining_ms = self.coordinator.timeout_ms();
                 let (epoch, proposed) = (self.view.epoch, Proposed::Change(change));
-                let proposal = Proposal { operation, epoch, remaining_ms, key, holds: None, proposed };
+                let proposal =
+                    Proposal { operation, epoch, remaining_ms, key, holds: None, proposed, durable };
                 return self.propose_here(waiting, hash, &proposal);
             }
             KeyOperation::Change { change, .. } => {
@@ -238,7 +245,7 @@ impl Operations {
             Waiting::Requester(_) | Waiting::Comparison => self.turn_at,
         };
         let client = self.outbox.expect(waiting);
-        let ask = Ask { client, key, hash, level, action };
+        let ask = Ask { client, key, hash, level, action, durable };
         self.coordinator.begin(begun, &ask, &mut self.outbox);
     }
 
@@ -260,6 +267,7 @@ impl Operations {
             part: part.number,
             operation: part.operation,
             level: Some(part.key_operation.level(part.level)),
+            durable: part.durable,
             received: owner.received,
             begun: owner.begun,
             local_ns: 0,
@@ -268,7 +276,7 @@ impl Operations {
         };
         let hash = part.hash.unwrap_or_else(|| shared.store.hash(part.key));
         match part.key_operation {
-            KeyOperation::Change { change, is_combinable: true, .. } => {
+            KeyOperation::Change { change, is_combinable: true, .. } if !part.durable => {
                 self.combined.add(reply_to, part.key, hash, change);
             }
             key_operation => {

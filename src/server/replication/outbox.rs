@@ -167,7 +167,9 @@ impl Outbox {
                 self.answers.push((requester.destination, answer_to(&requester, *result)));
             }
             Waiting::Own { operation, .. } => match *result {
-                ReplicaResult::Proposal(ProposalOutcome::Done(reply)) => self.ended.push((operation, Some(has_removed(reply)))),
+                ReplicaResult::Proposal(ProposalOutcome::Done(reply)) => {
+                    self.ended.push((operation, Some(has_removed(reply))));
+                }
                 _ => self.ended.push((operation, None)),
             },
             Waiting::Comparison => {}
@@ -488,6 +490,7 @@ mod tests {
                 remaining_ms: 1000,
                 key: b"k",
                 task,
+                durable: false,
             };
             outbox.emit(Effect::Send { to, request, may_wait: true });
             sent += 1;

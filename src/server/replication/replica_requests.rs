@@ -22,6 +22,7 @@ struct Kept {
     epoch: Epoch,
     remaining_ms: u16,
     task: ReplicaTask<'static>,
+    durable: bool,
     key: Range<usize>,
     /// End of the value, which follows the key.
     end: usize,
@@ -38,22 +39,22 @@ impl ReplicaRequests {
 
     #[inline]
     pub(super) fn push(&mut self, request: &ReplicaRequest<'_>) {
-        let ReplicaRequest { operation, epoch, remaining_ms, key, task } = *request;
+        let ReplicaRequest { operation, epoch, remaining_ms, key, task, durable } = *request;
         let start = self.bytes.len();
         self.bytes.extend_from_slice(key);
         let key = start..self.bytes.len();
         self.bytes.extend_from_slice(task.value());
         let (task, end) = (task.with_value(&[]), self.bytes.len());
-        self.list.push(Kept { operation, epoch, remaining_ms, task, key, end });
+        self.list.push(Kept { operation, epoch, remaining_ms, task, durable, key, end });
     }
 
     /// The request at this index.
     #[inline]
     pub(super) fn get(&self, place: usize) -> Option<ReplicaRequest<'_>> {
-        let Kept { operation, epoch, remaining_ms, task, key, end } = self.list.get(place)?;
+        let Kept { operation, epoch, remaining_ms, task, durable, key, end } = self.list.get(place)?;
         let task = task.with_value(&self.bytes[key.end..*end]);
-        let (operation, epoch, remaining_ms) = (*operation, *epoch, *remaining_ms);
-        Some(ReplicaRequest { operation, epoch, remaining_ms, key: &self.bytes[key.clone()], task })
+        let (operation, epoch, remaining_ms, durable) = (*operation, *epoch, *remaining_ms, *durable);
+        Some(ReplicaRequest { operation, epoch, remaining_ms, key: &self.bytes[key.clone()], task, durable })
     }
 
     /// Inserts the requests of `earlier` from index `served` on at the front, and reuses its buffers.
@@ -93,7 +94,7 @@ mod tests {
         };
         let request = |slot: u32, key, task| {
             let operation = OperationId::Operation { slot, round: 1 };
-            ReplicaRequest { operation, epoch: Epoch(3), remaining_ms: 7, key, task }
+            ReplicaRequest { operation, epoch: Epoch(3), remaining_ms: 7, key, task, durable: false }
         };
         let asked = [
             request(0, &b"a"[..], write(b"one")),

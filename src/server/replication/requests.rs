@@ -8,6 +8,7 @@ use crate::command::level::Leveled;
 use crate::command::policy::Policy;
 use crate::command::spec::{CommandId, Spec, Subject, entry};
 use crate::command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
+use crate::message::topology::{Denial, ProtocolVersions};
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::backend::{Backend, carry_out};
 use crate::server::execute::context::fail;
@@ -18,10 +19,10 @@ use crate::server::net::output::Output;
 use crate::server::replication::key_operation::{KeyOperation, Part};
 use crate::server::replication::multi_key::{KeyParts, Parts, Rest};
 use crate::server::replication::operations::{Operations, Owner};
-use crate::server::replication::waiting::{Waiting};
 use crate::server::replication::pending_replies::{Combine, PendingReplies, Until};
 use crate::server::replication::reply_to::ReplyTo;
 use crate::server::replication::scans::ClusterScans;
+use crate::server::replication::waiting::Waiting;
 use crate::server::session::Session;
 use crate::types::{KeyHash, Level, Timestamp};
 
@@ -59,6 +60,8 @@ pub(super) struct Given {
     /// The hash of the first key.
     pub(super) hash: KeyHash,
     pub(super) level: Level,
+    /// Whether replicas sync before they answer.
+    pub(super) durable: bool,
     /// Whether the level was set for this request.
     pub(super) explicit: bool,
 }
@@ -81,7 +84,7 @@ impl Dispatcher<'_, '_> {
             return self.begin_command(
                 spec,
                 arguments,
-                Given { operation, dialect, hash, level, explicit: false },
+                Given { operation, dialect, hash, level, durable: false, explicit: false },
             );
         };
         // The error is returned when the command runs.
@@ -90,9 +93,23 @@ impl Dispatcher<'_, '_> {
         }
         let Ok(leveled) = Leveled::of(arguments) else { return self.begin_other() };
         let hash = leveled.key().map_or(KeyHash(0), |key| self.engine.shared.store.hash(key));
-        let Leveled { level, id, spec, ref arguments } = leveled;
+        let Leveled { level, durable, id, spec, ref arguments } = leveled;
         let operation = u16::from(id.0);
-        self.begin_command(spec, arguments, Given { operation, dialect, hash, level, explicit: true })
+        let given = Given { operation, dialect, hash, level, durable, explicit: true };
+        match self.check_durable(durable) {
+            Ok(()) => self.begin_command(spec, arguments, given),
+            Err(error) => self.refuse(given, &error),
+        }
+    }
+
+    /// Checks that a request can be carried out if it is `durable`.
+    #[inline]
+    pub(super) fn check_durable(&self, durable: bool) -> Result<(), CommandError> {
+        match durable {
+            false => Ok(()),
+            true if self.operations.view.is_upgraded => self.engine.check_durable(),
+            true => Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V13))),
+        }
     }
 
     fn begin_command(&mut self, spec: &Spec, arguments: &Arguments<'_>, given: Given) -> Dispatch {
@@ -115,7 +132,7 @@ impl Dispatcher<'_, '_> {
     }
 
     /// Replies with an error, after all earlier requests are answered.
-    fn refuse(&mut self, given: Given, error: &CommandError) -> Dispatch {
+    pub(super) fn refuse(&mut self, given: Given, error: &CommandError) -> Dispatch {
         if self.waits_for_all() {
             return Dispatch::Deferred;
         }
@@ -145,13 +162,16 @@ impl Dispatcher<'_, '_> {
     fn begin_key(&mut self, given: Given, key: &[u8], key_operation: KeyOperation<'_>) -> Dispatch {
         let owner = self.owner();
         let Self { engine, operations, client, .. } = self;
-        let Given { operation, dialect, hash, level, .. } = given;
+        let Given { operation, dialect, hash, level, durable, .. } = given;
         let pending_replies = client.pending_replies.get_or_insert_default();
-        if pending_replies.concerns(hash) && !operations.combines(&owner, key, hash, &key_operation) {
+        if pending_replies.concerns(hash)
+            && (durable || !operations.combines(&owner, key, hash, &key_operation))
+        {
             pending_replies.wait_until(Until::Free(hash));
             return Dispatch::Deferred;
         }
-        let part = Part { number: 0, operation, level, dialect, key, hash: Some(hash), key_operation };
+        let part =
+            Part { number: 0, operation, level, durable, dialect, key, hash: Some(hash), key_operation };
         let too_many = operations.share(pending_replies) == 0 || operations.is_full(pending_replies);
         let request_bytes = pending_replies.request_bytes() + part.bytes();
         if too_many || (!pending_replies.is_empty() && request_bytes > engine.limits.request_bytes_max) {
@@ -257,6 +277,7 @@ impl Dispatcher<'_, '_> {
             part: 0,
             operation: given.operation,
             level: None,
+            durable: false,
             received,
             begun,
             local_ns: 0,
@@ -285,7 +306,9 @@ impl Backend for Replicas<'_, '_, '_> {
         let Self { dispatcher, given } = self;
         let policy = Policy::of(&command, given.level, given.explicit);
         Ok(match (command, policy) {
-            (Command::Read { key, read }, Policy::Read(Level::One)) if dispatcher.reads_alone(given.hash) => {
+            (Command::Read { key, read }, Policy::Read(Level::One))
+                if !given.durable && dispatcher.reads_alone(given.hash) =>
+            {
                 dispatcher.read_here(*given, key, read);
                 Dispatch::Started
             }

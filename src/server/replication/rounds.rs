@@ -18,8 +18,8 @@ use crate::protocol::peer::PeerMessage;
 use crate::server::machine::clock::Clock;
 use crate::server::replication::key_operation::KeyOperation;
 use crate::server::replication::operations::Operations;
-use crate::server::replication::waiting::{OwnOperation, Waiting};
 use crate::server::replication::serve::next_message;
+use crate::server::replication::waiting::{OwnOperation, Waiting};
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::description::describe_rounds;
@@ -140,7 +140,8 @@ impl Rounds {
             }
         }
         let is_crowded = store.dead_bytes_max().is_some_and(|bytes_max| store.dead_bytes() > bytes_max / 4);
-        let interval = if is_crowded { CROWDED_INTERVAL } else { context.shared.settings.anti_entropy_interval() };
+        let interval =
+            if is_crowded { CROWDED_INTERVAL } else { context.shared.settings.anti_entropy_interval() };
         // The interval may have become shorter.
         machine.begin_by(operations.turn_at.after(interval));
         if machine.is_idle(operations.turn_at, &operations.view) {
@@ -177,7 +178,8 @@ impl Rounds {
                     encode_range_request(&request, staged.urgent());
                 }
                 RoundOrder::Repair(number, key) => {
-                    let waiting = Waiting::Own { operation: OwnOperation::Repair { round: number }, begun: now };
+                    let waiting =
+                        Waiting::Own { operation: OwnOperation::Repair { round: number }, begun: now };
                     let repair = KeyOperation::Write(Action::Repair);
                     operations.begin(None, waiting, &key, store.hash(&key), Level::All, &repair);
                 }

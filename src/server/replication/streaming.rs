@@ -217,7 +217,7 @@ impl Recoveries {
         let Operations { outbox, view, .. } = operations;
         recovering.machine.resume(now, view, |node, fetch| {
             let held = || store.held_spans(fetch.from, |token| view.sends(node, view.own, token));
-            let held = view.streams_differences.then(held).unwrap_or_default();
+            let held = view.is_upgraded.then(held).unwrap_or_default();
             cluster.events.add(ClusterEvent::ByteMoved, size_of_val(held.as_slice()));
             encode_fetch(&fetch, held, outbox.staged[usize::from(node.0)].urgent());
         });

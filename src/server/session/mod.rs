@@ -91,6 +91,8 @@ pub(crate) struct Session {
     pub(crate) closing: bool,
     /// The connection waits for a query; later requests wait too.
     pub(crate) waiting: bool,
+    /// A request that runs on this worker is durable, and the disk was not asked to sync all its changes yet.
+    pub(crate) awaits_sync: bool,
     /// The client wants no reply to the query that it waits for.
     pub(crate) drops_answer: bool,
 }
@@ -120,6 +122,7 @@ impl Session {
             plain: trusted && !replicated,
             closing: false,
             waiting: false,
+            awaits_sync: false,
             drops_answer: false,
         }
     }

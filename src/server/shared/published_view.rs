@@ -23,7 +23,7 @@ pub(crate) struct PublishedView {
     /// The rebalance for which this node lacks data.
     pub(crate) receiving: Option<Epoch>,
     /// Whether pages leave out what their receiver holds.
-    pub(crate) streams_differences: bool,
+    pub(crate) is_upgraded: bool,
     /// Whether rebalances are paused.
     pub(crate) paused: bool,
     /// This process's incarnation, when the log has it.

@@ -88,11 +88,15 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
 /// Runs the command after AT; a standalone node meets every level.
 fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let leveled = Leveled::of(arguments).inspect_err(|_| note_transaction(context.session, arguments))?;
-    let Leveled { id, spec, ref arguments, .. } = leveled;
+    let Leveled { id, spec, durable, ref arguments, .. } = leveled;
     context.engine.recorder.recount(u16::from(AT.0), u16::from(id.0));
     context.id = id;
     if !spec.fits(arguments.len()) {
         return Err(CommandError::Arity);
+    }
+    if durable {
+        context.engine.check_durable()?;
+        context.session.awaits_sync = true;
     }
     if let Some(key) = leveled.key() {
         context.hash = context.engine.shared.store.hash(key);

@@ -26,7 +26,17 @@ impl Connections {
     /// Has the replies of a connection wait for what this thread has changed or seen since the last call.
     #[inline]
     pub(super) fn hold(&mut self, engine: &Engine, slot: usize) {
-        if let Some(group) = engine.shared.store.journal().take_awaited() {
+        let journal = engine.shared.store.journal();
+        if !journal.is_on() {
+            return;
+        }
+        let session = &mut self.slab[slot].session;
+        if session.awaits_sync {
+            journal.note_all_relied_on();
+            // A long command makes further changes.
+            session.awaits_sync = session.waiting;
+        }
+        if let Some(group) = journal.take_awaited() {
             self.hold_until(slot, group);
         }
     }

@@ -64,7 +64,7 @@ impl Dialect for Native {
         let Some(password) = password else { return 1 };
         self.gives_password = true;
         let request = message::Request::Authenticate { user: b"", password };
-        encode_request(&Envelope { id: PASSWORD_ID, level: None, request }, output);
+        encode_request(&Envelope { id: PASSWORD_ID, level: None, request, durable: false }, output);
         2
     }
 
@@ -78,7 +78,7 @@ impl Dialect for Native {
         };
         let id = RequestId(self.next_id);
         self.next_id = self.next_id.wrapping_add(1);
-        encode_request(&Envelope { id, level: None, request }, output);
+        encode_request(&Envelope { id, level: None, request, durable: false }, output);
     }
 
     fn reply(&mut self, bytes: &[u8]) -> Result<Option<Reply>, Malformed> {
@@ -159,7 +159,7 @@ mod tests {
             (3, message::Request::Increment { key, delta: 1 }),
         ] {
             let frame = native.frame(rest).unwrap().unwrap();
-            let expected = Envelope { id: RequestId(id), level: None, request };
+            let expected = Envelope { id: RequestId(id), level: None, request, durable: false };
             assert_eq!(decode_request(frame, &native.limits), Ok(expected));
             rest = &rest[frame.bytes_total()..];
         }

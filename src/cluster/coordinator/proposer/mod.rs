@@ -39,6 +39,7 @@ pub(super) struct Wanted<'a> {
     pub(super) proposed: Proposed<'a>,
     pub(super) traces: Traces,
     pub(super) deadline: Timestamp,
+    pub(super) durable: bool,
 }
 
 /// Effects that a plain write may have had before it was proposed.
@@ -58,6 +59,7 @@ struct Change {
     holds: Option<Version>,
     proposed: Owned,
     traces: Traces,
+    durable: bool,
     deadline: Timestamp,
     /// The deadline is never extended beyond this time.
     latest: Timestamp,
@@ -184,6 +186,7 @@ impl Proposers {
             holds: wanted.holds,
             proposed: Owned::of(wanted.proposed),
             traces: wanted.traces,
+            durable: wanted.durable,
             deadline: wanted.deadline,
             latest: wanted.deadline.after(EXTENSION_MAX),
         };

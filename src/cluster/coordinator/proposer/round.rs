@@ -107,6 +107,8 @@ pub(super) struct Proposer {
     queue: VecDeque<Change>,
     /// Bytes of the queue.
     queue_bytes: usize,
+    /// Number of durable changes in it. While there is one, all requests are durable: a round may decide it with others.
+    durable: usize,
     /// Number of the present busy period, unique in this slot; and the period after which the proposer was put on the
     /// idle list.
     busy: u32,
@@ -143,6 +145,7 @@ impl Proposer {
             quorum: replicas.quorum::<O>(Level::Linearizable),
             queue: VecDeque::new(),
             queue_bytes: 0,
+            durable: 0,
             busy: 0,
             listed: 0,
             highest: Stamp::default(),
@@ -224,6 +227,7 @@ impl Proposer {
     fn take(&mut self, place: usize) -> Option<Change> {
         let change = self.queue.remove(place)?;
         self.queue_bytes -= change.proposed.bytes();
+        self.durable -= usize::from(change.durable);
         Some(change)
     }
 
@@ -240,6 +244,7 @@ impl Proposer {
             }
         }
         self.queue_bytes += change.proposed.bytes();
+        self.durable += usize::from(change.durable);
         self.queue.push_back(change);
         self.resume(env);
     }
@@ -292,8 +297,10 @@ impl Proposer {
         self.round.parked.remove(place);
         self.round.pending.insert(place);
         let operation = OperationId::Proposal { slot: env.slot, round: self.round.number };
-        let Env { remaining_ms, .. } = *env;
-        let request = ReplicaRequest { operation, epoch: self.epoch, remaining_ms, key: &self.key, task };
+        let (remaining_ms, durable) =
+            (env.remaining_ms, self.durable > 0 && O::seeded_bug() != SeededBug::AcceptedBeforeSynced);
+        let request =
+            ReplicaRequest { operation, epoch: self.epoch, remaining_ms, key: &self.key, task, durable };
         let to = self.replicas.node(place);
         // Messages of an idle proposer are not urgent: they only help the next change.
         let may_wait = (self.is_idle() || self.acceptances.spare.contains(place)) && to != env.view.own;

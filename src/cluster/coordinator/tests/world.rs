@@ -256,7 +256,7 @@ impl World {
         };
         self.waiting.insert(client, Finished { key, wrote, begun: self.step, ended: 0, done: None });
         let (now, client) = (self.now(), ClientTag(client));
-        let ask = Ask { client, key: &[key], hash: KeyHash(u64::from(key)), level, action };
+        let ask = Ask { client, key: &[key], hash: KeyHash(u64::from(key)), level, action, durable: false };
         self.with(node, |coordinator, out| {
             coordinator.begin(now, &ask, &mut |effect: Effect<'_>| out(effect));
         });
@@ -277,8 +277,14 @@ impl World {
                     OwnedTask::Write(kept) => ReplicaTask::Write(lend(kept, &mut bytes)),
                     OwnedTask::Repair(kept) => ReplicaTask::Repair(lend(kept, &mut bytes)),
                 };
-                let request =
-                    ReplicaRequest { operation, epoch: Epoch(1), remaining_ms: 1000, key: &key, task };
+                let request = ReplicaRequest {
+                    operation,
+                    epoch: Epoch(1),
+                    remaining_ms: 1000,
+                    key: &key,
+                    task,
+                    durable: false,
+                };
                 let replica = Replica {
                     epoch: Epoch(1),
                     role: ReplicaRole::Active,

@@ -60,12 +60,35 @@ pub(crate) fn execute(
         Ok(Envelope { id, request: Request::Authenticate { user, password }, .. }) => {
             authenticate(engine, session, out, id, (user, password))
         }
+        Ok(Envelope { id, durable: true, request, .. })
+            if !begin_durable(engine, session, out, id, operation_of(&request)) =>
+        {
+            None
+        }
         Ok(envelope) => run(engine, out, limits, &envelope, hash, engine.clock.wall()),
         Err(error) => {
             refuse_frame(engine, out, &error);
             None
         }
     }
+}
+
+/// Has the response to a durable request wait for a sync; refuses the request and returns `false` if there is none.
+#[cold]
+fn begin_durable(
+    engine: &mut Engine,
+    session: &mut Session,
+    out: &mut Output,
+    id: RequestId,
+    operation: u16,
+) -> bool {
+    let checked = engine.check_durable();
+    session.awaits_sync = checked.is_ok();
+    if let Err(error) = checked {
+        engine.recorder.count(operation);
+        fail(engine, out, Dialect::Native(id), operation, &error);
+    }
+    session.awaits_sync
 }
 
 /// Authenticates a client, or delays the error.

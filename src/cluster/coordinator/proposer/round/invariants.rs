@@ -57,7 +57,16 @@ impl Proposer {
         let change = || {
             let (client, proposed, traces) = (ClientTag(0), Owned::Confirm, Traces::default());
             let (deadline, latest) = (Timestamp(1), Timestamp(1));
-            Change { client, requester: None, holds: None, proposed, traces, deadline, latest }
+            Change {
+                client,
+                requester: None,
+                holds: None,
+                proposed,
+                traces,
+                durable: false,
+                deadline,
+                latest,
+            }
         };
         self.queue = (0..changes).map(|_| change()).collect();
         self.phase = if works { Phase::Preparing } else { Phase::Idle };
