@@ -11,7 +11,7 @@ use crate::config::Eviction;
 use crate::config::cache::{
     DEAD_PERCENT_MAX, EVICTS_ABOVE_PERCENT, RESERVED_PERCENT_MAX, WAITS_ABOVE_PERCENT,
 };
-use crate::config::store::EVICTED_AT_ONCE_MAX;
+use crate::config::store::{EVICTED_AT_ONCE_MAX, SAMPLED_CELLS};
 use crate::store::Store;
 use crate::store::cell::Cell;
 use crate::store::memory::{Exchange, Memory, OutOfMemory};
@@ -68,15 +68,19 @@ impl Store {
     /// Chooses the oldest of a few keys; `None` if there is none, or none that expires if that is required.
     #[must_use]
     pub fn victim(&self, expiring: bool) -> Option<Victim> {
-        let victim = |cell: &Cell| Victim {
-            key: cell.key().into(),
-            hash: self.hash(cell.key()),
-            version: cell.version(),
-            bytes: cell.charged_bytes(),
-        };
+        let (mut oldest, mut seen) = (None::<Victim>, 0);
+        // A shard may have few cells, so that further ones are needed.
         self.evictor.sample(&self.table, expiring, |shard, from, fit| {
-            self.table.read_oldest(shard, from, fit, victim)
-        })
+            self.table.sample(shard, from, fit, SAMPLED_CELLS - seen, |cell| {
+                seen += 1;
+                if oldest.as_ref().is_none_or(|oldest| cell.version() < oldest.version) {
+                    let (key, version, bytes) = (cell.key(), cell.version(), cell.charged_bytes());
+                    oldest = Some(Victim { key: key.into(), hash: self.hash(key), version, bytes });
+                }
+            });
+            (seen == SAMPLED_CELLS).then_some(())
+        });
+        oldest
     }
 }
 
@@ -166,7 +170,7 @@ impl Evictor {
         &self,
         table: &Table,
         volatile: bool,
-        take: impl Fn(usize, usize, fn(&Cell) -> bool) -> Option<R>,
+        mut take: impl FnMut(usize, usize, fn(&Cell) -> bool) -> Option<R>,
     ) -> Option<R> {
         let fit: fn(&Cell) -> bool = match volatile {
             true => |cell| cell.dead_kind().is_none() && cell.expires(),

@@ -286,7 +286,7 @@ impl Table {
     /// with the change in the table's size; `None` if none fits, or the shard is locked, perhaps by the caller.
     pub(super) fn evict(&self, index: usize, from: usize, fit: fn(&Cell) -> bool) -> Option<(Cell, i64)> {
         let mut shard = self.lock(index).try_write()?;
-        let oldest = oldest(&shard, from, fit)?;
+        let oldest = sample(&shard, from, fit, SAMPLED_CELLS).min_by_key(|(_, cell)| cell.version())?.0;
         // SAFETY: the bucket was found under the exclusive lock, which is still held.
         let ((cell, _), _) = unsafe { shard.remove(oldest) };
         self.notes.note_removed(index, cell.version().stamp);
@@ -298,17 +298,16 @@ impl Table {
         Some((cell, self.shrink_if_sparse(index, &mut shard)))
     }
 
-    /// Passes the cell that [`evict`](Self::evict) would remove to `read`, under the shared lock.
-    pub(super) fn read_oldest<R>(
+    /// Passes the next `count` cells that `fit`, from a slot of a shard on, to `visit` under the shared lock.
+    pub(super) fn sample(
         &self,
         index: usize,
         from: usize,
         fit: fn(&Cell) -> bool,
-        read: impl FnOnce(&Cell) -> R,
-    ) -> Option<R> {
-        let shard = self.lock(index).read();
-        // SAFETY: the bucket was found under the lock, which is held while the cell is borrowed.
-        oldest(&shard, from, fit).map(|bucket| read(unsafe { &bucket.as_ref().0 }))
+        count: usize,
+        mut visit: impl FnMut(&Cell),
+    ) {
+        sample(&self.lock(index).read(), from, fit, count).for_each(|(_, cell)| visit(cell));
     }
 
     /// Detaches all cells without visiting them; the caller drops them after the locks are released.
@@ -384,16 +383,20 @@ impl Table {
     }
 }
 
-/// The slot of the cell with the lowest version among the next few that `fit`, from a slot on.
-fn oldest(shard: &Shard, from: usize, fit: fn(&Cell) -> bool) -> Option<Bucket<Element>> {
+/// The next `count` cells that `fit`, from a slot on, with their slots.
+fn sample(
+    shard: &Shard,
+    from: usize,
+    fit: fn(&Cell) -> bool,
+    count: usize,
+) -> impl Iterator<Item = (Bucket<Element>, &Cell)> {
     let buckets = shard.buckets();
-    let slots = (from..).take(SAMPLED_SLOTS_MAX.min(buckets)).map(|slot| slot & (buckets - 1));
-    // SAFETY: these slots exist, only full ones are read, and the shard is borrowed meanwhile.
-    unsafe {
-        let full = slots.filter(|slot| shard.is_bucket_full(*slot)).map(|slot| shard.bucket(slot));
-        let fitting = full.filter(|bucket| fit(&bucket.as_ref().0)).take(SAMPLED_CELLS);
-        fitting.min_by_key(|bucket| bucket.as_ref().0.version())
-    }
+    let slots = (from..).take(SAMPLED_SLOTS_MAX.min(buckets)).map(move |slot| slot & (buckets - 1));
+    // SAFETY: these slots exist, only full ones are read, and the shard is borrowed as long as their cells are.
+    let full = slots.filter_map(|slot| unsafe {
+        shard.is_bucket_full(slot).then(|| (shard.bucket(slot), &shard.bucket(slot).as_ref().0))
+    });
+    full.filter(move |(_, cell)| fit(cell)).take(count)
 }
 
 /// The result of sweeping one shard.

@@ -21,7 +21,7 @@ fn fill(client: &mut Client, name: &str, keys: usize, value_bytes: usize, option
     for first in (0..keys).step_by(100) {
         let part = first..keys.min(first + 100);
         part.clone().for_each(|key| {
-            client.send(&request(&[&["SET", &format!("{name}:{key}"), &value], options].concat()))
+            client.send(&request(&[&["SET", &format!("{name}:{key}"), &value], options].concat()));
         });
         errors.extend(part.map(|_| client.reply()).filter(|reply| *reply != Reply::ok()));
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a key is evicted by consensus, as if a client removed it on condition of its version. So all replicas
 //! agree on it, a newer value is never lost in its place, and no older one returns. A write waits for a bounded time,
-//! and only while evictions succeed.
+//! and only while there are keys to evict.
 
 use std::collections::VecDeque;
 
@@ -77,7 +77,10 @@ pub(super) struct Cache {
     /// Evictions in progress, and the bytes that they will free.
     evictions: usize,
     evicted_bytes: usize,
+    /// No eviction begins before this time, because one has failed.
     paused_until: Timestamp,
+    /// No write waits before this time, because no key was found that may be evicted.
+    exhausted_until: Timestamp,
 }
 
 impl Cache {
@@ -158,7 +161,7 @@ impl Cache {
             self.begun_bytes -= self.begun.pop_front().unwrap_or(0);
         }
         let wanted_bytes = self.postponed.front().map_or(0, Postponed::bytes);
-        self.pressure = (evicts && outbox.now >= self.paused_until).then(|| store.pressure(wanted_bytes));
+        self.pressure = (evicts && outbox.now >= self.exhausted_until).then(|| store.pressure(wanted_bytes));
         self.writers = writers;
     }
 
@@ -166,13 +169,15 @@ impl Cache {
     /// returned in this turn.
     #[inline]
     pub(super) fn next(&mut self, now: Timestamp, store: &Store, count: usize) -> Option<Postponed> {
-        let pressure = self.pressure.filter(|pressure| pressure.excess_bytes > self.evicted_bytes);
+        let pressure = self
+            .pressure
+            .filter(|pressure| pressure.excess_bytes > self.evicted_bytes && now >= self.paused_until);
         if let Some(pressure) =
             pressure.filter(|_| self.evictions < EVICTIONS_MAX && count < EVICTIONS_PER_TURN_MAX)
         {
             match store.victim(pressure.needs_expiring) {
                 Some(victim) => return Some(self.evict(now, victim)),
-                None => (self.pressure, self.paused_until) = (None, now.after(PAUSE)),
+                None => (self.pressure, self.exhausted_until) = (None, now.after(PAUSE)),
             }
         }
         let (bytes, until) = self.postponed.front().map(|first| (first.bytes(), first.until))?;
