@@ -367,6 +367,7 @@ pub fn settings(replication_factor: u8, bootstrap_expect: Option<u16>) -> Settin
         drift_max_ms: ms(DRIFT_MAX_DEFAULT),
         operation_timeout_ms: ms(OPERATION_TIMEOUT_DEFAULT),
         value_bytes_max: VALUE_BYTES_MAX_DEFAULT as u32,
+        durability: Durability::None,
     }
 }
 

@@ -235,6 +235,41 @@ impl Level {
     }
 }
 
+/// What an acknowledged write survives.
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+#[serde(rename_all = "kebab-case")]
+pub enum Durability {
+    /// Nothing: values are in memory only.
+    #[default]
+    None,
+    /// The end of the process. A loss of power may cost the writes of the last tenth of a second.
+    Interval,
+    /// A loss of power too: every write is on disk before it is acknowledged.
+    Always,
+}
+
+impl Durability {
+    /// All of them, the weakest first.
+    pub const ALL: [Self; 3] = [Self::None, Self::Interval, Self::Always];
+
+    /// The setting with this name, in upper or lower case.
+    #[must_use]
+    pub fn named(name: &[u8]) -> Option<Self> {
+        Self::ALL.into_iter().find(|durability| durability.name().as_bytes().eq_ignore_ascii_case(name))
+    }
+
+    /// The name of the setting.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Interval => "interval",
+            Self::Always => "always",
+        }
+    }
+}
+
 /// The number of a node, assigned by the topology log and never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct NodeNumber(pub u16);

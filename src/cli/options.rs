@@ -200,7 +200,7 @@ pub struct Options {
     data_dir: Option<PathBuf>,
 
     /// What acknowledged writes survive: nothing, the end of the process, or a loss of power too. The last two need
-    /// --data-dir on a standalone node [default: none].
+    /// --data-dir on a standalone node. If the cluster's setting is stricter, that holds [default: none].
     #[arg(long, value_name = "WHAT")]
     durability: Option<Durability>,
 
@@ -432,6 +432,7 @@ impl Options {
         settings.operation_timeout_ms =
             self.operation_timeout_ms.map_or(settings.operation_timeout_ms, Whole::get);
         settings.value_bytes_max = u32::try_from(self.limits().value_bytes_max).unwrap_or(u32::MAX);
+        settings.durability = self.durability.unwrap_or_default();
         Ok(Some(ClusterConfig {
             name: name.clone(),
             data_dir: data_dir.ok_or(OptionsError::NoDirectory)?,

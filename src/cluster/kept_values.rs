@@ -6,6 +6,7 @@
 //! there is nothing else. Values that belong to an earlier process than the last one are a restored old copy, and
 //! are not used.
 
+use crate::message::control::LogPosition;
 use crate::message::topology::NodeState;
 use crate::types::ProcessId;
 
@@ -70,6 +71,13 @@ impl KeptValues {
             (Self::All(owners), Some((NodeState::Active, process))) => !owners.have(process),
             _ => false,
         }
+    }
+
+    /// Whether the files were set back: they end with `loaded_group`, and a process that had them has synced more.
+    #[must_use]
+    pub fn are_behind(self, loaded_group: u64, known: &LogPosition) -> bool {
+        let (Self::Most(owners) | Self::All(owners)) = self else { return false };
+        owners.joined == Some(known.process_id) && loaded_group < known.group
     }
 
     /// Whether a process that recovers keeps the values. `before` is as above.

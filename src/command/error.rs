@@ -201,7 +201,7 @@ pub(crate) enum CommandError {
     RecoverSyntax,
     #[error(
         "ERR syntax: CLUSTER [PLAN] LEAVE node [node ...] | REMOVE node [node ...] | WEIGHT node virtual-nodes | \
-         ZONE node zone; CLUSTER PLAN REPLICAS count"
+         ZONE node zone | REBALANCE; CLUSTER PLAN REPLICAS count"
     )]
     RingSyntax,
     #[error("ERR nothing was cancelled: no keys move")]
@@ -317,8 +317,16 @@ pub(crate) enum SettingError {
     TooFewFiles,
     #[error("argument(s) must be one of the following: always, everysec")]
     Sync,
-    #[error("this node saves nothing: start it with --durability")]
+    #[error("argument(s) must be one of the following: none, interval, always")]
+    Durability,
+    #[error("argument must be 'yes' or 'no'")]
+    NotYesOrNo,
+    #[error("this node saves nothing: set durability, or start it with --durability")]
     SavesNothing,
+    #[error("this node has no directory for its values: start it with --data-dir")]
+    NoDirectory,
+    #[error("the cluster's setting is stricter: change that with `annulus cluster settings durability`")]
+    ClusterIsStricter,
     #[error("can't set immutable config")]
     Immutable,
 }

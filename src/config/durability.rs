@@ -2,33 +2,7 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
-
-/// What an acknowledged write survives.
-#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
-#[derive(Serialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
-#[serde(rename_all = "kebab-case")]
-pub enum Durability {
-    /// Nothing: values are in memory only.
-    #[default]
-    None,
-    /// The end of the process. A loss of power may cost the writes of the last tenth of a second.
-    Interval,
-    /// A loss of power too: every write is on disk before it is acknowledged.
-    Always,
-}
-
-impl Durability {
-    /// The name of the setting.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::Interval => "interval",
-            Self::Always => "always",
-        }
-    }
-}
+pub use crate::types::Durability;
 
 /// How often [`Durability::Interval`] syncs the commit log.
 pub const SYNC_INTERVAL: Duration = Duration::from_millis(100);

@@ -87,6 +87,12 @@ impl<D: Disk> CommitLog<D> {
         self.synced = self.synced.max(group);
     }
 
+    /// The last group that is on disk.
+    #[must_use]
+    pub const fn synced(&self) -> u64 {
+        self.synced
+    }
+
     /// Whether there are groups that may not be on disk.
     #[must_use]
     pub const fn is_dirty(&self) -> bool {

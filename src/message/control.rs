@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::consensus;
 use crate::message::topology::{Denial, Topology, TopologyChange};
-use crate::types::{NodeNumber, Timestamp, Version, WallTime};
+use crate::types::{NodeNumber, ProcessId, Timestamp, Version, WallTime};
 
 /// A message on a control link.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,6 +68,19 @@ pub enum ControlMessage {
         /// The commands, the latest first.
         entries: Vec<SlowEntry>,
     },
+    /// The position of the sender's commit log, or the last one that it knows of the receiver's. Since version 13.
+    Synced(LogPosition),
+}
+
+/// How much of a node's commit log was on disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LogPosition {
+    /// The node.
+    pub node: NodeNumber,
+    /// Its process at that time.
+    pub process_id: ProcessId,
+    /// The last group of changes that was synced.
+    pub group: u64,
 }
 
 /// An entry of the slow log.

@@ -100,6 +100,9 @@ pub struct ClusterSettings {
     pub operation_timeout_ms: u32,
     /// Maximum length of a value in bytes.
     pub value_bytes_max: u32,
+    /// What writes survive on every node.
+    #[serde(default)]
+    pub durability: crate::types::Durability,
 }
 
 /// A rebalance: keys move to new owners.

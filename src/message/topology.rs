@@ -15,7 +15,9 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::message::endpoint::Endpoint;
-use crate::types::{ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Timestamp, WallTime, Zone};
+use crate::types::{
+    ClusterId, Durability, Epoch, Incarnation, NodeNumber, ProcessId, Timestamp, WallTime, Zone,
+};
 
 pub use denial::Denial;
 pub use protocol_versions::ProtocolVersions;
@@ -186,6 +188,9 @@ pub struct Settings {
     pub operation_timeout_ms: u32,
     /// Maximum length of a value in bytes.
     pub value_bytes_max: u32,
+    /// What writes survive on every node; a node may be stricter. Since version 13.
+    #[serde(skip)]
+    pub durability: Durability,
 }
 
 /// A setting that can be changed while the cluster runs.
@@ -199,6 +204,8 @@ pub enum Setting {
     ReplicationFactor(u8),
     /// See [`Settings::value_bytes_max`].
     ValueBytesMax(u32),
+    /// See [`Settings::durability`].
+    Durability(Durability),
 }
 
 /// What the nodes of a cluster agree on.
@@ -433,6 +440,9 @@ impl TopologyChange {
     pub const fn protocol(&self) -> u8 {
         match self {
             Self::Flush { .. } | Self::Flushed { .. } | Self::ChangeZone { .. } => ProtocolVersions::V13,
+            Self::Set(Setting::Durability(_)) | Self::SetForced(Setting::Durability(_)) => {
+                ProtocolVersions::V13
+            }
             _ => 0,
         }
     }

@@ -24,6 +24,7 @@ mod kind {
     pub(super) const UNREACHED: u8 = 72;
     pub(super) const FIND_SLOW: u8 = 73;
     pub(super) const SLOW_FOUND: u8 = 74;
+    pub(super) const SYNCED: u8 = 75;
 }
 
 /// Bytes before the content: the kind, zeros, and from the fifth byte the number of a request or 0.
@@ -44,6 +45,7 @@ pub fn encode_control(control: &ControlMessage, out: &mut Vec<u8>) {
         ControlMessage::Unreached(_) => (kind::UNREACHED, 0),
         ControlMessage::FindSlow { id } => (kind::FIND_SLOW, *id),
         ControlMessage::SlowFound { id, .. } => (kind::SLOW_FOUND, *id),
+        ControlMessage::Synced(_) => (kind::SYNCED, 0),
     };
     out.extend_from_slice(&[kind, 0, 0, 0]);
     out.extend_from_slice(&id.to_le_bytes());
@@ -59,6 +61,7 @@ pub fn encode_control(control: &ControlMessage, out: &mut Vec<u8>) {
         ControlMessage::Unreached(nodes) => write(nodes, out),
         ControlMessage::FindSlow { .. } => {}
         ControlMessage::SlowFound { entries, .. } => write(entries, out),
+        ControlMessage::Synced(position) => write(position, out),
     }
     finish_frame(start, 0, out);
 }
@@ -93,6 +96,7 @@ pub fn decode_control(frame: Frame<'_>) -> Result<ControlMessage, ProtocolError>
         kind::UNREACHED => read(content).map(ControlMessage::Unreached),
         kind::FIND_SLOW => read(content).map(|()| ControlMessage::FindSlow { id }),
         kind::SLOW_FOUND => read(content).map(|entries| ControlMessage::SlowFound { id, entries }),
+        kind::SYNCED => read(content).map(ControlMessage::Synced),
         _ => Err(broken(Field::Opcode, Fault::Undefined)),
     }
 }
@@ -114,14 +118,17 @@ const fn broken(field: Field, fault: Fault) -> ProtocolError {
 
 #[test]
 fn messages_for_operators_have_these_bytes() {
-    use crate::message::control::{CopyState, KeyCopy};
-    use crate::types::{Stamp, Version, WallTime, WriterId};
+    use crate::message::control::{CopyState, KeyCopy, LogPosition};
+    use crate::types::{NodeNumber, ProcessId, Stamp, Version, WallTime, WriterId};
 
     let version = Version { stamp: Stamp(0x0100), writer: WriterId(9) };
     let copy = Some(KeyCopy { version, state: CopyState::Value(3), expires_at: Some(WallTime(5)) });
+    let position =
+        LogPosition { node: NodeNumber(2), process_id: ProcessId(std::num::NonZeroU64::MIN), group: 9 };
     for (message, kind, id, content) in [
         (ControlMessage::Received { permille: 300 }, 69, 0, &b"\xAC\x02"[..]),
         (ControlMessage::FindKey { id: 7, key: b"k".to_vec() }, 70, 7, b"k"),
+        (ControlMessage::Synced(position), 75, 0, b"\x02\x01\x09"),
         (ControlMessage::FindSlow { id: 7 }, 73, 7, b""),
         (ControlMessage::SlowFound { id: 7, entries: Vec::new() }, 74, 7, b"\0"),
         (ControlMessage::KeyFound { id: 7, copy: None }, 71, 7, b"\0"),

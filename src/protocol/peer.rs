@@ -414,7 +414,7 @@ mod tests {
                 remaining_ms: 999,
                 key: b"the key",
                 task,
-                durable: false,
+                durable: task == ReplicaTask::ReadVersion,
             })
         };
         let answer = |result| PeerMessage::ReplicaResponse(ReplicaResponse { operation: OPERATION, result });
@@ -433,7 +433,6 @@ mod tests {
         };
         let PeerMessage::Proposal(over) = proposal(Proposed::Change(b"a change")) else { unreachable!() };
         let over = Proposal { holds: Some(VERSION), ..over };
-        let PeerMessage::ReplicaRequest(read) = request(ReplicaTask::Read) else { unreachable!() };
         let proposals = proposed().map(proposal);
         tasks
             .into_iter()
@@ -441,7 +440,6 @@ mod tests {
             .chain(requests_about_ranges())
             .chain(proposals)
             .chain([over, Proposal { durable: true, ..over }].map(PeerMessage::Proposal))
-            .chain([PeerMessage::ReplicaRequest(ReplicaRequest { durable: true, ..read })])
             .chain(left)
             .chain(verdicts.into_iter().map(answer))
             .chain(heartbeats)

@@ -39,7 +39,6 @@ use mio::net::TcpListener;
 use mio::{Poll, Waker};
 use tokio::sync::Notify;
 
-use crate::cluster::kept_values::KeptValues;
 use crate::cluster::topology::Leadership;
 use crate::config::{self, Config, CoordinatorConfig, HugePages, Limits, Password, StoreConfig, turn};
 use crate::hybrid_clock::HybridClock;
@@ -51,7 +50,6 @@ use crate::types::{ProcessId, Timestamp, WriterId};
 
 pub use control::{BeginError, NewClusterError, force_new_cluster};
 use control::{Beginning, Control, Ports};
-use disk::Saver;
 pub use disk::{
     ValuesError, {adopt_values, read_values},
 };
@@ -177,7 +175,7 @@ impl RunningNode {
             address,
             unused_bytes: AtomicU64::new(0),
             freeing: Freeing::new(count),
-            saving: Saving::new(config.durability, count),
+            saving: saving(config, membership.as_ref()),
             background,
             client_buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
             identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
@@ -196,42 +194,45 @@ impl RunningNode {
         let threads = Vec::with_capacity(count + 1);
         let mut node = Self { shared, tls_address, http_address: None, threads, saver: None };
         let process = membership.as_ref().map(|(cluster, _)| cluster.own.process_id);
-        let keeps_data = node.load_values(config, process, time, &listeners)?;
+        node.begin_http(config, time)?;
+        node.load_values(config, process, time, &listeners)?;
         let users = UserThread::new(Arc::clone(&node.shared), time, file);
         node.spawn("users", move || users.run())?;
-        node.begin_helpers(config, time)?;
+        node.manage_memory(config)?;
         for (index, (poll, listener)) in polls.into_iter().zip(listeners).enumerate() {
             let tls = tls_listeners.pop().map(|listener| (PortKind::Tls, listener));
             let ports = [(PortKind::Plain, listener)].into_iter().chain(tls).collect();
             node.begin_worker(config, time, index, poll, ports, peer_listeners.pop())?;
         }
-        if let Some((cluster, mut beginning)) = membership {
-            beginning.join_request.keeps_data = keeps_data;
+        if let Some((cluster, beginning)) = membership {
             let control = Control::new(beginning, cluster, Arc::clone(&node.shared), time);
             node.spawn("control", move || control.run())?;
         }
         Ok(node)
     }
 
-    /// Loads the values that were saved, and begins to save changes, if the node does. Returns whether a node of a
-    /// cluster has everything that it acknowledged.
+    /// Loads the values that were saved, and begins to save changes, if the node does.
     fn load_values(
         &mut self,
         config: &Config,
         process: Option<ProcessId>,
         time: Clock,
         clients: &[TcpListener],
-    ) -> Result<bool, StartError> {
-        let directory = config.cluster.as_ref().map(|cluster| &cluster.data_dir).or(config.data_dir.as_ref());
-        let directory = directory.map(PathBuf::as_path);
-        let opened = control::while_loading(clients, |percent| {
-            disk::open(directory, config.durability, &self.shared.store, process, time, percent)
+    ) -> Result<(), StartError> {
+        let Some(directory) = data_dir(config).cloned() else { return Ok(()) };
+        let shared = Arc::clone(&self.shared);
+        let (saving, durability) = (&shared.saving, shared.saving.wanted());
+        let opened = control::while_loading(clients, &saving.loaded_percent, || {
+            disk::open(&directory, durability, &shared.store, process, time, &saving.loaded_percent)
         })?;
-        let Some(opened) = opened else { return Ok(false) };
-        let keeps_data = matches!(opened.kept, KeptValues::All(_));
-        let saver = Saver::new(Arc::clone(&self.shared), time, opened);
-        self.saver = Some(self.thread("saver", move || saver.run())?);
-        Ok(keeps_data)
+        if let Some(opened) = &opened {
+            saving.set_loaded(opened.kept, opened.group);
+        }
+        saving.set_durability(durability, time.wall());
+        saving.is_loading.store(false, Ordering::Relaxed);
+        self.saver =
+            Some(self.thread("saver", move || disk::save_while_wanted(&shared, time, &directory, opened))?);
+        Ok(())
     }
 
     fn begin_worker(
@@ -270,11 +271,8 @@ impl RunningNode {
         })
     }
 
-    /// Starts the threads that serve no clients: for the allocator, and for the HTTP endpoint.
-    fn begin_helpers(&mut self, config: &Config, time: Clock) -> Result<(), StartError> {
-        if config.owns_process {
-            self.manage_memory(config.huge_pages)?;
-        }
+    /// Starts the HTTP endpoint, if there is one.
+    fn begin_http(&mut self, config: &Config, time: Clock) -> Result<(), StartError> {
         let Some(http) = &config.http else { return Ok(()) };
         let begun = http::begin(http, Arc::clone(&self.shared), time);
         let address = begun.map_err(|source| StartError::Listen { address: http.listen, source })?;
@@ -283,10 +281,13 @@ impl RunningNode {
     }
 
     /// Starts returning free memory to the system, and using huge pages.
-    fn manage_memory(&self, backing: HugePages) -> io::Result<()> {
+    fn manage_memory(&self, config: &Config) -> io::Result<()> {
+        if !config.owns_process {
+            return Ok(());
+        }
         let shared = Arc::clone(&self.shared);
         purge::begin(move |grown_bytes| shared.note_memory(grown_bytes))?;
-        if backing == HugePages::Later {
+        if config.huge_pages == HugePages::Later {
             let shared = Arc::clone(&self.shared);
             huge_pages::begin(move || shared.stopping.load(Ordering::Relaxed))?;
         }
@@ -385,7 +386,7 @@ impl RunningNode {
 
 impl Drop for RunningNode {
     fn drop(&mut self) {
-        if !self.threads.is_empty() || self.saver.is_some() {
+        if !self.threads.is_empty() || self.saver.is_some() || self.http_address.is_some() {
             self.stopper().stop();
             // Callers that need the result use `stop` or `wait`.
             let _ = self.join();
@@ -431,6 +432,16 @@ fn meet(
     let (name, identity) = (cluster.name.clone(), cluster.identity.clone());
     let cluster = ClusterHandle::new(own, name, identity, known, mailbox, count, link_buffers);
     Ok((Some((Arc::new(cluster), beginning)), listeners))
+}
+
+/// The directory of the node's files, if it has one.
+fn data_dir(config: &Config) -> Option<&PathBuf> {
+    config.cluster.as_ref().map(|cluster| &cluster.data_dir).or(config.data_dir.as_ref())
+}
+
+fn saving(config: &Config, membership: Option<&Membership>) -> Saving {
+    let of_cluster = membership.map(|(_, beginning)| beginning.durability()).unwrap_or_default();
+    Saving::new(config.durability, of_cluster, data_dir(config).is_some(), config.workers.get())
 }
 
 /// The listeners for clients with TLS, one for each worker; none if there is no such port.

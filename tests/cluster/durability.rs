@@ -298,3 +298,55 @@ fn durable_requests_of_both_protocols_need_nodes_that_save() {
     assert_eq!(client.call(&["AT", "all", "DURABLE", "MSET", "one", "1", "other", "2"]), Reply::ok());
     assert_eq!(client.call(&["AT", "one", "DURABLE", "GET", "other"]), Reply::bulk("2"));
 }
+
+#[test]
+fn the_clusters_setting_holds_on_every_node_also_after_restarts() {
+    let mut cluster = Cluster::start(3);
+    let all_have = |cluster: &Cluster, setting: &str| {
+        let has = |node| cluster.resp(node).info_text("durability").as_deref() == Some(setting);
+        wait_until(setting, || (0..3).all(has));
+    };
+    let kill_all = |cluster: &mut Cluster| {
+        cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
+        cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+        (0..3).for_each(|node| cluster.restart(node));
+        (0..3).for_each(|node| _ = cluster.serves_again(node));
+    };
+    fill(&mut cluster.resp(0), 200, 5);
+    assert_eq!(cluster.resp(1).call(&["CONFIG", "SET", "cluster-durability", "always"]), Reply::ok());
+    all_have(&cluster, "always");
+    let weaker = cluster.resp(2).call(&["CONFIG", "SET", "durability", "interval"]).error();
+    assert!(weaker.contains("the cluster's setting is stricter"), "{weaker}");
+    kill_all(&mut cluster);
+    assert_full(&mut cluster.resp(2), 200, 5);
+    assert_eq!(cluster.resp(0).info("losses"), 0);
+    assert_eq!(cluster.resp(1).call(&["CONFIG", "SET", "cluster-durability", "none"]), Reply::ok());
+    all_have(&cluster, "none");
+    kill_all(&mut cluster);
+    wait_until("it serves", || cluster.resp(0).call(&["GET", "key:1"]) == Reply::Null);
+    assert_eq!(cluster.resp(0).info("losses"), 1);
+}
+
+#[test]
+fn a_node_whose_files_were_set_back_in_place_recovers() {
+    let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
+    let log = cluster.directory.join(name(2)).join("values/log-00000001");
+    assert_eq!(cluster.resp(0).call(&["AT", "all", "MSET", "changed", "old", "removed", "old"]), Reply::ok());
+    let earlier = std::fs::read(&log).expect("it is there");
+    assert_eq!(cluster.resp(0).call(&["AT", "all", "SET", "changed", "new"]), Reply::ok());
+    assert_eq!(cluster.resp(0).call(&["DEL", "removed"]), Reply::Integer(1));
+    // Nothing shows that the others have learned the position, which is sent once a second.
+    let later = cluster.resp(2).info("uptime_in_seconds") + 4;
+    wait_until("some seconds have passed", || cluster.resp(2).info("uptime_in_seconds") >= later);
+    cluster.nodes[2].signal(Signal::KILL);
+    cluster.nodes[2].exit();
+    std::fs::write(&log, earlier).expect("there is space");
+    cluster.restart(2);
+    cluster.logs(2, &["were set back"]);
+    wait_until("it has recovered", || cluster.state(2) == "active");
+    let found = cluster.resp(2).call(&["AT", "one", "MGET", "changed", "removed"]);
+    assert_eq!(
+        (found, cluster.resp(2).info("losses")),
+        (Reply::List(vec![Reply::bulk("new"), Reply::Null]), 0)
+    );
+}

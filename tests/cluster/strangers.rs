@@ -260,6 +260,7 @@ fn a_write_proposed_above_every_clock_leaves_the_clocks_where_they_are() {
                     key: key.as_bytes(),
                     holds: None,
                     proposed: Proposed::Write { content, above },
+                    durable: false,
                 };
                 let mut bytes = Vec::new();
                 encode_proposal(&proposal, &mut bytes);

@@ -294,6 +294,44 @@ fn the_setting_is_changed_while_a_node_runs_if_it_saves() {
 }
 
 #[test]
+fn saving_begins_and_ends_while_a_node_runs() {
+    let set = |client: &mut Client, name: &str, value: &str| client.call(&["CONFIG", "SET", name, value]);
+    let other = Process::start(&[]);
+    assert!(set(&mut Client::connect(other.address), "appendonly", "yes").error().contains("--data-dir"));
+    let directory = Directory::new("switch");
+    let process = directory.start("none");
+    let mut client = Client::connect(process.address);
+    assert!(client.call(&["AT", "quorum", "DURABLE", "SET", "early", "0"]).error().contains("--durability"));
+    for round in ["1", "2", "3"] {
+        assert_eq!(client.call(&["MSET", "before", round, "removed", round]), Reply::ok());
+        assert_eq!(set(&mut client, "durability", "always"), Reply::ok());
+        assert_eq!(client.call(&["DEL", "removed"]), Reply::Integer(1));
+        wait_until("it holds", || client.info_text("durability").as_deref() == Some("always"));
+        assert_eq!(client.call(&["SET", "after", round]), Reply::ok());
+        if round != "3" {
+            assert_eq!(set(&mut client, "appendonly", "no"), Reply::ok());
+            wait_until("it has ended", || client.info_text("durability").as_deref() == Some("none"));
+        }
+    }
+    end(process, Signal::KILL);
+    let process = directory.start("interval");
+    let mut client = Client::connect(process.address);
+    let found = client.call(&["MGET", "early", "before", "removed", "after"]);
+    assert_eq!(found, Reply::List(vec![Reply::Null, Reply::bulk("3"), Reply::Null, Reply::bulk("3")]));
+    assert_eq!(set(&mut client, "durability", "none"), Reply::ok());
+    wait_until("it has ended", || client.info_text("durability").as_deref() == Some("none"));
+    assert_eq!(client.call(&["DEL", "before"]), Reply::Integer(1));
+    end(process, Signal::KILL);
+    end(directory.start("none"), Signal::KILL);
+    let process = directory.start("always");
+    assert_eq!(
+        Client::connect(process.address).call(&["DBSIZE"]),
+        Reply::Integer(0),
+        "outdated values are not loaded"
+    );
+}
+
+#[test]
 fn a_log_whose_beginning_is_damaged_or_of_another_format_is_refused_and_kept() {
     let directory = Directory::new("beginning");
     let process = directory.start("always");

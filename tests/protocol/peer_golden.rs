@@ -330,6 +330,7 @@ fn topology() -> Topology {
         drift_max_ms: 500,
         operation_timeout_ms: 1000,
         value_bytes_max: 16 << 20,
+        durability: annulus::types::Durability::None,
     };
     let mut topology = Topology::new(ClusterId(7), 8, settings);
     topology.protocol = 12;
@@ -519,6 +520,6 @@ fn what_version_13_adds() {
     let next = Box::new(RingMembers { other_zone: Some((node, Zone(7))), ..topology.members() });
     topology.rebalance = Some(Rebalance { since: epoch, next, pending: [node].into() });
     let bytes = postcard::to_stdvec(&topology).expect("it can be written");
-    assert!(hex(&bytes).ends_with("03 01 01 01 01 01 05 01 01 07"), "{}", hex(&bytes));
+    assert!(hex(&bytes).ends_with("03 01 01 01 01 01 05 01 01 07 00"), "{}", hex(&bytes));
     assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
 }

@@ -150,8 +150,9 @@ impl Node {
 impl World {
     /// Forgets what earlier events of other nodes depend on.
     pub(crate) fn forget_awaited(&self) {
-        if self.bias.durable {
-            self.nodes[0].store.journal().take_awaited();
+        // It is the same for all journals of a thread, but one that is off does not look at it.
+        if let Some(node) = self.nodes.iter().find(|node| node.disk.is_some()) {
+            node.store.journal().take_awaited();
         }
     }
 

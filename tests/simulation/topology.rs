@@ -21,7 +21,7 @@ use annulus::message::topology::{
 use annulus::protocol::FrameLimits;
 use annulus::protocol::control::{decode_control, encode_control};
 use annulus::protocol::frame::{Split, split_frame};
-use annulus::types::{ClusterId, Epoch, NodeNumber, ProcessId, Timestamp, WriterId};
+use annulus::types::{ClusterId, Durability, Epoch, NodeNumber, ProcessId, Timestamp, WriterId};
 
 use crate::agenda::Event;
 use crate::disks::NodeDisk;
@@ -109,6 +109,7 @@ pub(crate) fn founded(
         drift_max_ms: 500,
         operation_timeout_ms,
         value_bytes_max: 16 << 20,
+        durability: Durability::None,
     };
     let mut topology = Topology::new(ClusterId(1), HASH_SEED, settings);
     for node in 0..nodes {

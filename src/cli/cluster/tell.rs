@@ -16,7 +16,8 @@ use crate::cli::output::CliError;
 use crate::cli::target::Target;
 use crate::cli::values::Size;
 
-const SETTINGS: [&str; 4] = ["replication-factor", "drift-max-ms", "operation-timeout-ms", "value-max"];
+const SETTINGS: [&str; 5] =
+    ["replication-factor", "drift-max-ms", "operation-timeout-ms", "value-max", "durability"];
 
 pub(super) fn setting(
     target: &Target,
@@ -34,7 +35,13 @@ pub(super) fn setting(
     let words: [&[u8]; 5] = [b"CONFIG", b"SET", name.as_bytes(), value.as_bytes(), b"FORCE"];
     ask(target, if force { &words } else { &words[..4] })?;
     let size = value.parse::<Size<0, { u64::MAX }>>().ok().filter(|_| setting == "value-max");
-    let words = || format!("{setting} is {}", size.map_or_else(|| value.to_owned(), |size| size.to_string()));
+    let note = if setting == "durability" {
+        "; `durability` in INFO of each node says when it holds there"
+    } else {
+        ""
+    };
+    let words =
+        || format!("{setting} is {}{note}", size.map_or_else(|| value.to_owned(), |size| size.to_string()));
     print(target.json, &json!({ "setting": setting, "value": value }), words)
 }
 

@@ -28,7 +28,7 @@ use std::num::NonZeroUsize;
 pub(crate) use plan::RingChange;
 pub(crate) use users::change_users;
 
-use settings::judge_setting;
+use settings::{judge_setting, with_setting};
 use users::judge_users;
 
 pub(super) fn judge_replicas(replicas: u8) -> Result<(), Denial> {
@@ -87,15 +87,12 @@ impl Topology {
         self.judge(command)?;
         match command {
             TopologyChange::Join(join_request) => self.join::<O>(join_request),
-            TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => match setting {
-                Setting::DriftMaxMs(ms) => self.settings.drift_max_ms = *ms,
-                Setting::OperationTimeoutMs(ms) => self.settings.operation_timeout_ms = *ms,
-                Setting::ReplicationFactor(replication_factor) => {
-                    self.settings.replication_factor = *replication_factor;
+            TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => {
+                self.settings = with_setting(&self.settings, *setting);
+                if let Setting::ReplicationFactor(_) = setting {
                     self.forces_factor = matches!(command, TopologyChange::SetForced(_));
                 }
-                Setting::ValueBytesMax(bytes) => self.settings.value_bytes_max = *bytes,
-            },
+            }
             TopologyChange::Recovered { .. } | TopologyChange::CancelRebalance { .. }
                 if self.has(command) => {}
             TopologyChange::Recovered { node, latest, complete, .. } => {
@@ -216,14 +213,9 @@ impl Topology {
             TopologyChange::SetForced(Setting::ReplicationFactor(replication_factor)) => {
                 self.settings.replication_factor == *replication_factor && self.forces_factor
             }
-            TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => match setting {
-                Setting::DriftMaxMs(ms) => self.settings.drift_max_ms == *ms,
-                Setting::OperationTimeoutMs(ms) => self.settings.operation_timeout_ms == *ms,
-                Setting::ReplicationFactor(replication_factor) => {
-                    self.settings.replication_factor == *replication_factor
-                }
-                Setting::ValueBytesMax(bytes) => self.settings.value_bytes_max == *bytes,
-            },
+            TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => {
+                self.settings == with_setting(&self.settings, *setting)
+            }
             TopologyChange::BoundStreamed { node, .. } => !self.is_to_bound_streamed(*node),
             TopologyChange::Recovered { node, incarnation, .. } => {
                 self.nodes.get(node).is_some_and(|present| {

@@ -10,7 +10,7 @@ use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Flush, ProtocolVersions, Topology};
-use crate::types::{NodeNumber, Zone};
+use crate::types::{Durability, NodeNumber, Zone};
 
 /// The fields of version 12. The functions that `with` names are the derived ones, which skip the others.
 #[derive(Serialize)]
@@ -25,6 +25,7 @@ struct Read(#[serde(with = "Topology")] Topology);
 struct Added {
     flush: Box<Flush>,
     other_zone: Option<(NodeNumber, Zone)>,
+    durability: Durability,
 }
 
 impl Serialize for Topology {
@@ -33,7 +34,8 @@ impl Serialize for Topology {
             return (Written(self),).serialize(serializer);
         }
         let other_zone = self.rebalance.as_ref().and_then(|rebalance| rebalance.next.other_zone);
-        (Written(self), Added { flush: self.flush.clone(), other_zone }).serialize(serializer)
+        (Written(self), Added { flush: self.flush.clone(), other_zone, durability: self.settings.durability })
+            .serialize(serializer)
     }
 }
 
@@ -57,7 +59,7 @@ impl<'de> Visitor<'de> for Parts {
         let Read(mut topology) = parts.next_element()?.ok_or_else(|| Error::invalid_length(0, &self))?;
         if topology.protocol >= ProtocolVersions::V13 {
             let added: Added = parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?;
-            topology.flush = added.flush;
+            (topology.flush, topology.settings.durability) = (added.flush, added.durability);
             topology.rebalance.iter_mut().for_each(|rebalance| rebalance.next.other_zone = added.other_zone);
         }
         Ok(topology)

@@ -18,8 +18,8 @@ impl ProtocolVersions {
     /// Those of this program: the version of this release, and that of the one before.
     pub const OWN: Self = Self { oldest: 12, newest: Self::V13 };
 
-    /// The version that adds flushes, changes of zones, pages without what their receiver holds, and the slow log of
-    /// other nodes.
+    /// The version that adds flushes, changes of zones, pages without what their receiver holds, the slow log of
+    /// other nodes, durable requests, the durability of a cluster, and the positions of commit logs.
     pub const V13: u8 = 13;
 
     /// Whether the program speaks this version.

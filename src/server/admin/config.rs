@@ -28,6 +28,7 @@ use crate::server::execute::query::Query;
 use crate::server::machine::log_level::{log_level, set_log_level};
 use crate::server::machine::{memory, process};
 use crate::server::shared::collection::Forget;
+use crate::server::shared::saving::Saving;
 
 const HELP: &[&str] = &[
     "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -35,11 +36,12 @@ const HELP: &[&str] = &[
     "    Return parameters matching the patterns and their values.",
     "SET <parameter> <value> [<parameter> <value> ...]",
     "    Set maxmemory, maxclients, timeout, loglevel, slowlog-log-slower-than, slowlog-max-len, background-p99,",
-    "    appendfsync, maxmemory-policy; in a cluster also maxmemory-dead, anti-entropy-interval and remove-dead-after.",
+    "    durability, appendonly, appendfsync, maxmemory-policy; in a cluster also maxmemory-dead, anti-entropy-interval",
+    "    and remove-dead-after.",
     "SET <cluster parameter> <value> [FORCE]",
-    "    Set cluster-drift-max-ms, cluster-operation-timeout-ms, cluster-replication-factor or cluster-value-max",
-    "    for all nodes of the cluster. The answer tells the outcome. FORCE sets the replication factor though a",
-    "    node serves nothing.",
+    "    Set cluster-drift-max-ms, cluster-operation-timeout-ms, cluster-replication-factor, cluster-durability or",
+    "    cluster-value-max for all nodes of the cluster. The answer tells the outcome. FORCE sets the replication",
+    "    factor though a node serves nothing.",
     "RESETSTAT",
     "    Count and time anew.",
     "HELP",
@@ -112,8 +114,7 @@ enum Change {
     AntiEntropyInterval(u64),
     RemoveDeadAfter(u64),
     ScrubInterval(u64),
-    /// Whether each write is synced before it is acknowledged.
-    Syncs(bool),
+    Durability(Durability),
     Cluster(Setting),
 }
 
@@ -128,12 +129,12 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
         }
         let change = match names[..place].contains(name) {
             true => Err(SettingError::Duplicate),
-            false => Change::read(name, &arguments[3 + 2 * place]),
-        };
-        let saves = context.engine.shared.saving.durability() != Durability::None;
-        let change = match change {
-            Ok(Change::Syncs(_)) if !saves => Err(SettingError::SavesNothing),
-            change => change,
+            false => {
+                let value = &arguments[3 + 2 * place];
+                let saving = &context.engine.shared.saving;
+                durability(name, value, saving, &changes)
+                    .map_or_else(|| Change::read(name, value), |own| own.map(Change::Durability))
+            }
         };
         changes.push(change.map_err(|reason| CommandError::Setting { name: name.clone(), reason })?);
     }
@@ -166,10 +167,12 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
             Change::ScrubInterval(seconds) => {
                 shared.saving.scrub_interval_s.store(seconds, Ordering::Relaxed);
             }
-            Change::Syncs(syncs) => {
-                shared.saving.set_syncs(syncs);
-                // The reply waits for the first group under this setting.
-                shared.store.journal().begin_synced_group();
+            Change::Durability(durability) => {
+                shared.saving.set_own(durability);
+                if shared.store.journal().is_on() {
+                    // The reply waits for the first group under this setting.
+                    shared.store.journal().begin_synced_group();
+                }
             }
             Change::Cluster(_) => unreachable!("it was set by itself"),
         }
@@ -183,6 +186,16 @@ fn size(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok().and_then(parse_size)
 }
 
+/// Parses a limit of values.
+fn memory_max(value: &[u8]) -> Result<u64, SettingError> {
+    let bytes = size(value).ok_or(SettingError::NotASize)?;
+    match memory::machine_bytes() {
+        _ if bytes < MEMORY_BYTES_MAX_LEAST => Err(SettingError::TooLittleMemory),
+        Some(machine) if bytes > machine => Err(SettingError::MoreThanMachine),
+        _ => Ok(bytes),
+    }
+}
+
 /// Parses a limit of dead cells.
 fn dead_max(value: &[u8]) -> Result<u64, SettingError> {
     match size(value) {
@@ -194,13 +207,34 @@ fn dead_max(value: &[u8]) -> Result<u64, SettingError> {
     }
 }
 
-/// Parses when writes are synced.
-fn syncs(value: &[u8]) -> Result<bool, SettingError> {
-    match &small_letters(value)[..] {
-        "always" => Ok(true),
-        "everysec" => Ok(false),
-        _ => Err(SettingError::Sync),
-    }
+/// Parses the node's durability, under its own name or those of Redis; `None` for other settings. `earlier` are the
+/// changes before it in the same command.
+fn durability(
+    name: &str,
+    value: &[u8],
+    saving: &Saving,
+    earlier: &[Change],
+) -> Option<Result<Durability, SettingError>> {
+    let set = |change: &Change| if let Change::Durability(set) = change { Some(*set) } else { None };
+    let present = earlier.iter().rev().find_map(set).unwrap_or_else(|| saving.wanted());
+    let wanted = match (name, &small_letters(value)[..]) {
+        ("durability", _) => Durability::named(value).ok_or(SettingError::Durability),
+        ("appendonly", "yes") => Ok(present.max(Durability::Interval)),
+        ("appendonly", "no") => Ok(Durability::None),
+        ("appendonly", _) => Err(SettingError::NotYesOrNo),
+        ("appendfsync", "always" | "everysec") if present == Durability::None => {
+            Err(SettingError::SavesNothing)
+        }
+        ("appendfsync", "always") => Ok(Durability::Always),
+        ("appendfsync", "everysec") => Ok(Durability::Interval),
+        ("appendfsync", _) => Err(SettingError::Sync),
+        _ => return None,
+    };
+    Some(wanted.and_then(|wanted| match wanted {
+        _ if wanted < saving.of_cluster() => Err(SettingError::ClusterIsStricter),
+        Durability::Interval | Durability::Always if !saving.has_directory => Err(SettingError::NoDirectory),
+        _ => Ok(wanted),
+    }))
 }
 
 impl Change {
@@ -222,14 +256,7 @@ impl Change {
             Ok(Self::Cluster(setting(number as u32)))
         };
         match name {
-            "maxmemory" => {
-                let bytes = size(value).ok_or(SettingError::NotASize)?;
-                match memory::machine_bytes() {
-                    _ if bytes < MEMORY_BYTES_MAX_LEAST => Err(SettingError::TooLittleMemory),
-                    Some(machine) if bytes > machine => Err(SettingError::MoreThanMachine),
-                    _ => Ok(Self::MemoryMax(bytes)),
-                }
-            }
+            "maxmemory" => memory_max(value).map(Self::MemoryMax),
             "maxmemory-policy" => {
                 Eviction::named(&small_letters(value)).map(Self::Eviction).ok_or(SettingError::Eviction)
             }
@@ -240,7 +267,6 @@ impl Change {
                 }
                 connections => Ok(Self::ConnectionsMax(connections)),
             },
-            "appendfsync" => syncs(value).map(Self::Syncs),
             "timeout" => whole(0..=i64::from(i32::MAX)).map(Self::IdleTimeout),
             "loglevel" => {
                 LogLevel::named(&small_letters(value)).map(Self::LogLevel).ok_or(SettingError::LogLevel)
@@ -261,6 +287,10 @@ impl Change {
             "cluster-operation-timeout-ms" => {
                 of_cluster(Setting::OperationTimeoutMs, OPERATION_TIMEOUT_MS_BOUNDS)
             }
+            "cluster-durability" => Durability::named(value)
+                .map(Setting::Durability)
+                .map(Self::Cluster)
+                .ok_or(SettingError::Durability),
             "cluster-value-max" => {
                 let bytes = size(value).ok_or(SettingError::NotASize)?;
                 let (least, greatest) = (*VALUE_BYTES_MAX_BOUNDS.start(), *VALUE_BYTES_MAX_BOUNDS.end());
@@ -281,13 +311,14 @@ impl Change {
 /// The settings that CONFIG GET returns, under the names of Redis.
 fn settings(engine: &Engine) -> Vec<(&'static str, String)> {
     let shared = &engine.shared;
-    let durability = shared.saving.durability();
+    let durability = shared.saving.wanted();
     let mut settings = vec![
         ("appendfsync", if durability == Durability::Always { "always" } else { "everysec" }.into()),
         ("appendonly", if durability == Durability::None { "no" } else { "yes" }.into()),
         ("background-p99", shared.background.objective().as_millis().to_string()),
         ("bind", shared.address.ip().to_string()),
         ("databases", "1".into()),
+        ("durability", durability.name().into()),
         ("io-threads", shared.mailboxes.len().to_string()),
         ("loglevel", log_level().redis_name().into()),
         ("maxclients", shared.settings.connections_max().to_string()),
@@ -311,6 +342,7 @@ fn settings(engine: &Engine) -> Vec<(&'static str, String)> {
         settings.push(("remove-dead-after", removed.to_string()));
         settings.push(("maxmemory-dead", shared.store.dead_bytes_max().unwrap_or(0).to_string()));
         settings.push(("cluster-drift-max-ms", told.drift_max_ms.to_string()));
+        settings.push(("cluster-durability", told.durability.name().into()));
         settings.push(("cluster-operation-timeout-ms", told.operation_timeout_ms.to_string()));
         settings.push(("cluster-replication-factor", told.replication_factor.to_string()));
         settings.push(("cluster-value-max", told.value_bytes_max.to_string()));

@@ -130,9 +130,16 @@ fn memory(text: &mut String, engine: &Engine, _merged: &Recorder) {
 fn persistence(text: &mut String, engine: &Engine, _merged: &Recorder) {
     let saving = &engine.shared.saving;
     line(text, "loading", 0);
-    line(text, "aof_enabled", u8::from(saving.durability() != Durability::None));
+    line(text, "aof_enabled", u8::from(saving.wanted() != Durability::None));
     line(text, "durability", saving.durability().name());
-    if saving.durability() != Durability::None {
+    line(text, "durability_wanted", saving.wanted().name());
+    line(text, "durability_since_ms", saving.since().0);
+    line(
+        text,
+        "aof_rewrite_in_progress",
+        u8::from(saving.durability() == Durability::None && saving.wanted() != Durability::None),
+    );
+    if saving.wanted() != Durability::None {
         saving.named().into_iter().for_each(|(name, value)| line(text, name, value));
         line(text, "disk_full", u8::from(engine.shared.store.journal().is_full()));
     }

@@ -15,6 +15,7 @@ use crate::message::control::{ClockMessage, ControlMessage};
 use crate::message::topology::{NodeState, TopologyChange};
 use crate::server::control::core::Core;
 use crate::server::control::lines::Source;
+use crate::server::control::positions::Positions;
 use crate::server::net::link::Link;
 use crate::types::{NodeNumber, Timestamp};
 
@@ -24,6 +25,8 @@ pub(super) struct Clocks {
     compare_at: Timestamp,
     /// The last result, which was logged.
     compared: Comparison,
+    /// The positions of commit logs, which travel with the readings.
+    pub(super) positions: Positions,
 }
 
 impl Clocks {
@@ -34,7 +37,11 @@ impl Clocks {
         }
         self.compare_at = now.after(if core.admitted { CLOCK_CHECK_INTERVAL } else { CLOCK_INTERVAL });
         let nodes: Vec<NodeNumber> = core.lines.links().map(|(node, _)| node).collect();
+        let position = Positions::own(core);
         for node in nodes {
+            if let Some(position) = &position {
+                core.lines.send_message(Source::Link(node), position);
+            }
             core.lines.send_message(
                 Source::Link(node),
                 &ControlMessage::Time(ClockMessage { asked_at: now, clocks: None }),
@@ -43,6 +50,26 @@ impl Clocks {
         let topology = core.log.topology();
         core.time.forget(now, |node| topology.nodes.contains_key(&node));
         if core.admitted { self.compare(core, now) } else { Ok(()) }
+    }
+
+    /// Answers a request for readings, or records an answer.
+    pub(super) fn handle(
+        &self,
+        core: &mut Core,
+        source: Source,
+        ClockMessage { asked_at, clocks }: ClockMessage,
+    ) {
+        match (source, clocks) {
+            (_, None) => {
+                self.positions.remind(core, source);
+                let clocks = Some(core.read_clocks());
+                core.lines.send_message(source, &ControlMessage::Time(ClockMessage { asked_at, clocks }));
+            }
+            (Source::Link(node), Some(response)) => {
+                core.time.add_readings(node, asked_at, response, core.clock.now());
+            }
+            (Source::InboundLink(_), Some(_)) => {}
+        }
     }
 
     fn compare(&mut self, core: &mut Core, now: Timestamp) -> io::Result<()> {

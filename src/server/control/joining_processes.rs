@@ -230,6 +230,7 @@ pub(super) fn needs_no_number(message: &ControlMessage) -> bool {
         | ControlMessage::FindSlow { .. }
         | ControlMessage::SlowFound { .. }
         | ControlMessage::KeyFound { .. }
+        | ControlMessage::Synced(_)
         | ControlMessage::Unreached(_) => false,
     }
 }

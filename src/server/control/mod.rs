@@ -23,6 +23,7 @@ mod inspection;
 mod join;
 mod joining_processes;
 mod lines;
+mod positions;
 mod publish;
 mod removal;
 mod reports;
@@ -40,10 +41,11 @@ use std::time::Duration;
 use mio::event::Event;
 use mio::{Events, Poll, Token};
 
+use crate::cluster::kept_values::KeptValues;
 use crate::cluster::membership::Input;
 use crate::cluster::topology::ChangeStatus;
 use crate::config::control::{ASK_PAUSE, HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL, WAITING_LOGGED_MIN};
-use crate::message::control::{ChangeResponse, ClockMessage, ControlMessage};
+use crate::message::control::{ChangeResponse, ControlMessage};
 use crate::message::topology::{JoinRequest, NodeState, TopologyChange};
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
@@ -286,18 +288,12 @@ impl Control {
             ControlMessage::Consensus(_) => Ok(()),
             ControlMessage::Request { id, command } => self.answer(now, source, id, &command),
             ControlMessage::Response { id, response } => self.handle_response(now, source, id, *response),
-            ControlMessage::Time(ClockMessage { asked_at, clocks }) => {
-                match (source, clocks) {
-                    (_, None) => {
-                        let clocks = Some(core.read_clocks());
-                        core.lines
-                            .send_message(source, &ControlMessage::Time(ClockMessage { asked_at, clocks }));
-                    }
-                    (Source::Link(node), Some(response)) => {
-                        core.time.add_readings(node, asked_at, response, core.clock.now());
-                    }
-                    (Source::InboundLink(_), Some(_)) => {}
-                }
+            ControlMessage::Time(message) => {
+                self.clocks.handle(core, source, message);
+                Ok(())
+            }
+            ControlMessage::Synced(position) => {
+                speaker.into_iter().for_each(|from| self.clocks.positions.handle(core, from, position));
                 Ok(())
             }
             message @ (ControlMessage::Received { .. }
@@ -431,6 +427,7 @@ impl Control {
                 return Err(io::Error::other(OLD_VALUES));
             }
             self.reports.note_state(core, state);
+            core.shared.saving.set_of_cluster(topology.settings.durability);
         }
         self.publisher.renew(core, topology, addresses, self.clock_bound.fence, closes_clients);
         Ok(())
@@ -457,6 +454,7 @@ impl Control {
         core.knows_time = true;
         core.read_clocks();
         self.clock_bound.judge(core).map_err(io::Error::other)?;
+        self.join_request.keeps_data = matches!(core.shared.saving.kept(), KeptValues::All(_));
         if self.join_request.keeps_data && !self.clock_bound.is_fence_past(core, now) {
             return Ok(());
         }

@@ -17,7 +17,7 @@ use crate::message::endpoint::Endpoint;
 use crate::message::topology::{
     Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange, UserTable,
 };
-use crate::types::{ClusterId, NodeNumber, ProcessId, WallTime};
+use crate::types::{ClusterId, Durability, NodeNumber, ProcessId, WallTime};
 
 /// The state with which a node starts.
 pub(crate) struct Beginning {
@@ -76,6 +76,23 @@ impl Beginning {
     /// The topology as far as it is known.
     pub(crate) fn topology(&self) -> &Topology {
         &self.metadata.persistent_state.snapshot.topology
+    }
+
+    /// The strictest durability that the cluster may have, so that no values are left out that it has had saved.
+    pub(crate) fn durability(&self) -> Durability {
+        let set = |entry: &LogEntry| match entry.change {
+            Change::Topology(
+                TopologyChange::Set(Setting::Durability(set))
+                | TopologyChange::SetForced(Setting::Durability(set)),
+            ) => Some(set),
+            _ => None,
+        };
+        self.metadata
+            .persistent_state
+            .entries
+            .iter()
+            .filter_map(set)
+            .fold(self.topology().settings.durability, Ord::max)
     }
 
     /// The users as of the last committed entry that is known, so that no deleted one is let in by a node that starts.
@@ -186,6 +203,8 @@ fn warn_of_ignored(config: &ClusterConfig, cluster: &Settings) {
             Setting::DriftMaxMs(ms) => ("drift-max-ms", ms, cluster.drift_max_ms),
             Setting::OperationTimeoutMs(ms) => ("operation-timeout-ms", ms, cluster.operation_timeout_ms),
             Setting::ValueBytesMax(bytes) => ("value-max", bytes, cluster.value_bytes_max),
+            // The stricter one holds.
+            Setting::Durability(_) => continue,
         };
         if chosen != holds {
             tracing::warn!(

@@ -48,8 +48,7 @@ impl Ports<'_> {
 }
 
 /// Runs `load`, which notes its progress in percent. If that takes long, clients are told so.
-pub(crate) fn while_loading<R>(clients: &[TcpListener], load: impl FnOnce(&AtomicU64) -> R) -> R {
-    let percent = &AtomicU64::new(0);
+pub(crate) fn while_loading<R>(clients: &[TcpListener], percent: &AtomicU64, load: impl FnOnce() -> R) -> R {
     std::thread::scope(|scope| {
         let (_loads, ended) = mpsc::channel::<()>();
         scope.spawn(move || {
@@ -58,7 +57,7 @@ pub(crate) fn while_loading<R>(clients: &[TcpListener], load: impl FnOnce(&Atomi
                 clients.iter().flat_map(callers).for_each(|stream| _ = put_off(stream, &reason));
             }
         });
-        load(percent)
+        load()
     })
 }
 
@@ -126,8 +125,7 @@ fn clients_are_told_how_much_is_loaded() {
     let listener = TcpListener::bind(([127, 0, 0, 1], 0).into()).expect("a port is free");
     let mut client = TcpStream::connect(listener.local_addr().expect("it is bound")).expect("it listens");
     client.write_all(b"PING\r\n").expect("it is connected");
-    let reply = while_loading(&[listener], |percent| {
-        percent.store(42, Ordering::Relaxed);
+    let reply = while_loading(&[listener], &AtomicU64::new(42), || {
         io::read_to_string(client).expect("it is answered")
     });
     assert_eq!(reply, "-LOADING this node is loading its values: 42%\r\n");

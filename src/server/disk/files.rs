@@ -22,6 +22,10 @@ const LOCK: &str = "lock";
 /// process that wrote them; then its owners, the identity of the lock file, and the id of the system's start.
 const MARK: &str = "whole";
 
+/// The name of an empty file that says that the others are not to be loaded: the node has begun to save its values while
+/// it ran and does not have all of them on disk yet, or it has stopped to save them.
+const VOID: &str = "void";
+
 /// The place of the identity in the mark.
 const IDENTITY: usize = 2;
 
@@ -65,6 +69,25 @@ impl Directory {
 
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Whether the files in a directory are not to be loaded.
+    pub(super) fn is_void(path: &Path) -> bool {
+        path.join(VOID).exists()
+    }
+
+    /// Removes all values, atomically. What is written afterwards counts only after [`validate`](Self::validate).
+    pub(super) fn void(&self) -> io::Result<()> {
+        self.create(VOID)?;
+        self.unmark()?;
+        self.names()?.iter().try_for_each(|name| self.remove(name))?;
+        self.sync()
+    }
+
+    /// Lets the next process load the files.
+    pub(super) fn validate(&self) -> io::Result<()> {
+        self.remove(VOID)?;
+        self.sync()
     }
 
     /// Space that is free for this process, in bytes.
@@ -185,7 +208,7 @@ impl Disk for Directory {
     fn names(&self) -> io::Result<Vec<String>> {
         let names = fs::read_dir(&self.path)?.map(|entry| Ok(entry?.file_name().into_string()));
         let names = names.collect::<io::Result<Vec<_>>>()?;
-        let others = [LOCK, MARK, UNFINISHED_MARK];
+        let others = [LOCK, MARK, UNFINISHED_MARK, VOID];
         Ok(names.into_iter().flatten().filter(|name| !others.contains(&name.as_str())).collect())
     }
 

@@ -87,7 +87,7 @@ pub fn adopt_values(data_dir: &Path) -> Result<(), ValuesError> {
 pub fn read_values(data_dir: &Path) -> Result<(Store, Loaded), ValuesError> {
     let path = data_dir.join(VALUES);
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
-    if !path.is_dir() {
+    if !path.is_dir() || Directory::is_void(&path) {
         return Err(ValuesError::NoValues(data_dir.into()));
     }
     let directory =

@@ -13,6 +13,7 @@ mod files;
 mod inspect;
 mod loading;
 mod saver;
+mod switch;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,7 +30,7 @@ use crate::types::ProcessId;
 
 use files::Directory;
 pub use inspect::{adopt_values, read_values};
-pub(crate) use saver::Saver;
+pub(crate) use switch::save_while_wanted;
 
 /// Why a node cannot use its values.
 #[derive(Debug, thiserror::Error)]
@@ -78,6 +79,8 @@ pub(crate) struct Opened {
     snapshot_bytes: u64,
     /// What a node of a cluster has of the values that it acknowledged.
     pub(crate) kept: KeptValues,
+    /// The last group that was loaded.
+    pub(crate) group: u64,
 }
 
 /// Notes in `percent` how much was loaded of so many bytes, and logs it now and then.
@@ -99,20 +102,24 @@ fn progress(clock: Clock, total: u64, percent: &AtomicU64) -> impl FnMut(usize) 
 /// # Errors
 /// [`ValuesError`].
 pub(crate) fn open(
-    directory: Option<&Path>,
+    directory: &Path,
     durability: Durability,
     store: &Store,
     process: Option<ProcessId>,
     clock: Clock,
     percent: &AtomicU64,
 ) -> Result<Option<Opened>, ValuesError> {
-    let Some(path) = directory.map(|directory| directory.join(VALUES)) else { return Ok(None) };
+    let path = directory.join(VALUES);
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
     if durability == Durability::None {
-        let has_values = path.exists() && path.read_dir().map_err(failed)?.count() > 1;
+        let has_values =
+            path.exists() && !Directory::is_void(&path) && path.read_dir().map_err(failed)?.count() > 1;
         return if has_values { Err(ValuesError::Unused(path)) } else { Ok(None) };
     }
     let disk = Directory::open(&path).map_err(failed)?.ok_or_else(|| ValuesError::InUse(path.clone()))?;
+    if Directory::is_void(&path) {
+        disk.void().and_then(|()| disk.validate()).map_err(failed)?;
+    }
     let begun = clock.now();
     let is_new = disk.names().map_err(failed)?.is_empty();
     let total = disk.bytes().map_err(failed)?;
@@ -138,5 +145,5 @@ pub(crate) fn open(
     if durability == Durability::Interval {
         store.journal().set_syncs_later();
     }
-    Ok(Some(Opened { disk, log, snapshot_bytes: loaded.snapshot_bytes, kept }))
+    Ok(Some(Opened { disk, log, snapshot_bytes: loaded.snapshot_bytes, kept, group: loaded.group }))
 }

@@ -41,12 +41,12 @@ struct Syncing {
 }
 
 /// The state of the thread.
-pub(crate) struct Saver {
+pub(super) struct Saver {
     shared: Arc<Shared>,
     clock: Clock,
     disk: Directory,
     log: CommitLog<Directory>,
-    /// The setting that writers can rely on.
+    /// The setting that writers can rely on: `None` until the first snapshot, if saving began while the node ran.
     durability: Durability,
     /// The group that is being written.
     records: [Records; DOMAINS],
@@ -66,9 +66,8 @@ pub(crate) struct Saver {
 }
 
 impl Saver {
-    pub(crate) fn new(shared: Arc<Shared>, clock: Clock, opened: Opened) -> Self {
-        let Opened { disk, log, snapshot_bytes, kept } = opened;
-        shared.saving.set_kept(kept);
+    pub(super) fn new(shared: Arc<Shared>, clock: Clock, opened: Opened) -> Self {
+        let Opened { disk, log, snapshot_bytes, .. } = opened;
         Self {
             durability: shared.saving.durability(),
             shared,
@@ -88,50 +87,51 @@ impl Saver {
         }
     }
 
-    /// Runs until the other threads have ended and everything is saved.
+    /// Runs until the other threads have ended and everything is saved. If nothing is to be saved any more before that,
+    /// returns the directory.
     ///
     /// # Errors
     /// An I/O error. The content of the disk is then unknown, and the node must stop.
-    pub(crate) fn run(mut self) -> io::Result<()> {
-        self.shared.saving.begin(std::thread::current());
-        let failed = |error| {
-            tracing::error!("cannot save values, so this node stops: {error}");
-            io::Error::other(format!("cannot save values: {error}"))
-        };
-        loop {
+    pub(super) fn run(mut self) -> io::Result<Option<Directory>> {
+        let is_wanted = loop {
+            if self.shared.saving.wanted() == Durability::None {
+                break false;
+            }
             // This must be read before the last changes are looked for.
             let ends = self.shared.saving.ends();
-            let has_saved = self.save().map_err(failed)?;
+            let has_saved = self.save()?;
             if ends && !has_saved {
-                break;
+                break true;
             }
-            self.attend().map_err(failed)?;
+            self.attend()?;
             if has_saved {
                 continue;
             }
             self.shared.saving.set_sleeps(true);
-            if !self.save().map_err(failed)? && !self.shared.saving.ends() {
+            if !self.save()? && !self.shared.saving.ends() {
                 // A worker may have asked for something that was saved already.
                 self.shared.saving.answer(&self.shared.mailboxes);
                 std::thread::park_timeout(IDLE);
             }
             self.shared.saving.set_sleeps(false);
-        }
+        };
         if let Some(Writing { thread, .. }) = self.snapshot.take() {
             // It stops with the node, and is not needed: the log is complete.
             let _ = thread.join();
         }
         self.scrub.take().into_iter().for_each(|thread| _ = thread.join());
-        self.sync().map_err(failed)?;
-        self.log.end().map_err(failed)
+        self.sync()?;
+        if is_wanted { self.log.end().map(|()| None) } else { Ok(Some(self.disk)) }
     }
 
     /// Does what is due beside the commit log.
     fn attend(&mut self) -> io::Result<()> {
+        self.shared.saving.synced_group.store(self.log.synced(), Ordering::Relaxed);
         self.attend_space()?;
         self.attend_mark()?;
         self.attend_scrub()?;
-        self.attend_snapshot()
+        self.attend_snapshot()?;
+        self.attend_first_snapshot()
     }
 
     /// Saves what has changed; returns whether there was anything.
@@ -159,8 +159,8 @@ impl Saver {
     /// Applies a changed setting. The mark on disk never promises more than writers can rely on.
     fn attend_setting(&mut self) -> io::Result<()> {
         let Shared { saving, store, cluster, .. } = &*self.shared;
-        let (wanted, marked) = (saving.durability(), saving.marked());
-        if wanted == self.durability {
+        let (wanted, marked) = (saving.wanted(), saving.marked());
+        if wanted == self.durability || wanted == Durability::None || self.durability == Durability::None {
             return Ok(());
         }
         if wanted == Durability::Always {
@@ -183,7 +183,28 @@ impl Saver {
             store.journal().begin_synced_group();
             self.durability = wanted;
         }
-        tracing::info!("changed durability to {}", wanted.name());
+        self.note_setting();
+        Ok(())
+    }
+
+    fn note_setting(&self) {
+        self.shared.saving.set_durability(self.durability, self.clock.wall());
+        tracing::info!("changed durability to {}", self.durability.name());
+    }
+
+    /// Lets the files count once the first snapshot is complete.
+    fn attend_first_snapshot(&mut self) -> io::Result<()> {
+        let wanted = self.shared.saving.wanted();
+        if self.durability != Durability::None || self.snapshot_bytes == 0 || wanted == Durability::None {
+            return Ok(());
+        }
+        self.sync()?;
+        self.disk.validate()?;
+        self.durability = wanted;
+        self.shared.saving.mark_again();
+        self.attend_mark()?;
+        self.shared.store.journal().set_partial(false);
+        self.note_setting();
         Ok(())
     }
 
@@ -269,7 +290,7 @@ impl Saver {
     /// Marks the values as the control thread has asked for.
     fn attend_mark(&self) -> io::Result<()> {
         let Shared { saving, .. } = &*self.shared;
-        if let Some(mark) = saving.wanted_mark() {
+        if let Some(mark) = saving.wanted_mark().filter(|_| self.durability != Durability::None) {
             match self.disk.mark(mark, self.durability) {
                 // It is tried again.
                 Err(error) if is_full(&error) => return Ok(()),
@@ -288,7 +309,12 @@ impl Saver {
         }
         let is_long = self.log.bytes() > LOG_BYTES_MIN.max(self.snapshot_bytes) || self.frees_space();
         let may_begin = self.clock.now() >= self.snapshot_at && !self.shared.saving.ends();
-        if (is_long || self.is_damaged) && self.snapshot.is_none() && self.scrub.is_none() && may_begin {
+        let is_first = self.durability == Durability::None && self.snapshot_bytes == 0;
+        if (is_long || is_first || self.is_damaged)
+            && self.snapshot.is_none()
+            && self.scrub.is_none()
+            && may_begin
+        {
             match self.begin_snapshot() {
                 Err(error) if is_full(&error) => self.note_failed(&error),
                 begun => begun?,
@@ -313,7 +339,7 @@ impl Saver {
                 self.shared.saving.snapshots.fetch_add(1, Ordering::Relaxed);
                 tracing::info!(cells, bytes, "wrote a snapshot");
             }
-            Ok(None) if self.shared.saving.ends() => {}
+            Ok(None) if self.shared.saving.ends() || self.shared.saving.wanted() == Durability::None => {}
             Ok(None) => self.note_failed(&io::ErrorKind::StorageFull.into()),
             Err(error) => self.note_failed(&error),
         }
@@ -348,7 +374,12 @@ impl Saver {
         }
         let is_due = now
             >= self.scrubbed_at.after(Duration::from_secs(saving.scrub_interval_s.load(Ordering::Relaxed)));
-        if !is_due || self.is_damaged || self.scrub.is_some() || self.snapshot.is_some() {
+        if !is_due
+            || self.durability == Durability::None
+            || self.is_damaged
+            || self.scrub.is_some()
+            || self.snapshot.is_some()
+        {
             return Ok(());
         }
         self.scrubbed_at = now;
@@ -375,7 +406,9 @@ impl Saver {
             begun = clock.now();
             // A snapshot must not take the space that the commit log needs.
             let has_space = shared.saving.free_bytes.load(Ordering::Relaxed) > SNAPSHOT_LEAVES_BYTES;
-            has_space && !shared.stopping.load(Ordering::Relaxed)
+            has_space
+                && !shared.stopping.load(Ordering::Relaxed)
+                && shared.saving.wanted() != Durability::None
         }
     }
 

@@ -14,6 +14,12 @@ use std::sync::atomic::Ordering;
 /// The results of several checks.
 pub(super) struct Checks(Vec<(&'static str, bool)>);
 
+/// The answer to every request while the node loads its values. It is live, because a restart would only begin again.
+pub(super) fn loading(shared: &Shared, asks_liveness: bool) -> Response<Body> {
+    let status = if asks_liveness { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    text(status, format!("loading values: {}%\n", shared.saving.loaded_percent.load(Ordering::Relaxed)))
+}
+
 /// Whether all event loops run.
 pub(super) fn live(workers_answer: bool) -> Checks {
     Checks(vec![("workers", workers_answer)])

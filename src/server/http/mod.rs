@@ -126,6 +126,9 @@ impl Endpoint {
         }
         let uri = request.uri();
         let has = |wanted: &str| uri.query().is_some_and(|query| query.split('&').any(|word| word == wanted));
+        if self.shared.saving.is_loading.load(Ordering::Relaxed) {
+            return health::loading(&self.shared, uri.path() == "/livez");
+        }
         match uri.path() {
             "/livez" => health::live(collect(&self.shared.mailboxes, Wanted::default()).await.is_some())
                 .answer(has("verbose")),

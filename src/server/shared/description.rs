@@ -71,6 +71,7 @@ pub(crate) fn describe(cluster: &ClusterHandle, now: Timestamp) -> Cluster {
             drift_max_ms: told.drift_max_ms,
             operation_timeout_ms: told.operation_timeout_ms,
             value_bytes_max: told.value_bytes_max,
+            durability: told.durability,
         },
         rebalance,
         paused: topology.paused,

@@ -3,7 +3,7 @@
 //! Invariant: a worker asks after it has recorded its changes, and the saver looks for changes after it has announced
 //! that it sleeps. So no change waits while the saver sleeps, and no worker for what is saved.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::thread::Thread;
 
@@ -12,14 +12,42 @@ use crate::config::Durability;
 use crate::config::durability::SCRUB_INTERVAL_SECONDS_DEFAULT;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::shared::messages::ToWorker;
+use crate::types::WallTime;
+
+/// A durability that threads share.
+#[derive(Default)]
+struct AtomicDurability(AtomicU8);
+
+impl AtomicDurability {
+    const fn new(durability: Durability) -> Self {
+        Self(AtomicU8::new(durability as u8))
+    }
+
+    fn get(&self) -> Durability {
+        Durability::ALL[usize::from(self.0.load(Ordering::SeqCst))]
+    }
+
+    fn set(&self, durability: Durability) {
+        self.0.store(durability as u8, Ordering::SeqCst);
+    }
+}
 
 /// The signals and the state.
 #[derive(Default)]
 pub(crate) struct Saving {
-    /// Whether values are saved.
-    is_on: bool,
-    /// Whether acknowledged writes survive a loss of power.
-    syncs: AtomicBool,
+    /// The setting of the node, that of its cluster, and the one that holds, with the time since when.
+    own: AtomicDurability,
+    of_cluster: AtomicDurability,
+    present: AtomicDurability,
+    since_ms: AtomicU64,
+    /// Whether there is a place for values.
+    pub(crate) has_directory: bool,
+    /// Whether the values are being loaded, and the progress in percent.
+    pub(crate) is_loading: AtomicBool,
+    pub(crate) loaded_percent: AtomicU64,
+    /// The last group that was loaded, and the last one that is on disk.
+    pub(crate) loaded_group: AtomicU64,
+    pub(crate) synced_group: AtomicU64,
     saver: OnceLock<Thread>,
     sleeps: AtomicBool,
     /// Whether each worker waits.
@@ -27,7 +55,7 @@ pub(crate) struct Saving {
     /// No worker changes anything any more.
     ends: AtomicBool,
     /// What the process has loaded.
-    kept: OnceLock<KeptValues>,
+    kept: Mutex<KeptValues>,
     /// How the values on disk are marked, and how they are to be.
     marks: Mutex<(Option<KeptValues>, Option<KeptValues>)>,
     /// Length of the commit log since the last snapshot.
@@ -46,10 +74,13 @@ pub(crate) struct Saving {
 }
 
 impl Saving {
-    pub(crate) fn new(durability: Durability, workers: usize) -> Self {
+    /// The state of a node with its `own` setting and that `of_cluster`, before it has loaded anything.
+    pub(crate) fn new(own: Durability, of_cluster: Durability, has_directory: bool, workers: usize) -> Self {
         Self {
-            is_on: durability != Durability::None,
-            syncs: AtomicBool::new(durability == Durability::Always),
+            own: AtomicDurability::new(own),
+            of_cluster: AtomicDurability::new(of_cluster),
+            has_directory,
+            is_loading: AtomicBool::new(has_directory),
             waiting: (0..workers).map(|_| AtomicBool::new(false)).collect(),
             scrub_interval_s: AtomicU64::new(SCRUB_INTERVAL_SECONDS_DEFAULT),
             ..Self::default()
@@ -58,16 +89,40 @@ impl Saving {
 
     /// What acknowledged writes survive.
     pub(crate) fn durability(&self) -> Durability {
-        match (self.is_on, self.syncs.load(Ordering::SeqCst)) {
-            (false, _) => Durability::None,
-            (true, false) => Durability::Interval,
-            (true, true) => Durability::Always,
-        }
+        self.present.get()
     }
 
-    /// Sets whether writes that are acknowledged from now on survive a loss of power.
-    pub(crate) fn set_syncs(&self, syncs: bool) {
-        self.syncs.store(syncs, Ordering::SeqCst);
+    /// Since when they do, by the machine's clock.
+    pub(crate) fn since(&self) -> WallTime {
+        WallTime(self.since_ms.load(Ordering::Relaxed))
+    }
+
+    /// Records what they survive from `now` on.
+    pub(crate) fn set_durability(&self, durability: Durability, now: WallTime) {
+        self.since_ms.store(now.0, Ordering::Relaxed);
+        self.present.set(durability);
+    }
+
+    /// What they are to survive: the stricter one of the node's setting and the cluster's.
+    pub(crate) fn wanted(&self) -> Durability {
+        self.own.get().max(self.of_cluster())
+    }
+
+    /// The cluster's setting.
+    pub(crate) fn of_cluster(&self) -> Durability {
+        self.of_cluster.get()
+    }
+
+    /// Changes the node's setting.
+    pub(crate) fn set_own(&self, durability: Durability) {
+        self.own.set(durability);
+        self.wake();
+    }
+
+    /// Records the cluster's setting.
+    pub(crate) fn set_of_cluster(&self, durability: Durability) {
+        self.of_cluster.set(durability);
+        self.wake();
     }
 
     /// The state, with the names that INFO and the metrics share.
@@ -95,23 +150,26 @@ impl Saving {
     }
 
     /// Records what the process has loaded.
-    pub(crate) fn set_kept(&self, kept: KeptValues) {
-        let _ = self.kept.set(kept);
+    pub(crate) fn set_loaded(&self, kept: KeptValues, group: u64) {
+        self.loaded_group.store(group, Ordering::Relaxed);
+        *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = kept;
+    }
+
+    /// Records that what it has loaded must not be used.
+    pub(crate) fn forget_kept(&self) {
+        self.set_loaded(KeptValues::Nothing, 0);
     }
 
     /// What the process has loaded.
     pub(crate) fn kept(&self) -> KeptValues {
-        self.kept.get().copied().unwrap_or_default()
+        *self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has the values on disk marked; returns whether that is done.
+    /// Has the values on disk marked; returns whether that is done, or no next process would load them.
     pub(crate) fn mark(&self, mark: KeptValues) -> bool {
-        if !self.is_on {
-            return true;
-        }
         let mut marks = self.marks.lock().unwrap_or_else(PoisonError::into_inner);
         marks.1 = Some(mark);
-        let is_done = marks.0 == marks.1;
+        let is_done = marks.0 == marks.1 || self.durability() == Durability::None;
         drop(marks);
         if !is_done {
             self.wake();

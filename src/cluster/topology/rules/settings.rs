@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use crate::cluster::topology::rules::judge_replicas;
 use crate::config::topology::{DRIFT_MS_BOUNDS, OPERATION_TIMEOUT_MS_BOUNDS, VALUE_BYTES_MAX_BOUNDS};
-use crate::message::topology::{Denial, Setting};
+use crate::message::topology::{Denial, Setting, Settings};
 
 pub(super) fn judge_setting(setting: Setting) -> Result<(), Denial> {
     let within = |what: &str, value: u32, bounds: RangeInclusive<u32>, unit: &str| {
@@ -20,5 +20,19 @@ pub(super) fn judge_setting(setting: Setting) -> Result<(), Denial> {
         }
         Setting::ReplicationFactor(replication_factor) => judge_replicas(replication_factor),
         Setting::ValueBytesMax(bytes) => within("the longest value", bytes, VALUE_BYTES_MAX_BOUNDS, "bytes"),
+        Setting::Durability(_) => Ok(()),
     }
+}
+
+/// The settings after one of them was changed.
+pub(super) fn with_setting(settings: &Settings, setting: Setting) -> Settings {
+    let mut settings = settings.clone();
+    match setting {
+        Setting::DriftMaxMs(ms) => settings.drift_max_ms = ms,
+        Setting::OperationTimeoutMs(ms) => settings.operation_timeout_ms = ms,
+        Setting::ReplicationFactor(replication_factor) => settings.replication_factor = replication_factor,
+        Setting::ValueBytesMax(bytes) => settings.value_bytes_max = bytes,
+        Setting::Durability(durability) => settings.durability = durability,
+    }
+    settings
 }

@@ -1,0 +1,96 @@
+//! Begins and ends saving while the node runs.
+//!
+//! Invariant: the next process loads files only if they have every value. So they are void from the moment that a change
+//! is acknowledged without being written to them, and until a snapshot is complete that began after that has ended.
+//!
+//! ```text
+//! none ── empty void files, record changes ──► first snapshot ── complete ──► interval or always
+//!   ▲                                                                                │
+//!   └──────────────────────── void the files, stop recording ◄───────────────────────┘
+//! ```
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::cluster::kept_values::KeptValues;
+use crate::config::Durability;
+use crate::config::durability::{IDLE, SNAPSHOT_RETRY_PAUSE};
+use crate::durability::{CommitLog, Loaded};
+use crate::server::disk::Opened;
+use crate::server::disk::files::Directory;
+use crate::server::disk::saver::Saver;
+use crate::server::machine::clock::Clock;
+use crate::server::machine::files::VALUES;
+use crate::server::shared::Shared;
+use crate::store::Records;
+use crate::types::Timestamp;
+
+/// Saves changes whenever the settings ask for it, until the node stops. `opened` are the files that were loaded.
+///
+/// # Errors
+/// An I/O error. The content of the disk is then unknown, and the node must stop.
+pub(crate) fn save_while_wanted(
+    shared: &Arc<Shared>,
+    clock: Clock,
+    data_dir: &Path,
+    mut opened: Option<Opened>,
+) -> io::Result<()> {
+    shared.saving.begin(std::thread::current());
+    let failed = |error| {
+        tracing::error!("cannot save values, so this node stops: {error}");
+        io::Error::other(format!("cannot save values: {error}"))
+    };
+    while let Some(opened) =
+        opened.take().or_else(|| wait_until_wanted(shared, clock, &data_dir.join(VALUES)))
+    {
+        let Some(disk) = Saver::new(Arc::clone(shared), clock, opened).run().map_err(failed)? else { break };
+        disk.void().map_err(failed)?;
+        shared.store.journal().end();
+        shared.saving.set_durability(Durability::None, clock.wall());
+        tracing::warn!("changed durability to none, and removed the values in {}", disk.path().display());
+    }
+    Ok(())
+}
+
+/// Waits until values are to be saved, and begins to record changes; `None` if the node stops before.
+fn wait_until_wanted(shared: &Shared, clock: Clock, path: &Path) -> Option<Opened> {
+    let (saving, journal, mut try_at) = (&shared.saving, shared.store.journal(), Timestamp::default());
+    while !saving.ends() {
+        saving.set_sleeps(true);
+        // Changes that were in progress when recording ended.
+        if let Some(group) = journal.take(&mut std::array::from_fn(|_| Records::default())) {
+            journal.set_saved(group);
+        }
+        saving.answer(&shared.mailboxes);
+        if saving.wanted() != Durability::None && clock.now() >= try_at {
+            match begin(shared, path) {
+                Ok(opened) => return Some(opened),
+                Err(error) => tracing::error!(
+                    "cannot begin to save values in {}: {error}; the next try is in {} s",
+                    path.display(),
+                    SNAPSHOT_RETRY_PAUSE.as_secs()
+                ),
+            }
+            try_at = clock.now().after(SNAPSHOT_RETRY_PAUSE);
+        }
+        if !saving.ends() {
+            std::thread::park_timeout(IDLE);
+        }
+    }
+    None
+}
+
+fn begin(shared: &Shared, path: &Path) -> io::Result<Opened> {
+    let disk = Directory::open(path)?.ok_or_else(|| io::Error::other("another process uses it"))?;
+    disk.void()?;
+    let journal = shared.store.journal();
+    let group = journal.saved();
+    let log = CommitLog::begin(disk.clone(), &Loaded { group, ..Loaded::default() }, fastrand::u64(..))?;
+    journal.set_partial(true);
+    journal.set_syncs_later();
+    journal.begin(group);
+    shared.saving.mark_again();
+    tracing::info!("writing all values to {}: they are durable when that is done", path.display());
+    Ok(Opened { disk, log, snapshot_bytes: 0, kept: KeptValues::Nothing, group })
+}
