@@ -66,7 +66,7 @@ Examples:
   annulus cluster settings
   annulus cluster settings value-max 32MiB")]
     Settings {
-        /// Name of the setting to change: replication-factor, value-max, drift-max-ms or operation-timeout-ms.
+        /// Name of the setting to change: replication-factor, durability, value-max, drift-max-ms or operation-timeout-ms.
         #[arg(requires = "value")]
         setting: Option<String>,
         /// Its new value.
@@ -132,6 +132,22 @@ Examples:
         #[command(flatten)]
         target: Target,
     },
+    /// Shows the command with which another machine takes the place of a dead node.
+    #[command(after_help = "Example:\n  annulus cluster replace n3")]
+    Replace {
+        /// Name of the node.
+        node: String,
+        /// Which node to ask.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Gives all nodes the same number of virtual nodes, and so equal shares of the keys.
+    #[command(after_help = "Example:\n  annulus cluster rebalance")]
+    Rebalance {
+        /// Which node to ask.
+        #[command(flatten)]
+        target: Target,
+    },
     /// Changes a node's number of virtual nodes, and so its share of the keys.
     #[command(after_help = "Example:\n  annulus cluster weight n3 128")]
     Weight {
@@ -157,9 +173,9 @@ Examples:
     /// Shows what a change would do, and changes nothing.
     #[command(after_help = "Example:\n  annulus cluster plan leave n3")]
     Plan {
-        /// The change: `leave NODE…`, `remove NODE…`, `weight NODE VIRTUAL-NODES`, `zone NODE ZONE` or
-        /// `replicas COUNT`.
-        #[arg(required = true, num_args = 2..)]
+        /// The change: `leave NODE…`, `remove NODE…`, `weight NODE VIRTUAL-NODES`, `zone NODE ZONE`,
+        /// `replicas COUNT` or `rebalance`.
+        #[arg(required = true, num_args = 1..)]
         change: Vec<String>,
         /// Which node to ask.
         #[command(flatten)]
@@ -198,20 +214,7 @@ Examples:
 impl ClusterCommand {
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
         match self {
-            Self::Status { target } => {
-                let mut cluster = describe(target)?;
-                cluster.rounds = rounds::of_all(&cluster, target)?;
-                let differences = differences::differences(&cluster, target)?;
-                let mut value = json!(cluster);
-                value["differences"] = json!(differences);
-                let progress = changes::progress(&cluster, target)?;
-                print(target.json, &value, || {
-                    status(&cluster)
-                        + &progress
-                        + &rounds::in_words(&cluster.rounds)
-                        + &differences::in_words(&differences)
-                })
-            }
+            Self::Status { target } => print_status(target),
             Self::Ring { target } => placement::ring(target),
             Self::Explain { key, target } => placement::explain(key.as_bytes(), target),
             Self::Leader { target } => {
@@ -229,11 +232,12 @@ impl ClusterCommand {
                 let settings = describe(target)?.settings;
                 print(target.json, &settings, || {
                     format!(
-                        "replication-factor {}\ndrift-max-ms {}\noperation-timeout-ms {}\nvalue-max {}",
+                        "replication-factor {}\ndrift-max-ms {}\noperation-timeout-ms {}\nvalue-max {}\ndurability {}",
                         settings.replication_factor,
                         settings.drift_max_ms,
                         settings.operation_timeout_ms,
-                        Size::<0, { u64::MAX }>::of(settings.value_bytes_max.into())
+                        Size::<0, { u64::MAX }>::of(settings.value_bytes_max.into()),
+                        settings.durability.name()
                     )
                 })
             }
@@ -251,6 +255,8 @@ impl ClusterCommand {
                 let words: Vec<&str> = ["REMOVE"].into_iter().chain(names).collect();
                 changes::start(target, &words, &format!("then {} are removed", nodes.join(", ")))
             }
+            Self::Replace { node, target } => changes::replace(target, node),
+            Self::Rebalance { target } => changes::rebalance(target),
             Self::Weight { node, virtual_nodes, target } => {
                 let words = ["WEIGHT", node, &virtual_nodes.to_string()];
                 changes::start(target, &words, &format!("then {node} has {virtual_nodes} virtual nodes"))
@@ -267,6 +273,21 @@ impl ClusterCommand {
             Self::Watch { target } => watch::watch(target),
         }
     }
+}
+
+fn print_status(target: &Target) -> Result<ExitCode, CliError> {
+    let mut cluster = describe(target)?;
+    cluster.rounds = rounds::of_all(&cluster, target)?;
+    let differences = differences::differences(&cluster, target)?;
+    let mut value = json!(cluster);
+    value["differences"] = json!(differences);
+    let progress = changes::progress(&cluster, target)?;
+    print(target.json, &value, || {
+        status(&cluster)
+            + &progress
+            + &rounds::in_words(&cluster.rounds)
+            + &differences::in_words(&differences)
+    })
 }
 
 const STANDALONE: &str = "this node is standalone: it was started without --id and belongs to no cluster";

@@ -78,6 +78,9 @@ fn nodes_leave_are_removed_and_get_other_weights_while_no_request_fails() {
         done(&["weight", &name(weighed), "200"]);
         let weighs = |node: &ClusterNode| node.name == name(weighed) && node.virtual_nodes == 200;
         wait_until("it has another weight", || known(&cluster, stays).nodes.iter().any(weighs));
+        done(&["rebalance"]);
+        wait_until("all weigh the same", || !known(&cluster, stays).nodes.iter().any(weighs));
+        assert!(done(&["rebalance"]).contains("nothing moves"));
         drop(stops);
         client.join().expect("no request fails")
     });
@@ -87,6 +90,11 @@ fn nodes_leave_are_removed_and_get_other_weights_while_no_request_fails() {
     kill_and_wait(&mut cluster, dies, stays);
     let (refused, said) = operate(&cluster, stays, &["leave", &name(dies)]);
     assert!(!refused && said.contains("is dead"), "{said}");
+    let replace = |node| operate(&cluster, stays, &["replace", &name(node)]).1;
+    assert!(
+        replace(dies).contains(&format!("--replace --confirm-stopped {}", name(dies)))
+            && replace(stays).contains("is not dead")
+    );
     let (done, said) = operate(&cluster, stays, &["remove", &name(dies)]);
     assert!(done, "{said}");
     wait_until("it is removed", || known(&cluster, stays).nodes.len() == 2);

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a node decides and computes; this only words it. Bytes are estimated from what live nodes store now.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::process::ExitCode;
 
@@ -15,6 +16,9 @@ use crate::cli::target::Target;
 use crate::cli::values::Size;
 use crate::message::description::{Cluster, RingPlan};
 
+/// Number of addresses that a new node is given to join through.
+const JOINED_MAX: usize = 3;
+
 fn ask(target: &Target, words: &[&str]) -> Result<String, CliError> {
     let words: Vec<&[u8]> = [&"CLUSTER"].into_iter().chain(words).map(|word| word.as_bytes()).collect();
     tell::ask(target, &words)
@@ -25,6 +29,47 @@ pub(super) fn start(target: &Target, words: &[&str], then: &str) -> Result<ExitC
     ask(target, words)?;
     print(target.json, &json!({ "started": true }), || {
         format!("keys move to their new nodes, {then}; `annulus cluster status` shows the progress")
+    })
+}
+
+/// Gives all owners the same number of virtual nodes, unless they have it.
+pub(super) fn rebalance(target: &Target) -> Result<ExitCode, CliError> {
+    let cluster = describe(target)?;
+    let weights: BTreeSet<_> =
+        cluster.nodes.iter().filter(|node| node.owns()).map(|node| node.virtual_nodes).collect();
+    if weights.len() > 1 {
+        return start(target, &["REBALANCE"], "then all nodes have equal shares");
+    }
+    print(target.json, &json!({ "started": false }), || {
+        "all nodes have the same number of virtual nodes: nothing moves".into()
+    })
+}
+
+/// Prints the command that starts the replacement of a dead node.
+pub(super) fn replace(target: &Target, name: &str) -> Result<ExitCode, CliError> {
+    let cluster = describe(target)?;
+    let Some(node) = cluster.nodes.iter().find(|node| node.name == name) else {
+        let names: Vec<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
+        return Err(CliError::NotDone(format!(
+            "no node is called {name}; the nodes are {}",
+            names.join(", ")
+        )));
+    };
+    if node.liveness != "dead" {
+        return Err(CliError::NotDone(format!(
+            "{name} is not dead: stop it first, or add the new node under another name and run `annulus cluster leave {name}`"
+        )));
+    }
+    let alive = cluster.nodes.iter().filter(|node| node.is_alive());
+    let join = alive.take(JOINED_MAX).map(|node| node.peers.to_string()).collect::<Vec<_>>().join(",");
+    let arguments = ["--id", name, "--join", &join, "--replace", "--confirm-stopped", name];
+    print(target.json, &json!({ "arguments": arguments }), || {
+        format!(
+            "make sure that the process of {name} has ended for good. Then run this on the new machine, with an empty \
+             --data-dir, its addresses, and the secrets of the cluster:\n\n  annulus node {}\n\nit gets the keys of \
+             {name} from their other replicas; `annulus cluster status` shows the progress",
+            arguments.join(" ")
+        )
     })
 }
 

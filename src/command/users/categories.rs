@@ -156,7 +156,7 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
     (
         "cluster",
         OPERATOR,
-        &["cancel", "leave", "pause", "plan", "recover", "remove", "resume", "weight", "zone"],
+        &["cancel", "leave", "pause", "plan", "rebalance", "recover", "remove", "resume", "weight", "zone"],
     ),
     ("command", SESSION, &["count", "docs", "getkeys", "getkeysandflags", "help", "info", "list"]),
     ("config", PLAIN, &["help"]),

@@ -30,6 +30,7 @@ fn parse(arguments: &Arguments<'_>, first: usize) -> Result<RingChange, CommandE
         ("leave", 2..) => Ok(RingChange::Leave(names()?)),
         ("remove", 2..) => Ok(RingChange::Remove(names()?)),
         ("weight", 3) => Ok(RingChange::Weight(text(first + 1)?, parsed(&text(first + 2)?)?)),
+        ("rebalance", 1) => Ok(RingChange::EqualWeights),
         ("zone", 3) => Ok(RingChange::Zone(text(first + 1)?, parsed(&text(first + 2)?)?)),
         ("replicas", 2) => Ok(RingChange::Replicas(parsed(&text(first + 1)?)?)),
         _ => Err(CommandError::RingSyntax),
@@ -44,7 +45,7 @@ fn known(context: &Context<'_>) -> Result<(Topology, BTreeSet<NodeNumber>), Comm
     Ok((snapshot.topology.clone(), dead.map(|(&number, _)| number).collect()))
 }
 
-/// CLUSTER LEAVE, REMOVE, WEIGHT and ZONE.
+/// CLUSTER LEAVE, REMOVE, WEIGHT, REBALANCE and ZONE.
 pub(super) fn change(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let change = parse(arguments, 1)?;
     let (topology, dead) = known(context)?;

@@ -20,6 +20,8 @@ pub(crate) enum RingChange {
     Remove(Vec<String>),
     /// A node gets another number of virtual nodes, and so another share of the keys.
     Weight(String, u16),
+    /// All owners get the median of their numbers of virtual nodes.
+    EqualWeights,
     /// A node is in another zone.
     Zone(String, Name),
     /// Each key gets another number of replicas.
@@ -64,6 +66,11 @@ impl Topology {
                     return Err(Denial::NothingToRecover(number));
                 }
                 next.owners.insert(number, *virtual_nodes);
+            }
+            RingChange::EqualWeights => {
+                let mut weights: Vec<u16> = next.owners.values().copied().collect();
+                weights.sort_unstable();
+                next.owners.values_mut().for_each(|weight| *weight = weights[weights.len() / 2]);
             }
             RingChange::Zone(name, zone) => {
                 let (node, zone) = (self.known(name)?.0, zone.clone());
