@@ -6,12 +6,17 @@
 //! there is nothing else. Values that belong to an earlier process than the last one are a restored old copy, and
 //! are not used.
 
+use std::collections::VecDeque;
+
 use crate::message::control::LogPosition;
 use crate::message::topology::NodeState;
 use crate::types::ProcessId;
 
 /// Number of processes that are remembered as having loaded the values.
 const LOADED_MAX: usize = 4;
+
+/// Number of processes that are remembered as having joined.
+const PREDECESSORS_MAX: usize = 64;
 
 /// The processes of a node that saved values belong to.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -66,7 +71,7 @@ impl KeptValues {
     /// Whether the node had other values when its last process ended. `before` is the state that the node had when the
     /// present process joined, and its process of that time, if they are known.
     #[must_use]
-    pub fn are_of_another_time(self, before: Option<(NodeState, ProcessId)>) -> bool {
+    pub fn are_of_another_time(self, before: Option<Process>) -> bool {
         match (self, before) {
             (Self::All(owners), Some((NodeState::Active, process))) => !owners.have(process),
             _ => false,
@@ -80,15 +85,71 @@ impl KeptValues {
         owners.joined == Some(known.process_id) && loaded_group < known.group
     }
 
-    /// Whether a process that recovers keeps the values. `before` is as above.
+    /// Whether a process that recovers keeps the values.
     #[must_use]
-    pub fn outlast(self, before: Option<(NodeState, ProcessId)>) -> bool {
+    pub fn outlast(self, predecessors: &Predecessors) -> bool {
         let (Self::Most(owners) | Self::All(owners)) = self else { return false };
-        match before {
-            Some((NodeState::Active, process)) => owners.have(process),
-            // One that has only loaded them may have decided to drop them.
-            Some((NodeState::Recovering, process)) => owners.joined == Some(process),
-            _ => false,
+        // Nothing is collected while a node recovers, so a process that has ended before it looked at them is skipped.
+        let decide = |&(state, process): &Process| match state {
+            NodeState::Active => Some(owners.have(process)),
+            NodeState::Recovering => (owners.joined == Some(process)).then_some(true),
+            _ => Some(false),
+        };
+        predecessors.0.iter().find_map(decide).unwrap_or(false)
+    }
+}
+
+/// A process of a node, and the state of the node.
+type Process = (NodeState, ProcessId);
+
+/// The earlier processes of a node, the latest first, each with the state that the node had when the next one joined.
+#[derive(Clone, Default, Debug)]
+pub struct Predecessors(VecDeque<Process>);
+
+impl Predecessors {
+    /// Notes what an entry of the log has made of the node.
+    pub fn note(&mut self, before: Option<Process>, after: Option<Process>) {
+        match (before, after) {
+            (Some(before), Some((_, process))) if before.1 != process => {
+                self.0.truncate(PREDECESSORS_MAX - 1);
+                self.0.push_front(before);
+            }
+            (_, Some((state, _))) if before == after || state == NodeState::Active => {}
+            // Its values have been given up.
+            _ => self.0.clear(),
         }
+    }
+
+    /// The one before the present process.
+    #[must_use]
+    pub fn last(&self) -> Option<Process> {
+        self.0.front().copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use NodeState::{Active, Recovering, Revoked};
+
+    /// Whether the values of process 1 are kept after the node has gone through these states and processes.
+    fn are_kept(history: &[(NodeState, u64)]) -> bool {
+        let process = |id: u64| ProcessId(id.try_into().unwrap());
+        let mut predecessors = Predecessors::default();
+        for step in history.windows(2) {
+            let [before, after] = [step[0], step[1]].map(|(state, id)| Some((state, process(id))));
+            predecessors.note(before, after);
+        }
+        KeptValues::Most(Owners::joined(process(1))).outlast(&predecessors)
+    }
+
+    #[test]
+    fn values_outlast_any_losses_of_power_unless_the_node_has_gone_on_without_them() {
+        assert!(are_kept(&[(Active, 1), (Recovering, 2)]));
+        assert!(are_kept(&[(Active, 1), (Recovering, 2), (Recovering, 3), (Recovering, 4)]));
+        assert!(!are_kept(&[(Active, 1), (Recovering, 2), (Active, 2), (Recovering, 3)]));
+        assert!(!are_kept(&[(Active, 1), (Revoked, 1), (Recovering, 2)]));
+        assert!(!are_kept(&[(Active, 1), (Recovering, 2), (Revoked, 2), (Recovering, 2), (Recovering, 3)]));
+        assert!(!are_kept(&[(Recovering, 2), (Recovering, 3)]), "the log does not reach back");
     }
 }

@@ -163,6 +163,10 @@ pub enum SeededBug {
     ComparedBeforeSynced,
     /// A node serves with an old copy of its values.
     OldCopyTrusted,
+    /// A replica answers a read with a cell that is not on disk yet.
+    UnsavedCellTold,
+    /// A node that may lack its last writes counts toward quorums.
+    LostTailTrusted,
     /// A node that may lack its last writes drops all of them.
     SavedValuesDropped,
     /// After a loss of power, a node does not take what other recovering replicas have saved.

@@ -14,10 +14,11 @@ use annulus::store::{Loader, Records, Store};
 use annulus::types::ProcessId;
 
 use crate::agenda::Event;
+use crate::faults::{Fault, Kind};
 use crate::links::Origin;
 use crate::node::Node;
 use crate::seeded::seeded_bug;
-use crate::world::{Bias, MS, World};
+use crate::world::{Bias, MS, WARM_UP_NS, World};
 
 /// The commit log of a node, and the answers that wait for it.
 #[derive(Default)]
@@ -92,7 +93,9 @@ impl NodeDisk {
 
     /// The power fails, and the last writes may not have been on disk.
     pub(crate) fn doubt(&mut self) {
-        if let (KeptValues::All(owners), Some(_)) = (self.kept, self.synced) {
+        if let (KeptValues::All(owners), Some(_)) = (self.kept, self.synced)
+            && seeded_bug() != SeededBug::LostTailTrusted
+        {
             self.kept = KeptValues::Most(owners);
         }
     }
@@ -135,7 +138,7 @@ impl Node {
     pub(crate) fn keep_values(&mut self) -> bool {
         if !std::mem::replace(&mut self.knows_values, true) {
             self.keeps_values =
-                self.kept.outlast(self.log.before_join()) && seeded_bug() != SeededBug::SavedValuesDropped;
+                self.kept.outlast(self.log.predecessors()) && seeded_bug() != SeededBug::SavedValuesDropped;
             let kept = if self.keeps_values {
                 KeptValues::Most(Owners::joined(process(self.process_id)))
             } else {
@@ -148,6 +151,17 @@ impl Node {
 }
 
 impl World {
+    /// A rebalance has ended. After the first one the power may fail at once, when the new owners have synced least.
+    pub(crate) fn note_moved(&mut self) {
+        self.count.moves += 1;
+        let begins_ns = self.now_ns.saturating_sub(WARM_UP_NS);
+        if self.bias.durable_requests && begins_ns > 0 && !self.healing && self.count.moves == 1 {
+            let (kind, ends_ns) = (Kind::PowerLoss, begins_ns + 50 * MS);
+            self.faults.push(Fault { kind, begins_ns, ends_ns, node: 0, other: 1, measure: 0 });
+            self.plan_faults(self.faults.len() - 1);
+        }
+    }
+
     /// Forgets what earlier events of other nodes depend on.
     pub(crate) fn forget_awaited(&self) {
         // It is the same for all journals of a thread, but one that is off does not look at it.
@@ -197,7 +211,7 @@ impl World {
             assert_eq!(disk.groups.len() as u64, group, "groups have consecutive numbers");
             let relied_on =
                 node.store.journal().is_relied_on(group) && seeded_bug() != SeededBug::ComparedBeforeSynced;
-            if relied_on || self.disks.u8(..SAVED_BEFORE_SYNC) == 0 {
+            if relied_on || self.disks.u8(..SAVED_BEFORE_SYNC) == 0 && !self.syncs_rarely {
                 disk.synced = disk.synced.map(|_| disk.groups.len());
             }
             node.store.journal().set_saved(group);

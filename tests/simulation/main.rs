@@ -103,24 +103,26 @@ fn all_are_durable() -> bool {
 
 /// Runs a seed and checks these invariants.
 fn run(seed: u64, prints: bool, invariants: &[Invariant]) -> Run {
-    let compares = seed.is_multiple_of(2);
-    let durable = seed % 8 < 2 || all_are_durable();
-    let bias = Bias {
+    run_leaning(bias_of(seed, seed % 8 < 2 || all_are_durable()), seed, prints, invariants)
+}
+
+/// The settings of a seed with everything on.
+fn bias_of(seed: u64, durable: bool) -> Bias {
+    Bias {
         walks: true,
         extended: true,
         whole: true,
         operated: true,
         is_upgraded: !seed.is_multiple_of(5),
-        compares,
+        compares: seed.is_multiple_of(2),
         durable,
         durable_requests: durable && (seed / 16) % 4 == 1,
         mixed_disks: durable && (seed / 16) % 4 == 3,
         ..Bias::default()
-    };
-    run_leaning(bias, seed, prints, invariants)
+    }
 }
 
-/// The same with some settings fixed.
+/// Runs a seed with some settings fixed.
 fn run_leaning(bias: Bias, seed: u64, prints: bool, invariants: &[Invariant]) -> Run {
     let mut world = World::new(seed, prints, bias);
     world.run();

@@ -4,9 +4,9 @@ use annulus::cluster::seeded_bug::SeededBug;
 
 use crate::faults::Kind;
 use crate::invariants::Invariant::{self, *};
-use crate::run_leaning;
 use crate::seeded::with_bug;
 use crate::world::Bias;
+use crate::{bias_of, run_leaning};
 
 /// The list of bugs, and the tests that find them.
 const BUGS: &str = include_str!("../../src/cluster/seeded_bug.rs");
@@ -131,9 +131,11 @@ fn is_found_where(bug: SeededBug, bias: Bias, first: u64, finders: &[Invariant])
     let found = with_bug(bug, || hunt(bias, first, &Invariant::ALL));
     let (seeds, invariant) = found.expect("it must be found");
     println!("{bug:?}: found by {invariant:?} in {seeds} seeds");
+    if run_leaning(bias, seeds - 1, false, &[invariant]).broken.is_some() {
+        let traced = run_leaning(bias, seeds - 1, true, &[invariant]);
+        panic!("it is broken without the bug too: {:?}", traced.broken);
+    }
     assert!(finders.contains(&invariant), "{invariant:?}");
-    let without = run_leaning(bias, seeds - 1, false, &[invariant]).broken;
-    assert!(without.is_none(), "it is broken without the bug too: {without:?}");
     let others: Vec<Invariant> =
         Invariant::ALL.into_iter().filter(|other| !finders.contains(other)).collect();
     // This range includes the seed that found the bug.
@@ -305,12 +307,7 @@ fn an_answer_before_its_change_is_on_disk() {
 #[test]
 fn a_comparison_of_what_a_loss_of_power_takes() {
     let bias = Bias { durable: true, three: true, ..ROUNDS };
-    is_found_where(
-        SeededBug::ComparedBeforeSynced,
-        bias,
-        5_810,
-        &[&VALUES[..], &[ReplicasAreEqual]].concat(),
-    );
+    is_found_where(SeededBug::ComparedBeforeSynced, bias, 64, &COLLECTED);
 }
 
 #[test]
@@ -332,19 +329,45 @@ fn faults_that_a_loss_of_power_shows_are_found() {
 
 #[test]
 fn what_only_another_recovering_replica_has_saved() {
-    is_found_where(SeededBug::SavedElsewhereIgnored, Bias { durable_requests: true, ..DISKS }, 0, &VALUES);
+    let seed = 100_000_058_032;
+    is_found_where(
+        SeededBug::SavedElsewhereIgnored,
+        Bias { mixed_disks: false, ..bias_of(seed, true) },
+        seed,
+        &VALUES,
+    );
+}
+
+#[test]
+fn a_lost_tail_that_is_trusted() {
+    is_found_where(SeededBug::LostTailTrusted, DISKS, 0, &VALUES);
+}
+
+#[test]
+fn a_cell_that_is_read_before_it_is_on_disk() {
+    is_found_where(SeededBug::UnsavedCellTold, Bias { agreed_of_ten: Some(1), ..DISKS }, 0, &VALUES);
+}
+
+/// Seeds that once violated an invariant in the settings of a hunt: the power failed again while the nodes joined, and a
+/// follower waited for a leader that had stepped down.
+#[test]
+fn faults_that_hunts_have_found_stay_mended() {
+    let twice = (Bias { durable_requests: true, ..DISKS }, 2634);
+    for (bias, seed) in [twice, (Bias { durable: true, three: true, ..ROUNDS }, 7471)] {
+        assert_eq!(run_leaning(bias, seed, false, &Invariant::ALL).broken, None);
+    }
 }
 
 #[test]
 fn keys_that_are_reported_as_received_before_they_are_synced() {
-    let bias = Bias { durable_requests: true, three: false, ..DISKS };
-    is_found_where(SeededBug::ReportedBeforeSynced, bias, 0, &VALUES);
+    let bias = Bias { durable_requests: true, three: false, surely: Some(Kind::Weight), ..DISKS };
+    is_found_where(SeededBug::ReportedBeforeSynced, bias, 3_200, &VALUES);
 }
 
 #[test]
 fn expired_cells_that_are_dropped_at_load() {
     let bias = Bias { fleeting_of_ten: Some(9), ..DISKS };
-    is_found_where(SeededBug::ExpiredDroppedAtLoad, bias, 0, &[&VALUES[..], &[ReplicasAreEqual]].concat());
+    is_found_where(SeededBug::ExpiredDroppedAtLoad, bias, 720, &[&VALUES[..], &[ReplicasAreEqual]].concat());
 }
 
 #[test]
@@ -380,8 +403,8 @@ fn a_walk_that_goes_on_where_the_last_node_stopped() {
 
 #[test]
 fn a_list_of_an_epoch_that_other_workers_have_left() {
-    let bias = Bias { extended: true, whole: true, operated: true, durable: true, ..WALKS };
-    is_found_where(SeededBug::OldEpochListed, bias, 840_000_747, &[WalksSeeWhatIsThere]);
+    let bias = Bias { extended: true, whole: true, busy: true, surely: Some(Kind::Weight), ..WALKS };
+    is_found_where(SeededBug::OldEpochListed, bias, 290, &[WalksSeeWhatIsThere]);
 }
 
 #[test]

@@ -294,6 +294,12 @@ impl World {
                     | Denial::HolderAlive(_)
                     | Denial::IsNeeded(_),
                 ) => break,
+                // The node has left, and does not know it yet.
+                ChangeStatus::Denied(Denial::StaleIncarnation(_))
+                    if matches!(command, TopologyChange::Flush { .. }) =>
+                {
+                    break;
+                }
                 ChangeStatus::Denied(denial) => {
                     self.report_violation(format!("node {number} is denied: {denial}"));
                     return true;
@@ -336,9 +342,8 @@ impl World {
         *entered = true;
         (view.epoch, view.flushed) = (epoch, topology.flush.epoch);
         view.is_upgraded = self.bias.is_upgraded;
-        let moved = view.next_ring.is_some();
+        let moved = view.next_ring.is_some() && topology.rebalance.is_none();
         (view.ring, view.next_ring) = self.rings.of(topology);
-        self.count.moves += u64::from(moved && topology.rebalance.is_none());
         replica.epoch = epoch;
         let counts = seeded_bug() == SeededBug::RecoveringCounted;
         let recovers = |node: &&NodeNumber| topology.nodes[*node].state == NodeState::Recovering && !counts;
@@ -366,6 +371,9 @@ impl World {
             // At some time, a node drops the keys that it does not own any more.
             let (ring, number) = (Arc::clone(&node.view().ring), node.number);
             node.store.drop_unowned(0, usize::MAX / 2, |token| ring.preference_list(token).contains(&number));
+        }
+        if moved {
+            self.note_moved();
         }
         if worker == 0 {
             self.begin_recovery(number, own_recovers);

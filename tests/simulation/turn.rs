@@ -36,7 +36,7 @@ impl World {
         let accepted = (origin.node + origin.worker) % self.nodes[to].workers.len();
         let worker = if packet.answers { origin.worker } else { accepted };
         let (mut writer, mut answers) = (AnswerWriter::default(), Vec::new());
-        let limits = FrameLimits::default();
+        let (limits, mut awaited) = (FrameLimits::default(), None);
         let understood = incoming.messages(&limits, |messages| {
             for received in messages.iter().flatten() {
                 let message = decode_peer(received.frame, &limits)?;
@@ -46,12 +46,15 @@ impl World {
                 self.take_message(to, worker, arrives_ns, (from, origin), message, &mut |answer| {
                     writer.write(answer, &mut answers);
                 });
+                // The next message may have an answer of its own, which is sent at once.
+                awaited = awaited.max(self.nodes[to].store.journal().take_awaited());
             }
             Ok::<_, ProtocolError>(messages.len())
         });
         understood.expect("all was encoded");
         self.links.keep_incoming(to, packet, incoming);
         if !answers.is_empty() {
+            self.nodes[to].store.journal().wait_for(awaited.unwrap_or(0));
             // The responses go to the process that sent the requests, not to a later one.
             self.send_answer(to, origin, &answers);
         }
@@ -141,6 +144,9 @@ impl World {
             applied = matches!(said.result, ReplicaResult::Applied { .. } | ReplicaResult::Accepted { .. });
             reply(&said);
         });
+        if seeded_bug() == SeededBug::UnsavedCellTold && version.is_none() {
+            node.store.journal().take_awaited();
+        }
         if applied && version.is_some_and(|version| version.stamp.wall() > clock_bound) {
             self.beyond_clock_bound
                 .get_or_insert(format!("node {number} stored {version:?} beyond {clock_bound:?}"));

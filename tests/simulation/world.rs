@@ -176,6 +176,8 @@ pub(crate) struct World {
     /// Nodes sync later what they have saved. After a loss of power they do not know whether their last writes are
     /// there.
     pub(crate) doubts_disks: bool,
+    /// Whether groups that count as saved are synced only when something relies on that.
+    pub(crate) syncs_rarely: bool,
 }
 
 impl World {
@@ -209,6 +211,7 @@ impl World {
             links: Links::new(count + 1, apart.bool(), bias.whole),
             nodes,
             doubts_disks,
+            syncs_rarely: (seed / 64) % 2 == 1,
             clients: Clients::new(agreed_of_ten, bias, clocks_are_right),
             walkers: (0..WALKERS).map(|walker| Walker::new(seed, walker)).collect(),
             batchers: batchers(seed),
@@ -242,7 +245,7 @@ impl World {
             world.compare_clocks(node);
         }
         world.run_until(WARM_UP_NS);
-        world.plan_faults();
+        world.plan_faults(0);
         world.plan_clients();
         world
     }
@@ -261,8 +264,9 @@ impl World {
         self.plan_batches(self.bias.whole);
     }
 
-    fn plan_faults(&mut self) {
-        for fault in 0..self.faults.len() {
+    /// Schedules the faults from the `first` one on.
+    pub(crate) fn plan_faults(&mut self, first: usize) {
+        for fault in first..self.faults.len() {
             let Fault { begins_ns, ends_ns, .. } = self.faults[fault];
             self.plan(WARM_UP_NS + begins_ns, Event::Begin { fault });
             self.plan(WARM_UP_NS + ends_ns, Event::End { fault });

@@ -29,6 +29,7 @@ use std::collections::BTreeSet;
 use raft::eraftpb;
 use raft::{INVALID_ID, ProgressState, RawNode, SnapshotStatus, StateRole};
 
+use crate::cluster::kept_values::Predecessors;
 use crate::cluster::rate_limit::RateLimit;
 use crate::cluster::seeded_bug::SeededBug;
 use crate::config::topology::{
@@ -36,9 +37,9 @@ use crate::config::topology::{
     PROPOSAL_INTERVAL, PROPOSALS_MAX, SNAPSHOT_INTERVAL, SNAPSHOTS_MAX, TERM_JUMP_MAX, TICK,
     UNCOMMITTED_BYTES_MAX, UNCOMMITTED_ENTRIES_MAX,
 };
-use crate::message::consensus::{Change, Message, PersistentState, Term, VoterSet};
-use crate::message::topology::{Denial, NodeState, Topology, TopologyChange};
-use crate::types::{Epoch, NodeNumber, ProcessId, Timestamp, WallTime};
+use crate::message::consensus::{Change, Message, MessageKind, PersistentState, Term, VoterSet};
+use crate::message::topology::{Denial, Topology, TopologyChange};
+use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
 
 pub use effects::{ChangeStatus, Leadership, RaftEffect, RaftEffects};
 pub use plausible::RejectReason;
@@ -78,8 +79,7 @@ pub struct TopologyLog {
     ending: Option<Epoch>,
     /// See [`Self::clocks_at_least`].
     clocks_at_least: WallTime,
-    /// See [`Self::before_join`].
-    before_join: Option<(NodeState, ProcessId)>,
+    predecessors: Predecessors,
 }
 
 impl TopologyLog {
@@ -124,7 +124,7 @@ impl TopologyLog {
             moved: (0, 0),
             ending: None,
             clocks_at_least: WallTime(0),
-            before_join: None,
+            predecessors: Predecessors::default(),
         };
         log.draw();
         if persistent_state.snapshot.voter_set.voters == [own] {
@@ -194,7 +194,8 @@ impl TopologyLog {
             // The library rejects messages that it cannot use, such as answers of removed nodes.
             let _ = self.raft.step(convert::to_message(message));
         }
-        if self.leadership.leader == Some(message.from) {
+        // A leader that asks for votes has stepped down.
+        if self.leadership.leader == Some(message.from) && message.kind != MessageKind::RequestPreVote {
             self.election_grace.begin();
         }
         self.draw();
@@ -389,7 +390,7 @@ impl TopologyLog {
             let log = self.raft.mut_store();
             if !ready.snapshot().is_empty() {
                 log.restore(convert::from_own_snapshot(ready.snapshot()));
-                self.before_join = None;
+                self.predecessors = Predecessors::default();
             }
             log.append(ready.entries());
             if let Some(state) = ready.hs() {
@@ -438,15 +439,12 @@ impl TopologyLog {
             if let Some(state) = voter_set {
                 applied.voter_set = convert::from_conf_state(&state);
             } else if let Change::Topology(command) = change {
-                if let TopologyChange::Join(join_request) = &command
-                    && join_request.previous_number == Some(self.own)
-                    && let Some(before) = applied.topology.nodes.get(&self.own)
-                    && before.process_id != join_request.process_id
-                {
-                    self.before_join = Some((before.state, before.process_id));
-                }
+                let own =
+                    |topology: &Topology| topology.nodes.get(&self.own).map(|it| (it.state, it.process_id));
+                let before = own(&applied.topology);
                 // A denied command was checked against an older state when it was proposed, and has no effect.
                 let done = applied.topology.apply_under::<O>(&command).is_ok();
+                self.predecessors.note(before, own(&applied.topology));
                 if let (true, TopologyChange::StepClocks { to, .. }) = (done, command) {
                     self.clocks_at_least = to;
                 }
@@ -454,10 +452,10 @@ impl TopologyLog {
         }
     }
 
-    /// The state of this node and its process before the last process joined; `None` if the log does not reach back.
+    /// The earlier processes of this node, as far as the log reaches back.
     #[must_use]
-    pub const fn before_join(&self) -> Option<(NodeState, ProcessId)> {
-        self.before_join
+    pub const fn predecessors(&self) -> &Predecessors {
+        &self.predecessors
     }
 
     /// As the leader, whether a node is alive and has answered recently.

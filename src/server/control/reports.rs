@@ -53,7 +53,8 @@ impl Reports {
     /// because the next process would take them for those of this one; returns when that is done.
     pub(super) fn has_old_values(&self, core: &Core) -> bool {
         let saving = &core.shared.saving;
-        let is_old = self.state.is_none() && saving.kept().are_of_another_time(core.log.before_join());
+        let is_old =
+            self.state.is_none() && saving.kept().are_of_another_time(core.log.predecessors().last());
         while is_old && !saving.mark(saving.kept()) && !core.shared.stopping.load(Ordering::Relaxed) {
             pause(MARK_PAUSE);
         }
@@ -71,7 +72,7 @@ impl Reports {
             return;
         }
         // What was loaded counts for the first state only.
-        let keeps = before.is_none() && saving.kept().outlast(core.log.before_join());
+        let keeps = before.is_none() && saving.kept().outlast(core.log.predecessors());
         let keeps = keeps && state == NodeState::Recovering;
         core.cluster.keeps_values.store(keeps, Ordering::SeqCst);
         if keeps {
