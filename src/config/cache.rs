@@ -13,7 +13,7 @@ pub const WAITS_ABOVE_PERCENT: i64 = 96;
 pub const RESERVED_PERCENT_MAX: i64 = 50;
 /// … and writes wait while those and the present ones take more than this.
 pub const DEAD_PERCENT_MAX: i64 = 85;
-/// How long a write waits for room at most. Tombstones are collected in less.
+/// How long a write waits for the collection of tombstones at most, and then again for room.
 pub const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Number of keys that one worker evicts at the same time.
 pub const EVICTIONS_MAX: usize = 1024;

@@ -30,6 +30,8 @@ pub struct Pressure {
     pub needs_expiring: bool,
     /// Bytes that may be written before that is done.
     pub room_bytes: usize,
+    /// Whether dead cells are near their limit, so that new keys should wait for a collection.
+    pub is_crowded: bool,
     /// Size of the largest write for which room is made.
     pub write_bytes_max: usize,
 }
@@ -55,12 +57,12 @@ impl Store {
         let (used, dead) = (self.used_bytes() as i64, self.dead_bytes() as i64);
         let reserved = self.memory.reserved_bytes();
         let excess = used + wanted_bytes as i64 - max / 100 * EVICTS_ABOVE_PERCENT;
-        let is_crowded = dead + reserved > dead_max / 100 * DEAD_PERCENT_MAX;
         let bytes = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
         Pressure {
             excess_bytes: bytes(excess.max(reserved - dead_max / 100 * RESERVED_PERCENT_MAX)),
             needs_expiring: excess <= 0 || self.evictor.policy() == Eviction::Volatile,
-            room_bytes: if is_crowded { 0 } else { bytes(max / 100 * WAITS_ABOVE_PERCENT - used) },
+            room_bytes: bytes(max / 100 * WAITS_ABOVE_PERCENT - used),
+            is_crowded: dead + reserved > dead_max / 100 * DEAD_PERCENT_MAX,
             write_bytes_max: bytes(max / WRITE_SHARE_MAX),
         }
     }

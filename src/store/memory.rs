@@ -34,6 +34,8 @@ pub(super) struct Memory {
     /// The present limit: lower than the configured one while the allocator holds much unused memory.
     max: AtomicI64,
     max_set: AtomicI64,
+    /// The limit to which a replica evicts keys. It is lowered in place of `max`, so that no write is refused for that.
+    max_wanted: AtomicI64,
     /// Dead cells.
     dead: CachePadded<AtomicI64>,
     /// Dead cells that present values will leave when they expire.
@@ -127,6 +129,7 @@ impl Memory {
             spare: [const { CachePadded::new(AtomicI64::new(0)) }; DOMAINS],
             max: AtomicI64::new(signed(bytes_max)),
             max_set: AtomicI64::new(signed(bytes_max)),
+            max_wanted: AtomicI64::new(signed(bytes_max)),
             dead: CachePadded::new(AtomicI64::new(0)),
             reserved: CachePadded::new(AtomicI64::new(0)),
             dead_max: AtomicI64::new(dead_max),
@@ -138,14 +141,15 @@ impl Memory {
         limit(self.max_set.load(Ordering::Relaxed))
     }
 
-    /// The present limits of values and of dead cells.
+    /// The limits of values and of dead cells to which a replica evicts keys.
     pub(super) fn limits(&self) -> (i64, i64) {
-        (self.max.load(Ordering::Relaxed), self.dead_max())
+        (self.max_wanted.load(Ordering::Relaxed), self.dead_max())
     }
 
     /// Sets the limit. Memory in use beyond it stays, and nothing is added.
     pub(super) fn set_bytes_max(&self, bytes_max: Option<u64>) {
         self.max_set.store(signed(bytes_max), Ordering::Relaxed);
+        self.max_wanted.store(signed(bytes_max), Ordering::Relaxed);
         self.set_max(signed(bytes_max));
     }
 
@@ -159,14 +163,15 @@ impl Memory {
     /// Lowers the limit of values if the allocator holds more unused memory than is allowed for; returns how much it
     /// holds. At least half of the limit stays: memory that will be returned to the system later can be reused by
     /// writes until then.
-    pub(super) fn note_resident_bytes(&self, bytes: u64) -> u64 {
+    pub(super) fn note_resident_bytes(&self, bytes: u64, evicts_early: bool) -> u64 {
         let unused = bytes.saturating_sub(self.used_bytes()).saturating_sub(self.dead_bytes());
         let max = self.max_set.load(Ordering::Relaxed);
         if max < i64::MAX {
             let resident_max =
                 (max / 100).saturating_mul(RESIDENT_PERCENT_MAX).saturating_add(RESIDENT_BYTES_FREE);
-            let left = resident_max.saturating_sub(signed(Some(unused)));
-            self.set_max(left.clamp(max / 2, max));
+            let left = resident_max.saturating_sub(signed(Some(unused))).clamp(max / 2, max);
+            self.max_wanted.store(left, Ordering::Relaxed);
+            self.set_max(if evicts_early { max } else { left });
         }
         unused
     }

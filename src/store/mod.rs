@@ -49,7 +49,7 @@ pub use sweep::{Garbage, Sweeper};
 use crate::cell_size::cell_bytes;
 use crate::cluster::replica::Source;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::config::{PROMISES_MAX, StoreConfig};
+use crate::config::{Eviction, PROMISES_MAX, StoreConfig};
 use crate::hybrid_clock::HybridClock;
 use crate::operation::{Current, Mutation, NewValue, spliced};
 use crate::types::{KeyHash, Stamp, Version, WallTime};
@@ -301,8 +301,8 @@ impl Store {
 
     /// Records the resident bytes of cells, tables and unused memory of the allocator; returns how many bytes the
     /// allocator holds unused. If they are too many, the limit of values is lowered for the time being.
-    pub fn note_resident_bytes(&self, bytes: u64) -> u64 {
-        self.memory.note_resident_bytes(bytes)
+    pub fn note_resident_bytes(&self, bytes: u64, is_replica: bool) -> u64 {
+        self.memory.note_resident_bytes(bytes, is_replica && self.evictor.policy() != Eviction::Never)
     }
 
     /// Bytes of values and tables.

@@ -108,7 +108,7 @@ impl Cache {
         let is_hopeless = self.pressure.is_some_and(|pressure| bytes > pressure.write_bytes_max);
         let write = match operation {
             KeyOperation::Read(_) | KeyOperation::Write(Action::Remove) => return false,
-            _ if is_hopeless || self.postponed.is_empty() && self.admits(bytes) => return false,
+            _ if is_hopeless || self.postponed.is_empty() && self.admits(bytes, false) => return false,
             KeyOperation::Write(Action::Put { value, expires_at }) => {
                 OwnedWrite::Put { value: outbox.share_or_copy(value), expires_at: *expires_at }
             }
@@ -120,10 +120,10 @@ impl Cache {
         true
     }
 
-    /// Takes room for a write, if there is any.
-    fn admits(&mut self, bytes: usize) -> bool {
+    /// Takes room for a write, if there is any. One that `has_waited` is not held up by dead cells.
+    fn admits(&mut self, bytes: usize, has_waited: bool) -> bool {
         let needed = self.begun_bytes * self.writers + bytes;
-        let fits = self.pressure.is_none_or(|pressure| needed <= pressure.room_bytes);
+        let fits = self.pressure.is_none_or(|it| needed <= it.room_bytes && (has_waited || !it.is_crowded));
         if fits {
             self.begun.push_back(bytes);
             self.begun_bytes += bytes;
@@ -181,7 +181,8 @@ impl Cache {
             }
         }
         let (bytes, until) = self.postponed.front().map(|first| (first.bytes(), first.until))?;
-        if self.admits(bytes) || now >= until { self.postponed.pop_front() } else { None }
+        let begins = self.admits(bytes, now >= until) || now >= until.after(WAIT_MAX);
+        if begins { self.postponed.pop_front() } else { None }
     }
 
     fn evict(&mut self, now: Timestamp, Victim { key, hash, version, bytes }: Victim) -> Postponed {

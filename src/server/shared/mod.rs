@@ -118,7 +118,8 @@ impl Shared {
         // Buffers have separate limits.
         let links = self.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
         let buffers = (links + self.client_buffers.total()) as u64;
-        let unused_bytes = self.store.note_resident_bytes(grown_bytes.saturating_sub(buffers));
+        let unused_bytes =
+            self.store.note_resident_bytes(grown_bytes.saturating_sub(buffers), self.cluster.is_some());
         self.unused_bytes.store(unused_bytes, Ordering::Relaxed);
         Some(unused_bytes)
     }

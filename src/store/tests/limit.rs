@@ -181,15 +181,15 @@ fn the_limit_is_lowered_by_what_the_allocator_holds_unused() {
     };
     // Unused memory of the allocator that lowers the limit to about two thirds.
     let unused = LIMIT_BYTES / 100 * 122 + (16 << 20) - LIMIT_BYTES / 3 * 2;
-    store.note_resident_bytes(store.used_bytes() + unused);
+    store.note_resident_bytes(store.used_bytes() + unused, false);
     let used = fill(&mut writer);
     assert!((LIMIT_BYTES / 5 * 3..=LIMIT_BYTES / 3 * 2 + 100).contains(&used), "{used}");
     assert_eq!(store.memory_bytes_max(), Some(LIMIT_BYTES), "what was set");
     assert!(writer.put(&key(0), &[b'w'; 100_000]).is_ok(), "it takes no more");
-    store.note_resident_bytes(used + LIMIT_BYTES / 5);
+    store.note_resident_bytes(used + LIMIT_BYTES / 5, false);
     assert!(fill(&mut writer) > LIMIT_BYTES / 10 * 9, "so much is always unused");
     drop(store.clear());
-    store.note_resident_bytes(10 * LIMIT_BYTES);
+    store.note_resident_bytes(10 * LIMIT_BYTES, false);
     let used = fill(&mut writer);
     assert!(
         (LIMIT_BYTES / 5 * 2..=LIMIT_BYTES / 2).contains(&used),
