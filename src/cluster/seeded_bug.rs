@@ -133,6 +133,8 @@ pub enum SeededBug {
     RoundFenceIgnored,
     /// A comparison leaves a key out if any replica has a cell above the floor.
     NewerHidesOlder,
+    /// A round continues in the next epoch.
+    RoundOutlivesEpoch,
     /// An anti-entropy round goes on without the answer of one replica.
     ComparedWithoutOne,
     /// A proposer repeats a removal whose tombstone may have been collected.
@@ -141,6 +143,8 @@ pub enum SeededBug {
     FloorWithoutComparison,
     /// A node that receives keys keeps old cells of theirs, such as those of a cancelled rebalance.
     LeftoversKept,
+    /// It answers with them until it has dropped them.
+    LeftoversShown,
     /// A page of a scan is complete when one node has answered.
     ScanOfOneNode,
     /// A page of a scan extends to the highest token at which a list ends, not the lowest.

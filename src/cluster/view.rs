@@ -5,7 +5,10 @@
 
 use std::sync::Arc;
 
+use crate::cluster::anti_entropy::ComparedCells;
+use crate::cluster::replica::Cells;
 use crate::cluster::ring::{Ring, lacks, pairs};
+use crate::message::peer::{ReplicaRequest, ReplicaTask};
 use crate::types::{Epoch, NodeNumber, Token, Version, WallTime};
 
 /// The cluster as one node sees it.
@@ -19,6 +22,8 @@ pub struct RoutingView {
     pub ring: Arc<Ring>,
     /// The future owners, during a rebalance.
     pub next_ring: Option<Arc<Ring>>,
+    /// The rebalance in which the local node has yet to receive keys.
+    pub receiving: Option<Epoch>,
     /// Whether all nodes speak version 13: pages leave out what their receiver holds, and requests may be durable.
     pub is_upgraded: bool,
     /// The local node.
@@ -63,6 +68,7 @@ impl RoutingView {
             flushed: Epoch(0),
             is_upgraded: false,
             next_ring: None,
+            receiving: None,
             own,
             reachable: Vec::new(),
             recovering: Vec::new(),
@@ -136,6 +142,25 @@ impl RoutingView {
     #[must_use]
     pub fn owns(&self, node: NodeNumber, token: Token) -> bool {
         self.ring.preference_list(token).contains(&node)
+    }
+
+    /// Whether the local node must refuse `request` for now, because the answer could show a leftover: a cell from an
+    /// earlier time in which it owned the key. The owners may have collected the key's removal since. `cleaned` is the
+    /// last rebalance for which it has dropped its leftovers.
+    #[must_use]
+    pub fn may_show_leftover(
+        &self,
+        request: &ReplicaRequest<'_>,
+        cleaned: Epoch,
+        cells: &(impl Cells + ComparedCells),
+    ) -> bool {
+        self.receiving.is_some_and(|since| since > cleaned)
+            && matches!(
+                request.task,
+                ReplicaTask::Read | ReplicaTask::ReadVersion | ReplicaTask::Prepare { .. }
+            )
+            && !self.owns(self.own, cells.token(request.key))
+            && cells.inspect(request.key, |cell| cell.is_some())
     }
 
     /// Whether `source` sends its cells at `token` to `receiver`, which recovers or receives keys. Only owners do:

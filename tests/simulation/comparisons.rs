@@ -211,32 +211,35 @@ fn old_versions_are_refused_once_replicas_compare_their_cells() {
     assert_eq!(with_bug, [true, false, true], "they differ, and no comparison finds it");
 }
 
-/// Compares three replicas: one has a removal, one has missed it and has the value, and one has a change above the
-/// floor that was not acknowledged. Returns whether the key is repaired before a floor rises, so that nothing is
-/// forgotten.
-fn repairs_beside_a_newer_change() -> bool {
-    let (stores, nodes) = ([(); 3].map(|()| crate::node::new_store()), [1, 2, 3].map(NodeNumber));
-    let value = Content::Value { value: b"old", expires_at: None };
-    for (store, (at_ms, content)) in
-        stores.iter().zip([(900, Content::Tombstone), (800, value), (1_100, Content::Tombstone)])
-    {
-        let version = Version { stamp: Stamp::at(WallTime(at_ms)), writer: WriterId(1) };
-        let merged = Cells::merge(store, b"key", Cell { version, content }, Source::Repair, WallTime(2_000));
-        assert!(matches!(merged, Ok(Merged::Stored { .. })));
-    }
+const OLD: (u64, Content<'_>) = (800, Content::Value { value: b"old", expires_at: None });
+const REMOVED: (u64, Content<'_>) = (900, Content::Tombstone);
+
+/// A store with one key, whose version is of this time.
+fn store_with((at_ms, content): (u64, Content<'_>)) -> Store {
+    let version = Version { stamp: Stamp::at(WallTime(at_ms)), writer: WriterId(1) };
+    let store = crate::node::new_store();
+    let merged = Cells::merge(&store, b"key", Cell { version, content }, Source::Repair, WallTime(2_000));
+    assert!(matches!(merged, Ok(Merged::Stored { .. })));
+    store
+}
+
+/// Compares three replicas with these cells; the last one may be `replaced` in a new epoch when it has sent the key's
+/// digest. Returns whether the key is repaired before a floor rises, so that nothing is forgotten.
+fn repairs_first(cells: [(u64, Content<'_>); 3], mut replaced: Option<Store>) -> bool {
+    let (mut stores, nodes) = (cells.map(store_with), [1, 2, 3].map(NodeNumber));
     let member = |node| Member { node, token_owner: node, zone: Zone(0), virtual_nodes: 4 };
     let ring = Ring::new(&nodes.map(member), NonZeroUsize::new(3).expect("not zero"), 7);
-    let view = RoutingView::new(Epoch(1), Arc::new(ring), nodes[0], nodes[1..].iter().copied());
+    let mut view = RoutingView::new(Epoch(1), Arc::new(ring), nodes[0], nodes[1..].iter().copied());
     let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
-    let replica = Replica {
+    let mut replica = Replica {
         epoch: view.epoch,
         role: ReplicaRole::Active,
         drift_max: Duration::ZERO,
         clock_bound: WallTime(u64::MAX),
         suspended_ms: 0,
     };
-    let covers =
-        |span: TokenSpan| (span.first..=span.last).contains(&ComparedCells::token(&stores[0], b"key"));
+    let token = ComparedCells::token(&stores[0], b"key");
+    let covers = |span: TokenSpan| (span.first..=span.last).contains(&token);
     let mut rounds = AntiEntropy::new(PART_BITS);
     for step in 1..10_000 {
         let mut orders = Orders::default();
@@ -250,6 +253,10 @@ fn repairs_beside_a_newer_change() -> bool {
             answer(&request, &replica, floor, store, &mut bytes);
             let (message, _) = next_message(&bytes).expect("it answers");
             rounds.handle(to, &message, store);
+            let is_compared = matches!(request.step, RangeStep::Digest { span, .. } if covers(span));
+            if let Some(store) = replaced.take_if(|_| is_compared && to == nodes[2]) {
+                (stores[2], view.epoch, replica.epoch) = (store, Epoch(2), Epoch(2));
+            }
         }
     }
     panic!("neither is done");
@@ -257,6 +264,15 @@ fn repairs_beside_a_newer_change() -> bool {
 
 #[test]
 fn a_removal_is_not_forgotten_beside_an_older_value_because_a_third_replica_has_a_newer_change() {
-    assert!(repairs_beside_a_newer_change());
-    assert!(!with_bug(SeededBug::NewerHidesOlder, repairs_beside_a_newer_change));
+    // The change above the floor was not acknowledged.
+    let repairs = || repairs_first([REMOVED, OLD, (1_100, Content::Tombstone)], None);
+    assert!(repairs());
+    assert!(!with_bug(SeededBug::NewerHidesOlder, repairs));
+}
+
+#[test]
+fn what_was_compared_in_one_epoch_raises_no_floor_in_the_next() {
+    let repairs = || repairs_first([REMOVED; 3], Some(store_with(OLD)));
+    assert!(repairs());
+    assert!(!with_bug(SeededBug::RoundOutlivesEpoch, repairs));
 }

@@ -172,6 +172,8 @@ pub(crate) struct Node {
     pub(crate) receiving: Option<Epoch>,
     /// The last flush for which its process has emptied the store.
     pub(crate) emptied: Epoch,
+    /// The last rebalance for which it has dropped its leftovers.
+    pub(crate) cleaned: Epoch,
     /// Whether it ends during its next write of metadata.
     pub(crate) ends_writing: bool,
     /// The transfer of missing data.
@@ -257,6 +259,7 @@ impl Node {
             fence: WallTime(0),
             receiving: None,
             emptied: Epoch(0),
+            cleaned: Epoch(0),
             ends_writing: false,
             recovery: None,
             background: Background::new(1),
@@ -305,7 +308,7 @@ impl Node {
         self.background = Background::new(1);
         self.recover_ns = u64::MAX;
         (self.rounds, self.compare_ns) = (AntiEntropy::new(PART_BITS), u64::MAX);
-        self.emptied = Epoch(0);
+        (self.emptied, self.cleaned) = (Epoch(0), Epoch(0));
         self.fence = self.clock_bound;
         self.store = new_store();
         let disk = self.disk.as_ref().filter(|_| !loses_disk);

@@ -451,6 +451,8 @@ fn a_revoked_node_that_stays_in_quorum() {
 #[test]
 fn old_cells_that_a_node_keeps_of_keys_that_it_receives() {
     is_found_where(SeededBug::LeftoversKept, ROUNDS_AND_MOVES, 515, &COLLECTED);
+    let (seed, finders) = (300_000_032_922, [&COLLECTED[..], &[WalksSeeWhatIsThere]].concat());
+    is_found_where(SeededBug::LeftoversShown, bias_of(seed, true), seed, &finders);
 }
 
 #[test]

@@ -341,7 +341,7 @@ impl World {
         coordinator.set_times(Duration::from_millis(u64::from(timeout_ms)), replica.drift_max);
         *entered = true;
         (view.epoch, view.flushed) = (epoch, topology.flush.epoch);
-        view.is_upgraded = self.bias.is_upgraded;
+        (view.is_upgraded, view.receiving) = (self.bias.is_upgraded, topology.receiving(node.number));
         let moved = view.next_ring.is_some() && topology.rebalance.is_none();
         (view.ring, view.next_ring) = self.rings.of(topology);
         replica.epoch = epoch;
@@ -409,6 +409,7 @@ impl World {
                     |token| (!own_recovers || keeps_values) && ring.preference_list(token).contains(&number);
                 node.store.drop_unowned(0, usize::MAX / 2, keeps);
             }
+            node.cleaned = receiving.unwrap_or(node.cleaned);
             let salvages = node.disk.is_some() && seeded_bug() != SeededBug::SavedElsewhereIgnored;
             node.recovery = Some(Recovery::new(Duration::from_millis(100)).salvaging(salvages));
         }

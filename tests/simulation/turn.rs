@@ -21,6 +21,7 @@ use crate::flawed::Flawed;
 use crate::links::{Origin, Packet, next_message};
 use crate::node::{OperationResult, Sent};
 use crate::seeded::seeded_bug;
+use crate::worker::Worker;
 use crate::worker::{Destination, Requester};
 use crate::world::{MS, World};
 
@@ -135,7 +136,13 @@ impl World {
         let version = request.task.version();
         node.wanted = version.map_or(node.wanted, |version| node.wanted.max(version.stamp.wall()));
         let (clock_bound, wall, mut applied) = (node.clock_bound, node.wall, false);
-        let replica = &mut node.workers[worker].replica;
+        let Worker { replica, view, .. } = &mut node.workers[worker];
+        // Without collections no leftover is harmful.
+        let guards = self.bias.compares && seeded_bug() != SeededBug::LeftoversShown;
+        if guards && view.may_show_leftover(request, node.cleaned, &node.store) {
+            let result = ReplicaResult::Refused(ReplicaRefusal::Epoch(replica.epoch));
+            return reply(&ReplicaResponse { operation: request.operation, result });
+        }
         if seeded_bug() == SeededBug::DeadlineIgnored {
             replica.suspended_ms = 0;
         }

@@ -202,7 +202,7 @@ impl AntiEntropy {
         interval: Duration,
         out: &mut S,
     ) {
-        self.adopt(now, view);
+        self.adopt::<S>(now, view);
         let is_possible = view.next_ring.is_none() && !self.parts.is_empty() && old.stamp > Stamp::default();
         if !is_possible && self.pass.is_none() {
             self.next_at = self.next_at.max(now.after(SOON));
@@ -252,7 +252,10 @@ impl AntiEntropy {
     }
 
     /// Starts over in a new epoch, or early if a missing replica is back.
-    fn adopt(&mut self, now: Timestamp, view: &RoutingView) {
+    fn adopt<S: RoundSink>(&mut self, now: Timestamp, view: &RoutingView) {
+        if S::seeded_bug() == SeededBug::RoundOutlivesEpoch && self.pass.is_some() {
+            self.epoch = view.epoch;
+        }
         if self.epoch != view.epoch {
             self.epoch = view.epoch;
             self.parts = driven_parts(view, self.part_bits);

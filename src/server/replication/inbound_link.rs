@@ -316,8 +316,8 @@ impl Answers<'_> {
     /// Serves a request, or postpones it if it reads a bulky value while the link is busy.
     #[inline]
     fn serve(&mut self, request: &ReplicaRequest<'_>, host: &Host<'_>, output: &mut Outgoing) {
-        let Host { cluster, replica, store, now, wall, .. } = *host;
-        serve_request(request, cluster, replica, store, wall, |answer| {
+        let Host { cluster, replica, view, store, now, wall, .. } = *host;
+        serve_request(request, cluster, replica, view, store, wall, |answer| {
             let is_bulky = matches!(request.task, ReplicaTask::Read)
                 && answer.result.value().len() >= BULKY_VALUE_BYTES_MIN;
             if !is_bulky || self.postponed.is_empty() && !output.is_busy() && !self.unsaved.is_busy() {
@@ -336,12 +336,12 @@ impl Answers<'_> {
 
     /// Serves postponed reads while the link has room.
     fn serve_postponed(&mut self, host: &Host<'_>, output: &mut Outgoing) {
-        let Host { cluster, replica, store, now, wall, .. } = *host;
+        let Host { cluster, replica, view, store, now, wall, .. } = *host;
         while !output.is_busy()
             && !self.unsaved.is_busy()
             && let Some(read) = self.postponed.take(now)
         {
-            serve_request(&read.request(now), cluster, replica, store, wall, |answer| {
+            serve_request(&read.request(now), cluster, replica, view, store, wall, |answer| {
                 self.add(answer, output);
             });
         }

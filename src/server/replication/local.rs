@@ -137,7 +137,7 @@ impl LocalReplica<'_> {
         let PeerMessage::ReplicaRequest(request) = message else { return };
         // What other parts of this turn depend on is no reason to wait.
         self.store.journal().take_awaited();
-        let Operations { coordinator, outbox, value: short, .. } = operations;
+        let Operations { coordinator, outbox, view, value: short, .. } = operations;
         outbox.served.extend(coordinator.client_of(request.operation));
         let (mut long, mut told) = (Bytes::new(), None);
         // The value is copied, because the shard is locked and nothing may be sent meanwhile.
@@ -149,7 +149,7 @@ impl LocalReplica<'_> {
             }
             told = Some(answer.result.with_value(&[]));
         };
-        serve_request(request, self.cluster, self.replica, self.store, self.wall, keep);
+        serve_request(request, self.cluster, self.replica, view, self.store, self.wall, keep);
         let Some(result) = told else { return };
         if !long.is_empty() {
             outbox.announce_shareable(&long);

@@ -177,8 +177,8 @@ impl Replication {
         }
         operations.coordinator.set_times(cluster_view.operation_timeout, cluster_view.drift_max);
         operations.outbox.set_value_bytes_max(cluster_view.value_bytes_max);
-        let PublishedView { epoch, role, drift_max, clock_stepped_ms, .. } = *cluster_view;
-        self.clock_stepped_ms = clock_stepped_ms;
+        let PublishedView { epoch, role, drift_max, receiving, paused, .. } = *cluster_view;
+        self.clock_stepped_ms = cluster_view.clock_stepped_ms;
         self.replica = Replica { epoch, role, drift_max, ..self.replica };
         self.grace.adopt(now, drift_max, cluster_view.operation_timeout);
         let mut changes = LinkEvents::new();
@@ -187,21 +187,13 @@ impl Replication {
         self.note_link_events(changes);
         let operations = &mut self.operations;
         let up = self.links.up().filter(|node| !cluster_view.dead.contains(node));
-        operations.view.renew(RoutingView::new(cluster_view.epoch, Arc::clone(&cluster_view.ring), own, up));
-        operations.view.set_apart(cluster_view.apart.iter().copied());
-        operations.view.set_recovering(cluster_view.recovering.iter().copied());
-        operations.view.set_revoked(cluster_view.revoked.iter().copied());
-        operations.view.set_streamed(cluster_view.streamed.iter().copied());
+        operations.view.renew(cluster_view.routing(own, up));
         operations.local_is_behind |= role == ReplicaRole::Flushing;
-        operations.view.flushed = cluster_view.flushed;
-        operations.view.is_upgraded = cluster_view.is_upgraded;
-        operations.view.next_ring = cluster_view.next_ring.clone();
         operations.adopt_view();
         self.cluster.note_serving(self.index as usize, cluster_view.ring.replicas() > 0);
         self.next_tick_at = now;
         // The first worker does the recovery of the node.
         if self.index == 0 {
-            let PublishedView { receiving, paused, .. } = *cluster_view;
             self.recoveries.consider(now, (receiving, paused), role, operations, &self.cluster, store);
         }
     }

@@ -1,6 +1,7 @@
 //! Serves single requests on the replica of this node.
 
 use crate::cluster::replica::Replica;
+use crate::cluster::view::RoutingView;
 use crate::message::peer::{ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult};
 use crate::protocol::FrameLimits;
 use crate::protocol::frame::{Split, split_frame};
@@ -16,10 +17,16 @@ pub(super) fn serve_request(
     request: &ReplicaRequest<'_>,
     cluster: &ClusterHandle,
     replica: &Replica,
+    view: &RoutingView,
     store: &Store,
     wall: WallTime,
     reply: impl FnOnce(&ReplicaResponse<'_>),
 ) {
+    if view.receiving.is_some() && view.may_show_leftover(request, cluster.cleaned(), store) {
+        // The coordinator asks again, as it does when a node is late.
+        let result = ReplicaResult::Refused(ReplicaRefusal::Epoch(replica.epoch));
+        return reply(&ReplicaResponse { operation: request.operation, result });
+    }
     let later =
         request.task.version().is_some_and(|version| version.stamp.wall() > cluster.wanted_clock_bound());
     let (refused, waits) = replica.serve(request, store, wall, |answer| {

@@ -161,7 +161,7 @@ impl Recoveries {
 
     /// Whether it has work that waits for nothing.
     pub(super) fn has_more(&self) -> bool {
-        self.0.as_ref().is_some_and(|recovering| recovering.leftovers.is_some() && !recovering.paused)
+        self.0.as_ref().is_some_and(|recovering| recovering.leftovers.is_some())
     }
 
     /// Continues, if it is time to.
@@ -202,7 +202,7 @@ impl Recoveries {
     }
 
     fn fetch(&mut self, now: Timestamp, operations: &mut Operations, cluster: &ClusterHandle, store: &Store) {
-        let Some(recovering) = self.0.as_mut().filter(|recovering| !recovering.paused) else { return };
+        let Some(recovering) = self.0.as_mut() else { return };
         if let Some(first) = recovering.leftovers {
             // The keys may have been removed since, and the removals forgotten.
             let view = &operations.view;
@@ -212,7 +212,10 @@ impl Recoveries {
             if recovering.leftovers.is_some() {
                 return;
             }
-            cluster.has_leftovers.store(false, Ordering::SeqCst);
+            cluster.note_cleaned(recovering.receiving);
+        }
+        if recovering.paused {
+            return;
         }
         let Operations { outbox, view, .. } = operations;
         recovering.machine.resume(now, view, |node, fetch| {

@@ -77,6 +77,8 @@ pub(crate) struct ClusterHandle {
     pub(crate) keeps_values: AtomicBool,
     /// Whether it has yet to drop the cells that it must not keep.
     pub(crate) has_leftovers: AtomicBool,
+    /// The last rebalance for which it has dropped them.
+    cleaned: AtomicU64,
 }
 
 /// The cluster's time, as the control thread publishes it.
@@ -137,8 +139,20 @@ impl ClusterHandle {
             time: ClusterTime::default(),
             keeps_values: AtomicBool::new(false),
             has_leftovers: AtomicBool::new(false),
+            cleaned: AtomicU64::new(0),
             clock_bound_requested: AtomicBool::new(false),
         }
+    }
+
+    /// Records that this node has dropped its leftovers, for a rebalance or a recovery.
+    pub(crate) fn note_cleaned(&self, receiving: Option<Epoch>) {
+        self.has_leftovers.store(false, Ordering::SeqCst);
+        self.cleaned.fetch_max(receiving.unwrap_or_default().0, Ordering::SeqCst);
+    }
+
+    /// The last rebalance for which this node has dropped its leftovers.
+    pub(crate) fn cleaned(&self) -> Epoch {
+        Epoch(self.cleaned.load(Ordering::SeqCst))
     }
 
     /// The present state.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::cluster::membership::connectivity::Apart;
 use crate::cluster::replica::ReplicaRole;
 use crate::cluster::ring::Ring;
+use crate::cluster::view::RoutingView;
 use crate::types::{Epoch, Incarnation, NodeNumber, WallTime};
 
 /// The state of the cluster that a worker uses until it gets a newer one.
@@ -54,4 +55,18 @@ pub(crate) struct PublishedView {
     pub(crate) operation_timeout: Duration,
     /// Maximum length of a value.
     pub(crate) value_bytes_max: usize,
+}
+
+impl PublishedView {
+    /// What a worker of the node `own` routes by, if it reaches the nodes `up`.
+    pub(crate) fn routing(&self, own: NodeNumber, up: impl Iterator<Item = NodeNumber>) -> RoutingView {
+        let mut view = RoutingView::new(self.epoch, Arc::clone(&self.ring), own, up);
+        view.set_apart(self.apart.iter().copied());
+        view.set_recovering(self.recovering.iter().copied());
+        view.set_revoked(self.revoked.iter().copied());
+        view.set_streamed(self.streamed.iter().copied());
+        (view.flushed, view.is_upgraded) = (self.flushed, self.is_upgraded);
+        (view.next_ring, view.receiving) = (self.next_ring.clone(), self.receiving);
+        view
+    }
 }
