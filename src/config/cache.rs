@@ -8,6 +8,8 @@ use std::time::Duration;
 pub const EVICTS_ABOVE_PERCENT: i64 = 90;
 /// … and writes wait that would take them above this one.
 pub const WAITS_ABOVE_PERCENT: i64 = 96;
+/// A write needs so many times its size, because other replicas may not have evicted as much yet.
+pub const ROOM_FACTOR: usize = 2;
 /// Keys that expire are evicted while their future tombstones take more than this percentage of the limit of dead
 /// cells …
 pub const RESERVED_PERCENT_MAX: i64 = 50;

@@ -12,7 +12,7 @@ use crate::cluster::coordinator::{Action, Effects};
 use crate::command::Update;
 use crate::command::codec::encode;
 use crate::config::Eviction;
-use crate::config::cache::{EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, WAIT_MAX};
+use crate::config::cache::{EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, ROOM_FACTOR, WAIT_MAX};
 use crate::message::Condition;
 use crate::server::replication::key_operation::KeyOperation;
 use crate::server::replication::outbox::Outbox;
@@ -122,7 +122,7 @@ impl Cache {
 
     /// Takes room for a write, if there is any. One that `has_waited` is not held up by dead cells.
     fn admits(&mut self, bytes: usize, has_waited: bool) -> bool {
-        let needed = self.begun_bytes * self.writers + bytes;
+        let needed = self.begun_bytes * self.writers + ROOM_FACTOR * bytes;
         let fits = self.pressure.is_none_or(|it| needed <= it.room_bytes && (has_waited || !it.is_crowded));
         if fits {
             self.begun.push_back(bytes);
@@ -160,7 +160,7 @@ impl Cache {
         while self.begun.len() > under_way.saturating_sub(self.evictions) {
             self.begun_bytes -= self.begun.pop_front().unwrap_or(0);
         }
-        let wanted_bytes = self.postponed.front().map_or(0, Postponed::bytes);
+        let wanted_bytes = self.postponed.front().map_or(0, |first| ROOM_FACTOR * first.bytes());
         self.pressure = (evicts && outbox.now >= self.exhausted_until).then(|| store.pressure(wanted_bytes));
         self.writers = writers;
     }
