@@ -354,6 +354,12 @@ impl Store {
         self.table.expiring_len()
     }
 
+    /// Whether any value has ever had an expiry time; if not, there is nothing to sweep.
+    #[must_use]
+    pub fn had_expiring(&self) -> bool {
+        self.table.notes.had_expiring()
+    }
+
     /// Whether there are no cells.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -35,6 +35,8 @@ pub(super) struct ShardNotes {
     pub(super) hints: Box<[Hint]>,
     /// Number of cells with a value that may expire.
     expiring: Box<[AtomicU32]>,
+    /// Whether any shard has ever had one.
+    had_expiring: AtomicBool,
     /// Number of dead cells.
     dead: Box<[AtomicU32]>,
     /// The highest stamp of all cells that were removed: new keys get higher ones.
@@ -52,6 +54,7 @@ impl ShardNotes {
         Self {
             hints: (0..shards).map(|_| Hint::default()).collect(),
             expiring: counts(),
+            had_expiring: AtomicBool::new(false),
             dead: counts(),
             removed: numbers(),
             written: (0..shards).map(|_| AtomicBool::new(false)).collect(),
@@ -64,7 +67,12 @@ impl ShardNotes {
         self.expiring[shard].load(Ordering::Relaxed)
     }
 
-    /// The same, of all shards.
+    /// Whether any value has ever had an expiry time.
+    pub(super) fn had_expiring(&self) -> bool {
+        self.had_expiring.load(Ordering::Relaxed)
+    }
+
+    /// Number of cells with a value that may expire, in all shards.
     pub(super) fn all_expiring(&self) -> usize {
         self.expiring.iter().map(|cells| cells.load(Ordering::Relaxed) as usize).sum()
     }
@@ -85,6 +93,10 @@ impl ShardNotes {
         // Subtracts by wrapping. The counts never become negative, because each cell was counted when it was stored.
         if expiring != 0 {
             self.expiring[shard].fetch_add(expiring as u32, Ordering::Relaxed);
+            // It is written once, so that it stays in every core's cache.
+            if !self.had_expiring() {
+                self.had_expiring.store(true, Ordering::Relaxed);
+            }
         }
         if dead != 0 {
             self.dead[shard].fetch_add(dead as u32, Ordering::Relaxed);

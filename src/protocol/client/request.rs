@@ -32,7 +32,7 @@ const _: () = assert!(
 /// # Errors
 ///
 /// If the request is invalid. Refuse it with the error's `id`; the connection stays open.
-#[inline]
+#[inline(always)]
 pub fn decode_request<'a>(frame: Frame<'a>, limits: &FrameLimits) -> Result<Envelope<'a>, ProtocolError> {
     decode_request_in(Place::Single, frame, limits)
 }
@@ -57,7 +57,8 @@ pub fn key_of(frame: Frame<'_>) -> Option<&[u8]> {
     rest.get(start..)?.get(..u32::from_le_bytes([k0, k1, k2, k3]) as usize)
 }
 
-#[inline]
+// Forced inlining: otherwise the request is returned in memory and taken apart again.
+#[inline(always)]
 pub(super) fn decode_request_in<'a>(
     place: Place,
     frame: Frame<'a>,
@@ -75,7 +76,7 @@ pub(super) fn refused(malformed: Malformed, id: RequestId) -> ProtocolError {
     ProtocolError { field: malformed.field, fault: malformed.fault, id: Some(id), ends_connection: false }
 }
 
-#[inline]
+#[inline(always)]
 fn decode<'a>(
     place: Place,
     body: &'a [u8],

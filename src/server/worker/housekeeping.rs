@@ -92,7 +92,7 @@ impl Housekeeping {
     fn sweep(&mut self, engine: &mut Engine, frees: Frees) -> bool {
         let collected = matches!(frees, Frees::Values { .. })
             && engine.shared.store.collect(&mut self.collector, turn::SWEEP_SLOTS) > 0;
-        self.free_expired(engine, frees) || collected
+        engine.shared.store.had_expiring() && self.free_expired(engine, frees) || collected
     }
 
     fn free_expired(&mut self, engine: &mut Engine, frees: Frees) -> bool {

@@ -57,6 +57,9 @@ pub(crate) fn execute(
 ) -> Option<Box<Query>> {
     let Ok(Split::Frame(frame)) = split_frame(input, limits) else { return None };
     match decode_request(frame, limits) {
+        Ok(Envelope { id, request: Request::Get { key }, durable: false, .. }) => {
+            get(engine, out, id, key, hash)
+        }
         Ok(Envelope { id, request: Request::Authenticate { user, password }, .. }) => {
             authenticate(engine, session, out, id, (user, password))
         }
@@ -157,6 +160,21 @@ pub(crate) fn refuse_frame(engine: &mut Engine, out: &mut Output, error: &Protoc
     encode_protocol_error(error, out.bytes());
 }
 
+/// The shortcut of the most frequent request.
+#[inline(always)]
+fn get(
+    engine: &mut Engine,
+    out: &mut Output,
+    id: RequestId,
+    key: &[u8],
+    hash: Option<KeyHash>,
+) -> Option<Box<Query>> {
+    engine.recorder.count(operation_of(&Request::Get { key }));
+    let hash = hash.unwrap_or_else(|| engine.shared.store.hash(key));
+    read_one(engine, hash, key, Read::Value, id, out);
+    None
+}
+
 /// Runs a request; relative expiry times count from `asked_at`.
 #[inline]
 fn run(
@@ -168,6 +186,9 @@ fn run(
     asked_at: WallTime,
 ) -> Option<Box<Query>> {
     let Envelope { id, request, .. } = *envelope;
+    if let Request::Get { key } = request {
+        return get(engine, out, id, key, hash);
+    }
     let operation = operation_of(&request);
     engine.recorder.count(operation);
     let hash = match (hash, request.key()) {
@@ -175,11 +196,6 @@ fn run(
         (None, Some(key)) => engine.shared.store.hash(key),
         (None, None) => KeyHash(0),
     };
-    // The most frequent request takes a shortcut.
-    if let Request::Get { key } = request {
-        read_one(engine, hash, key, Read::Value, id, out);
-        return None;
-    }
     let Some(command) = Command::of(&request, asked_at) else {
         return run_other(engine, out, limits, envelope);
     };
