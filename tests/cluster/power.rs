@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::Signal;
 use support::harness::{Reply, program, wait_until};
-use support::power::{KeyHistory, Recording, now_us, recorder, states};
+use support::power::{KeyHistory, Recording, has_lasted, now_us, recorder, states};
 
 use crate::nodes::{Cluster, name};
 
@@ -43,7 +43,9 @@ fn lose_power(durability: &str) {
             scope.spawn(move || KeyHistory::write(address, format!("key{writer}"), &[], stop))
         };
         let writers: Vec<_> = (0..WRITERS).map(write).collect();
-        wait_until("many writes are done", || cluster.resp(0).info("total_commands_processed") > 1_000);
+        wait_until("many writes are done", || {
+            has_lasted(begun_us) && cluster.resp(0).info("total_commands_processed") > 1_000
+        });
         stop.store(true, Ordering::Relaxed);
         let ended_us = now_us();
         let histories = writers.into_iter().map(|writer| writer.join().expect("it is served"));

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, wait_until};
-use support::power::{KeyHistory, Recording, now_us, recorder, states};
+use support::power::{KeyHistory, Recording, has_lasted, now_us, recorder, states};
 
 const WRITERS: usize = 6;
 
@@ -55,7 +55,9 @@ fn lose_power(durability: &str, prefix: &[&str]) {
             |writer| scope.spawn(move || KeyHistory::write(address, format!("key{writer}"), prefix, stop));
         let writers: Vec<_> = (0..WRITERS).map(write).collect();
         let mut client = Client::connect(address);
-        wait_until("many writes are done", || client.info("total_commands_processed") > 3_000);
+        wait_until("many writes are done", || {
+            has_lasted(begun_us) && client.info("total_commands_processed") > 3_000
+        });
         stop.store(true, Ordering::Relaxed);
         let ended_us = now_us();
         let histories = writers.into_iter().map(|writer| writer.join().expect("it is served"));

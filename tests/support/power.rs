@@ -109,9 +109,18 @@ impl KeyHistory {
     }
 }
 
+/// Whether a recording that began at this time is long enough: `POWER_SECONDS` sets a minimum.
+#[must_use]
+pub fn has_lasted(begun_us: u64) -> bool {
+    now_us() >= begun_us + given("POWER_SECONDS").unwrap_or(0) * 1_000_000
+}
+
+fn given(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|number| number.parse().expect("a number"))
+}
+
 /// How many states of the disk are tried, and random numbers for them. `POWER_STATES` and `POWER_SEED` set both.
 pub fn states(default: usize) -> (usize, fastrand::Rng) {
-    let given = |name: &str| std::env::var(name).ok().map(|number| number.parse::<u64>().expect("a number"));
     let seed = given("POWER_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("POWER_SEED={seed}");
     (given("POWER_STATES").map_or(default, |states| states as usize), fastrand::Rng::with_seed(seed))

@@ -141,6 +141,7 @@ fn lose(
             rate: options.rate,
             keys: 8,
             value_max: 64,
+            durable: false,
         },
     };
     let stop = AtomicBool::new(false);

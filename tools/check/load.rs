@@ -256,6 +256,7 @@ impl<'l> Worker<'l> {
                 read_timeout: Some(PATIENCE),
                 password: self.load.password.clone(),
                 tls: self.load.tls.clone(),
+                durable: self.load.options.durable,
                 ..ClientOptions::default()
             };
             self.connection = Client::connect_with(address, options).ok();

@@ -48,6 +48,10 @@ pub(crate) struct LoadOptions {
     /// Bytes of the longest values. Most values have 64.
     #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
     pub(crate) value_max: usize,
+
+    /// Make all requests durable. The nodes must save their values.
+    #[arg(long)]
+    pub(crate) durable: bool,
 }
 
 #[derive(Args, Debug)]

@@ -45,6 +45,7 @@ pub(crate) fn check(options: &SaturatedOptions) -> Result<Judgement, Box<dyn Err
             rate: options.rate,
             keys: 8,
             value_max: 64,
+            durable: false,
         },
     };
     let before = counted(&nodes)?;
