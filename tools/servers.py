@@ -53,7 +53,8 @@ def annulus(scratch, binaries, under=lambda number: [], options=()):
     nodes = []
     for number in range(3):
         join = ["--join", f"127.0.0.1:{ports[3]}"] if number else []
-        nodes.append(start(*under(number), f"{binaries}/annulus", "node", "--id", f"n{number}", "--listen", f"127.0.0.1:{ports[number]}",
+        nodes.append(start(*under(number), f"{binaries}/annulus", "node", "--id", f"n{number}",
+                           "--listen", f"127.0.0.1:{ports[number]}",
                            "--peer-listen", f"127.0.0.1:{ports[3 + number]}", "--workers", "1",
                            "--data-dir", f"{scratch}/n{number}", *join, *options))
         until("a node", lambda: "node_state" in ask(ports[number], "INFO", "cluster"))
@@ -65,8 +66,12 @@ def annulus(scratch, binaries, under=lambda number: [], options=()):
 
 def redis(scratch, program, count=3, options=("--appendonly", "no")):
     ports = free_ports(count)
-    servers = [start(program, "--port", str(port), "--save", "", *options, "--bind", "127.0.0.1", "--appenddirname", f"log{port}",
-                     "--dir", scratch, "--dbfilename", str(port), *(["--replicaof", f"127.0.0.1 {ports[0]}"] if port != ports[0] else [])) for port in ports]
+    servers = [
+        start(program, "--port", str(port), "--save", "", *options, "--bind", "127.0.0.1", "--dir", scratch,
+              "--appenddirname", f"log{port}", "--dbfilename", str(port),
+              *(["--replicaof", f"127.0.0.1 {ports[0]}"] if port != ports[0] else []))
+        for port in ports
+    ]
     until("a primary with replicas", lambda: ask(ports[0], "INFO", "replication").count("state=online") == count - 1)
     return ports[0], [server.pid for server in servers]
 

@@ -66,7 +66,7 @@ Examples:
   annulus cluster settings
   annulus cluster settings value-max 32MiB")]
     Settings {
-        /// Name of the setting to change: replication-factor, durability, value-max, drift-max-ms or operation-timeout-ms.
+        /// The setting to change: replication-factor, durability, value-max, drift-max-ms or operation-timeout-ms.
         #[arg(requires = "value")]
         setting: Option<String>,
         /// Its new value.

@@ -8,18 +8,14 @@
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use crate::config::Eviction;
-use crate::config::cache::{
-    DEAD_PERCENT_MAX, EVICTS_ABOVE_PERCENT, RESERVED_PERCENT_MAX, WAITS_ABOVE_PERCENT,
-};
-use crate::config::store::{EVICTED_AT_ONCE_MAX, SAMPLED_CELLS};
-use crate::store::Store;
+use crate::config::store::EVICTED_AT_ONCE_MAX;
 use crate::store::cell::Cell;
 use crate::store::memory::{Exchange, Memory, OutOfMemory};
 use crate::store::table::Table;
 use crate::types::{KeyHash, Version};
 
 /// One write makes room for at most the limit divided by this, so that it does not remove most other keys.
-const WRITE_SHARE_MAX: i64 = 4;
+pub(super) const WRITE_SHARE_MAX: i64 = 4;
 
 /// How near a replica is to its limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,43 +43,6 @@ pub struct Victim {
     pub version: Version,
     /// The size of its cell.
     pub bytes: usize,
-}
-
-impl Store {
-    /// How near this replica is to its limits, if it is to store `wanted_bytes` more.
-    #[must_use]
-    pub fn pressure(&self, wanted_bytes: usize) -> Pressure {
-        let (max, dead_max) = self.memory.limits();
-        let (used, dead) = (self.used_bytes() as i64, self.dead_bytes() as i64);
-        let reserved = self.memory.reserved_bytes();
-        let excess = used + wanted_bytes as i64 - max / 100 * EVICTS_ABOVE_PERCENT;
-        let bytes = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
-        Pressure {
-            excess_bytes: bytes(excess.max(reserved - dead_max / 100 * RESERVED_PERCENT_MAX)),
-            needs_expiring: excess <= 0 || self.evictor.policy() == Eviction::Volatile,
-            room_bytes: bytes(max / 100 * WAITS_ABOVE_PERCENT - used),
-            is_crowded: dead + reserved > dead_max / 100 * DEAD_PERCENT_MAX,
-            write_bytes_max: bytes(max / WRITE_SHARE_MAX),
-        }
-    }
-
-    /// Chooses the oldest of a few keys; `None` if there is none, or none that expires if that is required.
-    #[must_use]
-    pub fn victim(&self, expiring: bool) -> Option<Victim> {
-        let (mut oldest, mut seen) = (None::<Victim>, 0);
-        // A shard may have few cells, so that further ones are needed.
-        self.evictor.sample(&self.table, expiring, |shard, from, fit| {
-            self.table.sample(shard, from, fit, SAMPLED_CELLS - seen, |cell| {
-                seen += 1;
-                if oldest.as_ref().is_none_or(|oldest| cell.version() < oldest.version) {
-                    let (key, version, bytes) = (cell.key(), cell.version(), cell.charged_bytes());
-                    oldest = Some(Victim { key: key.into(), hash: self.hash(key), version, bytes });
-                }
-            });
-            (seen == SAMPLED_CELLS).then_some(())
-        });
-        oldest
-    }
 }
 
 /// The policy and its effects.
@@ -168,7 +127,7 @@ impl Evictor {
 
     /// Calls `take` for shards from a random one on, with a random slot and the test for suitable cells, until it
     /// returns something.
-    fn sample<R>(
+    pub(super) fn sample<R>(
         &self,
         table: &Table,
         volatile: bool,

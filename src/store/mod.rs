@@ -20,6 +20,7 @@ mod load;
 mod locked_shards;
 mod memory;
 mod peer_cell;
+mod pressure;
 mod promises;
 mod replica;
 mod scan;
@@ -352,12 +353,6 @@ impl Store {
     #[must_use]
     pub fn expiring_len(&self) -> usize {
         self.table.expiring_len()
-    }
-
-    /// Whether any value has ever had an expiry time; if not, there is nothing to sweep.
-    #[must_use]
-    pub fn had_expiring(&self) -> bool {
-        self.table.notes.had_expiring()
     }
 
     /// Whether there are no cells.

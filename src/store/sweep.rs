@@ -92,6 +92,12 @@ impl Drop for Garbage {
 }
 
 impl Store {
+    /// Whether any value has ever had an expiry time; if not, there is nothing to sweep.
+    #[must_use]
+    pub fn had_expiring(&self) -> bool {
+        self.table.notes.had_expiring()
+    }
+
     /// Removes expired cells from the next shards, until about `slots_max` slots were visited, or the whole share.
     /// Returns the number of removed cells. The last shard may exceed the limit.
     pub fn sweep(&self, sweeper: &mut Sweeper, now: WallTime, slots_max: usize) -> u64 {

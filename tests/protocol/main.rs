@@ -1,6 +1,7 @@
 //! The bytes that clients and nodes say: pinned in `golden` and `peer_golden`, and what holds of all of them in
 //! `properties` and `resp_properties`.
 
+mod control_golden;
 mod golden;
 mod page_golden;
 mod peer_golden;

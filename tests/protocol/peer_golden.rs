@@ -1,33 +1,21 @@
-//! Pins the bytes that nodes say to each other and keep on disk: a change that fails here makes nodes of before and
-//! after unable to talk, or to read their metadata, and needs another version number.
+//! Pins the bytes that nodes say to each other about keys: a change that fails here makes nodes of before and
+//! after unable to talk, and needs another version number.
 
 use annulus::message::Refusal;
-use annulus::message::consensus::{
-    Change, LogEntry, Message, MessageKind as RaftKind, Metadata, PersistentState, Role, Snapshot, VoterSet,
-};
-use annulus::message::control::{ChangeResponse, ClockMessage, ClockReadings, ControlMessage};
 use annulus::message::peer::ReplicaResult::{Accepted, Promised, Refused};
 use annulus::message::peer::{
     Cell, Content, Kind, LastAcceptance, OperationId, Promise, Proposal, ProposalOutcome as Became, Proposed,
     Rank, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask, Room, Splice, Summary,
     Supersession,
 };
-use annulus::message::topology::{
-    Denial, JoinRequest, ProtocolVersions, Rebalance, RingMembers, Setting, Settings, Topology,
-    TopologyChange,
-};
 use annulus::protocol::FrameLimits;
 use annulus::protocol::acknowledgement::AnswerWriter;
 use annulus::protocol::chunk::{Assembly, chunk_head};
-use annulus::protocol::control::{decode_control, encode_control};
-use annulus::protocol::metadata::{decode_metadata, encode_metadata};
 use annulus::protocol::peer::{
     Heartbeat, PeerMessage, decode_peer, encode_answer, encode_heartbeat, encode_last_acceptance,
     encode_proposal, encode_replica_request,
 };
-use annulus::types::{
-    ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Stamp, Timestamp, Version, WallTime, WriterId, Zone,
-};
+use annulus::types::{Epoch, Stamp, Version, WallTime, WriterId};
 
 use crate::{hex, only_frame};
 
@@ -80,18 +68,6 @@ fn answer_is(result: ReplicaResult<'_>, golden: &str) {
     encode_answer(&answer, &mut out);
     assert_eq!(hex(&out), golden, "{result:?}");
     assert_eq!(decode_peer(only_frame(&out), &Default::default()), Ok(PeerMessage::ReplicaResponse(answer)));
-}
-
-#[track_caller]
-fn control_is(control: ControlMessage, golden: &str) {
-    let mut out = Vec::new();
-    encode_control(&control, &mut out);
-    assert_eq!(hex(&out), golden, "{control:?}");
-    assert_eq!(decode_control(only_frame(&out)), Ok(control));
-}
-
-fn change_is(change: TopologyChange, golden: &str) {
-    control_is(ControlMessage::Request { id: 0, command: Box::new(change) }, golden);
 }
 
 fn cell(content: Content<'_>) -> Cell<'_> {
@@ -308,109 +284,6 @@ fn heartbeats() {
     }
 }
 
-fn join_request() -> JoinRequest {
-    JoinRequest {
-        name: "n1".parse().expect("a name"),
-        process_id: ProcessId(0x0102.try_into().expect("not zero")),
-        previous_number: Some(NodeNumber(1)),
-        keeps_data: false,
-        replaces: false,
-        peer_address: "127.0.0.1:7500".parse().expect("an address"),
-        client_address: "[::1]:7400".parse().expect("an address"),
-        zone: "a".parse().expect("a name"),
-        virtual_nodes: 256,
-        protocol: ProtocolVersions { oldest: 12, newest: 12 },
-    }
-}
-
-fn topology() -> Topology {
-    let settings = Settings {
-        replication_factor: 3,
-        bootstrap_expect: 1,
-        drift_max_ms: 500,
-        operation_timeout_ms: 1000,
-        value_bytes_max: 16 << 20,
-        durability: annulus::types::Durability::None,
-    };
-    let mut topology = Topology::new(ClusterId(7), 8, settings);
-    topology.protocol = 12;
-    let join_request = JoinRequest { previous_number: None, ..join_request() };
-    topology.apply(&TopologyChange::Join(join_request)).expect("it may enter");
-    topology
-}
-
-fn persistent_state() -> PersistentState {
-    let voter_set = VoterSet { voters: vec![NodeNumber(1)], ..VoterSet::default() };
-    let snapshot = Snapshot { index: 9, term: 2, voter_set, topology: topology() };
-    let change = Change::Voters(vec![(Role::Learner, NodeNumber(2))]);
-    let entries = vec![LogEntry { term: 3, index: 10, change }];
-    PersistentState { term: 3, vote: Some(NodeNumber(1)), commit: 9, snapshot, entries }
-}
-
-#[test]
-fn control_messages() {
-    control_is(ControlMessage::Gossip(vec![1, 2]), "0A 00 00 00 40 00 00 00 00 00 00 00 01 02");
-    change_is(
-        TopologyChange::Join(join_request()),
-        "2A 00 00 00 42 00 00 00 00 00 00 00 00 02 6E 31 82 02 01 01 00 00 00 7F 00 00 01 CC 3A 0A 5B 3A \
-         3A 31 5D 3A 37 34 30 30 01 61 80 02 0C 0C",
-    );
-    change_is(
-        TopologyChange::Set(Setting::DriftMaxMs(500)),
-        "0C 00 00 00 42 00 00 00 00 00 00 00 01 00 F4 03",
-    );
-    change_is(TopologyChange::Remove { node: NodeNumber(3) }, "0A 00 00 00 42 00 00 00 00 00 00 00 03 03");
-    control_is(
-        ControlMessage::Response { id: 0, response: Box::new(ChangeResponse::Done(topology())) },
-        "48 00 00 00 43 00 00 00 00 00 00 00 00 0C 07 08 02 01 00 03 01 F4 03 E8 07 80 80 80 08 03 00 00 \
-         00 01 01 02 6E 31 01 82 02 00 7F 00 00 01 CC 3A 0A 5B 3A 3A 31 5D 3A 37 34 30 30 00 80 02 01 02 \
-         00 0C 0C 01 01 61 02 02 00 00 00 00",
-    );
-    control_is(
-        ControlMessage::Response { id: 0, response: Box::new(ChangeResponse::Retry) },
-        "09 00 00 00 43 00 00 00 00 00 00 00 01",
-    );
-    control_is(
-        ControlMessage::Response {
-            id: 0,
-            response: Box::new(ChangeResponse::NotLeader("127.0.0.1:7501".parse().expect("an address"))),
-        },
-        "10 00 00 00 43 00 00 00 00 00 00 00 02 00 7F 00 00 01 CD 3A",
-    );
-    control_is(
-        ControlMessage::Response { id: 0, response: Box::new(ChangeResponse::Denied(Denial::NumbersSpent)) },
-        "0A 00 00 00 43 00 00 00 00 00 00 00 03 05",
-    );
-    let response = ClockReadings { machine: WallTime(0x0300), in_use: Some(WallTime(0x0100)) };
-    control_is(
-        ControlMessage::Time(ClockMessage { asked_at: Timestamp(0x0200), clocks: Some(response) }),
-        "10 00 00 00 44 00 00 00 00 00 00 00 80 04 01 80 06 01 80 02",
-    );
-    control_is(ControlMessage::Unreached(vec![NodeNumber(3)]), "0A 00 00 00 48 00 00 00 00 00 00 00 01 03");
-    let message = Message {
-        kind: RaftKind::Append,
-        from: NodeNumber(1),
-        to: NodeNumber(2),
-        term: 3,
-        index: 9,
-        log_term: 2,
-        commit: 9,
-        commit_term: 0,
-        reject: false,
-        reject_hint: 0,
-        request_snapshot: 0,
-        priority: 0,
-        context: vec![5],
-        entries: persistent_state().entries,
-        snapshot: None,
-    };
-    control_is(
-        ControlMessage::Consensus(Box::new(message)),
-        "1E 00 00 00 41 00 00 00 00 00 00 00 00 01 02 03 09 02 09 00 00 00 00 00 01 05 01 03 0A 02 01 01 \
-        02 00",
-    );
-}
-
 #[test]
 fn parts_of_long_messages() {
     let mut heartbeat = Vec::new();
@@ -425,101 +298,4 @@ fn parts_of_long_messages() {
     assert_eq!(part(0, 3, "0F 00 00 00 20 00 00 00 0C 00 00 00 00 00 00 00 05 00 00"), None);
     let whole = part(3, 12, "15 00 00 00 20 00 00 00 0C 00 00 00 03 00 00 00 00 00 00 00 00 00 00 00 00");
     assert_eq!(whole.as_deref(), Some(body));
-}
-
-#[test]
-fn movements() {
-    let node = NodeNumber(3);
-    let next = RingMembers { owners: [(node, 64)].into(), replicas_per_key: 3, other_zone: None };
-    change_is(
-        TopologyChange::Rebalance { epoch: Epoch(7), next },
-        "0E 00 00 00 42 00 00 00 00 00 00 00 04 07 01 03 40 03",
-    );
-    change_is(TopologyChange::PauseRebalances(true), "0A 00 00 00 42 00 00 00 00 00 00 00 0D 01");
-    let (incarnation, latest) = (Incarnation(4), WallTime(0x0300));
-    change_is(
-        TopologyChange::Recovered { node, incarnation, epoch: Epoch(7), latest, complete: true },
-        "0F 00 00 00 42 00 00 00 00 00 00 00 02 03 04 07 80 06 01",
-    );
-    change_is(
-        TopologyChange::Transferred { node, incarnation, since: Epoch(5), epoch: Epoch(7), latest },
-        "0F 00 00 00 42 00 00 00 00 00 00 00 05 03 04 05 07 80 06",
-    );
-    change_is(
-        TopologyChange::StepClocks { epoch: Epoch(5), to: EXPIRES_AT },
-        "10 00 00 00 42 00 00 00 00 00 00 00 0A 05 80 E0 A3 C3 8C 33",
-    );
-    change_is(
-        TopologyChange::Recover { node, incarnation, epoch: Epoch(7) },
-        "0C 00 00 00 42 00 00 00 00 00 00 00 0C 03 04 07",
-    );
-    change_is(
-        TopologyChange::CancelRebalance { since: Epoch(5), keeps_out: true },
-        "0B 00 00 00 42 00 00 00 00 00 00 00 06 05 01",
-    );
-    change_is(
-        TopologyChange::Revoke { nodes: [node].into() },
-        "0B 00 00 00 42 00 00 00 00 00 00 00 07 01 03",
-    );
-    change_is(
-        TopologyChange::RevokeReplica { node, epoch: Epoch(7) },
-        "0B 00 00 00 42 00 00 00 00 00 00 00 0F 03 07",
-    );
-    change_is(
-        TopologyChange::SetForced(Setting::ReplicationFactor(1)),
-        "0B 00 00 00 42 00 00 00 00 00 00 00 08 02 01",
-    );
-    change_is(
-        TopologyChange::Set(Setting::ValueBytesMax(16 << 20)),
-        "0E 00 00 00 42 00 00 00 00 00 00 00 01 03 80 80 80 08",
-    );
-    change_is(
-        TopologyChange::BoundStreamed { node, incarnation, until: latest },
-        "0D 00 00 00 42 00 00 00 00 00 00 00 09 03 04 80 06",
-    );
-    let denied = Denial::NodesMissing { nodes: "n3 is".into(), permille: 400 };
-    control_is(
-        ControlMessage::Response { id: 7, response: Box::new(ChangeResponse::Denied(denied)) },
-        "12 00 00 00 43 00 00 00 07 00 00 00 03 0E 05 6E 33 20 69 73 90 03",
-    );
-}
-
-#[test]
-fn metadata() {
-    let name = "n1".parse().expect("a name");
-    let (clock_bound, persistent_state) = (WallTime(5), persistent_state());
-    let metadata = Metadata { name, number: NodeNumber(1), clock_bound, persistent_state };
-    let bytes = encode_metadata(&metadata, 9);
-    assert_eq!(
-        hex(&bytes),
-        "41 4E 4E 55 4C 55 53 4D 0C 00 00 00 57 00 00 00 ED 6C 71 BC E0 78 E1 69 09 00 00 00 00 00 00 00 \
-         02 6E 31 01 05 03 01 01 09 09 02 01 01 00 00 00 00 0C 07 08 02 01 00 03 01 F4 03 E8 07 80 80 80 \
-         08 03 00 00 00 01 01 02 6E 31 01 82 02 00 7F 00 00 01 CC 3A 0A 5B 3A 3A 31 5D 3A 37 34 30 30 00 \
-         80 02 01 02 00 0C 0C 01 01 61 02 02 00 00 00 00 01 03 0A 02 01 01 02"
-    );
-    assert_eq!(decode_metadata(&bytes), Ok((metadata, 9)));
-}
-
-#[test]
-fn what_version_13_adds() {
-    let (node, incarnation, epoch) = (NodeNumber(1), Incarnation(1), Epoch(2));
-    let flush = TopologyChange::Flush { node, incarnation, requested_at: Timestamp(5) };
-    change_is(flush.clone(), "0C 00 00 00 42 00 00 00 00 00 00 00 10 01 01 05");
-    change_is(
-        TopologyChange::Flushed { node, incarnation, epoch },
-        "0C 00 00 00 42 00 00 00 00 00 00 00 11 01 01 02",
-    );
-    let zone = "b".parse().expect("a name");
-    change_is(
-        TopologyChange::ChangeZone { epoch, node, zone },
-        "0D 00 00 00 42 00 00 00 00 00 00 00 12 02 01 01 62",
-    );
-    let mut topology = persistent_state().snapshot.topology;
-    topology.protocol = 13;
-    topology.apply(&flush).expect("it is possible");
-    let next = Box::new(RingMembers { other_zone: Some((node, Zone(7))), ..topology.members() });
-    topology.rebalance = Some(Rebalance { since: epoch, next, pending: [node].into() });
-    let bytes = postcard::to_stdvec(&topology).expect("it can be written");
-    assert!(hex(&bytes).ends_with("03 01 01 01 01 01 05 01 01 07 00"), "{}", hex(&bytes));
-    assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
 }

@@ -253,7 +253,10 @@ fn repairs_first(cells: [(u64, Content<'_>); 3], mut replaced: Option<Store>) ->
             answer(&request, &replica, floor, store, &mut bytes);
             let (message, _) = next_message(&bytes).expect("it answers");
             rounds.handle(to, &message, store);
-            let is_compared = matches!(request.step, RangeStep::Digest { span, .. } if covers(span));
+            let is_compared = match request.step {
+                RangeStep::Digest { span, above, .. } => covers(span) && above < floor.stamp,
+                _ => false,
+            };
             if let Some(store) = replaced.take_if(|_| is_compared && to == nodes[2]) {
                 (stores[2], view.epoch, replica.epoch) = (store, Epoch(2), Epoch(2));
             }

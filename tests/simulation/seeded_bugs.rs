@@ -348,8 +348,8 @@ fn a_cell_that_is_read_before_it_is_on_disk() {
     is_found_where(SeededBug::UnsavedCellTold, Bias { agreed_of_ten: Some(1), ..DISKS }, 0, &VALUES);
 }
 
-/// Seeds that once violated an invariant in the settings of a hunt: the power failed again while the nodes joined, and a
-/// follower waited for a leader that had stepped down.
+/// Seeds that once violated an invariant in the settings of a hunt: the power failed again while the nodes joined,
+/// and a follower waited for a leader that had stepped down.
 #[test]
 fn faults_that_hunts_have_found_stay_mended() {
     let twice = (Bias { durable_requests: true, ..DISKS }, 2634);

@@ -57,7 +57,8 @@ pub(super) fn replace(target: &Target, name: &str) -> Result<ExitCode, CliError>
     };
     if node.liveness != "dead" {
         return Err(CliError::NotDone(format!(
-            "{name} is not dead: stop it first, or add the new node under another name and run `annulus cluster leave {name}`"
+            "{name} is not dead: stop it first, or add the new node under another name and run \
+             `annulus cluster leave {name}`"
         )));
     }
     let alive = cluster.nodes.iter().filter(|node| node.is_alive());

@@ -1,5 +1,5 @@
-//! Notices that this node's files were set back, as by a snapshot of its machine: other nodes remember how far its commit
-//! log was.
+//! Notices that this node's files were set back, as by a snapshot of its machine: other nodes remember how far its
+//! commit log was.
 //!
 //! Invariant: a position is sent with each request for clock readings, and returned before each answer. A starting node
 //! waits for most of those answers before it joins. So it knows by then whether it may claim to have kept its values.

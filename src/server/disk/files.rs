@@ -22,8 +22,8 @@ const LOCK: &str = "lock";
 /// process that wrote them; then its owners, the identity of the lock file, and the id of the system's start.
 const MARK: &str = "whole";
 
-/// The name of an empty file that says that the others are not to be loaded: the node has begun to save its values while
-/// it ran and does not have all of them on disk yet, or it has stopped to save them.
+/// The name of an empty file that says that the others are not to be loaded: the node has begun to save its values
+/// while it ran and does not have all of them on disk yet, or it has stopped to save them.
 const VOID: &str = "void";
 
 /// The place of the identity in the mark.

@@ -1,7 +1,8 @@
 //! Begins and ends saving while the node runs.
 //!
-//! Invariant: the next process loads files only if they have every value. So they are void from the moment that a change
-//! is acknowledged without being written to them, and until a snapshot is complete that began after that has ended.
+//! Invariant: the next process loads files only if they have every value. So they are void from the moment that a
+//! change is acknowledged without being written to them, and until a snapshot is complete that began after that has
+//! ended.
 //!
 //! ```text
 //! none ── empty void files, record changes ──► first snapshot ── complete ──► interval or always

@@ -19,6 +19,7 @@ mod key_operation;
 mod links;
 mod local;
 mod lookahead;
+mod making_room;
 mod multi_key;
 mod native;
 mod operations;

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::cluster::coordinator::{Action, Ask, ClientTag, Coordinator, Effects};
+use crate::cluster::coordinator::{Action, Ask, ClientTag, Coordinator};
 use crate::cluster::forwarding::{Forwarded, Forwarding, OwnedProposal};
 use crate::cluster::replica::Replica;
 use crate::cluster::view::RoutingView;
@@ -35,7 +35,7 @@ use crate::server::replication::waiting::{Destination, ProposalRequester, Waitin
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
-use crate::store::{Store, is_long};
+use crate::store::Store;
 use crate::types::{KeyHash, Level, NodeNumber, Timestamp};
 
 /// The request to which a part belongs.
@@ -60,7 +60,7 @@ pub(super) struct Operations {
     /// Evictions, and writes that wait for them.
     pub(super) cache: Cache,
     /// Proposals that were forwarded to other workers, and who waits for them.
-    forwarding: Forwarding<Waiting>,
+    pub(super) forwarding: Forwarding<Waiting>,
     /// Requests that look for their next key in the next turn; they may have no operation in progress.
     pub(super) unscanned: Vec<Owner>,
     /// Maximum number of operations per connection.
@@ -174,24 +174,6 @@ impl Operations {
             };
             let key_operation = KeyOperation::Change { change, reads: false, is_combinable: true };
             self.begin_or_postpone(store, waiting, (&key, hash), Level::Linearizable, &key_operation);
-        }
-    }
-
-    /// Starts evictions, and the writes that have waited for room. `serves` says whether the local replica is active.
-    #[inline]
-    pub(super) fn make_room(&mut self, store: &Store, serves: bool) {
-        let writers = self.coordinator.share().workers as usize * self.view.ring.replicas();
-        let under_way = self.coordinator.under_way() + self.forwarding.under_way();
-        self.cache.observe(store, serves, writers, under_way, &mut self.outbox);
-        for count in 0.. {
-            let Some(mut next) = self.cache.next(self.turn_at, store, count) else { break };
-            next.shared()
-                .filter(|value| is_long(value))
-                .into_iter()
-                .for_each(|value| self.outbox.announce_shareable(value));
-            let (waiting, hash, level) = (next.waiting.begun_at(self.turn_at), next.hash, next.level);
-            let (key, key_operation) = next.operation();
-            self.begin(Some(store), waiting, key, hash, level, &key_operation);
         }
     }
 

@@ -107,7 +107,7 @@ pub(super) struct Proposer {
     queue: VecDeque<Change>,
     /// Bytes of the queue.
     queue_bytes: usize,
-    /// Number of durable changes in it. While there is one, all requests are durable: a round may decide it with others.
+    /// Number of durable changes in it. While there is one, all requests are durable: a round may decide many.
     durable: usize,
     /// Number of the present busy period, unique in this slot; and the period after which the proposer was put on the
     /// idle list.

@@ -76,7 +76,7 @@ pub(crate) fn execute(
     }
 }
 
-/// Has the response to a durable request wait for a sync; refuses the request and returns `false` if there is none.
+/// Has the response to a durable request wait for a sync; refuses the request and returns `false` without a disk.
 #[cold]
 fn begin_durable(
     engine: &mut Engine,

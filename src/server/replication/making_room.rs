@@ -1,0 +1,27 @@
+//! Begins the operations that [cache mode](super::cache) asks for.
+//!
+//! Invariant: they begin like those of clients, and are not admitted a second time.
+
+use crate::cluster::coordinator::Effects;
+use crate::server::replication::operations::Operations;
+use crate::store::Store;
+use crate::store::is_long;
+
+impl Operations {
+    /// Starts evictions, and the writes that have waited for room. `serves` says whether the local replica is active.
+    #[inline]
+    pub(super) fn make_room(&mut self, store: &Store, serves: bool) {
+        let writers = self.coordinator.share().workers as usize * self.view.ring.replicas();
+        let under_way = self.coordinator.under_way() + self.forwarding.under_way();
+        self.cache.observe(store, serves, writers, under_way, &mut self.outbox);
+        for count in 0.. {
+            let Some(mut next) = self.cache.next(self.turn_at, store, count) else { break };
+            if let Some(value) = next.shared().filter(|value| is_long(value)) {
+                self.outbox.announce_shareable(value);
+            }
+            let (waiting, hash, level) = (next.waiting.begun_at(self.turn_at), next.hash, next.level);
+            let (key, key_operation) = next.operation();
+            self.begin(Some(store), waiting, key, hash, level, &key_operation);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Cache mode of a replica: says how near it is to its limits, and chooses the keys that its node evicts.
+//!
+//! Invariant: nothing is removed here.
+
+use crate::config::Eviction;
+use crate::config::cache::{
+    DEAD_PERCENT_MAX, EVICTS_ABOVE_PERCENT, RESERVED_PERCENT_MAX, WAITS_ABOVE_PERCENT,
+};
+use crate::config::store::SAMPLED_CELLS;
+use crate::store::Store;
+use crate::store::evict::{Pressure, Victim, WRITE_SHARE_MAX};
+
+impl Store {
+    /// How near this replica is to its limits, if it is to store `wanted_bytes` more.
+    #[must_use]
+    pub fn pressure(&self, wanted_bytes: usize) -> Pressure {
+        let (max, dead_max) = self.memory.limits();
+        let (used, dead) = (self.used_bytes() as i64, self.dead_bytes() as i64);
+        let reserved = self.memory.reserved_bytes();
+        let excess = used + wanted_bytes as i64 - max / 100 * EVICTS_ABOVE_PERCENT;
+        let bytes = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
+        Pressure {
+            excess_bytes: bytes(excess.max(reserved - dead_max / 100 * RESERVED_PERCENT_MAX)),
+            needs_expiring: excess <= 0 || self.evictor.policy() == Eviction::Volatile,
+            room_bytes: bytes(max / 100 * WAITS_ABOVE_PERCENT - used),
+            is_crowded: dead + reserved > dead_max / 100 * DEAD_PERCENT_MAX,
+            write_bytes_max: bytes(max / WRITE_SHARE_MAX),
+        }
+    }
+
+    /// Chooses the oldest of a few keys; `None` if no key is stored, or no `expiring` one.
+    #[must_use]
+    pub fn victim(&self, expiring: bool) -> Option<Victim> {
+        let (mut oldest, mut seen) = (None::<Victim>, 0);
+        // A shard may have few cells, so that further ones are needed.
+        self.evictor.sample(&self.table, expiring, |shard, from, fit| {
+            self.table.sample(shard, from, fit, SAMPLED_CELLS - seen, |cell| {
+                seen += 1;
+                if oldest.as_ref().is_none_or(|oldest| cell.version() < oldest.version) {
+                    let (key, version, bytes) = (cell.key(), cell.version(), cell.charged_bytes());
+                    oldest = Some(Victim { key: key.into(), hash: self.hash(key), version, bytes });
+                }
+            });
+            (seen == SAMPLED_CELLS).then_some(())
+        });
+        oldest
+    }
+}
