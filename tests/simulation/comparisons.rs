@@ -14,7 +14,9 @@ use annulus::cluster::replica::{Cells, Merged, Replica, ReplicaRole, Source};
 use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
-use annulus::message::peer::{Cell, CollectionFloor, Content, RangeRequest, RangeStep, TokenSpan};
+use annulus::message::peer::{
+    Cell, CollectionFloor, Content, RangeRequest, RangeStep, SliceDigest, TokenSpan,
+};
 use annulus::protocol::page::encode_range_request;
 use annulus::protocol::peer::PeerMessage;
 use annulus::store::{Store, Sweeper};
@@ -223,7 +225,7 @@ fn store_with((at_ms, content): (u64, Content<'_>)) -> Store {
     store
 }
 
-/// Compares three replicas with these cells; the last one may be `replaced` in a new epoch when it has sent the key's
+/// Compares three replicas with these cells; the last one may be `replaced` in a new epoch when all have sent the key's
 /// digest. Returns whether the key is repaired before a floor rises, so that nothing is forgotten.
 fn repairs_first(cells: [(u64, Content<'_>); 3], mut replaced: Option<Store>) -> bool {
     let (mut stores, nodes) = (cells.map(store_with), [1, 2, 3].map(NodeNumber));
@@ -242,7 +244,7 @@ fn repairs_first(cells: [(u64, Content<'_>); 3], mut replaced: Option<Store>) ->
     let covers = |span: TokenSpan| (span.first..=span.last).contains(&token);
     let mut rounds = AntiEntropy::new(PART_BITS);
     for step in 1..10_000 {
-        let mut orders = Orders::default();
+        let (mut orders, mut is_compared) = (Orders::default(), false);
         rounds.resume(Timestamp(step * 10 * MS), &view, floor, Duration::from_secs(1), &mut orders);
         for order in orders.0 {
             let RoundOrder::Ask(to, request) = order else { return true };
@@ -253,13 +255,11 @@ fn repairs_first(cells: [(u64, Content<'_>); 3], mut replaced: Option<Store>) ->
             answer(&request, &replica, floor, store, &mut bytes);
             let (message, _) = next_message(&bytes).expect("it answers");
             rounds.handle(to, &message, store);
-            let is_compared = match request.step {
-                RangeStep::Digest { span, above, .. } => covers(span) && above < floor.stamp,
-                _ => false,
-            };
-            if let Some(store) = replaced.take_if(|_| is_compared && to == nodes[2]) {
-                (stores[2], view.epoch, replica.epoch) = (store, Epoch(2), Epoch(2));
-            }
+            let has_key = |digest: SliceDigest| digest.cells > 0;
+            is_compared |= matches!(&message, PeerMessage::RangeDigests(all) if all.iter().any(has_key));
+        }
+        if let Some(store) = replaced.take_if(|_| is_compared) {
+            (stores[2], view.epoch, replica.epoch) = (store, Epoch(2), Epoch(2));
         }
     }
     panic!("neither is done");
