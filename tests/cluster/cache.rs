@@ -41,7 +41,7 @@ fn existing(client: &mut Client, level: &str, name: &str, keys: std::ops::Range<
 }
 
 #[test]
-fn a_full_cluster_evicts_its_oldest_keys_and_takes_values_of_all_sizes() {
+fn a_full_cluster_evicts_its_oldest_keys() {
     let cluster = start(3, "allkeys");
     let mut client = cluster.resp(0);
     overfill(&mut client, "key", 60_000, 1000, &[]);
@@ -57,6 +57,11 @@ fn a_full_cluster_evicts_its_oldest_keys_and_takes_values_of_all_sizes() {
         // and six workers evict at the same time.
         (50_000..=60_000).contains(&(evicted + left.unsigned_abs())) && left > 1000
     });
+}
+
+#[test]
+fn a_full_cluster_takes_values_of_all_sizes() {
+    let cluster = start(3, "allkeys");
     for (keys, bytes) in [(30, 1 << 20), (8, 3 << 20), (200, 10)] {
         let (mut client, value) = (cluster.resp(1), "v".repeat(bytes));
         for key in (0..keys).map(|key| format!("other:{key}")) {
