@@ -3,28 +3,29 @@
 //! Invariant: every key that exists during the whole copy is in the file. Long values are requested one at a time, so
 //! that not many of them are in memory at once.
 
-use std::io;
 use std::ops::ControlFlow;
+use std::{io, mem};
 
+use super::LONG_BYTES;
+use super::file::KeyFileError;
+use super::layers::Unmet;
 use crate::client::{ClusterClient, Error, Operations};
 use crate::config::client::PAGE_KEYS;
-use crate::durability::{DiskFile, NO_SEGMENT, SnapshotWriter};
+use crate::durability::{DiskFile, NO_SEGMENT, PageWriter};
 use crate::message::peer::{Cell, Content};
 use crate::message::{Reply, Request};
 use crate::protocol::record::Record;
 use crate::store::Records;
-use crate::types::{Version, WallTime};
-
-/// Values of this length and longer are requested one at a time.
-const LONG_BYTES: usize = 64 << 10;
 
 /// The size of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Copied {
     /// Number of keys.
     pub keys: u64,
-    /// Length of the file in bytes.
+    /// Length of its files in bytes.
     pub bytes: u64,
+    /// Length of those that it does not share with an earlier one.
+    pub written_bytes: u64,
 }
 
 /// Why a backup has failed.
@@ -36,6 +37,9 @@ pub enum BackupError {
     /// The file cannot be written.
     #[error("cannot write the backup: {0}")]
     Io(#[from] io::Error),
+    /// The backup that it continues was changed meanwhile.
+    #[error("cannot read the earlier backup: {0}")]
+    Earlier(#[from] KeyFileError),
 }
 
 /// Copies all keys to an empty file. `id` is a random number.
@@ -43,61 +47,90 @@ pub enum BackupError {
 /// # Errors
 /// [`BackupError`]. The file is incomplete, and cannot be restored.
 pub fn back_up<F: DiskFile>(client: &mut ClusterClient, file: F, id: u64) -> Result<Copied, BackupError> {
-    let mut file = SnapshotWriter::begin(file, id, NO_SEGMENT)?;
-    let (mut cursor, mut keys_copied) = (0, 0);
+    let mut file = PageWriter::begin(file, id, NO_SEGMENT)?;
+    let (keys, _) = copy_keys(client, &mut Unmet::default(), &mut file)?;
+    let bytes = file.end()?;
+    Ok(Copied { keys, bytes, written_bytes: bytes })
+}
+
+/// Writes all keys but those that `earlier` has as they are. Returns how many exist, and how many were written.
+pub(super) fn copy_keys<F: DiskFile>(
+    client: &mut ClusterClient,
+    earlier: &mut Unmet,
+    file: &mut PageWriter<F>,
+) -> Result<(u64, u64), BackupError> {
+    let mut copy = Copier { earlier, records: Records::default(), unchanged: 0, written: 0 };
+    let mut cursor = 0;
     loop {
         let Reply::Page { cursor: next, keys } = client.call(Request::Scan { cursor, count: PAGE_KEYS })?
         else {
             return Err(Error::UnexpectedAnswer.into());
         };
         let keys: Vec<Vec<u8>> = keys.list().map(<[u8]>::to_vec).collect();
-        keys_copied += copy_page(client, &keys, &mut file)?;
+        copy.page(client, &keys, file)?;
         if next == 0 {
-            return Ok(Copied { keys: keys_copied, bytes: file.end()? });
+            return Ok((copy.unchanged + copy.written, copy.written));
         }
         cursor = next;
     }
 }
 
-/// Copies the values of some keys, and returns how many of them exist.
-fn copy_page<F: DiskFile>(
-    client: &mut ClusterClient,
-    keys: &[Vec<u8>],
-    file: &mut SnapshotWriter<F>,
-) -> Result<u64, BackupError> {
-    let parts = keys.iter().map(|key| Request::GetRange { key, start: 0, end: LONG_BYTES as i64 - 1 });
-    let (mut records, mut count) = (Records::default(), 0);
-    let (mut long, mut failed) = (Vec::new(), None);
-    client.call_all(&parts.collect::<Vec<_>>(), |index, reply| {
-        match reply {
-            Ok(Reply::Value { value, .. }) if value.len() >= LONG_BYTES => long.push(&keys[index]),
-            Ok(Reply::Value { version, expires_at, value }) => {
-                push(&mut records, &keys[index], version, expires_at, value);
-                count += 1;
-            }
-            // It was removed or has expired since the page was made.
-            Ok(Reply::Absent) => {}
-            Ok(_) => failed = Some(Error::UnexpectedAnswer),
-            Err(error) => failed = Some(error),
-        }
-        if failed.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    });
-    if let Some(error) = failed {
-        return Err(error.into());
-    }
-    file.write(&records)?;
-    for key in long {
-        if let Some(entry) = client.get(key)? {
-            let mut records = Records::default();
-            push(&mut records, key, entry.version, entry.expires_at, &entry.value);
-            file.write(&records)?;
-            count += 1;
-        }
-    }
-    Ok(count)
+/// A copy in progress.
+struct Copier<'e> {
+    earlier: &'e mut Unmet,
+    /// What is written next.
+    records: Records,
+    /// Numbers of keys.
+    unchanged: u64,
+    written: u64,
 }
 
-fn push(records: &mut Records, key: &[u8], version: Version, expires_at: Option<WallTime>, value: &[u8]) {
-    let cell = Cell { version, content: Content::Value { value, expires_at } };
-    records.push(&Record::Stored { key, cell });
+impl Copier<'_> {
+    /// Copies the values of some keys.
+    fn page<F: DiskFile>(
+        &mut self,
+        client: &mut ClusterClient,
+        keys: &[Vec<u8>],
+        file: &mut PageWriter<F>,
+    ) -> Result<(), BackupError> {
+        let parts = keys.iter().map(|key| Request::GetRange { key, start: 0, end: LONG_BYTES as i64 - 1 });
+        let (mut long, mut failed) = (Vec::new(), None);
+        client.call_all(&parts.collect::<Vec<_>>(), |index, reply| {
+            match reply {
+                Ok(Reply::Value { version, expires_at, value }) => {
+                    let content = Content::Value { value, expires_at };
+                    if self.earlier.meet_unchanged(&keys[index], version, content) {
+                        self.unchanged += 1;
+                    } else if value.len() >= LONG_BYTES {
+                        long.push(&keys[index]);
+                    } else {
+                        self.push(&keys[index], Cell { version, content });
+                    }
+                }
+                // It was removed or has expired since the page was made.
+                Ok(Reply::Absent) => {}
+                Ok(_) => failed = Some(Error::UnexpectedAnswer),
+                Err(error) => failed = Some(error),
+            }
+            if failed.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        if let Some(error) = failed {
+            return Err(error.into());
+        }
+        file.write(&mem::take(&mut self.records))?;
+        for key in long {
+            if let Some(entry) = client.get(key)? {
+                let content = Content::Value { value: &entry.value, expires_at: entry.expires_at };
+                self.push(key, Cell { version: entry.version, content });
+                file.write(&mem::take(&mut self.records))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, key: &[u8], cell: Cell<'_>) {
+        self.earlier.meet(key);
+        self.records.push(&Record::Stored { key, cell });
+        self.written += 1;
+    }
 }

@@ -6,10 +6,9 @@ use std::io::{BufReader, Read};
 
 use thiserror::Error;
 
+use super::layers::Layers;
 use super::{RdbError, RdbReader, SavedKey};
-use crate::durability::{DiskFile, NO_SEGMENT, SnapshotError, SnapshotReader};
-use crate::message::peer::Content;
-use crate::protocol::record::Record;
+use crate::durability::{DiskFile, NO_SEGMENT, PageError, PageReader};
 
 /// An entry of a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,12 +35,22 @@ pub enum LeftOut {
 pub enum KeyFileError {
     /// The backup is damaged.
     #[error(transparent)]
-    Backup(#[from] SnapshotError),
+    Backup(#[from] PageError),
+    /// A file of an incremental backup is missing or damaged.
+    #[error("{name}: {source}")]
+    Part {
+        /// The file.
+        name: String,
+        /// The error.
+        source: PageError,
+    },
     /// The RDB file is damaged.
     #[error(transparent)]
     Rdb(#[from] RdbError),
-    /// It is a part of a node's values.
-    #[error("it is one of the files that a node saves: name the --data-dir of the node instead")]
+    /// It is a part of a node's values, or of an incremental backup.
+    #[error(
+        "it is one of several files: name the --data-dir of the node, or the directory of the backup, instead"
+    )]
     OfNode,
     /// It is another file.
     #[error("it is neither a backup of `annulus backup` nor an RDB file")]
@@ -51,8 +60,15 @@ pub enum KeyFileError {
 /// A file that is being read.
 #[derive(Debug)]
 pub enum KeyFile<F> {
-    /// A backup, and the keys of its present page.
-    Backup(SnapshotReader<F>, std::vec::IntoIter<SavedKey>),
+    /// A backup.
+    Backup {
+        /// Its files.
+        layers: Layers<F>,
+        /// Their names, if they are in a directory.
+        names: Vec<String>,
+        /// The keys of the present page.
+        keys: std::vec::IntoIter<SavedKey>,
+    },
     /// An RDB file.
     Rdb(RdbReader<BufReader<F>>),
     /// Its end, or an error, was found.
@@ -66,32 +82,39 @@ impl<F: DiskFile + Read> KeyFile<F> {
     /// [`KeyFileError`], here and below.
     pub fn open(file: F, database: u64) -> Result<Self, KeyFileError> {
         let mut begin = [0; 5];
-        if file.length().map_err(SnapshotError::Io)? < begin.len() as u64 {
+        if file.length().map_err(PageError::Io)? < begin.len() as u64 {
             return Err(KeyFileError::Other);
         }
-        DiskFile::read(&file, 0, &mut begin).map_err(SnapshotError::Io)?;
+        DiskFile::read(&file, 0, &mut begin).map_err(PageError::Io)?;
         if [b"REDIS", b"VALKE"].contains(&&begin) {
             return Ok(Self::Rdb(RdbReader::open(BufReader::new(file), database)?));
         }
-        match SnapshotReader::open(file) {
-            Ok(file) if file.segment() == NO_SEGMENT => Ok(Self::Backup(file, Vec::new().into_iter())),
+        match PageReader::open(file) {
+            Ok(file) if file.segment() == NO_SEGMENT => Ok(Self::backup(Layers::new(vec![file]), Vec::new())),
             Ok(_) => Err(KeyFileError::OfNode),
-            Err(SnapshotError::Damaged(_)) => Err(KeyFileError::Other),
+            Err(PageError::Damaged(_)) => Err(KeyFileError::Other),
             Err(error) => Err(error.into()),
         }
+    }
+
+    pub(super) fn backup(layers: Layers<F>, names: Vec<String>) -> Self {
+        Self::Backup { layers, names, keys: Vec::new().into_iter() }
     }
 
     fn read_next(&mut self) -> Result<Option<Found>, KeyFileError> {
         match self {
             Self::Ended => Ok(None),
             Self::Rdb(file) => Ok(file.read_next()?),
-            Self::Backup(file, keys) => loop {
+            Self::Backup { layers, names, keys } => loop {
                 if let Some(key) = keys.next() {
                     return Ok(Some(Found::Key(key)));
                 }
-                let offset = file.offset();
-                let Some(page) = file.page()? else { return Ok(None) };
-                *keys = values(&page).ok_or(SnapshotError::Damaged(offset))?.into_iter();
+                let page = layers.page().map_err(|source| match names.get(layers.files_left() - 1) {
+                    Some(name) => KeyFileError::Part { name: name.clone(), source },
+                    None => source.into(),
+                });
+                let Some(page) = page? else { return Ok(None) };
+                *keys = page.into_iter();
             },
         }
     }
@@ -108,17 +131,4 @@ impl<F: DiskFile + Read> Iterator for KeyFile<F> {
         }
         next
     }
-}
-
-/// The values of a page.
-fn values(page: &[u8]) -> Option<Vec<SavedKey>> {
-    let mut keys = Vec::new();
-    for record in Record::all(page) {
-        if let Record::Stored { key, cell } = record?
-            && let Content::Value { value, expires_at } = cell.content
-        {
-            keys.push(SavedKey { key: key.into(), value: value.into(), expires_at });
-        }
-    }
-    Some(keys)
 }

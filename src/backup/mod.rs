@@ -1,7 +1,7 @@
 //! Backups: copies all keys of a running cluster to a file, and writes the keys of a file to a running cluster.
 //!
 //! Invariants: for each key, a backup has a value that the key had while the backup was made, and everything that was
-//! acknowledged before. It is a [snapshot](crate::durability) of values only. Keys are restored by new writes, so a
+//! acknowledged before. It has [pages](crate::durability) of values only. Keys are restored by new writes, so a
 //! backup cannot change what a cluster knows about versions and removals.
 //!
 //! ```text
@@ -12,15 +12,21 @@
 mod copy;
 mod crc64;
 mod file;
+mod incremental;
+mod layers;
 mod rdb;
 mod restore;
 
 pub use copy::{BackupError, Copied, back_up};
 pub use file::{Found, KeyFile, KeyFileError, LeftOut};
+pub use incremental::{Earlier, back_up_changes, create_new, is_incremental, open_incremental};
 pub use rdb::{RdbError, RdbReader};
 pub use restore::{Existing, RestoreError, Restored, Restorer};
 
-use crate::types::WallTime;
+use crate::types::{Version, WallTime};
+
+/// Values of this length and longer are requested one at a time.
+const LONG_BYTES: usize = 64 << 10;
 
 /// A key in a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,4 +37,6 @@ pub struct SavedKey {
     pub value: Vec<u8>,
     /// Its expiry time, if any.
     pub expires_at: Option<WallTime>,
+    /// The version that it had, if the file is a backup.
+    pub version: Option<Version>,
 }

@@ -106,7 +106,7 @@ impl<R: Read> RdbReader<R> {
                 255 => return self.end(),
                 0 if self.database == self.wanted => {
                     let (key, value) = (self.string()?, self.string()?);
-                    return Ok(Some(Found::Key(SavedKey { key, value, expires_at })));
+                    return Ok(Some(Found::Key(SavedKey { key, value, expires_at, version: None })));
                 }
                 _ => {
                     let named = self.skip(kind)?;
@@ -361,7 +361,12 @@ mod tests {
     }
 
     fn key(key: &[u8], value: &[u8], expires_at: Option<u64>) -> Found {
-        Found::Key(SavedKey { key: key.into(), value: value.into(), expires_at: expires_at.map(WallTime) })
+        Found::Key(SavedKey {
+            key: key.into(),
+            value: value.into(),
+            expires_at: expires_at.map(WallTime),
+            version: None,
+        })
     }
 
     /// A file without a checksum, with these bytes between its beginning and its end.

@@ -124,7 +124,7 @@ impl<'c> Restorer<'c> {
             Existing::Keep => Condition::Absent,
             Existing::Replace => Condition::Always,
         };
-        let requests = waiting.iter().map(|SavedKey { key, value, expires_at }| {
+        let requests = waiting.iter().map(|SavedKey { key, value, expires_at, .. }| {
             let expiry = expires_at.map_or(ExpiryChange::Clear, ExpiryChange::At);
             Request::Put { key, value, condition, expiry }
         });

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::num::NonZeroUsize;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -20,7 +20,10 @@ use serde_json::json;
 use super::clock::since_1970;
 use super::output::{CliError, EXIT_PART, print};
 use super::target::Target;
-use crate::backup::{Existing, Found, KeyFile, LeftOut, Restored, Restorer, back_up};
+use crate::backup::{
+    Copied, Earlier, Existing, Found, KeyFile, LeftOut, Restored, Restorer, back_up, back_up_changes,
+    create_new, is_incremental, open_incremental,
+};
 use crate::client::ClusterClient;
 use crate::types::{Level, WallTime};
 
@@ -29,6 +32,10 @@ use crate::types::{Level, WallTime};
 pub struct Backup {
     /// The new file; or a directory, in which it is named by its time.
     file: PathBuf,
+    /// Write only what has changed since the last such backup in that directory. The new one is a directory that
+    /// shares the other files by hard links, and is complete by itself.
+    #[arg(long)]
+    incremental: bool,
     /// Afterwards, remove all but this many backups from that directory.
     #[arg(long, value_name = "COUNT")]
     keep: Option<NonZeroUsize>,
@@ -40,7 +47,7 @@ pub struct Backup {
 /// Options of the `restore` command.
 #[derive(Args, Clone, Debug)]
 pub struct Restore {
-    /// The file.
+    /// The file, or the directory of an incremental backup.
     file: PathBuf,
     /// Keys that exist get the value of the file. Without this option they stay as they are.
     #[arg(long)]
@@ -66,22 +73,28 @@ const PREFIX: &str = "annulus-backup-";
 
 impl Backup {
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
-        let (path, written) = match (self.file.is_dir(), self.keep) {
-            (false, Some(_)) => return Err(CliError::Usage("--keep needs a directory that exists".into())),
-            (false, None) => (self.file.clone(), self.file.clone()),
-            (true, _) => {
-                let path = self.file.join(format!("{PREFIX}{}", since_1970().as_millis()));
-                // One that was interrupted must not count among those that are kept.
-                (path.clone(), path.with_extension("unfinished"))
-            }
+        let (path, written) = if self.file.is_dir() {
+            let path = self.file.join(format!("{PREFIX}{}", since_1970().as_millis()));
+            // One that was interrupted must not count among those that are kept.
+            (path.clone(), path.with_extension("unfinished"))
+        } else if self.keep.is_some() || self.incremental {
+            let option = if self.incremental { "--incremental" } else { "--keep" };
+            return Err(CliError::Usage(format!("{option} needs a directory that exists")));
+        } else {
+            (self.file.clone(), self.file.clone())
         };
         let mut client = connect(&self.target)?;
         let failed = |error| CliError::NotDone(format!("cannot write {}: {error}", path.display()));
-        // Never overwrites a file or follows a link.
-        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&written);
-        let copied = back_up(&mut client, file.map_err(failed)?, fastrand::u64(..)).map_err(|error| {
+        let copied = if self.incremental {
+            let earlier = self.earlier().map_err(failed)?;
+            DirBuilder::new().mode(0o700).create(&written).map_err(failed)?;
+            back_up_changes(&mut client, earlier, &written)
+        } else {
+            back_up(&mut client, create_new(&written).map_err(failed)?, fastrand::u64(..))
+        };
+        let Copied { keys, bytes, written_bytes } = copied.map_err(|error| {
             // The first error is reported.
-            let _ = fs::remove_file(&written);
+            let _ = remove(&written);
             CliError::NotDone(format!("the backup is not complete, and was removed: {error}"))
         })?;
         fs::rename(&written, &path).map_err(failed)?;
@@ -93,20 +106,43 @@ impl Backup {
                 |error| CliError::NotDone(format!("the backup is complete, but old ones remain: {error}"));
             remove_old(directory, &path, keep).map_err(stay)?;
         }
-        let value = json!({ "keys": copied.keys, "bytes": copied.bytes, "file": path.to_string_lossy() });
+        let file = path.to_string_lossy();
+        let value = json!({ "keys": keys, "bytes": bytes, "written_bytes": written_bytes, "file": file });
         print(self.target.json, &value, || {
-            let size = ByteSize(copied.bytes).display().iec();
-            format!("{} keys, {size}: restore them with `annulus restore {}`", copied.keys, path.display())
+            let [size, new] = [bytes, written_bytes].map(|bytes| ByteSize(bytes).display().iec());
+            let new = if self.incremental { format!(", {new} of them new") } else { String::new() };
+            format!("{keys} keys, {size}{new}: restore them with `annulus restore {file}`")
         })
     }
+
+    /// The newest incremental backup in the directory, if it is intact.
+    fn earlier(&self) -> io::Result<Earlier> {
+        let Some(path) = backups_in(&self.file)?.into_iter().find(|path| is_incremental(path)) else {
+            return Ok(Earlier::default());
+        };
+        Ok(Earlier::read(&path).unwrap_or_else(|error| {
+            eprintln!("{}; this backup has all keys again", unreadable(&path, &error));
+            Earlier::default()
+        }))
+    }
+}
+
+/// The backups in a directory, the newest first.
+fn backups_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let dated = |path: PathBuf| Some((path.file_name()?.to_str()?.strip_prefix(PREFIX)?.parse().ok()?, path));
+    let paths = directory.read_dir()?.flatten().map(|entry| entry.path());
+    Ok(paths.filter_map(dated).collect::<BTreeMap<u64, _>>().into_values().rev().collect())
 }
 
 /// Removes the oldest backups from a directory until `keep` are left; never the `new` one, whatever the clock says.
 fn remove_old(directory: &Path, new: &Path, keep: NonZeroUsize) -> io::Result<()> {
-    let dated = |path: PathBuf| Some((path.file_name()?.to_str()?.strip_prefix(PREFIX)?.parse().ok()?, path));
-    let paths = directory.read_dir()?.flatten().map(|entry| entry.path());
-    let others: BTreeMap<u64, PathBuf> = paths.filter(|path| path != new).filter_map(dated).collect();
-    others.values().rev().skip(keep.get() - 1).try_for_each(fs::remove_file)
+    let backups = backups_in(directory)?;
+    backups.iter().filter(|path| *path != new).skip(keep.get() - 1).try_for_each(|path| remove(path))
+}
+
+/// Removes a backup. A symbolic link is not followed.
+fn remove(path: &Path) -> io::Result<()> {
+    if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
 }
 
 /// What a file has.
@@ -153,6 +189,15 @@ impl fmt::Display for FileContents {
 /// Opens a backup or an RDB file.
 pub(super) fn open(path: &Path, database: u64) -> Result<KeyFile<File>, CliError> {
     let failed = |error| unreadable(path, &error);
+    if is_incremental(path) {
+        return open_incremental(path).map_err(|error| unreadable(path, &error));
+    }
+    if let Some(newest) = backups_in(path).unwrap_or_default().first() {
+        return Err(failed(io::Error::other(format!(
+            "name one of its backups, such as {}",
+            newest.display()
+        ))));
+    }
     // Opening a pipe would wait, and a file is read twice.
     if !fs::metadata(path).map_err(failed)?.is_file() {
         return Err(failed(io::Error::other("it is no regular file")));

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::CliError;
 use super::backup::{FileContents, open, unreadable};
 use super::output::{print, write};
-use crate::backup::{Found, SavedKey};
+use crate::backup::{Found, SavedKey, is_incremental};
 use crate::message::peer::Content;
 use crate::protocol::resp::reply::{array_head, bulk};
 use crate::server::{adopt_values, read_values};
@@ -50,7 +50,7 @@ impl Inspect {
     }
 
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
-        if !self.path.is_dir() {
+        if !self.path.is_dir() || is_incremental(&self.path) {
             return self.inspect_file();
         }
         let failed = |error: &dyn std::error::Error| CliError::NotDone(error.to_string());
@@ -66,7 +66,7 @@ impl Inspect {
         let values = json!({
             "keys": keys,
             "keys_expiring": expiring,
-            "snapshot_bytes": loaded.snapshot_bytes,
+            "snapshot_bytes": loaded.snapshot.bytes(),
             "commit_log_bytes": loaded.log_bytes,
             "stopped_cleanly": loaded.has_ended,
         });
@@ -74,7 +74,7 @@ impl Inspect {
             format!(
                 "{keys} keys, {expiring} of them with an expiry time\nsnapshot: {}, commit log: {}\nall files are \
                  intact; the node {}",
-                ByteSize(loaded.snapshot_bytes).display().iec(),
+                ByteSize(loaded.snapshot.bytes()).display().iec(),
                 ByteSize(loaded.log_bytes).display().iec(),
                 if loaded.has_ended { "was stopped" } else { "was killed or lost power" }
             )
@@ -91,7 +91,7 @@ impl Inspect {
         };
         let mut out = Vec::new();
         for found in open(&self.path, 0)? {
-            if let Found::Key(SavedKey { key, value, expires_at }) =
+            if let Found::Key(SavedKey { key, value, expires_at, .. }) =
                 found.map_err(|error| unreadable(&self.path, &error))?
             {
                 put(&mut out, &key, &value, expires_at);

@@ -20,7 +20,17 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// Size of a page of a snapshot, approximately.
 pub const PAGE_BYTES: usize = 256 << 10;
 
-/// A snapshot is written when the commit log has become longer than this, and longer than the last snapshot.
+/// Size of a part of a snapshot, approximately.
+pub const PART_BYTES: u64 = 16 << 20;
+
+/// If groups up to this length are synced one by one, zeros are written ahead of them …
+pub const SHORT_SYNC_BYTES: u64 = 32 << 10;
+
+/// … as many as the segment has bytes, up to this number.
+pub const PREALLOCATED_BYTES_MAX: u64 = 1 << 20;
+
+/// A snapshot is written when the commit log has become longer than this, and longer than the parts of the last
+/// snapshot that are outdated.
 pub const LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// While less space than this is free on the disk, no value of a client is stored.
@@ -37,6 +47,9 @@ pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long the thread that writes the commit log sleeps if it is not woken.
 pub const IDLE: Duration = Duration::from_millis(100);
+
+/// How often a snapshot that is written looks whether the commit log has been synced as far.
+pub const SNAPSHOT_SYNC_PAUSE: Duration = Duration::from_millis(2);
 
 /// Pause before a failed snapshot is tried again.
 pub const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(60);

@@ -19,8 +19,26 @@ pub(super) const SECTOR_BYTES: u64 = 512;
 
 const HEAD_BYTES: usize = 40;
 
-/// What a file begins with. The number is that of the format.
-const MAGIC: [u8; 8] = *b"ANNULUS1";
+/// The format of a file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Format {
+    /// Groups or pages of records.
+    Records,
+    /// A list of other files.
+    Manifest,
+}
+
+impl Format {
+    const ALL: [Self; 2] = [Self::Records, Self::Manifest];
+
+    /// What a file begins with.
+    const fn magic(self) -> &'static [u8] {
+        match self {
+            Self::Records => b"ANNULUS1",
+            Self::Manifest => b"ANNULUS2",
+        }
+    }
+}
 
 /// The kind of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,36 +102,39 @@ pub const fn bytes_on_disk(content: u64) -> u64 {
 #[derive(Debug)]
 pub(super) struct BlockFile<F> {
     file: F,
-    id: u64,
+    pub(super) format: Format,
+    pub(super) id: u64,
     /// Where the next block is read or written.
     pub(super) offset: u64,
+    /// Up to here, zeros may follow the blocks.
+    zeros_until: u64,
 }
 
 impl<F: DiskFile> BlockFile<F> {
     /// Begins an empty file with this random id.
-    pub(super) fn begin(file: F, id: u64, number: u64) -> io::Result<Self> {
-        let mut file = Self { file, id: 0, offset: 0 };
+    pub(super) fn begin(file: F, format: Format, id: u64, number: u64) -> io::Result<Self> {
+        let mut file = Self { file, format, id: 0, offset: 0, zeros_until: 0 };
         let head = BlockHead { kind: BlockKind::Begin, number, saved: number.saturating_sub(1) };
-        file.write(head, &[&MAGIC, &id.to_le_bytes()])?;
+        file.write(head, &[format.magic(), &id.to_le_bytes()])?;
         file.id = id;
         Ok(file)
     }
 
     /// Opens a file; returns it with the number that it began with. `None` if its first block is invalid.
     pub(super) fn open(file: F) -> io::Result<Option<(Self, u64)>> {
-        let mut file = Self { file, id: 0, offset: 0 };
+        let mut file = Self { file, format: Format::Records, id: 0, offset: 0, zeros_until: 0 };
         let Some((BlockHead { kind: BlockKind::Begin, number, .. }, content)) = file.read()? else {
             return Ok(None);
         };
-        let Some(id) = content.strip_prefix(&MAGIC).and_then(|id| id.first_chunk()) else {
-            let (found, own) =
-                (content[..content.len().min(MAGIC.len())].escape_ascii(), MAGIC.escape_ascii());
+        let with_id = |format: Format| Some((format, content.strip_prefix(format.magic())?.first_chunk()?));
+        let Some((format, id)) = Format::ALL.into_iter().find_map(with_id) else {
+            let found = content[..content.len().min(Format::Records.magic().len())].escape_ascii();
             let why = format!(
-                "a file has the format {found}, and this release reads {own}: use the release that wrote it"
+                "a file has the format {found}, which this release does not read: use the release that wrote it"
             );
             return Err(io::Error::new(io::ErrorKind::Unsupported, why));
         };
-        file.id = u64::from_le_bytes(*id);
+        (file.format, file.id) = (format, u64::from_le_bytes(*id));
         Ok(Some((file, number)))
     }
 
@@ -136,6 +157,23 @@ impl<F: DiskFile> BlockFile<F> {
         all.push(&ZEROS[..padding as usize]);
         self.file.write(self.offset, &all)?;
         self.offset += bytes_on_disk(length);
+        Ok(())
+    }
+
+    /// Appends so many zeros, unless the last ones have not been overwritten yet.
+    pub(super) fn preallocate(&mut self, bytes: u64) -> io::Result<()> {
+        if self.offset < self.zeros_until {
+            return Ok(());
+        }
+        self.zeros_until = self.offset + bytes;
+        self.file.write(self.offset, &[&vec![0; bytes as usize]])
+    }
+
+    /// Cuts off the zeros behind the last block.
+    pub(super) fn trim(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.zeros_until) > self.offset {
+            self.file.truncate(self.offset)?;
+        }
         Ok(())
     }
 

@@ -1,12 +1,12 @@
 //! Writes the commit log: groups of changes in segments.
 //!
 //! Invariant: groups have consecutive numbers. A segment is on disk completely before the next one begins, so only the
-//! end of the last one can be missing after a loss of power.
+//! end of the last one can be missing after a loss of power. Only that one may end with zeros.
 
 use std::io;
 
-use crate::config::durability::SEGMENT_BYTES;
-use crate::durability::block::{BlockFile, BlockHead, BlockKind};
+use crate::config::durability::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
+use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
 use crate::durability::{Disk, Loaded, is_full, segment_name};
 use crate::store::Records;
 
@@ -22,6 +22,8 @@ pub struct CommitLog<D: Disk> {
     /// The last group that was written, and the last one that is on disk.
     written: u64,
     synced: u64,
+    /// Length of the last group.
+    group_bytes: u64,
     /// Length of the segments before the present one that no snapshot has replaced.
     bytes: u64,
     random: fastrand::Rng,
@@ -36,10 +38,11 @@ impl<D: Disk> CommitLog<D> {
         let mut random = fastrand::Rng::with_seed(seed);
         let segment = loaded.segment + 1;
         let file = disk.create(&segment_name(segment))?;
-        let mut file = BlockFile::begin(file, random.u64(..), loaded.group + 1)?;
+        let mut file = BlockFile::begin(file, Format::Records, random.u64(..), loaded.group + 1)?;
         file.sync()?;
         let (written, synced) = (loaded.group, loaded.group);
-        Ok(Self { disk, file, segment, must_begin: false, written, synced, bytes: loaded.log_bytes, random })
+        let bytes = loaded.log_bytes;
+        Ok(Self { disk, file, segment, must_begin: false, written, synced, group_bytes: 0, bytes, random })
     }
 
     /// Writes a group; it is on disk after the next [`sync`](Self::sync).
@@ -57,8 +60,9 @@ impl<D: Disk> CommitLog<D> {
         let mut parts = Vec::new();
         records.iter().for_each(|records| records.add_parts(&mut parts));
         let head = BlockHead { kind: BlockKind::Records, number: group, saved: self.synced };
+        let offset = self.file.offset;
         self.file.write(head, &parts)?;
-        self.written = group;
+        (self.written, self.group_bytes) = (group, self.file.offset - offset);
         Ok(())
     }
 
@@ -67,6 +71,23 @@ impl<D: Disk> CommitLog<D> {
     /// # Errors
     /// An I/O error. The content of the disk is then unknown, and the log must not be used any more.
     pub fn sync(&mut self) -> io::Result<()> {
+        // A sync costs half as much if the file does not grow by it. That is worth writing short groups twice.
+        if self.written == self.synced + 1 && self.group_bytes <= SHORT_SYNC_BYTES {
+            match self.file.preallocate(self.file.offset.min(PREALLOCATED_BYTES_MAX)) {
+                Err(error) if is_full(&error) => {}
+                preallocated => preallocated?,
+            }
+        }
+        self.sync_file()
+    }
+
+    /// Syncs a segment to which no group will be added.
+    fn close(&mut self) -> io::Result<()> {
+        self.file.trim().map_err(|error| io::Error::other(format!("cannot shorten the log: {error}")))?;
+        self.sync_file()
+    }
+
+    fn sync_file(&mut self) -> io::Result<()> {
         // A disk that was full may have lost what it was to sync, so this is never to be repeated.
         self.file.sync().map_err(|error| io::Error::other(format!("a sync has failed: {error}")))?;
         self.synced = self.written;
@@ -104,11 +125,11 @@ impl<D: Disk> CommitLog<D> {
     /// # Errors
     /// An I/O error. If the disk [is full](super::is_full), the call can be repeated.
     pub fn begin_segment(&mut self) -> io::Result<u64> {
-        self.sync()?;
+        self.close()?;
         self.must_begin = true;
         let segment = self.segment + 1;
         let file = self.disk.create(&segment_name(segment))?;
-        let mut file = BlockFile::begin(file, self.random.u64(..), self.written + 1)?;
+        let mut file = BlockFile::begin(file, Format::Records, self.random.u64(..), self.written + 1)?;
         // A snapshot that begins with this segment relies on it.
         file.sync()?;
         self.bytes += self.file.offset;
@@ -132,7 +153,7 @@ impl<D: Disk> CommitLog<D> {
     /// # Errors
     /// An I/O error.
     pub fn end(mut self) -> io::Result<()> {
-        self.sync()?;
+        self.close()?;
         if self.must_begin {
             return Ok(());
         }

@@ -6,12 +6,13 @@
 use std::io;
 
 use crate::durability::block::{BlockFile, BlockKind, SECTOR_BYTES};
-use crate::durability::snapshot::{SnapshotError, SnapshotReader};
-use crate::durability::{Disk, DiskFile, UNFINISHED, number_in, remove_before, segment_name, snapshot_name};
+use crate::durability::manifest::{Manifest, Part};
+use crate::durability::pages::{NO_SEGMENT, PageError};
+use crate::durability::{Disk, DiskFile, PART, number_in, remove_replaced, segment_name, snapshot_name};
 use crate::store::Loader;
 
 /// Where the commit log continues.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Loaded {
     /// The number of the last segment, or 0.
     pub segment: u64,
@@ -19,8 +20,8 @@ pub struct Loaded {
     pub group: u64,
     /// Length of the log since the last snapshot.
     pub log_bytes: u64,
-    /// Length of that snapshot.
-    pub snapshot_bytes: u64,
+    /// That snapshot.
+    pub snapshot: Manifest,
     /// Whether the last process has ended its log.
     pub has_ended: bool,
 }
@@ -50,6 +51,15 @@ pub enum LoadError {
     },
 }
 
+impl LoadError {
+    fn of(name: &str, error: PageError) -> Self {
+        match error {
+            PageError::Io(error) => Self::Io(error),
+            PageError::Damaged(offset) => Self::Damaged { name: name.to_owned(), offset },
+        }
+    }
+}
+
 /// The receiver of the saved groups of records, in their order.
 pub trait Replay {
     /// Applies a group; `None` if it is malformed.
@@ -65,53 +75,85 @@ impl Replay for Loader<'_> {
 /// Loads a store, and repairs the end of the log.
 ///
 /// # Errors
-/// [`LoadError`]. The files are as they were.
-pub fn load<D: Disk>(disk: &D, loader: &mut impl Replay) -> Result<Loaded, LoadError> {
-    let names = disk.names()?;
-    let last = |prefix| names.iter().filter_map(|name| number_in(name, prefix)).max();
-    let snapshot = last("snapshot-");
-    let mut loaded = Loaded { segment: last("log-").unwrap_or(0), ..Loaded::default() };
-    let first = snapshot.unwrap_or(1);
-    if let Some(number) = snapshot {
-        loaded.snapshot_bytes = load_snapshot(disk, number, loader)?;
+/// [`LoadError`], here and below. The files are as they were.
+pub fn load<D: Disk>(disk: &D, loader: &mut Loader<'_>) -> Result<Loaded, LoadError> {
+    let snapshot = newest_snapshot(disk)?;
+    for part in &snapshot.parts {
+        read_part(disk, part, |page| loader.apply_page(page))?;
     }
+    loader.end_snapshot(snapshot.floor);
+    load_log(disk, snapshot, loader)
+}
+
+/// The first step of that: reads the manifest.
+///
+/// # Errors
+/// [`LoadError`].
+pub fn newest_snapshot<D: Disk>(disk: &D) -> Result<Manifest, LoadError> {
+    let names = disk.names()?;
+    let numbers = |prefix| names.iter().filter_map(move |name| number_in(name, prefix));
+    let Some(number) = numbers("snapshot-").max() else {
+        let has_parts = names.iter().any(|name| name.starts_with(PART));
+        return match numbers("log-").min() {
+            Some(first) if first > 1 && has_parts => Err(LoadError::Missing(snapshot_name(first))),
+            _ => Ok(Manifest::default()),
+        };
+    };
+    let name = snapshot_name(number);
+    let snapshot = Manifest::read(disk.open(&name)?).map_err(|error| LoadError::of(&name, error))?;
+    if snapshot.segment == number { Ok(snapshot) } else { Err(LoadError::Damaged { name, offset: 0 }) }
+}
+
+/// The second step: passes each page of a part to `apply`, which returns `None` if it is malformed.
+///
+/// # Errors
+/// [`LoadError`].
+pub fn read_part<D: Disk>(
+    disk: &D,
+    part: &Part,
+    mut apply: impl FnMut(&[u8]) -> Option<()>,
+) -> Result<(), LoadError> {
+    let name = part.name();
+    let file = match disk.open(&name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(LoadError::Missing(name)),
+        file => file?,
+    };
+    let failed = |error| LoadError::of(&name, error);
+    let mut pages = part.open(file).map_err(failed)?;
+    loop {
+        let offset = pages.offset();
+        let Some(page) = pages.page().map_err(failed)? else { return Ok(()) };
+        apply(&page).ok_or_else(|| failed(PageError::Damaged(offset)))?;
+    }
+}
+
+/// The last step: replays the log that follows the snapshot.
+///
+/// # Errors
+/// [`LoadError`].
+pub fn load_log<D: Disk>(
+    disk: &D,
+    snapshot: Manifest,
+    loader: &mut impl Replay,
+) -> Result<Loaded, LoadError> {
+    let names = disk.names()?;
+    let last = names.iter().filter_map(|name| number_in(name, "log-")).max().unwrap_or(0);
+    let first = snapshot.segment;
+    let mut loaded = Loaded { segment: last, snapshot, ..Loaded::default() };
     // Without a snapshot the log begins with the first group.
-    let mut expected = snapshot.is_none().then_some(1);
+    let mut expected = (first == NO_SEGMENT).then_some(1);
     // A snapshot is begun after its first segment.
-    for segment in first..=loaded.segment.max(snapshot.unwrap_or(0)) {
+    for segment in first.max(1)..=last.max(first) {
         let name = segment_name(segment);
         if !names.contains(&name) {
             return Err(LoadError::Missing(name));
         }
-        let is_last = segment == loaded.segment;
-        expected = Some(load_segment(disk, &name, expected, is_last, loader, &mut loaded)?);
+        expected = Some(load_segment(disk, &name, expected, segment == last, loader, &mut loaded)?);
     }
     loaded.group = expected.map_or(0, |next| next - 1);
     // A process may have ended between the end of a snapshot and the removal of what it replaced.
-    remove_before(disk, first)?;
-    if names.iter().any(|name| name == UNFINISHED) {
-        disk.remove(UNFINISHED)?;
-    }
+    remove_replaced(disk, &loaded.snapshot)?;
     Ok(loaded)
-}
-
-/// Returns the length of the snapshot.
-fn load_snapshot<D: Disk>(disk: &D, number: u64, loader: &mut impl Replay) -> Result<u64, LoadError> {
-    let name = &snapshot_name(number);
-    let damaged = |offset| LoadError::Damaged { name: name.to_owned(), offset };
-    let failed = |error| match error {
-        SnapshotError::Io(error) => LoadError::Io(error),
-        SnapshotError::Damaged(offset) => damaged(offset),
-    };
-    let mut snapshot = SnapshotReader::open(disk.open(name)?).map_err(failed)?;
-    if snapshot.segment() != number {
-        return Err(damaged(0));
-    }
-    loop {
-        let offset = snapshot.offset();
-        let Some(page) = snapshot.page().map_err(failed)? else { return Ok(snapshot.offset()) };
-        loader.replay(page).ok_or_else(|| damaged(offset))?;
-    }
 }
 
 /// Loads a segment; `expected` is the number of its first group, if that is known. Returns the number of the next one.

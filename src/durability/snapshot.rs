@@ -1,178 +1,171 @@
-//! Snapshots: files with cells, in pages. A node writes all cells of its store while it changes.
+//! Writes a snapshot of a store while it changes: the parts of the ring in which anything has changed since the last
+//! one, and a manifest.
 //!
-//! Invariant: a file without its last block is incomplete, and reading it is an error. A snapshot of a node gets its
-//! name when it is complete and on disk, and only then what it replaces is removed. A cell that changes meanwhile may
-//! be in it as it was before or after: the segments of the log since its beginning have the change.
+//! Invariant: the manifest gets its name when all parts are on disk, and the log too, up to the last change that they
+//! may contain. Only then what it replaces is removed. A cell that changes meanwhile may be in it as it was before or
+//! after: the segments of the log since its beginning have the change.
+//!
+//! ```text
+//! ring        │ unchanged │  changed  │  changed  │ unchanged │
+//! snapshot 7  │ part 7-1  │ part 7-2  │ part 7-3  │ part 7-4  │
+//! snapshot 9  │ part 7-1  │ part 9-1 │ part 9-2   │ part 7-4  │
+//! ```
 
-use std::io;
+use std::collections::VecDeque;
+use std::{io, mem};
 
-use crate::config::durability::PAGE_BYTES;
-use crate::durability::block::{BlockFile, BlockHead, BlockKind};
-use crate::durability::{Disk, DiskFile, UNFINISHED, remove_before, snapshot_name};
+use crate::config::durability::{PAGE_BYTES, PART_BYTES};
+use crate::durability::manifest::{Manifest, Part, RING};
+use crate::durability::pages::PageWriter;
+use crate::durability::{Disk, UNFINISHED, part_name, remove_replaced, snapshot_name};
 use crate::protocol::record::Record;
 use crate::store::{Records, Store};
 use crate::types::Token;
 
-/// A complete snapshot.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct WrittenSnapshot {
-    /// Number of its cells.
-    pub cells: u64,
-    /// Its length in bytes.
-    pub bytes: u64,
+/// Approximate lengths in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct SnapshotSizes {
+    /// Of a page, which is one step.
+    pub page: usize,
+    /// Of a part, which is one file.
+    pub part: u64,
 }
 
-/// The number of a snapshot that no log follows: it is complete alone, like a backup.
-pub const NO_SEGMENT: u64 = 0;
+impl Default for SnapshotSizes {
+    fn default() -> Self {
+        Self { page: PAGE_BYTES, part: PART_BYTES }
+    }
+}
 
-/// A snapshot that is being written.
+/// What a step has done.
 #[derive(Debug)]
-pub struct SnapshotWriter<F> {
-    file: BlockFile<F>,
-    pages: u64,
+pub enum Progress {
+    /// It has written a page.
+    Wrote,
+    /// Nothing, because the log must be synced first.
+    Waits,
+    /// The snapshot has replaced the last one, and the log before it.
+    Complete(Manifest),
 }
 
-impl<F: DiskFile> SnapshotWriter<F> {
-    /// Begins an empty file with a random id. `segment` is the first one of the log that has what is missing.
-    ///
-    /// # Errors
-    /// An I/O error, here and below.
-    pub fn begin(file: F, id: u64, segment: u64) -> io::Result<Self> {
-        Ok(Self { file: BlockFile::begin(file, id, segment)?, pages: 0 })
-    }
-
-    /// Writes a page.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn write(&mut self, records: &Records) -> io::Result<()> {
-        if records.is_empty() {
-            return Ok(());
-        }
-        self.pages += 1;
-        let mut parts = Vec::new();
-        records.add_parts(&mut parts);
-        self.file.write(BlockHead { kind: BlockKind::Records, number: self.pages, saved: 0 }, &parts)
-    }
-
-    /// Completes the file, and returns its length when it is on disk.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn end(mut self) -> io::Result<u64> {
-        self.file.write(BlockHead { kind: BlockKind::End, number: self.pages, saved: 0 }, &[])?;
-        self.file.sync()?;
-        Ok(self.file.offset)
-    }
+/// A snapshot that is being written. If it is dropped before its end, its files are removed.
+pub struct Snapshot<D: Disk> {
+    disk: D,
+    sizes: SnapshotSizes,
+    random: fastrand::Rng,
+    /// The parts before `next`.
+    manifest: Manifest,
+    /// The first token that was not read yet.
+    next: Option<Token>,
+    /// The parts of the last snapshot from there on that stay.
+    kept: VecDeque<Part>,
+    open: Option<(Part, PageWriter<D::File>)>,
+    /// Number of parts that it has begun, and that no manifest lists.
+    begun: u64,
+    /// The last group with a change that it may have read.
+    last_group: u64,
 }
 
-/// A snapshot that is being read.
-#[derive(Debug)]
-pub struct SnapshotReader<F> {
-    file: BlockFile<F>,
-    segment: u64,
-    pages: u64,
-}
-
-/// Why a snapshot cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum SnapshotError {
-    /// An I/O error.
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    /// There is no valid block at this offset.
-    #[error("damaged or incomplete at byte {0}")]
-    Damaged(u64),
-}
-
-impl<F: DiskFile> SnapshotReader<F> {
-    /// Opens a snapshot.
-    ///
-    /// # Errors
-    /// [`SnapshotError`], here and below.
-    pub fn open(file: F) -> Result<Self, SnapshotError> {
-        let (file, segment) = BlockFile::open(file)?.ok_or(SnapshotError::Damaged(0))?;
-        Ok(Self { file, segment, pages: 0 })
-    }
-
-    /// The first segment of the log that has what is missing, or [`NO_SEGMENT`].
-    pub const fn segment(&self) -> u64 {
-        self.segment
-    }
-
-    /// The offset of the next page.
-    pub const fn offset(&self) -> u64 {
-        self.file.offset
-    }
-
-    /// Returns the records of the next page; `None` after the last.
-    ///
-    /// # Errors
-    /// [`SnapshotError`].
-    pub fn page(&mut self) -> Result<Option<Vec<u8>>, SnapshotError> {
-        let offset = self.file.offset;
-        match self.file.read()? {
-            Some((head, content)) if head.kind == BlockKind::Records && head.number == self.pages + 1 => {
-                self.pages += 1;
-                Ok(Some(content))
-            }
-            Some((head, _))
-                if head.kind == BlockKind::End && head.number == self.pages && self.file.is_at_end()? =>
-            {
-                Ok(None)
-            }
-            _ => Err(SnapshotError::Damaged(offset)),
+impl<D: Disk> Snapshot<D> {
+    /// Begins a snapshot that replaces `last`, and the log before `segment`, which must have begun before. `seed`
+    /// determines the ids of files.
+    pub fn begin(
+        disk: D,
+        store: &Store,
+        last: &mut Manifest,
+        segment: u64,
+        sizes: SnapshotSizes,
+        seed: u64,
+    ) -> Self {
+        last.note_changes(store);
+        // Short parts are written again, so that they join their neighbours.
+        let kept = last.parts.iter().filter(|part| !part.is_outdated && part.bytes >= sizes.part / 4);
+        Self {
+            disk,
+            sizes,
+            random: fastrand::Rng::with_seed(seed),
+            manifest: Manifest { segment, hash_seed: Some(store.seed()), ..Manifest::default() },
+            next: Some(RING.first),
+            kept: kept.cloned().collect(),
+            open: None,
+            begun: 0,
+            last_group: 0,
         }
     }
-}
 
-/// Writes a snapshot that replaces the log before `segment`, which must have begun before. `id` is a random number.
-/// Calls `pause` after each page; returns `None` if that returns `false`.
-///
-/// # Errors
-/// An I/O error. The log is still complete.
-pub fn write_snapshot<D: Disk>(
-    disk: &D,
-    store: &Store,
-    segment: u64,
-    id: u64,
-    pause: impl FnMut() -> bool,
-) -> io::Result<Option<WrittenSnapshot>> {
-    let written = write_pages(disk, store, segment, id, pause);
-    if !matches!(written, Ok(Some(_))) {
-        // It takes space that others need. The next snapshot would replace it too.
-        let _ = disk.remove(UNFINISHED);
+    /// Takes the next step, unless the last one has completed it or has failed. All groups up to `synced` are on disk.
+    ///
+    /// # Errors
+    /// An I/O error. The log is still complete.
+    pub fn advance(&mut self, store: &Store, synced: u64) -> io::Result<Progress> {
+        while let Some(part) = self.kept.pop_front_if(|part| Some(part.span.first) == self.next) {
+            self.next = after(part.span.last);
+            self.manifest.parts.push(part);
+        }
+        match self.next {
+            Some(from) => self.write_page(store, from).map(|()| Progress::Wrote),
+            // It could have a part of a change of several keys, and the log none of it.
+            None if synced < self.last_group => Ok(Progress::Waits),
+            None => self.complete(store).map(Progress::Complete),
+        }
     }
-    written
-}
 
-fn write_pages<D: Disk>(
-    disk: &D,
-    store: &Store,
-    segment: u64,
-    id: u64,
-    mut pause: impl FnMut() -> bool,
-) -> io::Result<Option<WrittenSnapshot>> {
-    let mut file = SnapshotWriter::begin(disk.create(UNFINISHED)?, id, segment)?;
-    let (mut from, mut cells) = (Some(Token(0)), 0);
-    while let Some(token) = from {
+    fn write_page(&mut self, store: &Store, from: Token) -> io::Result<()> {
+        let (mut part, mut pages) = self.open.take().map_or_else(|| self.begin_part(from), Ok)?;
+        let last = self.kept.front().map_or(RING.last, |kept| before(kept.span.first));
         let mut records = Records::default();
-        from = store.stream(
-            token,
-            |_| true,
+        let next = store.stream(
+            from,
+            |token| token <= last,
             |key, cell| {
                 records.push(&Record::Stored { key, cell });
-                cells += 1;
-                records.bytes() < PAGE_BYTES
+                part.cells += 1;
+                records.bytes() < self.sizes.page
             },
         );
-        file.write(&records)?;
-        if !pause() {
-            return Ok(None);
+        self.last_group = store.journal().last();
+        pages.write(&records)?;
+        part.span.last = next.map_or(last, |next| before(next).min(last));
+        self.next = after(part.span.last);
+        if part.span.last == last || pages.bytes() >= self.sizes.part {
+            self.manifest.parts.push(Part { bytes: pages.end()?, ..part });
+        } else {
+            self.open = Some((part, pages));
         }
+        Ok(())
     }
-    let bytes = file.end()?;
-    disk.rename(UNFINISHED, &snapshot_name(segment))?;
-    remove_before(disk, segment)?;
-    Ok(Some(WrittenSnapshot { cells, bytes }))
+
+    fn begin_part(&mut self, first: Token) -> io::Result<(Part, PageWriter<D::File>)> {
+        self.begun += 1;
+        let mut part = Part::new(self.manifest.segment, self.begun, self.random.u64(..));
+        part.span.first = first;
+        let pages = PageWriter::begin(self.disk.create(&part.name())?, part.id, part.snapshot)?;
+        Ok((part, pages))
+    }
+
+    fn complete(&mut self, store: &Store) -> io::Result<Manifest> {
+        self.manifest.floor = store.removed_until();
+        self.manifest.write(self.disk.create(UNFINISHED)?, self.random.u64(..))?;
+        // The new name may be there even if this fails.
+        self.begun = 0;
+        self.disk.rename(UNFINISHED, &snapshot_name(self.manifest.segment))?;
+        remove_replaced(&self.disk, &self.manifest)?;
+        Ok(mem::take(&mut self.manifest))
+    }
+}
+
+impl<D: Disk> Drop for Snapshot<D> {
+    fn drop(&mut self) {
+        // They take space that others need. What cannot be removed is left to the next snapshot.
+        (1..=self.begun).for_each(|index| _ = self.disk.remove(&part_name(self.manifest.segment, index)));
+    }
+}
+
+fn after(token: Token) -> Option<Token> {
+    token.0.checked_add(1).map(Token)
+}
+
+/// The token before one that is not the first.
+const fn before(token: Token) -> Token {
+    Token(token.0 - 1)
 }

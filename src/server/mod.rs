@@ -149,6 +149,7 @@ impl RunningNode {
         let cluster = membership.as_ref().map(|(cluster, _)| Arc::clone(cluster));
         let limits = &limits_in(config, cluster.as_deref());
         let hash_seed = cluster.as_ref().map(|cluster| cluster.snapshot().topology.hash_seed);
+        let hash_seed = hash_seed.or_else(|| disk::saved_hash_seed(data_dir(config)?));
         let polls = (0..count).map(|_| Poll::new()).collect::<io::Result<Vec<_>>>()?;
         let mailbox = |poll: &Poll| {
             Waker::new(poll.registry(), WAKER).map(|waker| Mailbox::new(turn::MAILBOX_MESSAGES, waker))

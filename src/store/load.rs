@@ -47,6 +47,21 @@ impl<'s> Loader<'s> {
             .filter(|hash| self.store.table.shard_of(hash.token()) % self.part.1 == self.part.0)
     }
 
+    /// Applies a page of a snapshot, to whichever shards; `None` if it is malformed.
+    pub fn apply_page(&mut self, page: &[u8]) -> Option<()> {
+        Record::all(page).try_for_each(|record| {
+            let Record::Stored { key, cell } = record? else { return None };
+            self.put(self.store.hash(key), key, &cell);
+            Some(())
+        })
+    }
+
+    /// Ends the snapshot, when all loaders have applied their pages. Cells up to `floor` were removed before it.
+    pub fn end_snapshot(&mut self, floor: Stamp) {
+        self.latest = self.latest.max(floor);
+        self.store.take_changed(drop);
+    }
+
     /// Applies the records of a group; `None` if one is malformed.
     pub fn apply(&mut self, group: &[u8]) -> Option<()> {
         // The last removal of each key, and of all keys.
@@ -71,8 +86,9 @@ impl<'s> Loader<'s> {
                 Record::Removals(number) => removals = number,
                 Record::Stored { key, cell } => {
                     let last = dropped.get(key).map_or(cleared, |last| cleared.max(*last));
-                    if removals >= last {
-                        self.put(key, &cell);
+                    if let Some(hash) = self.own_hash(key).filter(|_| removals >= last) {
+                        self.store.table.notes.note_changed(self.store.table.shard_of(hash.token()));
+                        self.put(hash, key, &cell);
                     }
                 }
                 Record::Dropped { .. } | Record::Cleared { .. } => {}
@@ -99,10 +115,9 @@ impl<'s> Loader<'s> {
         self.store.table.note_latest(self.latest);
     }
 
-    fn put(&mut self, key: &[u8], cell: &PeerCell<'_>) {
+    fn put(&mut self, hash: KeyHash, key: &[u8], cell: &PeerCell<'_>) {
         self.latest = self.latest.max(cell.version.stamp);
         let store = self.store;
-        let Some(hash) = self.own_hash(key) else { return };
         let entry = store.table.entry(hash, key);
         if entry.cell().is_some_and(|present| rank(present) >= cell.rank()) {
             return;

@@ -45,20 +45,24 @@ pub(super) struct ShardNotes {
     written: Box<[AtomicBool]>,
     /// The highest stamp that the last comparison found.
     highest: Box<[AtomicU64]>,
+    /// Whether any cell has changed since a snapshot asked. Stored cells count only while the journal records them.
+    changed: Box<[AtomicBool]>,
 }
 
 impl ShardNotes {
     pub(super) fn new(shards: usize) -> Self {
         let numbers = || (0..shards).map(|_| AtomicU64::new(0)).collect();
         let counts = || (0..shards).map(|_| AtomicU32::new(0)).collect();
+        let flags = || (0..shards).map(|_| AtomicBool::new(false)).collect();
         Self {
             hints: (0..shards).map(|_| Hint::default()).collect(),
             expiring: counts(),
             had_expiring: AtomicBool::new(false),
             dead: counts(),
             removed: numbers(),
-            written: (0..shards).map(|_| AtomicBool::new(false)).collect(),
+            written: flags(),
             highest: numbers(),
+            changed: flags(),
         }
     }
 
@@ -100,6 +104,7 @@ impl ShardNotes {
         }
         if dead != 0 {
             self.dead[shard].fetch_add(dead as u32, Ordering::Relaxed);
+            self.note_changed(shard);
         }
     }
 
@@ -119,6 +124,30 @@ impl ShardNotes {
     #[inline]
     pub(super) fn note_removed(&self, shard: usize, stamp: Stamp) {
         self.removed[shard].fetch_max(stamp.0, Ordering::Relaxed);
+        self.note_changed(shard);
+    }
+
+    /// The highest stamp of a removed cell, in all shards.
+    pub(super) fn all_removed(&self) -> Stamp {
+        Stamp(self.removed.iter().map(|stamp| stamp.load(Ordering::Relaxed)).max().unwrap_or(0))
+    }
+
+    /// Records that an earlier process may have removed cells up to this stamp from any shard.
+    pub(super) fn note_all_removed(&self, stamp: Stamp) {
+        self.removed.iter().for_each(|removed| _ = removed.fetch_max(stamp.0, Ordering::Relaxed));
+    }
+
+    /// Records that a cell changes, before the journal does. Mostly the flag is set already, and is only read.
+    #[inline]
+    pub(super) fn note_changed(&self, shard: usize) {
+        if !self.changed[shard].load(Ordering::Relaxed) {
+            self.changed[shard].store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a cell has changed since the last call.
+    pub(super) fn take_changed(&self, shard: usize) -> bool {
+        self.changed[shard].swap(false, Ordering::Relaxed)
     }
 
     /// Records that a replica has stored a cell. Mostly the flag is set already, and is only read.

@@ -1,4 +1,4 @@
-//! Reads the cells of ranges page by page, in token order, for a recovery or rebalance.
+//! Reads the cells of ranges page by page, in token order, for a recovery, a rebalance or a snapshot.
 //!
 //! Invariant: a cell that exists from the first page to the last is visited, including dead ones. A page locks one
 //! shard after another, each only while its cells are visited. It may leave out cells of which the receiver has
@@ -7,13 +7,13 @@
 use crate::config::recovery::PAGE_BYTES;
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, PAGE_CELLS_MAX};
-use crate::message::peer::{Cell as PeerCell, HeldSpan};
+use crate::message::peer::{Cell as PeerCell, HeldSpan, TokenSpan};
 use crate::store::Store;
 use crate::store::cell::Cell;
 use crate::store::compare::hash_of;
 use crate::store::memory::hollow_bytes;
 use crate::store::peer_cell::describe;
-use crate::types::{KeyHash, Token};
+use crate::types::{KeyHash, Stamp, Token};
 
 /// The end of the ring.
 const LAST: Token = Token(u64::MAX);
@@ -44,6 +44,21 @@ impl Store {
             }
         }
         (end < self.table.shards()).then_some(end)
+    }
+
+    /// Passes the spans to `changed` in which cells have changed since the last call. It knows of stored cells only if
+    /// the journal has recorded them, or they were loaded from the commit log.
+    pub fn take_changed(&self, changed: impl FnMut(TokenSpan)) {
+        let shards = (0..self.table.shards()).filter(|shard| self.table.notes.take_changed(*shard));
+        let span =
+            |shard| TokenSpan { first: self.table.first_token(shard), last: self.table.last_token(shard) };
+        shards.map(span).for_each(changed);
+    }
+
+    /// The highest stamp of a cell that was removed without a tombstone.
+    #[must_use]
+    pub fn removed_until(&self) -> Stamp {
+        self.table.notes.all_removed()
     }
 
     /// Visits the cells from `from` on whose tokens are wanted, until `visit` returns `false`. Cells with the same

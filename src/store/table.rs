@@ -364,7 +364,7 @@ impl Table {
     /// Has new cells get versions above `latest`, whatever the clock says: the store had such ones before.
     pub(super) fn note_latest(&self, latest: Stamp) {
         self.note_issued(latest);
-        (0..self.shards()).for_each(|shard| self.notes.note_removed(shard, latest));
+        self.notes.note_all_removed(latest);
     }
 
     pub(super) fn publish(&self, index: usize, shard: &Shard) {

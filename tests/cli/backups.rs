@@ -71,3 +71,61 @@ fn a_directory_keeps_its_last_backups_and_all_other_files() {
     assert_eq!(directory.read_dir().expect("it is there").count(), 3);
     std::fs::remove_dir_all(directory).expect("it is there");
 }
+
+#[test]
+fn an_incremental_backup_writes_what_has_changed_and_is_complete_by_itself() {
+    let local = Local::start();
+    let directory = std::env::temp_dir().join(format!("annulus-incremental-{}", std::process::id()));
+    std::fs::create_dir_all(&directory).expect("there is space");
+    let back_up = |more: &[&str]| {
+        let made = local.json(&[&["backup", directory.to_str().expect("text")], more].concat());
+        (made["file"].as_str().expect("a path").to_owned(), made["written_bytes"].as_u64().expect("a number"))
+    };
+    let dump = |path: &str| {
+        let dumped = String::from_utf8(annulus(&["inspect", path, "--dump"]).stdout).expect("text");
+        let mut lines: Vec<String> = dumped.lines().map(Into::into).collect();
+        lines.sort();
+        lines
+    };
+    let run = |arguments: &[&str]| assert_eq!(local.run(arguments).0, 0, "{arguments:?}");
+    let long = "v".repeat(100_000);
+    for (key, value) in [("long", &*long), ("changes", "1"), ("goes", "1"), ("returns", "1")] {
+        run(&["put", key, value]);
+    }
+    let (first, all_bytes) = back_up(&["--incremental"]);
+    assert_eq!(back_up(&["--incremental"]).1, 0, "nothing has changed");
+    let changes: [&[&[&str]]; 3] = [
+        &[&["put", "changes", "2"], &["remove", "goes"], &["remove", "returns"]],
+        &[&["put", "returns", "3"], &["put", "new", "3"]],
+        &[&["remove", "changes"], &["put", "new", "4"]],
+    ];
+    let mut last = String::new();
+    for changes in changes {
+        changes.iter().for_each(|change| run(change));
+        let (whole, _) = back_up(&[]);
+        let expected = dump(&whole);
+        let (path, written_bytes) = back_up(&["--incremental", "--keep", "1"]);
+        assert!(written_bytes < all_bytes / 20, "{written_bytes} of {all_bytes}");
+        assert!(dump(&path) == expected, "{changes:?}");
+        last = path;
+    }
+    assert!(!std::path::Path::new(&first).exists());
+    // Only the end of a long value changes.
+    run(&["put", "long", &format!("{}w", &long[1..])]);
+    let (last_but_one, (last, written_bytes)) = (last, back_up(&["--incremental"]));
+    assert!(written_bytes > 100_000);
+    run(&["remove", "new"]);
+    assert_eq!(local.json(&["restore", &last])["restored"], 1);
+    assert_eq!(local.run(&["get", "new"]), (0, "4\n".into()));
+    let (code, told) = local.run(&["restore", directory.to_str().expect("text")]);
+    assert!(code == 1 && told.contains(&last), "{code}: {told}");
+    let part = format!("{last_but_one}/part-00000002-0001");
+    let (code, told) = local.run(&["restore", &part]);
+    assert!(code == 1 && told.contains("one of several files"), "{code}: {told}");
+    // Damage shows in all that share the file, and the next backup does without it.
+    std::fs::write(part, "rotten").expect("there is space");
+    let (code, told) = local.run(&["restore", &last]);
+    assert!(code == 1 && told.contains("part-00000002-0001: damaged"), "{code}: {told}");
+    assert_eq!(dump(&back_up(&["--incremental"]).0).len(), 3);
+    std::fs::remove_dir_all(directory).expect("it is there");
+}

@@ -1,13 +1,13 @@
 //! Pins the bytes of the files of values: nodes of later releases must read them, or need another format number.
 
-use annulus::durability::{CommitLog, Loaded, load, write_snapshot};
+use annulus::durability::{CommitLog, Loaded};
 use annulus::message::peer::{Cell, Content};
 use annulus::protocol::record::Record;
-use annulus::store::{Loader, Records, Store};
+use annulus::store::Records;
 use annulus::types::{Stamp, Version, WallTime, WriterId};
+use support::disk::{Flaw, SimulatedDisk};
 
-use crate::disk::{Flaw, SimulatedDisk};
-use crate::{Content as Values, content_of, small_store};
+use crate::{Content as Values, content_of, loaded, write_snapshot};
 
 const VERSION: Version = Version { stamp: Stamp(0x0198_C868_E500_0002), writer: WriterId(0x0401) };
 
@@ -22,7 +22,23 @@ const SEGMENT: [&str; 3] = [
     "5b9ef199baf8994300000000000000000100000000000000010000000000000003",
 ];
 
-/// Those of a snapshot of the same values.
+/// Those of the manifest of a snapshot of the same values, and of its part.
+const MANIFEST: [&str; 2] = [
+    "cd5cc05d86e912be1000000000000000020000000000000001000000000000000100000000000000414e4e554c555332\
+     51c13468d232c9e9",
+    "720ca6e95b092b9248000000000000000000000000000000000000000000000003000000000000000700000000000000\
+     020000e568c89801020000000000000001000000000000008e5af8403074db3300060000000000000100000000000000\
+     0000000000000000ffffffffffffffff",
+];
+const PART: [&str; 3] = [
+    "18fce6de2c803f6d1000000000000000020000000000000001000000000000000100000000000000414e4e554c555331\
+     8e5af8403074db33",
+    "ebfc4e0b455e26f226000000000000000100000000000000000000000000000002000000000000000204000000050000\
+     00020000e568c898010104000000f068c8987100006b65707476616c7565",
+    "22754e6c69f2369f00000000000000000100000000000000000000000000000003",
+];
+
+/// Those of such a snapshot in one file, which is no longer written.
 const SNAPSHOT: [&str; 3] = [
     "f243c2fddf179e6b1000000000000000020000000000000001000000000000000100000000000000414e4e554c555331\
      05",
@@ -60,14 +76,6 @@ fn bytes(sectors: &[&str]) -> Vec<u8> {
     sectors.iter().flat_map(sector).collect()
 }
 
-fn loaded(disk: &SimulatedDisk) -> (Store, Loaded) {
-    let store = small_store(7);
-    let mut loader = Loader::new(&store, false);
-    let loaded = load(disk, &mut loader).unwrap();
-    loader.finish();
-    (store, loaded)
-}
-
 #[test]
 fn the_commit_log_and_a_snapshot_have_these_bytes() {
     let disk = SimulatedDisk::new(Flaw::None);
@@ -76,8 +84,9 @@ fn the_commit_log_and_a_snapshot_have_these_bytes() {
     log.end().unwrap();
     assert_eq!(sectors(&disk, "log-00000001"), SEGMENT);
     let (store, loaded) = loaded(&disk);
-    write_snapshot(&disk, &store, loaded.segment + 1, 5, || true).unwrap().unwrap();
-    assert_eq!(sectors(&disk, "snapshot-00000002"), SNAPSHOT);
+    write_snapshot(&disk, &store, loaded.snapshot, loaded.segment + 1);
+    let files = (sectors(&disk, "snapshot-00000002"), sectors(&disk, "part-00000002-0001"));
+    assert!(files.0 == MANIFEST && files.1 == PART, "{files:?}");
 }
 
 #[test]
@@ -90,5 +99,8 @@ fn files_of_this_format_are_read() {
     let snapshot = SimulatedDisk::new(Flaw::None);
     snapshot.put("snapshot-00000002", &bytes(&SNAPSHOT));
     snapshot.put("log-00000002", &bytes(&SEGMENT));
+    assert_eq!(content_of(&loaded(&snapshot).0), expected);
+    snapshot.put("snapshot-00000002", &bytes(&MANIFEST));
+    snapshot.put("part-00000002-0001", &bytes(&PART));
     assert_eq!(content_of(&loaded(&snapshot).0), expected);
 }

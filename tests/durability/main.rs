@@ -6,24 +6,35 @@
 
 #![allow(clippy::unwrap_used)]
 
-mod disk;
 mod golden;
 
 use std::array;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::rc::Rc;
 
 use annulus::config::{ShardCount, StoreConfig};
-use annulus::durability::{CommitLog, LoadError, Loaded, is_full, load, write_snapshot};
+use annulus::durability::{
+    CommitLog, LoadError, Loaded, Manifest, Progress, Snapshot, SnapshotSizes, is_full, load, load_log,
+    newest_snapshot, read_part,
+};
 use annulus::hybrid_clock::HybridClock;
 use annulus::operation::{Mutation, NewValue};
 use annulus::store::{Loader, Records, Store};
-use annulus::types::{Token, WallTime, WriterId};
-
-use disk::{Flaw, SimulatedDisk};
+use annulus::types::{Stamp, Token, WallTime, WriterId};
+use support::disk::{Flaw, SimulatedDisk, until_there_is_space};
 
 type Content = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// A few cells make a page, and a few pages a part.
+const SIZES: SnapshotSizes = SnapshotSizes { page: 1000, part: 3000 };
+
+/// A store after a group.
+#[derive(Clone, Default)]
+struct State {
+    content: Content,
+    /// The last stamp of each key, even if it was removed.
+    stamps: BTreeMap<Vec<u8>, Stamp>,
+}
 
 /// What the harness does wrong, so that the tests can be seen to notice it.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -36,34 +47,33 @@ enum Mistake {
     SyncsAgain,
     /// A snapshot replaces changes that were made while it was written.
     LateSegment,
+    /// A snapshot keeps parts in which keys have changed.
+    ChangesForgotten,
+    /// A snapshot counts before the log has the changes that it has read.
+    SnapshotAheadOfLog,
+    /// The floor of a snapshot is not loaded.
+    FloorIgnored,
+    /// The files of each process get the same ids.
+    IdsRepeated,
 }
 
 /// A process of the node.
 struct Process {
-    store: Rc<Store>,
+    store: Store,
     clock: HybridClock,
     log: CommitLog<SimulatedDisk>,
     records: [Records; 16],
-    /// The present content, and that after each group.
-    content: Content,
-    groups: BTreeMap<u64, Content>,
+    manifest: Manifest,
+    /// The present state, and that after each group.
+    state: State,
+    groups: BTreeMap<u64, State>,
     saved: u64,
     mistake: Mistake,
 }
 
-/// Repeats what a full disk has refused.
-fn until_there_is_space<T>(mut attempt: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
-    loop {
-        match attempt() {
-            Err(error) if is_full(&error) => {}
-            done => return done,
-        }
-    }
-}
-
 /// What was known when a process ended.
 struct Ended {
-    groups: BTreeMap<u64, Content>,
+    groups: BTreeMap<u64, State>,
     saved: u64,
 }
 
@@ -86,62 +96,98 @@ fn content_of(store: &Store) -> Content {
     content
 }
 
+fn loaded(disk: &SimulatedDisk) -> (Store, Loaded) {
+    let store = small_store(7);
+    let mut loader = Loader::new(&store, false);
+    let loaded = load(disk, &mut loader).unwrap();
+    loader.finish();
+    (store, loaded)
+}
+
+/// Writes a snapshot of a store that does not change.
+fn write_snapshot(disk: &SimulatedDisk, store: &Store, mut last: Manifest, segment: u64) -> Manifest {
+    let mut snapshot = Snapshot::begin(disk.clone(), store, &mut last, segment, SIZES, segment);
+    loop {
+        if let Progress::Complete(manifest) = snapshot.advance(store, u64::MAX).unwrap() {
+            return manifest;
+        }
+    }
+}
+
 impl Process {
     fn start(
         disk: &SimulatedDisk,
         random: &mut fastrand::Rng,
         mistake: Mistake,
     ) -> Result<(Self, Loaded), LoadError> {
-        // The seed differs between processes.
-        let store = small_store(random.u64(..));
+        // The seed may differ between processes.
+        let store = small_store(random.u64(..2));
         let mut loader = Loader::new(&store, false);
-        let loaded = load(disk, &mut loader)?;
+        let loaded = if mistake == Mistake::FloorIgnored {
+            let snapshot = newest_snapshot(disk)?;
+            snapshot
+                .parts
+                .iter()
+                .try_for_each(|part| read_part(disk, part, |page| loader.apply_page(page)))?;
+            load_log(disk, snapshot, &mut loader)?
+        } else {
+            load(disk, &mut loader)?
+        };
         loader.finish();
-        let log = CommitLog::begin(disk.clone(), &loaded, random.u64(..))?;
+        let seed = if mistake == Mistake::IdsRepeated { 0 } else { random.u64(..) };
+        let log = CommitLog::begin(disk.clone(), &loaded, seed)?;
         store.journal().begin(loaded.group);
-        let content = content_of(&store);
+        let state = State { content: content_of(&store), ..State::default() };
         let mut clock = HybridClock::new(WriterId::new(1, 0).unwrap());
         // Clocks may be set back.
         clock.observe(WallTime(random.u64(1..1000)));
-        let groups = BTreeMap::from([(loaded.group, content.clone())]);
+        let groups = BTreeMap::from([(loaded.group, state.clone())]);
         let (records, saved) = (array::from_fn(|_| Records::default()), loaded.group);
-        let store = Rc::new(store);
-        Ok((Self { store, clock, log, records, content, groups, saved, mistake }, loaded))
+        let manifest = loaded.snapshot.clone();
+        Ok((Self { store, clock, log, records, manifest, state, groups, saved, mistake }, loaded))
     }
 
     fn change(&mut self, random: &mut fastrand::Rng) {
         let key = vec![b'k', random.u8(..40)];
         let hash = self.store.hash(&key);
+        let State { content, stamps } = &mut self.state;
         let mut update = |mutation: Mutation<'_>| {
-            self.store.update(hash, &key, &mut self.clock, |_| (mutation, ())).unwrap();
+            let updated = self.store.update(hash, &key, &mut self.clock, |_| (mutation, ())).unwrap();
+            stamps.insert(key.clone(), updated.version.unwrap().stamp);
         };
         match random.u8(..20) {
             0 => {
                 drop(self.store.clear());
-                self.content.clear();
+                content.clear();
             }
-            1..=6 if self.content.contains_key(&key) => {
+            1..=6 if content.contains_key(&key) => {
                 update(Mutation::Remove);
-                self.content.remove(&key);
+                content.remove(&key);
             }
             7..=9 => {
                 update(Mutation::Store { value: NewValue::Appended(b"more"), expires_at: None });
-                self.content.entry(key).or_default().extend_from_slice(b"more");
+                content.entry(key).or_default().extend_from_slice(b"more");
             }
             _ => {
                 let long = random.u8(..30) == 0;
                 let length = if long { 70_000 } else { random.usize(..900) };
                 let value = vec![random.u8(..); length];
                 update(Mutation::Store { value: NewValue::Bytes(&value), expires_at: None });
-                self.content.insert(key, value);
+                content.insert(key, value);
             }
         }
+    }
+
+    /// Whether a key that is absent would get a version that is not above its last one.
+    fn repeats_a_version(&self) -> bool {
+        let mut removed = self.state.stamps.iter().filter(|(key, _)| !self.state.content.contains_key(*key));
+        removed.any(|(_, stamp)| *stamp > self.store.removed_until())
     }
 
     /// Writes what has changed as a group, and syncs it.
     fn save(&mut self) -> std::io::Result<()> {
         let Some(group) = self.store.journal().take(&mut self.records) else { return Ok(()) };
-        self.groups.insert(group, self.content.clone());
+        self.groups.insert(group, self.state.clone());
         if self.mistake == Mistake::AnswersEarly {
             self.saved = group;
         }
@@ -163,21 +209,42 @@ impl Process {
 
     /// Writes a snapshot while keys change; returns whether the process still lives.
     fn snapshot(&mut self, disk: &SimulatedDisk, random: &mut fastrand::Rng) -> bool {
-        let mut segment = match self.log.begin_segment() {
+        let segment = match self.log.begin_segment() {
             // The process goes on without a snapshot.
             Err(error) if is_full(&error) => return true,
             Err(_) => return false,
             Ok(segment) => segment,
         };
-        let is_late = self.mistake == Mistake::LateSegment;
-        segment += u64::from(is_late);
-        let (store, id) = (Rc::clone(&self.store), random.u64(..));
-        let (mut alive, mut begins) = (true, is_late);
-        let written = write_snapshot(disk, &store, segment, id, || {
-            alive = self.step(random) && (!std::mem::take(&mut begins) || self.log.begin_segment().is_ok());
-            alive
-        });
-        alive && written.map_or_else(|error| is_full(&error), |_| true)
+        let mut is_late = self.mistake == Mistake::LateSegment;
+        if self.mistake == Mistake::ChangesForgotten {
+            self.store.take_changed(drop);
+        }
+        let (segment, seed) = (segment + u64::from(is_late), random.u64(..));
+        let mut snapshot =
+            Snapshot::begin(disk.clone(), &self.store, &mut self.manifest, segment, SIZES, seed);
+        let is_busy = random.bool();
+        loop {
+            let synced =
+                if self.mistake == Mistake::SnapshotAheadOfLog { u64::MAX } else { self.log.synced() };
+            let alive = match snapshot.advance(&self.store, synced) {
+                Ok(Progress::Complete(manifest)) => {
+                    self.manifest = manifest;
+                    return true;
+                }
+                Ok(Progress::Wrote) if !is_busy => true,
+                Ok(Progress::Wrote) if random.bool() => {
+                    self.change(random);
+                    true
+                }
+                Ok(_) => {
+                    self.step(random) && (!std::mem::take(&mut is_late) || self.log.begin_segment().is_ok())
+                }
+                Err(error) => return is_full(&error),
+            };
+            if !alive {
+                return false;
+            }
+        }
     }
 
     /// Runs until the disk fails, or for a while; returns what was saved, and whether the process has stopped cleanly.
@@ -186,7 +253,7 @@ impl Process {
             0 => self.snapshot(disk, random),
             _ => self.step(random),
         });
-        let stops = alive && random.bool() && self.log.end().is_ok();
+        let stops = alive && random.bool() && self.save().is_ok() && self.log.end().is_ok();
         (Ended { groups: self.groups, saved: self.saved }, stops)
     }
 }
@@ -195,7 +262,7 @@ impl Process {
 fn live(seed: u64, flaw: Flaw, mistake: Mistake) -> Result<(), String> {
     let random = &mut fastrand::Rng::with_seed(seed);
     let disk = SimulatedDisk::new(flaw);
-    let mut before = Ended { groups: BTreeMap::from([(0, Content::new())]), saved: 0 };
+    let mut before = Ended { groups: BTreeMap::from([(0, State::default())]), saved: 0 };
     for start in 0..12 {
         // Some processes end while they load.
         if random.u8(..4) == 0 {
@@ -207,15 +274,20 @@ fn live(seed: u64, flaw: Flaw, mistake: Mistake) -> Result<(), String> {
         }
         disk.mend();
         let begun = Process::start(&disk, random, mistake);
-        let (process, loaded) = begun.map_err(|error| format!("start {start}: {error}"))?;
+        let (mut process, loaded) = begun.map_err(|error| format!("start {start}: {error}"))?;
         let Some(expected) = before.groups.get(&loaded.group).filter(|_| loaded.group >= before.saved) else {
             return Err(format!(
                 "start {start}: loaded group {}, and {} was saved",
                 loaded.group, before.saved
             ));
         };
-        if *expected != process.content {
+        if expected.content != process.state.content {
             return Err(format!("start {start}: another content than after group {}", loaded.group));
+        }
+        process.state = expected.clone();
+        process.groups.insert(loaded.group, expected.clone());
+        if process.repeats_a_version() {
+            return Err(format!("start {start}: a removed key may get an old version again"));
         }
         if random.bool() {
             disk.survive(random.usize(..400));
@@ -251,6 +323,41 @@ fn what_was_saved_is_there_whatever_ends_the_process() {
 }
 
 #[test]
+fn a_snapshot_writes_only_the_parts_in_which_keys_have_changed_even_after_a_restart() {
+    let (disk, store) = (SimulatedDisk::new(Flaw::None), small_store(7));
+    let mut clock = HybridClock::new(WriterId::new(1, 0).unwrap());
+    let mut put = |store: &Store, key: u32| {
+        let (key, value) = (key.to_le_bytes(), NewValue::Bytes(&[0; 100]));
+        let mutation = Mutation::Store { value, expires_at: None };
+        store.update(store.hash(&key), &key, &mut clock, |_| (mutation, ())).unwrap();
+    };
+    let written =
+        |manifest: &Manifest| manifest.parts.iter().filter(|it| it.snapshot == manifest.segment).count();
+    let mut log = CommitLog::begin(disk.clone(), &Loaded::default(), 1).unwrap();
+    (0..2000).for_each(|key| put(&store, key));
+    let mut manifest = write_snapshot(&disk, &store, Manifest::default(), log.begin_segment().unwrap());
+    let all = written(&manifest);
+    assert!(all > 50, "{all}");
+    store.journal().begin(0);
+    let mut save = |group| {
+        let mut records = array::from_fn(|_| Records::default());
+        assert_eq!(store.journal().take(&mut records), Some(group));
+        log.write(group, &records).and_then(|()| log.begin_segment()).unwrap()
+    };
+    put(&store, 1);
+    manifest = write_snapshot(&disk, &store, manifest, save(1));
+    // One of sixteen shards has changed.
+    assert!((1..all / 8).contains(&written(&manifest)), "{} of {all}", written(&manifest));
+    put(&store, 2000);
+    let segment = save(2);
+    let (restarted, loaded) = loaded(&disk);
+    manifest = write_snapshot(&disk, &restarted, loaded.snapshot, segment);
+    assert!((1..all / 8).contains(&written(&manifest)), "{} of {all}", written(&manifest));
+    assert_eq!(disk.lengths().len(), manifest.parts.len() + 2, "what it has replaced is removed");
+    assert_eq!(content_of(&self::loaded(&disk).0), content_of(&store));
+}
+
+#[test]
 fn a_changed_bit_is_an_error_or_makes_no_difference() {
     let mut errors = 0;
     for seed in 0..300 {
@@ -260,14 +367,17 @@ fn a_changed_bit_is_an_error_or_makes_no_difference() {
         (0..random.usize(1..20)).for_each(|_| assert!(process.step(random)));
         assert!(random.bool() || process.snapshot(&disk, random));
         (0..random.usize(..20)).for_each(|_| assert!(process.step(random)));
-        let expected = process.content;
+        process.save().unwrap();
+        let expected = process.state.content;
         process.log.end().unwrap();
         let lengths = disk.lengths();
         let (name, length) = &lengths[random.usize(..lengths.len())];
         let place = random.usize(..*length);
         disk.rot(name, place);
         match Process::start(&disk, random, Mistake::None) {
-            Ok((process, _)) => assert!(process.content == expected, "seed {seed}: {name}, byte {place}"),
+            Ok((process, _)) => {
+                assert!(process.state.content == expected, "seed {seed}: {name}, byte {place}");
+            }
             Err(error) => {
                 assert!(error.to_string().contains(name), "seed {seed}: {error}");
                 errors += 1;
@@ -286,6 +396,10 @@ fn every_flaw_and_mistake_is_noticed() {
         (Flaw::None, Mistake::AnswersEarly),
         (Flaw::None, Mistake::SyncsAgain),
         (Flaw::None, Mistake::LateSegment),
+        (Flaw::None, Mistake::ChangesForgotten),
+        (Flaw::None, Mistake::SnapshotAheadOfLog),
+        (Flaw::None, Mistake::FloorIgnored),
+        (Flaw::None, Mistake::IdsRepeated),
     ];
     for (flaw, mistake) in wrong {
         let noticed = (0..2000).find(|seed| live(*seed, flaw, mistake).is_err());

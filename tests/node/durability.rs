@@ -340,10 +340,10 @@ fn a_log_whose_beginning_is_damaged_or_of_another_format_is_refused_and_kept() {
     let path = directory.path().join("values/log-00000001");
     let mut damaged = std::fs::read(&path).unwrap();
     // The number of the format.
-    damaged[47] += 1;
+    damaged[47] += 2;
     let mut newer = damaged.clone();
     newer[..8].copy_from_slice(&xxhash_rust::xxh3::xxh3_64(&damaged[8..56]).to_le_bytes());
-    for (bytes, why) in [(damaged, "log-00000001 is damaged at byte 0"), (newer, "the format ANNULUS2")] {
+    for (bytes, why) in [(damaged, "log-00000001 is damaged at byte 0"), (newer, "the format ANNULUS3")] {
         std::fs::write(&path, &bytes).unwrap();
         let options = ["--data-dir", directory.path().to_str().unwrap(), "--durability", "always"];
         let mut node = Process::command(&options).stderr(Stdio::piped()).spawn().unwrap();
@@ -362,8 +362,9 @@ fn files_that_rot_or_vanish_while_the_node_runs_are_replaced() {
     assert_eq!(client.call(&["SET", "key", "value"]), Reply::ok());
     assert_eq!(client.call(&["CONFIG", "SET", "scrub-interval", "1"]), Reply::ok());
     wait_until("intact files were checked", || directory.path().join("values/log-00000003").exists());
-    let damages = [("log-", "cut"), ("snapshot-", "rot"), ("snapshot-", "cut"), ("snapshot-", "gone")];
-    for (found, (prefix, damage)) in (0..).zip(damages) {
+    let damages =
+        ["snapshot-", "part-"].into_iter().flat_map(|kind| ["rot", "cut", "gone"].map(|how| (kind, how)));
+    for (found, (prefix, damage)) in (0..).zip([("log-", "cut")].into_iter().chain(damages)) {
         assert_eq!(client.info("scrubs_failed"), found);
         let files = directory.path().join("values").read_dir().unwrap().map(Result::unwrap);
         let path = files

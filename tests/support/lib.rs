@@ -1,10 +1,11 @@
 //! What several test programs, benches and fuzz targets share: a node under test and its clients, what must hold of any
-//! bytes from outside, and histories of a store that keeps its promises.
+//! bytes from outside, a simulated disk, and histories of a store that keeps its promises.
 
 // A test's deadlines are in real time.
 #![allow(clippy::disallowed_methods, clippy::missing_panics_doc)]
 
 pub mod decoders;
+pub mod disk;
 pub mod harness;
 pub mod histories;
 pub mod power;

@@ -1,14 +1,18 @@
 //! Loads the store on several threads.
 //!
-//! Invariant: one thread reads and checks the files. Each of the others gets every group, in order, and applies it to
-//! its own shards, so the result is that of a single thread. The bytes in between are bounded.
+//! Invariant: the parts of a snapshot have no key in common, so each thread loads whole ones. Then one thread reads and
+//! checks the log. Each of the others gets every group, in order, and applies it to its own shards, so the result is
+//! that of a single thread. The bytes in between are bounded.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::{mem, thread};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::{mem, panic, thread};
 
 use crate::config::durability::{LOAD_BATCH_BYTES, LOAD_BATCHES_MAX, LOADERS_MAX};
-use crate::durability::{Disk, LoadError, Loaded, Replay, bytes_on_disk, load};
+use crate::durability::{
+    Disk, LoadError, Loaded, Part, Replay, bytes_on_disk, load_log, newest_snapshot, read_part,
+};
 use crate::protocol::record::Record;
 use crate::store::Loader;
 
@@ -44,14 +48,44 @@ impl<P: FnMut(usize)> Replay for Feed<P> {
     }
 }
 
-/// Loads a store like [`load`], and finishes the loader. `progress` is told how many more bytes were read.
+fn load_parts(
+    disk: &(impl Disk + Sync),
+    parts: &[Part],
+    loaders: &mut [Loader<'_>],
+    progress: impl FnMut(usize) + Send,
+) -> Result<(), LoadError> {
+    let (next, progress) = (AtomicUsize::new(0), Mutex::new(progress));
+    let load = |loader: &mut Loader<'_>| {
+        while let Some(part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
+            read_part(disk, part, |page| {
+                progress.lock().unwrap_or_else(PoisonError::into_inner)(page.len());
+                loader.apply_page(page)
+            })?;
+        }
+        Ok(())
+    };
+    thread::scope(|scope| {
+        let spawn =
+            |loader| thread::Builder::new().name("loader".into()).spawn_scoped(scope, move || load(loader));
+        let threads: Vec<_> = loaders.iter_mut().map(spawn).collect::<Result<_, _>>()?;
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().unwrap_or_else(|why| panic::resume_unwind(why)))
+    })
+}
+
+/// Loads a store like [`load`](crate::durability::load), and finishes the loader. `progress` is told how many more
+/// bytes were read.
 pub(super) fn load_on_all_cores(
-    disk: &impl Disk,
+    disk: &(impl Disk + Sync),
     loader: Loader<'_>,
-    progress: impl FnMut(usize),
+    mut progress: impl FnMut(usize) + Send,
 ) -> Result<Loaded, LoadError> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let mut loaders: Vec<Loader<'_>> = loader.divide(cores.min(LOADERS_MAX)).collect();
+    let snapshot = newest_snapshot(disk)?;
+    load_parts(disk, &snapshot.parts, &mut loaders, &mut progress)?;
+    loaders[0].end_snapshot(snapshot.floor);
     let loaded = thread::scope(|scope| {
         let mut feed = Feed { loaders: Vec::new(), groups: Vec::new(), bytes: 0, progress };
         for loader in &mut loaders {
@@ -63,7 +97,7 @@ pub(super) fn load_on_all_cores(
                 }
             })?;
         }
-        load(disk, &mut feed).inspect(|_| feed.hand_over())
+        load_log(disk, snapshot, &mut feed).inspect(|_| feed.hand_over())
     });
     loaders.into_iter().for_each(Loader::finish);
     loaded

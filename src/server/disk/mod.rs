@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
 use crate::config::durability::PROGRESS_INTERVAL;
-use crate::durability::{CommitLog, Disk, LoadError};
+use crate::durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
 use crate::server::machine::clock::Clock;
 use crate::server::machine::files::VALUES;
 use crate::store::{Loader, Store};
@@ -76,7 +76,7 @@ pub enum ValuesError {
 pub(crate) struct Opened {
     disk: Directory,
     log: CommitLog<Directory>,
-    snapshot_bytes: u64,
+    snapshot: Manifest,
     /// What a node of a cluster has of the values that it acknowledged.
     pub(crate) kept: KeptValues,
     /// The last group that was loaded.
@@ -94,6 +94,13 @@ fn progress(clock: Clock, total: u64, percent: &AtomicU64) -> impl FnMut(usize) 
             tracing::info!("loading values: {} of {} MiB", loaded >> 20, total >> 20);
         }
     }
+}
+
+/// The hash seed of the snapshot in a node's directory. With the same one the store is filled shard after shard, which
+/// is faster, and the next snapshot can keep parts. Errors are left to [`open`].
+pub(crate) fn saved_hash_seed(directory: &Path) -> Option<u64> {
+    let path = Some(directory.join(VALUES)).filter(|path| path.is_dir())?;
+    newest_snapshot(&Directory::open(&path).ok()??).ok()?.hash_seed
 }
 
 /// Loads the store from the node's directory, and begins to record its changes; `None` if nothing is to be saved.
@@ -145,5 +152,5 @@ pub(crate) fn open(
     if durability == Durability::Interval {
         store.journal().set_syncs_later();
     }
-    Ok(Some(Opened { disk, log, snapshot_bytes: loaded.snapshot_bytes, kept, group: loaded.group }))
+    Ok(Some(Opened { disk, log, snapshot: loaded.snapshot, kept, group: loaded.group }))
 }

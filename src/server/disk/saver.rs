@@ -13,11 +13,13 @@ use crate::cluster::background::Job;
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
 use crate::config::durability::{
-    FREE_BYTES_MIN, IDLE, LOG_BYTES_MIN, SNAPSHOT_LEAVES_BYTES, SNAPSHOT_RETRY_PAUSE, SPACE_INTERVAL,
-    SYNC_INTERVAL,
+    FREE_BYTES_MIN, IDLE, LOG_BYTES_MIN, SNAPSHOT_LEAVES_BYTES, SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE,
+    SPACE_INTERVAL, SYNC_INTERVAL,
 };
 use crate::config::store::DOMAINS;
-use crate::durability::{CommitLog, DiskFile, LoadError, WrittenSnapshot, is_full, scrub, write_snapshot};
+use crate::durability::{
+    CommitLog, DiskFile, LoadError, Manifest, Progress, Snapshot, SnapshotSizes, is_full, scrub,
+};
 use crate::server::disk::Opened;
 use crate::server::disk::files::Directory;
 use crate::server::machine::clock::{Clock, pause};
@@ -27,7 +29,7 @@ use crate::types::Timestamp;
 
 /// A snapshot that is being written.
 struct Writing {
-    thread: JoinHandle<io::Result<Option<WrittenSnapshot>>>,
+    thread: JoinHandle<io::Result<Option<Manifest>>>,
     /// Length of the log that it replaces.
     replaces_bytes: u64,
 }
@@ -53,8 +55,9 @@ pub(super) struct Saver {
     synced_at: Timestamp,
     syncing: Option<Syncing>,
     snapshot: Option<Writing>,
-    /// Length of the last snapshot, and when the next one may begin.
-    snapshot_bytes: u64,
+    /// The last snapshot, the length of its parts that are outdated, and when the next one may begin.
+    manifest: Manifest,
+    outdated_bytes: u64,
     snapshot_at: Timestamp,
     /// The check of the files that is running, and when the last one ended.
     scrub: Option<JoinHandle<Result<(), LoadError>>>,
@@ -67,7 +70,7 @@ pub(super) struct Saver {
 
 impl Saver {
     pub(super) fn new(shared: Arc<Shared>, clock: Clock, opened: Opened) -> Self {
-        let Opened { disk, log, snapshot_bytes, .. } = opened;
+        let Opened { disk, log, snapshot: manifest, .. } = opened;
         Self {
             durability: shared.saving.durability(),
             shared,
@@ -78,7 +81,8 @@ impl Saver {
             synced_at: Timestamp::default(),
             syncing: None,
             snapshot: None,
-            snapshot_bytes,
+            manifest,
+            outdated_bytes: 0,
             snapshot_at: Timestamp::default(),
             scrub: None,
             scrubbed_at: clock.now(),
@@ -195,7 +199,8 @@ impl Saver {
     /// Lets the files count once the first snapshot is complete.
     fn attend_first_snapshot(&mut self) -> io::Result<()> {
         let wanted = self.shared.saving.wanted();
-        if self.durability != Durability::None || self.snapshot_bytes == 0 || wanted == Durability::None {
+        if self.durability != Durability::None || self.manifest.parts.is_empty() || wanted == Durability::None
+        {
             return Ok(());
         }
         self.sync()?;
@@ -266,8 +271,15 @@ impl Saver {
             self.space_at = Some(now);
             let free = self.disk.free_bytes()?;
             self.note_free(free);
+            self.note_changes();
         }
         Ok(())
+    }
+
+    fn note_changes(&mut self) {
+        if self.snapshot.is_none() {
+            self.outdated_bytes = self.manifest.note_changes(&self.shared.store);
+        }
     }
 
     fn note_free(&self, bytes: u64) {
@@ -307,9 +319,9 @@ impl Saver {
         if let Some(ended) = self.snapshot.take_if(|writing| writing.thread.is_finished()) {
             self.note_ended(ended);
         }
-        let is_long = self.log.bytes() > LOG_BYTES_MIN.max(self.snapshot_bytes) || self.frees_space();
+        let is_long = self.log.bytes() > LOG_BYTES_MIN.max(self.outdated_bytes) || self.frees_space();
         let may_begin = self.clock.now() >= self.snapshot_at && !self.shared.saving.ends();
-        let is_first = self.durability == Durability::None && self.snapshot_bytes == 0;
+        let is_first = self.durability == Durability::None && self.manifest.parts.is_empty();
         if (is_long || is_first || self.is_damaged)
             && self.snapshot.is_none()
             && self.scrub.is_none()
@@ -326,18 +338,25 @@ impl Saver {
     /// Whether the disk is full, and a snapshot is much shorter than what it replaces, because keys were removed.
     fn frees_space(&self) -> bool {
         let Shared { saving, store, .. } = &*self.shared;
-        let (needed, replaced) = (store.used_bytes(), self.log.bytes() + self.snapshot_bytes);
+        if !store.journal().is_full() {
+            return false;
+        }
+        let (needed, replaced) = (store.used_bytes(), self.log.bytes() + self.manifest.bytes());
         let fits = saving.free_bytes.load(Ordering::Relaxed) > needed + SNAPSHOT_LEAVES_BYTES;
-        store.journal().is_full() && fits && replaced > 2 * needed + SNAPSHOT_LEAVES_BYTES
+        fits && replaced > 2 * needed + SNAPSHOT_LEAVES_BYTES
     }
 
     fn note_ended(&mut self, Writing { thread, replaces_bytes }: Writing) {
         match thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread has panicked"))) {
-            Ok(Some(WrittenSnapshot { cells, bytes })) => {
+            Ok(Some(manifest)) => {
+                let new = manifest.parts.iter().filter(|part| part.snapshot == manifest.segment);
+                let written_bytes: u64 = new.map(|part| part.bytes).sum();
+                let cells: u64 = manifest.parts.iter().map(|part| part.cells).sum();
+                tracing::info!(cells, bytes = manifest.bytes(), written_bytes, "wrote a snapshot");
                 self.log.note_replaced(replaces_bytes);
-                (self.snapshot_bytes, self.is_damaged) = (bytes, false);
+                (self.manifest, self.is_damaged) = (manifest, false);
+                self.outdated_bytes = self.manifest.note_changes(&self.shared.store);
                 self.shared.saving.snapshots.fetch_add(1, Ordering::Relaxed);
-                tracing::info!(cells, bytes, "wrote a snapshot");
             }
             Ok(None) if self.shared.saving.ends() || self.shared.saving.wanted() == Durability::None => {}
             Ok(None) => self.note_failed(&io::ErrorKind::StorageFull.into()),
@@ -371,6 +390,7 @@ impl Saver {
             );
             saving.scrubs_failed.fetch_add(1, Ordering::Relaxed);
             self.is_damaged = true;
+            self.manifest.outdate();
         }
         let is_due = now
             >= self.scrubbed_at.after(Duration::from_secs(saving.scrub_interval_s.load(Ordering::Relaxed)));
@@ -415,8 +435,19 @@ impl Saver {
     fn begin_snapshot(&mut self) -> io::Result<()> {
         let segment = self.log.begin_segment()?;
         let replaces_bytes = self.log.bytes();
-        let (disk, shared, rest) = (self.disk.clone(), Arc::clone(&self.shared), self.rests());
-        let write = move || write_snapshot(&disk, &shared.store, segment, fastrand::u64(..), rest);
+        let (disk, shared, mut rest) = (self.disk.clone(), Arc::clone(&self.shared), self.rests());
+        let (sizes, seed) = (SnapshotSizes::default(), fastrand::u64(..));
+        let mut snapshot = Snapshot::begin(disk, &shared.store, &mut self.manifest, segment, sizes, seed);
+        let write = move || loop {
+            match snapshot.advance(&shared.store, shared.saving.synced_group.load(Ordering::Relaxed))? {
+                Progress::Complete(manifest) => return Ok(Some(manifest)),
+                Progress::Waits => pause(SNAPSHOT_SYNC_PAUSE),
+                Progress::Wrote => {}
+            }
+            if !rest() {
+                return Ok(None);
+            }
+        };
         let thread = std::thread::Builder::new().name("snapshot".into()).spawn(write)?;
         self.snapshot = Some(Writing { thread, replaces_bytes });
         Ok(())

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
 use crate::config::durability::{IDLE, SNAPSHOT_RETRY_PAUSE};
-use crate::durability::{CommitLog, Loaded};
+use crate::durability::{CommitLog, Loaded, Manifest};
 use crate::server::disk::Opened;
 use crate::server::disk::files::Directory;
 use crate::server::disk::saver::Saver;
@@ -93,5 +93,5 @@ fn begin(shared: &Shared, path: &Path) -> io::Result<Opened> {
     journal.begin(group);
     shared.saving.mark_again();
     tracing::info!("writing all values to {}: they are durable when that is done", path.display());
-    Ok(Opened { disk, log, snapshot_bytes: 0, kept: KeptValues::Nothing, group })
+    Ok(Opened { disk, log, snapshot: Manifest::default(), kept: KeptValues::Nothing, group })
 }

@@ -2,20 +2,38 @@
 //!
 //! Invariant: a sector of a file is as it was when it was last synced, or as it was last written; names that the
 //! program was promised to be on disk are there. After a failed sync the written sectors stay readable until the power
-//! fails, and further syncs do not save them.
+//! fails, and further syncs do not save them. Where a file has grown since its last sync, it may show what a removed
+//! file had there, as on file systems that save lengths before contents.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::rc::Rc;
 
-use annulus::durability::{Disk, DiskFile};
+use annulus::durability::{Disk, DiskFile, is_full};
 
 const SECTOR: usize = 512;
 
+/// Number of removed files whose contents may show again.
+const FREED_MAX: usize = 8;
+
+/// Repeats what a full disk has refused.
+///
+/// # Errors
+/// Any other error.
+pub fn until_there_is_space<T>(mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match attempt() {
+            Err(error) if is_full(&error) => {}
+            done => return done,
+        }
+    }
+}
+
 /// What a disk does wrong, so that the tests can be seen to notice it.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) enum Flaw {
+pub enum Flaw {
+    /// Nothing.
     #[default]
     None,
     /// Nothing is synced.
@@ -39,6 +57,8 @@ struct State {
     files: BTreeMap<String, Rc<RefCell<Content>>>,
     /// Removed or replaced files that a loss of power may bring back.
     removed: BTreeMap<String, Rc<RefCell<Content>>>,
+    /// The contents of the last removed segments, which the disk still has.
+    freed: VecDeque<Vec<u8>>,
     /// New names that were not synced; only a flawed disk has some.
     unsynced: BTreeSet<String>,
     /// After so many operations every further one fails, because the process or the power is gone.
@@ -52,10 +72,10 @@ struct State {
 
 /// The disk; clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct SimulatedDisk(Rc<RefCell<State>>);
+pub struct SimulatedDisk(Rc<RefCell<State>>);
 
 /// An open file.
-pub(crate) struct SimulatedFile {
+pub struct SimulatedFile {
     content: Rc<RefCell<Content>>,
     disk: SimulatedDisk,
 }
@@ -69,7 +89,9 @@ fn sector(bytes: &[u8], index: usize) -> [u8; SECTOR] {
 }
 
 impl SimulatedDisk {
-    pub(crate) fn new(flaw: Flaw) -> Self {
+    /// An empty disk.
+    #[must_use]
+    pub fn new(flaw: Flaw) -> Self {
         let disk = Self::default();
         disk.0.borrow_mut().flaw = flaw;
         disk.mend();
@@ -77,23 +99,23 @@ impl SimulatedDisk {
     }
 
     /// Lets so many further operations succeed.
-    pub(crate) fn survive(&self, operations: usize) {
+    pub fn survive(&self, operations: usize) {
         self.0.borrow_mut().left = operations;
     }
 
     /// Lets all further operations succeed.
-    pub(crate) fn mend(&self) {
+    pub fn mend(&self) {
         let mut state = self.0.borrow_mut();
         (state.left, state.fails_sync, state.fills) = (usize::MAX, false, None);
     }
 
     /// Has the next sync fail.
-    pub(crate) fn fail_sync(&self) {
+    pub fn fail_sync(&self) {
         self.0.borrow_mut().fails_sync = true;
     }
 
     /// From now on there is no space for one in `every` operations that need some.
-    pub(crate) fn fill(&self, every: u32) {
+    pub fn fill(&self, every: u32) {
         self.0.borrow_mut().fills = Some(every);
     }
 
@@ -112,8 +134,26 @@ impl SimulatedDisk {
         Ok(())
     }
 
+    /// The first so many bytes that were not synced reach the disk by themselves, and the sector after them never does.
+    pub fn write_back(&self, name: &str, bytes: usize) {
+        let content = &self.0.borrow().files[name];
+        let Content { cached, durable, dirty } = &mut *content.borrow_mut();
+        for index in std::iter::from_fn(|| dirty.pop_first()).take(bytes / SECTOR) {
+            put_sector(durable, index, sector(cached, index));
+        }
+        dirty.pop_first();
+    }
+
+    /// Another disk with the same files, all of them synced.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        let copy = Self::new(Flaw::None);
+        self.0.borrow().files.iter().for_each(|(name, file)| copy.put(name, &file.borrow().cached));
+        copy
+    }
+
     /// The power fails.
-    pub(crate) fn lose_power(&self, random: &mut fastrand::Rng) {
+    pub fn lose_power(&self, random: &mut fastrand::Rng) {
         let mut state = self.0.borrow_mut();
         for (name, content) in std::mem::take(&mut state.removed) {
             if random.bool() {
@@ -128,11 +168,15 @@ impl SimulatedDisk {
         for content in state.files.values() {
             let mut content = content.borrow_mut();
             let dirty = std::mem::take(&mut content.dirty);
-            let sectors = content.cached.len().div_ceil(SECTOR);
+            let (sectors, synced) = (content.cached.len().div_ceil(SECTOR), content.durable.len() / SECTOR);
+            let freed = random.choice(&state.freed).map_or(&[][..], |freed| freed);
+            let arrives = random.u8(..4);
             for index in dirty.into_iter().filter(|index| *index < sectors) {
-                if random.bool() {
+                if random.u8(..4) < arrives {
                     let written = sector(&content.cached, index);
                     put_sector(&mut content.durable, index, written);
+                } else if index >= synced.max(1) && (index + 1) * SECTOR <= freed.len() {
+                    put_sector(&mut content.durable, index, sector(freed, index));
                 }
             }
             content.cached = content.durable.clone();
@@ -140,25 +184,27 @@ impl SimulatedDisk {
     }
 
     /// Changes one bit of a file.
-    pub(crate) fn rot(&self, name: &str, at: usize) {
+    pub fn rot(&self, name: &str, at: usize) {
         let content = &self.0.borrow().files[name];
         let Content { cached, durable, .. } = &mut *content.borrow_mut();
         cached[at] ^= 1;
         durable.clone_from(cached);
     }
 
-    pub(crate) fn content(&self, name: &str) -> Vec<u8> {
+    /// What a file has.
+    #[must_use]
+    pub fn content(&self, name: &str) -> Vec<u8> {
         self.0.borrow().files[name].borrow().cached.clone()
     }
 
     /// Adds a file that is on disk.
-    pub(crate) fn put(&self, name: &str, bytes: &[u8]) {
+    pub fn put(&self, name: &str, bytes: &[u8]) {
         let content = Content { cached: bytes.into(), durable: bytes.into(), dirty: BTreeSet::new() };
         self.0.borrow_mut().files.insert(name.into(), Rc::new(RefCell::new(content)));
     }
 
     /// The files and their lengths.
-    pub(crate) fn lengths(&self) -> Vec<(String, usize)> {
+    pub fn lengths(&self) -> Vec<(String, usize)> {
         let state = self.0.borrow();
         state.files.iter().map(|(name, file)| (name.clone(), file.borrow().cached.len())).collect()
     }
@@ -212,6 +258,10 @@ impl Disk for SimulatedDisk {
         self.operate()?;
         let mut state = self.0.borrow_mut();
         let content = state.files.remove(name).ok_or(io::ErrorKind::NotFound)?;
+        if name.starts_with("log-") {
+            state.freed.truncate(FREED_MAX - 1);
+            state.freed.push_front(content.borrow().durable.clone());
+        }
         state.removed.insert(name.to_owned(), content);
         Ok(())
     }

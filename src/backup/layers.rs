@@ -1,0 +1,108 @@
+//! The files of an incremental backup: the first has all keys, and each further one what has changed since.
+//!
+//! Invariant: the newest file that names a key decides whether it exists, and with which value. Keys are remembered by
+//! a cryptographic hash, so that no choice of keys lets one stand for another.
+
+use std::collections::{HashMap, HashSet};
+
+use ring::digest::{SHA256, digest};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{LONG_BYTES, SavedKey};
+use crate::durability::{DiskFile, PageError, PageReader};
+use crate::message::peer::Content;
+use crate::protocol::record::Record;
+use crate::types::Version;
+
+/// What stands for a key in memory.
+type KeyId = [u8; 16];
+
+fn id_of(key: &[u8]) -> KeyId {
+    *digest(&SHA256, key).as_ref().first_chunk().expect("it is longer")
+}
+
+/// Files that are being read.
+#[derive(Debug)]
+pub struct Layers<F> {
+    /// The oldest first; the last one is read.
+    files: Vec<PageReader<F>>,
+    /// The keys that newer files have named.
+    decided: HashSet<KeyId>,
+}
+
+impl<F: DiskFile> Layers<F> {
+    /// Begins to read these files, the oldest first.
+    pub(super) fn new(files: Vec<PageReader<F>>) -> Self {
+        Self { files, decided: HashSet::new() }
+    }
+
+    /// Number of files that were not read to their end.
+    pub(super) const fn files_left(&self) -> usize {
+        self.files.len()
+    }
+
+    /// The keys of the next page that exist; `None` after the last one.
+    pub(super) fn page(&mut self) -> Result<Option<Vec<SavedKey>>, PageError> {
+        let is_oldest = self.files.len() == 1;
+        let Some(file) = self.files.last_mut() else { return Ok(None) };
+        let offset = file.offset();
+        let Some(page) = file.page()? else {
+            self.files.pop();
+            return Ok(Some(Vec::new()));
+        };
+        let mut keys = Vec::new();
+        for record in Record::all(&page) {
+            match record.ok_or(PageError::Damaged(offset))? {
+                Record::Stored { key, cell } => {
+                    let is_new = match is_oldest {
+                        true => self.decided.is_empty() || !self.decided.contains(&id_of(key)),
+                        false => self.decided.insert(id_of(key)),
+                    };
+                    if let (true, Content::Value { value, expires_at }) = (is_new, cell.content) {
+                        let (key, value, version) = (key.into(), value.into(), Some(cell.version));
+                        keys.push(SavedKey { key, value, expires_at, version });
+                    }
+                }
+                Record::Dropped { key, .. } => _ = self.decided.insert(id_of(key)),
+                Record::Removals(_) | Record::Cleared { .. } => return Err(PageError::Damaged(offset)),
+            }
+        }
+        Ok(Some(keys))
+    }
+}
+
+/// The keys of an earlier backup that the next one has not met yet, each with a digest of its state.
+#[derive(Default, Debug)]
+pub(super) struct Unmet(HashMap<KeyId, u64>);
+
+/// The digest of a key's state. The version changes with the value, so the beginning of that is enough.
+fn state(version: Version, content: Content<'_>) -> u64 {
+    let Content::Value { value, expires_at } = content else { return 0 };
+    let mut hasher = Xxh3::new();
+    let numbers = [version.stamp.0, version.writer.0.into(), expires_at.map_or(u64::MAX, |at| at.0)];
+    numbers.iter().for_each(|number| hasher.update(&number.to_le_bytes()));
+    hasher.update(&value[..value.len().min(LONG_BYTES)]);
+    hasher.digest()
+}
+
+impl Unmet {
+    /// Adds a key of the earlier backup.
+    pub(super) fn add(&mut self, SavedKey { key, value, expires_at, version }: &SavedKey) {
+        let content = Content::Value { value, expires_at: *expires_at };
+        self.0.insert(id_of(key), version.map_or(0, |version| state(version, content)));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Meets a key if it is as it was; returns whether it is.
+    pub(super) fn meet_unchanged(&mut self, key: &[u8], version: Version, content: Content<'_>) -> bool {
+        !self.is_empty() && self.0.get(&id_of(key)) == Some(&state(version, content)) && self.meet(key)
+    }
+
+    /// Meets a key; returns whether it was unmet.
+    pub(super) fn meet(&mut self, key: &[u8]) -> bool {
+        !self.is_empty() && self.0.remove(&id_of(key)).is_some()
+    }
+}
