@@ -173,6 +173,8 @@ pub enum SeededBug {
     LostTailTrusted,
     /// A node that may lack its last writes drops all of them.
     SavedValuesDropped,
+    /// The topology log forgets the earlier processes of a node that recovers.
+    CompactedWhileRecovering,
     /// After a loss of power, a node does not take what other recovering replicas have saved.
     SavedElsewhereIgnored,
     /// A replica answers a durable request before it has synced.

@@ -114,6 +114,7 @@ const CORRECTED: Bias = Bias {
     durable: false,
     durable_requests: false,
     mixed_disks: false,
+    entries: 0,
     copied: false,
     calm: false,
     compares: false,

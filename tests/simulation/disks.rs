@@ -10,26 +10,29 @@ use std::collections::VecDeque;
 
 use annulus::cluster::kept_values::{KeptValues, Owners};
 use annulus::cluster::seeded_bug::SeededBug;
-use annulus::store::{Loader, Records, Store};
+use annulus::store::{Records, Store};
 use annulus::types::ProcessId;
+use support::disk::SimulatedDisk;
 
 use crate::agenda::Event;
 use crate::faults::{Fault, Kind};
+use crate::files::Files;
 use crate::links::Origin;
 use crate::node::Node;
 use crate::seeded::seeded_bug;
 use crate::world::{Bias, MS, WARM_UP_NS, World};
 
 /// The commit log of a node, and the answers that wait for it.
-#[derive(Default)]
 pub(crate) struct NodeDisk {
-    groups: Vec<Vec<u8>>,
+    pub(crate) files: Files,
+    /// The number of groups in them.
+    groups: usize,
     /// The number of groups that survive a loss of power; `None` if all do.
     synced: Option<usize>,
     /// Whether a process with these data was active, or had received everything. Before that, some may be missing.
     pub(crate) kept: KeptValues,
-    /// What copies of the disk have, which somebody could put back: the number of groups, and to whom they belonged.
-    copies: Vec<(usize, KeptValues)>,
+    /// Copies of the disk, which somebody could put back, with the number of groups, and to whom they belonged.
+    copies: Vec<(SimulatedDisk, usize, KeptValues)>,
     waiting: VecDeque<(u64, Origin, Vec<u8>)>,
     /// Whether a write is under way.
     writes: bool,
@@ -49,8 +52,8 @@ pub(crate) fn give_disks(nodes: &mut [Node], seed: u64, bias: Bias) -> bool {
     for node in nodes.iter_mut().filter(|_| bias.durable) {
         match bias.mixed_disks.then(|| random.u8(..5)) {
             Some(0) => {}
-            Some(setting) => node.get_disk(setting > 2),
-            None => node.get_disk(doubts),
+            Some(setting) => node.get_disk(setting > 2, seed),
+            None => node.get_disk(doubts, seed),
         }
     }
     doubts
@@ -63,16 +66,26 @@ impl NodeDisk {
     }
 
     /// An empty disk. Groups may count as saved before they are synced.
-    pub(crate) fn new(syncs_later: bool) -> Self {
-        Self { synced: syncs_later.then_some(0), ..Self::default() }
+    pub(crate) fn new(syncs_later: bool, seed: u64) -> Self {
+        Self {
+            files: Files::new(seed),
+            groups: 0,
+            synced: syncs_later.then_some(0),
+            kept: KeptValues::Nothing,
+            copies: Vec::new(),
+            waiting: VecDeque::new(),
+            writes: false,
+        }
     }
 
     /// The power has failed: at most the groups after the last sync are missing.
     pub(crate) fn lose_tail(&mut self, random: &mut fastrand::Rng) -> usize {
         let Some(synced) = self.synced else { return 0 };
-        let kept = random.usize(synced..=self.groups.len());
-        let lost = self.groups.len() - kept;
-        self.groups.truncate(kept);
+        let kept = random.usize(synced..=self.groups);
+        let lost = std::mem::replace(&mut self.groups, kept) - kept;
+        self.files.lose_power(lost);
+        // What a loss of power has left is on disk.
+        self.synced = Some(kept);
         self.doubt();
         lost
     }
@@ -83,11 +96,10 @@ impl NodeDisk {
             return false;
         }
         let copy = random.usize(..self.copies.len());
-        let (groups, kept) = self.copies[copy];
         // Later ones have groups that are gone now.
-        self.copies.truncate(copy);
-        self.groups.truncate(groups);
-        self.kept = kept;
+        let (files, groups, kept) = self.copies.split_off(copy).swap_remove(0);
+        self.files.put_back(files);
+        (self.groups, self.kept) = (groups, kept);
         true
     }
 
@@ -102,21 +114,17 @@ impl NodeDisk {
 
     /// Loads what was saved into the store of a new process. Answers of the former one are lost.
     pub(crate) fn load(&mut self, store: &Store, process_id: u64) {
-        self.copies.push((self.groups.len(), self.kept));
+        self.copies.push((self.files.copy(), self.groups, self.kept));
         self.kept = self.kept.loaded_by(process_id.try_into().ok().map(ProcessId));
         self.waiting.clear();
         self.writes = false;
-        let mut loader = Loader::new(store, true);
-        for group in &self.groups {
-            loader.apply(group).expect("it was encoded");
-        }
-        loader.finish();
+        assert_eq!(self.files.load(store), self.groups as u64, "exactly the saved groups are loaded");
         if let Some(synced) = &mut self.synced {
             // A process that starts writes again what it has loaded.
-            *synced = self.groups.len();
+            *synced = self.groups;
             store.journal().set_syncs_later();
         }
-        store.journal().begin(self.groups.len() as u64);
+        store.journal().begin(self.groups as u64);
     }
 }
 
@@ -205,15 +213,13 @@ impl World {
         disk.writes = false;
         let mut records = array::from_fn(|_| Records::default());
         if let Some(group) = node.store.journal().take(&mut records) {
-            let mut parts = Vec::new();
-            records.iter().for_each(|records| records.add_parts(&mut parts));
-            disk.groups.push(parts.concat());
-            assert_eq!(disk.groups.len() as u64, group, "groups have consecutive numbers");
+            disk.groups += 1;
             let relied_on =
                 node.store.journal().is_relied_on(group) && seeded_bug() != SeededBug::ComparedBeforeSynced;
             if relied_on || self.disks.u8(..SAVED_BEFORE_SYNC) == 0 && !self.syncs_rarely {
-                disk.synced = disk.synced.map(|_| disk.groups.len());
+                disk.synced = disk.synced.map(|_| disk.groups);
             }
+            disk.files.write(&node.store, group, &records, disk.synced.is_none_or(|it| it == disk.groups));
             node.store.journal().set_saved(group);
             self.count.groups += 1;
         }

@@ -298,6 +298,8 @@ impl World {
             }
         }
         let kept = self.nodes[number].keeps_data;
+        let disk = self.nodes[number].disk.as_ref();
+        self.count.snapshots += u64::from(disk.is_some_and(|disk| disk.files.has_loaded_snapshot));
         self.count.data_kept += u64::from(kept);
         self.count.memories_lost += u64::from(!kept);
         self.compare_clocks(number);

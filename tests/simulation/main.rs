@@ -22,6 +22,7 @@ mod contention;
 mod disks;
 mod fault_injection;
 mod faults;
+mod files;
 mod flawed;
 mod flushes;
 mod gossip;
@@ -37,6 +38,7 @@ mod node;
 mod pages;
 mod reads;
 mod reconnects;
+mod rejoining;
 mod replacement;
 mod ring_changes;
 mod rounds;
@@ -118,6 +120,7 @@ fn bias_of(seed: u64, durable: bool) -> Bias {
         durable,
         durable_requests: durable && (seed / 16) % 4 == 1,
         mixed_disks: durable && (seed / 16) % 4 == 3,
+        entries: if durable && (seed / 64) % 4 == 3 { 48 + seed % 17 } else { 0 },
         ..Bias::default()
     }
 }

@@ -291,8 +291,9 @@ impl Node {
     }
 
     /// Saves its changes from now on, to a disk that may be synced later.
-    pub(crate) fn get_disk(&mut self, syncs_later: bool) {
-        self.disk.insert(NodeDisk::new(syncs_later)).load(&self.store, self.process_id);
+    pub(crate) fn get_disk(&mut self, syncs_later: bool, seed: u64) {
+        let disk = NodeDisk::new(syncs_later, seed.rotate_left(8) ^ u64::from(self.number.0));
+        self.disk.insert(disk).load(&self.store, self.process_id);
     }
 
     /// Restarts it as a new process, which the log does not contain yet. It has the data that were saved, unless it has
@@ -316,7 +317,7 @@ impl Node {
         self.keeps_data = matches!(self.kept, KeptValues::All(_));
         (self.knows_values, self.keeps_values) = (false, false);
         if loses_disk && self.disk.is_some() {
-            self.get_disk(false);
+            self.get_disk(false, seed);
         } else if let Some(disk) = &mut self.disk {
             disk.load(&self.store, process_id);
             if seeded_bug() == SeededBug::ExpiredDroppedAtLoad {

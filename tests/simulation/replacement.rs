@@ -107,7 +107,7 @@ impl World {
         let mut node = Node::new(name, number, &persistent_state, workers, seed, Timestamp(self.now_ns));
         node.process_id = process_id;
         if self.bias.durable {
-            node.get_disk(self.doubts_disks);
+            node.get_disk(self.doubts_disks, self.now_ns);
         }
         let others: Vec<_> = self.nodes.iter().map(|node| node.number).collect();
         for worker in &mut node.workers {

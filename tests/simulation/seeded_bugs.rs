@@ -10,7 +10,8 @@ use crate::{bias_of, run_leaning};
 
 /// The list of bugs, and the tests that find them.
 const BUGS: &str = include_str!("../../src/cluster/seeded_bug.rs");
-const HUNTS: [&str; 16] = [
+const HUNTS: [&str; 17] = [
+    include_str!("rejoining.rs"),
     include_str!("seeded_bugs.rs"),
     include_str!("streamed.rs"),
     include_str!("clocks.rs"),
@@ -71,6 +72,7 @@ const NOTHING: Bias = Bias {
     durable: false,
     durable_requests: false,
     mixed_disks: false,
+    entries: 0,
     copied: false,
     calm: false,
     busy: false,
@@ -349,11 +351,12 @@ fn a_cell_that_is_read_before_it_is_on_disk() {
 }
 
 /// Seeds that once violated an invariant in the settings of a hunt: the power failed again while the nodes joined,
-/// and a follower waited for a leader that had stepped down.
+/// a follower waited for a leader that had stepped down, and a node that joined got the whole topology.
 #[test]
 fn faults_that_hunts_have_found_stay_mended() {
     let twice = (Bias { durable_requests: true, ..DISKS }, 2634);
-    for (bias, seed) in [twice, (Bias { durable: true, three: true, ..ROUNDS }, 7471)] {
+    let behind = (bias_of(500_000_001_762, true), 500_000_001_762);
+    for (bias, seed) in [twice, (Bias { durable: true, three: true, ..ROUNDS }, 7471), behind] {
         assert_eq!(run_leaning(bias, seed, false, &Invariant::ALL).broken, None);
     }
 }

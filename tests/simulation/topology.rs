@@ -49,7 +49,7 @@ impl Rings {
 
 /// Collects the effects of a log until the call has returned.
 #[derive(Default)]
-pub(crate) struct LogOrders(Vec<RaftEffect>);
+pub(crate) struct LogOrders(pub(crate) Vec<RaftEffect>);
 
 impl RaftEffects for LogOrders {
     fn seeded_bug() -> SeededBug {

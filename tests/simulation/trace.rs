@@ -43,6 +43,8 @@ pub(crate) struct Count {
     /// Restarts with saved data, and saved groups of changes.
     pub(crate) data_kept: u64,
     pub(crate) groups: u64,
+    /// Restarts from a snapshot.
+    pub(crate) snapshots: u64,
     /// Old copies of disks that were put back.
     pub(crate) copies: u64,
     /// Saved groups that a loss of power has taken.
@@ -141,6 +143,7 @@ impl Total for Count {
         self.tries += other.tries;
         self.memories_lost += other.memories_lost;
         self.data_kept += other.data_kept;
+        self.snapshots += other.snapshots;
         self.groups += other.groups;
         self.groups_lost += other.groups_lost;
         self.copies += other.copies;
@@ -152,7 +155,7 @@ impl Total for Count {
 
 impl Count {
     /// Counters that must not be 0 after many seeds, except those of faults and results.
-    pub(crate) fn figures(&self) -> [(u64, &'static str); 44] {
+    pub(crate) fn figures(&self) -> [(u64, &'static str); 45] {
         [
             (self.traffic.messages, "packets"),
             (self.traffic.lost, "lost"),
@@ -173,6 +176,7 @@ impl Count {
             (self.outlived_epochs, "operations of several epochs"),
             (self.memories_lost, "memories lost"),
             (self.data_kept, "restarts with data"),
+            (self.snapshots, "restarts from a snapshot"),
             (self.groups, "saved groups"),
             (self.groups_lost as u64, "saved groups lost with the power"),
             (self.copies, "old copies put back"),

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use annulus::cluster::topology::TopologyLog;
 use annulus::history::{History, Invocation};
+use annulus::message::consensus::{Change, LogEntry};
 use annulus::types::{Level, NodeNumber, Timestamp, Version};
 
 use crate::agenda::{Agenda, Doer, Event};
@@ -91,6 +92,8 @@ pub(crate) struct Bias {
     pub(crate) durable_requests: bool,
     /// Whether each node has a setting of its own: some sync later, and some have no disk.
     pub(crate) mixed_disks: bool,
+    /// Number of entries that the topology log has at the beginning: with many, it is compacted during the run.
+    pub(crate) entries: u64,
     /// Whether old copies of disks are put back often.
     pub(crate) copied: bool,
     /// Whether there are no faults except those of the test.
@@ -190,7 +193,9 @@ impl World {
         let mut apart = fastrand::Rng::with_seed(seed.rotate_left(32));
         let timeout_ms = [1000, 3000][apart.usize(..2)].min(if bias.compares { TIMEOUT_MS } else { 3000 });
         // The leader soon makes others voters.
-        let state = founded(count, [1, 3, 5][apart.usize(..3)], owners, factor, timeout_ms);
+        let mut state = founded(count, [1, 3, 5][apart.usize(..3)], owners, factor, timeout_ms);
+        let entry = |index| LogEntry { index: index + 2, term: 1, change: Change::Nothing };
+        (state.entries, state.commit) = ((0..bias.entries).map(entry).collect(), bias.entries + 1);
         let workers = if bias.busy { WORKERS_MAX } else { apart.usize(1..=WORKERS_MAX) };
         let node = |node| Node::new(node, NodeNumber(node as u16 + 1), &state, workers, seed, Timestamp(0));
         let mut nodes: Vec<Node> = (0..count).map(node).collect();

@@ -6,9 +6,10 @@
 use raft::{GetEntriesContext, RaftState, Storage, StorageError, eraftpb};
 
 use super::convert;
-use crate::config::topology::ENTRIES_MAX;
+use crate::cluster::seeded_bug::SeededBug;
+use crate::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
 use crate::message::consensus::{Index, PersistentState, Snapshot, Term, VoterSet};
-use crate::message::topology::{Denial, JoinRequest, Topology, TopologyChange};
+use crate::message::topology::{Denial, JoinRequest, NodeState, Topology, TopologyChange};
 use crate::types::NodeNumber;
 
 /// The log of one node.
@@ -72,9 +73,13 @@ impl Log {
         self.snapshot = snapshot;
     }
 
-    /// Drops applied entries if there are many, and if a restart can continue from the applied state.
-    pub(super) fn compact(&mut self) {
-        if self.entries.len() > ENTRIES_MAX && self.applied.fault().is_none() {
+    /// Drops applied entries if there are many, and if a restart can continue from the applied state. A node
+    /// that recovers needs them for longer: they show whether it may keep the values that it has saved.
+    pub(super) fn compact(&mut self, bug: SeededBug) {
+        let recovers = self.applied.topology.nodes.values().any(|node| node.state == NodeState::Recovering);
+        let waits = recovers && bug != SeededBug::CompactedWhileRecovering;
+        let is_long = self.entries.len() > if waits { ENTRIES_WHILE_RECOVERING_MAX } else { ENTRIES_MAX };
+        if is_long && self.applied.fault().is_none() {
             let applied = (self.applied.index - self.snapshot.index) as usize;
             self.entries.drain(..applied);
             self.snapshot = self.applied.clone();
@@ -138,11 +143,16 @@ impl Storage for Log {
         Ok(self.last())
     }
 
-    fn snapshot(&self, request_index: u64, _: u64) -> raft::Result<eraftpb::Snapshot> {
+    fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<eraftpb::Snapshot> {
         if request_index > self.applied.index {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
-        Ok(convert::to_snapshot(&self.applied))
+        // The entries after the older state show a node that has restarted what became of its values. A node takes no
+        // state that does not have it.
+        let VoterSet { voters, learners, .. } = &self.snapshot.voter_set;
+        let has_node = voters.iter().chain(learners).any(|node| convert::id(*node) == to);
+        let is_enough = has_node && self.snapshot.index >= request_index.max(1);
+        Ok(convert::to_snapshot(if is_enough { &self.snapshot } else { &self.applied }))
     }
 }
 

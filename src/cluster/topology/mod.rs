@@ -416,7 +416,7 @@ impl TopologyLog {
             self.apply::<O>(light.committed_entries());
             self.raft.advance_apply();
             let log = self.raft.mut_store();
-            log.compact();
+            log.compact(O::seeded_bug());
             if log.applied.voter_set != voter_set {
                 // A restarted node that did not know of the new voters could wait for ones that are gone for good.
                 out.put(RaftEffect::Persist(Box::new(log.persistent_state())));
