@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::Signal;
 use support::harness::{Reply, program, wait_until};
-use support::power::{KeyHistory, Recording, has_lasted, now_us, recorder, states};
+use support::power::{KeyHistory, Recording, has_lasted, now_us, recorder, try_states};
 
 use crate::nodes::{Cluster, name};
 
@@ -61,11 +61,12 @@ fn lose_power(durability: &str) {
     let recordings: Vec<_> =
         nodes.map(|(node, root)| Recording::read(&directory, node.child.id(), root)).collect();
     cluster.program = None;
-    let (count, mut random) = states(4);
-    for _ in 0..count {
-        let at_us = random.u64(begun_us..ended_us);
-        for (recording, root) in recordings.iter().zip(&roots) {
-            recording.crash(at_us, &mut random, root);
+    let crash = |at_us, random: &mut _| {
+        let disks = recordings.iter().zip(&roots);
+        disks.fold(false, |has_lost, (recording, root)| recording.crash(at_us, random, root) | has_lost)
+    };
+    try_states(3, begun_us..ended_us, crash, |at_us| {
+        for root in &roots {
             // To the node, its files are on another disk now.
             let adopted = Command::new(program("annulus")).args(["inspect", "--adopt"]).arg(root).output();
             assert!(adopted.is_ok_and(|output| output.status.success()));
@@ -75,6 +76,6 @@ fn lose_power(durability: &str) {
         wait_until("keys can be written", || cluster.resp(2).call(&["SET", "any", "value"]) == Reply::ok());
         assert_eq!(cluster.resp(0).info("losses"), 0);
         end(&mut cluster);
-    }
+    });
     std::fs::remove_dir_all(&directory).expect("it is there");
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, wait_until};
-use support::power::{KeyHistory, Recording, has_lasted, now_us, recorder, states};
+use support::power::{KeyHistory, Recording, has_lasted, now_us, recorder, try_states};
 
 const WRITERS: usize = 6;
 
@@ -66,13 +66,11 @@ fn lose_power(durability: &str, prefix: &[&str]) {
     process.signal(Signal::KILL);
     process.exit();
     let recording = Recording::read(&directory, process.child.id(), &lived);
-    let (count, mut random) = states(40);
-    for _ in 0..count {
-        let at_us = random.u64(begun_us..ended_us);
-        recording.crash(at_us, &mut random, &crashed);
+    let crash = |at_us, random: &mut _| recording.crash(at_us, random, &crashed);
+    try_states(30, begun_us..ended_us, crash, |at_us| {
         let process = start(&support::harness::program("annulus"), &crashed);
         let mut client = Client::connect(process.address);
         histories.iter().for_each(|history| history.assert_kept(at_us, &mut client));
-    }
+    });
     std::fs::remove_dir_all(&directory).expect("it is there");
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -119,11 +120,30 @@ fn given(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|number| number.parse().expect("a number"))
 }
 
-/// How many states of the disk are tried, and random numbers for them. `POWER_STATES` and `POWER_SEED` set both.
-pub fn states(default: usize) -> (usize, fastrand::Rng) {
+/// Tries states of the disk until `default` of them have lost a write; `POWER_STATES` and `POWER_SEED` set that number
+/// and the seed. `crash` makes the state of a moment and returns whether it has, and `check` is called for it.
+pub fn try_states(
+    default: u64,
+    during_us: Range<u64>,
+    crash: impl Fn(u64, &mut fastrand::Rng) -> bool,
+    mut check: impl FnMut(u64),
+) {
     let seed = given("POWER_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("POWER_SEED={seed}");
-    (given("POWER_STATES").map_or(default, |states| states as usize), fastrand::Rng::with_seed(seed))
+    let (mut left, mut random) = (given("POWER_STATES").unwrap_or(default), fastrand::Rng::with_seed(seed));
+    for _ in 0..1000 * left {
+        let at_us = random.u64(during_us.clone());
+        let has_lost = crash(at_us, &mut random);
+        // Some of those that have everything are tried too.
+        if has_lost || random.u8(..8) == 0 {
+            check(at_us);
+        }
+        left -= u64::from(has_lost);
+        if left == 0 {
+            return;
+        }
+    }
+    panic!("the recording has hardly any moment with a write that is not synced");
 }
 
 #[derive(Debug)]
@@ -161,6 +181,11 @@ struct Call {
 }
 
 impl Call {
+    fn writes_a_group(&self) -> bool {
+        let is_log = self.path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"log-"));
+        is_log && matches!(&self.action, Action::Write { bytes, .. } if bytes.iter().any(|byte| *byte != 0))
+    }
+
     /// The file or directory whose sync confirms it.
     fn synced_by(&self) -> &Path {
         match self.action {
@@ -257,13 +282,18 @@ impl Recording {
         Self { root: root.into(), calls }
     }
 
-    /// Writes to `to` what may be on the disk if the power fails at this time.
-    pub fn crash(&self, at_us: u64, random: &mut fastrand::Rng, to: &Path) {
+    /// Writes to `to` what may be on the disk if the power fails at this time. Returns whether a write to the
+    /// commit log was dropped or torn.
+    pub fn crash(&self, at_us: u64, random: &mut fastrand::Rng, to: &Path) -> bool {
         // Of what was not synced, all is there, nothing, or any part.
         let share = [0.0, 0.5, 1.0][random.usize(..3)];
-        let mut disk = CrashedDisk::default();
+        let (mut disk, mut has_lost) = (CrashedDisk::default(), false);
         for (place, call) in self.calls.iter().enumerate().take_while(|(_, call)| call.begun_us <= at_us) {
-            disk.apply(place, call, || call.durable_us <= at_us || random.f64() < share);
+            disk.apply(place, call, || {
+                let is_kept = call.durable_us <= at_us || random.f64() < share;
+                has_lost |= !is_kept && call.writes_a_group();
+                is_kept
+            });
         }
         let _ = fs::remove_dir_all(to);
         fs::create_dir_all(to).expect("there is space");
@@ -278,6 +308,7 @@ impl Recording {
                 assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");
             }
         }
+        has_lost
     }
 }
 
