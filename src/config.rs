@@ -390,6 +390,8 @@ pub struct Config {
     pub data_dir: Option<PathBuf>,
     /// What acknowledged writes survive.
     pub durability: Durability,
+    /// Whether the node starts although saved values are damaged or missing.
+    pub accepts_loss: bool,
     /// Configuration of a cluster node; `None` for a standalone node.
     pub cluster: Option<ClusterConfig>,
     /// The port with TLS for clients.
@@ -415,6 +417,7 @@ impl Default for Config {
             http: None,
             data_dir: None,
             durability: Durability::default(),
+            accepts_loss: false,
             cluster: None,
             huge_pages: HugePages::default(),
             owns_process: false,

@@ -37,6 +37,15 @@ pub const TAG_BITS: u32 = 7;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Token(pub u64);
 
+/// Neighbouring positions on the ring.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TokenSpan {
+    /// The first token.
+    pub first: Token,
+    /// The last token, not below the first.
+    pub last: Token,
+}
+
 impl Token {
     /// The hash that has this token.
     #[inline]

@@ -6,12 +6,12 @@
 use std::ops::ControlFlow;
 use std::{io, mem};
 
-use super::LONG_BYTES;
 use super::file::KeyFileError;
 use super::layers::Unmet;
+use super::saved_key::LONG_BYTES;
 use crate::client::{ClusterClient, Error, Operations};
 use crate::config::client::PAGE_KEYS;
-use crate::durability::{DiskFile, NO_SEGMENT, PageWriter};
+use crate::durability::{CellFileWriter, DiskFile, NO_SEGMENT};
 use crate::message::peer::{Cell, Content};
 use crate::message::{Reply, Request};
 use crate::protocol::record::Record;
@@ -47,7 +47,7 @@ pub enum BackupError {
 /// # Errors
 /// [`BackupError`]. The file is incomplete, and cannot be restored.
 pub fn back_up<F: DiskFile>(client: &mut ClusterClient, file: F, id: u64) -> Result<Copied, BackupError> {
-    let mut file = PageWriter::begin(file, id, NO_SEGMENT)?;
+    let mut file = CellFileWriter::begin(file, id, NO_SEGMENT)?;
     let (keys, _) = copy_keys(client, &mut Unmet::default(), &mut file)?;
     let bytes = file.end()?;
     Ok(Copied { keys, bytes, written_bytes: bytes })
@@ -57,7 +57,7 @@ pub fn back_up<F: DiskFile>(client: &mut ClusterClient, file: F, id: u64) -> Res
 pub(super) fn copy_keys<F: DiskFile>(
     client: &mut ClusterClient,
     earlier: &mut Unmet,
-    file: &mut PageWriter<F>,
+    file: &mut CellFileWriter<F>,
 ) -> Result<(u64, u64), BackupError> {
     let mut copy = Copier { earlier, records: Records::default(), unchanged: 0, written: 0 };
     let mut cursor = 0;
@@ -91,7 +91,7 @@ impl Copier<'_> {
         &mut self,
         client: &mut ClusterClient,
         keys: &[Vec<u8>],
-        file: &mut PageWriter<F>,
+        file: &mut CellFileWriter<F>,
     ) -> Result<(), BackupError> {
         let parts = keys.iter().map(|key| Request::GetRange { key, start: 0, end: LONG_BYTES as i64 - 1 });
         let (mut long, mut failed) = (Vec::new(), None);

@@ -7,8 +7,9 @@ use std::io::{BufReader, Read};
 use thiserror::Error;
 
 use super::layers::Layers;
-use super::{RdbError, RdbReader, SavedKey};
-use crate::durability::{DiskFile, NO_SEGMENT, PageError, PageReader};
+use super::rdb::{RdbError, RdbReader};
+use super::saved_key::SavedKey;
+use crate::durability::{CellFileError, CellFileReader, DiskFile, NO_SEGMENT};
 
 /// An entry of a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,14 +36,14 @@ pub enum LeftOut {
 pub enum KeyFileError {
     /// The backup is damaged.
     #[error(transparent)]
-    Backup(#[from] PageError),
+    Backup(#[from] CellFileError),
     /// A file of an incremental backup is missing or damaged.
     #[error("{name}: {source}")]
     Part {
         /// The file.
         name: String,
         /// The error.
-        source: PageError,
+        source: CellFileError,
     },
     /// The RDB file is damaged.
     #[error(transparent)]
@@ -82,17 +83,19 @@ impl<F: DiskFile + Read> KeyFile<F> {
     /// [`KeyFileError`], here and below.
     pub fn open(file: F, database: u64) -> Result<Self, KeyFileError> {
         let mut begin = [0; 5];
-        if file.length().map_err(PageError::Io)? < begin.len() as u64 {
+        if file.length().map_err(CellFileError::Io)? < begin.len() as u64 {
             return Err(KeyFileError::Other);
         }
-        DiskFile::read(&file, 0, &mut begin).map_err(PageError::Io)?;
+        DiskFile::read(&file, 0, &mut begin).map_err(CellFileError::Io)?;
         if [b"REDIS", b"VALKE"].contains(&&begin) {
             return Ok(Self::Rdb(RdbReader::open(BufReader::new(file), database)?));
         }
-        match PageReader::open(file) {
-            Ok(file) if file.segment() == NO_SEGMENT => Ok(Self::backup(Layers::new(vec![file]), Vec::new())),
+        match CellFileReader::open(file) {
+            Ok(file) if file.segment() == NO_SEGMENT && !file.is_manifest() => {
+                Ok(Self::backup(Layers::new(vec![file]), Vec::new()))
+            }
             Ok(_) => Err(KeyFileError::OfNode),
-            Err(PageError::Damaged(_)) => Err(KeyFileError::Other),
+            Err(CellFileError::Damaged(_)) => Err(KeyFileError::Other),
             Err(error) => Err(error.into()),
         }
     }

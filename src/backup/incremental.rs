@@ -19,7 +19,7 @@ use super::file::{Found, KeyFile, KeyFileError};
 use super::layers::{Layers, Unmet};
 use crate::client::ClusterClient;
 use crate::config::durability::PAGE_BYTES;
-use crate::durability::{Manifest, NO_SEGMENT, PageError, PageWriter, Part};
+use crate::durability::{CellFileError, CellFileWriter, Manifest, NO_SEGMENT, Part};
 use crate::protocol::record::Record;
 use crate::store::Records;
 use crate::types::Stamp;
@@ -47,12 +47,12 @@ pub fn create_new(path: &Path) -> io::Result<File> {
 fn open_in<R>(
     directory: &Path,
     name: &str,
-    read: impl FnOnce(File) -> Result<R, PageError>,
+    read: impl FnOnce(File) -> Result<R, CellFileError>,
 ) -> Result<R, KeyFileError> {
     let path = directory.join(name);
     // Opening a pipe would wait.
     let file = if path.is_file() { File::open(path) } else { Err(io::Error::other("it is missing")) };
-    file.map_err(PageError::Io)
+    file.map_err(CellFileError::Io)
         .and_then(read)
         .map_err(|source| KeyFileError::Part { name: name.into(), source })
 }
@@ -103,7 +103,7 @@ impl Earlier {
     }
 
     /// Writes a removal of each key that was not met, and returns their number.
-    fn write_removals(&mut self, file: &mut PageWriter<File>) -> Result<u64, BackupError> {
+    fn write_removals(&mut self, file: &mut CellFileWriter<File>) -> Result<u64, BackupError> {
         if self.keys.is_empty() {
             return Ok(0);
         }
@@ -148,7 +148,7 @@ pub fn back_up_changes(
     earlier.share_with(directory)?;
     let part = Part::new(earlier.parts.len() as u64 + 1, 1, fastrand::u64(..));
     let path = directory.join(part.name());
-    let mut file = PageWriter::begin(create_new(&path)?, part.id, part.snapshot)?;
+    let mut file = CellFileWriter::begin(create_new(&path)?, part.id, part.snapshot)?;
     let (keys, written) = copy_keys(client, &mut earlier.keys, &mut file)?;
     let cells = written + earlier.write_removals(&mut file)?;
     let mut written_bytes = file.end()?;

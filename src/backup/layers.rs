@@ -8,8 +8,8 @@ use std::collections::{HashMap, HashSet};
 use ring::digest::{SHA256, digest};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{LONG_BYTES, SavedKey};
-use crate::durability::{DiskFile, PageError, PageReader};
+use super::saved_key::{LONG_BYTES, SavedKey};
+use crate::durability::{CellFileError, CellFileReader, DiskFile};
 use crate::message::peer::Content;
 use crate::protocol::record::Record;
 use crate::types::Version;
@@ -25,14 +25,14 @@ fn id_of(key: &[u8]) -> KeyId {
 #[derive(Debug)]
 pub struct Layers<F> {
     /// The oldest first; the last one is read.
-    files: Vec<PageReader<F>>,
+    files: Vec<CellFileReader<F>>,
     /// The keys that newer files have named.
     decided: HashSet<KeyId>,
 }
 
 impl<F: DiskFile> Layers<F> {
     /// Begins to read these files, the oldest first.
-    pub(super) fn new(files: Vec<PageReader<F>>) -> Self {
+    pub(super) fn new(files: Vec<CellFileReader<F>>) -> Self {
         Self { files, decided: HashSet::new() }
     }
 
@@ -42,7 +42,7 @@ impl<F: DiskFile> Layers<F> {
     }
 
     /// The keys of the next page that exist; `None` after the last one.
-    pub(super) fn page(&mut self) -> Result<Option<Vec<SavedKey>>, PageError> {
+    pub(super) fn page(&mut self) -> Result<Option<Vec<SavedKey>>, CellFileError> {
         let is_oldest = self.files.len() == 1;
         let Some(file) = self.files.last_mut() else { return Ok(None) };
         let offset = file.offset();
@@ -52,7 +52,7 @@ impl<F: DiskFile> Layers<F> {
         };
         let mut keys = Vec::new();
         for record in Record::all(&page) {
-            match record.ok_or(PageError::Damaged(offset))? {
+            match record.ok_or(CellFileError::Damaged(offset))? {
                 Record::Stored { key, cell } => {
                     let is_new = match is_oldest {
                         true => self.decided.is_empty() || !self.decided.contains(&id_of(key)),
@@ -64,7 +64,7 @@ impl<F: DiskFile> Layers<F> {
                     }
                 }
                 Record::Dropped { key, .. } => _ = self.decided.insert(id_of(key)),
-                Record::Removals(_) | Record::Cleared { .. } => return Err(PageError::Damaged(offset)),
+                Record::Removals(_) | Record::Cleared { .. } => return Err(CellFileError::Damaged(offset)),
             }
         }
         Ok(Some(keys))

@@ -16,27 +16,11 @@ mod incremental;
 mod layers;
 mod rdb;
 mod restore;
+mod saved_key;
 
 pub use copy::{BackupError, Copied, back_up};
 pub use file::{Found, KeyFile, KeyFileError, LeftOut};
 pub use incremental::{Earlier, back_up_changes, create_new, is_incremental, open_incremental};
 pub use rdb::{RdbError, RdbReader};
 pub use restore::{Existing, RestoreError, Restored, Restorer};
-
-use crate::types::{Version, WallTime};
-
-/// Values of this length and longer are requested one at a time.
-const LONG_BYTES: usize = 64 << 10;
-
-/// A key in a file.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SavedKey {
-    /// The key.
-    pub key: Vec<u8>,
-    /// Its value.
-    pub value: Vec<u8>,
-    /// Its expiry time, if any.
-    pub expires_at: Option<WallTime>,
-    /// The version that it had, if the file is a backup.
-    pub version: Option<Version>,
-}
+pub use saved_key::SavedKey;

@@ -8,7 +8,8 @@
 use std::io::{self, Read};
 
 use super::crc64::Checksummed;
-use super::{Found, LeftOut, SavedKey};
+use super::file::{Found, LeftOut};
+use super::saved_key::SavedKey;
 use crate::types::WallTime;
 
 /// Why an RDB file cannot be read.

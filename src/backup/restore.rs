@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 
-use super::SavedKey;
+use super::saved_key::SavedKey;
 use crate::client::{ClusterClient, Error, Operations};
 use crate::message::{Condition, ExpiryChange, Refusal, Request};
 use crate::types::WallTime;

@@ -32,6 +32,9 @@ pub struct Inspect {
     /// Let a node of a cluster use this copy of its files. They must be its last ones: what was written later is lost.
     #[arg(long)]
     adopt: bool,
+    /// Print the keys that can still be read of a node's damaged files. Some may be outdated, or were removed.
+    #[arg(long, conflicts_with = "adopt")]
+    accept_loss: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -50,11 +53,15 @@ impl Inspect {
     }
 
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
-        if !self.path.is_dir() || is_incremental(&self.path) {
+        let is_file = !self.path.is_dir() || is_incremental(&self.path);
+        if self.accept_loss && (is_file || self.format().is_none()) {
+            return Err(CliError::Usage("--accept-loss needs a --data-dir, and --commands or --dump".into()));
+        }
+        if is_file {
             return self.inspect_file();
         }
         let failed = |error: &dyn std::error::Error| CliError::NotDone(error.to_string());
-        let (store, loaded) = read_values(&self.path).map_err(|error| failed(&error))?;
+        let (store, loaded) = read_values(&self.path, self.accept_loss).map_err(|error| failed(&error))?;
         if self.adopt {
             adopt_values(&self.path).map_err(|error| failed(&error))?;
         }

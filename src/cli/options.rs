@@ -204,6 +204,11 @@ pub struct Options {
     #[arg(long, value_name = "WHAT")]
     durability: Option<Durability>,
 
+    /// Start although saved values are damaged or missing. Keys may then be lost or outdated, and removed ones be back.
+    #[arg(long)]
+    #[serde(skip_serializing_if = "is_false")]
+    accept_loss: bool,
+
     /// Replication factor; applies when a cluster is created [default: 3].
     #[arg(long, value_name = "COUNT")]
     replication_factor: Option<Whole<1, { REPLICAS_MAX as i64 }>>,
@@ -315,6 +320,7 @@ impl Options {
             lower_clock_bound: true,
             data_dir: Some("/var/lib/annulus".into()),
             insecure: true,
+            accept_loss: true,
             ..Self::defaults()
         }
     }
@@ -369,6 +375,7 @@ impl Options {
             http,
             data_dir: self.data_dir.clone().filter(|_| cluster.is_none()),
             durability: self.durability.unwrap_or_default(),
+            accepts_loss: self.accept_loss,
             cluster,
             huge_pages: self.huge_pages.unwrap_or_default(),
             owns_process: true,

@@ -12,7 +12,7 @@ use std::io;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::durability::disk::DiskFile;
+use crate::durability::disk::{DiskFile, is_unreadable};
 
 /// The unit in which disks write.
 pub(super) const SECTOR_BYTES: u64 = 512;
@@ -138,6 +138,20 @@ impl<F: DiskFile> BlockFile<F> {
         Ok(Some((file, number)))
     }
 
+    /// Opens a file whose first block may be invalid. Unless its id is known, the one in that block is tried.
+    pub(super) fn open_damaged(file: F, id: Option<u64>) -> Self {
+        let (format, mut found) = (Format::Records, [0; 8]);
+        // With a wrong id no block is valid.
+        let _ = file.read((HEAD_BYTES + format.magic().len()) as u64, &mut found);
+        Self {
+            file,
+            format,
+            id: id.unwrap_or(u64::from_le_bytes(found)),
+            offset: SECTOR_BYTES,
+            zeros_until: 0,
+        }
+    }
+
     /// Another handle of the file, to sync it.
     pub(super) fn share(&self) -> io::Result<F> {
         self.file.share()
@@ -184,6 +198,19 @@ impl<F: DiskFile> BlockFile<F> {
             self.offset += bytes_on_disk(content.len() as u64);
         }
         Ok(block)
+    }
+
+    /// The same, but skips what is invalid or unreadable. `None` at the end of the file.
+    pub(super) fn read_next_valid(&mut self) -> io::Result<Option<(BlockHead, Vec<u8>)>> {
+        while self.offset < self.file.length()? {
+            match self.read() {
+                Ok(None) => {}
+                Err(error) if is_unreadable(&error) => {}
+                block => return block,
+            }
+            self.offset += SECTOR_BYTES;
+        }
+        Ok(None)
     }
 
     fn read_at(&self, offset: u64) -> io::Result<Option<(BlockHead, Vec<u8>)>> {

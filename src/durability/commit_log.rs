@@ -7,7 +7,9 @@ use std::io;
 
 use crate::config::durability::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
 use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
-use crate::durability::{Disk, Loaded, is_full, segment_name};
+use crate::durability::disk::{Disk, is_full};
+use crate::durability::load::Loaded;
+use crate::durability::names::segment_name;
 use crate::store::Records;
 
 /// The commit log of a node.

@@ -80,3 +80,15 @@ pub trait DiskFile: Sized {
     /// An I/O error.
     fn sync(&mut self) -> io::Result<()>;
 }
+
+/// Whether an operation has failed because the disk has no space.
+#[must_use]
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Whether an operation has failed because the disk cannot read a sector, or the file system has found it damaged.
+#[must_use]
+pub fn is_unreadable(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(libc::EIO)
+}

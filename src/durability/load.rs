@@ -6,9 +6,10 @@
 use std::io;
 
 use crate::durability::block::{BlockFile, BlockKind, SECTOR_BYTES};
-use crate::durability::manifest::{Manifest, Part};
-use crate::durability::pages::{NO_SEGMENT, PageError};
-use crate::durability::{Disk, DiskFile, PART, number_in, remove_replaced, segment_name, snapshot_name};
+use crate::durability::cell_file::{CellFileError, NO_SEGMENT};
+use crate::durability::disk::{Disk, DiskFile};
+use crate::durability::manifest::{Manifest, Part, remove_replaced};
+use crate::durability::names::{PART, number_in, segment_name, snapshot_name};
 use crate::store::Loader;
 
 /// Where the commit log continues.
@@ -34,14 +35,14 @@ pub enum LoadError {
     Io(#[from] io::Error),
     /// A file is missing.
     #[error(
-        "{0} is missing: put it back, or restore the directory from a backup; without that file acknowledged writes \
-         are lost"
+        "{0} is missing: put it back, restore the directory from a backup, or use --accept-loss to go on without the \
+         acknowledged writes in that file"
     )]
     Missing(String),
     /// A file is damaged where it was on disk.
     #[error(
         "{name} is damaged at byte {offset}, where acknowledged writes were: restore the directory from a backup, or \
-         remove it to start without values"
+         use --accept-loss to go on with what can be read"
     )]
     Damaged {
         /// The file.
@@ -52,10 +53,20 @@ pub enum LoadError {
 }
 
 impl LoadError {
-    fn of(name: &str, error: PageError) -> Self {
+    /// What was found, without advice.
+    #[must_use]
+    pub fn finding(&self) -> String {
+        match self {
+            Self::Damaged { name, offset } => format!("{name} is damaged at byte {offset}"),
+            Self::Missing(name) => format!("{name} is missing"),
+            Self::Io(error) => format!("a file cannot be read: {error}"),
+        }
+    }
+
+    fn of(name: &str, error: CellFileError) -> Self {
         match error {
-            PageError::Io(error) => Self::Io(error),
-            PageError::Damaged(offset) => Self::Damaged { name: name.to_owned(), offset },
+            CellFileError::Io(error) => Self::Io(error),
+            CellFileError::Damaged(offset) => Self::Damaged { name: name.to_owned(), offset },
         }
     }
 }
@@ -93,15 +104,19 @@ pub fn newest_snapshot<D: Disk>(disk: &D) -> Result<Manifest, LoadError> {
     let names = disk.names()?;
     let numbers = |prefix| names.iter().filter_map(move |name| number_in(name, prefix));
     let Some(number) = numbers("snapshot-").max() else {
-        let has_parts = names.iter().any(|name| name.starts_with(PART));
-        return match numbers("log-").min() {
-            Some(first) if first > 1 && has_parts => Err(LoadError::Missing(snapshot_name(first))),
-            _ => Ok(Manifest::default()),
+        // The parts of a first snapshot that is not complete come with the whole log.
+        let first = numbers("log-").min().unwrap_or(0);
+        let is_missing = first != 1 && names.iter().any(|name| name.starts_with(PART));
+        return if is_missing {
+            Err(LoadError::Missing(snapshot_name(first)))
+        } else {
+            Ok(Manifest::default())
         };
     };
     let name = snapshot_name(number);
     let snapshot = Manifest::read(disk.open(&name)?).map_err(|error| LoadError::of(&name, error))?;
-    if snapshot.segment == number { Ok(snapshot) } else { Err(LoadError::Damaged { name, offset: 0 }) }
+    let is_valid = snapshot.segment == number && snapshot.covers_the_ring();
+    if is_valid { Ok(snapshot) } else { Err(LoadError::Damaged { name, offset: 0 }) }
 }
 
 /// The second step: passes each page of a part to `apply`, which returns `None` if it is malformed.
@@ -123,7 +138,7 @@ pub fn read_part<D: Disk>(
     loop {
         let offset = pages.offset();
         let Some(page) = pages.page().map_err(failed)? else { return Ok(()) };
-        apply(&page).ok_or_else(|| failed(PageError::Damaged(offset)))?;
+        apply(&page).ok_or_else(|| failed(CellFileError::Damaged(offset)))?;
     }
 }
 

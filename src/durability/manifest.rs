@@ -4,17 +4,19 @@
 //! and its length, so no other file can stand in for it.
 //!
 //! ```text
-//! hash seed 8 | floor 8 | for each part: snapshot 8 | index 8 | id 8 | bytes 8 | cells 8 | first token 8 | last token 8
+//! hash seed 8 | floor 8 | for each part:
+//!     snapshot 8 | index 8 | id 8 | bytes 8 | cells 8 | first token 8 | last token 8
 //! ```
 
+use std::collections::BTreeSet;
 use std::io;
 
 use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
-use crate::durability::pages::{PageError, PageReader};
-use crate::durability::{DiskFile, part_name, snapshot_name};
-use crate::message::peer::TokenSpan;
+use crate::durability::cell_file::{CellFileError, CellFileReader};
+use crate::durability::disk::{Disk, DiskFile};
+use crate::durability::names::{PART, UNFINISHED, number_in, part_name, snapshot_name};
 use crate::store::Store;
-use crate::types::{Stamp, Token};
+use crate::types::{Stamp, Token, TokenSpan};
 
 /// The whole ring.
 pub(super) const RING: TokenSpan = TokenSpan { first: Token(0), last: Token(u64::MAX) };
@@ -55,10 +57,10 @@ impl Part {
     /// Begins to read it from `file`.
     ///
     /// # Errors
-    /// [`PageError`], also if it is another file.
-    pub fn open<F: DiskFile>(&self, file: F) -> Result<PageReader<F>, PageError> {
-        let pages = PageReader::open(file)?;
-        if pages.id() == self.id { Ok(pages) } else { Err(PageError::Damaged(0)) }
+    /// [`CellFileError`], also if it is another file.
+    pub fn open<F: DiskFile>(&self, file: F) -> Result<CellFileReader<F>, CellFileError> {
+        let pages = CellFileReader::open(file)?;
+        if pages.id() == self.id { Ok(pages) } else { Err(CellFileError::Damaged(0)) }
     }
 }
 
@@ -80,6 +82,16 @@ impl Manifest {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.bytes).sum()
+    }
+
+    /// Whether each token is in exactly one part, and the parts are in order.
+    pub(super) fn covers_the_ring(&self) -> bool {
+        let mut next = Some(RING.first.0);
+        let follows = |Part { span, .. }: &Part| {
+            std::mem::replace(&mut next, span.last.0.checked_add(1)) == Some(span.first.0)
+                && span.first <= span.last
+        };
+        self.parts.iter().all(follows) && next.is_none()
     }
 
     /// Takes from the store where it has changed, and returns the length of all parts that are outdated. This must not
@@ -119,15 +131,15 @@ impl Manifest {
     /// Reads one.
     ///
     /// # Errors
-    /// [`PageError`].
-    pub fn read<F: DiskFile>(file: F) -> Result<Self, PageError> {
+    /// [`CellFileError`].
+    pub fn read<F: DiskFile>(file: F) -> Result<Self, CellFileError> {
         let bytes = file.length()?;
-        let (mut file, segment) = BlockFile::open(file)?.ok_or(PageError::Damaged(0))?;
+        let (mut file, segment) = BlockFile::open(file)?.ok_or(CellFileError::Damaged(0))?;
         if file.format == Format::Records {
             let parts = vec![Part { bytes, ..Part::new(segment, 0, file.id) }];
             return Ok(Self { segment, parts, ..Self::default() });
         }
-        let damaged = PageError::Damaged(file.offset);
+        let damaged = CellFileError::Damaged(file.offset);
         match file.read()? {
             Some((head, content)) if head.kind == BlockKind::End && file.is_at_end()? => {
                 Self::decode(segment, &content).ok_or(damaged)
@@ -149,4 +161,17 @@ impl Manifest {
         parts.iter().try_fold(0, |sum: u64, part| sum.checked_add(part.bytes))?;
         Some(Self { segment, hash_seed: Some(hash_seed), floor: Stamp(floor), parts })
     }
+}
+
+/// Removes everything that a complete snapshot has replaced, and what incomplete ones have left.
+pub(super) fn remove_replaced<D: Disk>(disk: &D, snapshot: &Manifest) -> io::Result<()> {
+    let listed: BTreeSet<String> = snapshot.parts.iter().map(Part::name).collect();
+    for name in disk.names()? {
+        let old = number_in(&name, "log-").or_else(|| number_in(&name, "snapshot-"));
+        let is_unlisted = name.starts_with(PART) && !listed.contains(&name);
+        if old.is_some_and(|old| old < snapshot.segment) || is_unlisted || name == UNFINISHED {
+            disk.remove(&name)?;
+        }
+    }
+    Ok(())
 }

@@ -3,8 +3,9 @@
 //! Invariant: nothing is changed. Only complete files are read, and no snapshot may replace them meanwhile.
 
 use crate::durability::block::BlockFile;
+use crate::durability::disk::Disk;
 use crate::durability::load::{LoadError, newest_snapshot, read_part};
-use crate::durability::{Disk, segment_name};
+use crate::durability::names::segment_name;
 
 /// Checks every block that a restart would read before the segment `open`. `rest` is called after each one; if it
 /// returns `false`, the check ends.

@@ -15,9 +15,10 @@ use std::collections::VecDeque;
 use std::{io, mem};
 
 use crate::config::durability::{PAGE_BYTES, PART_BYTES};
-use crate::durability::manifest::{Manifest, Part, RING};
-use crate::durability::pages::PageWriter;
-use crate::durability::{Disk, UNFINISHED, part_name, remove_replaced, snapshot_name};
+use crate::durability::cell_file::CellFileWriter;
+use crate::durability::disk::Disk;
+use crate::durability::manifest::{Manifest, Part, RING, remove_replaced};
+use crate::durability::names::{UNFINISHED, part_name, snapshot_name};
 use crate::protocol::record::Record;
 use crate::store::{Records, Store};
 use crate::types::Token;
@@ -39,7 +40,7 @@ impl Default for SnapshotSizes {
 
 /// What a step has done.
 #[derive(Debug)]
-pub enum Progress {
+pub enum SnapshotStep {
     /// It has written a page.
     Wrote,
     /// Nothing, because the log must be synced first.
@@ -49,7 +50,7 @@ pub enum Progress {
 }
 
 /// A snapshot that is being written. If it is dropped before its end, its files are removed.
-pub struct Snapshot<D: Disk> {
+pub struct SnapshotWriter<D: Disk> {
     disk: D,
     sizes: SnapshotSizes,
     random: fastrand::Rng,
@@ -59,14 +60,14 @@ pub struct Snapshot<D: Disk> {
     next: Option<Token>,
     /// The parts of the last snapshot from there on that stay.
     kept: VecDeque<Part>,
-    open: Option<(Part, PageWriter<D::File>)>,
+    open: Option<(Part, CellFileWriter<D::File>)>,
     /// Number of parts that it has begun, and that no manifest lists.
     begun: u64,
     /// The last group with a change that it may have read.
     last_group: u64,
 }
 
-impl<D: Disk> Snapshot<D> {
+impl<D: Disk> SnapshotWriter<D> {
     /// Begins a snapshot that replaces `last`, and the log before `segment`, which must have begun before. `seed`
     /// determines the ids of files.
     pub fn begin(
@@ -97,16 +98,16 @@ impl<D: Disk> Snapshot<D> {
     ///
     /// # Errors
     /// An I/O error. The log is still complete.
-    pub fn advance(&mut self, store: &Store, synced: u64) -> io::Result<Progress> {
+    pub fn advance(&mut self, store: &Store, synced: u64) -> io::Result<SnapshotStep> {
         while let Some(part) = self.kept.pop_front_if(|part| Some(part.span.first) == self.next) {
             self.next = after(part.span.last);
             self.manifest.parts.push(part);
         }
         match self.next {
-            Some(from) => self.write_page(store, from).map(|()| Progress::Wrote),
+            Some(from) => self.write_page(store, from).map(|()| SnapshotStep::Wrote),
             // It could have a part of a change of several keys, and the log none of it.
-            None if synced < self.last_group => Ok(Progress::Waits),
-            None => self.complete(store).map(Progress::Complete),
+            None if synced < self.last_group => Ok(SnapshotStep::Waits),
+            None => self.complete(store).map(SnapshotStep::Complete),
         }
     }
 
@@ -135,11 +136,11 @@ impl<D: Disk> Snapshot<D> {
         Ok(())
     }
 
-    fn begin_part(&mut self, first: Token) -> io::Result<(Part, PageWriter<D::File>)> {
+    fn begin_part(&mut self, first: Token) -> io::Result<(Part, CellFileWriter<D::File>)> {
         self.begun += 1;
         let mut part = Part::new(self.manifest.segment, self.begun, self.random.u64(..));
         part.span.first = first;
-        let pages = PageWriter::begin(self.disk.create(&part.name())?, part.id, part.snapshot)?;
+        let pages = CellFileWriter::begin(self.disk.create(&part.name())?, part.id, part.snapshot)?;
         Ok((part, pages))
     }
 
@@ -154,7 +155,7 @@ impl<D: Disk> Snapshot<D> {
     }
 }
 
-impl<D: Disk> Drop for Snapshot<D> {
+impl<D: Disk> Drop for SnapshotWriter<D> {
     fn drop(&mut self) {
         // They take space that others need. What cannot be removed is left to the next snapshot.
         (1..=self.begun).for_each(|index| _ = self.disk.remove(&part_name(self.manifest.segment, index)));

@@ -13,7 +13,7 @@ mod splice;
 use crate::message::Refusal;
 use crate::types::{Epoch, Stamp, Version, WallTime};
 
-pub use anti_entropy::{CollectionFloor, RangeRequest, RangeStep, SliceDigest, TokenSpan};
+pub use anti_entropy::{CollectionFloor, RangeRequest, RangeStep, SliceDigest};
 pub use fetch::{Fetch, HeldSpan};
 pub use refusal::ReplicaRefusal;
 pub use splice::Splice;

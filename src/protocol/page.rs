@@ -13,9 +13,8 @@ use crate::config::anti_entropy::{DIGEST_BITS, DIGEST_BITS_MAX, SLICES_MAX};
 use crate::config::streaming::HELD_SPANS_MAX;
 use crate::message::peer::{
     Cell, CollectionFloor, Fetch, HeldSpan, Kind, List, OperationId, RangeRequest, RangeStep, SliceDigest,
-    TokenSpan,
 };
-use crate::types::{Epoch, Stamp, Token, WallTime};
+use crate::types::{Epoch, Stamp, Token, TokenSpan, WallTime};
 
 /// Message kinds.
 const FETCH: u8 = 9;

@@ -285,11 +285,11 @@ mod tests {
     use crate::message::Refusal;
     use crate::message::peer::{
         CollectionFloor, Promise, ProposalOutcome, Proposed, RangeStep, ReplicaRefusal, ReplicaResult, Room,
-        Supersession, TokenSpan,
+        Supersession,
     };
     use crate::protocol::frame::{Split, split_frame};
-    use crate::types::Token;
     use crate::types::{Stamp, WallTime, WriterId};
+    use crate::types::{Token, TokenSpan};
 
     const OPERATION: OperationId = OperationId::Operation { slot: 7, round: 0x0102_0304 };
     const VERSION: Version = Version { stamp: Stamp(0x1122_3344_5566), writer: WriterId(9) };

@@ -194,9 +194,9 @@ impl RunningNode {
         let time = Clock::start();
         let threads = Vec::with_capacity(count + 1);
         let mut node = Self { shared, tls_address, http_address: None, threads, saver: None };
-        let process = membership.as_ref().map(|(cluster, _)| cluster.own.process_id);
         node.begin_http(config, time)?;
-        node.load_values(config, process, time, &listeners)?;
+        let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());
+        node.load_values(config, has_replicas, time, &listeners)?;
         let users = UserThread::new(Arc::clone(&node.shared), time, file);
         node.spawn("users", move || users.run())?;
         node.manage_memory(config)?;
@@ -216,15 +216,15 @@ impl RunningNode {
     fn load_values(
         &mut self,
         config: &Config,
-        process: Option<ProcessId>,
+        has_replicas: bool,
         time: Clock,
         clients: &[TcpListener],
     ) -> Result<(), StartError> {
         let Some(directory) = data_dir(config).cloned() else { return Ok(()) };
-        let shared = Arc::clone(&self.shared);
+        let (shared, accepts_loss) = (Arc::clone(&self.shared), config.accepts_loss);
         let (saving, durability) = (&shared.saving, shared.saving.wanted());
         let opened = control::while_loading(clients, &saving.loaded_percent, || {
-            disk::open(&directory, durability, &shared.store, process, time, &saving.loaded_percent)
+            disk::open(&directory, &shared, disk::Remedies { has_replicas, accepts_loss }, time)
         })?;
         if let Some(opened) = &opened {
             saving.set_loaded(opened.kept, opened.group);

@@ -4,12 +4,12 @@
 //! that have nothing above the requested version are not walked.
 
 use crate::cluster::anti_entropy::ComparedCells;
-use crate::message::peer::{Cell as PeerCell, CollectionFloor, SliceDigest, TokenSpan};
+use crate::message::peer::{Cell as PeerCell, CollectionFloor, SliceDigest};
 use crate::store::Store;
 use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::peer_cell::{describe, rank};
 use crate::store::sweep::{Step, Sweeper};
-use crate::types::{KeyHash, Stamp, Token, WriterId};
+use crate::types::{KeyHash, Stamp, Token, TokenSpan, WriterId};
 
 /// Whether a floor covers a dead cell: every replica may drop it.
 fn is_collected(cell: &Cell, floor: CollectionFloor) -> bool {

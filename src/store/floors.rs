@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 
 use crate::config::anti_entropy::FLOORS_MAX;
-use crate::message::peer::{CollectionFloor, TokenSpan};
-use crate::types::{Stamp, Token};
+use crate::message::peer::CollectionFloor;
+use crate::types::{Stamp, Token, TokenSpan};
 
 /// Marks that tokens have different floors.
 const MIXED: u64 = u64::MAX;

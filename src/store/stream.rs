@@ -7,13 +7,13 @@
 use crate::config::recovery::PAGE_BYTES;
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, PAGE_CELLS_MAX};
-use crate::message::peer::{Cell as PeerCell, HeldSpan, TokenSpan};
+use crate::message::peer::{Cell as PeerCell, HeldSpan};
 use crate::store::Store;
 use crate::store::cell::Cell;
 use crate::store::compare::hash_of;
 use crate::store::memory::hollow_bytes;
 use crate::store::peer_cell::describe;
-use crate::types::{KeyHash, Stamp, Token};
+use crate::types::{KeyHash, Stamp, Token, TokenSpan};
 
 /// The end of the ring.
 const LAST: Token = Token(u64::MAX);

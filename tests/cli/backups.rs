@@ -120,8 +120,10 @@ fn an_incremental_backup_writes_what_has_changed_and_is_complete_by_itself() {
     let (code, told) = local.run(&["restore", directory.to_str().expect("text")]);
     assert!(code == 1 && told.contains(&last), "{code}: {told}");
     let part = format!("{last_but_one}/part-00000002-0001");
-    let (code, told) = local.run(&["restore", &part]);
-    assert!(code == 1 && told.contains("one of several files"), "{code}: {told}");
+    for file in [&part, &format!("{last}/list")] {
+        let (code, told) = local.run(&["restore", file]);
+        assert!(code == 1 && told.contains("one of several files"), "{code}: {told}");
+    }
     // Damage shows in all that share the file, and the next backup does without it.
     std::fs::write(part, "rotten").expect("there is space");
     let (code, told) = local.run(&["restore", &last]);

@@ -350,3 +350,75 @@ fn a_node_whose_files_were_set_back_in_place_recovers() {
         (Reply::List(vec![Reply::bulk("new"), Reply::Null]), 0)
     );
 }
+
+/// Kills a node and damages the beginning of its log.
+fn damage(cluster: &mut Cluster, node: usize) {
+    cluster.nodes[node].signal(Signal::KILL);
+    cluster.nodes[node].exit();
+    let log = cluster.directory.join(name(node)).join("values/log-00000001");
+    let mut bytes = std::fs::read(&log).expect("it is there");
+    bytes[530] ^= 1;
+    std::fs::write(&log, bytes).expect("there is space");
+}
+
+#[test]
+fn a_node_with_damaged_files_recovers_from_the_others() {
+    let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
+    for key in ["first", "second", "removed"] {
+        assert_eq!(cluster.resp(0).call(&["AT", "all", "SET", key, "value"]), Reply::ok());
+    }
+    damage(&mut cluster, 2);
+    wait_until("it is removed", || matches!(cluster.resp(0).call(&["DEL", "removed"]), Reply::Integer(_)));
+    cluster.restart(2);
+    cluster.logs(2, &["log-00000001 is damaged at byte 512", "recovering all values"]);
+    wait_until("it has recovered", || cluster.state(2) == "active");
+    let expected = Reply::List(vec![Reply::bulk("value"), Reply::bulk("value"), Reply::Null]);
+    assert_eq!(cluster.resp(2).call(&["AT", "one", "MGET", "first", "second", "removed"]), expected);
+    assert_eq!(cluster.resp(0).info("losses"), 0);
+}
+
+#[test]
+fn the_only_replica_goes_on_with_damaged_files_if_the_loss_is_accepted() {
+    let mut cluster = Cluster::start_with_options(1, &["--durability", "always", "--accept-loss"]);
+    // There are no nodes for these replicas.
+    assert_eq!(cluster.resp(0).call(&["CONFIG", "SET", "cluster-replication-factor", "3"]), Reply::ok());
+    for key in ["first", "second", "third"] {
+        assert_eq!(cluster.resp(0).call(&["SET", key, "value"]), Reply::ok());
+    }
+    damage(&mut cluster, 0);
+    cluster.restart(0);
+    cluster.logs(0, &["keys that can be read"]);
+    wait_until("it serves", || cluster.resp(0).call(&["GET", "third"]) == Reply::bulk("value"));
+    assert_eq!(cluster.resp(0).info("losses"), 1);
+}
+
+#[test]
+fn a_node_whose_sync_has_failed_stops_and_recovers_the_last_writes() {
+    let directory = std::env::temp_dir().join(format!("annulus-failed-{}", std::process::id()));
+    let mut cluster = Cluster::start_with_options(3, &["--durability", "interval"]);
+    // The second sync of that file by one thread fails.
+    let log = cluster.directory.join(name(2)).join("values/log-00000002");
+    let calls = [
+        "-P",
+        log.to_str().expect("text"),
+        "-e",
+        "trace=fdatasync",
+        "-e",
+        "inject=fdatasync:error=EIO:when=2",
+    ];
+    let Some(traced) = strace(&directory, &calls) else { return };
+    cluster.nodes[2].signal(Signal::KILL);
+    cluster.nodes[2].exit();
+    cluster.program = Some(traced);
+    cluster.restart(2);
+    wait_until("it stops", || {
+        cluster.resp(0).call(&["AT", "quorum", "DURABLE", "SET", "key", "value"]);
+        cluster.nodes[2].child.try_wait().expect("it is a child").is_some()
+    });
+    cluster.logs(2, &["cannot save values, so this node stops", "a sync has failed"]);
+    cluster.program = None;
+    cluster.restart(2);
+    cluster.logs(2, &["may be missing: recovering them"]);
+    wait_until("it has recovered", || cluster.state(2) == "active");
+    std::fs::remove_dir_all(&directory).expect("it is there");
+}

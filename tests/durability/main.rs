@@ -14,8 +14,8 @@ use std::ops::Range;
 
 use annulus::config::{ShardCount, StoreConfig};
 use annulus::durability::{
-    CommitLog, LoadError, Loaded, Manifest, Progress, Snapshot, SnapshotSizes, is_full, load, load_log,
-    newest_snapshot, read_part,
+    CommitLog, LoadError, Loaded, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, load,
+    load_log, newest_snapshot, read_part,
 };
 use annulus::hybrid_clock::HybridClock;
 use annulus::operation::{Mutation, NewValue};
@@ -106,9 +106,9 @@ fn loaded(disk: &SimulatedDisk) -> (Store, Loaded) {
 
 /// Writes a snapshot of a store that does not change.
 fn write_snapshot(disk: &SimulatedDisk, store: &Store, mut last: Manifest, segment: u64) -> Manifest {
-    let mut snapshot = Snapshot::begin(disk.clone(), store, &mut last, segment, SIZES, segment);
+    let mut snapshot = SnapshotWriter::begin(disk.clone(), store, &mut last, segment, SIZES, segment);
     loop {
-        if let Progress::Complete(manifest) = snapshot.advance(store, u64::MAX).unwrap() {
+        if let SnapshotStep::Complete(manifest) = snapshot.advance(store, u64::MAX).unwrap() {
             return manifest;
         }
     }
@@ -221,18 +221,18 @@ impl Process {
         }
         let (segment, seed) = (segment + u64::from(is_late), random.u64(..));
         let mut snapshot =
-            Snapshot::begin(disk.clone(), &self.store, &mut self.manifest, segment, SIZES, seed);
+            SnapshotWriter::begin(disk.clone(), &self.store, &mut self.manifest, segment, SIZES, seed);
         let is_busy = random.bool();
         loop {
             let synced =
                 if self.mistake == Mistake::SnapshotAheadOfLog { u64::MAX } else { self.log.synced() };
             let alive = match snapshot.advance(&self.store, synced) {
-                Ok(Progress::Complete(manifest)) => {
+                Ok(SnapshotStep::Complete(manifest)) => {
                     self.manifest = manifest;
                     return true;
                 }
-                Ok(Progress::Wrote) if !is_busy => true,
-                Ok(Progress::Wrote) if random.bool() => {
+                Ok(SnapshotStep::Wrote) if !is_busy => true,
+                Ok(SnapshotStep::Wrote) if random.bool() => {
                     self.change(random);
                     true
                 }

@@ -355,6 +355,56 @@ fn a_log_whose_beginning_is_damaged_or_of_another_format_is_refused_and_kept() {
 }
 
 #[test]
+fn whichever_file_is_damaged_or_missing_the_rest_is_kept_if_the_loss_is_accepted() {
+    // Each with the keys that are left.
+    let damages = [
+        ("log-", Some(600), &["a", "c"][..]),
+        ("log-", Some(3), &["a", "b", "c"]),
+        ("part-", Some(560), &["b", "c"]),
+        ("part-", None, &["b", "c"]),
+        ("snapshot-", Some(560), &["a", "b", "c"]),
+        ("snapshot-", None, &["a", "b", "c"]),
+    ];
+    for (kind, byte, left) in damages {
+        let directory = Directory::new("salvage");
+        let process = directory.start("none");
+        let mut client = Client::connect(process.address);
+        assert_eq!(client.call(&["SET", "a", "1"]), Reply::ok());
+        assert_eq!(client.call(&["CONFIG", "SET", "durability", "always"]), Reply::ok());
+        wait_until("it is saved", || client.info("snapshots") == 1);
+        ["b", "c", "removed"]
+            .iter()
+            .for_each(|key| assert_eq!(client.call(&["SET", key, &"v".repeat(99)]), Reply::ok()));
+        assert_eq!(client.call(&["DEL", "removed"]), Reply::Integer(1));
+        end(process, Signal::TERM);
+        let mut names =
+            directory.path().join("values").read_dir().unwrap().map(|file| file.unwrap().file_name());
+        let name =
+            names.find(|name| name.to_str().unwrap().starts_with(kind)).unwrap().into_string().unwrap();
+        let path = directory.path().join("values").join(&name);
+        match byte {
+            Some(at) => {
+                std::fs::File::options().write(true).open(&path).unwrap().write_all_at(b"rot", at).unwrap();
+            }
+            None => std::fs::remove_file(&path).unwrap(),
+        }
+        let said = String::from_utf8(inspect(&directory, &[]).stderr).unwrap();
+        assert!(said.contains(&name) && said.contains("--accept-loss"), "{said}");
+        let dumped = inspect(&directory, &["--accept-loss", "--dump"]).stdout;
+        assert_eq!(dumped.iter().filter(|byte| **byte == b'\n').count(), left.len(), "{name}");
+        let options =
+            ["--data-dir", directory.path().to_str().unwrap(), "--durability", "always", "--accept-loss"];
+        end(Process::start(&options), Signal::KILL);
+        assert_eq!(directory.path().join("damaged/values").join(&name).exists(), byte.is_some());
+        // The option is needed once.
+        let process = directory.start("always");
+        let mut client = Client::connect(process.address);
+        let exists = |key: &&str| client.call(&["EXISTS", key]) == Reply::Integer(1);
+        assert_eq!(["a", "b", "c", "removed"].into_iter().filter(exists).collect::<Vec<_>>(), left, "{name}");
+    }
+}
+
+#[test]
 fn files_that_rot_or_vanish_while_the_node_runs_are_replaced() {
     let directory = Directory::new("scrub");
     let process = directory.start("always");

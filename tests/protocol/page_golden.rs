@@ -2,12 +2,11 @@
 
 use annulus::message::peer::{
     Cell, CollectionFloor, Content, Fetch, HeldSpan, List, OperationId, RangeRequest, RangeStep, SliceDigest,
-    TokenSpan,
 };
 use annulus::protocol::page::{
     PageWriter, begin_inventory, encode_digests, encode_fetch, encode_list, encode_range_request,
 };
-use annulus::types::{Epoch, Stamp, Token, Version, WallTime, WriterId};
+use annulus::types::{Epoch, Stamp, Token, TokenSpan, Version, WallTime, WriterId};
 
 use crate::hex;
 

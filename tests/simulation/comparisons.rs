@@ -14,13 +14,13 @@ use annulus::cluster::replica::{Cells, Merged, Replica, ReplicaRole, Source};
 use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
-use annulus::message::peer::{
-    Cell, CollectionFloor, Content, RangeRequest, RangeStep, SliceDigest, TokenSpan,
-};
+use annulus::message::peer::{Cell, CollectionFloor, Content, RangeRequest, RangeStep, SliceDigest};
 use annulus::protocol::page::encode_range_request;
 use annulus::protocol::peer::PeerMessage;
 use annulus::store::{Store, Sweeper};
-use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Token, Version, WallTime, WriterId, Zone};
+use annulus::types::{
+    Epoch, Level, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId, Zone,
+};
 
 use crate::agenda::Event;
 use crate::links::{Origin, next_message};

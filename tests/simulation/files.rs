@@ -4,7 +4,7 @@
 //! chosen. They have random numbers of their own, so they change a run only by what is loaded.
 
 use annulus::durability::{
-    CommitLog, Manifest, Progress, Snapshot, SnapshotSizes, bytes_on_disk, is_full, load,
+    CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, bytes_on_disk, is_full, load,
 };
 use annulus::store::{Loader, Records, Store};
 use support::disk::{Flaw, SimulatedDisk, until_there_is_space};
@@ -27,7 +27,7 @@ pub(crate) struct Files {
 struct Writer {
     log: CommitLog<SimulatedDisk>,
     manifest: Manifest,
-    snapshot: Option<Snapshot<SimulatedDisk>>,
+    snapshot: Option<SnapshotWriter<SimulatedDisk>>,
     /// The lengths of the groups that were not synced.
     unsynced: Vec<u64>,
 }
@@ -98,14 +98,20 @@ impl Files {
             unsynced.clear();
             if snapshot.is_none() && snapshot_every.is_some_and(|every| random.u32(..every) == 0) {
                 let segment = until_there_is_space(|| log.begin_segment()).expect("it is only full");
-                *snapshot =
-                    Some(Snapshot::begin(disk.clone(), store, manifest, segment, SIZES, random.u64(..)));
+                *snapshot = Some(SnapshotWriter::begin(
+                    disk.clone(),
+                    store,
+                    manifest,
+                    segment,
+                    SIZES,
+                    random.u64(..),
+                ));
             }
         }
         for _ in 0..random.usize(..4) {
             match snapshot.as_mut().map(|snapshot| snapshot.advance(store, log.synced())) {
-                None | Some(Ok(Progress::Wrote | Progress::Waits)) => continue,
-                Some(Ok(Progress::Complete(complete))) => *manifest = complete,
+                None | Some(Ok(SnapshotStep::Wrote | SnapshotStep::Waits)) => continue,
+                Some(Ok(SnapshotStep::Complete(complete))) => *manifest = complete,
                 Some(Err(error)) => assert!(is_full(&error), "{error}"),
             }
             *snapshot = None;

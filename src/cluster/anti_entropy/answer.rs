@@ -6,11 +6,11 @@ use crate::cluster::replica::Replica;
 use crate::config::anti_entropy::{CELLS_PER_STEP, INVENTORY_BYTES};
 use crate::message::peer::{
     Cell, CollectionFloor, RangeRequest, RangeStep, ReplicaRefusal, ReplicaResponse, ReplicaResult,
-    SliceDigest, TokenSpan,
+    SliceDigest,
 };
 use crate::protocol::page::{begin_inventory, encode_digests};
 use crate::protocol::peer::encode_answer;
-use crate::types::{Stamp, Token};
+use crate::types::{Stamp, Token, TokenSpan};
 
 /// The cells of a replica, as rounds compare them.
 pub trait ComparedCells {

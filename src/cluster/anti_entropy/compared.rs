@@ -11,9 +11,9 @@ use crate::cluster::anti_entropy::status::{ReplicaSet, share_of};
 use crate::cluster::anti_entropy::{PartWork, RoundSink};
 use crate::cluster::seeded_bug::SeededBug;
 use crate::config::anti_entropy::{DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, LISTED_CELLS_MAX};
-use crate::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary, TokenSpan};
+use crate::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
 use crate::protocol::page::{RangeDigests, RangeInventory};
-use crate::types::{NodeNumber, Stamp, Token};
+use crate::types::{NodeNumber, Stamp, Token, TokenSpan};
 
 /// The answer of a replica.
 #[derive(Debug)]

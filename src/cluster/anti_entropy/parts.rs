@@ -7,8 +7,7 @@
 use std::ops::RangeInclusive;
 
 use crate::cluster::view::RoutingView;
-use crate::message::peer::TokenSpan;
-use crate::types::{NodeNumber, Token};
+use crate::types::{NodeNumber, Token, TokenSpan};
 
 /// Neighbouring tokens with the same replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::anti_entropy::parts::RingPart;
-use crate::message::peer::TokenSpan;
-use crate::types::{NodeNumber, Timestamp};
+use crate::types::{NodeNumber, Timestamp, TokenSpan};
 
 /// The share of the ring that a span has, from 0 to 1.
 pub(super) fn share_of(span: TokenSpan) -> f64 {

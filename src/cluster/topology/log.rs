@@ -147,11 +147,17 @@ impl Storage for Log {
         if request_index > self.applied.index {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
-        // The entries after the older state show a node that has restarted what became of its values. A node takes no
-        // state that does not have it.
+        // The entries after the older state show a node that has restarted whether it may keep its values. A node takes
+        // no state that does not have it, and a new one no state that is older than its admission.
         let VoterSet { voters, learners, .. } = &self.snapshot.voter_set;
-        let has_node = voters.iter().chain(learners).any(|node| convert::id(*node) == to);
-        let is_enough = has_node && self.snapshot.index >= request_index.max(1);
+        let has_restarted = |node: &NodeNumber| {
+            let (then, now) = (self.snapshot.topology.nodes.get(node), self.applied.topology.nodes.get(node));
+            then.zip(now).is_some_and(|(then, now)| {
+                then.process_id != now.process_id && now.state == NodeState::Recovering
+            })
+        };
+        let node = voters.iter().chain(learners).find(|node| convert::id(**node) == to);
+        let is_enough = node.is_some_and(has_restarted) && self.snapshot.index >= request_index.max(1);
         Ok(convert::to_snapshot(if is_enough { &self.snapshot } else { &self.applied }))
     }
 }

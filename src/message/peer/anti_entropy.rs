@@ -3,7 +3,7 @@
 //! Invariant: these types only hold data; [`crate::cluster::anti_entropy`] has the rules.
 
 use crate::message::peer::OperationId;
-use crate::types::{Epoch, Stamp, Token, WallTime};
+use crate::types::{Epoch, Stamp, TokenSpan, WallTime};
 
 /// Versions up to which all replicas of a range had the same cells at some time.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -12,15 +12,6 @@ pub struct CollectionFloor {
     pub stamp: Stamp,
     /// Values that expired up to this time, by all clocks, are dropped too.
     pub expired: WallTime,
-}
-
-/// Neighbouring positions on the ring.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct TokenSpan {
-    /// The first token.
-    pub first: Token,
-    /// The last token, not below the first.
-    pub last: Token,
 }
 
 /// A request of the node that drives a round to another replica.

@@ -77,7 +77,7 @@ impl Reports {
         core.cluster.keeps_values.store(keeps, Ordering::SeqCst);
         if keeps {
             tracing::warn!(
-                "the last writes before the loss of power may be missing: recovering them from other nodes"
+                "the last writes that were saved may be missing: recovering them from other nodes"
             );
             saving.mark(KeptValues::Most(owners));
         } else if state == NodeState::Recovering {

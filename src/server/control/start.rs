@@ -78,6 +78,11 @@ impl Beginning {
         &self.metadata.persistent_state.snapshot.topology
     }
 
+    /// Whether each key has replicas on other nodes too, as far as that is known.
+    pub(crate) fn has_replicas(&self) -> bool {
+        self.metadata.persistent_state.latest_topology().ring().replicas() > 1
+    }
+
     /// The strictest durability that the cluster may have, so that no values are left out that it has had saved.
     pub(crate) fn durability(&self) -> Durability {
         let set = |entry: &LogEntry| match entry.change {

@@ -12,7 +12,7 @@ use std::time::UNIX_EPOCH;
 use crate::cluster::kept_values::{KeptValues, Owners};
 use crate::config::Durability;
 use crate::durability::{Disk, DiskFile};
-use crate::server::machine::files::{create_directory, open_private};
+use crate::server::machine::files::{VALUES, create_directory, open_private};
 use crate::types::ProcessId;
 
 /// The name of the lock file.
@@ -25,6 +25,9 @@ const MARK: &str = "whole";
 /// The name of an empty file that says that the others are not to be loaded: the node has begun to save its values
 /// while it ran and does not have all of them on disk yet, or it has stopped to save them.
 const VOID: &str = "void";
+
+/// The directory in that of a node that keeps damaged files.
+const DAMAGED: &str = "damaged";
 
 /// The place of the identity in the mark.
 const IDENTITY: usize = 2;
@@ -84,6 +87,23 @@ impl Directory {
         self.sync()
     }
 
+    /// Links all files into a directory beside this one, in place of those that it has. Returns a path that can be
+    /// inspected like a `--data-dir`.
+    pub(super) fn keep_aside(&self) -> io::Result<PathBuf> {
+        let aside = self.path.with_file_name(DAMAGED);
+        let values = aside.join(VALUES);
+        if values.exists() {
+            fs::remove_dir_all(&values)?;
+        }
+        create_directory(&values)?;
+        for name in self.names()? {
+            let (from, to) = (self.path.join(&name), values.join(&name));
+            // Some file systems have no links.
+            fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop))?;
+        }
+        File::open(values)?.sync_all().map(|()| aside)
+    }
+
     /// Lets the next process load the files.
     pub(super) fn validate(&self) -> io::Result<()> {
         self.remove(VOID)?;
@@ -131,6 +151,16 @@ impl Directory {
             }
         };
         self.write_mark(&text)
+    }
+
+    /// Changes a mark of `interval` to say that the last writes may be missing, without any need for space. If the
+    /// change does not reach the disk, the system has started again, which says the same.
+    pub(super) fn doubt(&self) -> io::Result<()> {
+        let (path, setting) = (self.path.join(MARK), Durability::Interval.name());
+        if !path.exists() || !fs::read_to_string(&path)?.starts_with(setting) {
+            return Ok(());
+        }
+        open_private(&path, false)?.write_all_at(format!("{MOST:0$}", setting.len()).as_bytes(), 0)
     }
 
     fn write_mark(&self, text: &str) -> io::Result<()> {
@@ -298,6 +328,8 @@ mod tests {
                 assert_eq!(after(kept, Durability::Interval, has_ended), kept);
             }
         }
+        directory.doubt().expect("it is there");
+        assert_eq!(directory.kept_values(false).expect("it is there"), KeptValues::Most(owned));
         // The system has started again.
         for (setting, has_ended, kept) in [
             ("interval 7,8,9 it then", false, KeptValues::Most(owned)),

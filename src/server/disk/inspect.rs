@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 
 use crate::config::StoreConfig;
-use crate::durability::{Disk, DiskFile, Loaded, load};
+use crate::durability::{Disk, DiskFile, LoadError, Loaded, load, salvage};
 use crate::server::disk::ValuesError;
 use crate::server::disk::files::Directory;
 use crate::server::machine::files::VALUES;
@@ -80,11 +80,12 @@ pub fn adopt_values(data_dir: &Path) -> Result<(), ValuesError> {
     directory.ok_or_else(|| ValuesError::InUse(path.clone()))?.adopt().map_err(failed)
 }
 
-/// Loads and checks the values in the `--data-dir` of a node that is not running.
+/// Loads and checks the values in the `--data-dir` of a node that is not running. With `accepts_loss`, what is damaged
+/// or missing is left out.
 ///
 /// # Errors
 /// [`ValuesError`].
-pub fn read_values(data_dir: &Path) -> Result<(Store, Loaded), ValuesError> {
+pub fn read_values(data_dir: &Path, accepts_loss: bool) -> Result<(Store, Loaded), ValuesError> {
     let path = data_dir.join(VALUES);
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
     if !path.is_dir() || Directory::is_void(&path) {
@@ -94,7 +95,12 @@ pub fn read_values(data_dir: &Path) -> Result<(Store, Loaded), ValuesError> {
         Directory::open(&path).map_err(failed)?.ok_or_else(|| ValuesError::InUse(path.clone()))?;
     let store = Store::new(&StoreConfig::default());
     let mut loader = Loader::new(&store, false);
-    let loaded = load(&ReadOnly(directory), &mut loader);
+    let disk = ReadOnly(directory);
+    let loaded = if accepts_loss {
+        salvage(&disk, &mut loader).map_err(LoadError::Io)
+    } else {
+        load(&disk, &mut loader)
+    };
     let loaded = loaded.map_err(|source| ValuesError::Load { path: path.clone(), source })?;
     loader.finish();
     Ok((store, loaded))

@@ -83,10 +83,10 @@ pub(super) fn load_on_all_cores(
 ) -> Result<Loaded, LoadError> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let mut loaders: Vec<Loader<'_>> = loader.divide(cores.min(LOADERS_MAX)).collect();
-    let snapshot = newest_snapshot(disk)?;
-    load_parts(disk, &snapshot.parts, &mut loaders, &mut progress)?;
-    loaders[0].end_snapshot(snapshot.floor);
     let loaded = thread::scope(|scope| {
+        let snapshot = newest_snapshot(disk)?;
+        load_parts(disk, &snapshot.parts, &mut loaders, &mut progress)?;
+        loaders[0].end_snapshot(snapshot.floor);
         let mut feed = Feed { loaders: Vec::new(), groups: Vec::new(), bytes: 0, progress };
         for loader in &mut loaders {
             let (sender, batches) = sync_channel::<Groups>(LOAD_BATCHES_MAX);

@@ -9,6 +9,7 @@
 //!    └── Saved ◄──────────┘
 //! ```
 
+mod damage;
 mod files;
 mod inspect;
 mod loading;
@@ -25,9 +26,10 @@ use crate::config::durability::PROGRESS_INTERVAL;
 use crate::durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
 use crate::server::machine::clock::Clock;
 use crate::server::machine::files::VALUES;
-use crate::store::{Loader, Store};
-use crate::types::ProcessId;
+use crate::server::shared::Shared;
+use crate::store::Loader;
 
+pub(crate) use damage::Remedies;
 use files::Directory;
 pub use inspect::{adopt_values, read_values};
 pub(crate) use switch::save_while_wanted;
@@ -104,18 +106,17 @@ pub(crate) fn saved_hash_seed(directory: &Path) -> Option<u64> {
 }
 
 /// Loads the store from the node's directory, and begins to record its changes; `None` if nothing is to be saved.
-/// `process` is this process as its cluster will know it, if there is one. `percent` shows the progress.
 ///
 /// # Errors
 /// [`ValuesError`].
 pub(crate) fn open(
     directory: &Path,
-    durability: Durability,
-    store: &Store,
-    process: Option<ProcessId>,
+    shared: &Shared,
+    remedies: Remedies,
     clock: Clock,
-    percent: &AtomicU64,
 ) -> Result<Option<Opened>, ValuesError> {
+    let (store, durability, percent) = (&shared.store, shared.saving.wanted(), &shared.saving.loaded_percent);
+    let process = shared.cluster.as_ref().map(|cluster| cluster.own.process_id);
     let path = directory.join(VALUES);
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
     if durability == Durability::None {
@@ -132,6 +133,7 @@ pub(crate) fn open(
     let total = disk.bytes().map_err(failed)?;
     let loader = Loader::new(store, process.is_some());
     let loaded = loading::load_on_all_cores(&disk, loader, progress(clock, total, percent))
+        .or_else(|error| damage::go_on(error, &disk, shared, remedies))
         .map_err(|source| ValuesError::Load { path: path.clone(), source })?;
     if !is_new {
         let seconds = clock.now().nanos_since(begun) as f64 / 1e9;

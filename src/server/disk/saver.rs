@@ -5,7 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::config::durability::{
 };
 use crate::config::store::DOMAINS;
 use crate::durability::{
-    CommitLog, DiskFile, LoadError, Manifest, Progress, Snapshot, SnapshotSizes, is_full, scrub,
+    CommitLog, DiskFile, LoadError, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, scrub,
 };
 use crate::server::disk::Opened;
 use crate::server::disk::files::Directory;
@@ -64,6 +64,8 @@ pub(super) struct Saver {
     scrubbed_at: Timestamp,
     /// Whether it has found damage that no snapshot has replaced.
     is_damaged: bool,
+    /// Tells both threads to end, whatever the setting is changed to meanwhile.
+    cancels: Arc<AtomicBool>,
     /// When the free space was looked up.
     space_at: Option<Timestamp>,
 }
@@ -87,6 +89,7 @@ impl Saver {
             scrub: None,
             scrubbed_at: clock.now(),
             is_damaged: false,
+            cancels: Arc::default(),
             space_at: None,
         }
     }
@@ -119,6 +122,7 @@ impl Saver {
             }
             self.shared.saving.set_sleeps(false);
         };
+        self.cancels.store(true, Ordering::Relaxed);
         if let Some(Writing { thread, .. }) = self.snapshot.take() {
             // It stops with the node, and is not needed: the log is complete.
             let _ = thread.join();
@@ -358,7 +362,7 @@ impl Saver {
                 self.outdated_bytes = self.manifest.note_changes(&self.shared.store);
                 self.shared.saving.snapshots.fetch_add(1, Ordering::Relaxed);
             }
-            Ok(None) if self.shared.saving.ends() || self.shared.saving.wanted() == Durability::None => {}
+            Ok(None) if self.shared.stopping.load(Ordering::Relaxed) => {}
             Ok(None) => self.note_failed(&io::ErrorKind::StorageFull.into()),
             Err(error) => self.note_failed(&error),
         }
@@ -379,11 +383,7 @@ impl Saver {
         if let Some(thread) = self.scrub.take_if(|thread| thread.is_finished()) {
             self.scrubbed_at = now;
             let Ok(Err(error)) = thread.join() else { return Ok(()) };
-            let found = match error {
-                LoadError::Damaged { name, offset } => format!("{name} is damaged at byte {offset}"),
-                LoadError::Missing(name) => format!("{name} is missing"),
-                LoadError::Io(error) => format!("a file cannot be read: {error}"),
-            };
+            let found = error.finding();
             tracing::error!(
                 "{}: {found}: writing all values again; check the disk",
                 self.disk.path().display()
@@ -419,6 +419,7 @@ impl Saver {
     /// Returns a function that rests as the budget for background work says, and returns whether the work goes on.
     fn rests(&self) -> impl FnMut() -> bool + use<> {
         let (shared, clock, mut begun) = (Arc::clone(&self.shared), self.clock, self.clock.now());
+        let cancels = Arc::clone(&self.cancels);
         move || {
             let now = clock.now();
             let next = shared.background.spent(Job::Snapshot, now, now.nanos_since(begun));
@@ -426,9 +427,7 @@ impl Saver {
             begun = clock.now();
             // A snapshot must not take the space that the commit log needs.
             let has_space = shared.saving.free_bytes.load(Ordering::Relaxed) > SNAPSHOT_LEAVES_BYTES;
-            has_space
-                && !shared.stopping.load(Ordering::Relaxed)
-                && shared.saving.wanted() != Durability::None
+            has_space && !shared.stopping.load(Ordering::Relaxed) && !cancels.load(Ordering::Relaxed)
         }
     }
 
@@ -437,12 +436,13 @@ impl Saver {
         let replaces_bytes = self.log.bytes();
         let (disk, shared, mut rest) = (self.disk.clone(), Arc::clone(&self.shared), self.rests());
         let (sizes, seed) = (SnapshotSizes::default(), fastrand::u64(..));
-        let mut snapshot = Snapshot::begin(disk, &shared.store, &mut self.manifest, segment, sizes, seed);
+        let mut snapshot =
+            SnapshotWriter::begin(disk, &shared.store, &mut self.manifest, segment, sizes, seed);
         let write = move || loop {
             match snapshot.advance(&shared.store, shared.saving.synced_group.load(Ordering::Relaxed))? {
-                Progress::Complete(manifest) => return Ok(Some(manifest)),
-                Progress::Waits => pause(SNAPSHOT_SYNC_PAUSE),
-                Progress::Wrote => {}
+                SnapshotStep::Complete(manifest) => return Ok(Some(manifest)),
+                SnapshotStep::Waits => pause(SNAPSHOT_SYNC_PAUSE),
+                SnapshotStep::Wrote => {}
             }
             if !rest() {
                 return Ok(None);

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
 use crate::config::durability::{IDLE, SNAPSHOT_RETRY_PAUSE};
-use crate::durability::{CommitLog, Loaded, Manifest};
+use crate::durability::{CommitLog, Loaded, Manifest, is_full};
 use crate::server::disk::Opened;
 use crate::server::disk::files::Directory;
 use crate::server::disk::saver::Saver;
@@ -45,13 +45,30 @@ pub(crate) fn save_while_wanted(
     while let Some(opened) =
         opened.take().or_else(|| wait_until_wanted(shared, clock, &data_dir.join(VALUES)))
     {
-        let Some(disk) = Saver::new(Arc::clone(shared), clock, opened).run().map_err(failed)? else { break };
+        let files = opened.disk.clone();
+        let saved =
+            Saver::new(Arc::clone(shared), clock, opened).run().inspect_err(|error| doubt(&files, error));
+        let Some(disk) = saved.map_err(failed)? else { break };
         disk.void().map_err(failed)?;
         shared.store.journal().end();
         shared.saving.set_durability(Durability::None, clock.wall());
         tracing::warn!("changed durability to none, and removed the values in {}", disk.path().display());
     }
     Ok(())
+}
+
+/// Tells the next process that the last writes may be missing: after an error, the system may drop what it has not
+/// written. Under `always` these were not acknowledged.
+fn doubt(disk: &Directory, error: &io::Error) {
+    // What found no space was neither written nor acknowledged.
+    if !is_full(error)
+        && let Err(error) = disk.doubt()
+    {
+        let path = disk.path().display();
+        tracing::error!(
+            "{path} may lack writes, and cannot be marked: {error}; remove it before this node starts"
+        );
+    }
 }
 
 /// Waits until values are to be saved, and begins to record changes; `None` if the node stops before.

@@ -5,8 +5,8 @@
 
 use std::io;
 
-use crate::durability::DiskFile;
 use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
+use crate::durability::disk::DiskFile;
 use crate::store::Records;
 
 /// The number of a file that no log follows: it is complete alone, like a backup.
@@ -14,12 +14,12 @@ pub const NO_SEGMENT: u64 = 0;
 
 /// A file that is being written.
 #[derive(Debug)]
-pub struct PageWriter<F> {
+pub struct CellFileWriter<F> {
     file: BlockFile<F>,
     pages: u64,
 }
 
-impl<F: DiskFile> PageWriter<F> {
+impl<F: DiskFile> CellFileWriter<F> {
     /// Begins an empty file with a random id. `segment` is the first one of the log that has what is missing.
     ///
     /// # Errors
@@ -60,7 +60,7 @@ impl<F: DiskFile> PageWriter<F> {
 
 /// A file that is being read.
 #[derive(Debug)]
-pub struct PageReader<F> {
+pub struct CellFileReader<F> {
     file: BlockFile<F>,
     segment: u64,
     pages: u64,
@@ -68,7 +68,7 @@ pub struct PageReader<F> {
 
 /// Why a file cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub enum PageError {
+pub enum CellFileError {
     /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -77,19 +77,24 @@ pub enum PageError {
     Damaged(u64),
 }
 
-impl<F: DiskFile> PageReader<F> {
+impl<F: DiskFile> CellFileReader<F> {
     /// Opens a file.
     ///
     /// # Errors
-    /// [`PageError`], here and below.
-    pub fn open(file: F) -> Result<Self, PageError> {
-        let (file, segment) = BlockFile::open(file)?.ok_or(PageError::Damaged(0))?;
+    /// [`CellFileError`], here and below.
+    pub fn open(file: F) -> Result<Self, CellFileError> {
+        let (file, segment) = BlockFile::open(file)?.ok_or(CellFileError::Damaged(0))?;
         Ok(Self { file, segment, pages: 0 })
     }
 
     /// The first segment of the log that has what is missing, or [`NO_SEGMENT`].
     pub const fn segment(&self) -> u64 {
         self.segment
+    }
+
+    /// Whether it is a manifest, which has no pages.
+    pub fn is_manifest(&self) -> bool {
+        self.file.format == Format::Manifest
     }
 
     /// The random id of the file.
@@ -105,8 +110,8 @@ impl<F: DiskFile> PageReader<F> {
     /// Returns the records of the next page; `None` after the last.
     ///
     /// # Errors
-    /// [`PageError`].
-    pub fn page(&mut self) -> Result<Option<Vec<u8>>, PageError> {
+    /// [`CellFileError`].
+    pub fn page(&mut self) -> Result<Option<Vec<u8>>, CellFileError> {
         let offset = self.file.offset;
         match self.file.read()? {
             Some((head, content)) if head.kind == BlockKind::Records && head.number == self.pages + 1 => {
@@ -118,7 +123,7 @@ impl<F: DiskFile> PageReader<F> {
             {
                 Ok(None)
             }
-            _ => Err(PageError::Damaged(offset)),
+            _ => Err(CellFileError::Damaged(offset)),
         }
     }
 }
