@@ -351,12 +351,13 @@ fn a_cell_that_is_read_before_it_is_on_disk() {
 }
 
 /// Seeds that once violated an invariant in the settings of a hunt: the power failed again while the nodes joined,
-/// a follower waited for a leader that had stepped down, and a node that joined got the whole topology.
+/// a follower waited for a leader that had stepped down, a node that joined got the whole topology, and a flush did
+/// not wait for a replaced node that ran.
 #[test]
 fn faults_that_hunts_have_found_stay_mended() {
     let twice = (Bias { durable_requests: true, ..DISKS }, 2634);
-    let behind = (bias_of(500_000_001_762, true), 500_000_001_762);
-    for (bias, seed) in [twice, (Bias { durable: true, three: true, ..ROUNDS }, 7471), behind] {
+    let [behind, replaced] = [500_000_001_762, 500_000_021_133].map(|seed| (bias_of(seed, true), seed));
+    for (bias, seed) in [twice, (Bias { durable: true, three: true, ..ROUNDS }, 7471), behind, replaced] {
         assert_eq!(run_leaning(bias, seed, false, &Invariant::ALL).broken, None);
     }
 }

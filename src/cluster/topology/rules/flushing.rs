@@ -8,7 +8,7 @@
 //! Flush ─► epoch E, all nodes pending ─► each: all workers in E ─► empty the store ─► sync ─► Flushed ─► serves
 //! ```
 
-use crate::message::topology::Topology;
+use crate::message::topology::{NodeState, Topology};
 use crate::types::{Incarnation, NodeNumber, Timestamp};
 
 impl Topology {
@@ -26,7 +26,13 @@ impl Topology {
     pub fn is_flushed(&self, is_away: impl Fn(&NodeNumber) -> bool) -> bool {
         // A revoked node counts too: it may run, and not know it.
         let is_pending = |node: &&NodeNumber| self.flush.pending.contains(node);
-        let are_few = |list: &[NodeNumber]| list.iter().filter(is_pending).count() <= list.len() / 2;
+        // So does one that was replaced, until its successor has recovered from a later epoch of the others.
+        let recovers =
+            |node: &&NodeNumber| self.nodes.get(node).is_some_and(|it| it.state == NodeState::Recovering);
+        let are_few = |list: &[NodeNumber]| {
+            let behind = list.iter().filter(|node| is_pending(node) || recovers(node));
+            behind.count() <= list.len() / 2 || !list.iter().any(|node| is_pending(&node))
+        };
         self.nodes.keys().filter(is_pending).all(is_away) && self.ring().arcs().all(|(_, list)| are_few(list))
     }
 }
@@ -35,7 +41,7 @@ impl Topology {
 mod tests {
     use super::*;
     use crate::cluster::topology::rules::tests::{join_request, topology};
-    use crate::message::topology::{Denial, TopologyChange};
+    use crate::message::topology::{Denial, JoinRequest, TopologyChange};
 
     fn three() -> Topology {
         let mut topology = topology(3);
@@ -67,6 +73,19 @@ mod tests {
             topology.apply(&report(&topology, node)).unwrap();
             assert_eq!((topology.is_flushed(|_| true), topology.is_flushed(|_| false)), expected);
         }
+    }
+
+    #[test]
+    fn a_replaced_node_may_still_make_a_quorum_with_one_that_is_pending() {
+        let mut topology = three();
+        topology.apply(&flush(5)).unwrap();
+        topology.apply(&report(&topology, 1)).unwrap();
+        topology
+            .apply(&TopologyChange::Join(JoinRequest { replaces: true, ..join_request("n3", 9) }))
+            .unwrap();
+        assert!(!topology.is_flushed(|_| true));
+        topology.apply(&report(&topology, 2)).unwrap();
+        assert!(topology.is_flushed(|_| true));
     }
 
     #[test]
