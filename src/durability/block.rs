@@ -180,7 +180,7 @@ impl<F: DiskFile> BlockFile<F> {
             return Ok(());
         }
         self.zeros_until = self.offset + bytes;
-        self.file.write(self.offset, &[&vec![0; bytes as usize]])
+        self.file.write_zeros(self.offset, bytes as usize)
     }
 
     /// Cuts off the zeros behind the last block.

@@ -62,6 +62,14 @@ pub trait DiskFile: Sized {
     /// An I/O error.
     fn write(&mut self, offset: u64, parts: &[&[u8]]) -> io::Result<()>;
 
+    /// Writes so many zeros, which short writes will replace.
+    ///
+    /// # Errors
+    /// An I/O error.
+    fn write_zeros(&mut self, offset: u64, length: usize) -> io::Result<()> {
+        self.write(offset, &[&vec![0; length]])
+    }
+
     /// Cuts the file to this length.
     ///
     /// # Errors

@@ -293,6 +293,14 @@ impl DiskFile for File {
         Ok(())
     }
 
+    fn write_zeros(&mut self, offset: u64, length: usize) -> io::Result<()> {
+        // Linux caches a long write in large pages, and counts a whole one as written whenever a part of it changes.
+        const ZEROS: &[u8] = &[0; 16 << 10];
+        (0..length).step_by(ZEROS.len()).try_for_each(|done| {
+            DiskFile::write(self, offset + done as u64, &[&ZEROS[..ZEROS.len().min(length - done)]])
+        })
+    }
+
     fn truncate(&mut self, length: u64) -> io::Result<()> {
         self.set_len(length)
     }
