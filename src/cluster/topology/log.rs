@@ -182,3 +182,29 @@ impl PersistentState {
         Self { term: 0, vote: None, commit: 0, snapshot, entries: Vec::new() }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::topology::rules::tests::{join, join_request, topology};
+
+    #[test]
+    fn only_a_node_that_has_restarted_is_sent_the_state_before_the_entries() {
+        let mut topology = topology(3);
+        for (name, process_id) in [("a", 1), ("b", 2), ("c", 3)] {
+            join(&mut topology, &join_request(name, process_id)).unwrap();
+        }
+        let voter_set = VoterSet { voters: topology.nodes.keys().copied().collect(), ..VoterSet::default() };
+        let [_, steady, restarted] = voter_set.voters[..] else { panic!("there are three") };
+        let mut state = PersistentState::admitted(topology.clone());
+        state.snapshot = Snapshot { index: 5, term: 1, voter_set, topology };
+        let mut log = Log::new(&state);
+        let again = JoinRequest { previous_number: Some(restarted), ..join_request("c", 4) };
+        join(&mut log.applied.topology, &again).unwrap();
+        log.applied.index = 9;
+        let sent = |least, node| log.snapshot(least, convert::id(node)).unwrap().get_metadata().index;
+        assert_eq!((sent(0, restarted), sent(6, restarted)), (5, 9));
+        // It may be new, and have been admitted with a later topology than that.
+        assert_eq!(sent(0, steady), 9);
+    }
+}
