@@ -13,7 +13,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::background::{ACTIVE_FOR, GROWTH, LATE_SHARE_MAX, REST_MAX, SHARE_MIN, WINDOW};
+use crate::config::background::{
+    ACTIVE_FOR, GROWTH, LATE_SHARE_MAX, REST_MAX, SHARE_MIN, SNAPSHOT_SHARE_MAX, WINDOW,
+};
 use crate::types::{NodeNumber, Timestamp};
 
 /// A kind of background work, or one of several jobs of a kind that advance independently.
@@ -181,7 +183,8 @@ impl Background {
         let others = self.jobs.iter().filter(|(other, progress)| **other != job && progress.is_active(now));
         // Fewer jobs than threads do not compete for the share.
         let crowd = ((others.count() + 1) as f64 / self.threads as f64).max(1.0);
-        let rest_ns = worked_ns as f64 * crowd * (1.0 / self.share - 1.0);
+        let share_max = if job == Job::Snapshot && !self.quiet { SNAPSHOT_SHARE_MAX } else { 1.0 };
+        let rest_ns = worked_ns as f64 * crowd * (1.0 / self.share.min(share_max) - 1.0);
         let rest = Duration::from_nanos(rest_ns as u64).min(REST_MAX);
         let progress = self.jobs.entry(job).or_default();
         // Pieces that overlap, because they came from several sources, rest one after another.
@@ -190,6 +193,13 @@ impl Background {
         progress.worked_ns += worked_ns;
         (progress.next_at, progress.worked_at) = (next_at, now);
         next_at
+    }
+
+    /// The same for a job that must not be late, and goes on at once.
+    pub fn spent_without_rest(&mut self, job: Job, now: Timestamp, worked_ns: u64) {
+        let progress = self.jobs.entry(job).or_default();
+        progress.worked_ns += worked_ns;
+        (progress.next_at, progress.worked_at) = (now, now);
     }
 
     /// Whether no client was served recently, so that pieces may be long.
@@ -295,6 +305,17 @@ mod tests {
             now = now.after(WINDOW * 4);
         }
         assert_eq!(background.share(), 1.0, "the clients are gone");
+    }
+
+    #[test]
+    fn a_snapshot_leaves_its_core_to_clients_even_if_none_is_late() {
+        let (mut background, mut now) = (Background::new(1), Timestamp(1));
+        assert_eq!(background.spent(Job::Snapshot, now, MS), now, "there is no client");
+        assert_eq!(after(&mut background, &mut now, 20, 0), 1.0);
+        assert_eq!(background.spent(Job::Snapshot, now, MS).nanos_since(now), 7 * MS);
+        background.spent_without_rest(Job::Snapshot, now, MS);
+        assert_eq!(background.next(Job::Snapshot, now), now);
+        assert_eq!(background.spent(Job::Receive, now, MS), now);
     }
 
     #[test]

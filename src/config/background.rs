@@ -14,6 +14,9 @@ pub const LATE_SHARE_MAX: f64 = 0.01;
 /// Background work always gets this share of a thread's time, so that it ends: 1 GiB of cells is received in about a
 /// minute.
 pub const SHARE_MIN: f64 = 0.03125;
+/// A snapshot gets no more than this while clients are served. Its thread takes a core from them, or from the
+/// commit log, without making any turn of a worker longer.
+pub const SNAPSHOT_SHARE_MAX: f64 = 0.125;
 /// Interval at which the share is adapted.
 pub const WINDOW: Duration = Duration::from_millis(50);
 /// Interval at which each worker reports its turns.

@@ -17,8 +17,14 @@ pub const UNSAVED_BYTES_MAX: usize = 64 << 20;
 /// Size of a segment of the commit log; its last group may exceed it.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 
-/// Size of a page of a snapshot, approximately.
+/// Size of a page of a backup, approximately.
 pub const PAGE_BYTES: usize = 256 << 10;
+
+/// Size of a page of a snapshot, approximately. A client may wait for a core while one is written …
+pub const SNAPSHOT_PAGE_BYTES_MIN: usize = 64 << 10;
+
+/// … but each one begins by sorting a shard, so it has at least so many bytes for each cell of that.
+pub const SNAPSHOT_PAGE_BYTES_PER_CELL: usize = 64;
 
 /// Size of a part of a snapshot, approximately.
 pub const PART_BYTES: u64 = 16 << 20;
@@ -32,6 +38,9 @@ pub const PREALLOCATED_BYTES_MAX: u64 = 1 << 20;
 /// A snapshot is written when the commit log has become longer than this, and longer than the parts of the last
 /// snapshot that are outdated.
 pub const LOG_BYTES_MIN: u64 = 256 << 20;
+
+/// A snapshot rests only while it has written this many times what the commit log has grown by since its beginning.
+pub const SNAPSHOT_LEAD: u64 = 2;
 
 /// While less space than this is free on the disk, no value of a client is stored.
 pub const FREE_BYTES_MIN: u64 = 128 << 20;

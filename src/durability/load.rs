@@ -7,7 +7,7 @@ use std::io;
 
 use crate::durability::block::{BlockFile, BlockKind, SECTOR_BYTES};
 use crate::durability::cell_file::{CellFileError, NO_SEGMENT};
-use crate::durability::disk::{Disk, DiskFile};
+use crate::durability::disk::{Disk, DiskFile, is_unreadable};
 use crate::durability::manifest::{Manifest, Part, remove_replaced};
 use crate::durability::names::{PART, number_in, segment_name, snapshot_name};
 use crate::store::Loader;
@@ -30,9 +30,23 @@ pub struct Loaded {
 /// Why the values of a node cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// A file cannot be read or written.
+    /// The directory cannot be listed or changed.
     #[error("cannot read the values of this node: {0}")]
     Io(#[from] io::Error),
+    /// A file cannot be read or written.
+    #[error("cannot use {name}: {source}")]
+    Unusable {
+        /// The file.
+        name: String,
+        /// The error of the operating system.
+        source: io::Error,
+    },
+    /// The disk cannot read a sector of a file.
+    #[error(
+        "the disk cannot read {0}: copy the directory to another disk, restore it from a backup, or use --accept-loss \
+         to go on with what can be read"
+    )]
+    Unreadable(String),
     /// A file is missing.
     #[error(
         "{0} is missing: put it back, restore the directory from a backup, or use --accept-loss to go on without the \
@@ -59,14 +73,19 @@ impl LoadError {
         match self {
             Self::Damaged { name, offset } => format!("{name} is damaged at byte {offset}"),
             Self::Missing(name) => format!("{name} is missing"),
-            Self::Io(error) => format!("a file cannot be read: {error}"),
+            Self::Unreadable(name) => format!("the disk cannot read {name}"),
+            Self::Io(_) | Self::Unusable { .. } => self.to_string(),
         }
     }
 
-    fn of(name: &str, error: CellFileError) -> Self {
-        match error {
-            CellFileError::Io(error) => Self::Io(error),
-            CellFileError::Damaged(offset) => Self::Damaged { name: name.to_owned(), offset },
+    /// The error in the file with this name.
+    pub(super) fn of(name: &str, error: impl Into<CellFileError>) -> Self {
+        let name = name.to_owned();
+        match error.into() {
+            CellFileError::Io(error) if error.kind() == io::ErrorKind::NotFound => Self::Missing(name),
+            CellFileError::Io(error) if is_unreadable(&error) => Self::Unreadable(name),
+            CellFileError::Io(source) => Self::Unusable { name, source },
+            CellFileError::Damaged(offset) => Self::Damaged { name, offset },
         }
     }
 }
@@ -114,7 +133,8 @@ pub fn newest_snapshot<D: Disk>(disk: &D) -> Result<Manifest, LoadError> {
         };
     };
     let name = snapshot_name(number);
-    let snapshot = Manifest::read(disk.open(&name)?).map_err(|error| LoadError::of(&name, error))?;
+    let file = disk.open(&name).map_err(|error| LoadError::of(&name, error))?;
+    let snapshot = Manifest::read(file).map_err(|error| LoadError::of(&name, error))?;
     let is_valid = snapshot.segment == number && snapshot.covers_the_ring();
     if is_valid { Ok(snapshot) } else { Err(LoadError::Damaged { name, offset: 0 }) }
 }
@@ -129,10 +149,7 @@ pub fn read_part<D: Disk>(
     mut apply: impl FnMut(&[u8]) -> Option<()>,
 ) -> Result<(), LoadError> {
     let name = part.name();
-    let file = match disk.open(&name) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(LoadError::Missing(name)),
-        file => file?,
-    };
+    let file = disk.open(&name).map_err(|error| LoadError::of(&name, error))?;
     let failed = |error| LoadError::of(&name, error);
     let mut pages = part.open(file).map_err(failed)?;
     loop {
@@ -160,10 +177,8 @@ pub fn load_log<D: Disk>(
     // A snapshot is begun after its first segment.
     for segment in first.max(1)..=last.max(first) {
         let name = segment_name(segment);
-        if !names.contains(&name) {
-            return Err(LoadError::Missing(name));
-        }
-        expected = Some(load_segment(disk, &name, expected, segment == last, loader, &mut loaded)?);
+        let next = load_segment(disk, &name, expected, segment == last, loader, &mut loaded);
+        expected = Some(next.map_err(|error| LoadError::of(&name, error))?);
     }
     loaded.group = expected.map_or(0, |next| next - 1);
     // A process may have ended between the end of a snapshot and the removal of what it replaced.
@@ -179,8 +194,8 @@ fn load_segment<D: Disk>(
     is_last: bool,
     loader: &mut impl Replay,
     loaded: &mut Loaded,
-) -> Result<u64, LoadError> {
-    let damaged = |offset| LoadError::Damaged { name: name.to_owned(), offset };
+) -> Result<u64, CellFileError> {
+    let damaged = CellFileError::Damaged;
     let Some((mut file, first)) = BlockFile::open(disk.open(name)?)? else {
         // The process ended before the segment had begun: nothing follows its first block until that is on disk.
         let is_unused = is_last && disk.open(name)?.length()? <= SECTOR_BYTES;
@@ -197,7 +212,7 @@ fn load_segment<D: Disk>(
         let offset = file.offset;
         match file.read()? {
             Some((head, content)) if head.kind == BlockKind::Records && head.number == next => {
-                loader.replay(content).ok_or_else(|| damaged(offset))?;
+                loader.replay(content).ok_or(damaged(offset))?;
                 next += 1;
             }
             Some((head, _)) if head.kind == BlockKind::End && head.number + 1 == next => {

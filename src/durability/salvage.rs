@@ -6,7 +6,7 @@
 use std::io;
 
 use crate::durability::block::{BlockFile, BlockKind};
-use crate::durability::disk::{Disk, DiskFile, is_unreadable};
+use crate::durability::disk::{Disk, DiskFile};
 use crate::durability::load::{LoadError, Loaded, newest_snapshot};
 use crate::durability::names::{PART, number_in, segment_name};
 use crate::store::Loader;
@@ -19,7 +19,7 @@ pub fn salvage<D: Disk>(disk: &D, loader: &mut Loader<'_>) -> io::Result<Loaded>
     let mut names = disk.names()?;
     names.sort();
     let snapshot = match newest_snapshot(disk) {
-        Err(LoadError::Io(error)) if !is_unreadable(&error) => return Err(error),
+        Err(LoadError::Io(source) | LoadError::Unusable { source, .. }) => return Err(source),
         snapshot => snapshot.unwrap_or_default(),
     };
     let mut parts: Vec<_> = snapshot.parts.iter().map(|part| (part.name(), Some(part.id))).collect();

@@ -2,22 +2,28 @@
 //!
 //! Invariant: nothing is changed. Only complete files are read, and no snapshot may replace them meanwhile.
 
-use crate::durability::block::BlockFile;
+use crate::durability::block::{BlockFile, bytes_on_disk};
+use crate::durability::cell_file::CellFileError::Damaged;
 use crate::durability::disk::Disk;
 use crate::durability::load::{LoadError, newest_snapshot, read_part};
 use crate::durability::names::segment_name;
 
-/// Checks every block that a restart would read before the segment `open`. `rest` is called after each one; if it
-/// returns `false`, the check ends.
+/// Checks every block that a restart would read before the segment `open`. `rest` is called after each one, with the
+/// number of bytes so far; if it returns `false`, the check ends.
 ///
 /// # Errors
 /// The first file that is missing, damaged or unreadable.
-pub fn scrub<D: Disk>(disk: &D, open: u64, mut rest: impl FnMut() -> bool) -> Result<(), LoadError> {
+pub fn scrub<D: Disk>(disk: &D, open: u64, mut rest: impl FnMut(u64) -> bool) -> Result<(), LoadError> {
+    let mut checked_bytes = 0;
+    let mut goes_on_after = |block: &[u8]| {
+        checked_bytes += bytes_on_disk(block.len() as u64);
+        rest(checked_bytes)
+    };
     let snapshot = newest_snapshot(disk)?;
     for part in &snapshot.parts {
         let mut goes_on = true;
-        let read = read_part(disk, part, |_| {
-            goes_on = rest();
+        let read = read_part(disk, part, |page| {
+            goes_on = goes_on_after(page);
             goes_on.then_some(())
         });
         if !goes_on {
@@ -25,26 +31,28 @@ pub fn scrub<D: Disk>(disk: &D, open: u64, mut rest: impl FnMut() -> bool) -> Re
         }
         read?;
     }
-    let names = disk.names()?;
     for segment in snapshot.segment.max(1)..open {
         let name = segment_name(segment);
-        if !names.contains(&name) {
-            return Err(LoadError::Missing(name));
-        }
-        let Some((mut file, mut next)) = BlockFile::open(disk.open(&name)?)? else {
-            return Err(LoadError::Damaged { name, offset: 0 });
-        };
-        while let Some((head, _)) = file.read()? {
+        let failed = |error| LoadError::of(&name, error);
+        let (mut file, mut next) = open_segment(disk, &name)?.ok_or_else(|| failed(Damaged(0)))?;
+        while let Some((head, content)) = file.read().map_err(|error| failed(error.into()))? {
             next = head.number + 1;
-            if !rest() {
+            if !goes_on_after(&content) {
                 return Ok(());
             }
         }
         // A file may have been cut off between two blocks.
-        let following = BlockFile::open(disk.open(&segment_name(segment + 1))?)?;
+        let following = open_segment(disk, &segment_name(segment + 1))?;
         if following.is_some_and(|(_, first)| first != next) || !file.is_at_end()? {
-            return Err(LoadError::Damaged { name, offset: file.offset });
+            return Err(failed(Damaged(file.offset)));
         }
     }
     Ok(())
+}
+
+/// A segment and the number of its first group; `None` if its first block is invalid.
+type Segment<F> = Option<(BlockFile<F>, u64)>;
+
+fn open_segment<D: Disk>(disk: &D, name: &str) -> Result<Segment<D::File>, LoadError> {
+    disk.open(name).and_then(BlockFile::open).map_err(|error| LoadError::of(name, error))
 }

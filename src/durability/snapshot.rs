@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 use std::{io, mem};
 
-use crate::config::durability::{PAGE_BYTES, PART_BYTES};
+use crate::config::durability::{PART_BYTES, SNAPSHOT_PAGE_BYTES_MIN, SNAPSHOT_PAGE_BYTES_PER_CELL};
 use crate::durability::cell_file::CellFileWriter;
 use crate::durability::disk::Disk;
 use crate::durability::manifest::{Manifest, Part, RING, remove_replaced};
@@ -32,9 +32,12 @@ pub struct SnapshotSizes {
     pub part: u64,
 }
 
-impl Default for SnapshotSizes {
-    fn default() -> Self {
-        Self { page: PAGE_BYTES, part: PART_BYTES }
+impl SnapshotSizes {
+    /// The sizes for a store.
+    #[must_use]
+    pub fn of(store: &Store) -> Self {
+        let (_, cells, _) = store.greatest_shard();
+        Self { page: SNAPSHOT_PAGE_BYTES_MIN.max(cells * SNAPSHOT_PAGE_BYTES_PER_CELL), part: PART_BYTES }
     }
 }
 
@@ -63,6 +66,7 @@ pub struct SnapshotWriter<D: Disk> {
     open: Option<(Part, CellFileWriter<D::File>)>,
     /// Number of parts that it has begun, and that no manifest lists.
     begun: u64,
+    written_bytes: u64,
     /// The last group with a change that it may have read.
     last_group: u64,
 }
@@ -90,6 +94,7 @@ impl<D: Disk> SnapshotWriter<D> {
             kept: kept.cloned().collect(),
             open: None,
             begun: 0,
+            written_bytes: 0,
             last_group: 0,
         }
     }
@@ -111,6 +116,11 @@ impl<D: Disk> SnapshotWriter<D> {
         }
     }
 
+    /// Length of the pages that it has written.
+    pub const fn written_bytes(&self) -> u64 {
+        self.written_bytes
+    }
+
     fn write_page(&mut self, store: &Store, from: Token) -> io::Result<()> {
         let (mut part, mut pages) = self.open.take().map_or_else(|| self.begin_part(from), Ok)?;
         let last = self.kept.front().map_or(RING.last, |kept| before(kept.span.first));
@@ -126,6 +136,7 @@ impl<D: Disk> SnapshotWriter<D> {
         );
         self.last_group = store.journal().last();
         pages.write(&records)?;
+        self.written_bytes += records.bytes() as u64;
         part.span.last = next.map_or(last, |next| before(next).min(last));
         self.next = after(part.span.last);
         if part.span.last == last || pages.bytes() >= self.sizes.part {

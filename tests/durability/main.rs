@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod damage;
 mod golden;
 
 use std::array;
@@ -355,36 +356,6 @@ fn a_snapshot_writes_only_the_parts_in_which_keys_have_changed_even_after_a_rest
     assert!((1..all / 8).contains(&written(&manifest)), "{} of {all}", written(&manifest));
     assert_eq!(disk.lengths().len(), manifest.parts.len() + 2, "what it has replaced is removed");
     assert_eq!(content_of(&self::loaded(&disk).0), content_of(&store));
-}
-
-#[test]
-fn a_changed_bit_is_an_error_or_makes_no_difference() {
-    let mut errors = 0;
-    for seed in 0..300 {
-        let random = &mut fastrand::Rng::with_seed(seed);
-        let disk = SimulatedDisk::new(Flaw::None);
-        let (mut process, _) = Process::start(&disk, random, Mistake::None).unwrap();
-        (0..random.usize(1..20)).for_each(|_| assert!(process.step(random)));
-        assert!(random.bool() || process.snapshot(&disk, random));
-        (0..random.usize(..20)).for_each(|_| assert!(process.step(random)));
-        process.save().unwrap();
-        let expected = process.state.content;
-        process.log.end().unwrap();
-        let lengths = disk.lengths();
-        let (name, length) = &lengths[random.usize(..lengths.len())];
-        let place = random.usize(..*length);
-        disk.rot(name, place);
-        match Process::start(&disk, random, Mistake::None) {
-            Ok((process, _)) => {
-                assert!(process.state.content == expected, "seed {seed}: {name}, byte {place}");
-            }
-            Err(error) => {
-                assert!(error.to_string().contains(name), "seed {seed}: {error}");
-                errors += 1;
-            }
-        }
-    }
-    assert!(errors > 100, "{errors}: otherwise the bits were where there is nothing");
 }
 
 #[test]

@@ -11,10 +11,10 @@ use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, program, request, wait_until};
 
 /// A directory that is removed with its owner.
-struct Directory(PathBuf);
+pub(crate) struct Directory(PathBuf);
 
 impl Directory {
-    fn new(name: &str) -> Self {
+    pub(crate) fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("annulus-durability-{name}-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&path);
         Self(path)
@@ -24,7 +24,7 @@ impl Directory {
         &self.0
     }
 
-    fn start(&self, durability: &str) -> Process {
+    pub(crate) fn start(&self, durability: &str) -> Process {
         Process::start(&["--data-dir", self.0.to_str().unwrap(), "--durability", durability])
     }
 }
@@ -35,7 +35,7 @@ impl Drop for Directory {
     }
 }
 
-fn end(mut process: Process, signal: Signal) {
+pub(crate) fn end(mut process: Process, signal: Signal) {
     process.signal(signal);
     process.exit();
 }
@@ -271,64 +271,6 @@ fn saved_values_can_be_checked_and_stored_elsewhere() {
     std::fs::write(&log, bytes).unwrap();
     let damaged = inspect(&directory, &[]);
     assert!(String::from_utf8_lossy(&damaged.stderr).contains("log-00000001 is damaged at byte 512"));
-}
-
-#[test]
-fn the_setting_is_changed_while_a_node_runs_if_it_saves() {
-    let asked = |client: &mut Client, when: &str| client.call(&["CONFIG", "SET", "appendfsync", when]);
-    let other = Process::start(&[]);
-    let refused = asked(&mut Client::connect(other.address), "always").error();
-    assert!(refused.contains("start it with --durability"), "{refused}");
-    let directory = Directory::new("setting");
-    let process = directory.start("interval");
-    let mut client = Client::connect(process.address);
-    assert!(asked(&mut client, "no").error().contains("always, everysec"));
-    for (when, setting) in [("always", "always"), ("everysec", "interval"), ("always", "always")] {
-        assert_eq!(asked(&mut client, when), Reply::ok());
-        assert_eq!(client.info_text("durability").as_deref(), Some(setting));
-        assert_eq!(client.call(&["SET", "key", when]), Reply::ok());
-    }
-    end(process, Signal::KILL);
-    let process = directory.start("interval");
-    assert_eq!(Client::connect(process.address).call(&["GET", "key"]), Reply::bulk("always"));
-}
-
-#[test]
-fn saving_begins_and_ends_while_a_node_runs() {
-    let set = |client: &mut Client, name: &str, value: &str| client.call(&["CONFIG", "SET", name, value]);
-    let other = Process::start(&[]);
-    assert!(set(&mut Client::connect(other.address), "appendonly", "yes").error().contains("--data-dir"));
-    let directory = Directory::new("switch");
-    let process = directory.start("none");
-    let mut client = Client::connect(process.address);
-    assert!(client.call(&["AT", "quorum", "DURABLE", "SET", "early", "0"]).error().contains("--durability"));
-    for round in ["1", "2", "3"] {
-        assert_eq!(client.call(&["MSET", "before", round, "removed", round]), Reply::ok());
-        assert_eq!(set(&mut client, "durability", "always"), Reply::ok());
-        assert_eq!(client.call(&["DEL", "removed"]), Reply::Integer(1));
-        wait_until("it holds", || client.info_text("durability").as_deref() == Some("always"));
-        assert_eq!(client.call(&["SET", "after", round]), Reply::ok());
-        if round != "3" {
-            assert_eq!(set(&mut client, "appendonly", "no"), Reply::ok());
-            wait_until("it has ended", || client.info_text("durability").as_deref() == Some("none"));
-        }
-    }
-    end(process, Signal::KILL);
-    let process = directory.start("interval");
-    let mut client = Client::connect(process.address);
-    let found = client.call(&["MGET", "early", "before", "removed", "after"]);
-    assert_eq!(found, Reply::List(vec![Reply::Null, Reply::bulk("3"), Reply::Null, Reply::bulk("3")]));
-    assert_eq!(set(&mut client, "durability", "none"), Reply::ok());
-    wait_until("it has ended", || client.info_text("durability").as_deref() == Some("none"));
-    assert_eq!(client.call(&["DEL", "before"]), Reply::Integer(1));
-    end(process, Signal::KILL);
-    end(directory.start("none"), Signal::KILL);
-    let process = directory.start("always");
-    assert_eq!(
-        Client::connect(process.address).call(&["DBSIZE"]),
-        Reply::Integer(0),
-        "outdated values are not loaded"
-    );
 }
 
 #[test]

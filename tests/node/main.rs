@@ -17,6 +17,7 @@ mod pipelines;
 mod power;
 mod process;
 mod redis_rs;
+mod saving;
 mod serving;
 mod slow;
 mod stop;

@@ -50,6 +50,8 @@ struct Content {
     durable: Vec<u8>,
     /// Sectors that the next sync writes.
     dirty: BTreeSet<usize>,
+    /// A byte whose sector cannot be read.
+    unreadable: Option<usize>,
 }
 
 #[derive(Default)]
@@ -137,7 +139,7 @@ impl SimulatedDisk {
     /// The first so many bytes that were not synced reach the disk by themselves, and the sector after them never does.
     pub fn write_back(&self, name: &str, bytes: usize) {
         let content = &self.0.borrow().files[name];
-        let Content { cached, durable, dirty } = &mut *content.borrow_mut();
+        let Content { cached, durable, dirty, .. } = &mut *content.borrow_mut();
         for index in std::iter::from_fn(|| dirty.pop_first()).take(bytes / SECTOR) {
             put_sector(durable, index, sector(cached, index));
         }
@@ -191,6 +193,11 @@ impl SimulatedDisk {
         durable.clone_from(cached);
     }
 
+    /// Has every read of the sector with this byte fail.
+    pub fn lose_sector(&self, name: &str, at: usize) {
+        self.0.borrow().files[name].borrow_mut().unreadable = Some(at);
+    }
+
     /// What a file has.
     #[must_use]
     pub fn content(&self, name: &str) -> Vec<u8> {
@@ -199,7 +206,7 @@ impl SimulatedDisk {
 
     /// Adds a file that is on disk.
     pub fn put(&self, name: &str, bytes: &[u8]) {
-        let content = Content { cached: bytes.into(), durable: bytes.into(), dirty: BTreeSet::new() };
+        let content = Content { cached: bytes.into(), durable: bytes.into(), ..Content::default() };
         self.0.borrow_mut().files.insert(name.into(), Rc::new(RefCell::new(content)));
     }
 
@@ -275,6 +282,10 @@ impl DiskFile for SimulatedFile {
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
         let content = self.content.borrow();
         let from = offset as usize;
+        let sectors = from / SECTOR..(from + bytes.len()).div_ceil(SECTOR);
+        if content.unreadable.is_some_and(|at| sectors.contains(&(at / SECTOR))) {
+            return Err(rustix::io::Errno::IO.into());
+        }
         let found = content.cached.get(from..from + bytes.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         bytes.copy_from_slice(found);
         Ok(())

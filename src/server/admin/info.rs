@@ -129,19 +129,19 @@ fn memory(text: &mut String, engine: &Engine, _merged: &Recorder) {
 /// What monitoring programs for Redis ask, then what Annulus has.
 fn persistence(text: &mut String, engine: &Engine, _merged: &Recorder) {
     let saving = &engine.shared.saving;
+    let (wanted, journal) = (saving.wanted(), engine.shared.store.journal());
+    // The setting may have been raised again while the files are being removed.
+    let begins = wanted != Durability::None && !journal.is_whole();
+    let present = if begins { Durability::None } else { saving.durability() };
     line(text, "loading", 0);
-    line(text, "aof_enabled", u8::from(saving.wanted() != Durability::None));
-    line(text, "durability", saving.durability().name());
-    line(text, "durability_wanted", saving.wanted().name());
+    line(text, "aof_enabled", u8::from(wanted != Durability::None));
+    line(text, "durability", present.name());
+    line(text, "durability_wanted", wanted.name());
     line(text, "durability_since_ms", saving.since().0);
-    line(
-        text,
-        "aof_rewrite_in_progress",
-        u8::from(saving.durability() == Durability::None && saving.wanted() != Durability::None),
-    );
-    if saving.wanted() != Durability::None {
+    line(text, "aof_rewrite_in_progress", u8::from(begins));
+    if wanted != Durability::None {
         saving.named().into_iter().for_each(|(name, value)| line(text, name, value));
-        line(text, "disk_full", u8::from(engine.shared.store.journal().is_full()));
+        line(text, "disk_full", u8::from(journal.is_full()));
     }
 }
 

@@ -7,9 +7,7 @@
 use std::io;
 
 use crate::cluster::kept_values::KeptValues;
-use crate::durability::{
-    CommitLog, LoadError, Loaded, SnapshotSizes, SnapshotStep, SnapshotWriter, is_unreadable, salvage,
-};
+use crate::durability::{CommitLog, LoadError, Loaded, SnapshotSizes, SnapshotStep, SnapshotWriter, salvage};
 use crate::server::disk::files::Directory;
 use crate::server::shared::Shared;
 use crate::store::Loader;
@@ -34,10 +32,10 @@ pub(super) fn go_on(
     Remedies { has_replicas, accepts_loss }: Remedies,
 ) -> Result<Loaded, LoadError> {
     let goes_on = match &error {
-        LoadError::Io(error) if !is_unreadable(error) => false,
+        LoadError::Io(_) | LoadError::Unusable { .. } => false,
         // Somebody has removed it, and may be able to put it back.
         LoadError::Missing(_) => accepts_loss,
-        LoadError::Damaged { .. } | LoadError::Io(_) => accepts_loss || has_replicas,
+        LoadError::Damaged { .. } | LoadError::Unreadable(_) => accepts_loss || has_replicas,
     };
     if !goes_on {
         return Err(error);
@@ -72,7 +70,7 @@ fn keep_what_is_left(disk: &Directory, Shared { store, cluster, saving, .. }: &S
     loader.finish();
     CommitLog::begin(disk.clone(), &loaded, fastrand::u64(..))?.end()?;
     loaded.segment += 1;
-    let (sizes, seed) = (SnapshotSizes::default(), fastrand::u64(..));
+    let (sizes, seed) = (SnapshotSizes::of(store), fastrand::u64(..));
     let mut snapshot =
         SnapshotWriter::begin(disk.clone(), store, &mut loaded.snapshot, loaded.segment, sizes, seed);
     loop {

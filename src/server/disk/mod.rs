@@ -13,6 +13,7 @@ mod damage;
 mod files;
 mod inspect;
 mod loading;
+mod pace;
 mod saver;
 mod switch;
 

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::cluster::background::Job;
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
 use crate::config::durability::{
@@ -22,6 +21,7 @@ use crate::durability::{
 };
 use crate::server::disk::Opened;
 use crate::server::disk::files::Directory;
+use crate::server::disk::pace::Pace;
 use crate::server::machine::clock::{Clock, pause};
 use crate::server::shared::Shared;
 use crate::store::Records;
@@ -73,6 +73,7 @@ pub(super) struct Saver {
 impl Saver {
     pub(super) fn new(shared: Arc<Shared>, clock: Clock, opened: Opened) -> Self {
         let Opened { disk, log, snapshot: manifest, .. } = opened;
+        shared.saving.snapshot_bytes.store(manifest.bytes(), Ordering::Relaxed);
         Self {
             durability: shared.saving.durability(),
             shared,
@@ -101,7 +102,7 @@ impl Saver {
     /// An I/O error. The content of the disk is then unknown, and the node must stop.
     pub(super) fn run(mut self) -> io::Result<Option<Directory>> {
         let is_wanted = loop {
-            if self.shared.saving.wanted() == Durability::None {
+            if self.is_unwanted() {
                 break false;
             }
             // This must be read before the last changes are looked for.
@@ -130,6 +131,20 @@ impl Saver {
         self.scrub.take().into_iter().for_each(|thread| _ = thread.join());
         self.sync()?;
         if is_wanted { self.log.end().map(|()| None) } else { Ok(Some(self.disk)) }
+    }
+
+    /// Whether nothing is to be saved any more. If so, no durable request is accepted from now on, although the setting
+    /// may be raised again before the files are removed.
+    fn is_unwanted(&self) -> bool {
+        let Shared { saving, store, .. } = &*self.shared;
+        if saving.wanted() != Durability::None {
+            return false;
+        }
+        store.journal().set_partial(true);
+        // If it was raised meanwhile, somebody may rely on the files already.
+        let is_unwanted = saving.wanted() == Durability::None;
+        store.journal().set_partial(is_unwanted || self.durability == Durability::None);
+        is_unwanted
     }
 
     /// Does what is due beside the commit log.
@@ -360,7 +375,7 @@ impl Saver {
                 self.log.note_replaced(replaces_bytes);
                 (self.manifest, self.is_damaged) = (manifest, false);
                 self.outdated_bytes = self.manifest.note_changes(&self.shared.store);
-                self.shared.saving.snapshots.fetch_add(1, Ordering::Relaxed);
+                self.shared.saving.note_snapshot(self.manifest.bytes(), self.clock.wall());
             }
             Ok(None) if self.shared.stopping.load(Ordering::Relaxed) => {}
             Ok(None) => self.note_failed(&io::ErrorKind::StorageFull.into()),
@@ -407,35 +422,24 @@ impl Saver {
             Err(error) if is_full(&error) => return Ok(()),
             begun => begun?,
         };
-        let (disk, rest) = (self.disk.clone(), self.rests());
+        let (disk, mut pace) = (self.disk.clone(), self.pace());
         let check = move || {
             disk.forget_cached();
-            scrub(&disk, open, rest)
+            scrub(&disk, open, |bytes| pace.rest(bytes))
         };
         self.scrub = Some(std::thread::Builder::new().name("scrub".into()).spawn(check)?);
         Ok(())
     }
 
-    /// Returns a function that rests as the budget for background work says, and returns whether the work goes on.
-    fn rests(&self) -> impl FnMut() -> bool + use<> {
-        let (shared, clock, mut begun) = (Arc::clone(&self.shared), self.clock, self.clock.now());
-        let cancels = Arc::clone(&self.cancels);
-        move || {
-            let now = clock.now();
-            let next = shared.background.spent(Job::Snapshot, now, now.nanos_since(begun));
-            pause(Duration::from_nanos(next.nanos_since(clock.now())));
-            begun = clock.now();
-            // A snapshot must not take the space that the commit log needs.
-            let has_space = shared.saving.free_bytes.load(Ordering::Relaxed) > SNAPSHOT_LEAVES_BYTES;
-            has_space && !shared.stopping.load(Ordering::Relaxed) && !cancels.load(Ordering::Relaxed)
-        }
+    fn pace(&self) -> Pace {
+        Pace::new(Arc::clone(&self.shared), self.clock, Arc::clone(&self.cancels))
     }
 
     fn begin_snapshot(&mut self) -> io::Result<()> {
         let segment = self.log.begin_segment()?;
         let replaces_bytes = self.log.bytes();
-        let (disk, shared, mut rest) = (self.disk.clone(), Arc::clone(&self.shared), self.rests());
-        let (sizes, seed) = (SnapshotSizes::default(), fastrand::u64(..));
+        let (disk, shared, mut pace) = (self.disk.clone(), Arc::clone(&self.shared), self.pace());
+        let (sizes, seed) = (SnapshotSizes::of(&shared.store), fastrand::u64(..));
         let mut snapshot =
             SnapshotWriter::begin(disk, &shared.store, &mut self.manifest, segment, sizes, seed);
         let write = move || loop {
@@ -444,7 +448,7 @@ impl Saver {
                 SnapshotStep::Waits => pause(SNAPSHOT_SYNC_PAUSE),
                 SnapshotStep::Wrote => {}
             }
-            if !rest() {
+            if !pace.rest(snapshot.written_bytes()) {
                 return Ok(None);
             }
         };

@@ -51,6 +51,7 @@ pub(crate) fn save_while_wanted(
         let Some(disk) = saved.map_err(failed)? else { break };
         disk.void().map_err(failed)?;
         shared.store.journal().end();
+        shared.saving.forget_files();
         shared.saving.set_durability(Durability::None, clock.wall());
         tracing::warn!("changed durability to none, and removed the values in {}", disk.path().display());
     }
@@ -111,4 +112,25 @@ fn begin(shared: &Shared, path: &Path) -> io::Result<Opened> {
     shared.saving.mark_again();
     tracing::info!("writing all values to {}: they are durable when that is done", path.display());
     Ok(Opened { disk, log, snapshot: Manifest::default(), kept: KeptValues::Nothing, group })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::kept_values::Owners;
+
+    #[test]
+    fn writes_may_be_missing_after_any_error_but_a_full_disk() {
+        let path = std::env::temp_dir().join(format!("annulus-doubt-{}", std::process::id()));
+        let disk = Directory::open(&path).expect("it can be created").expect("no other process uses it");
+        let (all, most) = (KeptValues::All(Owners::default()), KeptValues::Most(Owners::default()));
+        for (error, kept) in
+            [(libc::ENOSPC, all), (libc::EDQUOT, all), (libc::EIO, most), (libc::EROFS, most)]
+        {
+            disk.mark(all, Durability::Interval).expect("there is space");
+            doubt(&disk, &io::Error::from_raw_os_error(error));
+            assert_eq!(disk.kept_values(true).expect("it is there"), kept, "{error}");
+        }
+        std::fs::remove_dir_all(path).expect("it is there");
+    }
 }

@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 96] = [
+pub(super) static FAMILIES: [Family; 98] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -109,6 +109,11 @@ pub(super) static FAMILIES: [Family; 96] = [
     gauge("commit_log_sync_seconds", "Time that the last sync of the commit log took."),
     counter("snapshots", "Snapshots that were written."),
     counter("snapshots_failed", "Snapshots that could not be written."),
+    gauge("snapshot_bytes", "Length of the last snapshot, in bytes."),
+    gauge(
+        "snapshot_timestamp_seconds",
+        "Unix time of the last snapshot; 0 if this process has written none.",
+    ),
     counter("scrubs_failed", "Checks of the saved files that have found damage; a snapshot replaces them."),
     gauge("disk_free_bytes", "Bytes that are free on the disk of the commit log; 0 without one."),
     // The cluster, as this node sees it.

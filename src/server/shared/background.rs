@@ -39,6 +39,11 @@ impl BackgroundBudget {
         self.machine().spent(job, now, worked_ns)
     }
 
+    /// The same for a job that must not be late, and goes on at once.
+    pub(crate) fn spent_without_rest(&self, job: Job, now: Timestamp, worked_ns: u64) {
+        self.machine().spent_without_rest(job, now, worked_ns);
+    }
+
     /// Adds the turns of a worker since its last report; returns the objective in nanoseconds, and whether there is
     /// background work.
     pub(crate) fn served(&self, now: Timestamp, turns: ClientTurns) -> (u64, bool) {

@@ -63,8 +63,11 @@ pub(crate) struct Saving {
     /// How long the last sync took, in nanoseconds.
     pub(crate) sync_ns: AtomicU64,
     /// Snapshots that were written, and those that failed.
-    pub(crate) snapshots: AtomicU64,
+    snapshots: AtomicU64,
     pub(crate) snapshots_failed: AtomicU64,
+    /// Length of the last snapshot, and the Unix time in seconds at which this process has completed it.
+    pub(crate) snapshot_bytes: AtomicU64,
+    snapshot_at_s: AtomicU64,
     /// Checks of all files that have found damage.
     pub(crate) scrubs_failed: AtomicU64,
     /// Pause between two such checks, in seconds.
@@ -126,16 +129,32 @@ impl Saving {
     }
 
     /// The state, with the names that INFO and the metrics share.
-    pub(crate) fn named(&self) -> [(&'static str, u64); 6] {
+    pub(crate) fn named(&self) -> [(&'static str, u64); 8] {
         [
             ("commit_log_bytes", &self.log_bytes),
             ("commit_log_sync_ns", &self.sync_ns),
             ("snapshots", &self.snapshots),
             ("snapshots_failed", &self.snapshots_failed),
+            ("snapshot_bytes", &self.snapshot_bytes),
+            ("snapshot_timestamp_seconds", &self.snapshot_at_s),
             ("scrubs_failed", &self.scrubs_failed),
             ("disk_free_bytes", &self.free_bytes),
         ]
         .map(|(name, value)| (name, value.load(Ordering::Relaxed)))
+    }
+
+    /// Records that a snapshot of this length is complete.
+    pub(crate) fn note_snapshot(&self, bytes: u64, now: WallTime) {
+        self.snapshot_bytes.store(bytes, Ordering::Relaxed);
+        self.snapshot_at_s.store(now.0 / 1000, Ordering::Relaxed);
+        self.snapshots.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records that there are no files any more.
+    pub(crate) fn forget_files(&self) {
+        for gauge in [&self.log_bytes, &self.sync_ns, &self.snapshot_bytes, &self.free_bytes] {
+            gauge.store(0, Ordering::Relaxed);
+        }
     }
 
     /// Records which thread saves changes.

@@ -1,0 +1,124 @@
+//! A node begins and ends to save its values while it runs, and writes snapshots beside its clients.
+
+use annulus::config::background::REST_MAX;
+use rustix::process::Signal;
+use support::harness::{Client, Process, Reply, wait_until};
+
+use crate::durability::{Directory, end};
+
+#[test]
+fn the_setting_is_changed_while_a_node_runs_if_it_saves() {
+    let asked = |client: &mut Client, when: &str| client.call(&["CONFIG", "SET", "appendfsync", when]);
+    let other = Process::start(&[]);
+    let refused = asked(&mut Client::connect(other.address), "always").error();
+    assert!(refused.contains("start it with --durability"), "{refused}");
+    let directory = Directory::new("setting");
+    let process = directory.start("interval");
+    let mut client = Client::connect(process.address);
+    assert!(asked(&mut client, "no").error().contains("always, everysec"));
+    for (when, setting) in [("always", "always"), ("everysec", "interval"), ("always", "always")] {
+        assert_eq!(asked(&mut client, when), Reply::ok());
+        assert_eq!(client.info_text("durability").as_deref(), Some(setting));
+        assert_eq!(client.call(&["SET", "key", when]), Reply::ok());
+    }
+    end(process, Signal::KILL);
+    let process = directory.start("interval");
+    assert_eq!(Client::connect(process.address).call(&["GET", "key"]), Reply::bulk("always"));
+}
+
+#[test]
+fn saving_begins_and_ends_while_a_node_runs() {
+    let set = |client: &mut Client, name: &str, value: &str| client.call(&["CONFIG", "SET", name, value]);
+    let other = Process::start(&[]);
+    assert!(set(&mut Client::connect(other.address), "appendonly", "yes").error().contains("--data-dir"));
+    let directory = Directory::new("switch");
+    let process = directory.start("none");
+    let mut client = Client::connect(process.address);
+    assert!(client.call(&["AT", "quorum", "DURABLE", "SET", "early", "0"]).error().contains("--durability"));
+    for round in ["1", "2", "3"] {
+        assert_eq!(client.call(&["MSET", "before", round, "removed", round]), Reply::ok());
+        assert_eq!(set(&mut client, "durability", "always"), Reply::ok());
+        assert_eq!(client.call(&["DEL", "removed"]), Reply::Integer(1));
+        wait_until("it holds", || client.info_text("durability").as_deref() == Some("always"));
+        assert_eq!(client.call(&["SET", "after", round]), Reply::ok());
+        if round != "3" {
+            assert_eq!(set(&mut client, "appendonly", "no"), Reply::ok());
+            wait_until("it has ended", || client.info_text("durability").as_deref() == Some("none"));
+        }
+    }
+    end(process, Signal::KILL);
+    let process = directory.start("interval");
+    let mut client = Client::connect(process.address);
+    let found = client.call(&["MGET", "early", "before", "removed", "after"]);
+    assert_eq!(found, Reply::List(vec![Reply::Null, Reply::bulk("3"), Reply::Null, Reply::bulk("3")]));
+    assert_eq!(set(&mut client, "durability", "none"), Reply::ok());
+    wait_until("it has ended", || client.info_text("durability").as_deref() == Some("none"));
+    assert_eq!(client.call(&["DEL", "before"]), Reply::Integer(1));
+    end(process, Signal::KILL);
+    end(directory.start("none"), Signal::KILL);
+    let process = directory.start("always");
+    assert_eq!(
+        Client::connect(process.address).call(&["DBSIZE"]),
+        Reply::Integer(0),
+        "outdated values are not loaded"
+    );
+}
+
+/// Starts a node that saves nothing yet, with values of so many MiB.
+fn filled(directory: &Directory, mebibytes: usize) -> (Process, Client) {
+    let process = directory.start("none");
+    let mut client = Client::connect(process.address);
+    let value = "v".repeat(64 << 10);
+    (0..16 * mebibytes)
+        .for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), Reply::ok()));
+    (process, client)
+}
+
+#[test]
+fn a_snapshot_rests_for_clients_only_while_it_is_ahead_of_the_log() {
+    let directory = Directory::new("pace");
+    let (_process, mut client) = filled(&directory, 128);
+    let rested_ms = |client: &mut Client| {
+        let job = client.info_text("job_snapshot");
+        job.map_or(0, |job| job.rsplit_once("rested_ms=").unwrap().1.parse::<u128>().unwrap())
+    };
+    assert_eq!(client.call(&["CONFIG", "SET", "durability", "interval"]), Reply::ok());
+    wait_until("it rests", || rested_ms(&mut client) > 0 || client.info("snapshots") == 1);
+    // More than half of the values, and too little for a second snapshot.
+    let value = "v".repeat(1 << 20);
+    (0..80).for_each(|_| assert_eq!(client.call(&["SET", "0", &value]), Reply::ok()));
+    wait_until("the log has them", || client.info("commit_log_bytes") > 80 << 20);
+    let before = rested_ms(&mut client);
+    wait_until("it is complete", || client.info("snapshots") == 1);
+    let after = rested_ms(&mut client);
+    assert!(after <= before + REST_MAX.as_millis(), "{before} ms, and then {after} ms");
+    assert!((128 << 20..130 << 20).contains(&client.info("snapshot_bytes")));
+    assert!(client.info("snapshot_timestamp_seconds") >= client.info("durability_since_ms") / 1000 - 60);
+}
+
+#[test]
+fn what_is_promised_holds_if_the_setting_is_lowered_and_raised_at_once() {
+    let directory = Directory::new("waver");
+    let (mut process, mut client) = filled(&directory, 4);
+    for round in 0..12 {
+        // The pauses differ, so that the saver is met at each of its steps.
+        for _ in 0..=round % 3 {
+            assert_eq!(client.call(&["CONFIG", "SET", "durability", "none"]), Reply::ok());
+            (0..round).for_each(|_| _ = client.call(&["PING"]));
+            assert_eq!(client.call(&["CONFIG", "SET", "durability", "always"]), Reply::ok());
+        }
+        let value = round.to_string();
+        if round % 2 == 0 {
+            let durable = ["AT", "quorum", "DURABLE", "SET", "0", &value];
+            wait_until("it is accepted", || client.call(&durable) == Reply::ok());
+        } else {
+            wait_until("it holds", || client.info_text("durability").as_deref() == Some("always"));
+            assert_eq!(client.call(&["SET", "0", &value]), Reply::ok());
+        }
+        end(process, Signal::KILL);
+        process = directory.start("always");
+        client = Client::connect(process.address);
+        assert_eq!(client.call(&["GET", "0"]), Reply::bulk(&value));
+        assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(4 * 16));
+    }
+}
