@@ -91,6 +91,34 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its connections in use."
           action: Further clients are refused. Raise --connections-max, or look for clients that do not close theirs.
 
+      # The disk.
+      - alert: AnnulusDiskNearLimit
+        expr: annulus_disk_free_bytes < annulus_snapshot_bytes + 2 ^ 30 and annulus_commit_log_bytes > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B free: its next snapshot may not fit."
+          action: Writes are refused when the disk is full. Free space, or enlarge the disk.
+      - alert: AnnulusSnapshotsFail
+        expr: increase(annulus_snapshots_failed_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write a snapshot, so its commit log grows."
+          action: The node has logged an ERROR with the reason, and tries again each minute.
+      - alert: AnnulusSnapshotOverdue
+        expr: annulus_commit_log_bytes > 2 * (annulus_snapshot_bytes + 2 ^ 28)
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The commit log of {{ $labels.instance }} has {{ $value | humanize1024 }}B: restarts take long."
+          action: Snapshots do not keep up with the writes. Use a faster disk, or add nodes.
+      - alert: AnnulusFilesDamaged
+        expr: increase(annulus_scrubs_failed_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found a damaged file, and writes its values again."
+          action: Check the disk. The node has logged an ERROR with the name of the file.
+
       # Requests.
       - alert: AnnulusSlow
         expr: histogram_quantile(0.99, sum by (job, level, le) (rate(annulus_operation_duration_seconds_bucket{stage="total"}[5m]))) > 0.1
