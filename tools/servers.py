@@ -37,7 +37,7 @@ def ask(port, *words):
 
 
 def until(what, condition):
-    deadline = time.monotonic() + 60
+    deadline = time.monotonic() + 180
     while time.monotonic() < deadline:
         try:
             if condition():

@@ -56,8 +56,9 @@ def program(name):
 class Cluster:
     """Nodes with `options` each, on the ports from `port` on. Node 0 is called n1."""
 
-    def __init__(self, *options, nodes=3, port=17400):
+    def __init__(self, *options, nodes=3, workers=1, port=17400):
         self.directory, self.options, self.port, self.count = tempfile.mkdtemp(), options, port, nodes
+        self.options += ("--workers", str(workers))
         self.nodes = {}
 
     def __enter__(self):
@@ -81,7 +82,7 @@ class Cluster:
 
     def start(self, node, *more):
         name, peers = f"n{node + 1}", [f"127.0.0.1:{self.port + 10 + other}" for other in range(self.count)]
-        command = [program("annulus"), "node", "--id", name, "--data-dir", f"{self.directory}/{name}", "--workers", "1"]
+        command = [program("annulus"), "node", "--id", name, "--data-dir", f"{self.directory}/{name}"]
         command += ["--listen", self.address(node), "--peer-listen", peers[node], "--join", ",".join(peers)]
         with open(f"{self.directory}/{name}.log", "a", encoding="utf-8") as log:
             self.nodes[node] = subprocess.Popen([*command, *self.options, *more], stdout=log, stderr=log)
