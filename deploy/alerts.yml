@@ -93,8 +93,8 @@ groups:
 
       # The disk.
       - alert: AnnulusDiskNearLimit
-        expr: annulus_disk_free_bytes < annulus_snapshot_bytes + 2 ^ 30 and annulus_commit_log_bytes > 0
-        for: 5m
+        expr: annulus_disk_free_bytes < 1.5 * annulus_memory_used_bytes + 2 ^ 30 and annulus_commit_log_bytes > 0
+        for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B free: its next snapshot may not fit."

@@ -2,28 +2,23 @@
 //!
 //! Invariant: nothing is changed. Only complete files are read, and no snapshot may replace them meanwhile.
 
-use crate::durability::block::{BlockFile, bytes_on_disk};
+use crate::durability::block::BlockFile;
 use crate::durability::cell_file::CellFileError::Damaged;
 use crate::durability::disk::Disk;
 use crate::durability::load::{LoadError, newest_snapshot, read_part};
 use crate::durability::names::segment_name;
 
-/// Checks every block that a restart would read before the segment `open`. `rest` is called after each one, with the
-/// number of bytes so far; if it returns `false`, the check ends.
+/// Checks every block that a restart would read before the segment `open`. `rest` is called after each one; if it
+/// returns `false`, the check ends.
 ///
 /// # Errors
 /// The first file that is missing, damaged or unreadable.
-pub fn scrub<D: Disk>(disk: &D, open: u64, mut rest: impl FnMut(u64) -> bool) -> Result<(), LoadError> {
-    let mut checked_bytes = 0;
-    let mut goes_on_after = |block: &[u8]| {
-        checked_bytes += bytes_on_disk(block.len() as u64);
-        rest(checked_bytes)
-    };
+pub fn scrub<D: Disk>(disk: &D, open: u64, mut rest: impl FnMut() -> bool) -> Result<(), LoadError> {
     let snapshot = newest_snapshot(disk)?;
     for part in &snapshot.parts {
         let mut goes_on = true;
-        let read = read_part(disk, part, |page| {
-            goes_on = goes_on_after(page);
+        let read = read_part(disk, part, |_| {
+            goes_on = rest();
             goes_on.then_some(())
         });
         if !goes_on {
@@ -35,9 +30,9 @@ pub fn scrub<D: Disk>(disk: &D, open: u64, mut rest: impl FnMut(u64) -> bool) ->
         let name = segment_name(segment);
         let failed = |error| LoadError::of(&name, error);
         let (mut file, mut next) = open_segment(disk, &name)?.ok_or_else(|| failed(Damaged(0)))?;
-        while let Some((head, content)) = file.read().map_err(|error| failed(error.into()))? {
+        while let Some((head, _)) = file.read().map_err(|error| failed(error.into()))? {
             next = head.number + 1;
-            if !goes_on_after(&content) {
+            if !rest() {
                 return Ok(());
             }
         }

@@ -38,7 +38,7 @@ fn a_changed_bit_or_a_lost_sector_is_an_error_that_names_the_file_or_makes_no_di
             let last_segment = load(&disk, &mut Loader::new(&small_store(7), false));
             let last_segment = last_segment.unwrap().segment;
             damage(&disk, &name, random.usize(..length));
-            if let Err(error) = scrub(&disk, last_segment, |_| true) {
+            if let Err(error) = scrub(&disk, last_segment, || true) {
                 assert!(error.finding().contains(&name), "seed {seed}: {error}");
                 scrubbed += 1;
             }

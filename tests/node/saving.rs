@@ -2,7 +2,7 @@
 
 use annulus::config::background::REST_MAX;
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, wait_until};
+use support::harness::{Client, Process, Reply, request, wait_until};
 
 use crate::durability::{Directory, end};
 
@@ -103,7 +103,10 @@ fn what_is_promised_holds_if_the_setting_is_lowered_and_raised_at_once() {
     for round in 0..12 {
         // The pauses differ, so that the saver is met at each of its steps.
         for _ in 0..=round % 3 {
-            assert_eq!(client.call(&["CONFIG", "SET", "durability", "none"]), Reply::ok());
+            let lower = request(&["CONFIG", "SET", "durability", "none"]);
+            client.send(&[lower, request(&["AT", "quorum", "DURABLE", "SET", "refused", "1"])].concat());
+            assert_eq!(client.reply(), Reply::ok());
+            assert!(client.reply().error().starts_with("UNAVAILABLE"));
             (0..round).for_each(|_| _ = client.call(&["PING"]));
             assert_eq!(client.call(&["CONFIG", "SET", "durability", "always"]), Reply::ok());
         }

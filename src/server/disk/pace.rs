@@ -1,14 +1,14 @@
 //! The pace of a thread that writes a snapshot, or checks the files.
 //!
-//! Invariant: it rests as the budget for background work says, unless the commit log grows too fast meanwhile. Waiting
-//! clients slow a snapshot down, but do not let the log fill the disk.
+//! Invariant: it rests as the budget for background work says, unless space on the disk depends on it. Waiting clients
+//! slow a snapshot down, but do not let the commit log fill the disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::cluster::background::Job;
-use crate::config::durability::{SNAPSHOT_LEAD, SNAPSHOT_LEAVES_BYTES};
+use crate::config::durability::SNAPSHOT_LEAVES_BYTES;
 use crate::server::machine::clock::{Clock, pause};
 use crate::server::shared::Shared;
 use crate::types::Timestamp;
@@ -20,24 +20,21 @@ pub(super) struct Pace {
     cancels: Arc<AtomicBool>,
     /// When the present piece of work began.
     begun: Timestamp,
-    /// Length of the commit log when the first one did.
-    log_bytes: u64,
 }
 
 impl Pace {
     /// The pace of work that begins now, and ends early if `cancels` is set.
     pub(super) fn new(shared: Arc<Shared>, clock: Clock, cancels: Arc<AtomicBool>) -> Self {
-        let log_bytes = shared.saving.log_bytes.load(Ordering::Relaxed);
-        Self { shared, clock, cancels, begun: clock.now(), log_bytes }
+        Self { shared, clock, cancels, begun: clock.now() }
     }
 
-    /// Ends a piece of work, after which so many bytes are done in all. Returns whether the work goes on.
-    pub(super) fn rest(&mut self, done_bytes: u64) -> bool {
-        let Shared { background, saving, stopping, .. } = &*self.shared;
+    /// Ends a piece of work. Rests, unless the disk is full or the commit log has more than `log_bytes_max` bytes.
+    /// Returns whether the work goes on.
+    pub(super) fn rest(&mut self, log_bytes_max: u64) -> bool {
+        let Shared { background, saving, stopping, store, .. } = &*self.shared;
         let now = self.clock.now();
         let worked_ns = now.nanos_since(self.begun);
-        let grown_bytes = saving.log_bytes.load(Ordering::Relaxed).saturating_sub(self.log_bytes);
-        if grown_bytes > done_bytes / SNAPSHOT_LEAD {
+        if store.journal().is_full() || saving.log_bytes.load(Ordering::Relaxed) > log_bytes_max {
             background.spent_without_rest(Job::Snapshot, now, worked_ns);
         } else {
             pause(Duration::from_nanos(background.spent(Job::Snapshot, now, worked_ns).nanos_since(now)));

@@ -12,8 +12,8 @@ use std::time::Duration;
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
 use crate::config::durability::{
-    FREE_BYTES_MIN, IDLE, LOG_BYTES_MIN, SNAPSHOT_LEAVES_BYTES, SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE,
-    SPACE_INTERVAL, SYNC_INTERVAL,
+    FREE_BYTES_MIN, IDLE, LOG_BYTES_MIN, SNAPSHOT_LEAD, SNAPSHOT_LEAVES_BYTES, SNAPSHOT_RETRY_PAUSE,
+    SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL, SYNC_INTERVAL,
 };
 use crate::config::store::DOMAINS;
 use crate::durability::{
@@ -141,7 +141,7 @@ impl Saver {
             return false;
         }
         store.journal().set_partial(true);
-        // If it was raised meanwhile, somebody may rely on the files already.
+        // If the setting was raised meanwhile, a client may rely on the files already.
         let is_unwanted = saving.wanted() == Durability::None;
         store.journal().set_partial(is_unwanted || self.durability == Durability::None);
         is_unwanted
@@ -334,10 +334,10 @@ impl Saver {
 
     /// Begins a snapshot if the log has become long, and notes when it is complete.
     fn attend_snapshot(&mut self) -> io::Result<()> {
-        self.shared.saving.log_bytes.store(self.log.bytes(), Ordering::Relaxed);
         if let Some(ended) = self.snapshot.take_if(|writing| writing.thread.is_finished()) {
             self.note_ended(ended);
         }
+        self.shared.saving.log_bytes.store(self.log.bytes(), Ordering::Relaxed);
         let is_long = self.log.bytes() > LOG_BYTES_MIN.max(self.outdated_bytes) || self.frees_space();
         let may_begin = self.clock.now() >= self.snapshot_at && !self.shared.saving.ends();
         let is_first = self.durability == Durability::None && self.manifest.parts.is_empty();
@@ -423,9 +423,11 @@ impl Saver {
             begun => begun?,
         };
         let (disk, mut pace) = (self.disk.clone(), self.pace());
+        // Beyond this, a snapshot may be waiting for the end of the check.
+        let log_bytes_max = LOG_BYTES_MIN.max(self.manifest.bytes());
         let check = move || {
             disk.forget_cached();
-            scrub(&disk, open, |bytes| pace.rest(bytes))
+            scrub(&disk, open, || pace.rest(log_bytes_max))
         };
         self.scrub = Some(std::thread::Builder::new().name("scrub".into()).spawn(check)?);
         Ok(())
@@ -448,7 +450,7 @@ impl Saver {
                 SnapshotStep::Waits => pause(SNAPSHOT_SYNC_PAUSE),
                 SnapshotStep::Wrote => {}
             }
-            if !pace.rest(snapshot.written_bytes()) {
+            if !pace.rest(replaces_bytes + snapshot.written_bytes() / SNAPSHOT_LEAD) {
                 return Ok(None);
             }
         };

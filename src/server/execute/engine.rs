@@ -14,7 +14,7 @@ use crate::command::users::DEFAULT_USER;
 use crate::config::background::REPORT_INTERVAL;
 use crate::config::turn::TIMES_ALL_BELOW_US;
 use crate::config::users::RULE_BYTES_MAX;
-use crate::config::{Limits, PASSWORD_BYTES_MAX, work};
+use crate::config::{Durability, Limits, PASSWORD_BYTES_MAX, work};
 use crate::hybrid_clock::HybridClock;
 use crate::metrics::Recorder;
 use crate::operation::budget::Budget;
@@ -167,7 +167,8 @@ impl Engine {
     /// # Errors
     /// It saves nothing.
     pub(crate) fn check_durable(&self) -> Result<(), CommandError> {
-        if self.shared.store.journal().is_whole() { Ok(()) } else { Err(CommandError::NotDurable) }
+        let saves = self.shared.saving.wanted() != Durability::None && self.shared.store.journal().is_whole();
+        if saves { Ok(()) } else { Err(CommandError::NotDurable) }
     }
 
     /// Logs in the client whose request is running; returns what to reply.
