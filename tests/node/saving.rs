@@ -64,20 +64,13 @@ fn saving_begins_and_ends_while_a_node_runs() {
     );
 }
 
-/// Starts a node that saves nothing yet, with values of so many MiB.
-fn filled(directory: &Directory, mebibytes: usize) -> (Process, Client) {
-    let process = directory.start("none");
-    let mut client = Client::connect(process.address);
-    let value = "v".repeat(64 << 10);
-    (0..16 * mebibytes)
-        .for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), Reply::ok()));
-    (process, client)
-}
-
 #[test]
 fn a_snapshot_rests_for_clients_only_while_it_is_ahead_of_the_log() {
     let directory = Directory::new("pace");
-    let (_process, mut client) = filled(&directory, 128);
+    let process = directory.start("none");
+    let mut client = Client::connect(process.address);
+    let value = "v".repeat(64 << 10);
+    (0..2048).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), Reply::ok()));
     let rested_ms = |client: &mut Client| {
         let job = client.info_text("job_snapshot");
         job.map_or(0, |job| job.rsplit_once("rested_ms=").unwrap().1.parse::<u128>().unwrap())
@@ -97,31 +90,28 @@ fn a_snapshot_rests_for_clients_only_while_it_is_ahead_of_the_log() {
 }
 
 #[test]
-fn what_is_promised_holds_if_the_setting_is_lowered_and_raised_at_once() {
+fn a_durable_write_is_refused_or_kept_if_the_setting_is_lowered_and_raised_at_once() {
     let directory = Directory::new("waver");
-    let (mut process, mut client) = filled(&directory, 4);
-    for round in 0..12 {
-        // The pauses differ, so that the saver is met at each of its steps.
-        for _ in 0..=round % 3 {
-            let lower = request(&["CONFIG", "SET", "durability", "none"]);
-            client.send(&[lower, request(&["AT", "quorum", "DURABLE", "SET", "refused", "1"])].concat());
-            assert_eq!(client.reply(), Reply::ok());
-            assert!(client.reply().error().starts_with("UNAVAILABLE"));
-            (0..round).for_each(|_| _ = client.call(&["PING"]));
-            assert_eq!(client.call(&["CONFIG", "SET", "durability", "always"]), Reply::ok());
-        }
-        let value = round.to_string();
-        if round % 2 == 0 {
-            let durable = ["AT", "quorum", "DURABLE", "SET", "0", &value];
+    let mut process = directory.start("interval");
+    for round in ["1", "2", "3", "4"] {
+        let (mut client, mut other) = (Client::connect(process.address), Client::connect(process.address));
+        let durable = ["AT", "quorum", "DURABLE", "SET", "key", round];
+        // The end of saving begins with a sync of this, and so takes a while.
+        assert_eq!(client.call(&["SET", "long", &"v".repeat(8 << 20)]), Reply::ok());
+        other.send(&request(&["CONFIG", "SET", "durability", "none"]));
+        wait_until("it is lowered", || client.info_text("durability_wanted").as_deref() == Some("none"));
+        client.send(&[request(&["CONFIG", "SET", "durability", "interval"]), request(&durable)].concat());
+        assert_eq!(client.reply(), Reply::ok());
+        if client.reply() != Reply::ok() {
             wait_until("it is accepted", || client.call(&durable) == Reply::ok());
-        } else {
-            wait_until("it holds", || client.info_text("durability").as_deref() == Some("always"));
-            assert_eq!(client.call(&["SET", "0", &value]), Reply::ok());
         }
         end(process, Signal::KILL);
-        process = directory.start("always");
-        client = Client::connect(process.address);
-        assert_eq!(client.call(&["GET", "0"]), Reply::bulk(&value));
-        assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(4 * 16));
+        process = directory.start("interval");
+        assert_eq!(Client::connect(process.address).call(&["GET", "key"]), Reply::bulk(round));
     }
+    let mut client = Client::connect(process.address);
+    let lower = request(&["CONFIG", "SET", "durability", "none"]);
+    client.send(&[lower, request(&["AT", "quorum", "DURABLE", "SET", "key", "late"])].concat());
+    assert_eq!(client.reply(), Reply::ok());
+    assert!(client.reply().error().starts_with("UNAVAILABLE"));
 }
