@@ -15,12 +15,16 @@ pub struct ProtocolVersions {
 }
 
 impl ProtocolVersions {
-    /// Those of this program: the version of this release, and that of the one before.
-    pub const OWN: Self = Self { oldest: 12, newest: Self::V13 };
+    /// Those of this program: every version from that of the last release to its own.
+    pub const OWN: Self = Self { oldest: 12, newest: Self::V14 };
 
     /// The version that adds flushes, changes of zones, pages without what their receiver holds, the slow log of
     /// other nodes, durable requests, the durability of a cluster, and the positions of commit logs.
     pub const V13: u8 = 13;
+
+    /// The version that adds requests with a deadline, the revocation of live replicas, and reports on the health of
+    /// nodes.
+    pub const V14: u8 = 14;
 
     /// Whether the program speaks this version.
     #[must_use]
