@@ -222,16 +222,7 @@ pub(super) fn needs_no_number(message: &ControlMessage) -> bool {
         ControlMessage::Request { command, .. } => {
             matches!(&**command, TopologyChange::Join(join_request) if join_request.previous_number.is_none())
         }
-        ControlMessage::Gossip(_)
-        | ControlMessage::Consensus(_)
-        | ControlMessage::Response { .. }
-        | ControlMessage::Received { .. }
-        | ControlMessage::FindKey { .. }
-        | ControlMessage::FindSlow { .. }
-        | ControlMessage::SlowFound { .. }
-        | ControlMessage::KeyFound { .. }
-        | ControlMessage::Synced(_)
-        | ControlMessage::Unreached(_) => false,
+        _ => false,
     }
 }
 
