@@ -161,6 +161,8 @@ pub enum SeededBug {
     LateAndImpatient,
     /// A restarted voter has forgotten its vote.
     VoteForgotten,
+    /// The leader chooses voters without regard to their zones.
+    VotersIgnoreZones,
     /// A replica answers before the change that the answer depends on is on disk.
     AnsweredBeforeSaved,
     /// A replica answers a comparison before what it has compared survives a loss of power.
