@@ -4,6 +4,7 @@
 
 mod check;
 mod combinations;
+mod defaults;
 mod error;
 pub(super) mod files;
 pub(super) mod given;
@@ -19,15 +20,13 @@ use serde::Serialize;
 
 use super::values::{Shards, Size, Whole};
 use crate::config::anti_entropy;
-use crate::config::background::{OBJECTIVE_DEFAULT, OBJECTIVE_MS_BOUNDS};
+use crate::config::background::OBJECTIVE_MS_BOUNDS;
 use crate::config::topology::{DRIFT_MS_BOUNDS, NODES_MAX, OPERATION_TIMEOUT_MS_BOUNDS, VIRTUAL_NODES_MAX};
 use crate::config::{
-    BUFFERED_SHARE, CONNECTIONS_MAX_DEFAULT, ClusterConfig, Config, CoordinatorConfig, DEAD_BYTES_MAX_LEAST,
-    DEAD_SHARE_DEFAULT, DRIFT_MAX_DEFAULT, Durability, Eviction, FIRST_BYTE_TIMEOUT_DEFAULT, HugePages,
-    LISTEN_DEFAULT, Limits, LogLevel, MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT,
-    OPERATION_TIMEOUT_DEFAULT, PEER_LISTEN_DEFAULT, REPLICAS_MAX, REPLICATION_FACTOR_DEFAULT, SPIN_US_MAX,
-    STALLED_TIMEOUT_DEFAULT, ShardCount, StoreConfig, VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT,
-    VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT, settings,
+    BUFFERED_SHARE, ClusterConfig, Config, CoordinatorConfig, DEAD_BYTES_MAX_LEAST, Durability, Eviction,
+    HugePages, LISTEN_DEFAULT, Limits, LogLevel, MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT,
+    PEER_LISTEN_DEFAULT, REPLICAS_MAX, REPLICATION_FACTOR_DEFAULT, SPIN_US_MAX, ShardCount, StoreConfig,
+    VALUE_BYTES_MAX_BOUND, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT, settings,
 };
 use crate::message::endpoint::Endpoint;
 use crate::message::topology::{Name, Setting, Settings};
@@ -263,68 +262,6 @@ pub enum LogFormat {
 }
 
 impl Options {
-    /// The options that have a default, with its value on this machine.
-    pub(super) fn defaults() -> Self {
-        let whole = |seconds: Duration| seconds.as_secs().cast_signed();
-        let memory_max = Self::default().memory_bytes_max().ok().flatten();
-        Self {
-            listen: Some(LISTEN_DEFAULT),
-            workers: number(WorkerCount::default().get() as i64),
-            spin: number(0),
-            memory_max: memory_max.map(Size::of),
-            dead_max: memory_max.map(|bytes| Size::of(bytes / DEAD_SHARE_DEFAULT.unsigned_abs())),
-            memory_policy: Some(Eviction::default()),
-            value_max: Some(Size::of(VALUE_BYTES_MAX_DEFAULT as u64)),
-            connections_max: number(CONNECTIONS_MAX_DEFAULT as i64),
-            idle_timeout: number(0),
-            first_byte_timeout: number(whole(FIRST_BYTE_TIMEOUT_DEFAULT)),
-            stalled_timeout: number(whole(STALLED_TIMEOUT_DEFAULT)),
-            anti_entropy_interval: number(whole(anti_entropy::INTERVAL_DEFAULT)),
-            remove_dead_after: number(0),
-            buffered_max: Some(Size::of(Self::default().limits().buffered_bytes_max as u64)),
-            background_p99: number(OBJECTIVE_DEFAULT.as_millis() as i64),
-            shards: Some(Shards(ShardCount::default())),
-            huge_pages: Some(HugePages::default()),
-            peer_listen: Some(PEER_LISTEN_DEFAULT),
-            peer_advertise: Some(PEER_LISTEN_DEFAULT.into()),
-            advertise: Some(LISTEN_DEFAULT.into()),
-            durability: Some(Durability::default()),
-            replication_factor: number(REPLICATION_FACTOR_DEFAULT as i64),
-            bootstrap_expect: number(REPLICATION_FACTOR_DEFAULT as i64),
-            drift_max_ms: number(DRIFT_MAX_DEFAULT.as_millis() as i64),
-            operation_timeout_ms: number(OPERATION_TIMEOUT_DEFAULT.as_millis() as i64),
-            zone: ZONE_DEFAULT.parse().ok(),
-            virtual_nodes: number(i64::from(VIRTUAL_NODES_DEFAULT)),
-            log_format: Some(LogFormat::default()),
-            log_level: Some(LogLevel::default()),
-            ..Self::default()
-        }
-    }
-
-    /// The same, with an example for each option without a default.
-    pub(super) fn example() -> Self {
-        let name = |text: &str| text.parse().ok();
-        Self {
-            password_file: Some("/etc/annulus/password".into()),
-            cluster_secret_file: Some("/etc/annulus/cluster-secret".into()),
-            tls_cert: Some("/etc/annulus/n1.pem".into()),
-            http_listen: "127.0.0.1:7480".parse().ok(),
-            http_token_file: Some("/etc/annulus/http-token".into()),
-            tls_listen: "127.0.0.1:7443".parse().ok(),
-            tls_key: Some("/etc/annulus/n1.key".into()),
-            tls_ca: Some("/etc/annulus/ca.pem".into()),
-            id: name("n1"),
-            join: vec!["127.0.0.1:7501".into(), "127.0.0.1:7502".into()],
-            replace: true,
-            confirm_stopped: name("n1"),
-            lower_clock_bound: true,
-            data_dir: Some("/var/lib/annulus".into()),
-            insecure: true,
-            accept_loss: true,
-            ..Self::defaults()
-        }
-    }
-
     /// The format of log lines.
     #[must_use]
     pub fn log_format(&self) -> LogFormat {
@@ -469,10 +406,6 @@ impl Options {
         ];
         given.into_iter().filter_map(|(given, setting)| given.then_some(setting)).collect()
     }
-}
-
-fn number<const MIN: i64, const MAX: i64>(number: i64) -> Option<Whole<MIN, MAX>> {
-    Whole::try_from(number).ok()
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]
