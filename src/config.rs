@@ -28,7 +28,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::message::endpoint::Endpoint;
-use crate::message::topology::{Name, Setting, Settings};
+use crate::message::topology::{Name, Setting, Settings, UserTable};
 use crate::tls::Identity;
 use crate::types::WORKERS_MAX;
 
@@ -40,7 +40,7 @@ pub use memory::{
     MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX, StoreConfig,
     buffers, huge_pages, purge,
 };
-pub use values::{LogLevel, parse_size};
+pub use values::{LogLevel, parse_duration, parse_size};
 
 /// Default address for clients.
 pub const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);
@@ -350,6 +350,8 @@ pub struct ClusterConfig {
     pub virtual_nodes: u16,
     /// The settings of a new cluster.
     pub settings: Settings,
+    /// The users of a new cluster: those that the node had when it was standalone.
+    pub users: UserTable,
     /// Those settings that were configured explicitly.
     pub chosen: Vec<Setting>,
     /// How operations are coordinated.

@@ -13,6 +13,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::clock::since_1970;
+use super::options::input;
 use super::output::{CliError, print};
 use crate::message::topology::Name;
 use crate::tls::authority::{Authority, Holder, Validity};
@@ -90,7 +91,7 @@ impl CertOptions {
     fn issue(&self, names: &[String], holder: Holder) -> Result<ExitCode, CliError> {
         let read = |file: &str| {
             let path = self.directory.join(file);
-            fs::read_to_string(&path).map_err(|error| {
+            input::read(&path).map(|text| String::from_utf8_lossy(&text).into_owned()).map_err(|error| {
                 let path = path.display();
                 CliError::Usage(format!("{path}: {error}; `annulus cert init` makes an authority"))
             })

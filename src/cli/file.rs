@@ -3,20 +3,23 @@
 //! Invariant: a key or value that is invalid on the command line is an error here too, with its line number.
 
 use std::fmt::Write;
-use std::fs;
+use std::io;
 use std::path::Path;
 
 use clap::{Args, Command};
 use toml::Table;
 use toml::de::{DeTable, DeValue, Error};
 
-use super::options::Options;
 use super::options::given::{Given, Place, Problem};
+use super::options::{Options, input};
+
+/// Maximum number of syntax errors that are reported. A file with more is no configuration file.
+const ERRORS_MAX: usize = 50;
 
 /// Reads the options in a file, without parsing their values; with what is no TOML, and values that no option has.
 pub(super) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
     let file = path.display().to_string();
-    let text = match fs::read_to_string(path) {
+    let text = match text_of(path) {
         Ok(text) => text,
         Err(error) => {
             let message = format!("cannot read {file}: {error}");
@@ -30,8 +33,11 @@ pub(super) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
     let problem = |offset, message| Problem { is_error: true, place: Some(place(offset)), message };
     let (table, errors) = DeTable::parse_recoverable(&text);
     let start = |error: &Error| error.span().map_or(0, |span| span.start);
-    let mut problems: Vec<Problem> =
-        errors.iter().map(|error| problem(start(error), format!("not TOML: {}", error.message()))).collect();
+    let mut problems: Vec<Problem> = errors
+        .iter()
+        .take(ERRORS_MAX)
+        .map(|error| problem(start(error), format!("not TOML: {}", error.message())))
+        .collect();
     let mut given = Vec::new();
     for (key, value) in table.get_ref() {
         let (name, offset) = (key.get_ref().to_string(), key.span().start);
@@ -40,11 +46,24 @@ pub(super) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
             continue;
         }
         match as_argument(value.get_ref()) {
+            Some(value) if value.contains(char::REPLACEMENT_CHARACTER) => {
+                problems
+                    .push(problem(offset, format!("{name}: the value is not UTF-8: save the file as UTF-8")));
+            }
             Some(value) => given.push(Given { name, value: value.into(), place: place(offset) }),
             None => problems.push(problem(offset, format!("{name}: expected a number, or text in quotes"))),
         }
     }
     (given, problems)
+}
+
+/// The text of a file. Comments may be in any encoding.
+fn text_of(path: &Path) -> io::Result<String> {
+    let bytes = input::read(path)?;
+    if bytes.contains(&0) {
+        return Err(io::Error::other("it is not a text: is it the right file?"));
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// A value as it would be on the command line; `None` for one that no option has.
@@ -82,6 +101,8 @@ pub(super) fn default_text() -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::cli::{Configuration, ProcessOptions};
 
@@ -129,7 +150,7 @@ mod tests {
     fn all_errors_are_found_with_their_lines_and_what_was_expected() {
         let text = "listen-on = 3\nlog-fromat = 'json'\nworkers = 0\nspin = 'two'\nmemory-max = 'lots'\n\
             dead-max = 1024\nshards = 1000\nreplication-factor = 'three'\nzone = 'a b'\nlisten =\ninsecure = 'x'\n\
-            tls-listen = 1979-05-27\njoin = [['a'], 'b']\nhuge-pages = true\n\
+            tls-listen = 1979-05-27\njoin = [['a'], 'b']\nhuge-pages = 'often'\n\
             connections-max = 0x10\nid = 'n1'\nid = 'n2'\n";
         let expected = [
             (1, "did you mean listen?"),

@@ -8,6 +8,7 @@ mod defaults;
 mod error;
 pub(super) mod files;
 pub(super) mod given;
+pub(super) mod input;
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::SocketAddr;
@@ -18,7 +19,7 @@ use bytesize::ByteSize;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use super::values::{Shards, Size, Whole};
+use super::values::{Microseconds, Milliseconds, Named, Seconds, Shards, Size, Whole};
 use crate::config::anti_entropy;
 use crate::config::background::OBJECTIVE_MS_BOUNDS;
 use crate::config::topology::{DRIFT_MS_BOUNDS, NODES_MAX, OPERATION_TIMEOUT_MS_BOUNDS, VIRTUAL_NODES_MAX};
@@ -29,15 +30,18 @@ use crate::config::{
     VALUE_BYTES_MAX_BOUND, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT, settings,
 };
 use crate::message::endpoint::Endpoint;
-use crate::message::topology::{Name, Setting, Settings};
+use crate::message::topology::{Name, Setting, Settings, UserTable};
 use crate::server::machine::memory;
 use crate::types::WORKERS_MAX;
 
 pub use error::OptionsError;
 
-type Millis =
-    Whole<{ *OPERATION_TIMEOUT_MS_BOUNDS.start() as i64 }, { *OPERATION_TIMEOUT_MS_BOUNDS.end() as i64 }>;
-type Objective = Whole<{ *OBJECTIVE_MS_BOUNDS.start() as i64 }, { *OBJECTIVE_MS_BOUNDS.end() as i64 }>;
+type Millis = Milliseconds<
+    { *OPERATION_TIMEOUT_MS_BOUNDS.start() as i64 },
+    { *OPERATION_TIMEOUT_MS_BOUNDS.end() as i64 },
+>;
+type Objective = Milliseconds<{ *OBJECTIVE_MS_BOUNDS.start() as i64 }, { *OBJECTIVE_MS_BOUNDS.end() as i64 }>;
+type Timeout = Seconds<0, { u32::MAX as i64 }>;
 type Memory = Size<0, { u64::MAX }>;
 
 /// The options of a node. `annulus config default` shows the defaults.
@@ -56,7 +60,7 @@ pub struct Options {
     /// Microseconds for which an event loop polls before it sleeps; reduces latency, but uses a whole core [default:
     /// 0].
     #[arg(long, value_name = "MICROSECONDS")]
-    spin: Option<Whole<0, SPIN_US_MAX>>,
+    spin: Option<Microseconds<0, SPIN_US_MAX>>,
 
     /// Maximum memory for keys, values and tables, such as 4GiB; writes beyond it are refused [default: 60% of what the
     /// control group allows and the machine has].
@@ -65,12 +69,12 @@ pub struct Options {
 
     /// Which keys are removed to make room for a write at --memory-max, those written longest ago first [default:
     /// noeviction].
-    #[arg(long, value_name = "POLICY")]
+    #[arg(long, value_name = "POLICY", value_parser = Named(Eviction::named))]
     memory_policy: Option<Eviction>,
 
     /// Additional memory for tombstones of removed and expired keys in a cluster; when it is full, writes of new keys
     /// are refused [default: a quarter of --memory-max].
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = Size::<DEAD_BYTES_MAX_LEAST, { u64::MAX }>::or_zero)]
     dead_max: Option<Size<DEAD_BYTES_MAX_LEAST, { u64::MAX }>>,
 
     /// Maximum length of a value. In a cluster it is set when the cluster is created, and changed with CONFIG SET
@@ -84,25 +88,25 @@ pub struct Options {
 
     /// Seconds after which an idle connection is closed; 0 means never [default: 0].
     #[arg(long, value_name = "SECONDS")]
-    idle_timeout: Option<Whole<0, { u32::MAX as i64 }>>,
+    idle_timeout: Option<Timeout>,
 
     /// Seconds within which a new connection must send its first byte; 0 means no limit [default: 60].
     #[arg(long, value_name = "SECONDS")]
-    first_byte_timeout: Option<Whole<0, { u32::MAX as i64 }>>,
+    first_byte_timeout: Option<Timeout>,
 
     /// Seconds after which a connection is closed if no bytes move while a request is incomplete or a reply is unread;
     /// 0 means no limit [default: 60].
     #[arg(long, value_name = "SECONDS")]
-    stalled_timeout: Option<Whole<0, { u32::MAX as i64 }>>,
+    stalled_timeout: Option<Timeout>,
 
     /// Seconds between two comparisons of the replicas of a cluster, which repair cells and drop tombstones [default:
     /// 60].
     #[arg(long, value_name = "SECONDS")]
-    anti_entropy_interval: Option<Whole<1, { anti_entropy::INTERVAL_SECONDS_MAX }>>,
+    anti_entropy_interval: Option<Seconds<1, { anti_entropy::INTERVAL_SECONDS_MAX }>>,
 
     /// Seconds after which a cluster removes a dead node, and the others receive its keys; 0 means never [default: 0].
     #[arg(long, value_name = "SECONDS")]
-    remove_dead_after: Option<Whole<0, { u32::MAX as i64 }>>,
+    remove_dead_after: Option<Timeout>,
 
     /// Maximum size of the input and output buffers of all connections; one that needs more is closed [default: an
     /// eighth of what the control group allows and the machine has, 1GiB at most].
@@ -118,11 +122,13 @@ pub struct Options {
     #[arg(long, value_name = "COUNT")]
     shards: Option<Shards>,
 
-    /// When to back memory with huge pages, which reduce CPU time per request [default: later].
-    #[arg(long, value_name = "WHEN")]
+    /// When to back memory with huge pages, which reduce CPU time per request; without a value, always [default:
+    /// later].
+    #[arg(long, value_name = "WHEN", value_parser = Named(HugePages::named))]
+    #[arg(num_args = 0..=1, default_missing_value = "always")]
     huge_pages: Option<HugePages>,
 
-    /// File with the password for clients (AUTH). A line break at its end is ignored.
+    /// File with the password for clients (AUTH). Line breaks and empty lines are ignored.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 
@@ -200,7 +206,7 @@ pub struct Options {
 
     /// What acknowledged writes survive: nothing, the end of the process, or a loss of power too. The last two need
     /// --data-dir on a standalone node. If the cluster's setting is stricter, that holds [default: none].
-    #[arg(long, value_name = "WHAT")]
+    #[arg(long, value_name = "WHAT", value_parser = Named(|name| Durability::named(name.as_bytes())))]
     durability: Option<Durability>,
 
     /// Start although saved values are damaged or missing. Keys may then be lost or outdated, and removed ones be back.
@@ -220,7 +226,8 @@ pub struct Options {
     /// Milliseconds by which a new version may be ahead of a replica's clock; applies when a cluster is created
     /// [default: 500].
     #[arg(long, value_name = "MILLISECONDS")]
-    drift_max_ms: Option<Whole<{ *DRIFT_MS_BOUNDS.start() as i64 }, { *DRIFT_MS_BOUNDS.end() as i64 }>>,
+    drift_max_ms:
+        Option<Milliseconds<{ *DRIFT_MS_BOUNDS.start() as i64 }, { *DRIFT_MS_BOUNDS.end() as i64 }>>,
 
     /// Timeout of an operation in milliseconds; applies when a cluster is created [default: 1000].
     #[arg(long, value_name = "MILLISECONDS")]
@@ -236,11 +243,11 @@ pub struct Options {
     virtual_nodes: Option<Whole<1, { VIRTUAL_NODES_MAX as i64 }>>,
 
     /// Format of log lines on standard error [default: text].
-    #[arg(long, value_name = "FORMAT")]
+    #[arg(long, value_name = "FORMAT", value_parser = Named(|name| LogFormat::from_str(name, true).ok()))]
     log_format: Option<LogFormat>,
 
     /// Least severe level that is logged; CONFIG SET loglevel changes it at run time [default: info].
-    #[arg(long, value_name = "LEVEL")]
+    #[arg(long, value_name = "LEVEL", value_parser = Named(LogLevel::named))]
     log_level: Option<LogLevel>,
 
     /// Listen on other addresses than loopback without a password: anyone who can reach the port can read and write all
@@ -297,11 +304,11 @@ impl Options {
         Ok(Config {
             listen: self.listen.unwrap_or(LISTEN_DEFAULT),
             workers: self.workers.and_then(|count| WorkerCount::new(count.get())).unwrap_or_default(),
-            spin: Duration::from_micros(self.spin.map_or(0, Whole::get)),
+            spin: self.spin.map_or(Duration::ZERO, Microseconds::duration),
             store: StoreConfig {
                 shards: self.shards.map_or_else(ShardCount::default, |shards| shards.0),
                 memory_bytes_max,
-                dead_bytes_max: self.dead_max.map(Size::bytes),
+                dead_bytes_max: self.dead_bytes_max(),
                 eviction: self.memory_policy.unwrap_or_default(),
                 // In a cluster, all nodes use the seed that was drawn when it was created.
                 hash_seed: random_seed(),
@@ -337,10 +344,15 @@ impl Options {
         }
     }
 
+    /// The configured limit of tombstones; 0 stands for the default, as in CONFIG SET.
+    fn dead_bytes_max(&self) -> Option<u64> {
+        self.dead_max.map(Size::bytes).filter(|bytes| *bytes > 0)
+    }
+
     fn limits(&self) -> Limits {
         let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         // 0 means no limit.
-        let seconds = |seconds: Whole<0, { u32::MAX as i64 }>| match seconds.get() {
+        let seconds = |seconds: Timeout| match seconds.get() {
             0 => Duration::MAX,
             seconds => Duration::from_secs(seconds),
         };
@@ -350,12 +362,10 @@ impl Options {
         limits.idle_timeout = self.idle_timeout.map(seconds).filter(|timeout| *timeout < Duration::MAX);
         limits.first_byte_timeout = self.first_byte_timeout.map_or(limits.first_byte_timeout, seconds);
         limits.stalled_timeout = self.stalled_timeout.map_or(limits.stalled_timeout, seconds);
-        let objective = self.background_p99.map(|milliseconds| Duration::from_millis(milliseconds.get()));
-        limits.background_p99 = objective.unwrap_or(limits.background_p99);
-        limits.anti_entropy_interval = self
-            .anti_entropy_interval
-            .map_or(limits.anti_entropy_interval, |seconds| Duration::from_secs(seconds.get()));
-        let removed = self.remove_dead_after.map(|seconds: Whole<0, _>| Duration::from_secs(seconds.get()));
+        limits.background_p99 = self.background_p99.map_or(limits.background_p99, Objective::duration);
+        limits.anti_entropy_interval =
+            self.anti_entropy_interval.map_or(limits.anti_entropy_interval, Seconds::duration);
+        let removed = self.remove_dead_after.map(Timeout::duration);
         limits.remove_dead_after = removed.filter(|after| !after.is_zero());
         let allowed = memory::allowed_bytes().map_or(usize::MAX, |allowed| bytes(allowed / BUFFERED_SHARE));
         let buffered = limits.buffered_bytes_max.min(allowed).max(limits.request_bytes_max);
@@ -372,9 +382,9 @@ impl Options {
             self.replication_factor.map_or(REPLICATION_FACTOR_DEFAULT as u8, Whole::get),
             self.bootstrap_expect.map(Whole::get),
         );
-        settings.drift_max_ms = self.drift_max_ms.map_or(settings.drift_max_ms, Whole::get);
+        settings.drift_max_ms = self.drift_max_ms.map_or(settings.drift_max_ms, Milliseconds::get);
         settings.operation_timeout_ms =
-            self.operation_timeout_ms.map_or(settings.operation_timeout_ms, Whole::get);
+            self.operation_timeout_ms.map_or(settings.operation_timeout_ms, Milliseconds::get);
         settings.value_bytes_max = u32::try_from(self.limits().value_bytes_max).unwrap_or(u32::MAX);
         settings.durability = self.durability.unwrap_or_default();
         Ok(Some(ClusterConfig {
@@ -383,7 +393,7 @@ impl Options {
             peer_listen: self.peer_listen.unwrap_or(PEER_LISTEN_DEFAULT),
             peer_advertise: self.peer_advertise.clone(),
             advertise: self.advertise.clone(),
-            join: self.join.clone(),
+            join: self.seeds().map(str::to_owned).collect(),
             forms_cluster: self.bootstrap_expect.is_some(),
             replace: self.replace,
             lower_clock_bound: self.lower_clock_bound,
@@ -392,8 +402,16 @@ impl Options {
             virtual_nodes: self.virtual_nodes.map_or(VIRTUAL_NODES_DEFAULT, Whole::get),
             chosen: self.chosen(&settings),
             settings,
+            users: UserTable::default(),
             coordinator: CoordinatorConfig::default(),
         }))
+    }
+
+    /// The addresses of `--join`, without the blanks and the last comma that lists are often written with.
+    fn seeds(&self) -> impl Iterator<Item = &str> {
+        // A list without any address stays invalid: the node would create a cluster instead of joining one.
+        let has_any = self.join.iter().any(|name| !name.trim().is_empty());
+        self.join.iter().map(|name| name.trim()).filter(move |name| !name.is_empty() || !has_any)
     }
 
     /// The cluster settings that were given explicitly.
@@ -415,6 +433,8 @@ fn is_false(flag: &bool) -> bool {
 
 /// Parses an address to listen on or to advertise.
 fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
+    let text = text.trim();
+    let text = text.strip_prefix("localhost:").map_or(text.to_owned(), |port| format!("127.0.0.1:{port}"));
     text.parse().map_err(|_| "expected an IP address and a port, such as 127.0.0.1:7400")
 }
 

@@ -8,11 +8,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use sd_notify::NotifyState;
 use signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 
+use super::values::with_home_in_paths;
 use super::{Cli, CliError, Command, Configuration, Options, log, wants_json};
 use crate::config::{Config, HugePages, Limits, Password};
 use crate::server::{RunningNode, Stopper, raise_open_files_for, set_log_level};
@@ -21,7 +22,8 @@ use crate::tls::Identity;
 /// Runs the program with the arguments of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    let arguments = Cli::try_parse().unwrap_or_else(|error| {
+    let matches = with_home_in_paths(Cli::command()).try_get_matches();
+    let arguments = matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
         if error.use_stderr() && wants_json(std::env::args_os().skip(1)) {
             let failure = CliError::Usage(error.to_string());
             failure.report();

@@ -2,13 +2,19 @@
 //!
 //! Invariant: a value of these types is within its range; an error contains the range.
 
+use std::any::TypeId;
+use std::ffi::OsStr;
 use std::fmt;
+use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
 use bytesize::ByteSize;
+use clap::builder::{PathBufValueParser, PossibleValue, StringValueParser, TypedValueParser};
+use clap::{Arg, Command, ValueEnum};
 use serde::Serialize;
 
-use crate::config::{ShardCount, parse_size};
+use crate::config::{ShardCount, parse_duration, parse_size};
 
 /// An invalid value.
 #[derive(Debug, thiserror::Error)]
@@ -54,8 +60,99 @@ impl<const MIN: i64, const MAX: i64> FromStr for Whole<MIN, MAX> {
     type Err = OutOfBounds;
 
     fn from_str(text: &str) -> Result<Self, OutOfBounds> {
-        text.parse::<i64>().map_err(|_| Self::out_of_bounds())?.try_into()
+        text.trim().parse::<i64>().map_err(|_| Self::out_of_bounds())?.try_into()
     }
+}
+
+/// A duration of `MIN` to `MAX` units of `UNIT_US` microseconds: a number of those, or a text such as `1h30m`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(transparent)]
+pub struct Time<const UNIT_US: u64, const MIN: i64, const MAX: i64>(Whole<MIN, MAX>);
+
+/// A duration of `MIN` to `MAX` seconds.
+pub type Seconds<const MIN: i64, const MAX: i64> = Time<1_000_000, MIN, MAX>;
+/// A duration of `MIN` to `MAX` milliseconds.
+pub type Milliseconds<const MIN: i64, const MAX: i64> = Time<1_000, MIN, MAX>;
+/// A duration of `MIN` to `MAX` microseconds.
+pub(super) type Microseconds<const MIN: i64, const MAX: i64> = Time<1, MIN, MAX>;
+
+impl<const UNIT_US: u64, const MIN: i64, const MAX: i64> Time<UNIT_US, MIN, MAX> {
+    /// The number of units, in a type that must contain all values from `MIN` to `MAX`.
+    pub(crate) fn get<T: TryFrom<i64>>(self) -> T {
+        self.0.get()
+    }
+
+    /// The duration.
+    #[must_use]
+    pub fn duration(self) -> Duration {
+        Duration::from_micros(self.get::<u64>().saturating_mul(UNIT_US))
+    }
+
+    fn out_of_bounds() -> OutOfBounds {
+        let (unit, example) = match UNIT_US {
+            1 => ("microseconds", "200us"),
+            1_000 => ("milliseconds", "500ms or 1.5s"),
+            _ => ("seconds", "90s or 1h30m"),
+        };
+        OutOfBounds(format!(
+            "expected whole {unit} from {MIN} to {MAX}, as a number or with a unit, such as {example}"
+        ))
+    }
+}
+
+impl<const UNIT_US: u64, const MIN: i64, const MAX: i64> TryFrom<i64> for Time<UNIT_US, MIN, MAX> {
+    type Error = OutOfBounds;
+
+    fn try_from(units: i64) -> Result<Self, OutOfBounds> {
+        units.try_into().map(Self).map_err(|_| Self::out_of_bounds())
+    }
+}
+
+impl<const UNIT_US: u64, const MIN: i64, const MAX: i64> FromStr for Time<UNIT_US, MIN, MAX> {
+    type Err = OutOfBounds;
+
+    fn from_str(text: &str) -> Result<Self, OutOfBounds> {
+        let units = parse_duration(text, Duration::from_micros(UNIT_US));
+        units.and_then(|units| i64::try_from(units).ok()).ok_or_else(Self::out_of_bounds)?.try_into()
+    }
+}
+
+/// Parses a name with the function that CONFIG SET uses. The help shows the main name of each value.
+#[derive(Clone)]
+pub(super) struct Named<T>(pub(super) fn(&str) -> Option<T>);
+
+impl<T: ValueEnum + Send + Sync + 'static> TypedValueParser for Named<T> {
+    type Value = T;
+
+    fn parse_ref(&self, command: &Command, argument: Option<&Arg>, text: &OsStr) -> Result<T, clap::Error> {
+        let named = self.0;
+        let parse = move |text: String| {
+            let values = T::value_variants().iter().filter_map(T::to_possible_value);
+            let names: Vec<String> = values.map(|value| value.get_name().to_owned()).collect();
+            named(text.trim()).ok_or_else(|| format!("expected {}", names.join(", ")))
+        };
+        StringValueParser::new().try_map(parse).parse_ref(command, argument, text)
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(T::value_variants().iter().filter_map(T::to_possible_value)))
+    }
+}
+
+/// Lets every path of a command and its subcommands begin with `~`. No shell expands that in a configuration file, in a
+/// service's environment or in `--option=~/file`, and a node would otherwise create a directory named `~`.
+pub(super) fn with_home_in_paths(command: Command) -> Command {
+    let with_home = |argument: Arg| match argument.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
+        true => argument.value_parser(PathBufValueParser::new().try_map(expand_home)),
+        false => argument,
+    };
+    command.mut_args(with_home).mut_subcommands(with_home_in_paths)
+}
+
+fn expand_home(path: PathBuf) -> Result<PathBuf, &'static str> {
+    let Ok(below) = path.strip_prefix("~") else { return Ok(path) };
+    let home = std::env::home_dir().ok_or("this user has no home directory for `~`: give the whole path")?;
+    Ok(home.join(below))
 }
 
 /// A number of shards.
@@ -82,7 +179,7 @@ impl FromStr for Shards {
     type Err = OutOfBounds;
 
     fn from_str(text: &str) -> Result<Self, OutOfBounds> {
-        text.parse().unwrap_or(0).try_into()
+        text.trim().parse().unwrap_or(0).try_into()
     }
 }
 
@@ -95,6 +192,11 @@ impl<const MIN: u64, const MAX: u64> Size<MIN, MAX> {
     /// A size that is known to be within the range.
     pub(crate) fn of(bytes: u64) -> Self {
         Self(bytes.clamp(MIN, MAX))
+    }
+
+    /// Parses a size that may also be 0, which stands for the default.
+    pub(super) fn or_zero(text: &str) -> Result<Self, OutOfBounds> {
+        if parse_size(text) == Some(0) { Ok(Self(0)) } else { text.parse() }
     }
 
     /// The number of bytes.
@@ -115,7 +217,7 @@ impl<const MIN: u64, const MAX: u64> FromStr for Size<MIN, MAX> {
             Some(_) if MAX < u64::MAX => {
                 Err(OutOfBounds(format!("expected a size up to {}", ByteSize(MAX).display().iec())))
             }
-            _ => Err(OutOfBounds("expected a whole number and a unit, such as 512MiB or 4GiB".into())),
+            _ => Err(OutOfBounds("expected a number and a unit, such as 512MiB or 1.5GiB".into())),
         }
     }
 }

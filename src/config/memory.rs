@@ -53,11 +53,11 @@ impl Eviction {
     /// All policies, by number.
     pub const ALL: [Self; 3] = [Self::Never, Self::All, Self::Volatile];
 
-    /// The policy of this name, as CONFIG SET maxmemory-policy accepts it. Redis's policies differ in the order in
+    /// The policy of this name, in upper or lower case. Redis's policies differ in the order in
     /// which keys go; here each of them has the same one.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Some(match name {
+        Some(match &*name.to_ascii_lowercase() {
             "noeviction" => Self::Never,
             "allkeys" | "allkeys-lru" | "allkeys-lfu" | "allkeys-random" => Self::All,
             "volatile" | "volatile-lru" | "volatile-lfu" | "volatile-random" | "volatile-ttl" => {
@@ -142,6 +142,19 @@ pub enum HugePages {
     Later,
     /// On first access; a write may then wait for milliseconds.
     Always,
+}
+
+impl HugePages {
+    /// The setting of this name, in upper or lower case. `true` and `false` are from when the option was a flag.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Some(match &*name.to_ascii_lowercase() {
+            "never" | "false" => Self::Never,
+            "later" => Self::Later,
+            "always" | "true" => Self::Always,
+            _ => return None,
+        })
+    }
 }
 
 /// Limits and times of collapsing memory into huge pages.

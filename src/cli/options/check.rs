@@ -12,7 +12,7 @@ use bytesize::ByteSize;
 use rustix::fs::{Access, access, statvfs};
 use rustls::pki_types::UnixTime;
 
-use super::{Options, Size, state_directory};
+use super::{Options, state_directory};
 use crate::config::{DEAD_SHARE_DEFAULT, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use crate::message::endpoint::Endpoint;
 use crate::server::machine::memory;
@@ -50,7 +50,7 @@ impl Options {
         found.extend(self.check_certificate());
         if self.id.is_some() {
             found.extend(self.check_advertised());
-            found.extend(self.join.iter().filter_map(|name| check_name("--join", name)));
+            found.extend(self.seeds().filter_map(|name| check_name("--join", name)));
         }
         let directory = self.data_dir.clone().or_else(|| state_directory(self.id.as_ref()?));
         found.extend(directory.and_then(|directory| check_directory(&directory)));
@@ -89,7 +89,7 @@ impl Options {
         let dead = self
             .id
             .as_ref()
-            .map(|_| self.dead_max.map_or(keys / DEAD_SHARE_DEFAULT.unsigned_abs(), Size::bytes));
+            .map(|_| self.dead_bytes_max().unwrap_or(keys / DEAD_SHARE_DEFAULT.unsigned_abs()));
         let sum =
             keys.saturating_add(dead.unwrap_or(0)).saturating_add(self.limits().buffered_bytes_max as u64);
         let size = |bytes| ByteSize(bytes).display().iec().to_string();
@@ -110,7 +110,8 @@ impl Options {
         const OPTION: &str = "--tls-cert";
         self.identity().ok()?;
         let (path, authorities) = (self.tls_cert.as_ref()?, self.tls_ca.as_ref()?);
-        let (certificate, authorities) = (std::fs::read(path).ok()?, std::fs::read(authorities).ok()?);
+        let (certificate, authorities) =
+            (super::input::read(path).ok()?, super::input::read(authorities).ok()?);
         let path = path.display();
         let now = UnixTime::now();
         let names = match tls::verify(&certificate, &authorities, now) {

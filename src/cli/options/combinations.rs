@@ -53,8 +53,8 @@ impl Options {
         if !peer_listen.ip().is_loopback() && identity.iter().all(|file| file.is_none()) {
             errors.push(OptionsError::PeersExposed(peer_listen));
         }
-        let without_port = self.join.iter().filter(|name| !has_port(name));
-        errors.extend(without_port.map(|name| OptionsError::NoPort(name.clone())));
+        let without_port = self.seeds().filter(|name| !has_port(name));
+        errors.extend(without_port.map(|name| OptionsError::NoPort(name.to_owned())));
         errors
     }
 

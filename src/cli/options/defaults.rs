@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{LogFormat, Options};
-use crate::cli::values::{Shards, Size, Whole};
+use crate::cli::values::{Shards, Size};
 use crate::config::background::OBJECTIVE_DEFAULT;
 use crate::config::{
     CONNECTIONS_MAX_DEFAULT, DEAD_SHARE_DEFAULT, DRIFT_MAX_DEFAULT, Durability, Eviction,
@@ -76,6 +76,6 @@ impl Options {
     }
 }
 
-fn number<const MIN: i64, const MAX: i64>(number: i64) -> Option<Whole<MIN, MAX>> {
-    Whole::try_from(number).ok()
+fn number<T: TryFrom<i64>>(number: i64) -> Option<T> {
+    number.try_into().ok()
 }

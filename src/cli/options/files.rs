@@ -2,12 +2,10 @@
 //!
 //! Invariant: files are read again at every call, so that their contents can be replaced while the node runs.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
-use super::{Options, OptionsError};
-use crate::config::{ClientTls, HttpConfig, PASSWORD_BYTES_MAX, Password};
+use super::{Options, OptionsError, input};
+use crate::config::{ClientTls, HttpConfig, Password};
 use crate::tls::authority::Secret;
 use crate::tls::{Identity, IdentityError, TlsOptions};
 
@@ -44,9 +42,9 @@ impl Options {
             None if listen.ip().is_loopback() => None,
             None => return Err(OptionsError::MetricsExposed(listen)),
             Some(path) => {
-                let text = String::from_utf8(read_file(OPTION, path)?).unwrap_or_default();
-                let token = Some(text.trim()).filter(|token| !token.is_empty() && !token.contains('\n'));
-                Some(token.ok_or_else(|| unusable(OPTION, path, &"it must contain one line"))?.into())
+                let token = only_secret(OPTION, path)?.and_then(|token| String::from_utf8(token).ok());
+                // HTTP removes the blanks around the value of a header.
+                Some(token.ok_or_else(|| unusable(OPTION, path, &"it must contain one line"))?.trim().into())
             }
         };
         Ok(Some(HttpConfig { listen, token }))
@@ -69,17 +67,36 @@ impl Options {
     }
 }
 
-/// A password, without a line break at the end.
-pub(crate) fn password(path: &Path) -> Result<Password, OptionsError> {
-    let unreadable = |error: std::io::Error| unusable("--password-file", path, &error);
-    // Only as much is read as the longest password and a line break need.
-    let mut bytes = Vec::new();
-    let file = File::open(path).map_err(unreadable)?;
-    file.take(PASSWORD_BYTES_MAX as u64 + 3).read_to_end(&mut bytes).map_err(unreadable)?;
-    let line = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
-    let line = line.strip_suffix(b"\r").unwrap_or(line);
-    let one_line = !line.contains(&b'\n');
-    Password::new(line).filter(|_| one_line).ok_or(OptionsError::Password(path.display().to_string()))
+/// Reads a password. Blanks in its line belong to it.
+///
+/// # Errors
+/// [`OptionsError`].
+pub fn password(path: &Path) -> Result<Password, OptionsError> {
+    let password = only_secret("--password-file", path)?.and_then(|line| Password::new(&line));
+    password.ok_or(OptionsError::Password(path.display().to_string()))
+}
+
+/// What a secret contains that a person who reads its file does not see, and so does not type.
+pub(crate) fn invisible(secret: &[u8]) -> Option<&'static str> {
+    let text = std::str::from_utf8(secret).ok()?;
+    let is_hidden = |character: char| {
+        character.is_control()
+            || character.is_whitespace() && character != ' '
+            || matches!(character, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
+    };
+    let findings = [
+        (text.ends_with([' ', '\t']), "a blank at its end"),
+        (text.starts_with([' ', '\t']), "a blank at its beginning"),
+        (text.contains(is_hidden), "an invisible character, such as a tab or a no-break space"),
+    ];
+    findings.into_iter().find_map(|(is_found, what)| is_found.then_some(what))
+}
+
+/// The secret in a file; `None` unless there is exactly one.
+fn only_secret(option: &'static str, path: &Path) -> Result<Option<Vec<u8>>, OptionsError> {
+    let text = read_file(option, path)?;
+    let mut secrets = input::secrets(&text);
+    Ok(secrets.next().filter(|_| secrets.next().is_none()).map(<[u8]>::to_vec))
 }
 
 /// The identity from a file of secrets, or from certificate, key and authorities; `None` if neither is given.
@@ -101,9 +118,13 @@ fn identity(
 
 fn of_secrets(path: &Path) -> Result<Identity, OptionsError> {
     let option = "--cluster-secret-file";
-    let text = read_file(option, path)?;
-    let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
-    let secrets: Option<Vec<Secret>> = lines.map(Secret::new).collect();
+    let bytes = input::read_bytes(path).map_err(|error| unusable(option, path, &error))?;
+    let text = input::text_of(&bytes);
+    // Older releases take a byte order mark for a part of the first secret. To keep its links with those, a node uses
+    // the secret as they do, and accepts each secret both with and without a mark.
+    let marks = if bytes.starts_with(input::MARK) { [input::MARK, b""] } else { [b"", input::MARK] };
+    let forms = |line: &[u8]| marks.map(|mark| Secret::new(&[mark, line.trim_ascii()].concat()));
+    let secrets: Option<Vec<Secret>> = input::secrets(&text).flat_map(forms).collect();
     match secrets.as_deref() {
         Some([first, others @ ..]) => {
             Identity::of_secrets(first, others).map_err(|error| unusable(option, path, &error))
@@ -150,7 +171,7 @@ const fn place_of(error: &IdentityError) -> usize {
 }
 
 fn read_file(option: &'static str, path: &Path) -> Result<Vec<u8>, OptionsError> {
-    std::fs::read(path).map_err(|error| unusable(option, path, &error))
+    input::read(path).map_err(|error| unusable(option, path, &error))
 }
 
 fn unusable(option: &'static str, path: &Path, reason: &impl ToString) -> OptionsError {

@@ -14,6 +14,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 use super::Options;
+use crate::cli::values::with_home_in_paths;
 use crate::config::Config;
 
 /// The first part of the name of each environment variable.
@@ -101,7 +102,9 @@ impl TypedValueParser for AnyText {
 
 /// A command that has the options of a node alone.
 fn parser() -> Command {
-    Options::augment_args(Command::new("annulus").no_binary_name(true).disable_help_flag(true))
+    with_home_in_paths(Options::augment_args(
+        Command::new("annulus").no_binary_name(true).disable_help_flag(true),
+    ))
 }
 
 /// The environment variable for an option.
@@ -175,9 +178,9 @@ fn argument(parser: &Command, given: &Given) -> Result<Option<OsString>, String>
     };
     let invalid = |reason: &str| format!("--{name} {}: {reason}", value.display());
     if matches!(known.get_action(), ArgAction::SetTrue) {
-        return match value.to_str() {
-            Some("true" | "1") => Ok(Some(format!("--{name}").into())),
-            Some("false" | "0") => Ok(None),
+        return match &*value.to_string_lossy().trim().to_ascii_lowercase() {
+            "true" | "yes" | "on" | "1" => Ok(Some(format!("--{name}").into())),
+            "false" | "no" | "off" | "0" => Ok(None),
             _ => Err(invalid("expected true or false")),
         };
     }

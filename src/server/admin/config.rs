@@ -15,7 +15,8 @@ use crate::config::anti_entropy;
 use crate::config::background::OBJECTIVE_MS_BOUNDS;
 use crate::config::topology::{DRIFT_MS_BOUNDS, OPERATION_TIMEOUT_MS_BOUNDS, VALUE_BYTES_MAX_BOUNDS};
 use crate::config::{
-    DEAD_BYTES_MAX_LEAST, Durability, Eviction, LogLevel, MEMORY_BYTES_MAX_LEAST, REPLICAS_MAX, parse_size,
+    DEAD_BYTES_MAX_LEAST, Durability, Eviction, LogLevel, MEMORY_BYTES_MAX_LEAST, REPLICAS_MAX,
+    parse_duration, parse_size,
 };
 use crate::message::topology::{Setting, TopologyChange};
 use crate::operation;
@@ -186,6 +187,20 @@ fn size(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok().and_then(parse_size)
 }
 
+/// Checks a parsed number.
+fn within(number: Option<i64>, bounds: RangeInclusive<i64>) -> Result<i64, SettingError> {
+    let number = number.ok_or(SettingError::NotAnInteger)?;
+    let (least, greatest) = (*bounds.start(), *bounds.end());
+    if bounds.contains(&number) { Ok(number) } else { Err(SettingError::OutOfRange { least, greatest }) }
+}
+
+/// Parses a duration into a number of `unit`. A number alone is read as Redis reads it.
+fn time(value: &[u8], unit: Duration, bounds: RangeInclusive<i64>) -> Result<i64, SettingError> {
+    let with_unit = || parse_duration(std::str::from_utf8(value).ok()?, unit)?.try_into().ok();
+    let has_unit = value.last().is_some_and(u8::is_ascii_alphabetic);
+    within(if has_unit { with_unit() } else { operation::parse_integer(value) }, bounds)
+}
+
 /// Parses a limit of values.
 fn memory_max(value: &[u8]) -> Result<u64, SettingError> {
     let bytes = size(value).ok_or(SettingError::NotASize)?;
@@ -240,21 +255,15 @@ fn durability(
 impl Change {
     /// Parses a change, or returns what is wrong with it.
     fn read(name: &str, value: &[u8]) -> Result<Self, SettingError> {
-        let number = |bounds: RangeInclusive<i64>| {
-            let number = operation::parse_integer(value).ok_or(SettingError::NotAnInteger)?;
-            let (least, greatest) = (*bounds.start(), *bounds.end());
-            if bounds.contains(&number) {
-                Ok(number)
-            } else {
-                Err(SettingError::OutOfRange { least, greatest })
-            }
-        };
-        let whole = |bounds| number(bounds).map(i64::unsigned_abs);
+        let number = |bounds| within(operation::parse_integer(value), bounds);
         let count = |bounds| number(bounds).map(|number| usize::try_from(number).unwrap_or(usize::MAX));
-        let of_cluster = |setting: fn(u32) -> Setting, bounds: RangeInclusive<u32>| {
-            let number = number(i64::from(*bounds.start())..=i64::from(*bounds.end()))?;
-            Ok(Self::Cluster(setting(number as u32)))
+        let seconds = |bounds| time(value, Duration::from_secs(1), bounds).map(i64::unsigned_abs);
+        let milliseconds = |bounds: RangeInclusive<u32>| {
+            let bounds = i64::from(*bounds.start())..=i64::from(*bounds.end());
+            time(value, Duration::from_millis(1), bounds).map(|milliseconds| milliseconds as u32)
         };
+        let of_cluster =
+            |setting: fn(u32) -> Setting, bounds| milliseconds(bounds).map(setting).map(Self::Cluster);
         match name {
             "maxmemory" => memory_max(value).map(Self::MemoryMax),
             "maxmemory-policy" => {
@@ -267,21 +276,20 @@ impl Change {
                 }
                 connections => Ok(Self::ConnectionsMax(connections)),
             },
-            "timeout" => whole(0..=i64::from(i32::MAX)).map(Self::IdleTimeout),
+            "timeout" => seconds(0..=i64::from(i32::MAX)).map(Self::IdleTimeout),
             "loglevel" => {
                 LogLevel::named(&small_letters(value)).map(Self::LogLevel).ok_or(SettingError::LogLevel)
             }
-            "background-p99" => {
-                let milliseconds =
-                    number(i64::from(*OBJECTIVE_MS_BOUNDS.start())..=i64::from(*OBJECTIVE_MS_BOUNDS.end()))?;
-                Ok(Self::BackgroundObjective(Duration::from_millis(milliseconds.unsigned_abs())))
-            }
+            "background-p99" => milliseconds(OBJECTIVE_MS_BOUNDS)
+                .map(|objective| Self::BackgroundObjective(Duration::from_millis(objective.into()))),
             "anti-entropy-interval" => {
-                whole(1..=anti_entropy::INTERVAL_SECONDS_MAX).map(Self::AntiEntropyInterval)
+                seconds(1..=anti_entropy::INTERVAL_SECONDS_MAX).map(Self::AntiEntropyInterval)
             }
-            "remove-dead-after" => whole(0..=i64::from(u32::MAX)).map(Self::RemoveDeadAfter),
-            "scrub-interval" => whole(1..=i64::from(u32::MAX)).map(Self::ScrubInterval),
-            "slowlog-log-slower-than" => number(-1..=i64::MAX).map(Self::SlowThreshold),
+            "remove-dead-after" => seconds(0..=i64::from(u32::MAX)).map(Self::RemoveDeadAfter),
+            "scrub-interval" => seconds(1..=i64::from(u32::MAX)).map(Self::ScrubInterval),
+            "slowlog-log-slower-than" => {
+                time(value, Duration::from_micros(1), -1..=i64::MAX).map(Self::SlowThreshold)
+            }
             "slowlog-max-len" => count(0..=i64::MAX).map(Self::SlowEntries),
             "cluster-drift-max-ms" => of_cluster(Setting::DriftMaxMs, DRIFT_MS_BOUNDS),
             "cluster-operation-timeout-ms" => {
