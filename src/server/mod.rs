@@ -12,7 +12,7 @@
 
 mod admin;
 mod control;
-mod disk;
+pub(crate) mod disk;
 mod embedded;
 mod execute;
 mod http;

@@ -40,6 +40,11 @@ impl Ports<'_> {
         for stream in self.peers.iter().flat_map(callers) {
             let _ = introduce(stream, process_id, identity);
         }
+        self.answer_clients(waits_for);
+    }
+
+    /// Tells clients what the process waits for.
+    pub(super) fn answer_clients(&self, waits_for: &Mutex<String>) {
         for stream in self.clients.iter().flat_map(callers) {
             let reason = waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone();
             let _ = put_off(stream, &format!("waiting to join its cluster: {reason}"));
@@ -62,11 +67,11 @@ pub(crate) fn while_loading<R>(clients: &[TcpListener], percent: &AtomicU64, loa
 }
 
 /// Accepts some connections.
-fn callers(listener: &TcpListener) -> impl Iterator<Item = TcpStream> {
+pub(super) fn callers(listener: &TcpListener) -> impl Iterator<Item = TcpStream> {
     std::iter::from_fn(|| listener.accept().ok()).take(PROBES_AT_ONCE).map(|(stream, _)| stream.into())
 }
 
-fn begin(stream: &TcpStream) -> io::Result<()> {
+pub(super) fn begin(stream: &TcpStream) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(PROBE_TIMEOUT))?;
     stream.set_write_timeout(Some(PROBE_TIMEOUT))
