@@ -42,8 +42,8 @@ pub struct Envelope<'a> {
     pub request: Request<'a>,
 }
 
-/// A request of a client.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// A request of a client. Its `Debug` output contains no password.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Request<'a> {
     /// Tests the connection.
     Ping,
@@ -120,6 +120,37 @@ pub enum Request<'a> {
     },
     /// Several requests, answered by one response.
     Batch(RequestBatch<'a>),
+}
+
+/// What `Debug` prints in place of a secret.
+#[derive(Debug)]
+pub(crate) struct Hidden;
+
+impl std::fmt::Debug for Request<'_> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (name, fields): (_, &[(_, &dyn std::fmt::Debug)]) = match self {
+            Self::Ping => ("Ping", &[]),
+            Self::Authenticate { user, .. } => ("Authenticate", &[("user", user), ("password", &Hidden)]),
+            Self::Stats => ("Stats", &[]),
+            Self::Cluster => ("Cluster", &[]),
+            Self::Scan { cursor, count } => ("Scan", &[("cursor", cursor), ("count", count)]),
+            Self::Get { key } => ("Get", &[("key", key)]),
+            Self::GetRange { key, start, end } => {
+                ("GetRange", &[("key", key), ("start", start), ("end", end)])
+            }
+            Self::Put { key, value, condition, expiry } => {
+                ("Put", &[("key", key), ("value", value), ("condition", condition), ("expiry", expiry)])
+            }
+            Self::Remove { key, condition } => ("Remove", &[("key", key), ("condition", condition)]),
+            Self::Increment { key, delta } => ("Increment", &[("key", key), ("delta", delta)]),
+            Self::Append { key, value } => ("Append", &[("key", key), ("value", value)]),
+            Self::Expire { key, expiry } => ("Expire", &[("key", key), ("expiry", expiry)]),
+            Self::Batch(batch) => return out.debug_tuple("Batch").field(batch).finish(),
+        };
+        let mut request = out.debug_struct(name);
+        fields.iter().for_each(|(name, field)| _ = request.field(name, field));
+        request.finish()
+    }
 }
 
 impl<'a> Request<'a> {

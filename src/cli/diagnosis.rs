@@ -1,65 +1,118 @@
 //! Explains why no node responds, and suggests a solution.
 //!
-//! Invariant: it runs only after a client has failed, and changes nothing.
+//! Invariant: it runs only after a client has failed, changes nothing, and sends no password.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use crate::client::Error;
+use crate::client::{Client, ClientOptions, Error};
 use crate::message::Refusal;
 
 /// How long to wait for a program's first reply.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 
-/// Why a client could not connect to these addresses and failed with `error`.
-pub(super) fn explain(addresses: &[SocketAddr], timeout: Duration, error: &Error) -> String {
+/// How an alert of TLS begins.
+const TLS_ALERT: [u8; 2] = [21, 3];
+
+/// Why a client with these options could not connect to these addresses and failed with `error`.
+pub(super) fn explain(addresses: &[SocketAddr], options: &ClientOptions, error: &Error) -> String {
     let named = || addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match error {
         Error::Refused { reason: Refusal::AuthenticationRequired, .. } => {
             format!("{} requires a password: name the file that holds it with --password-file", named())
         }
-        Error::Refused { reason: Refusal::AuthenticationFailed, .. } => {
-            format!("{} refused the password of --password-file: it has another one", named())
-        }
+        Error::Refused { reason: Refusal::AuthenticationFailed, .. } => format!(
+            "{} refused the password of the user {}: check --password-file and --user",
+            named(),
+            options.user
+        ),
+        Error::Refused { reason: Refusal::Loading, message } => format!("{}: {message}", named()),
         Error::Refused { .. } | Error::VersionUnsupported { .. } => format!("{}: {error}", named()),
         _ => {
-            let causes = addresses.iter().map(|&address| cause(address, timeout, error));
+            let causes = addresses.iter().map(|&address| cause(address, options, error));
             causes.collect::<Vec<_>>().join("; ")
         }
     }
 }
 
 /// The problem at one address.
-fn cause(address: SocketAddr, timeout: Duration, error: &Error) -> String {
-    match TcpStream::connect_timeout(&address, timeout) {
-        Ok(stream) => match first_words(stream).as_deref() {
-            Some(said) if said.contains("annulus") => format!("{address}: {error}"),
-            Some(said) if said.starts_with(['+', '-', '*', '$']) => {
-                format!("{address} is a Redis server, not an Annulus node")
+fn cause(address: SocketAddr, options: &ClientOptions, error: &Error) -> String {
+    let timeout = options.connect_timeout;
+    let stream = match TcpStream::connect_timeout(&address, timeout) {
+        Ok(stream) => stream,
+        Err(error) => return unreachable(address, timeout, &error),
+    };
+    let said = first_words(stream).unwrap_or_default();
+    let text = String::from_utf8_lossy(&said);
+    if let Some(state) = text.strip_prefix("-LOADING ").filter(|state| state.starts_with("this node is ")) {
+        return format!("{address}: {}", state.trim_end());
+    }
+    let greeted = |tls| {
+        let read_timeout = Some(timeout.min(ANSWERS_WITHIN * 2));
+        Client::connect_with(address, ClientOptions { password: None, tls, read_timeout, ..options.clone() })
+    };
+    if text.starts_with(['+', '-', '*', '$']) {
+        // A node that requires a password does not say its name, but greets in the native protocol.
+        return match text.contains("annulus") || greeted(None).is_ok() {
+            true if options.tls.is_some() => {
+                format!("{address} answers without TLS: name the port of --tls-listen, or leave out --tls-ca")
             }
-            _ => format!(
-                "{address} does not answer clients: name the port of --listen (7400 by default), not that of \
-                 --peer-listen"
-            ),
-        },
-        Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
+            true => format!("{address}: {error}"),
+            false => format!("{address} is a Redis server, not an Annulus node"),
+        };
+    }
+    match options.tls.is_some().then(|| greeted(options.tls.clone())) {
+        Some(Err(Error::Connect { source, .. })) if let Some(refusal) = refusal_of_tls(&source) => {
+            format!("{address}: {refusal}")
+        }
+        Some(Err(Error::Refused { message, .. })) => format!("{address}: {message}"),
+        Some(Ok(_)) => format!("{address}: {error}"),
+        None if said.starts_with(&TLS_ALERT) => format!(
+            "{address} expects TLS: name the authority of its certificate with --tls-ca, or the port of --listen"
+        ),
+        _ => format!(
+            "{address} does not answer clients: name the port of --listen (7400 by default), or that of \
+             --tls-listen with --tls-ca, not that of --peer-listen"
+        ),
+    }
+}
+
+fn unreachable(address: SocketAddr, timeout: Duration, error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::ConnectionRefused => {
             format!(
                 "{address} refused the connection: no program listens there; start a node or use --target"
             )
         }
-        Err(error) if error.kind() == ErrorKind::TimedOut => {
+        ErrorKind::TimedOut => {
             format!("{address} did not answer within {} s: wrong host, or a firewall?", timeout.as_secs())
         }
-        Err(error) => format!("{address} cannot be reached: {error}"),
+        _ => format!("{address} cannot be reached: {error}"),
+    }
+}
+
+/// Which side has refused a handshake of TLS, and why; `None` if the other side does not speak TLS.
+fn refusal_of_tls(error: &io::Error) -> Option<String> {
+    let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
+    let reason = error.to_string();
+    match error {
+        rustls::Error::InvalidMessage(_) => None,
+        rustls::Error::InvalidCertificate(_) => {
+            Some(format!("the certificate of the node is refused: {reason}; check --tls-ca and --tls-name"))
+        }
+        rustls::Error::AlertReceived(_) => {
+            Some(format!("the node refused the TLS handshake: {reason}; check --tls-cert and --tls-key"))
+        }
+        _ => Some(format!("the TLS handshake failed: {reason}")),
     }
 }
 
 /// The reply to a greeting that every RESP server understands.
-fn first_words(mut stream: TcpStream) -> Option<String> {
+fn first_words(mut stream: TcpStream) -> Option<Vec<u8>> {
     stream.set_read_timeout(Some(ANSWERS_WITHIN)).ok()?;
     stream.write_all(b"HELLO\r\n").ok()?;
-    let mut words = [0; 256];
-    let count = stream.read(&mut words).ok().filter(|count| *count > 0)?;
-    Some(String::from_utf8_lossy(&words[..count]).into_owned())
+    let mut words = [0; 1024];
+    let count = stream.read(&mut words).ok()?;
+    Some(words[..count].to_vec())
 }

@@ -1,7 +1,7 @@
 //! The commands for keys: get, put, remove, cas, incr and scan.
 
 use std::ffi::OsString;
-use std::io::{self, Read};
+use std::io::{self, IsTerminal, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
@@ -9,10 +9,11 @@ use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
 use super::output::CliError;
-use super::output::{EXIT_NO, bytes_as_json, print, write};
+use super::output::{EXIT_NO, bytes_as_json, escaped, print, write};
 use super::target::Target;
 use super::values::whole_number;
 use crate::client::{ClusterClient, ConditionalWrite, Operations};
+use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::message::{Condition, ExpiryChange};
 use crate::types::{Level, Version};
 
@@ -51,7 +52,7 @@ pub enum KeyCommand {
         /// The value; `-` reads it from standard input.
         value: OsString,
         /// Time to live in milliseconds.
-        #[arg(long, value_name = "MILLISECONDS", value_parser = whole_number::<u64>)]
+        #[arg(long, alias = "ttl", value_name = "MILLISECONDS", value_parser = whole_number::<u64>)]
         ttl_ms: Option<u64>,
         /// Only if the key does not exist.
         #[arg(long)]
@@ -172,7 +173,7 @@ fn put(
     expiry: ExpiryChange,
     options: &RequestOptions,
 ) -> Result<ExitCode, CliError> {
-    let value = if value == "-" { read_to_end()? } else { value.as_bytes().to_vec() };
+    let value = if value == "-" { read_value()? } else { value.as_bytes().to_vec() };
     match options.connect()?.put_with(key, &value, condition, expiry)? {
         ConditionalWrite::Written(version) => {
             let version = version.to_string();
@@ -195,15 +196,22 @@ fn put(
     }
 }
 
-fn read_to_end() -> io::Result<Vec<u8>> {
+/// Reads standard input, but no more than any node could store.
+fn read_value() -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
-    io::stdin().read_to_end(&mut bytes)?;
+    io::stdin().take(VALUE_BYTES_MAX_BOUND as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > VALUE_BYTES_MAX_BOUND {
+        let mebibytes = VALUE_BYTES_MAX_BOUND >> 20;
+        return Err(CliError::NotDone(format!(
+            "standard input has more than {mebibytes} MiB, which is the highest --value-max: nothing was written"
+        )));
+    }
     Ok(bytes)
 }
 
 fn scan(prefix: &[u8], target: &Target) -> Result<ExitCode, CliError> {
     let mut client = target.connect()?;
-    let mut page = Vec::new();
+    let (mut page, is_terminal) = (Vec::new(), io::stdout().is_terminal());
     for key in client.scan() {
         let key = key?;
         if !key.starts_with(prefix) {
@@ -212,6 +220,9 @@ fn scan(prefix: &[u8], target: &Target) -> Result<ExitCode, CliError> {
         if target.json {
             let line: Map<String, Value> = [bytes_as_json("key", &key)].into_iter().collect();
             page.extend_from_slice(&serde_json::to_vec(&line).map_err(io::Error::from)?);
+        } else if is_terminal {
+            // A key with a line break must not look like two.
+            page.extend_from_slice(escaped(&key, &[]).as_bytes());
         } else {
             page.extend_from_slice(&key);
         }

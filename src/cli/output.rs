@@ -1,9 +1,11 @@
 //! Output of commands: text for people, or JSON for programs.
 //!
-//! Invariant: results go to standard output and errors to standard error, both in the requested format.
+//! Invariant: results go to standard output and errors to standard error, both in the requested format. A
+//! terminal gets no control characters, because keys, values and names must not be able to steer it.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
+use std::fmt::Write as _;
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 use serde::Serialize;
@@ -50,7 +52,7 @@ impl CliError {
     /// Prints the error to standard error, as text or JSON.
     pub fn report(&self) {
         if !wants_json(std::env::args_os().skip(1)) {
-            return eprintln!("error: {self}");
+            return note(&format!("error: {self}"));
         }
         let kind = match self {
             Self::Usage(_) => "usage",
@@ -59,7 +61,7 @@ impl CliError {
             Self::Part(_) => "part",
         };
         let error = json!({ "kind": kind, "exit_code": self.code(), "message": self.to_string() });
-        eprintln!("{}", json!({ "error": error }));
+        note(&json!({ "error": error }).to_string());
     }
 }
 
@@ -107,10 +109,39 @@ pub(super) fn print(
 
 /// Writes to standard output. A closed pipe is not an error.
 pub(super) fn write(bytes: &[u8]) -> io::Result<()> {
-    match io::stdout().lock().write_all(bytes) {
+    let mut out = io::stdout().lock();
+    let shown = out.is_terminal().then(|| escaped(bytes, LAYOUT));
+    match out.write_all(shown.as_ref().map_or(bytes, String::as_bytes)) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
         written => written,
     }
+}
+
+/// Writes a line to standard error, which often ends in a log. An error in writing it changes no outcome.
+pub(super) fn note(line: &str) {
+    let _ = writeln!(io::stderr(), "{}", escaped(line.as_bytes(), LAYOUT));
+}
+
+/// The control characters that arrange text.
+const LAYOUT: &[char] = &['\n', '\t'];
+
+/// Bytes as text that cannot steer a terminal. Control characters but those in `kept` are written as in JSON, which
+/// thus stays valid, and so are the marks that reverse the direction of text. Bytes that are not UTF-8 become `\xNN`.
+pub(super) fn escaped(bytes: &[u8], kept: &[char]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            let reverses = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+            if (character.is_control() || reverses) && !kept.contains(&character) {
+                // Writing to a string cannot fail.
+                let _ = write!(text, "\\u{:04x}", u32::from(character));
+            } else {
+                text.push(character);
+            }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    text
 }
 
 /// Formats bytes for JSON: as text if they are UTF-8, otherwise in hexadecimal under another name.

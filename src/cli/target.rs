@@ -1,5 +1,7 @@
 //! Options for the nodes that a command connects to.
 
+mod address;
+
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,26 +13,27 @@ use super::diagnosis;
 use super::options::{OptionsError, files};
 use super::output::CliError;
 use super::values::Whole;
-use crate::client::{ClientOptions, ClusterClient};
-use crate::config::{LISTEN_DEFAULT, Password};
+use crate::client::{Client, ClientOptions, ClusterClient, CommandClient, Error};
+use crate::command::users::DEFAULT_USER;
+use crate::config::{LISTEN_DEFAULT, Password, VALUE_BYTES_MAX_BOUND};
+use crate::protocol::FrameLimits;
 use crate::tls::TlsOptions;
+use address::{Address, GivenAddress};
 
 /// Which nodes to ask, and how.
 #[derive(Args, Debug, Clone)]
 pub struct Target {
-    /// Addresses of one or more nodes for clients; the first one that responds is used.
-    #[arg(
-        long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = host_and_port,
-        default_values_t = [LISTEN_DEFAULT.to_string()]
-    )]
-    pub target: Vec<String>,
+    /// Addresses of one or more nodes for clients; the first one that responds is used. Each may be a `redis://` or
+    /// `rediss://` URL.
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', default_value = LISTEN_DEFAULT.to_string())]
+    target: Vec<GivenAddress>,
 
     /// File with the password for clients.
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
 
     /// Name of the user that has the password.
-    #[arg(long, value_name = "NAME", requires = "password_file", default_value = "default")]
+    #[arg(long, value_name = "NAME", default_value = DEFAULT_USER)]
     pub user: String,
 
     /// How to connect with TLS.
@@ -86,26 +89,44 @@ impl TlsTarget {
     }
 }
 
-fn host_and_port(text: &str) -> Result<String, &'static str> {
-    let port =
-        text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port.parse::<u16>());
-    if let Some(Ok(_)) = port {
-        Ok(text.to_owned())
-    } else {
-        Err("expected HOST:PORT, such as 127.0.0.1:7400")
+/// The value that all targets which have one agree on.
+fn common<T: PartialEq>(what: &str, mut values: impl Iterator<Item = T>) -> Result<Option<T>, CliError> {
+    let first = values.next();
+    if values.any(|other| Some(other) != first) {
+        return Err(CliError::Usage(format!(
+            "--target and the other options name different {what}: give one"
+        )));
     }
+    Ok(first)
 }
 
 impl Target {
-    /// The options of the client.
+    /// The options of the client. Its limits allow the longest value that any node can have.
     pub(super) fn options(&self) -> Result<ClientOptions, CliError> {
+        let targets = self.targets()?;
+        let usage = |text: &str| Err(CliError::Usage(text.into()));
+        if self.tls.tls_ca.is_none() && targets.iter().any(|target| target.needs_tls) {
+            return usage(
+                "rediss:// needs --tls-ca: name the file of the authority that has signed the nodes",
+            );
+        }
+        let named = Some(self.user.clone()).filter(|user| user != DEFAULT_USER);
+        let user = common("users", targets.iter().filter_map(|target| target.user.clone()).chain(named))?;
+        let read = self.password()?.map(|password| password.bytes().to_vec());
+        let password = common("passwords", targets.into_iter().filter_map(|it| it.password).chain(read))?;
+        if user.is_some() && password.is_none() {
+            return usage("a user needs a password: name the file that holds it with --password-file");
+        }
+        let (usual, value_bytes_max) = (FrameLimits::default(), VALUE_BYTES_MAX_BOUND as u32);
+        let frame_bytes_max = value_bytes_max + (usual.frame_bytes_max - usual.value_bytes_max);
         Ok(ClientOptions {
             connect_timeout: self.timeout(),
             read_timeout: Some(self.timeout()),
             write_timeout: Some(self.timeout()),
-            user: self.user.clone(),
-            password: self.password()?.map(|password| password.bytes().to_vec()),
+            user: user.unwrap_or_else(|| DEFAULT_USER.into()),
+            password,
             tls: self.tls.options().map_err(|error| CliError::Usage(error.to_string()))?,
+            limits: FrameLimits { value_bytes_max, frame_bytes_max, ..usual },
             retry_for: self.timeout(),
             ..ClientOptions::default()
         })
@@ -113,9 +134,38 @@ impl Target {
 
     /// Connects to the cluster.
     pub(super) fn connect(&self) -> Result<ClusterClient, CliError> {
-        let addresses = self.addresses()?;
-        ClusterClient::connect_with(addresses.as_slice(), self.options()?)
-            .map_err(|error| CliError::NotDone(diagnosis::explain(&addresses, self.timeout(), &error)))
+        let (options, addresses) = (self.options()?, self.addresses()?);
+        ClusterClient::connect_with(addresses.as_slice(), options)
+            .map_err(|error| self.explain(&addresses, &error))
+    }
+
+    /// Connects to the first node that answers, for commands of the Redis protocol.
+    pub(super) fn commands(&self) -> Result<CommandClient, CliError> {
+        let (options, addresses) = (self.options()?, self.addresses()?);
+        let mut failed = Error::NotConnected;
+        for &address in &addresses {
+            // Only a node that serves greets in the native protocol. Another server must not get the command, and a
+            // refused certificate must not leave its outcome in doubt.
+            let node = Client::connect_with(address, ClientOptions { password: None, ..options.clone() });
+            match node.and_then(|_| CommandClient::connect_with(&[address], &options)) {
+                Ok(client) => return Ok(client),
+                Err(error) => failed = error,
+            }
+        }
+        Err(self.explain(&addresses, &failed))
+    }
+
+    /// Why no node at these addresses could be used, if the last one failed with `error`.
+    pub(super) fn explain(&self, addresses: &[SocketAddr], error: &Error) -> CliError {
+        match self.options() {
+            Ok(options) => CliError::NotDone(diagnosis::explain(addresses, &options, error)),
+            Err(error) => error,
+        }
+    }
+
+    fn targets(&self) -> Result<Vec<Address>, CliError> {
+        let parsed = self.target.iter().map(GivenAddress::parse).collect::<Result<_, _>>();
+        parsed.map_err(|reason| CliError::Usage(format!("invalid value for --target: {reason}")))
     }
 
     /// The timeout of connecting, reading and writing.
@@ -132,7 +182,7 @@ impl Target {
     /// All addresses of all names. A name that cannot be resolved is an error only if no other can.
     pub(super) fn addresses(&self) -> Result<Vec<SocketAddr>, CliError> {
         let (mut addresses, mut unresolved) = (Vec::new(), Vec::new());
-        for name in &self.target {
+        for Address { host_and_port: name, .. } in self.targets()? {
             match name.to_socket_addrs() {
                 Ok(of_name) => addresses.extend(of_name),
                 Err(error) => unresolved.push(format!("cannot resolve {name}: {error}")),

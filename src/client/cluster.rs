@@ -18,7 +18,7 @@ use super::{Answers, Client, ClientOptions, Error, Operations, refusal_or_reply}
 use crate::cluster::placement::Placement;
 use crate::config::client::{KNOWLEDGE_LASTS, PAUSE_MAX, PAUSE_MIN, UNUSED_MAX};
 use crate::message::description::{Cluster, ClusterNode};
-use crate::message::{Reply, Request};
+use crate::message::{Refusal, Reply, Request};
 use crate::types::{Level, NodeNumber};
 
 /// The cached state of the cluster.
@@ -36,6 +36,8 @@ pub struct ClusterClient {
     level: Option<Level>,
     clients: BTreeMap<SocketAddr, (Client, Instant)>,
     map: Option<Map>,
+    /// Whether the user may not ask for the state of the cluster. Then the seeds get all requests.
+    is_map_forbidden: bool,
     /// When the state of the cluster was last requested.
     asked: Instant,
     /// Nodes that did not answer, and when that was found.
@@ -43,7 +45,8 @@ pub struct ClusterClient {
 }
 
 impl ClusterClient {
-    /// Connects to the first of `seeds` that responds, and learns the addresses of the other nodes from it.
+    /// Connects to the first of `seeds` that responds, and learns the addresses of the other nodes from it. A
+    /// user that may not run `CLUSTER` sends all requests to the seeds, which accept any key.
     ///
     /// # Errors
     ///
@@ -60,7 +63,8 @@ impl ClusterClient {
     pub fn connect_with(seeds: impl ToSocketAddrs, options: ClientOptions) -> Result<Self, Error> {
         let seeds = seeds.to_socket_addrs().map_err(|source| Error::unreached(None, source))?.collect();
         let (clients, silent, asked) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
-        let mut client = Self { seeds, options, level: None, clients, map: None, asked, silent };
+        let mut client =
+            Self { seeds, options, level: None, clients, map: None, is_map_forbidden: false, asked, silent };
         client.learn()?;
         Ok(client)
     }
@@ -81,6 +85,10 @@ impl ClusterClient {
     /// Requests the state of the cluster from the first node that responds.
     fn learn(&mut self) -> Result<(), Error> {
         self.asked = Instant::now();
+        // Each refusal would be a line in the node's log.
+        if self.is_map_forbidden {
+            return Ok(());
+        }
         let mut failed = None;
         for address in self.others(&[]) {
             let told = self.client(address).and_then(Operations::cluster);
@@ -88,6 +96,10 @@ impl ClusterClient {
             match told {
                 Ok(cluster) => {
                     self.map = cluster.as_ref().and_then(Map::of);
+                    return Ok(());
+                }
+                Err(Error::Refused { reason: Refusal::NotPermitted, .. }) => {
+                    (self.map, self.is_map_forbidden) = (None, true);
                     return Ok(());
                 }
                 Err(error) => {

@@ -3,7 +3,7 @@
 //! Invariant: the receive buffer grows with received bytes, not with declared lengths. A response is matched by its id
 //! and decoded once before it is returned. After an error, the connection cannot be used again.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
 use std::thread;
@@ -17,7 +17,9 @@ use crate::protocol::client::decode_response;
 use crate::protocol::frame::{Split, split_frame};
 use crate::protocol::preamble::{Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble};
 
-#[derive(Debug)]
+/// What a node sends in place of a greeting while it loads its values or waits to join. The reason follows.
+const LOADING: &[u8; PREAMBLE_BYTES] = b"-LOADING";
+
 pub(super) struct Connection {
     stream: Stream,
     limits: FrameLimits,
@@ -50,17 +52,12 @@ impl Places {
 
 impl Connection {
     pub(super) fn open(addresses: &[SocketAddr], options: &ClientOptions) -> Result<Self, Error> {
-        let (socket, address) = connect(addresses, options)?;
-        let unreached = |source| Error::unreached(Some(address), source);
-        #[cfg(not(feature = "tls"))]
-        let stream = Stream::plain(socket);
-        #[cfg(feature = "tls")]
-        let stream = match &options.tls {
-            None => Stream::plain(socket),
-            Some(tls) => Stream::encrypted(socket, tls).map_err(unreached)?,
-        };
-        let greeting = greet(&stream, options).map_err(unreached).map(decode_greeting)??;
-        match greeting {
+        let (stream, address) = open_stream(addresses, options)?;
+        let greeting = greet(&stream, options).map_err(|source| Error::unreached(Some(address), source))?;
+        if greeting == *LOADING {
+            return Err(not_serving_yet(&stream));
+        }
+        match decode_greeting(greeting)? {
             Greeting::Welcome { .. } => {}
             Greeting::VersionUnsupported { spoken } => return Err(Error::VersionUnsupported { spoken }),
             Greeting::Overloaded => {
@@ -154,6 +151,29 @@ fn fill(mut stream: &Stream, chunk: &mut [u8], received: &mut Vec<u8>) -> io::Re
             Err(error) => return Err(error),
         }
     }
+}
+
+/// Connects to the first of `addresses` that accepts, with TLS if the options ask for it; returns that address too.
+pub(super) fn open_stream(
+    addresses: &[SocketAddr],
+    options: &ClientOptions,
+) -> Result<(Stream, SocketAddr), Error> {
+    let (socket, address) = connect(addresses, options)?;
+    #[cfg(feature = "tls")]
+    if let Some(tls) = &options.tls {
+        let stream =
+            Stream::encrypted(socket, tls).map_err(|source| Error::unreached(Some(address), source))?;
+        return Ok((stream, address));
+    }
+    Ok((Stream::plain(socket), address))
+}
+
+/// The refusal of a node that has sent [`LOADING`].
+fn not_serving_yet(stream: &Stream) -> Error {
+    let mut reason = Vec::new();
+    // What was read before an error is the reason.
+    let _ = BufReader::new(stream.take(CHUNK_BYTES as u64)).read_until(b'\n', &mut reason);
+    Error::Refused { reason: Refusal::Loading, message: String::from_utf8_lossy(&reason).trim().into() }
 }
 
 /// Connects to the first of `addresses` that accepts, and returns that address.

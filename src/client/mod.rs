@@ -28,6 +28,8 @@
 use crate::config::client::BUFFER_BYTES_KEPT;
 
 mod cluster;
+#[cfg(feature = "cli")]
+mod commands;
 mod connection;
 mod error;
 mod operations;
@@ -37,16 +39,19 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
+use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 pub use cluster::ClusterClient;
+#[cfg(feature = "cli")]
+pub(crate) use commands::{CommandClient, CommandReply};
 pub use error::Error;
 pub use operations::Operations;
 pub use pipeline::{Answers, Batch, Pipeline};
 pub use scan::Scan;
 
-use crate::message::{Envelope, Outcome, Reply, Request, RequestId};
+use crate::message::{Envelope, Hidden, Outcome, Reply, Request, RequestId};
 use crate::protocol::client::encode_request;
 use crate::protocol::frame::REQUEST_OVERHEAD_BYTES_MAX;
 use crate::protocol::{Fault, Field, FrameLimits, ProtocolError};
@@ -55,8 +60,8 @@ use crate::tls::TlsOptions;
 use crate::types::{Level, Version, WallTime};
 use connection::{Connection, Places};
 
-/// Options of a client.
-#[derive(Clone, Debug)]
+/// Options of a client. Their `Debug` output does not contain the password.
+#[derive(Clone)]
 pub struct ClientOptions {
     /// Timeout of connecting, for each address.
     pub connect_timeout: Duration,
@@ -80,6 +85,23 @@ pub struct ClientOptions {
     pub limits: FrameLimits,
     /// How long a [`ClusterClient`] repeats a request that was certainly not applied.
     pub retry_for: Duration,
+}
+
+impl fmt::Debug for ClientOptions {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut options = out.debug_struct("ClientOptions");
+        options
+            .field("connect_timeout", &self.connect_timeout)
+            .field("read_timeout", &self.read_timeout)
+            .field("write_timeout", &self.write_timeout)
+            .field("level", &self.level)
+            .field("durable", &self.durable)
+            .field("user", &self.user)
+            .field("password", &self.password.as_ref().map(|_| Hidden));
+        #[cfg(feature = "tls")]
+        options.field("tls", &self.tls);
+        options.field("limits", &self.limits).field("retry_for", &self.retry_for).finish()
+    }
 }
 
 impl Default for ClientOptions {
@@ -124,7 +146,6 @@ pub enum ConditionalWrite {
 }
 
 /// A connection to a node. It sends one request at a time, or several with a [`Pipeline`] or a [`Batch`].
-#[derive(Debug)]
 pub struct Client {
     addresses: Vec<SocketAddr>,
     options: ClientOptions,
@@ -133,6 +154,18 @@ pub struct Client {
     next_id: u32,
     sent: Vec<u8>,
     received: Vec<u8>,
+}
+
+/// The buffers are left out, because the last request may have been the login.
+impl fmt::Debug for Client {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Client")
+            .field("addresses", &self.addresses)
+            .field("options", &self.options)
+            .field("is_connected", &self.is_connected())
+            .field("level", &self.level)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Client {

@@ -3,6 +3,8 @@
 //! Invariant: outcomes are in the order of the requests, whatever the order of the responses. A request without a
 //! response has an unknown outcome. Neither is a transaction.
 
+use std::fmt;
+
 use super::connection::{Places, place_items};
 use super::{Client, Error, refusal_or_reply};
 use crate::message::{Envelope, Outcome, Reply, Request, RequestId};
@@ -11,12 +13,21 @@ use crate::protocol::frame::{Split, split_frame};
 use crate::protocol::{Field, FrameLimits};
 
 /// Requests that are sent together and answered individually.
-#[derive(Debug)]
 pub struct Pipeline<'c> {
     client: &'c mut Client,
     sent: Vec<u8>,
     first_id: RequestId,
     count: u32,
+}
+
+/// The requests are left out, because one may be a login.
+impl fmt::Debug for Pipeline<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Pipeline")
+            .field("client", &self.client)
+            .field("count", &self.count)
+            .finish_non_exhaustive()
+    }
 }
 
 impl<'c> Pipeline<'c> {
@@ -63,12 +74,19 @@ impl<'c> Pipeline<'c> {
 }
 
 /// Requests that are sent in one frame and answered in one.
-#[derive(Debug)]
 pub struct Batch<'c> {
     client: &'c mut Client,
     sent: Vec<u8>,
     id: RequestId,
     writer: RequestBatchWriter,
+}
+
+/// The requests are left out, because one may be a login.
+impl fmt::Debug for Batch<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let count = self.writer.count();
+        out.debug_struct("Batch").field("client", &self.client).field("count", &count).finish_non_exhaustive()
+    }
 }
 
 impl<'c> Batch<'c> {

@@ -64,6 +64,12 @@ impl Stream {
     }
 }
 
+impl Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        (&*self).read(buffer)
+    }
+}
+
 impl Read for &Stream {
     #[cfg(not(feature = "tls"))]
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

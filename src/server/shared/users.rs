@@ -90,7 +90,6 @@ pub(crate) enum LoginReply {
 }
 
 /// A login whose password must be hashed.
-#[derive(Debug)]
 pub(crate) struct Login {
     pub(crate) user: Vec<u8>,
     pub(crate) password: Vec<u8>,
@@ -101,13 +100,29 @@ pub(crate) struct Login {
     pub(crate) client: Weak<()>,
 }
 
+/// The password is left out.
+impl std::fmt::Debug for Login {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Login").field("user", &self.user).field("peer", &self.peer).finish_non_exhaustive()
+    }
+}
+
 /// A command that changes users.
-#[derive(Debug)]
 pub(crate) enum UserCommand {
     /// ACL SETUSER.
     Set { name: String, rules: Vec<String> },
     /// ACL DELUSER.
     Delete { names: Vec<String> },
+}
+
+/// The rules are left out, because they may contain passwords.
+impl std::fmt::Debug for UserCommand {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Set { name, .. } => out.debug_struct("Set").field("name", name).finish_non_exhaustive(),
+            Self::Delete { names } => out.debug_struct("Delete").field("names", names).finish(),
+        }
+    }
 }
 
 /// Work for the thread that hashes passwords.

@@ -1,0 +1,104 @@
+//! A connection for commands of the Redis protocol: the command line changes clusters and users with them.
+//!
+//! Invariant: it connects and logs in as a [`Client`](super::Client) with the same options does, so a password never
+//! travels without TLS if the options ask for TLS. Memory grows with received bytes, not with declared lengths.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::SocketAddr;
+
+use super::connection::open_stream;
+use super::stream::Stream;
+use super::{ClientOptions, Error};
+use crate::message::Refusal;
+use crate::protocol::resp::reply::{array_head, bulk};
+
+/// Maximum length of a reply without a declared length.
+const LINE_BYTES_MAX: u64 = 64 << 10;
+
+/// Maximum number of arrays within each other.
+const DEPTH_MAX: u32 = 8;
+
+/// A reply in version 2 of the Redis protocol.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum CommandReply {
+    /// A short text, such as `OK`.
+    Status(String),
+    /// An error, without its minus sign.
+    Error(String),
+    Integer(i64),
+    Bulk(Vec<u8>),
+    Null,
+    Array(Vec<Self>),
+}
+
+/// A connection to one node.
+#[derive(Debug)]
+pub(crate) struct CommandClient {
+    /// `None` after an error, so that no late reply is taken for that of another command.
+    stream: Option<BufReader<Stream>>,
+}
+
+impl CommandClient {
+    /// Connects to the first of `addresses` that accepts, and logs in if the options contain a password.
+    pub(crate) fn connect_with(addresses: &[SocketAddr], options: &ClientOptions) -> Result<Self, Error> {
+        let (stream, address) = open_stream(addresses, options)?;
+        let mut client = Self { stream: Some(BufReader::new(stream)) };
+        let Some(password) = &options.password else { return Ok(client) };
+        let user = if options.user.is_empty() { "default" } else { &options.user };
+        match client.call(&[b"AUTH", user.as_bytes(), password]) {
+            Ok(CommandReply::Status(_)) => Ok(client),
+            Ok(CommandReply::Error(message)) => {
+                let is_loading = message.starts_with("LOADING");
+                let reason = if is_loading { Refusal::Loading } else { Refusal::AuthenticationFailed };
+                Err(Error::Refused { reason, message })
+            }
+            Ok(_) => Err(Error::unreached(Some(address), io::Error::other("the login got no valid reply"))),
+            // No command was sent yet, so the outcome is not in doubt.
+            Err(error) => Err(Error::unreached(Some(address), io::Error::other(error))),
+        }
+    }
+
+    /// Sends a command, and returns its reply. An error of the node is a reply too.
+    pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<CommandReply, Error> {
+        let mut stream = self.stream.take().ok_or(Error::NotConnected)?;
+        let mut request = Vec::new();
+        array_head(&mut request, words.len());
+        words.iter().for_each(|word| bulk(&mut request, word));
+        stream.get_ref().write_all(&request).map_err(Error::of_socket)?;
+        let reply = read_reply(&mut stream, 0)?;
+        self.stream = Some(stream);
+        Ok(reply)
+    }
+}
+
+fn read_reply(input: &mut impl BufRead, depth: u32) -> Result<CommandReply, Error> {
+    let ended = || Error::of_socket(io::ErrorKind::UnexpectedEof.into());
+    let mut line = Vec::new();
+    input.take(LINE_BYTES_MAX).read_until(b'\n', &mut line).map_err(Error::of_socket)?;
+    let (kind, rest) = line.split_first().ok_or_else(ended)?;
+    let text = String::from_utf8_lossy(rest.strip_suffix(b"\r\n").ok_or(Error::UnexpectedAnswer)?);
+    let length = || text.parse::<u32>().map_err(|_| Error::UnexpectedAnswer);
+    Ok(match kind {
+        b'+' => CommandReply::Status(text.into()),
+        b'-' => CommandReply::Error(text.into()),
+        b':' => CommandReply::Integer(text.parse().map_err(|_| Error::UnexpectedAnswer)?),
+        b'$' | b'*' if text == "-1" => CommandReply::Null,
+        b'$' => {
+            let (length, mut bytes) = (length()? as usize, Vec::new());
+            input.take(length as u64 + 2).read_to_end(&mut bytes).map_err(Error::of_socket)?;
+            if bytes.len() < length + 2 {
+                return Err(ended());
+            }
+            bytes.truncate(length);
+            CommandReply::Bulk(bytes)
+        }
+        b'*' if depth < DEPTH_MAX => {
+            let mut items = Vec::new();
+            for _ in 0..length()? {
+                items.push(read_reply(input, depth + 1)?);
+            }
+            CommandReply::Array(items)
+        }
+        _ => return Err(Error::UnexpectedAnswer),
+    })
+}
