@@ -60,6 +60,10 @@ impl std::str::FromStr for Endpoint {
         }
         let (host, port) = text.rsplit_once(':').ok_or(NotAnEndpoint)?;
         let port = port.parse().map_err(|_| NotAnEndpoint)?;
+        // A template such as `[$(POD_IP)]:7500` cannot know the family of the address.
+        if let Some(ip) = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+            return ip.parse().map(|ip| SocketAddr::new(ip, port).into()).map_err(|_| NotAnEndpoint);
+        }
         let is_label = |label: &str| {
             let valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
             (1..=63).contains(&label.len()) && label.bytes().all(valid)
@@ -115,6 +119,12 @@ mod tests {
             assert_eq!(endpoint.to_string(), text);
             assert_eq!(endpoint.ip().is_some(), text.parse::<SocketAddr>().is_ok());
         }
+    }
+
+    #[test]
+    fn an_address_of_either_family_may_be_in_brackets() {
+        assert_eq!("[192.0.2.1]:7500".parse::<Endpoint>(), "192.0.2.1:7500".parse());
+        assert_eq!("[node1]:7500".parse::<Endpoint>(), Err(NotAnEndpoint));
     }
 
     #[test]
