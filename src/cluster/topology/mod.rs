@@ -49,7 +49,6 @@ use election_grace::ElectionGrace;
 use invariants::Before;
 use log::Log;
 use term_limit::TermLimit;
-use voters::VoterHealth;
 
 /// One node's state.
 pub struct TopologyLog {
@@ -356,7 +355,7 @@ impl TopologyLog {
         let (applied, epoch) = (self.applied(), self.topology().epoch);
         let before = Before { applied, epoch, leadership: self.leadership };
         self.carry_out(out);
-        if self.keep_voters() | self.keep_moving() | self.pass_on(now) | self.raise_protocol() {
+        if self.keep_voters::<O>() | self.keep_moving() | self.pass_on(now) | self.raise_protocol() {
             self.carry_out(out);
         }
         let leader = convert::node(self.raft.raft.leader_id);
@@ -463,28 +462,6 @@ impl TopologyLog {
         let progress = self.raft.raft.prs().get(convert::id(node));
         let answers = progress.is_some_and(|progress| progress.recent_active);
         node == self.own || answers && !self.dead.contains(&node)
-    }
-
-    /// As the leader, proposes changes of the voters. Returns whether it has proposed anything.
-    fn keep_voters(&mut self) -> bool {
-        if !self.leads() || self.raft.raft.has_pending_conf() || !self.voter_set().voters_outgoing.is_empty()
-        {
-            return false;
-        }
-        let committed = self.raft.raft.raft_log.committed;
-        let since = self.topology().rebalance.as_ref().map(|rebalance| rebalance.since);
-        let ends = since.is_some() && since == self.ending;
-        let health = |&node: &NodeNumber| {
-            let progress = self.raft.raft.prs().get(convert::id(node));
-            let caught_up =
-                progress.is_some_and(|progress| progress.matched + 1 >= committed && progress.recent_active);
-            let alive = node == self.own || !self.dead.contains(&node);
-            let leaves = ends && self.topology().is_leaving(node);
-            (node, VoterHealth { alive, caught_up, leaves })
-        };
-        let changes = voters::changes(self.topology().nodes.keys().map(health), self.voter_set(), self.own);
-        !changes.is_empty()
-            && self.raft.propose_conf_change(Vec::new(), convert::to_conf_change(&changes)).is_ok()
     }
 
     fn send<O: RaftEffects>(&mut self, messages: &[eraftpb::Message], out: &mut O) {

@@ -1,23 +1,53 @@
 //! Chooses the voters of the topology log, on the leader.
 //!
 //! Invariant: there are 1, 3 or 5 voters, and their number changes in one step. A dead voter is replaced once there is
-//! a live learner with an up-to-date log, not before. Live voters stay voters. Every node is a learner before it votes.
+//! a live learner with an up-to-date log, not before. Live voters stay voters unless that spreads the voters less evenly
+//! over the zones than a learner would. Every node is a learner before it votes.
 
 use std::collections::BTreeMap;
 
+use super::{RaftEffects, TopologyLog, convert};
+use crate::cluster::seeded_bug::SeededBug;
 use crate::config::topology::VOTERS_MAX;
 use crate::message::consensus::{Role, VoterSet};
-use crate::types::NodeNumber;
+use crate::message::topology::Node;
+use crate::types::{NodeNumber, Zone};
+
+impl TopologyLog {
+    /// As the leader, proposes changes of the voters. Returns whether it has proposed anything.
+    pub(super) fn keep_voters<O: RaftEffects>(&mut self) -> bool {
+        if !self.leads() || self.raft.raft.has_pending_conf() || !self.voter_set().voters_outgoing.is_empty()
+        {
+            return false;
+        }
+        let committed = self.raft.raft.raft_log.committed;
+        let since = self.topology().rebalance.as_ref().map(|rebalance| rebalance.since);
+        let ends = since.is_some() && since == self.ending;
+        let health = |(&node, present): (&NodeNumber, &Node)| {
+            let progress = self.raft.raft.prs().get(convert::id(node));
+            let caught_up =
+                progress.is_some_and(|progress| progress.matched + 1 >= committed && progress.recent_active);
+            let alive = node == self.own || !self.dead.contains(&node);
+            let leaves = ends && self.topology().is_leaving(node);
+            let zone = if O::seeded_bug() == SeededBug::VotersIgnoreZones { Zone(0) } else { present.zone };
+            (node, VoterHealth { alive, caught_up, leaves, zone })
+        };
+        let changes = changes(self.topology().nodes.iter().map(health), self.voter_set(), self.own);
+        !changes.is_empty()
+            && self.raft.propose_conf_change(Vec::new(), convert::to_conf_change(&changes)).is_ok()
+    }
+}
 
 /// A node as the leader sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct VoterHealth {
+struct VoterHealth {
     /// It was not declared dead.
-    pub(super) alive: bool,
+    alive: bool,
     /// It has almost all entries of the log.
-    pub(super) caught_up: bool,
+    caught_up: bool,
     /// It is about to leave the cluster, and must not take a vote with it.
-    pub(super) leaves: bool,
+    leaves: bool,
+    zone: Zone,
 }
 
 /// The number of voters that this cluster should have. Dead nodes without a vote do not count.
@@ -25,7 +55,13 @@ fn voters_among(nodes: &BTreeMap<NodeNumber, VoterHealth>, voter_set: &VoterSet)
     let counts = |(node, health): &(&NodeNumber, &VoterHealth)| {
         !health.leaves && (health.alive || voter_set.voters.contains(node))
     };
-    voters_of(nodes.iter().filter(counts).count())
+    let mut zones: BTreeMap<Zone, usize> = BTreeMap::new();
+    nodes.iter().filter(counts).for_each(|(_, health)| *zones.entry(health.zone).or_default() += 1);
+    // Of five nodes in the zones a, a, a, b and c, three voters survive the loss of any zone, and five do not.
+    let spreads =
+        |voters: &usize| zones.values().map(|&nodes| nodes.min(voters / 2)).sum::<usize>() >= *voters;
+    let most = voters_of(zones.values().sum());
+    [most, 3].into_iter().find(spreads).unwrap_or(most)
 }
 
 const fn voters_of(nodes: usize) -> usize {
@@ -37,14 +73,16 @@ const fn voters_of(nodes: usize) -> usize {
 }
 
 /// The changes that are needed now. The leader asks after every message, and mostly there are none.
-pub(super) fn changes(
+fn changes(
     nodes: impl ExactSizeIterator<Item = (NodeNumber, VoterHealth)> + Clone,
     voter_set: &VoterSet,
     leader: NodeNumber,
 ) -> Vec<(Role, NodeNumber)> {
     let VoterSet { voters, learners, .. } = voter_set;
+    let zone = nodes.clone().next().map(|(_, health)| health.zone);
     let is_well = |(node, health): (NodeNumber, VoterHealth)| {
-        health.alive && !health.leaves && (voters.contains(&node) || learners.contains(&node))
+        let has_role = voters.contains(&node) || learners.contains(&node);
+        health.alive && !health.leaves && has_role && Some(health.zone) == zone
     };
     let is_complete = voters.len() == voters_of(nodes.len()) && voters.len() + learners.len() == nodes.len();
     if is_complete && voters.contains(&leader) && nodes.clone().all(is_well) {
@@ -75,7 +113,10 @@ fn plan(
         )
         .collect();
     let wanted = wanted(nodes, voter_set, leader);
-    if wanted.len() == voters_among(nodes, voter_set) {
+    // A voter that has just failed is not known to be dead yet. If it were needed for the majority of the new voters,
+    // the change could not be completed, although the present voters have a majority.
+    let answering = wanted.iter().filter(|node| **node == leader || nodes[node].caught_up).count();
+    if wanted.len() == voters_among(nodes, voter_set) && answering > wanted.len() / 2 {
         changes.extend(wanted.iter().filter(|node| !votes(node)).map(|&node| (Role::Voter, node)));
         let leaving = voter_set.voters.iter().filter(|node| !wanted.contains(node));
         let stays = |node| nodes.contains_key(node) || *node == leader;
@@ -85,7 +126,8 @@ fn plan(
     changes
 }
 
-/// The nodes that should vote, the most reliable first.
+/// The nodes that should vote. Each further vote goes to a live node in a zone that has the fewest so far, and among
+/// those to the most reliable one.
 fn wanted(
     nodes: &BTreeMap<NodeNumber, VoterHealth>,
     voter_set: &VoterSet,
@@ -104,9 +146,17 @@ fn wanted(
         }
     };
     let mut ranked: Vec<_> = nodes.iter().filter_map(rank).collect();
-    ranked.sort_unstable();
-    ranked.truncate(voters_among(nodes, voter_set));
-    ranked.into_iter().map(|(_, node)| node).collect()
+    let mut chosen: Vec<NodeNumber> = Vec::new();
+    for _ in 0..voters_among(nodes, voter_set) {
+        let order = |&(rank, node): &(u8, NodeNumber)| {
+            let VoterHealth { alive, zone, .. } = nodes[&node];
+            (!alive, chosen.iter().filter(|other| nodes[other].zone == zone).count(), rank, node)
+        };
+        let Some((_, next)) = ranked.iter().copied().min_by_key(order) else { break };
+        ranked.retain(|&(_, node)| node != next);
+        chosen.push(next);
+    }
+    chosen
 }
 
 #[cfg(test)]
@@ -114,9 +164,9 @@ mod tests {
     use super::*;
 
     const LEADER: NodeNumber = NodeNumber(1);
-    const WELL: VoterHealth = VoterHealth { alive: true, caught_up: true, leaves: false };
-    const DEAD: VoterHealth = VoterHealth { alive: false, caught_up: false, leaves: false };
-    const BEHIND: VoterHealth = VoterHealth { alive: true, caught_up: false, leaves: false };
+    const WELL: VoterHealth = VoterHealth { alive: true, caught_up: true, leaves: false, zone: Zone(0) };
+    const DEAD: VoterHealth = VoterHealth { alive: false, caught_up: false, ..WELL };
+    const BEHIND: VoterHealth = VoterHealth { caught_up: false, ..WELL };
     const LEAVING: VoterHealth = VoterHealth { leaves: true, ..WELL };
 
     fn numbers(numbers: &[u16]) -> Vec<NodeNumber> {
@@ -173,6 +223,41 @@ mod tests {
         let only = [(1, LEAVING), (2, WELL)];
         assert_eq!(planned(&only, &[1], &[2]), [(Role::Voter, 2), (Role::Learner, 1)], "even the leader");
         assert_eq!(planned(&[(1, LEAVING), (2, BEHIND)], &[1], &[2]), [], "the other has to know everything");
+    }
+
+    /// Nodes from 1 on, in the zones of these letters; a capital one is dead.
+    fn zoned(zones: &str) -> Vec<(u16, VoterHealth)> {
+        let health = |letter: u8| VoterHealth {
+            zone: Zone(letter.to_ascii_lowercase().into()),
+            ..if letter.is_ascii_lowercase() { WELL } else { DEAD }
+        };
+        (1..).zip(zones.bytes().map(health)).collect()
+    }
+
+    #[test]
+    fn no_zone_has_most_voters_if_there_are_three_zones() {
+        let nine = zoned("aaabbbccc");
+        assert_eq!(planned(&nine, &[1, 2, 3, 4, 5], &[6, 7, 8, 9]), [(Role::Voter, 7), (Role::Learner, 3)]);
+        assert_eq!(planned(&nine, &[1, 5, 6, 8, 9], &[2, 3, 4, 7]), [], "voters that are spread stay");
+        assert_eq!(planned(&zoned("aabc"), &[1, 2, 3], &[4]), [(Role::Voter, 4), (Role::Learner, 2)]);
+        let uneven = zoned("aaabc");
+        assert_eq!(planned(&uneven, &[1, 2, 3, 4, 5], &[]), [(Role::Learner, 2), (Role::Learner, 3)]);
+        assert_eq!(planned(&uneven, &[1, 4, 5], &[2, 3]), []);
+        assert_eq!(planned(&zoned("aaabb"), &[1, 2, 3, 4, 5], &[]), [], "with two zones nothing helps");
+    }
+
+    #[test]
+    fn a_lost_zone_gives_up_its_vote_and_gets_it_back() {
+        let swapped = |to, from| [(Role::Voter, to), (Role::Learner, from)];
+        assert_eq!(planned(&zoned("aaabbCC"), &[1, 2, 4, 5, 6], &[3, 7]), swapped(3, 6));
+        assert_eq!(planned(&zoned("aaabbcc"), &[1, 2, 3, 4, 5], &[6, 7]), swapped(6, 3));
+    }
+
+    #[test]
+    fn no_votes_are_left_to_nodes_of_which_most_do_not_answer() {
+        let mut uneven = zoned("aaabc");
+        uneven[3..].iter_mut().for_each(|(_, health)| health.caught_up = false);
+        assert_eq!(planned(&uneven, &[1, 2, 3, 4, 5], &[]), []);
     }
 
     #[test]

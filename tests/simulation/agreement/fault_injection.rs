@@ -41,10 +41,12 @@ pub(crate) enum Kind {
     Upheaval,
     /// A running process is declared dead.
     FalseDeath,
+    /// All processes of a zone end and are restarted.
+    ZoneLost,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::Loss,
         Self::Duplication,
         Self::Delay,
@@ -57,6 +59,7 @@ impl Kind {
         Self::DiskLost,
         Self::Upheaval,
         Self::FalseDeath,
+        Self::ZoneLost,
     ];
 }
 
@@ -150,6 +153,11 @@ impl World {
                 }
             }
             Kind::FalseDeath => self.tell_of(place, !begins),
+            Kind::ZoneLost => {
+                for place in self.places_in(self.processes[place].zone) {
+                    if begins { self.crash(place, false) } else { self.restart(place) }
+                }
+            }
         }
         self.network_changed();
     }

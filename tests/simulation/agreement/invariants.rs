@@ -17,15 +17,17 @@ pub(crate) enum Invariant {
     UniqueIncarnations,
     NothingAgreedIsLost,
     AlwaysALeader,
+    ALeaderWithoutAZone,
 }
 
 impl Invariant {
-    pub(crate) const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::OneLeaderATerm,
         Self::EpochsAgree,
         Self::UniqueIncarnations,
         Self::NothingAgreedIsLost,
         Self::AlwaysALeader,
+        Self::ALeaderWithoutAZone,
     ];
 }
 

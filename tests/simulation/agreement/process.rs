@@ -30,6 +30,8 @@ impl RaftEffects for Orders {
 /// A process that runs or has ended.
 pub(crate) struct Process {
     pub(crate) name: Name,
+    /// The letter that names its zone.
+    pub(crate) zone: char,
     /// Number of starts. Events for an earlier process are dropped.
     pub(crate) restarts: u32,
     pub(crate) up: bool,
@@ -53,6 +55,7 @@ impl Process {
     pub(crate) fn new(place: usize, process_id: u64) -> Self {
         Self {
             name: format!("n{place}").parse().expect("a name"),
+            zone: 'z',
             restarts: 0,
             up: true,
             paused: 0,
@@ -77,7 +80,7 @@ impl Process {
             replaces: self.replaces,
             peer_address: address,
             client_address: address.into(),
-            zone: "z".parse().expect("a name"),
+            zone: self.zone.to_string().parse().expect("a name"),
             virtual_nodes: 4,
             protocol: ProtocolVersions::OWN,
         }

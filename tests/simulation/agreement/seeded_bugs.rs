@@ -3,7 +3,7 @@
 use annulus::cluster::seeded_bug::SeededBug;
 
 use crate::agreement::invariants::Invariant::{
-    self, EpochsAgree, NothingAgreedIsLost, OneLeaderATerm, UniqueIncarnations,
+    self, ALeaderWithoutAZone, EpochsAgree, NothingAgreedIsLost, OneLeaderATerm, UniqueIncarnations,
 };
 use crate::agreement::run;
 use crate::seeded::with_bug;
@@ -28,6 +28,11 @@ fn a_vote_that_is_not_persisted() {
         SeededBug::VoteForgotten,
         &[OneLeaderATerm, EpochsAgree, NothingAgreedIsLost, UniqueIncarnations],
     );
+}
+
+#[test]
+fn voters_that_are_chosen_without_regard_to_zones() {
+    is_found_by(SeededBug::VotersIgnoreZones, &[ALeaderWithoutAZone]);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! scheduled. Messages are encoded as in production.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::fmt::Display;
 
 use annulus::cluster::seeded_bug::SeededBug;
@@ -34,6 +34,14 @@ pub(crate) const MS: u64 = 1_000_000;
 const FAULTS_FROM_NS: u64 = 1_500 * MS;
 const FAULTS_UNTIL_NS: u64 = 9_000 * MS;
 const END_NS: u64 = 18_000 * MS;
+
+/// The zones of the processes of a world, a letter each, in the order of their indexes.
+const ZONES: [[&str; 3]; 4] = [
+    ["zzz", "aab", "abc"],
+    ["zzzz", "aabc", "abcd"],
+    ["zzzzz", "aaabc", "aabbc"],
+    ["zzzzzz", "aaabbc", "aaaabc"],
+];
 
 /// Delay until others notice that a process has ended or started.
 pub(crate) const TOLD_OF_NS: u64 = 1_200 * MS;
@@ -140,11 +148,12 @@ impl World {
     /// The world of a seed, before the first event.
     pub(crate) fn new(seed: u64, prints: bool) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
-        let processes = [3, 4, 5, 6][random.usize(..4)];
+        let zones = ZONES[random.usize(..ZONES.len())][random.usize(..3)];
+        let processes = zones.len();
         // With an injected bug, conditions favour finding it.
         let turbulent = random.bool() || seeded_bug() != SeededBug::None;
         let faults = plan(&mut random, processes, turbulent, FAULTS_FROM_NS, FAULTS_UNTIL_NS);
-        let mut world = Self::peaceful(processes, random, prints);
+        let mut world = Self::zoned(zones, random, prints);
         for (fault, &Fault { begins_ns, ends_ns, .. }) in faults.iter().enumerate() {
             world.plan(begins_ns, Event::Begin { fault });
             world.plan(ends_ns, Event::End { fault });
@@ -160,14 +169,20 @@ impl World {
     }
 
     /// A world of this many processes without faults.
-    pub(crate) fn peaceful(processes: usize, mut random: fastrand::Rng, prints: bool) -> Self {
-        let runs = processes as u64;
+    pub(crate) fn peaceful(processes: usize, random: fastrand::Rng, prints: bool) -> Self {
+        Self::zoned(&"z".repeat(processes), random, prints)
+    }
+
+    /// A world without faults, with a process for each letter of `zones`.
+    fn zoned(zones: &str, mut random: fastrand::Rng, prints: bool) -> Self {
+        let processes = zones.len();
+        let process = |(place, zone)| Process { zone, ..Process::new(place, random.u64(1..)) };
         let mut world = Self {
             now_ns: 0,
             planned: BinaryHeap::new(),
             events: BTreeMap::new(),
             sequence: 0,
-            processes: (0..processes).map(|place| Process::new(place, random.u64(1..))).collect(),
+            processes: zones.chars().enumerate().map(process).collect(),
             network: Network::new(processes),
             faults: Vec::new(),
             crash_midway: None,
@@ -184,7 +199,7 @@ impl World {
             prints,
             random,
         };
-        world.processes[0].found(runs.min(3) as u16);
+        world.processes[0].found(processes.min(3) as u16);
         world.processes[0].joined = true;
         world.start(0);
         for place in 1..processes {
@@ -208,7 +223,33 @@ impl World {
         if let Some(why) = lost_agreement(self) {
             self.broken.entry(Invariant::NothingAgreedIsLost).or_insert(why);
         }
+        if self.broken.is_empty() {
+            self.lose_a_zone();
+        }
         self.count.elected = self.leaders.count();
+    }
+
+    /// If there are three zones or more, ends the one with the most voters for good, and checks that the others have a
+    /// leader soon.
+    fn lose_a_zone(&mut self) {
+        let zones: BTreeSet<char> = self.processes.iter().map(|process| process.zone).collect();
+        let Some(voter_set) = self.latest_electorate().filter(|_| zones.len() >= 3) else { return };
+        let voters_in = |zone: &char| {
+            let places = voter_set.voters.iter().filter_map(|&voter| self.place_of(voter));
+            places.filter(|&place| self.processes[place].zone == *zone).count()
+        };
+        let zone = zones.into_iter().max_by_key(voters_in).expect("there are three");
+        self.places_in(zone).into_iter().for_each(|place| self.crash(place, false));
+        self.run_until(self.now_ns + ELECTION_NS_MAX);
+        if !self.latest_electorate().is_some_and(|latest| has_leader(self, &latest)) {
+            let why = format!("{voter_set:?} have no leader without the zone {zone}");
+            self.broken.insert(Invariant::ALeaderWithoutAZone, why);
+        }
+    }
+
+    /// The indexes of the processes of a zone.
+    pub(crate) fn places_in(&self, zone: char) -> Vec<usize> {
+        (0..self.processes.len()).filter(|&place| self.processes[place].zone == zone).collect()
     }
 
     pub(crate) fn run_until(&mut self, until_ns: u64) {
