@@ -1,5 +1,6 @@
 //! Nodes that leave, are removed or get another share of the keys, while clients work and nodes are killed.
 
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
@@ -7,7 +8,7 @@ use annulus::client::Operations;
 use annulus::message::description::{Cluster as Description, ClusterNode};
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Reply, kill, wait_until};
+use support::harness::{Process, Reply, kill, wait_until};
 
 use crate::load::{judge, work_beside};
 use crate::moves::{KEYS, assert_full, fill, kill_and_wait, operate};
@@ -100,6 +101,41 @@ fn nodes_leave_are_removed_and_get_other_weights_while_no_request_fails() {
     wait_until("it is removed", || known(&cluster, stays).nodes.len() == 2);
     [stays, weighed].into_iter().for_each(|node| assert_full(&mut cluster.resp(node), KEYS, 5));
     assert_eq!(cluster.resp(stays).info("losses"), 0);
+}
+
+/// Starts a node again that must not run; returns the last line of its log.
+fn refuses_to_run(cluster: &Cluster, node: usize) -> String {
+    let child = cluster.command(node, 0, &[]).stdout(Stdio::null()).spawn().expect("it starts");
+    assert_eq!(Process { child, address: cluster.nodes[node].address }.exit().0, Some(2));
+    cluster.log(node).lines().last().expect("it says why").to_owned()
+}
+
+#[test]
+fn a_node_that_has_left_or_was_removed_ends_when_it_is_started_again_and_says_why() {
+    let mut cluster = Cluster::start_with_options(6, &["--virtual-nodes", "16"]);
+    let done = |cluster: &Cluster, arguments: &[&str]| {
+        wait_until("the change is accepted", || operate(cluster, 0, arguments).0);
+    };
+    // One of the two that go has no vote, so it calls no election that others would answer.
+    let learner = (1..6).find(|&node| cluster.described(0, node).get("votes") == "0").expect("five vote");
+    let leaves = learner % 5 + 1;
+    kill_and_wait(&mut cluster, learner, 0);
+    done(&cluster, &["remove", &name(learner)]);
+    wait_until("it is removed", || known(&cluster, 0).nodes.len() == 5);
+    done(&cluster, &["leave", &name(leaves)]);
+    assert_eq!(cluster.nodes[leaves].exit().0, Some(0));
+    assert!(refuses_to_run(&cluster, learner).contains("no place in its cluster any more"));
+    // A node that has left earlier, under a release that wrote no mark, is told by the others.
+    let mark = cluster.directory.join(name(leaves)).join("ended");
+    let written = std::fs::read_to_string(&mark).expect("it is marked");
+    let id = crate::nodes::topology(&cluster).cluster.0;
+    assert!(written.starts_with(&format!("1 {id:016x} ")) && written.ends_with(" left\n"), "{written}");
+    std::fs::remove_file(&mark).unwrap();
+    assert!(refuses_to_run(&cluster, leaves).contains("no place in its cluster any more"));
+    std::fs::write(&mark, written).unwrap();
+    cluster.nodes.iter_mut().for_each(|node| _ = node.child.kill());
+    assert!(refuses_to_run(&cluster, leaves).contains("has left its cluster"));
+    assert!(refuses_to_run(&cluster, learner).contains("no place in its cluster any more"));
 }
 
 #[test]

@@ -1,5 +1,8 @@
 //! Who belongs to the cluster and who leads it: joins, restarts, elections, replacements, and what is refused.
 
+mod forming;
+mod zones;
+
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -137,7 +140,7 @@ fn a_name_is_one_nodes_until_that_one_is_dead_and_replaced() {
     let mut cluster = Cluster::start_to_fail(3);
     let seed = cluster.peer(0).to_string();
     let (code, said) = fails(&cluster, "n3", "other", &["--join", &seed]);
-    assert_eq!(code, Some(1));
+    assert_eq!(code, Some(2));
     assert!(said.contains("another node has the name n3") && said.contains("--replace"), "{said}");
     let (code, said) = fails(&cluster, "n9", "nine", &["--join", &seed, "--replace"]);
     assert!(code == Some(2) && said.contains("--confirm-stopped n9"), "{said}");
@@ -145,7 +148,7 @@ fn a_name_is_one_nodes_until_that_one_is_dead_and_replaced() {
     let (code, said) = fails(&cluster, "n9", "nine", &stopped("n3"));
     assert!(code == Some(2) && said.contains("loses writes"), "{said}");
     let (code, said) = fails(&cluster, "n9", "nine", &stopped("n9"));
-    assert!(code == Some(1) && said.contains("no node n9 to replace"), "{said}");
+    assert!(code == Some(2) && said.contains("no node n9 to replace"), "{said}");
     kill(cluster.nodes[2].child.id(), Signal::KILL);
     cluster.nodes[2].exit();
     std::fs::remove_dir_all(cluster.directory.join(name(2))).unwrap();
@@ -178,7 +181,7 @@ fn metadata_are_one_nodes_and_one_processes() {
     kill(cluster.nodes[0].child.id(), Signal::KILL);
     cluster.nodes[0].exit();
     let (code, said) = fails(&cluster, "n2", "n1", &[]);
-    assert!(code == Some(1) && said.contains("are of the node n1"), "{said}");
+    assert!(code == Some(2) && said.contains("are of the node n1"), "{said}");
     for copy in ["n1/metadata", "n1/metadata.copy"] {
         let path = cluster.directory.join(copy);
         let mut bytes = std::fs::read(&path).unwrap();

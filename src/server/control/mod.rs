@@ -54,7 +54,7 @@ use crate::server::shared::messages::{ToControl, Whole};
 use crate::types::Timestamp;
 
 pub use start::BeginError;
-pub(crate) use start::{Beginning, begin};
+pub(crate) use start::{Beginning, begin, check};
 pub use survivor::{NewClusterError, force_new_cluster};
 
 use absences::Absences;
@@ -120,7 +120,8 @@ impl Control {
         shared: Arc<Shared>,
         clock: Clock,
     ) -> Self {
-        let Beginning { poll, file, metadata, join_request, join, lower_clock_bound, seed } = beginning;
+        let Beginning { poll, file, metadata, join_request, join, lower_clock_bound, seed, removal } =
+            beginning;
         let listens = join_request.peer_address;
         let reach = Reach::new(metadata.number);
         let clock_bound = ClockBound::new(clock.now(), metadata.clock_bound, lower_clock_bound);
@@ -142,7 +143,7 @@ impl Control {
             clock_bound,
             reports: Reports::default(),
             absences: Absences::default(),
-            removal: Removal::default(),
+            removal,
             stopped: Stopped::default(),
             tidiness: Tidiness::default(),
             flushing: Flushing::default(),
@@ -198,11 +199,8 @@ impl Control {
             self.publish(now)?;
             self.wanted.send_outcomes(&self.core.shared);
             self.send(now);
-            if self.removal.left {
-                return Ok(());
-            }
-            if self.removal.removed {
-                return Err(io::Error::other("this node was removed or replaced, and ends"));
+            if let Some(result) = self.removal.end(&self.core) {
+                return result;
             }
             if self.has_stopped(now)? {
                 return Ok(());
@@ -240,6 +238,7 @@ impl Control {
         while let Some(message) = cluster.control.receive() {
             match message {
                 ToControl::Serve(stream, theirs, addresses) => {
+                    self.removal.handle_caller(&self.core, &theirs, &addresses);
                     let (lines, registry) = (&mut self.core.lines, self.poll.registry());
                     let own = lines.addresses();
                     if lines.inbound_links.welcome(now, &cluster, registry, stream, &theirs, &own) {
@@ -277,7 +276,7 @@ impl Control {
             core.lines.inbound_links.dismiss(now, slot);
             return Ok(());
         }
-        if !matches!(message, ControlMessage::Time(_) | ControlMessage::Response { .. }) {
+        if !matches!(message, ControlMessage::Response { .. }) {
             self.removal.send_removed(core, now, source);
         }
         match message {
@@ -370,7 +369,7 @@ impl Control {
             }
             ChangeResponse::Denied(denial) if from_link && self.wanted.denied(id, &denial) => {}
             ChangeResponse::Done(topology) if from_link => {
-                self.removal.handle_topology(core, source, &topology);
+                self.removal.handle_topology(core, now, source, &topology);
             }
             ChangeResponse::Denied(_) | ChangeResponse::Done(_) => {
                 core.limited_log.warn(now, &"ignored an answer that matches no request");
@@ -409,7 +408,7 @@ impl Control {
         core.lines.adopt(&addresses);
         core.suspected_or_dead.retain(|node, _| addresses.contains_key(node));
         self.removal.look_for_place(core, &topology);
-        if self.removal.left {
+        if self.removal.has_left() {
             // The workers answer what they have read, by the ring that they know.
             return Ok(());
         }

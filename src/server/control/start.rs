@@ -1,7 +1,7 @@
 //! How a node starts: with existing metadata, by creating a cluster, or by joining one.
 //!
 //! Invariant: existing metadata takes precedence over the command line. A node with `--join` does not create a cluster
-//! by itself. The initial state is on disk before any message is sent.
+//! by itself. The initial state is on disk before any message is sent. A node that has lost its place does not start.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -9,7 +9,9 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use mio::Poll;
 
 use super::file::{MetadataFile, MetadataFileError};
-use super::join::join;
+use super::join::{advertised, join, listen_for_members};
+use super::removal::{Removal, mark};
+use super::seeds;
 use super::waiting::Ports;
 use crate::config::ClusterConfig;
 use crate::message::consensus::{Change, LogEntry, Metadata, PersistentState};
@@ -32,6 +34,7 @@ pub(crate) struct Beginning {
     pub(crate) lower_clock_bound: bool,
     /// The seed of random choices.
     pub(crate) seed: u64,
+    pub(super) removal: Removal,
 }
 
 /// Why a node cannot start.
@@ -70,6 +73,27 @@ pub enum BeginError {
     /// An event loop cannot be created.
     #[error("cannot start the control thread: {0}")]
     Poll(#[from] io::Error),
+    /// The node has left its cluster, was removed from it, or would be a second cluster beside it. The text says which,
+    /// and what to do.
+    #[error("{0}")]
+    NoPlace(String),
+}
+
+impl BeginError {
+    /// Whether every start with the same options and directory fails in the same way.
+    #[must_use]
+    pub fn is_permanent(&self) -> bool {
+        use io::ErrorKind::{AlreadyExists, NotADirectory, PermissionDenied, ReadOnlyFilesystem};
+        match self {
+            Self::OtherNode { .. } | Self::NoPlace(_) | Self::Denied(_) => true,
+            // The standard library gives the errors of the resolver no kinds.
+            Self::Advertised { source, .. } => !source.to_string().contains("Temporary failure"),
+            Self::File(MetadataFileError::Directory { source, .. }) | Self::Write { source, .. } => {
+                matches!(source.kind(), PermissionDenied | NotADirectory | ReadOnlyFilesystem | AlreadyExists)
+            }
+            Self::File(_) | Self::Poll(_) => false,
+        }
+    }
 }
 
 impl Beginning {
@@ -124,6 +148,48 @@ fn resolve(name: &Endpoint, listening: SocketAddr) -> Result<SocketAddr, BeginEr
     resolved.map_err(|source| BeginError::Advertised { name: name.clone(), source })
 }
 
+/// The address at which other nodes reach this one, which listens on `listening`.
+fn peer_address(
+    config: &ClusterConfig,
+    listening: SocketAddr,
+    metadata: Option<&Metadata>,
+) -> Result<SocketAddr, BeginError> {
+    let Some(name) = &config.peer_advertise else { return Ok(listening) };
+    let known = metadata.into_iter().flat_map(|metadata| {
+        let nodes = metadata.persistent_state.latest_topology().nodes.into_iter();
+        nodes.filter(|(number, _)| *number != metadata.number).map(|(_, node)| node.peer_address)
+    });
+    let others = known.chain(config.join.iter().flat_map(|name| seeds::resolve(name)));
+    Ok(advertised(name, resolve(name, listening)?, listening.ip(), others))
+}
+
+/// Finds the refusals of [`begin`] that need neither other nodes nor a write. `found` is the metadata on disk.
+///
+/// # Errors
+/// [`BeginError`].
+pub(crate) fn check(config: &ClusterConfig, found: Option<&Metadata>) -> Result<(), BeginError> {
+    check_metadata(config, found)?;
+    peer_address(config, config.peer_listen, found).map(drop)
+}
+
+/// Refuses the metadata of another node, and that of a node which has lost its place.
+fn check_metadata(config: &ClusterConfig, found: Option<&Metadata>) -> Result<(), BeginError> {
+    let Some(metadata) = found.filter(|found| !gives_up(config, found)) else { return Ok(()) };
+    if metadata.name != config.name {
+        let directory = config.data_dir.display().to_string();
+        return Err(BeginError::OtherNode { directory, found: metadata.name.to_string() });
+    }
+    match mark::read(&config.data_dir, metadata) {
+        Some(reason) => Err(BeginError::NoPlace(reason.explain(&config.name, &config.data_dir))),
+        None => Ok(()),
+    }
+}
+
+/// Whether the node drops its metadata to join another cluster.
+fn gives_up(config: &ClusterConfig, found: &Metadata) -> bool {
+    !config.join.is_empty() && never_opened(found)
+}
+
 /// Determines the initial state. `peers` and `clients` are this node's listening addresses. At `listeners` it answers
 /// the leader, which checks whether this process is reachable.
 ///
@@ -141,8 +207,9 @@ pub(crate) fn begin(
     let directory = config.data_dir.display().to_string();
     let poll = Poll::new()?;
     let (mut file, found) = MetadataFile::open(&config.data_dir)?;
+    check_metadata(config, found.as_ref())?;
     let found = found.filter(|found| {
-        let gives_up = !config.join.is_empty() && never_opened(found);
+        let gives_up = gives_up(config, found);
         if gives_up {
             tracing::warn!("the metadata in {directory} are of a cluster that never opened: joining another");
         }
@@ -154,16 +221,13 @@ pub(crate) fn begin(
         previous_number: found.as_ref().map(|metadata| metadata.number),
         keeps_data: false,
         replaces: config.replace,
-        peer_address: config.peer_advertise.as_ref().map_or(Ok(peers), |name| resolve(name, peers))?,
+        peer_address: peer_address(config, peers, found.as_ref())?,
         client_address: config.advertise.clone().unwrap_or_else(|| clients.into()),
         zone: config.zone.clone(),
         virtual_nodes: config.virtual_nodes,
         protocol: ProtocolVersions::OWN,
     };
     let metadata = match found {
-        Some(metadata) if metadata.name != config.name => {
-            return Err(BeginError::OtherNode { directory, found: metadata.name.to_string() });
-        }
         Some(metadata) => {
             tracing::info!("found the metadata of {} in {directory}", metadata.name);
             metadata
@@ -173,9 +237,9 @@ pub(crate) fn begin(
             // If a node joined and could not store its metadata, it would be lost to the cluster.
             file.try_room().map_err(cannot_write)?;
             let metadata = if config.join.is_empty() {
-                found_cluster(config, &join_request)?
+                found_alone(config, &join_request, ports)?
             } else {
-                join_or_create(config, &join_request, ports)?
+                join_or_create(config, &join_request, peers, ports)?
             };
             file.write(&metadata).map_err(cannot_write)?;
             join_request.previous_number = Some(metadata.number);
@@ -184,7 +248,9 @@ pub(crate) fn begin(
     };
     warn_of_ignored(config, &metadata.persistent_state.snapshot.topology.settings);
     let (join, lower_clock_bound) = (config.join.clone(), config.lower_clock_bound);
-    Ok(Beginning { poll, file, metadata, join_request, join, lower_clock_bound, seed: fastrand::u64(..) })
+    let (seed, removal) =
+        (fastrand::u64(..), Removal::new(config.data_dir.clone(), join_request.peer_address));
+    Ok(Beginning { poll, file, metadata, join_request, join, lower_clock_bound, seed, removal })
 }
 
 /// Whether the metadata is of a cluster without other nodes that never opened: it was created because `--join` was
@@ -220,9 +286,29 @@ fn warn_of_ignored(config: &ClusterConfig, cluster: &Settings) {
     }
 }
 
+/// Creates a cluster, unless the nodes of an existing one expect a member at the address of this process.
+fn found_alone(
+    config: &ClusterConfig,
+    founder: &JoinRequest,
+    ports: &Ports<'_>,
+) -> Result<Metadata, BeginError> {
+    let Some(member) = listen_for_members(config, founder, ports) else {
+        return Ok(found_cluster(config, founder)?);
+    };
+    Err(BeginError::NoPlace(format!(
+        "this node creates no cluster, because the cluster of the node at {member} has a member at {}, and {} has no \
+         metadata. If the directory was lost, start with --join {member} --replace --confirm-stopped {}. To create a \
+         new cluster, stop the nodes of the old one first",
+        founder.peer_address,
+        config.data_dir.display(),
+        config.name
+    )))
+}
+
 fn found_cluster(config: &ClusterConfig, founder: &JoinRequest) -> Result<Metadata, Denial> {
     let cluster = ClusterId(fastrand::u64(1..));
-    let topology = Topology::new(cluster, fastrand::u64(..), config.settings.clone());
+    let mut topology = Topology::new(cluster, fastrand::u64(..), config.settings.clone());
+    topology.users = config.users.clone();
     let number = topology.next_node;
     let persistent_state = PersistentState::founding(topology, founder.clone())?;
     tracing::info!(
@@ -237,9 +323,10 @@ fn found_cluster(config: &ClusterConfig, founder: &JoinRequest) -> Result<Metada
 fn join_or_create(
     config: &ClusterConfig,
     join_request: &JoinRequest,
+    listening: SocketAddr,
     ports: &Ports<'_>,
 ) -> Result<Metadata, Denial> {
-    let Some(topology) = join(config, join_request, ports)? else {
+    let Some(topology) = join(config, join_request, listening, ports)? else {
         return found_cluster(config, join_request);
     };
     let number = topology.node_named(&config.name).map_or(NodeNumber(0), |(number, _)| number);
