@@ -32,6 +32,7 @@ use crate::config::{
 use crate::message::endpoint::Endpoint;
 use crate::message::topology::{Name, Setting, Settings, UserTable};
 use crate::server::machine::memory;
+use crate::tls::Identity;
 use crate::types::WORKERS_MAX;
 
 pub use error::OptionsError;
@@ -161,6 +162,11 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
 
+    /// Certificates of the authorities that sign clients, in PEM format. With it, those of --tls-ca are trusted for
+    /// nodes only.
+    #[arg(long, value_name = "FILE")]
+    tls_client_ca: Option<PathBuf>,
+
     /// Name of this node in its cluster. Without it, the node is standalone. The first node creates a new cluster.
     #[arg(long, value_name = "NAME")]
     id: Option<Name>,
@@ -287,11 +293,13 @@ impl Options {
     /// All errors of the options and of the files that they name.
     pub fn config(&self) -> Result<Config, Vec<OptionsError>> {
         let (password, memory_bytes_max) = (self.password(), self.memory_bytes_max());
-        let (tls, http, cluster) = (self.client_tls(), self.http(), self.cluster());
+        // Clients and other nodes get clones of one identity, so that it is renewed for both.
+        let identity = self.identity();
+        let tls = identity.clone().and_then(|identity| self.client_tls(identity));
+        let (http, cluster) = (self.http(), identity.and_then(|identity| self.cluster(identity)));
         let mut errors = self.contradictions();
         let failed = [password.as_ref().err(), memory_bytes_max.as_ref().err(), tls.as_ref().err()];
         for error in failed.into_iter().chain([http.as_ref().err(), cluster.as_ref().err()]).flatten() {
-            // Clients and other nodes get the same identity.
             if !errors.contains(error) {
                 errors.push(error.clone());
             }
@@ -374,9 +382,8 @@ impl Options {
     }
 
     /// The cluster configuration, if any.
-    fn cluster(&self) -> Result<Option<ClusterConfig>, OptionsError> {
+    fn cluster(&self, identity: Option<Identity>) -> Result<Option<ClusterConfig>, OptionsError> {
         let Some(name) = &self.id else { return Ok(None) };
-        let identity = self.identity()?;
         let data_dir = self.data_dir.clone().or_else(|| state_directory(name));
         let mut settings = settings(
             self.replication_factor.map_or(REPLICATION_FACTOR_DEFAULT as u8, Whole::get),

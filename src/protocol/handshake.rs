@@ -62,8 +62,11 @@ pub enum LinkRefusal {
     /// The node's number is used by another process.
     #[error("the topology log has another incarnation of the connecting node, or not yet this one")]
     OtherProcess,
-    /// The certificate that it showed names another node.
-    #[error("its certificate is not valid for it: use one with the node's --id as a DNS name")]
+    /// The certificate that it showed names another node, or may be a client's.
+    #[error(
+        "its certificate is not valid for it: use one with the node's --id as a DNS name; that of a new node also \
+         needs the extendedKeyUsage serverAuth, and must not be from the authority for clients"
+    )]
     Certificate,
 }
 

@@ -338,11 +338,9 @@ impl RunningNode {
     /// Returns a function that replaces the node's certificate and authorities, for other nodes and for clients with
     /// TLS. Existing links stay up.
     pub fn identity_setter(&self) -> impl Fn(Identity) + Send + 'static {
-        let shared = Arc::clone(&self.shared);
-        move |identity| {
-            let cluster = shared.cluster.iter().map(|cluster| &cluster.identity);
-            cluster.chain([&shared.identity]).for_each(|current| current.replace(identity.clone()));
-        }
+        let cluster = self.shared.cluster.as_ref().and_then(|cluster| cluster.identity.get());
+        let current = cluster.or_else(|| self.shared.identity.get());
+        move |identity| current.iter().for_each(|current| current.renew(&identity))
     }
 
     /// Calls `report` at this interval, as long as all event loops and the control thread turn.

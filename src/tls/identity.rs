@@ -5,27 +5,37 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, UnbufferedClientConnection};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection, WebPkiClientVerifier};
 use rustls::version::TLS13;
-use rustls::{ClientConfig, ClientConnection, Error, ServerConfig, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, Error, RootCertStore, ServerConfig, ServerConnection};
 
 use super::authority::{Authority, Secret};
-use super::{CertificateVerifier, IdentityError, any_name, certificates_in, cryptography, names_in, trusted};
+use super::certificate::{Fields, dns_names};
+use super::{
+    CertificateVerifier, IdentityError, any_name, certificates_in, chain_and_key, cryptography, trusted,
+};
 
-/// The certificate of a node, and the authorities that it trusts.
+/// The certificate of a node, and the authorities that it trusts. Clones share them, so that a renewal reaches all.
 #[derive(Clone)]
-pub struct Identity {
+pub struct Identity(Arc<RwLock<Arc<Credentials>>>);
+
+/// What an identity consists of until it is renewed.
+#[derive(Clone)]
+struct Credentials {
+    chain: Vec<CertificateDer<'static>>,
+    key: Arc<PrivateKeyDer<'static>>,
+    /// Verifies the certificates of nodes.
+    nodes: Arc<CertificateVerifier>,
+    /// The encoded names of the authorities for clients, if they are separate ones.
+    client_issuers: Vec<Vec<u8>>,
     connects: Arc<ClientConfig>,
     accepts: Arc<ServerConfig>,
     /// For clients, which may present a certificate.
     serves: Arc<ServerConfig>,
     /// Whether the names in certificates are checked.
     is_named: bool,
-    /// When the operator's certificate expires, in seconds since 1970.
-    expires_at_s: Option<i64>,
 }
 
 impl fmt::Debug for Identity {
@@ -41,6 +51,8 @@ pub enum Principal {
     AnyNode,
     /// The node with one of these names.
     Named(Vec<String>),
+    /// The holder of a certificate with these names, which may have been issued to a client.
+    PerhapsClient(Vec<String>),
 }
 
 impl Principal {
@@ -49,8 +61,14 @@ impl Principal {
     pub fn may_be(&self, name: &str) -> bool {
         match self {
             Self::AnyNode => true,
-            Self::Named(names) => names.iter().any(|own| own == name),
+            Self::Named(names) | Self::PerhapsClient(names) => names.iter().any(|own| own == name),
         }
+    }
+
+    /// Whether it is accepted only under the name of a node that belongs to the cluster already.
+    #[must_use]
+    pub const fn is_for_members_only(&self) -> bool {
+        matches!(self, Self::PerhapsClient(_))
     }
 }
 
@@ -64,10 +82,21 @@ impl Identity {
         key: &[u8],
         authorities: &[u8],
     ) -> Result<Self, IdentityError> {
-        let chain = certificates_in(certificates)?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| IdentityError::NoKey)?;
+        let (chain, key) = chain_and_key(certificates, key)?;
         let authorities = certificates_in(authorities).map_err(|_| IdentityError::NoAuthority)?;
-        Self::new(&chain, &key, authorities, true)
+        Credentials::new(chain, key, authorities, true).map(Self::new)
+    }
+
+    /// The same identity, which accepts the certificates of clients from these authorities and from no others.
+    ///
+    /// # Errors
+    /// [`IdentityError`].
+    pub fn with_client_authorities(&self, authorities: &[u8]) -> Result<Self, IdentityError> {
+        let authorities = certificates_in(authorities).map_err(|_| IdentityError::NoAuthority)?;
+        let client_issuers = authorities.iter().map(|authority| Fields::of(authority).subject).collect();
+        let own = self.credentials();
+        let serves = server(&own.chain, &own.key, clients_of(trusted(authorities)?)?)?;
+        Ok(Self::new(Credentials { serves, client_issuers, ..Credentials::clone(&own) }))
     }
 
     /// An identity from a shared secret. Nodes that use one of the `others` are trusted too.
@@ -79,63 +108,59 @@ impl Identity {
         let (certificate, key) = own.issue_node("node");
         let authorities = others.iter().map(|secret| Authority::from_secret(secret).certificate());
         let authorities = authorities.chain([own.certificate()]).collect();
-        Self::new(&[certificate], &key, authorities, false)
+        Credentials::new(vec![certificate], key, authorities, false).map(Self::new)
     }
 
-    fn new(
-        chain: &[CertificateDer<'static>],
-        key: &PrivateKeyDer<'static>,
-        authorities: Vec<CertificateDer<'static>>,
-        is_named: bool,
-    ) -> Result<Self, IdentityError> {
-        let provider = Arc::new(cryptography());
-        let trusted = trusted(authorities)?;
-        let clients =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&trusted), Arc::clone(&provider));
-        let clients = clients.allow_unauthenticated().build().map_err(|_| IdentityError::NoAuthority)?;
-        let verifier = Arc::new(CertificateVerifier::new(trusted, None, &provider));
-        let unusable = IdentityError::of_certificate;
-        let mut connects = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(&[&TLS13])
-            .map_err(unusable)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::clone(&verifier) as Arc<dyn ServerCertVerifier>)
-            .with_client_auth_cert(chain.to_vec(), key.clone_key())
-            .map_err(unusable)?;
-        // Links are long-lived, and each new one is authenticated anew.
-        (connects.resumption, connects.enable_sni) = (Resumption::disabled(), false);
-        let server = |verifier: Arc<dyn ClientCertVerifier>| {
-            let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
-                .with_protocol_versions(&[&TLS13])?
-                .with_client_cert_verifier(verifier)
-                .with_single_cert(chain.to_vec(), key.clone_key())?;
-            config.session_storage = Arc::new(NoServerSessionStorage {});
-            config.send_tls13_tickets = 0;
-            Ok::<_, Error>(Arc::new(config))
-        };
-        let (accepts, serves) = (server(verifier).map_err(unusable)?, server(clients).map_err(unusable)?);
-        let expires_at_s = chain.first().filter(|_| is_named).and_then(|first| expiry_of(first).ok());
-        Ok(Self { connects: Arc::new(connects), accepts, serves, is_named, expires_at_s })
+    fn new(credentials: Credentials) -> Self {
+        Self(Arc::new(RwLock::new(Arc::new(credentials))))
+    }
+
+    fn credentials(&self) -> Arc<Credentials> {
+        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Makes this identity and its clones use the certificate and the authorities of another. Existing sessions stay.
+    pub(crate) fn renew(&self, renewed: &Self) {
+        let renewed = renewed.credentials();
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = renewed;
     }
 
     /// When the operator's certificate expires, in seconds since 1970; `None` with a shared secret.
-    pub(crate) const fn expires_at_s(&self) -> Option<i64> {
-        self.expires_at_s
+    pub(crate) fn expires_at_s(&self) -> Option<i64> {
+        let own = self.credentials();
+        Fields::of(own.chain.first().filter(|_| own.is_named)?).expires_at_s
+    }
+
+    /// The DNS names in the certificate.
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.credentials().chain.first().map(dns_names).unwrap_or_default()
+    }
+
+    /// Whether this node can tell the certificates of nodes from those of clients by their purpose.
+    pub(crate) fn has_server_auth(&self) -> bool {
+        has_server_auth(&self.credentials().chain)
+    }
+
+    /// Checks the certificate as a node with the same authorities does at `time`.
+    pub(crate) fn verify(&self, time: UnixTime) -> Result<(), Error> {
+        let own = self.credentials();
+        let (first, others) = own.chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+        own.nodes.verify(first, others, time)
     }
 
     /// The client side of a session with another node.
     pub(crate) fn connect(&self) -> Result<UnbufferedClientConnection, Error> {
-        UnbufferedClientConnection::new(Arc::clone(&self.connects), any_name())
+        UnbufferedClientConnection::new(Arc::clone(&self.credentials().connects), any_name())
     }
 
     /// The server side of a session.
     pub(crate) fn accept(&self) -> Result<UnbufferedServerConnection, Error> {
-        UnbufferedServerConnection::new(Arc::clone(&self.accepts))
+        UnbufferedServerConnection::new(Arc::clone(&self.credentials().accepts))
     }
 
     /// The server side of a session with a client.
     pub(crate) fn serve(&self) -> Result<UnbufferedServerConnection, Error> {
-        UnbufferedServerConnection::new(Arc::clone(&self.serves))
+        UnbufferedServerConnection::new(Arc::clone(&self.credentials().serves))
     }
 
     /// The client side of a blocking session with another node.
@@ -143,103 +168,109 @@ impl Identity {
     /// # Errors
     /// The operating system has no random numbers.
     pub fn connect_blocking(&self) -> Result<ClientConnection, Error> {
-        ClientConnection::new(Arc::clone(&self.connects), any_name())
+        ClientConnection::new(Arc::clone(&self.credentials().connects), any_name())
     }
 
-    /// The server side of a blocking session.
+    /// The server side of a blocking session with a client.
+    pub(crate) fn serve_blocking(&self) -> Result<ServerConnection, Error> {
+        ServerConnection::new(Arc::clone(&self.credentials().serves))
+    }
+
+    /// The server side of a blocking session with another node.
     pub(crate) fn accept_blocking(&self) -> Result<ServerConnection, Error> {
-        ServerConnection::new(Arc::clone(&self.accepts))
+        ServerConnection::new(Arc::clone(&self.credentials().accepts))
     }
 
     /// The identity in a verified certificate chain.
     pub(crate) fn principal(&self, certificates: &[CertificateDer<'_>]) -> Principal {
-        if !self.is_named {
+        let own = self.credentials();
+        if !own.is_named {
             return Principal::AnyNode;
         }
-        Principal::Named(certificates.first().map(names_in).unwrap_or_default())
-    }
-}
-
-/// The names of a client in its verified certificate: the DNS names, then the common name.
-pub(crate) fn client_names(certificates: &[CertificateDer<'_>]) -> Vec<String> {
-    let certificate = certificates.first().and_then(|first| webpki::EndEntityCert::try_from(first).ok());
-    let Some(certificate) = certificate else { return Vec::new() };
-    let dns_names = certificate.valid_dns_names().map(str::to_owned);
-    dns_names.chain(common_name(certificate.subject())).collect()
-}
-
-/// The common name in a subject, which is a list of sets of pairs of a type and a value (RFC 5280, section 4.1.2.4).
-fn common_name(subject: &[u8]) -> Option<String> {
-    /// The object identifier 2.5.4.3.
-    const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
-    let mut rest = subject;
-    while let Some((set, further)) = next_element(rest) {
-        rest = further;
-        let pair = next_element(set).map(|(pair, _)| pair);
-        if let Some((COMMON_NAME, value)) = pair.and_then(next_element) {
-            return next_element(value).and_then(|(text, _)| String::from_utf8(text.into()).ok());
+        let names = certificates.first().map(dns_names).unwrap_or_default();
+        // A trait of clients counts only if this node's certificate lacks it. Otherwise a cluster in which no
+        // certificate has `serverAuth` could not grow.
+        let lacks_purpose = !has_server_auth(certificates) && has_server_auth(&own.chain);
+        // The authority for clients may be an intermediate one below that for nodes.
+        let has_their_issuer = own.has_client_issuer(certificates) && !own.has_client_issuer(&own.chain);
+        if lacks_purpose || has_their_issuer {
+            Principal::PerhapsClient(names)
+        } else {
+            Principal::Named(names)
         }
     }
-    None
 }
 
-/// The content of the first element in DER, and what follows it. Names are shorter than elements with long lengths.
-fn next_element(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let [_, length @ 0..=127, rest @ ..] = bytes else { return None };
-    rest.split_at_checked(usize::from(*length))
+impl Credentials {
+    fn new(
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+        authorities: Vec<CertificateDer<'static>>,
+        is_named: bool,
+    ) -> Result<Self, IdentityError> {
+        let provider = Arc::new(cryptography());
+        let trusted = trusted(authorities)?;
+        let serves = server(&chain, &key, clients_of(Arc::clone(&trusted))?)?;
+        let nodes = Arc::new(CertificateVerifier::new(trusted, None, &provider));
+        let accepts = server(&chain, &key, Arc::clone(&nodes) as Arc<dyn ClientCertVerifier>)?;
+        let mut connects = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&TLS13])
+            .map_err(IdentityError::Unusable)?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::clone(&nodes) as Arc<dyn ServerCertVerifier>)
+            .with_client_auth_cert(chain.clone(), key.clone_key())
+            .map_err(IdentityError::of_certificate)?;
+        // Links are long-lived, and each new one is authenticated anew.
+        (connects.resumption, connects.enable_sni) = (Resumption::disabled(), false);
+        let (key, connects) = (Arc::new(key), Arc::new(connects));
+        Ok(Self { chain, key, nodes, client_issuers: Vec::new(), connects, accepts, serves, is_named })
+    }
+
+    fn has_client_issuer(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let is_issued = |certificate| self.client_issuers.contains(&Fields::of(certificate).issuer);
+        !self.client_issuers.is_empty() && chain.iter().any(is_issued)
+    }
 }
 
-/// The identity of a running node. It can be replaced; existing links remain.
+fn has_server_auth(chain: &[CertificateDer<'_>]) -> bool {
+    chain.first().is_some_and(|first| Fields::of(first).has_server_auth)
+}
+
+/// Accepts clients without a certificate, and those with one of these authorities.
+fn clients_of(authorities: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, IdentityError> {
+    let verifier = WebPkiClientVerifier::builder_with_provider(authorities, Arc::new(cryptography()));
+    verifier.allow_unauthenticated().build().map_err(|_| IdentityError::NoAuthority)
+}
+
+/// The settings of sessions that this node accepts.
+fn server(
+    chain: &[CertificateDer<'static>],
+    key: &PrivateKeyDer<'static>,
+    verifier: Arc<dyn ClientCertVerifier>,
+) -> Result<Arc<ServerConfig>, IdentityError> {
+    let mut config = ServerConfig::builder_with_provider(Arc::new(cryptography()))
+        .with_protocol_versions(&[&TLS13])
+        .map_err(IdentityError::Unusable)?
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain.to_vec(), key.clone_key())
+        .map_err(IdentityError::of_certificate)?;
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(Arc::new(config))
+}
+
+/// The identity of a running node, if it has one.
 #[derive(Default)]
-pub(crate) struct CurrentIdentity(RwLock<Option<Identity>>);
+pub(crate) struct CurrentIdentity(Option<Identity>);
 
 impl CurrentIdentity {
     pub(crate) const fn new(identity: Option<Identity>) -> Self {
-        Self(RwLock::new(identity))
+        Self(identity)
     }
 
     pub(crate) fn get(&self) -> Option<Identity> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.clone()
     }
-
-    pub(crate) fn replace(&self, identity: Identity) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(identity);
-    }
-}
-
-/// When a certificate expires, in seconds since 1970 (RFC 5280, section 4.1).
-fn expiry_of(certificate: &CertificateDer<'_>) -> yasna::ASN1Result<i64> {
-    fn skip(reader: yasna::BERReader<'_, '_>) -> yasna::ASN1Result<()> {
-        reader.read_der().map(drop)
-    }
-    let rest = |reader: &mut yasna::BERReaderSeq<'_, '_>| {
-        while reader.read_optional(skip)?.is_some() {}
-        Ok(())
-    };
-    yasna::parse_der(certificate, |reader| {
-        reader.read_sequence(|reader| {
-            let expiry = reader.next().read_sequence(|reader| {
-                let version = yasna::Tag::context(0);
-                reader.read_optional(|reader| reader.read_tagged(version, skip))?;
-                // Serial number, algorithm and issuer.
-                for _ in 0..3 {
-                    reader.next().read_der()?;
-                }
-                let expiry = reader.next().read_sequence(|reader| {
-                    reader.next().read_der()?;
-                    let reader = reader.next();
-                    match reader.lookahead_tag()? {
-                        yasna::tags::TAG_UTCTIME => Ok(reader.read_utctime()?.datetime().unix_timestamp()),
-                        _ => Ok(reader.read_generalized_time()?.datetime().unix_timestamp()),
-                    }
-                })?;
-                rest(reader)?;
-                Ok(expiry)
-            })?;
-            rest(reader)?;
-            Ok(expiry)
-        })
-    })
 }
 
 #[test]
@@ -257,21 +288,5 @@ fn the_operators_certificate_tells_when_it_expires() {
             authority.issue(&names, super::authority::Holder::Node, validity).expect("it is a name");
         let identity = Identity::of_certificate(own.as_bytes(), key.as_bytes(), certificate.as_bytes());
         assert_eq!(identity.expect("they fit").expires_at_s(), i64::try_from(until_s).ok());
-    }
-}
-
-#[test]
-fn a_common_name_is_found_among_other_attributes_and_not_inside_them() {
-    let attribute = |kind: u8, value: &[u8]| {
-        let (kind, length) = ([0x06, 3, 0x55, 0x04, kind], value.len() as u8);
-        let pair = [&kind[..], &[0x0c, length], value].concat();
-        [&[0x31, pair.len() as u8 + 2, 0x30, pair.len() as u8][..], &pair].concat()
-    };
-    let (organization, name) = (attribute(10, b"Annulus"), attribute(3, b"app"));
-    assert_eq!(common_name(&[organization, name.clone()].concat()).as_deref(), Some("app"));
-    // An organization whose name contains the bytes of a common name.
-    assert_eq!(common_name(&attribute(10, &name)), None);
-    for bytes in [&b""[..], &name[..5], &[0x31, 0x82, 1, 0], &[0xff; 40]] {
-        assert_eq!(common_name(bytes), None, "{bytes:?}");
     }
 }

@@ -1,22 +1,30 @@
 //! TLS 1.3 between nodes, with certificates on both sides, and between clients and nodes.
 //!
 //! Invariant: a link between nodes is used only after each side has presented a server certificate of an authority that
-//! the other trusts; a client certificate is not accepted for a node. With the operator's certificates, the name in a
-//! certificate is the name of the node. With a shared secret, all nodes derive the same authority from it, and names
-//! are not checked. This module opens no sockets.
+//! the other trusts; a certificate for clients only is not accepted for a node, and one that may be a client's is
+//! accepted only for a node that is a member already. With the operator's certificates, the name in a certificate is
+//! the name of the node. With a shared secret, all nodes derive the same authority from it, and names are not checked.
+//! This module opens no sockets.
 
 #[cfg(feature = "node")]
 pub mod authority;
 #[cfg(feature = "node")]
+mod certificate;
+#[cfg(feature = "node")]
 mod identity;
+mod reason;
 
 use std::fmt;
 use std::sync::Arc;
 
 #[cfg(feature = "node")]
-pub(crate) use identity::{CurrentIdentity, client_names};
+pub(crate) use certificate::client_names;
+#[cfg(feature = "node")]
+pub(crate) use identity::CurrentIdentity;
 #[cfg(feature = "node")]
 pub use identity::{Identity, Principal};
+pub(crate) use reason::KEYS;
+pub use reason::reason;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature};
@@ -24,6 +32,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible,
@@ -68,8 +77,7 @@ impl TlsOptions {
         let mut config = match certificate {
             None => builder.with_no_client_auth(),
             Some((chain, key)) => {
-                let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| IdentityError::NoKey)?;
-                let chain = certificates_in(chain)?;
+                let (chain, key) = chain_and_key(chain, key)?;
                 builder.with_client_auth_cert(chain, key).map_err(IdentityError::of_certificate)?
             }
         };
@@ -102,13 +110,13 @@ pub enum IdentityError {
     #[error("it is not the key of the certificate")]
     OtherKey,
     /// The certificate is invalid.
-    #[error("the certificate and its key cannot be used: {0}")]
+    #[error("the certificate and its key cannot be used: {}", reason(.0))]
     Unusable(Error),
     /// The name of the server is neither a DNS name nor an IP address.
     #[error("the name of the server is neither a DNS name nor an IP address")]
     ServerName,
     /// The certificate of an authority is invalid.
-    #[error("a certificate of an authority cannot be used: {0}")]
+    #[error("a certificate of an authority cannot be used: {}", reason(.0))]
     Authority(Error),
 }
 
@@ -122,24 +130,22 @@ impl IdentityError {
     }
 }
 
-/// Whether the first of `certificates` is valid at `time` and issued by one of the `authorities`, all in PEM format;
-/// returns the host names in it.
-///
-/// # Errors
-/// Why other nodes refuse it.
-pub fn verify(certificates: &[u8], authorities: &[u8], time: UnixTime) -> Result<Vec<String>, IdentityError> {
-    let trusted = trusted(certificates_in(authorities).map_err(|_| IdentityError::NoAuthority)?)?;
-    let chain = certificates_in(certificates)?;
-    let verifier = CertificateVerifier::new(trusted, None, &cryptography());
-    verifier.verify(&chain[0], &chain[1..], time).map_err(IdentityError::Unusable)?;
-    Ok(names_in(&chain[0]))
-}
-
-/// The host names in a certificate.
-fn names_in(certificate: &CertificateDer<'_>) -> Vec<String> {
-    let certificate = webpki::EndEntityCert::try_from(certificate).ok();
-    let names = certificate.iter().flat_map(|certificate| certificate.valid_dns_names());
-    names.map(str::to_owned).collect()
+/// Reads a chain and its key in PEM format. The certificate of the key becomes the first, as TLS requires: some tools
+/// write the authorities before it.
+fn chain_and_key(
+    certificates: &[u8],
+    key: &[u8],
+) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), IdentityError> {
+    let mut chain = certificates_in(certificates)?;
+    let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| IdentityError::NoKey)?;
+    let provider = cryptography();
+    let has_key = |certificate: &CertificateDer<'static>| {
+        CertifiedKey::from_der(vec![certificate.clone()], key.clone_key(), &provider).is_ok()
+    };
+    if let Some(own) = chain.iter().position(has_key) {
+        chain[..=own].reverse();
+    }
+    Ok((chain, key))
 }
 
 /// The cryptographic algorithms.

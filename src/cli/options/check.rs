@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use rustix::fs::{Access, access, statvfs};
+use rustls::CertificateError;
+use rustls::Error::InvalidCertificate;
 use rustls::pki_types::UnixTime;
 
-use super::{Options, state_directory};
+use super::{Options, Whole, state_directory};
 use crate::config::{DEAD_SHARE_DEFAULT, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use crate::message::endpoint::Endpoint;
 use crate::server::machine::memory;
-use crate::tls;
+use crate::tls::{Identity, reason};
 
 /// Free space below which a warning is due, in bytes. The metadata of a large cluster need less than a MiB.
 const FREE_BYTES_MIN: u64 = 16 << 20;
@@ -47,7 +49,7 @@ impl Options {
     pub(super) fn check(&self, is_running: bool) -> Vec<Found> {
         let mut found = if is_running { Vec::new() } else { self.check_ports() };
         found.extend(self.check_memory());
-        found.extend(self.check_certificate());
+        found.extend(self.identity().ok().flatten().and_then(|identity| self.check_certificate(&identity)));
         if self.id.is_some() {
             found.extend(self.check_advertised());
             found.extend(self.seeds().filter_map(|name| check_name("--join", name)));
@@ -106,33 +108,43 @@ impl Options {
 
     /// Whether other nodes and clients accept the certificate, now and for some time. Unreadable files are errors of
     /// the options.
-    fn check_certificate(&self) -> Option<Found> {
+    pub(super) fn check_certificate(&self, identity: &Identity) -> Option<Found> {
         const OPTION: &str = "--tls-cert";
-        self.identity().ok()?;
-        let (path, authorities) = (self.tls_cert.as_ref()?, self.tls_ca.as_ref()?);
-        let (certificate, authorities) =
-            (super::input::read(path).ok()?, super::input::read(authorities).ok()?);
-        let path = path.display();
-        let now = UnixTime::now();
-        let names = match tls::verify(&certificate, &authorities, now) {
-            Ok(names) => names,
-            Err(reason) => {
-                return Some(error(OPTION, format!("{OPTION} {path}: other nodes refuse it: {reason}")));
-            }
+        let path = self.tls_cert.as_ref()?.display();
+        let found = |is_error, what: &str| {
+            Some(Found { option: OPTION, is_error, message: format!("{OPTION} {path}: {what}") })
         };
-        if let Some(id) = &self.id
-            && !names.iter().any(|name| name == id.text())
-        {
-            let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            let message =
-                format!("{OPTION} {path}: its DNS names ({names}) lack --id {id}: issue one for {id}");
-            return Some(error(OPTION, message));
+        // A node that needs no other node works all the same, and clients may trust another authority than it does.
+        let expected =
+            self.bootstrap_expect.map(Whole::get).or(self.replication_factor.map(Whole::get::<u16>));
+        let needs_others = self.id.is_some() && (!self.join.is_empty() || expected != Some(1));
+        let now = UnixTime::now();
+        if let Err(fault) = identity.verify(now) {
+            // The clock may not be set yet, and then the fault passes by itself.
+            let is_early = matches!(fault, InvalidCertificate(CertificateError::NotValidYetContext { .. }));
+            let others = if self.id.is_some() { "other nodes" } else { "clients that trust --tls-ca" };
+            return found(needs_others && !is_early, &format!("{others} refuse it: {}", reason(&fault)));
+        }
+        let names = identity.names();
+        if let Some(id) = self.id.as_ref().filter(|id| !names.iter().any(|name| name == id.text())) {
+            let names = if names.is_empty() {
+                "none; a common name does not count".to_owned()
+            } else {
+                names.join(", ")
+            };
+            return found(
+                needs_others,
+                &format!("its DNS names ({names}) lack --id {id}: issue one for {id}"),
+            );
         }
         let soon = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + EXPIRES_SOON);
-        let ends = tls::verify(&certificate, &authorities, soon).is_err();
-        ends.then(|| {
-            warning(OPTION, format!("{OPTION} {path}: it, or its authority, expires within 30 days"))
-        })
+        if identity.verify(soon).is_err() {
+            return found(false, "it, or its authority, expires within 30 days");
+        }
+        let shares_authority = self.id.is_some() && self.tls_listen.is_some() && self.tls_client_ca.is_none();
+        let open = "it lacks the extendedKeyUsage serverAuth, so a client with a certificate of --tls-ca can join as a \
+                    node: issue the certificates of all nodes with it, or give clients a --tls-client-ca";
+        found(false, open).filter(|_| shares_authority && !identity.has_server_auth())
     }
 
     /// Whether others can connect to the advertised addresses.

@@ -63,6 +63,7 @@ impl Options {
             tls_listen: "127.0.0.1:7443".parse().ok(),
             tls_key: Some("/etc/annulus/n1.key".into()),
             tls_ca: Some("/etc/annulus/ca.pem".into()),
+            tls_client_ca: Some("/etc/annulus/client-ca.pem".into()),
             id: name("n1"),
             join: vec!["127.0.0.1:7501".into(), "127.0.0.1:7502".into()],
             replace: true,

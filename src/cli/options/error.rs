@@ -92,8 +92,8 @@ pub enum OptionsError {
     )]
     MetricsExposed(SocketAddr),
     /// TLS for clients needs a certificate that they can verify.
-    #[error("--tls-listen needs a certificate: --tls-cert, --tls-key and --tls-ca")]
-    NeedsCertificate,
+    #[error("{0} needs a certificate: --tls-cert, --tls-key and --tls-ca")]
+    NeedsCertificate(&'static str),
     /// An identity is incomplete.
     #[error("--tls-cert, --tls-key and --tls-ca go together: {0} is missing")]
     IncompleteIdentity(&'static str),
@@ -124,7 +124,7 @@ impl OptionsError {
             Self::Secret(_) => vec!["--cluster-secret-file"],
             Self::TwoIdentities => vec!["--cluster-secret-file", "--tls-cert"],
             Self::MetricsExposed(_) => vec!["--http-listen", "--http-token-file"],
-            Self::NeedsCertificate => vec!["--tls-listen", "--tls-cert"],
+            Self::NeedsCertificate(option) => vec![option, "--tls-cert"],
             Self::IncompleteIdentity(_) => vec!["--tls-cert", "--tls-key", "--tls-ca"],
             Self::Password(_) => vec!["--password-file"],
         }

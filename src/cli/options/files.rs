@@ -7,10 +7,12 @@ use std::path::Path;
 use super::{Options, OptionsError, input};
 use crate::config::{ClientTls, HttpConfig, Password};
 use crate::tls::authority::Secret;
-use crate::tls::{Identity, IdentityError, TlsOptions};
+use crate::tls::{Identity, IdentityError, KEYS, TlsOptions};
 
 /// The options for a certificate, its key and the authorities.
 const CERTIFICATE: [&str; 3] = ["--tls-cert", "--tls-key", "--tls-ca"];
+
+const CLIENT_CA: &str = "--tls-client-ca";
 
 impl Options {
     /// Logs a warning for each file with a secret that other users may read.
@@ -56,14 +58,23 @@ impl Options {
     /// [`OptionsError`].
     pub fn identity(&self) -> Result<Option<Identity>, OptionsError> {
         let Self { cluster_secret_file, tls_cert, tls_key, tls_ca, .. } = self;
-        identity(cluster_secret_file.as_deref(), [tls_cert, tls_key, tls_ca].map(Option::as_deref))
+        let own =
+            identity(cluster_secret_file.as_deref(), [tls_cert, tls_key, tls_ca].map(Option::as_deref))?;
+        let Some(path) = &self.tls_client_ca else { return Ok(own) };
+        let own = own.filter(|_| tls_cert.is_some()).ok_or(OptionsError::NeedsCertificate(CLIENT_CA))?;
+        let authorities = read_file(CLIENT_CA, path)?;
+        let identity = own.with_client_authorities(&authorities);
+        identity.map(Some).map_err(|error| unusable(CLIENT_CA, path, &explained(&error, &authorities)))
     }
 
     /// The port with TLS for clients, if one is configured.
-    pub(super) fn client_tls(&self) -> Result<Option<ClientTls>, OptionsError> {
+    pub(super) fn client_tls(&self, identity: Option<Identity>) -> Result<Option<ClientTls>, OptionsError> {
         let Some(listen) = self.tls_listen else { return Ok(None) };
-        let identity = self.identity()?.filter(|_| self.tls_cert.is_some());
-        Ok(Some(ClientTls { listen, identity: identity.ok_or(OptionsError::NeedsCertificate)? }))
+        let identity = identity.filter(|_| self.tls_cert.is_some());
+        Ok(Some(ClientTls {
+            listen,
+            identity: identity.ok_or(OptionsError::NeedsCertificate("--tls-listen"))?,
+        }))
     }
 }
 
@@ -138,7 +149,7 @@ fn of_certificate(paths: [&Path; 3]) -> Result<Identity, OptionsError> {
     let (own, key, authorities) = (file(0)?, file(1)?, file(2)?);
     Identity::of_certificate(&own, &key, &authorities).map_err(|error| {
         let place = place_of(&error);
-        unusable(CERTIFICATE[place], paths[place], &error)
+        unusable(CERTIFICATE[place], paths[place], &explained(&error, [&own, &key, &authorities][place]))
     })
 }
 
@@ -155,18 +166,45 @@ pub(crate) fn tls_options(
     };
     let own = own.as_ref().map(|(own, key)| (own.as_slice(), key.as_slice()));
     TlsOptions::new(&trusted, server_name, own).map_err(|error| {
-        let (own, key) = certificate.unwrap_or((authorities, authorities));
+        let (own_path, key_path) = certificate.unwrap_or((authorities, authorities));
+        let (own, key) = own.unwrap_or_default();
         let place = place_of(&error);
-        unusable(CERTIFICATE[place], [own, key, authorities][place], &error)
+        let (path, content) = [(own_path, own), (key_path, key), (authorities, &trusted)][place];
+        unusable(CERTIFICATE[place], path, &explained(&error, content))
     })
 }
 
 /// The file in which an error is, as an index into [`CERTIFICATE`].
 const fn place_of(error: &IdentityError) -> usize {
     match error {
-        IdentityError::NoKey | IdentityError::OtherKey => 1,
+        IdentityError::NoKey
+        | IdentityError::OtherKey
+        | IdentityError::Unusable(rustls::Error::General(_)) => 1,
         IdentityError::NoAuthority | IdentityError::Authority(_) | IdentityError::ServerName => 2,
         IdentityError::NoCertificate | IdentityError::Unusable(_) => 0,
+    }
+}
+
+/// An error in a file with this content, and the remedy if the file is in a form that other tools write.
+fn explained(error: &IdentityError, content: &[u8]) -> String {
+    /// The first byte of everything in DER.
+    const SEQUENCE: u8 = 0x30;
+    let has = |words: &str| content.windows(words.len()).any(|part| part == words.as_bytes());
+    let is_of_key = place_of(error) == 1;
+    match error {
+        _ if is_of_key && has("ENCRYPTED") => {
+            "the key is encrypted with a passphrase: `openssl pkey -in FILE` prints it without".into()
+        }
+        IdentityError::Unusable(_) if is_of_key => {
+            format!("the key is damaged or of an unsupported kind, such as P-521: use {KEYS}")
+        }
+        _ if content.first() == Some(&SEQUENCE) && !has("-----BEGIN") => format!(
+            "{error}, but looks like DER or PKCS #12: convert it with `openssl x509`, `openssl pkey` or `openssl pkcs12`"
+        ),
+        _ if has("BEGIN PKCS7") => {
+            format!("{error}, but PKCS #7: convert it with `openssl pkcs7 -print_certs`")
+        }
+        _ => error.to_string(),
     }
 }
 

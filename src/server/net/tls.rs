@@ -16,7 +16,7 @@ use rustls::unbuffered::{
 
 use crate::config::link::{READ_BYTES, TLS_UNSENT_BYTES_HIGH};
 use crate::server::net::stream::{Read, read};
-use crate::tls::{Identity, Principal};
+use crate::tls::{Identity, Principal, reason};
 
 /// The maximum payload of a record (RFC 8446, section 5.1).
 const RECORD_BYTES_MAX: usize = 16 << 10;
@@ -28,6 +28,8 @@ const RECORD_OVERHEAD_BYTES: usize = 5 + 1 + 16;
 pub(super) struct Tls {
     session: Session,
     identity: Identity,
+    /// Whether the other end is a client, and not a node.
+    serves_client: bool,
     buffers: Buffers,
 }
 
@@ -92,11 +94,11 @@ impl Tls {
     /// The server side of a session with a client.
     pub(super) fn serve(identity: Identity) -> io::Result<Self> {
         let session = identity.serve().map_err(|error| explained(&error))?;
-        Self::new(Session::Server(session), identity)
+        Ok(Self { serves_client: true, ..Self::new(Session::Server(session), identity)? })
     }
 
     fn new(session: Session, identity: Identity) -> io::Result<Self> {
-        let mut tls = Self { session, identity, buffers: Buffers::default() };
+        let mut tls = Self { session, identity, serves_client: false, buffers: Buffers::default() };
         tls.advance(&mut Vec::new(), &[])?;
         Ok(tls)
     }
@@ -207,7 +209,10 @@ impl Tls {
             Session::Client(session) => self.buffers.exchange(session, received, data),
             Session::Server(session) => self.buffers.exchange(session, received, data),
         };
-        result.map_err(|error| explained(&error))
+        result.map_err(|error| match self.serves_client {
+            true => io::Error::new(ErrorKind::InvalidData, reason(&error)),
+            false => explained(&error),
+        })
     }
 }
 
@@ -361,15 +366,17 @@ pub(crate) fn explain(error: io::Error) -> io::Error {
     tls.unwrap_or(error)
 }
 
-/// Translates TLS errors to what an operator has to check.
+/// Translates TLS errors of a link between nodes to what an operator has to check.
 pub(super) fn explained(error: &rustls::Error) -> io::Error {
-    use rustls::{AlertDescription as Alert, Error as Tls};
+    use rustls::{AlertDescription as Alert, CertificateError, Error as Tls};
     let why = match error {
         Tls::InvalidMessage(_) => {
             "it does not speak TLS: it has neither certificate nor cluster secret".into()
         }
-        Tls::NoCertificatesPresented => "it showed no certificate".into(),
-        Tls::InvalidCertificate(_) => format!("{error}: compare the secrets or authorities of both nodes"),
+        Tls::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            format!("{}: compare the secrets or authorities of both nodes", reason(error))
+        }
+        Tls::NoCertificatesPresented | Tls::InvalidCertificate(_) => reason(error),
         Tls::AlertReceived(
             Alert::UnknownCA
             | Alert::DecryptError

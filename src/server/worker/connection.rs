@@ -66,7 +66,7 @@ pub(crate) enum Received {
     /// Number of bytes; may be 0.
     Bytes(usize),
     /// The connection failed.
-    Failed,
+    Failed(io::Error),
 }
 
 impl Connection {
@@ -147,7 +147,7 @@ impl Connection {
                 Received::Bytes(0)
             }
             Err(error) if error.kind() == ErrorKind::Interrupted => Received::Bytes(0),
-            Err(_) => Received::Failed,
+            Err(error) => Received::Failed(error),
         }
     }
 

@@ -28,6 +28,7 @@ use crate::server::net::output::Output;
 use crate::server::session::{Presence, Protocol};
 use crate::server::worker::connection::{Connection, Received};
 use crate::server::worker::saving::HeldReplies;
+use crate::tls::KEYS;
 
 /// The connections of a worker.
 pub(super) struct Connections {
@@ -366,8 +367,28 @@ impl Connections {
     pub(super) fn close(&mut self, engine: &Engine, slot: usize) {
         // Closing the descriptor also removes it from the poll.
         let connection = self.slab.remove(slot);
+        let Connection { stream, session, peer, .. } = &connection;
+        // A client leaves out a certificate that this node could not verify, and then sees nothing but `NOAUTH`.
+        if stream.is_encrypted() && !session.is_authenticated() && session.protocol != Protocol::Unknown {
+            let why = match stream.is_certified() {
+                true => format!("its certificate names no enabled user, only {:?}", stream.client_names()),
+                false => format!(
+                    "it showed no certificate; one with a key such as P-521 is left out, so use {KEYS}"
+                ),
+            };
+            self.limited_log.log_client(engine.now, "did not log in", *peer, &why);
+        }
         self.buffered_bytes -= connection.charged_bytes;
         engine.shared.loads[self.index].fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Closes a connection that cannot be read. A client that TLS has refused sees only an alert, so the log says why.
+    #[cold]
+    pub(super) fn close_failed(&mut self, engine: &Engine, slot: usize, error: &std::io::Error) {
+        if error.kind() == std::io::ErrorKind::InvalidData {
+            self.limited_log.log_client(engine.now, "TLS failed with", self.slab[slot].peer, error);
+        }
+        self.close(engine, slot);
     }
 
     /// Closes the connections of all clients. The outcomes of their requests are unknown to them.

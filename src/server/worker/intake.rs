@@ -97,8 +97,9 @@ impl Intake {
         }
         let seed = engine.shared.store.seed();
         if !connection.has_requests() && connection.readable {
-            let Received::Bytes(count) = connection.receive(space) else {
-                return connections.close(engine, slot);
+            let count = match connection.receive(space) {
+                Received::Bytes(count) => count,
+                Received::Failed(error) => return connections.close_failed(engine, slot, &error),
             };
             if count > 0 {
                 if connection.session.protocol == Protocol::Unknown && connection.stream.is_certified() {
