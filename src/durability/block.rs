@@ -26,16 +26,19 @@ pub(super) enum Format {
     Records,
     /// A list of other files.
     Manifest,
+    /// A page that describes a backup, and then its pages of records.
+    Backup,
 }
 
 impl Format {
-    const ALL: [Self; 2] = [Self::Records, Self::Manifest];
+    const ALL: [Self; 3] = [Self::Records, Self::Manifest, Self::Backup];
 
     /// What a file begins with.
     const fn magic(self) -> &'static [u8] {
         match self {
             Self::Records => b"ANNULUS1",
             Self::Manifest => b"ANNULUS2",
+            Self::Backup => b"ANNULUS3",
         }
     }
 }
@@ -136,6 +139,16 @@ impl<F: DiskFile> BlockFile<F> {
         };
         (file.format, file.id) = (format, u64::from_le_bytes(*id));
         Ok(Some((file, number)))
+    }
+
+    /// Refuses a file that has another format than its place requires.
+    pub(super) fn require(&self, format: Format) -> io::Result<()> {
+        if self.format == format {
+            return Ok(());
+        }
+        let [found, wanted] = [self.format, format].map(|format| format.magic().escape_ascii());
+        let why = format!("a file has the format {found} where {wanted} belongs: put the right file back");
+        Err(io::Error::new(io::ErrorKind::Unsupported, why))
     }
 
     /// Opens a file whose first block may be invalid. Unless its id is known, the one in that block is tried.

@@ -28,6 +28,16 @@ impl<F: DiskFile> CellFileWriter<F> {
         Ok(Self { file: BlockFile::begin(file, Format::Records, id, segment)?, pages: 0 })
     }
 
+    /// Begins a backup, whose first page is `description`.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn begin_backup(file: F, id: u64, description: &[u8]) -> io::Result<Self> {
+        let mut file = BlockFile::begin(file, Format::Backup, id, NO_SEGMENT)?;
+        file.write(BlockHead { kind: BlockKind::Records, number: 1, saved: 0 }, &[description])?;
+        Ok(Self { file, pages: 1 })
+    }
+
     /// Writes a page.
     ///
     /// # Errors
@@ -95,6 +105,11 @@ impl<F: DiskFile> CellFileReader<F> {
     /// Whether it is a manifest, which has no pages.
     pub fn is_manifest(&self) -> bool {
         self.file.format == Format::Manifest
+    }
+
+    /// Whether its first page is the description of a backup.
+    pub fn is_described(&self) -> bool {
+        self.file.format == Format::Backup
     }
 
     /// The random id of the file.

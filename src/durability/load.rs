@@ -5,7 +5,7 @@
 
 use std::io;
 
-use crate::durability::block::{BlockFile, BlockKind, SECTOR_BYTES};
+use crate::durability::block::{BlockFile, BlockKind, Format, SECTOR_BYTES};
 use crate::durability::cell_file::{CellFileError, NO_SEGMENT};
 use crate::durability::disk::{Disk, DiskFile, is_unreadable};
 use crate::durability::manifest::{Manifest, Part, remove_replaced};
@@ -204,6 +204,7 @@ fn load_segment<D: Disk>(
         loaded.segment -= 1;
         return Ok(next);
     };
+    file.require(Format::Records)?;
     if expected.is_some_and(|expected| expected != first) {
         return Err(damaged(0));
     }
