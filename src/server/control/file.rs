@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use crate::cluster::topology::PersistentStateError;
 use crate::message::consensus::Metadata;
 use crate::protocol::metadata::{MetadataError, decode_metadata, encode_metadata};
-use crate::server::machine::files::{DIRECTORY_MODE, VALUES, create_directory, open_private};
+use crate::server::machine::files::{DIRECTORY_MODE, VALUES, create_directory, open_if_there, open_private};
 
 /// The names of the copies, in the order in which they are written.
 const COPIES: [&str; 2] = ["metadata", "metadata.copy"];
@@ -25,6 +25,9 @@ const UNFINISHED: &str = "metadata.new";
 
 /// Free space that a new node must find: more than the metadata of a few nodes needs.
 const ROOM_BYTES: usize = 8 << 10;
+
+/// More than any metadata takes; the rest of a longer file is not read.
+const READ_BYTES_MAX: u64 = 64 << 20;
 
 /// The name of the lock file.
 const LOCK: &str = "lock";
@@ -99,42 +102,21 @@ impl MetadataFile {
         }
         let [first, second] = COPIES.map(|name| Place::find(directory, name));
         let mut copies = [first.map_err(failed)?, second.map_err(failed)?];
-        let mut read = |copy: usize| {
-            let Some(file) = &mut copies[copy].file else { return Ok(None) };
-            let mut bytes = Vec::new();
-            file.read_to_end(&mut bytes).map_err(failed)?;
-            Ok::<_, MetadataFileError>(Some((decode_metadata(&bytes), bytes)))
+        let [first, second] = copies.each_ref().map(|copy| copy.file.as_ref());
+        let Some(Newest { metadata, sequence, bytes, copy: first, is_alone }) =
+            newest(directory, [first, second])?
+        else {
+            return Ok((Self { copies, sequence: 0, _lock: lock }, None));
         };
-        let found = [read(0)?, read(1)?];
-        let sequence_in = |copy: usize| match &found[copy] {
-            Some((Ok((_, sequence)), _)) => Some(*sequence),
-            _ => None,
-        };
-        let first = usize::from(sequence_in(1) > sequence_in(0));
-        let Some((Ok((metadata, sequence)), bytes)) = &found[first] else {
-            let wrong = found.iter().zip(COPIES).find_map(|(found, name)| match found {
-                Some((Err(error), _)) => Some((*error, name)),
-                _ => None,
-            });
-            let Some((source, name)) = wrong else {
-                return Ok((Self { copies, sequence: 0, _lock: lock }, None));
-            };
-            let path = directory.join(name).display().to_string();
-            return Err(MetadataFileError::Content { path, source });
-        };
-        if let Some(source) = metadata.fault() {
-            let path = directory.join(COPIES[first]).display().to_string();
-            return Err(MetadataFileError::Impossible { path, source });
-        }
-        if sequence_in(0) != sequence_in(1) {
+        if is_alone {
             tracing::warn!("restored a lost or outdated copy of the metadata in {path}");
         }
         // The previous process may have stopped before the data was on disk, or because the disk failed. So the copies
         // are written again before any message depends on them. Writing the same bytes cannot damage them.
         for copy in [first, 1 - first] {
-            copies[copy].write(bytes).map_err(failed)?;
+            copies[copy].write(&bytes).map_err(failed)?;
         }
-        Ok((Self { copies, sequence: *sequence, _lock: lock }, Some(metadata.clone())))
+        Ok((Self { copies, sequence, _lock: lock }, Some(metadata)))
     }
 
     /// Checks that metadata can be written, before there is any.
@@ -156,6 +138,56 @@ impl MetadataFile {
         let bytes = encode_metadata(metadata, self.sequence);
         self.copies.iter_mut().try_for_each(|copy| copy.write(&bytes))
     }
+}
+
+/// The newer one of the sound copies.
+struct Newest {
+    metadata: Metadata,
+    sequence: u64,
+    bytes: Vec<u8>,
+    /// Its place in [`COPIES`].
+    copy: usize,
+    /// Whether the other copy is missing, damaged or older.
+    is_alone: bool,
+}
+
+/// Reads the copies that exist, and chooses one; `None` if there are none.
+fn newest(directory: &Path, files: [Option<&File>; 2]) -> Result<Option<Newest>, MetadataFileError> {
+    let failed = |source| MetadataFileError::Directory { path: directory.display().to_string(), source };
+    let path_of = |copy: usize| directory.join(COPIES[copy]).display().to_string();
+    let (mut newest, mut wrong) = (None::<Newest>, None);
+    for (copy, file) in files.into_iter().enumerate() {
+        let Some(file) = file else { continue };
+        let mut bytes = Vec::new();
+        file.take(READ_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
+        match (decode_metadata(&bytes), &mut newest) {
+            (Err(source), _) => {
+                _ = wrong.get_or_insert(MetadataFileError::Content { path: path_of(copy), source })
+            }
+            (Ok((_, sequence)), Some(other)) if sequence <= other.sequence => {
+                other.is_alone = sequence < other.sequence;
+            }
+            (Ok((metadata, sequence)), _) => {
+                newest = Some(Newest { metadata, sequence, bytes, copy, is_alone: true })
+            }
+        }
+    }
+    let Some(newest) = newest else { return wrong.map_or(Ok(None), Err) };
+    match newest.metadata.fault() {
+        Some(source) => Err(MetadataFileError::Impossible { path: path_of(newest.copy), source }),
+        None => Ok(Some(newest)),
+    }
+}
+
+/// Reads the metadata that [`MetadataFile::open`] would return, but locks and changes nothing.
+///
+/// # Errors
+/// [`MetadataFileError`].
+pub(crate) fn read_metadata(directory: &Path) -> Result<Option<Metadata>, MetadataFileError> {
+    let failed = |source| MetadataFileError::Directory { path: directory.display().to_string(), source };
+    let [first, second] = COPIES.map(|name| open_if_there(&directory.join(name)));
+    let (first, second) = (first.map_err(failed)?, second.map_err(failed)?);
+    Ok(newest(directory, [first.as_ref(), second.as_ref()])?.map(|newest| newest.metadata))
 }
 
 impl Place {

@@ -11,7 +11,7 @@
 
 mod damage;
 mod files;
-mod inspect;
+pub(crate) mod inspect;
 mod loading;
 mod pace;
 mod saver;
@@ -106,6 +106,20 @@ pub(crate) fn saved_hash_seed(directory: &Path) -> Option<u64> {
     newest_snapshot(&Directory::open(&path).ok()??).ok()?.hash_seed
 }
 
+/// Makes the refusals of [`open`] that need no loading. Changes nothing.
+///
+/// # Errors
+/// [`ValuesError`].
+pub(crate) fn check(directory: &Path, durability: Durability, _is_member: bool) -> Result<(), ValuesError> {
+    let path = directory.join(VALUES);
+    let failed = |source| ValuesError::Directory { path: path.clone(), source };
+    let is_unused = durability == Durability::None && path.exists() && !Directory::is_void(&path);
+    if is_unused && path.read_dir().map_err(failed)?.count() > 1 {
+        return Err(ValuesError::Unused(path));
+    }
+    Ok(())
+}
+
 /// Loads the store from the node's directory, and begins to record its changes; `None` if nothing is to be saved.
 ///
 /// # Errors
@@ -120,10 +134,9 @@ pub(crate) fn open(
     let process = shared.cluster.as_ref().map(|cluster| cluster.own.process_id);
     let path = directory.join(VALUES);
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
+    check(directory, durability, process.is_some())?;
     if durability == Durability::None {
-        let has_values =
-            path.exists() && !Directory::is_void(&path) && path.read_dir().map_err(failed)?.count() > 1;
-        return if has_values { Err(ValuesError::Unused(path)) } else { Ok(None) };
+        return Ok(None);
     }
     let disk = Directory::open(&path).map_err(failed)?.ok_or_else(|| ValuesError::InUse(path.clone()))?;
     if Directory::is_void(&path) {

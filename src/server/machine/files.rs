@@ -50,3 +50,33 @@ pub(crate) fn open_private(path: &Path, make: bool) -> io::Result<File> {
     }
     Ok(file)
 }
+
+/// Opens a file to read it, and changes nothing; `None` if it is missing.
+pub(crate) fn open_if_there(path: &Path) -> io::Result<Option<File>> {
+    // Opening a named pipe must not block.
+    let opened = OpenOptions::new().read(true).custom_flags(OFlags::NONBLOCK.bits() as i32).open(path);
+    match opened {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Ok(file) if !file.metadata()?.is_file() => {
+            Err(io::Error::other(format!("{} is no regular file: remove it", path.display())))
+        }
+        opened => opened.map(Some),
+    }
+}
+
+/// Refuses a text file of a format above `newest`. The word `format=N` in `words` names the format; files that were
+/// written before formats had numbers lack it, and have the first one.
+pub(crate) fn check_format(name: &str, words: &str, newest: u32) -> io::Result<()> {
+    let found = words.split_whitespace().find_map(|word| word.strip_prefix("format="));
+    match found.filter(|found| !found.parse().is_ok_and(|found: u32| found <= newest)) {
+        None => Ok(()),
+        Some(found) => Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            format!(
+                "the file {name} has the format {}, and this release reads formats up to {newest}: use the release \
+                 that wrote it",
+                found.escape_debug()
+            ),
+        )),
+    }
+}

@@ -32,6 +32,19 @@ impl AtomicDurability {
     }
 }
 
+/// Why the values that a process has loaded are used only where too few other replicas are intact.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Doubt {
+    /// They are what could be read of damaged files.
+    pub(crate) is_damaged: bool,
+    /// The operator has accepted the loss of the rest.
+    pub(crate) accepts_loss: bool,
+    /// Some have versions of a clock that was ahead. The process has known the right time since then.
+    pub(crate) is_ahead_since: Option<WallTime>,
+    /// They include every write that the node has acknowledged.
+    pub(crate) is_whole: bool,
+}
+
 /// The signals and the state.
 #[derive(Default)]
 pub(crate) struct Saving {
