@@ -8,7 +8,8 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use super::super::output::write;
-use super::{STANDALONE, status};
+use super::STANDALONE;
+use super::status::status;
 use crate::cli::clock::{now_in_utc, pause};
 use crate::cli::output::CliError;
 use crate::cli::target::Target;

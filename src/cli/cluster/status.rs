@@ -1,0 +1,234 @@
+//! `cluster status`: the nodes, what moves, and what to do about it.
+
+use std::fmt::Write;
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::{changes, describe, differences, rounds};
+use crate::cli::output::{CliError, print, table};
+use crate::cli::target::Target;
+use crate::message::description::{Cluster, ClusterNode, RebalanceDescription};
+
+pub(super) fn print_status(target: &Target) -> Result<ExitCode, CliError> {
+    let mut cluster = describe(target)?;
+    cluster.rounds = rounds::of_all(&cluster, target)?;
+    let differences = differences::differences(&cluster, target)?;
+    let mut value = json!(cluster);
+    value["differences"] = json!(differences);
+    let progress = changes::progress(&cluster, target)?;
+    print(target.json, &value, || {
+        status(&cluster)
+            + &progress
+            + &rounds::in_words(&cluster.rounds)
+            + &differences::in_words(&differences)
+    })
+}
+
+/// A table of the nodes, with additional information.
+pub(in crate::cli) fn status(cluster: &Cluster) -> String {
+    let mut text = String::new();
+    let leader = cluster.leader.as_deref().unwrap_or("none");
+    let state = if cluster.open { "open" } else { "waiting for more nodes" };
+    let _ = writeln!(
+        text,
+        "cluster {}: {state}, epoch {}, leader {leader} in term {}, reported by {}\n",
+        cluster.id, cluster.epoch, cluster.term, cluster.reported_by
+    );
+    let heads = ["NODE", "STATE", "LIVENESS", "VOTES", "ZONE", "CLIENTS", "PEERS"].map(String::from);
+    let mut rows = vec![heads];
+    rows.extend(cluster.nodes.iter().map(|node| {
+        let votes = if node.votes { "yes" } else { "no" };
+        [
+            node.name.clone(),
+            node.state.clone(),
+            node.liveness.clone(),
+            votes.into(),
+            node.zone.clone(),
+            node.clients.to_string(),
+            node.peers.to_string(),
+        ]
+    }));
+    text.push_str(&table(&rows));
+    if !cluster.open {
+        text.push_str("\nstart more nodes with --join and an address of PEERS: then clients are served\n");
+    } else if cluster.leader.is_none() {
+        let voters = cluster.nodes.iter().filter(|node| node.votes).map(|node| node.name.as_str());
+        let _ = writeln!(
+            text,
+            "\nno leader: nodes can join or return, and settings change, once most of these can reach each other: {}",
+            voters.collect::<Vec<_>>().join(", ")
+        );
+    }
+    match &cluster.rebalance {
+        Some(rebalance) => text.push_str(&pending(cluster, rebalance)),
+        None => text.push_str(&put_off(cluster)),
+    }
+    if cluster.paused {
+        text.push_str("\nrebalances are paused; to continue: annulus cluster resume\n");
+    }
+    let cancelled = cluster.nodes.iter().filter(|node| node.state == "cancelled");
+    let cancelled: Vec<&str> = cancelled.map(|node| node.name.as_str()).collect();
+    if !cancelled.is_empty() {
+        let _ = writeln!(
+            text,
+            "\n{} get no keys, because that was cancelled; to move keys there: annulus cluster resume",
+            cancelled.join(", ")
+        );
+    }
+    if cluster.losses > 0 {
+        let _ = writeln!(
+            text,
+            "\nlosses: {} (keys were served again, although acknowledged writes may be missing)",
+            cluster.losses
+        );
+        if let Some(loss) = &cluster.greatest_loss {
+            let (epoch, percent, tenth) = (loss.epoch, loss.permille / 10, loss.permille % 10);
+            let _ = writeln!(
+                text,
+                "the greatest, in epoch {epoch}: no replica had kept the data of {percent}.{tenth}% of the keys"
+            );
+        }
+    }
+    text
+}
+
+/// Why a change of the replication factor is delayed, and the command that starts it.
+fn put_off(cluster: &Cluster) -> String {
+    let (replicas, factor) = (cluster.replicas, cluster.settings.replication_factor);
+    let is_missing = |node: &&ClusterNode| node.owns() && (node.liveness == "dead" || node.state != "active");
+    let mut missing = cluster.nodes.iter().filter(is_missing).peekable();
+    let mut text = String::new();
+    if !cluster.open || replicas == factor || missing.peek().is_none() {
+        return text;
+    }
+    let _ = writeln!(
+        text,
+        "\nthe replication factor is {factor}; keys still have {replicas} replicas, waiting for:"
+    );
+    for ClusterNode { name, liveness, .. } in missing {
+        let does = if liveness == "dead" { format!("is dead: {}", revival(name)) } else { "recovers".into() };
+        let _ = writeln!(text, "  {name} {does}");
+    }
+    let _ = writeln!(
+        text,
+        "to move them now, although some are unavailable until then: \
+         annulus cluster settings replication-factor {factor} --force"
+    );
+    text
+}
+
+/// The nodes that a rebalance waits for, and the command that cancels it.
+fn pending(cluster: &Cluster, rebalance: &RebalanceDescription) -> String {
+    let (before, after) = (cluster.replicas, rebalance.replicas);
+    let mut text = format!("\nkeys move since epoch {}", rebalance.since);
+    if before != after {
+        let _ = write!(text, ", from {before} to {after} replicas");
+    }
+    if !rebalance.leaving.is_empty() {
+        let _ = write!(text, ", and then {} leave", rebalance.leaving.join(", "));
+    }
+    text.push_str("; waiting for:\n");
+    let waits_for = |node: &&ClusterNode| rebalance.pending.contains(&node.name);
+    for ClusterNode { name, state, liveness, .. } in cluster.nodes.iter().filter(waits_for) {
+        let does = match (state.as_str(), liveness.as_str()) {
+            (_, "dead") => format!("is dead: {}", revival(name)),
+            ("recovering" | "revoked", _) => "recovers its data, then receives its new keys".into(),
+            _ => "receives its new keys".into(),
+        };
+        let _ = writeln!(text, "  {name} {does}");
+    }
+    // They receive the keys from a majority of the owners of each range, so a dead owner may be unnecessary.
+    let is_source = |node: &&ClusterNode| node.liveness == "dead" && node.owns() && !waits_for(node);
+    for ClusterNode { name, .. } in cluster.nodes.iter().filter(is_source) {
+        let revival = revival(name);
+        let _ = writeln!(text, "{name}, a source of these keys, is dead: {revival}");
+        let _ = writeln!(
+            text,
+            "to give up what only {name} has: {RECOVER} --accept-loss --confirm-stopped {name}"
+        );
+    }
+    let command = rebalance.cancel_with.as_deref().unwrap_or("annulus cluster cancel");
+    let _ = writeln!(text, "to cancel: {command}");
+    text
+}
+
+const RECOVER: &str = "annulus cluster recover";
+
+/// What to do about a dead node.
+fn revival(name: &str) -> String {
+    format!("start it, or replace it (annulus node --id {name} --join … --replace --confirm-stopped {name})")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(name: &str, state: &str, liveness: &str) -> serde_json::Value {
+        json!({
+            "name": name, "number": 1, "token_owner": 1, "zone": "", "virtual_nodes": 64, "state": state,
+            "liveness": liveness, "votes": true, "incarnation": 1, "peers": "127.0.0.1:1",
+            "clients": "127.0.0.1:2", "links": 0,
+        })
+    }
+
+    /// A cluster with three replicas of each key and the replication factor 2.
+    fn cluster(rebalance: &serde_json::Value, nodes: &[serde_json::Value]) -> Cluster {
+        let cluster = json!({
+            "id": "", "hash_seed": "", "reported_by": "n1", "leader": null, "term": 1, "leader_known_for_ms": 1,
+            "epoch": 7, "open": true, "voters_changing": false, "losses": 0, "replicas": 3,
+            "settings": {
+                "replication_factor": 2, "drift_max_ms": 1, "operation_timeout_ms": 1, "value_bytes_max": 1,
+            },
+            "rebalance": rebalance, "nodes": nodes,
+        });
+        serde_json::from_value(cluster).expect("it is described in whole")
+    }
+
+    #[test]
+    fn a_cluster_without_a_leader_names_its_voters() {
+        let mut cluster =
+            cluster(&json!(null), &[node("n1", "active", "alive"), node("n2", "active", "dead")]);
+        assert!(status(&cluster).contains("reach each other: n1, n2\n"), "{}", status(&cluster));
+        cluster.open = false;
+        assert!(status(&cluster).contains("start more nodes with --join"), "{}", status(&cluster));
+    }
+
+    #[test]
+    fn a_delayed_rebalance_names_the_nodes_that_it_waits_for_and_the_command_that_starts_it() {
+        let [alive, dead] = ["alive", "dead"].map(|liveness| move |name| node(name, "active", liveness));
+        let unassigned = node("n4", "unassigned", "dead");
+        let told =
+            status(&cluster(&json!(null), &[alive("n1"), alive("n2"), dead("n3"), unassigned.clone()]));
+        assert!(told.contains("keys still have 3 replicas"), "{told}");
+        assert!(
+            told.contains("  n3 is dead: start it, or replace it") && !told.contains("  n4 is"),
+            "{told}"
+        );
+        assert!(told.contains("annulus cluster settings replication-factor 2 --force\n"), "{told}");
+        let told = status(&cluster(&json!(null), &[alive("n1"), alive("n2"), alive("n3"), unassigned]));
+        assert!(!told.contains("--force"), "keys are about to move: {told}");
+    }
+
+    #[test]
+    fn a_rebalance_names_its_pending_nodes_and_what_to_do() {
+        let cluster = cluster(
+            &json!({ "since": 7, "replicas": 2, "pending": ["n1", "n2"], "cancel_with": "settings back" }),
+            &[
+                node("n1", "active", "alive"),
+                node("n2", "active", "dead"),
+                node("n3", "active", "dead"),
+                node("n4", "unassigned", "dead"),
+                node("n5", "active", "alive"),
+            ],
+        );
+        let told = pending(&cluster, cluster.rebalance.as_ref().expect("something moves"));
+        let start = |name| format!("start it, or replace it (annulus node --id {name} --join");
+        assert!(told.contains("  n1 receives its new keys\n"), "{told}");
+        assert!(told.contains(&format!("  n2 is dead: {}", start("n2"))), "{told}");
+        assert!(told.contains(&format!("n3, a source of these keys, is dead: {}", start("n3"))), "{told}");
+        assert!(told.contains("recover --accept-loss --confirm-stopped n3\n"), "{told}");
+        assert!(told.contains("to cancel: settings back\n"), "{told}");
+        assert!(!told.contains("n4") && !told.contains("n5"), "{told}");
+    }
+}
