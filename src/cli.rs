@@ -36,12 +36,13 @@ pub use demo::Demo;
 pub use inspect::Inspect;
 pub use keys::KeyCommand;
 pub use local::Local;
+pub use options::files::password as read_password;
 pub use options::given::{Configuration, Problem, ProcessOptions};
 pub use options::{LogFormat, Options, OptionsError};
 pub use output::{CliError, wants_json};
 pub use program::main;
 pub use target::{Target, TlsTarget};
-pub use values::{OutOfBounds, Shards, Size, Whole};
+pub use values::{Milliseconds, OutOfBounds, Seconds, Shards, Size, Time, Whole};
 
 const EXAMPLES_AND_EXIT_CODES: &str = "\
 Examples:

@@ -10,6 +10,7 @@ use crate::command::counted::operation_name;
 use crate::message::description::{Cluster, RoundsDescription};
 use crate::metrics::{ErrorKind, Recorder, Stage};
 use crate::server::admin::info::stats_counters;
+use crate::server::machine::clock::Clock;
 use crate::server::machine::memory;
 use crate::server::machine::process::CpuTime;
 use crate::server::shared::Shared;
@@ -24,6 +25,14 @@ const ERROR_PREFIX: &str = "errors_";
 const LIVENESS: [&str; 3] = ["alive", "suspected", "dead"];
 const STATES: [&str; 7] =
     ["unassigned", "cancelled", "joining", "recovering", "revoked", "starting", "active"];
+
+/// The answer to a scrape, from the merged data of all workers.
+pub(super) async fn scrape(shared: &Shared, clock: &Clock, merged: &Recorder, redis_names: bool) -> String {
+    if redis_names {
+        return encode_as_redis(shared, clock.now(), merged);
+    }
+    encode(shared, clock.now(), merged)
+}
 
 /// The metrics of the node, from the merged data of all workers.
 pub(super) fn encode(shared: &Shared, now: Timestamp, merged: &Recorder) -> String {
