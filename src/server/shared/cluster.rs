@@ -182,6 +182,12 @@ impl ClusterHandle {
         theirs: &Handshake,
         principal: &Principal,
     ) -> Result<(), LinkRefusal> {
+        let snapshot = self.snapshot();
+        // A client's certificate must not make its holder a node: neither by joining, nor under an unknown number.
+        let names_member = || snapshot.topology.nodes.values().any(|node| principal.may_be(node.name.text()));
+        if principal.is_for_members_only() && !names_member() {
+            return Err(LinkRefusal::Certificate);
+        }
         if theirs.purpose == Purpose::Join {
             return Ok(());
         }
@@ -191,7 +197,6 @@ impl ClusterHandle {
         if theirs.node == self.own.node || theirs.node.0 == 0 {
             return Err(LinkRefusal::Node);
         }
-        let snapshot = self.snapshot();
         let node = snapshot.topology.nodes.get(&theirs.node);
         let certificate_matches = node.is_none_or(|node| principal.may_be(node.name.text()));
         if certificate_matches { Ok(()) } else { Err(LinkRefusal::Certificate) }
