@@ -31,7 +31,7 @@ mod seeds;
 mod start;
 mod survivor;
 mod tidy;
-mod waiting;
+pub(super) mod waiting;
 
 use std::io;
 use std::sync::Arc;
@@ -53,6 +53,8 @@ use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::{ToControl, Whole};
 use crate::types::Timestamp;
 
+pub use file::MetadataFileError;
+pub(crate) use file::read_metadata;
 pub use start::BeginError;
 pub(crate) use start::{Beginning, begin, check};
 pub use survivor::{NewClusterError, force_new_cluster};
