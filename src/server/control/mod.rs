@@ -297,16 +297,6 @@ impl Control {
                 speaker.into_iter().for_each(|from| self.clocks.positions.handle(core, from, position));
                 Ok(())
             }
-            message @ (ControlMessage::Received { .. }
-            | ControlMessage::FindKey { .. }
-            | ControlMessage::FindSlow { .. }
-            | ControlMessage::SlowFound { .. }
-            | ControlMessage::KeyFound { .. }) => {
-                if let Some(from) = speaker {
-                    self.inspection.handle(core, from, source, message);
-                }
-                Ok(())
-            }
             ControlMessage::Unreached(nodes) => {
                 if let Some(from) = speaker {
                     self.reach.handle(core, now, from, nodes);
@@ -317,6 +307,13 @@ impl Control {
                 Some(from) => self.gossip.handle(core, now, Input::Message { from, bytes: &bytes }),
                 None => Ok(()),
             },
+            // The other messages are for operators.
+            message => {
+                if let Some(from) = speaker {
+                    self.inspection.handle(core, from, source, message);
+                }
+                Ok(())
+            }
         }
     }
 
