@@ -358,6 +358,11 @@ impl Memory {
         used - self.spare.iter().map(|spare| spare.load(Ordering::Relaxed)).sum::<i64>()
     }
 
+    /// Bytes that clients may still add; negative above a lowered limit.
+    pub(super) fn free_bytes(&self) -> i64 {
+        self.max.load(Ordering::Relaxed).saturating_sub(self.in_use())
+    }
+
     pub(super) fn used_bytes(&self) -> u64 {
         u64::try_from(self.in_use()).unwrap_or(0)
     }

@@ -282,11 +282,36 @@ impl Table {
         (swept, false)
     }
 
-    /// Removes the cell with the lowest version among the next few that `fit`, from a slot of a shard on. Returns it
+    /// Bytes of the cells of a shard that `fit`, counted from a slot on until there are `enough`; 0 if it is locked.
+    pub(super) fn evictable_bytes(
+        &self,
+        index: usize,
+        from: usize,
+        fit: fn(&Cell) -> bool,
+        enough: i64,
+    ) -> i64 {
+        let Some(shard) = self.lock(index).try_read() else { return 0 };
+        let (mut cells, mut bytes) = (sample(&shard, from, usize::MAX, fit), 0);
+        while bytes < enough
+            && let Some((_, cell)) = cells.next()
+        {
+            bytes += signed(cell.charged_bytes());
+        }
+        bytes
+    }
+
+    /// Removes the cell with the lowest version among the first few that `fit` in `slots` slots of a shard. Returns it
     /// with the change in the table's size; `None` if none fits, or the shard is locked, perhaps by the caller.
-    pub(super) fn evict(&self, index: usize, from: usize, fit: fn(&Cell) -> bool) -> Option<(Cell, i64)> {
+    pub(super) fn evict(
+        &self,
+        index: usize,
+        from: usize,
+        slots: usize,
+        fit: fn(&Cell) -> bool,
+    ) -> Option<(Cell, i64)> {
         let mut shard = self.lock(index).try_write()?;
-        let oldest = sample(&shard, from, fit, SAMPLED_CELLS).min_by_key(|(_, cell)| cell.version())?.0;
+        let oldest =
+            sample(&shard, from, slots, fit).take(SAMPLED_CELLS).min_by_key(|(_, cell)| cell.version())?.0;
         // SAFETY: the bucket was found under the exclusive lock, which is still held.
         let ((cell, _), _) = unsafe { shard.remove(oldest) };
         self.notes.note_removed(index, cell.version().stamp);
@@ -307,7 +332,9 @@ impl Table {
         count: usize,
         mut visit: impl FnMut(&Cell),
     ) {
-        sample(&self.lock(index).read(), from, fit, count).for_each(|(_, cell)| visit(cell));
+        sample(&self.lock(index).read(), from, SAMPLED_SLOTS_MAX, fit)
+            .take(count)
+            .for_each(|(_, cell)| visit(cell));
     }
 
     /// Detaches all cells without visiting them; the caller drops them after the locks are released.
@@ -383,20 +410,20 @@ impl Table {
     }
 }
 
-/// The next `count` cells that `fit`, from a slot on, with their slots.
+/// The cells that `fit` in so many `slots`, from a slot on, with their slots.
 fn sample(
     shard: &Shard,
     from: usize,
+    slots: usize,
     fit: fn(&Cell) -> bool,
-    count: usize,
 ) -> impl Iterator<Item = (Bucket<Element>, &Cell)> {
     let buckets = shard.buckets();
-    let slots = (from..).take(SAMPLED_SLOTS_MAX.min(buckets)).map(move |slot| slot & (buckets - 1));
+    let slots = (from..).take(slots.min(buckets)).map(move |slot| slot & (buckets - 1));
     // SAFETY: these slots exist, only full ones are read, and the shard is borrowed as long as their cells are.
     let full = slots.filter_map(|slot| unsafe {
         shard.is_bucket_full(slot).then(|| (shard.bucket(slot), &shard.bucket(slot).as_ref().0))
     });
-    full.filter(move |(_, cell)| fit(cell)).take(count)
+    full.filter(move |(_, cell)| fit(cell))
 }
 
 /// The result of sweeping one shard.

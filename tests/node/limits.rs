@@ -1,5 +1,7 @@
 //! Limits that are reached and left again: connections, buffers, memory, descriptors. Freed memory goes to the system.
 
+mod cache;
+
 use std::process::{Command, Stdio};
 
 use annulus::client::{Client as NativeClient, Error, Operations};

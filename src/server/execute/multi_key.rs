@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cell_size::INLINE_VALUE_BYTES_MAX;
+use crate::cell_size::{INLINE_VALUE_BYTES_MAX, cell_bytes};
 use crate::command::bitop::Combining;
 use crate::command::multi_key::{Cells, Held, put_if_none, transfer};
 use crate::command::{self, CommandError, MultiKey, Reply};
@@ -150,6 +150,11 @@ impl LongCommand for Putting {
             engine.charge_value(value.len());
         }
         let hashes: Vec<KeyHash> = words.iter_from(1, 2).map(|key| engine.shared.store.hash(key)).collect();
+        let (store, now) = (&engine.shared.store, engine.clock.wall());
+        let pairs = words.iter_from(1, 2).zip(words.iter_from(2, 2));
+        let bytes = pairs.map(|(key, value)| cell_bytes(key.len(), value.len(), false)).sum();
+        let is_new = |(key, &hash)| store.get(hash, key, now, |cell| cell.is_none());
+        store.make_room(bytes, || words.iter_from(1, 2).zip(&hashes).all(is_new))?;
         self.reply = with_locked(engine, hashes.into_iter(), |cells| put_if_none(&words, &self.held, cells))?;
         Ok(Progress::Done)
     }

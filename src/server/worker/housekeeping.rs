@@ -1,4 +1,5 @@
-//! Periodic work: removes expired cells, closes connections at their timeouts, and logs warnings.
+//! Periodic work: removes expired cells and what exceeds the limit of a cache, closes connections at their timeouts, and
+//! logs warnings.
 //!
 //! Invariant: each round handles a bounded number of slots and connections; a timeout is noticed within about a second.
 
@@ -52,7 +53,7 @@ impl Housekeeping {
         let freeing = &engine.shared.freeing;
         let looks = self.purge.look(engine.now, unused_bytes, freeing.last(), engine.time);
         freeing.follow(self.index, self.purge.followed());
-        let sweeps = self.sweep(engine, frees);
+        let sweeps = self.sweep(engine, frees) | (frees == Frees::Cells && evict_excess(engine));
         if sweeps {
             engine.shared.freeing.step();
         }
@@ -157,6 +158,24 @@ impl Housekeeping {
         }
         self.deadline_slot = end;
     }
+}
+
+/// Evicts keys of a standalone cache that holds more than its limit, because that was lowered or its saved values are
+/// larger; returns `true` if it should continue soon.
+fn evict_excess(engine: &mut Engine) -> bool {
+    let (begun, mut evicted) = (engine.time.now(), false);
+    let deadline = begun.after(turn::SWEEP_TIME_MAX);
+    while engine.shared.store.evict_excess() {
+        evicted = true;
+        if engine.time.now() >= deadline {
+            break;
+        }
+    }
+    if evicted {
+        let background_ns = engine.time.now().nanos_since(begun);
+        engine.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+    }
+    evicted
 }
 
 /// What to free of expired cells.
