@@ -9,7 +9,8 @@ name: annulus
 x-node: &node
   image: annulus:0.3.0
   restart: unless-stopped
-  stop_grace_period: 10s
+  # A stopping node waits up to 60 s for a recovery that depends on it, and then saves its last changes.
+  stop_grace_period: 120s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -18,7 +19,7 @@ x-node: &node
   secrets: [cluster-secret, password]
   healthcheck:
     test: [CMD, /usr/bin/annulus, cluster, leader, --password-file, /run/secrets/password]
-    start_period: 30s
+    start_period: 5m
 
 x-options: &options
   ANNULUS_LISTEN: 0.0.0.0:7400

@@ -56,12 +56,15 @@ spec:
       labels: {app: annulus}
     spec:
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
+      # A stopping node waits up to 60 s for a recovery that depends on it, and then saves its last changes.
+      terminationGracePeriodSeconds: 120
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
+        # Otherwise each start would give the group access to all files of the node.
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
@@ -81,14 +84,15 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            - {name: ANNULUS_LISTEN, value: "0.0.0.0:7400"}
+            # These addresses fit IPv4, IPv6 and both together.
+            - {name: ANNULUS_LISTEN, value: "[::]:7400"}
             - {name: ANNULUS_ADVERTISE, value: "$(ANNULUS_ID).annulus-nodes:7400"}
-            - {name: ANNULUS_PEER_LISTEN, value: "0.0.0.0:7500"}
-            - {name: ANNULUS_PEER_ADVERTISE, value: "$(POD_IP):7500"}
+            - {name: ANNULUS_PEER_LISTEN, value: "[::]:7500"}
+            - {name: ANNULUS_PEER_ADVERTISE, value: "[$(POD_IP)]:7500"}
             - name: ANNULUS_JOIN
               value: annulus-0.annulus-nodes:7500,annulus-1.annulus-nodes:7500,annulus-2.annulus-nodes:7500
             - {name: ANNULUS_BOOTSTRAP_EXPECT, value: "3"}
-            - {name: ANNULUS_HTTP_LISTEN, value: "0.0.0.0:7480"}
+            - {name: ANNULUS_HTTP_LISTEN, value: "[::]:7480"}
             - {name: ANNULUS_HTTP_TOKEN_FILE, value: /etc/annulus/http-token}
             - {name: ANNULUS_PASSWORD_FILE, value: /etc/annulus/password}
             - {name: ANNULUS_CLUSTER_SECRET_FILE, value: /etc/annulus/cluster-secret}
@@ -96,10 +100,11 @@ spec:
           resources:
             requests: {cpu: "2", memory: 4Gi}
             limits: {cpu: "2", memory: 4Gi}
+          # Loading saved values may take long, and a restart would only begin again.
           startupProbe:
             httpGet: {path: /startupz, port: http}
             periodSeconds: 2
-            failureThreshold: 150
+            failureThreshold: 900
           livenessProbe:
             httpGet: {path: /livez, port: http}
             timeoutSeconds: 3
@@ -121,4 +126,5 @@ spec:
     - metadata: {name: metadata}
       spec:
         accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: 64Mi}}
+        # With durability, a node needs 3.5 times the size of its values, and 384 MiB more.
+        resources: {requests: {storage: 16Gi}}
