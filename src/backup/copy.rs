@@ -6,12 +6,14 @@
 use std::ops::ControlFlow;
 use std::{io, mem};
 
+use super::description::BackupDescription;
 use super::file::KeyFileError;
 use super::layers::Unmet;
-use super::saved_key::LONG_BYTES;
+use super::saved_key::{LONG_BYTES, SavedKey};
 use crate::client::{ClusterClient, Error, Operations};
 use crate::config::client::PAGE_KEYS;
-use crate::durability::{CellFileWriter, DiskFile, NO_SEGMENT};
+use crate::config::durability::PAGE_BYTES;
+use crate::durability::{CellFileWriter, DiskFile};
 use crate::message::peer::{Cell, Content};
 use crate::message::{Reply, Request};
 use crate::protocol::record::Record;
@@ -37,20 +39,57 @@ pub enum BackupError {
     /// The file cannot be written.
     #[error("cannot write the backup: {0}")]
     Io(#[from] io::Error),
+    /// The operator has stopped it.
+    #[error("it was interrupted")]
+    Interrupted,
     /// The backup that it continues was changed meanwhile.
     #[error("cannot read the earlier backup: {0}")]
     Earlier(#[from] KeyFileError),
 }
 
-/// Copies all keys to an empty file. `id` is a random number.
+/// Gets the number of keys that are done so far, and may interrupt the work.
+pub type KeysDone<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
+
+/// Copies all keys to an empty file.
 ///
 /// # Errors
-/// [`BackupError`]. The file is incomplete, and cannot be restored.
-pub fn back_up<F: DiskFile>(client: &mut ClusterClient, file: F, id: u64) -> Result<Copied, BackupError> {
-    let mut file = CellFileWriter::begin(file, id, NO_SEGMENT)?;
-    let (keys, _) = copy_keys(client, &mut Unmet::default(), &mut file)?;
+/// [`BackupError`], here and below. The file is incomplete, and cannot be restored.
+pub fn back_up<F: DiskFile>(
+    client: &mut ClusterClient,
+    file: F,
+    description: &BackupDescription,
+    done: KeysDone<'_>,
+) -> Result<Copied, BackupError> {
+    let mut file = description.begin(file)?;
+    let (keys, _) = copy_keys(client, &mut Unmet::default(), &mut file, done)?;
     let bytes = file.end()?;
     Ok(Copied { keys, bytes, written_bytes: bytes })
+}
+
+/// Writes these keys to an empty file.
+///
+/// # Errors
+/// [`BackupError`].
+pub fn back_up_keys<F: DiskFile>(
+    keys: &[SavedKey],
+    file: F,
+    description: &BackupDescription,
+    done: KeysDone<'_>,
+) -> Result<Copied, BackupError> {
+    let (mut file, mut records) = (description.begin(file)?, Records::default());
+    for (count, SavedKey { key, value, expires_at, version }) in (1..).zip(keys) {
+        let content = Content::Value { value, expires_at: *expires_at };
+        records.push(&Record::Stored { key, cell: Cell { version: version.unwrap_or_default(), content } });
+        if records.bytes() >= PAGE_BYTES {
+            file.write(&mem::take(&mut records))?;
+            if done(count).is_break() {
+                return Err(BackupError::Interrupted);
+            }
+        }
+    }
+    file.write(&records)?;
+    let bytes = file.end()?;
+    Ok(Copied { keys: keys.len() as u64, bytes, written_bytes: bytes })
 }
 
 /// Writes all keys but those that `earlier` has as they are. Returns how many exist, and how many were written.
@@ -58,6 +97,7 @@ pub(super) fn copy_keys<F: DiskFile>(
     client: &mut ClusterClient,
     earlier: &mut Unmet,
     file: &mut CellFileWriter<F>,
+    done: KeysDone<'_>,
 ) -> Result<(u64, u64), BackupError> {
     let mut copy = Copier { earlier, records: Records::default(), unchanged: 0, written: 0 };
     let mut cursor = 0;
@@ -68,6 +108,9 @@ pub(super) fn copy_keys<F: DiskFile>(
         };
         let keys: Vec<Vec<u8>> = keys.list().map(<[u8]>::to_vec).collect();
         copy.page(client, &keys, file)?;
+        if done(copy.unchanged + copy.written).is_break() {
+            return Err(BackupError::Interrupted);
+        }
         if next == 0 {
             return Ok((copy.unchanged + copy.written, copy.written));
         }

@@ -6,6 +6,7 @@ use std::io::{BufReader, Read};
 
 use thiserror::Error;
 
+use super::description::BackupDescription;
 use super::layers::Layers;
 use super::rdb::{RdbError, RdbReader};
 use super::saved_key::SavedKey;
@@ -53,9 +54,43 @@ pub enum KeyFileError {
         "it is one of several files: name the --data-dir of the node, or the directory of the backup, instead"
     )]
     OfNode,
+    /// It is compressed.
+    #[error("it is compressed: unpack it, or pipe it through its decompressor and name the file `-`")]
+    Compressed,
     /// It is another file.
     #[error("it is neither a backup of `annulus backup` nor an RDB file")]
     Other,
+}
+
+/// Number of bytes at the beginning of a file that tell its kind.
+pub const BEGINNING_BYTES: usize = 64;
+
+/// How gzip, zstd, xz and bzip2 begin.
+const COMPRESSED: [&[u8]; 4] = [b"\x1F\x8B", b"\x28\xB5\x2F\xFD", b"\xFD7zXZ", b"BZh"];
+
+/// How the commands of an append-only file begin, its annotations, and the manifest of one with several parts.
+const APPEND_ONLY: [&[u8]; 4] = [b"*1\r\n$", b"*2\r\n$", b"#TS:", b"file "];
+
+fn is_rdb(beginning: &[u8]) -> bool {
+    beginning.starts_with(b"REDIS") || beginning.starts_with(b"VALKEY")
+}
+
+/// Checks that a file with these first bytes may be a backup or an RDB file.
+///
+/// # Errors
+/// What it is instead.
+pub fn check_beginning(beginning: &[u8]) -> Result<(), KeyFileError> {
+    let begins = |kinds: &[&[u8]]| kinds.iter().any(|kind| beginning.starts_with(kind));
+    // A backup begins with a checksum, which may look like anything.
+    if is_rdb(beginning) || beginning.windows(7).any(|bytes| bytes == b"ANNULUS") {
+        Ok(())
+    } else if begins(&COMPRESSED) {
+        Err(KeyFileError::Compressed)
+    } else if begins(&APPEND_ONLY) {
+        Err(RdbError::AppendOnly.into())
+    } else {
+        Err(KeyFileError::Other)
+    }
 }
 
 /// A file that is being read.
@@ -67,6 +102,8 @@ pub enum KeyFile<F> {
         layers: Layers<F>,
         /// Their names, if they are in a directory.
         names: Vec<String>,
+        /// What it says about itself, unless its format is older than that.
+        description: Option<Box<BackupDescription>>,
         /// The keys of the present page.
         keys: std::vec::IntoIter<SavedKey>,
     },
@@ -82,33 +119,39 @@ impl<F: DiskFile + Read> KeyFile<F> {
     /// # Errors
     /// [`KeyFileError`], here and below.
     pub fn open(file: F, database: u64) -> Result<Self, KeyFileError> {
-        let mut begin = [0; 5];
-        if file.length().map_err(CellFileError::Io)? < begin.len() as u64 {
-            return Err(KeyFileError::Other);
-        }
-        DiskFile::read(&file, 0, &mut begin).map_err(CellFileError::Io)?;
-        if [b"REDIS", b"VALKE"].contains(&&begin) {
+        let mut beginning =
+            vec![0; file.length().map_err(CellFileError::Io)?.min(BEGINNING_BYTES as u64) as usize];
+        DiskFile::read(&file, 0, &mut beginning).map_err(CellFileError::Io)?;
+        check_beginning(&beginning)?;
+        if is_rdb(&beginning) {
             return Ok(Self::Rdb(RdbReader::open(BufReader::new(file), database)?));
         }
-        match CellFileReader::open(file) {
-            Ok(file) if file.segment() == NO_SEGMENT && !file.is_manifest() => {
-                Ok(Self::backup(Layers::new(vec![file]), Vec::new()))
-            }
-            Ok(_) => Err(KeyFileError::OfNode),
-            Err(CellFileError::Damaged(_)) => Err(KeyFileError::Other),
-            Err(error) => Err(error.into()),
+        let mut file = CellFileReader::open(file)?;
+        if file.segment() != NO_SEGMENT || file.is_manifest() {
+            return Err(KeyFileError::OfNode);
         }
+        let description = BackupDescription::read(&mut file)?;
+        Ok(Self::backup(Layers::new(vec![file]), Vec::new(), description))
     }
 
-    pub(super) fn backup(layers: Layers<F>, names: Vec<String>) -> Self {
-        Self::Backup { layers, names, keys: Vec::new().into_iter() }
+    pub(super) fn backup(
+        layers: Layers<F>,
+        names: Vec<String>,
+        description: Option<BackupDescription>,
+    ) -> Self {
+        Self::Backup { layers, names, description: description.map(Box::new), keys: Vec::new().into_iter() }
+    }
+
+    /// What a backup that was just opened says about itself.
+    pub fn description(&self) -> Option<&BackupDescription> {
+        if let Self::Backup { description, .. } = self { description.as_deref() } else { None }
     }
 
     fn read_next(&mut self) -> Result<Option<Found>, KeyFileError> {
         match self {
             Self::Ended => Ok(None),
             Self::Rdb(file) => Ok(file.read_next()?),
-            Self::Backup { layers, names, keys } => loop {
+            Self::Backup { layers, names, keys, .. } => loop {
                 if let Some(key) = keys.next() {
                     return Ok(Some(Found::Key(key)));
                 }

@@ -1,31 +1,35 @@
 //! Incremental backups: directories that share their unchanged files by hard links.
 //!
-//! Invariant: each directory is complete by itself, so any of them can be removed or copied. Its list is written last.
+//! Invariant: each directory is complete by itself, so any of them can be removed or copied. It gets its name last.
 //! The files of an earlier backup are shared only after they were read and found intact.
 //!
 //! ```text
-//! Monday/    list  part 1 (all keys)
-//! Tuesday/   list  part 1 (link)      part 2 (changes, removals)
-//! Wednesday/ list  part 1 (link)      part 2 (link)               part 3 (changes, removals)
+//! Monday/    description  list  part 1 (all keys)
+//! Tuesday/   description  list  part 1 (link)      part 2 (changes, removals)
+//! Wednesday/ description  list  part 1 (link)      part 2 (link)               part 3 (changes, removals)
 //! ```
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use super::copy::{BackupError, Copied, copy_keys};
+use super::copy::{BackupError, Copied, KeysDone, copy_keys};
+use super::description::BackupDescription;
+use super::draft::{Draft, create_new, directory_of};
 use super::file::{Found, KeyFile, KeyFileError};
 use super::layers::{Layers, Unmet};
 use crate::client::ClusterClient;
 use crate::config::durability::PAGE_BYTES;
-use crate::durability::{CellFileError, CellFileWriter, Manifest, NO_SEGMENT, Part};
+use crate::durability::{CellFileError, CellFileReader, CellFileWriter, Manifest, NO_SEGMENT, Part};
 use crate::protocol::record::Record;
 use crate::store::Records;
 use crate::types::Stamp;
 
 /// The name of the manifest.
 const LIST: &str = "list";
+
+/// The name of the file with the description. Backups of release 0.3 lack it.
+const DESCRIPTION: &str = "description";
 
 /// A backup has at most this number of parts.
 const PARTS_MAX: usize = 32;
@@ -34,14 +38,6 @@ const PARTS_MAX: usize = 32;
 #[must_use]
 pub fn is_incremental(path: &Path) -> bool {
     path.join(LIST).is_file()
-}
-
-/// Creates a file that only its owner can read. It never overwrites a file or follows a link.
-///
-/// # Errors
-/// An I/O error.
-pub fn create_new(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
 }
 
 fn open_in<R>(
@@ -71,7 +67,10 @@ pub fn open_incremental(directory: &Path) -> Result<KeyFile<File>, KeyFileError>
     let parts = parts_of(directory)?;
     let files = parts.iter().map(|part| open_in(directory, &part.name(), |file| part.open(file)));
     let layers = Layers::new(files.collect::<Result<_, _>>()?);
-    Ok(KeyFile::backup(layers, parts.iter().map(Part::name).collect()))
+    let describe = |file| BackupDescription::read(&mut CellFileReader::open(file)?);
+    let description =
+        if directory.join(DESCRIPTION).exists() { open_in(directory, DESCRIPTION, describe)? } else { None };
+    Ok(KeyFile::backup(layers, parts.iter().map(Part::name).collect(), description))
 }
 
 /// The backup that the next one continues; by default there is no such one.
@@ -136,30 +135,35 @@ impl Earlier {
     }
 }
 
-/// Copies all keys to an empty directory, sharing what `earlier` has of them.
+/// Copies all keys to a new directory at `path`, sharing what `earlier` has of them.
 ///
 /// # Errors
-/// [`BackupError`]. The directory is incomplete, and cannot be restored.
+/// [`BackupError`]. Nothing is left.
 pub fn back_up_changes(
     client: &mut ClusterClient,
     mut earlier: Earlier,
-    directory: &Path,
+    path: &Path,
+    description: &BackupDescription,
+    done: KeysDone<'_>,
 ) -> Result<Copied, BackupError> {
-    earlier.share_with(directory)?;
     let part = Part::new(earlier.parts.len() as u64 + 1, 1, fastrand::u64(..));
-    let path = directory.join(part.name());
-    let mut file = CellFileWriter::begin(create_new(&path)?, part.id, part.snapshot)?;
-    let (keys, written) = copy_keys(client, &mut earlier.keys, &mut file)?;
+    let changes = Draft::create(directory_of(path))?;
+    let mut file = CellFileWriter::begin(changes.file()?, part.id, part.snapshot)?;
+    let (keys, written) = copy_keys(client, &mut earlier.keys, &mut file, done)?;
     let cells = written + earlier.write_removals(&mut file)?;
     let mut written_bytes = file.end()?;
+    // A directory cannot be without a name, so it is made when the long work is done.
+    let (draft, directory) = Draft::create_directory(directory_of(path))?;
+    earlier.share_with(&directory)?;
     let mut list = Manifest { parts: earlier.parts, ..Manifest::default() };
     if cells > 0 || list.parts.is_empty() {
+        changes.publish(&directory.join(part.name()))?;
         list.parts.push(Part { bytes: written_bytes, cells, ..part });
     } else {
-        fs::remove_file(path)?;
         written_bytes = 0;
     }
+    description.begin(create_new(&directory.join(DESCRIPTION))?)?.end()?;
     list.write(create_new(&directory.join(LIST))?, fastrand::u64(..))?;
-    File::open(directory)?.sync_all()?;
+    draft.publish(path)?;
     Ok(Copied { keys, bytes: list.bytes(), written_bytes })
 }

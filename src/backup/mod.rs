@@ -1,26 +1,35 @@
 //! Backups: copies all keys of a running cluster to a file, and writes the keys of a file to a running cluster.
 //!
 //! Invariants: for each key, a backup has a value that the key had while the backup was made, and everything that was
-//! acknowledged before. It has [pages](crate::durability) of values only. Keys are restored by new writes, so a
-//! backup cannot change what a cluster knows about versions and removals.
+//! acknowledged before, unless it was merged from the survivors of a lost majority. After its description it has
+//! [pages](crate::durability) of values only. Keys are restored by new writes, so a backup cannot change what a cluster
+//! knows about versions and removals.
 //!
 //! ```text
 //! cluster ── scan, get ──► back_up ──► file ──► KeyFile ──► Restorer ── put ──► cluster
-//!                          an RDB file of Redis ───┘
+//!                                       ▲         ▲            ▲
+//! surviving nodes ──► Merge ────────────┘     RDB file         │
+//! their directories ──► Merge ─────────────────────────────────┘
 //! ```
 
 mod copy;
 mod crc64;
+mod description;
+mod draft;
 mod file;
 mod incremental;
 mod layers;
+mod merge;
 mod rdb;
 mod restore;
 mod saved_key;
 
-pub use copy::{BackupError, Copied, back_up};
-pub use file::{Found, KeyFile, KeyFileError, LeftOut};
-pub use incremental::{Earlier, back_up_changes, create_new, is_incremental, open_incremental};
+pub use copy::{BackupError, Copied, KeysDone, back_up, back_up_keys};
+pub use description::{BackupDescription, SavedUsers};
+pub use draft::{BACKUP_PREFIX, Draft, directory_of, remove_abandoned, remove_backup};
+pub use file::{BEGINNING_BYTES, Found, KeyFile, KeyFileError, LeftOut, check_beginning};
+pub use incremental::{Earlier, back_up_changes, is_incremental, open_incremental};
+pub use merge::{CellOrigin, DifferentClusters, MemberOrigin, Merge, Merged, Standing};
 pub use rdb::{RdbError, RdbReader};
-pub use restore::{Existing, RestoreError, Restored, Restorer};
+pub use restore::{Existing, KEYS_AT_ONCE, RestoreError, Restored, Restorer, count_absent};
 pub use saved_key::SavedKey;

@@ -3,8 +3,10 @@
 //! Invariant: a file that ends early, or whose checksum is wrong, is an error. Memory is taken only for what the file
 //! really has. Only strings are returned; other types are passed over and named.
 //!
-//! Source: the files of Redis 3 to 8.8 and Valkey 7 to 9.1, and `rdb.h` of Redis 8.
+//! Source: the files of Redis 3 to 8.8 and Valkey 7 to 9.1, and `rdb.h` of Redis 8. The metadata of keys and the
+//! templates of hashes follow descriptions of Redis 8.6 and 8.10.
 
+use std::collections::HashMap;
 use std::io::{self, Read};
 
 use super::crc64::Checksummed;
@@ -34,9 +36,15 @@ pub enum RdbError {
         /// Where it is.
         offset: u64,
     },
-    /// Something follows the end.
-    #[error("commands follow the snapshot: this is an append-only file, and BGSAVE writes one without them")]
-    Longer,
+    /// It is an append-only file or a part of one, so its snapshot lacks the later writes.
+    #[error(
+        "it belongs to an append-only file, whose later writes would be missing: start Redis on those files, and \
+         import what `redis-cli --rdb` or BGSAVE writes"
+    )]
+    AppendOnly,
+    /// Something else follows the end.
+    #[error("other bytes follow the end of the snapshot at byte {0}")]
+    Longer(u64),
     /// The checksum at the end is wrong.
     #[error("the checksum is wrong: the file is damaged")]
     Checksum,
@@ -44,6 +52,9 @@ pub enum RdbError {
 
 /// No server stores a longer string. A few compressed bytes could stand for one.
 const STRING_BYTES_MAX: u64 = 512 << 20;
+
+/// Length of the random mark that ends a snapshot which is sent to a replica. `redis-cli --rdb -` prints it too.
+const END_MARK_BYTES: usize = 40;
 
 /// The length of a string, or how it is encoded.
 enum Length {
@@ -62,6 +73,8 @@ pub struct RdbReader<R> {
     /// The database of the present key, and the one whose keys are returned.
     database: u64,
     wanted: u64,
+    /// The number of fields of each template of hashes, by its id.
+    templates: HashMap<u64, u64>,
 }
 
 impl<R: Read> RdbReader<R> {
@@ -71,7 +84,8 @@ impl<R: Read> RdbReader<R> {
     /// [`RdbError`], here and below.
     pub fn open(input: R, wanted: u64) -> Result<Self, RdbError> {
         let input = Checksummed::new(input);
-        let mut reader = Self { input, is_valkey: false, version: 0, database: 0, wanted };
+        let mut reader =
+            Self { input, is_valkey: false, version: 0, database: 0, wanted, templates: HashMap::new() };
         let begin: [u8; 9] = reader.bytes()?;
         reader.is_valkey = begin.starts_with(b"VALKEY");
         let digits = begin.strip_prefix(b"VALKEY").or_else(|| begin.strip_prefix(b"REDIS"));
@@ -95,11 +109,26 @@ impl<R: Read> RdbReader<R> {
                 // Numbers of keys: of the database, and of a slot.
                 251 => self.skip_numbers(2)?,
                 244 => self.skip_numbers(3)?,
-                // A property of the file, and a library of functions.
-                250 => self.skip_strings(2)?,
+                250 => self.read_property()?,
+                // A library of functions.
                 245 => self.skip_strings(1)?,
                 // Data of a module.
                 247 => self.skip_module()?,
+                // Slots that the server was importing: the name of the job, and ranges.
+                243 if self.is_valkey => {
+                    self.skip_strings(1)?;
+                    self.repeat(|file| file.skip_numbers(2))?;
+                }
+                // What modules have attached to the next key, each after the name of its class.
+                243 => self.repeat(|file| {
+                    file.skip_bytes(4)?;
+                    file.skip_module_values()
+                })?,
+                242 if !self.is_valkey => {
+                    let (id, fields) = (self.number()?, self.number()?);
+                    self.skip_strings(fields)?;
+                    self.templates.insert(id, fields);
+                }
                 // A time before 1970 has passed too.
                 252 => expires_at = Some(WallTime(i64::from_le_bytes(self.bytes()?).max(0).cast_unsigned())),
                 253 => expires_at = Some(WallTime(1000 * u64::from(u32::from_le_bytes(self.bytes()?)))),
@@ -119,6 +148,14 @@ impl<R: Read> RdbReader<R> {
         }
     }
 
+    /// Reads a property of the file.
+    fn read_property(&mut self) -> Result<(), RdbError> {
+        if !matches!(&self.string()?[..], b"aof-base" | b"aof-preamble") {
+            return self.skip_strings(1);
+        }
+        if self.string()? == b"0" { Ok(()) } else { Err(RdbError::AppendOnly) }
+    }
+
     fn end(&mut self) -> Result<Option<Found>, RdbError> {
         let computed = self.input.checksum;
         if self.version >= 5 {
@@ -128,7 +165,14 @@ impl<R: Read> RdbReader<R> {
                 return Err(RdbError::Checksum);
             }
         }
-        if self.input.read(&mut [0]).map_err(RdbError::Io)? > 0 { Err(RdbError::Longer) } else { Ok(None) }
+        let (end, mut rest) = (self.input.offset, Vec::new());
+        (&mut self.input).take(END_MARK_BYTES as u64 + 1).read_to_end(&mut rest).map_err(RdbError::Io)?;
+        match rest.first() {
+            None => Ok(None),
+            Some(b'*' | b'#') => Err(RdbError::AppendOnly),
+            Some(_) if rest.len() == END_MARK_BYTES && rest.iter().all(u8::is_ascii_hexdigit) => Ok(None),
+            Some(_) => Err(RdbError::Longer(end)),
+        }
     }
 
     /// Passes over a key and its value, and returns the name of its type.
@@ -140,6 +184,8 @@ impl<R: Read> RdbReader<R> {
             3 | 5 | 12 | 17 => "sorted set",
             4 | 9 | 13 | 16 | 24 | 25 => "hash",
             22 if self.is_valkey => "hash",
+            30 | 32 if !self.is_valkey => "hash",
+            28 if !self.is_valkey => "array",
             7 => "value of a module",
             15 | 19 | 21 | 26 | 27 => "stream",
             number => return Err(RdbError::Unknown { number, offset: self.input.offset }),
@@ -179,14 +225,42 @@ impl<R: Read> RdbReader<R> {
                 self.skip_bytes(8)?;
                 self.skip_strings(1)?;
             }
+            28 => self.skip_array()?,
+            // The values of the fields that a template names.
+            32 => {
+                let id = self.number()?;
+                self.skip_strings(*self.templates.get(&id).ok_or(RdbError::Damaged(self.input.offset))?)?;
+            }
             _ => self.skip_strings(1)?,
         }
         Ok(named)
     }
 
+    fn skip_array(&mut self) -> Result<(), RdbError> {
+        let elements = self.number()?;
+        // Whether the index of the next insertion follows.
+        if self.number()? != 0 {
+            self.number()?;
+        }
+        for _ in 0..elements {
+            // The index of the element, and whether it is a string or a number.
+            self.number()?;
+            match self.number()? {
+                0 | 3 => self.skip_strings(1)?,
+                1 | 2 => self.skip_bytes(8)?,
+                _ => return Err(RdbError::Damaged(self.input.offset)),
+            }
+        }
+        Ok(())
+    }
+
     /// Passes over the id of a module and what it has written.
     fn skip_module(&mut self) -> Result<(), RdbError> {
         self.number()?;
+        self.skip_module_values()
+    }
+
+    fn skip_module_values(&mut self) -> Result<(), RdbError> {
         loop {
             match self.number()? {
                 0 => return Ok(()),
@@ -245,7 +319,7 @@ impl<R: Read> RdbReader<R> {
         (0..count).try_for_each(|_| self.number().map(drop))
     }
 
-    fn skip_strings(&mut self, count: u32) -> Result<(), RdbError> {
+    fn skip_strings(&mut self, count: u64) -> Result<(), RdbError> {
         for _ in 0..count {
             match self.length()? {
                 Length::Plain(length) => self.skip_bytes(length)?,

@@ -7,11 +7,13 @@ use std::ops::ControlFlow;
 
 use super::saved_key::SavedKey;
 use crate::client::{ClusterClient, Error, Operations};
-use crate::message::{Condition, ExpiryChange, Refusal, Request};
+use crate::message::{Condition, ExpiryChange, Refusal, Reply, Request};
 use crate::types::WallTime;
 
-/// Keys and bytes that are written together.
-const KEYS_AT_ONCE: usize = 256;
+/// Number of keys that are sent together.
+pub const KEYS_AT_ONCE: usize = 256;
+
+/// Bytes that are sent together.
 const BYTES_AT_ONCE: usize = 4 << 20;
 
 /// How often a write without a known outcome is repeated.
@@ -145,7 +147,7 @@ impl<'c> Restorer<'c> {
         for index in unknown {
             let mut repetitions = 0;
             while failed.is_none()
-                && let Some(error) = restored.note(client.call(requests[index]).map(drop))
+                && let Some(error) = restored.note(write_again(client, requests[index], &waiting[index]))
             {
                 repetitions += 1;
                 if !error.may_have_applied() || repetitions == REPETITIONS_MAX {
@@ -162,4 +164,34 @@ impl<'c> Restorer<'c> {
         self.waiting_bytes = 0;
         Ok(())
     }
+}
+
+/// Repeats a write without a known outcome. If the key then exists with this value, the first attempt has written it.
+fn write_again(client: &mut ClusterClient, request: Request<'_>, saved: &SavedKey) -> Result<(), Error> {
+    match client.call(request).map(drop) {
+        Err(Error::Refused { reason: Refusal::ConditionFailed { .. }, .. })
+            if client.get(&saved.key).is_ok_and(|entry| entry.is_some_and(|it| it.value == saved.value)) =>
+        {
+            Ok(())
+        }
+        outcome => outcome,
+    }
+}
+
+/// Counts those of these keys that the cluster does not have.
+///
+/// # Errors
+/// A key could not be read.
+pub fn count_absent(client: &mut ClusterClient, keys: &[Vec<u8>]) -> Result<u64, Error> {
+    let requests: Vec<_> = keys.iter().map(|key| Request::GetRange { key, start: 0, end: 0 }).collect();
+    let (mut absent, mut failed) = (0, None);
+    client.call_all(&requests, |_, reply| {
+        match reply {
+            Ok(Reply::Absent) | Err(Error::TooLarge { .. }) => absent += 1,
+            Ok(_) => {}
+            Err(error) => failed = Some(error),
+        }
+        if failed.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    failed.map_or(Ok(absent), Err)
 }

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use super::options::files::invisible;
 use crate::client::{Client, ClientOptions, Error};
 use crate::message::Refusal;
 
@@ -22,11 +23,14 @@ pub(super) fn explain(addresses: &[SocketAddr], options: &ClientOptions, error: 
         Error::Refused { reason: Refusal::AuthenticationRequired, .. } => {
             format!("{} requires a password: name the file that holds it with --password-file", named())
         }
-        Error::Refused { reason: Refusal::AuthenticationFailed, .. } => format!(
-            "{} refused the password of the user {}: check --password-file and --user",
-            named(),
-            options.user
-        ),
+        Error::Refused { reason: Refusal::AuthenticationFailed, .. } => {
+            let unseen = options.password.as_deref().and_then(invisible);
+            let unseen = unseen.map(|what| format!("; this password has {what}")).unwrap_or_default();
+            let (named, user) = (named(), &options.user);
+            format!(
+                "{named} refused the password of the user {user}: check --password-file and --user{unseen}"
+            )
+        }
         Error::Refused { reason: Refusal::Loading, message } => format!("{}: {message}", named()),
         Error::Refused { .. } | Error::VersionUnsupported { .. } => format!("{}: {error}", named()),
         _ => {
@@ -95,7 +99,7 @@ fn unreachable(address: SocketAddr, timeout: Duration, error: &io::Error) -> Str
 /// Which side has refused a handshake of TLS, and why; `None` if the other side does not speak TLS.
 fn refusal_of_tls(error: &io::Error) -> Option<String> {
     let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
-    let reason = error.to_string();
+    let reason = crate::tls::reason(error);
     match error {
         rustls::Error::InvalidMessage(_) => None,
         rustls::Error::InvalidCertificate(_) => {

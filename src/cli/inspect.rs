@@ -9,19 +9,19 @@ use clap::Args;
 use serde_json::json;
 
 use super::CliError;
-use super::backup::{FileContents, open, unreadable};
+use super::backup::{KeySource, each_cell, is_data_dir};
 use super::output::{print, write};
-use crate::backup::{Found, SavedKey, is_incremental};
+use crate::backup::{Found, SavedKey};
 use crate::message::peer::Content;
 use crate::protocol::resp::reply::{array_head, bulk};
 use crate::server::{adopt_values, read_values};
 use crate::store::Store;
-use crate::types::{Token, WallTime};
+use crate::types::WallTime;
 
 /// Options of the `inspect` command.
 #[derive(Args, Clone, Debug)]
 pub struct Inspect {
-    /// The `--data-dir` of a node that is not running, a copy of it, a backup, or an RDB file.
+    /// The `--data-dir` of a node that is not running, a copy of it, a backup, or an RDB file; `-` is standard input.
     path: PathBuf,
     /// Print all keys as SET commands of the Redis protocol, for `redis-cli --pipe`.
     #[arg(long, conflicts_with = "json")]
@@ -53,7 +53,7 @@ impl Inspect {
     }
 
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
-        let is_file = !self.path.is_dir() || is_incremental(&self.path);
+        let is_file = !is_data_dir(&self.path);
         if self.accept_loss && (is_file || self.format().is_none()) {
             return Err(CliError::Usage("--accept-loss needs a --data-dir, and --commands or --dump".into()));
         }
@@ -92,15 +92,14 @@ impl Inspect {
         if self.adopt {
             return Err(CliError::Usage("--adopt is for the --data-dir of a node".into()));
         }
-        let contents = FileContents::of(&self.path, 0)?;
+        let source = KeySource::of_file(&self.path, 0)?;
+        let contents = source.check(self.json)?;
         let Some(put) = self.format() else {
-            return print(self.json, &contents, || format!("{contents}\nthe file is intact"));
+            return print(self.json, &contents.json(), || format!("{contents}\nthe file is intact"));
         };
         let mut out = Vec::new();
-        for found in open(&self.path, 0)? {
-            if let Found::Key(SavedKey { key, value, expires_at, .. }) =
-                found.map_err(|error| unreadable(&self.path, &error))?
-            {
+        for found in source.keys()? {
+            if let Found::Key(SavedKey { key, value, expires_at, .. }) = found? {
                 put(&mut out, &key, &value, expires_at);
             }
             if out.len() >= PART_BYTES {
@@ -131,20 +130,12 @@ fn put_line(out: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<Wall
 }
 
 fn print_keys(store: &Store, put: KeyFormat) -> io::Result<()> {
-    let (mut out, mut from) = (Vec::new(), Some(Token(0)));
-    while let Some(token) = from {
-        from = store.stream(
-            token,
-            |_| true,
-            |key, cell| {
-                if let Content::Value { value, expires_at } = cell.content {
-                    put(&mut out, key, value, expires_at);
-                }
-                out.len() < PART_BYTES
-            },
-        );
-        write(&out)?;
-        out.clear();
-    }
-    Ok(())
+    let mut out = Vec::new();
+    each_cell(store, |key, cell| {
+        if let Content::Value { value, expires_at } = cell.content {
+            put(&mut out, key, value, expires_at);
+        }
+        if out.len() >= PART_BYTES { write(&std::mem::take(&mut out)) } else { Ok(()) }
+    })?;
+    write(&out)
 }

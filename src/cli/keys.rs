@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::output::CliError;
 use super::output::{EXIT_NO, bytes_as_json, escaped, print, write};
 use super::target::Target;
-use super::values::whole_number;
+use super::values::{Milliseconds, whole_number};
 use crate::client::{ClusterClient, ConditionalWrite, Operations};
 use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::message::{Condition, ExpiryChange};
@@ -51,9 +51,9 @@ pub enum KeyCommand {
         key: OsString,
         /// The value; `-` reads it from standard input.
         value: OsString,
-        /// Time to live in milliseconds.
-        #[arg(long, alias = "ttl", value_name = "MILLISECONDS", value_parser = whole_number::<u64>)]
-        ttl_ms: Option<u64>,
+        /// Time to live in milliseconds, or with a unit, such as `90s`.
+        #[arg(long, alias = "ttl", value_name = "MILLISECONDS")]
+        ttl_ms: Option<Milliseconds<0, { i64::MAX }>>,
         /// Only if the key does not exist.
         #[arg(long)]
         if_absent: bool,
@@ -125,7 +125,7 @@ impl KeyCommand {
             Self::Get { key, options } => get(key.as_bytes(), options),
             Self::Put { key, value, ttl_ms, if_absent, options } => {
                 let condition = if *if_absent { Condition::Absent } else { Condition::Always };
-                let expiry = ttl_ms.map_or(ExpiryChange::Clear, ExpiryChange::AfterMs);
+                let expiry = ttl_ms.map_or(ExpiryChange::Clear, |ttl| ExpiryChange::AfterMs(ttl.get()));
                 put(key.as_bytes(), value, condition, expiry, options)
             }
             Self::Cas { key, expected, value, options } => {
@@ -198,8 +198,13 @@ fn put(
 
 /// Reads standard input, but no more than any node could store.
 fn read_value() -> Result<Vec<u8>, CliError> {
-    let mut bytes = Vec::new();
-    io::stdin().take(VALUE_BYTES_MAX_BOUND as u64 + 1).read_to_end(&mut bytes)?;
+    const SHORT_BYTES: usize = 16 << 20;
+    let (mut input, mut bytes) = (io::stdin().take(VALUE_BYTES_MAX_BOUND as u64 + 1), Vec::new());
+    if (&mut input).take(SHORT_BYTES as u64).read_to_end(&mut bytes)? == SHORT_BYTES {
+        // A buffer that doubles would need several times the memory. Pages that stay unused cost nothing.
+        bytes.try_reserve_exact(VALUE_BYTES_MAX_BOUND).map_err(io::Error::from)?;
+        input.read_to_end(&mut bytes)?;
+    }
     if bytes.len() > VALUE_BYTES_MAX_BOUND {
         let mebibytes = VALUE_BYTES_MAX_BOUND >> 20;
         return Err(CliError::NotDone(format!(

@@ -12,13 +12,14 @@ use clap::builder::UnknownArgumentValueParser;
 use super::diagnosis;
 use super::options::{OptionsError, files};
 use super::output::CliError;
-use super::values::Whole;
+use super::values::Seconds;
 use crate::client::{Client, ClientOptions, ClusterClient, CommandClient, Error};
 use crate::command::users::DEFAULT_USER;
 use crate::config::{LISTEN_DEFAULT, Password, VALUE_BYTES_MAX_BOUND};
 use crate::protocol::FrameLimits;
 use crate::tls::TlsOptions;
-use address::{Address, GivenAddress};
+use address::GivenAddress;
+pub use address::TargetAddress;
 
 /// Which nodes to ask, and how.
 #[derive(Args, Debug, Clone)]
@@ -40,9 +41,9 @@ pub struct Target {
     #[command(flatten)]
     pub tls: TlsTarget,
 
-    /// Timeout in seconds.
+    /// Timeout in seconds, or with a unit, such as `2m`.
     #[arg(long, value_name = "SECONDS", default_value = "5")]
-    pub timeout: Whole<1, 3600>,
+    pub timeout: Seconds<1, 3600>,
 
     /// The name of this option in redis-cli.
     #[arg(long = "port", short = 'p', hide = true)]
@@ -163,14 +164,14 @@ impl Target {
         }
     }
 
-    fn targets(&self) -> Result<Vec<Address>, CliError> {
+    fn targets(&self) -> Result<Vec<TargetAddress>, CliError> {
         let parsed = self.target.iter().map(GivenAddress::parse).collect::<Result<_, _>>();
         parsed.map_err(|reason| CliError::Usage(format!("invalid value for --target: {reason}")))
     }
 
     /// The timeout of connecting, reading and writing.
     pub(super) fn timeout(&self) -> Duration {
-        Duration::from_secs(self.timeout.get())
+        self.timeout.duration()
     }
 
     /// Reads the password, if there is a file.
@@ -182,7 +183,7 @@ impl Target {
     /// All addresses of all names. A name that cannot be resolved is an error only if no other can.
     pub(super) fn addresses(&self) -> Result<Vec<SocketAddr>, CliError> {
         let (mut addresses, mut unresolved) = (Vec::new(), Vec::new());
-        for Address { host_and_port: name, .. } in self.targets()? {
+        for TargetAddress { host_and_port: name, .. } in self.targets()? {
             match name.to_socket_addrs() {
                 Ok(of_name) => addresses.extend(of_name),
                 Err(error) => unresolved.push(format!("cannot resolve {name}: {error}")),

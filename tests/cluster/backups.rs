@@ -1,5 +1,7 @@
 //! Backups that are made while clients write and a node is dead, and restored into clusters of other sizes.
 
+mod survivors;
+
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -25,7 +25,7 @@ const LAYERS: [(&str, &[&str]); 18] = [
     ("durability", &["store", "protocol", "types", "config"]),
     ("metrics", &["types", "config"]),
     ("client", &["protocol", "message", "types", "config", "cluster", "tls"]),
-    ("backup", &["client", "durability", "store", "protocol", "message", "types", "config"]),
+    ("backup", &["client", "cluster", "durability", "store", "protocol", "message", "types", "config"]),
     ("history", &["types"]),
     ("local", &["client", "message", "config"]),
     ("cluster", &["cell_size", "message", "protocol", "hybrid_clock", "types", "config"]),

@@ -29,23 +29,35 @@ impl fmt::Debug for GivenAddress {
     }
 }
 
-/// What a target says.
-#[derive(Default)]
-pub(super) struct Address {
-    pub(super) host_and_port: String,
-    pub(super) needs_tls: bool,
-    pub(super) user: Option<String>,
-    pub(super) password: Option<Vec<u8>>,
+impl GivenAddress {
+    pub(super) fn parse(&self) -> Result<TargetAddress, &'static str> {
+        self.0.parse()
+    }
 }
 
-impl GivenAddress {
-    pub(super) fn parse(&self) -> Result<Address, &'static str> {
-        let text = self.0.trim();
+/// What a target says.
+#[derive(Default)]
+pub struct TargetAddress {
+    /// `HOST:PORT`.
+    pub host_and_port: String,
+    /// Whether it is a `rediss://` URL.
+    pub needs_tls: bool,
+    /// The user that the URL names.
+    pub user: Option<String>,
+    /// The password in the URL.
+    pub password: Option<Vec<u8>>,
+}
+
+impl FromStr for TargetAddress {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, &'static str> {
+        let text = text.trim();
         let Some((scheme, rest)) = text.split_once("://") else {
             let host_and_port = Some(text).filter(|text| has_port(text) && !text.contains('@'));
-            return Ok(Address {
+            return Ok(TargetAddress {
                 host_and_port: host_and_port.ok_or(EXPECTED)?.into(),
-                ..Address::default()
+                ..TargetAddress::default()
             });
         };
         let needs_tls = match scheme.to_ascii_lowercase().as_str() {
@@ -71,7 +83,12 @@ impl GivenAddress {
         let user =
             String::from_utf8(percent_decoded(user)?).map_err(|_| "the user in the URL is not UTF-8")?;
         let password = Some(percent_decoded(password)?).filter(|password| !password.is_empty());
-        Ok(Address { host_and_port, needs_tls, user: Some(user).filter(|user| !user.is_empty()), password })
+        Ok(TargetAddress {
+            host_and_port,
+            needs_tls,
+            user: Some(user).filter(|user| !user.is_empty()),
+            password,
+        })
     }
 }
 

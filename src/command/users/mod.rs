@@ -107,6 +107,11 @@ impl User {
         self.levels == Levels::ALL && self.selectors.iter().any(Selector::is_unrestricted)
     }
 
+    /// Whether it may GET every key.
+    pub(crate) fn reads_all_keys(&self) -> bool {
+        self.selectors.iter().any(Selector::reads_all_keys)
+    }
+
     /// Whether it can log in with a password and change users, and so give itself and others any permission.
     pub(crate) fn manages_users(&self) -> bool {
         let keys = std::iter::empty();

@@ -5,7 +5,7 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
-use crate::command::spec::{CommandId, KeyAccess, entry, find};
+use crate::command::spec::{CommandId, KeyAccess, entry, find, named};
 use crate::command::unsupported;
 use crate::command::users::categories::{Action, Actions, Categories, has_subcommands};
 use crate::command::users::error::{Forbidden, RuleError};
@@ -64,6 +64,12 @@ impl Selector {
     /// Whether everything is allowed.
     pub(crate) fn is_unrestricted(&self) -> bool {
         self.starts_with_all && self.all_keys && self.command_rules.is_empty()
+    }
+
+    /// Whether GET is allowed for every key.
+    pub(crate) fn reads_all_keys(&self) -> bool {
+        let is_all = |pattern: &KeyPattern| &*pattern.text == "*" && pattern.access.has(KeyAccess::READ);
+        self.allowed.has(Action::of(named("get"))) && (self.all_keys || self.keys.iter().any(is_all))
     }
 
     /// Applies a rule about commands, keys or channels.

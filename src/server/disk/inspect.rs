@@ -1,20 +1,57 @@
-//! Reads the values of a stopped node, or a copy of them.
+//! Reads the files of a stopped node, or a copy of them.
 //!
 //! Invariant: nothing in the directory is changed, not even what a starting node would repair.
 
-use std::fs::File;
-use std::io;
-use std::path::Path;
+use std::collections::HashSet;
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 
 use crate::config::StoreConfig;
-use crate::durability::{Disk, DiskFile, LoadError, Loaded, load, salvage};
+use crate::durability::{
+    Disk, DiskFile, LoadError, Loaded, Manifest, Replay, load, load_log, newest_snapshot, read_part, salvage,
+};
+use crate::message::consensus::Metadata;
+use crate::protocol::metadata::decode_metadata;
+use crate::protocol::record::Record;
 use crate::server::disk::ValuesError;
 use crate::server::disk::files::Directory;
 use crate::server::machine::files::VALUES;
 use crate::store::{Loader, Store};
+use crate::types::Stamp;
 
-/// A directory in which all changes are left out.
-struct ReadOnly(Directory);
+/// No node writes longer metadata.
+const METADATA_BYTES_MAX: u64 = 256 << 20;
+
+/// A directory of values in which all changes are left out.
+struct ReadOnly {
+    path: PathBuf,
+    /// Keeps a node from starting on the files while they are read. A copy may have no lock file.
+    _lock: Option<File>,
+}
+
+impl ReadOnly {
+    /// Opens the values of a `--data-dir`. It needs no permission to write, so they may be on a snapshot of a volume.
+    fn in_data_dir(data_dir: &Path) -> Result<Self, ValuesError> {
+        let path = data_dir.join(VALUES);
+        let failed = |source| ValuesError::Directory { path: path.clone(), source };
+        match path.read_dir() {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
+            Ok(_) if !Directory::is_void(&path) => {}
+            _ => return Err(ValuesError::NoValues(data_dir.into())),
+        }
+        let lock = File::open(path.join("lock")).ok();
+        // Where files cannot be locked, no node runs either.
+        if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
+            return Err(ValuesError::InUse(path));
+        }
+        Ok(Self { path, _lock: lock })
+    }
+
+    fn failed(&self, source: LoadError) -> ValuesError {
+        ValuesError::Load { path: self.path.clone(), source }
+    }
+}
 
 /// A file in which all changes are left out.
 struct ReadOnlyFile(File);
@@ -23,7 +60,8 @@ impl Disk for ReadOnly {
     type File = ReadOnlyFile;
 
     fn names(&self) -> io::Result<Vec<String>> {
-        self.0.names()
+        let names = fs::read_dir(&self.path)?.map(|entry| Ok(entry?.file_name().into_string().ok()));
+        names.filter_map(Result::transpose).collect()
     }
 
     fn create(&self, _: &str) -> io::Result<ReadOnlyFile> {
@@ -31,7 +69,7 @@ impl Disk for ReadOnly {
     }
 
     fn open(&self, name: &str) -> io::Result<ReadOnlyFile> {
-        self.0.open_to_read(name).map(ReadOnlyFile)
+        File::open(self.path.join(name)).map(ReadOnlyFile)
     }
 
     fn rename(&self, _: &str, _: &str) -> io::Result<()> {
@@ -86,22 +124,91 @@ pub fn adopt_values(data_dir: &Path) -> Result<(), ValuesError> {
 /// # Errors
 /// [`ValuesError`].
 pub fn read_values(data_dir: &Path, accepts_loss: bool) -> Result<(Store, Loaded), ValuesError> {
-    let path = data_dir.join(VALUES);
-    let failed = |source| ValuesError::Directory { path: path.clone(), source };
-    if !path.is_dir() || Directory::is_void(&path) {
-        return Err(ValuesError::NoValues(data_dir.into()));
-    }
-    let directory =
-        Directory::open(&path).map_err(failed)?.ok_or_else(|| ValuesError::InUse(path.clone()))?;
+    let disk = ReadOnly::in_data_dir(data_dir)?;
     let store = Store::new(&StoreConfig::default());
     let mut loader = Loader::new(&store, false);
-    let disk = ReadOnly(directory);
     let loaded = if accepts_loss {
         salvage(&disk, &mut loader).map_err(LoadError::Io)
     } else {
         load(&disk, &mut loader)
     };
-    let loaded = loaded.map_err(|source| ValuesError::Load { path: path.clone(), source })?;
+    let loaded = loaded.map_err(|source| disk.failed(source))?;
     loader.finish();
     Ok((store, loaded))
+}
+
+/// The manifest of the newest snapshot in a `--data-dir`.
+pub(crate) fn read_manifest(data_dir: &Path) -> Result<Manifest, ValuesError> {
+    let disk = ReadOnly::in_data_dir(data_dir)?;
+    newest_snapshot(&disk).map_err(|source| disk.failed(source))
+}
+
+/// The newer intact copy of the metadata in a `--data-dir`; `None` if it has no such files.
+pub(crate) fn read_metadata(data_dir: &Path) -> io::Result<Option<Metadata>> {
+    let read = |name: &str| {
+        let mut bytes = Vec::new();
+        File::open(data_dir.join(name))?.take(METADATA_BYTES_MAX).read_to_end(&mut bytes)?;
+        let (metadata, sequence) = decode_metadata(&bytes).map_err(io::Error::other)?;
+        metadata.fault().map_or(Ok((metadata, sequence)), |fault| Err(io::Error::other(fault)))
+    };
+    let (mut newest, mut failed) = (None, None);
+    for copy in ["metadata", "metadata.copy"].map(read) {
+        match copy {
+            Ok(copy) => newest = newest.into_iter().chain([copy]).max_by_key(|(_, sequence)| *sequence),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => failed = Some(error),
+        }
+    }
+    match (newest, failed) {
+        (None, Some(error)) => Err(error),
+        (newest, _) => Ok(newest.map(|(metadata, _)| metadata)),
+    }
+}
+
+/// Follows which keys a standalone node has, to tell those that it has removed.
+struct Removals<F> {
+    keys: HashSet<Box<[u8]>>,
+    removed: F,
+}
+
+impl<F: FnMut(&[u8], Stamp)> Removals<F> {
+    fn apply(&mut self, records: &[u8]) -> Option<()> {
+        // The records of a group have no order, so a key may be stored after its removal in it.
+        for record in Record::all(records) {
+            if let Record::Stored { key, .. } = record? {
+                self.keys.insert(key.into());
+            }
+        }
+        for record in Record::all(records).flatten() {
+            match record {
+                Record::Dropped { key, until, .. } => (self.removed)(key, until),
+                Record::Cleared { until, .. } => self.keys.iter().for_each(|key| (self.removed)(key, until)),
+                _ => {}
+            }
+        }
+        Some(())
+    }
+}
+
+impl<F: FnMut(&[u8], Stamp)> Replay for Removals<F> {
+    fn replay(&mut self, group: Vec<u8>) -> Option<()> {
+        self.apply(&group)
+    }
+}
+
+/// Passes each key that a standalone node has removed since its last snapshot to `removed`, with the stamp up to which
+/// its values are gone. Such a node keeps no tombstones.
+pub(crate) fn read_removals(data_dir: &Path, removed: impl FnMut(&[u8], Stamp)) -> Result<(), ValuesError> {
+    let disk = ReadOnly::in_data_dir(data_dir)?;
+    // A node of a cluster drops cells that others keep. Its values have a mark, or were set aside within its directory.
+    if disk.path.join("whole").exists() || data_dir.join("../metadata").exists() {
+        return Ok(());
+    }
+    let mut removals = Removals { keys: HashSet::new(), removed };
+    let mut read = || {
+        let snapshot = newest_snapshot(&disk)?;
+        snapshot.parts.iter().try_for_each(|part| read_part(&disk, part, |page| removals.apply(page)))?;
+        load_log(&disk, snapshot, &mut removals)
+    };
+    read().map(drop).map_err(|source| disk.failed(source))
 }

@@ -1,0 +1,255 @@
+//! Merges what several nodes hold into the keys of their cluster, after it has lost its majority.
+//!
+//! Invariant: of the cells of a key the one with the highest version counts, also if it is a tombstone or has expired.
+//! The order of the sources does not matter. Two kinds of removal leave no cell, and are told from the topologies:
+//!
+//! - A node that has missed a flush has only flushed keys, so it is left out.
+//! - Tombstones are collected without nodes that were revoked, removed or replaced, or that no longer own the key. So a
+//!   key that only such an outdated node has counts as removed if an up-to-date replica of it is among the sources.
+//!   Between up-to-date replicas absence proves nothing: one of them may just have missed the write.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use super::saved_key::SavedKey;
+use crate::cluster::ring::Ring;
+use crate::message::peer::{Cell, Content, Rank};
+use crate::message::topology::{NodeState, Topology};
+use crate::types::{Epoch, KeyHash, NodeNumber, WallTime};
+
+/// What a node of a cluster knew about that cluster.
+#[derive(Clone, Debug)]
+pub struct MemberOrigin {
+    /// Its number.
+    pub number: NodeNumber,
+    /// The topology that it knew to be committed. Only this one may make keys count as removed: a FLUSHALL that was
+    /// sent after the majority was lost is in the log of the leader, and has never happened.
+    pub committed: Topology,
+    /// The topology with all entries of its log.
+    pub latest: Topology,
+    /// Its persisted clock bound, which tells the later of two copies of its files.
+    pub clock_bound: WallTime,
+}
+
+/// Where the cells of a source come from.
+#[derive(Clone, Debug)]
+pub enum CellOrigin {
+    /// A node of a cluster.
+    Member(Box<MemberOrigin>),
+    /// A standalone node, or a node whose metadata is lost.
+    Alone {
+        /// The hash seed and the number of its snapshot. Copies of one node's files have the same seed.
+        snapshot: Option<(u64, u64)>,
+    },
+}
+
+impl CellOrigin {
+    fn member(&self) -> Option<&MemberOrigin> {
+        if let Self::Member(member) = self { Some(member) } else { None }
+    }
+}
+
+/// The sources with these indexes belong to different clusters.
+#[derive(Clone, Copy, Debug)]
+pub struct DifferentClusters(pub usize, pub usize);
+
+/// How far the cells of a source can be trusted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Standing {
+    /// It has every write and every removal that it has acknowledged.
+    UpToDate,
+    /// Its cells count, but it may lack some: it was recovering, or its files are damaged.
+    Incomplete,
+    /// It may have keys whose removal the others have forgotten.
+    Outdated,
+    /// It has missed a flush.
+    Flushed,
+}
+
+/// The newest cell of a key.
+#[derive(Debug)]
+struct NewestCell {
+    rank: Rank,
+    value: Option<(Vec<u8>, Option<WallTime>)>,
+    /// Whether only sources that are outdated for this key have a cell of it.
+    is_doubtful: bool,
+}
+
+/// A merge in progress. Sources are named by their indexes.
+#[derive(Debug)]
+pub struct Merge {
+    /// The newest topology, its ring, and the next ring of a rebalance.
+    newest: Option<(Topology, Ring, Option<Ring>)>,
+    /// The standing of each source, and its number if it is a node of that topology.
+    sources: Vec<(Standing, Option<NodeNumber>)>,
+    cells: HashMap<Vec<u8>, NewestCell>,
+}
+
+/// The result of a merge.
+#[derive(Debug)]
+pub struct Merged {
+    /// The keys that exist.
+    pub keys: Vec<SavedKey>,
+    /// The newest topology; `None` for standalone nodes.
+    pub topology: Option<Topology>,
+    /// The standing of each source.
+    pub standings: Vec<Standing>,
+    /// Number of keys that only outdated sources have, and that count as removed.
+    pub outdated_keys: u64,
+    /// The share of the ring, in thousandths, without an up-to-date replica among the sources.
+    pub missing_permille: u16,
+    /// The share with some, but with too few to have every write that was acknowledged at `quorum`.
+    pub uncertain_permille: u16,
+}
+
+impl Merge {
+    /// Begins to merge the cells of these sources.
+    ///
+    /// # Errors
+    /// [`DifferentClusters`].
+    pub fn new(origins: &[CellOrigin]) -> Result<Self, DifferentClusters> {
+        let members = || origins.iter().enumerate().filter_map(|(index, it)| Some((index, it.member()?)));
+        // `--force-new-cluster` keeps the hash seed, changes the id and skips epochs. The old cluster has the keys.
+        let Some((first, oldest)) = members().min_by_key(|(_, member)| member.latest.epoch) else {
+            let sources = origins.iter().map(|origin| (standing_alone(origin, origins), None)).collect();
+            return Ok(Self { newest: None, sources, cells: HashMap::new() });
+        };
+        if let Some((other, _)) = members().find(|(_, it)| it.latest.hash_seed != oldest.latest.hash_seed) {
+            return Err(DifferentClusters(first, other));
+        }
+        let is_of_cluster = |member: &&MemberOrigin| member.latest.cluster == oldest.latest.cluster;
+        let all: Vec<&MemberOrigin> = members().map(|(_, member)| member).filter(is_of_cluster).collect();
+        let known = all.iter().map(|member| &member.committed);
+        let newest = known.max_by_key(|it| (it.epoch, it.users.revision)).unwrap_or(&oldest.committed);
+        let source = |origin: &CellOrigin| match origin.member() {
+            Some(member) if has_missed(newest.flush.epoch, member, &all) => (Standing::Flushed, None),
+            Some(member) if is_of_cluster(&member) => {
+                (standing_in(newest, member, &all), Some(member.number))
+            }
+            _ => (Standing::Incomplete, None),
+        };
+        Ok(Self {
+            sources: origins.iter().map(source).collect(),
+            newest: Some((newest.clone(), newest.ring(), newest.next_ring())),
+            cells: HashMap::new(),
+        })
+    }
+
+    /// Notes that a source may lack cells that its node has acknowledged.
+    pub fn note_incomplete(&mut self, source: usize) {
+        let (standing, _) = &mut self.sources[source];
+        if *standing == Standing::UpToDate {
+            *standing = Standing::Incomplete;
+        }
+    }
+
+    /// Adds a cell of a source.
+    pub fn add(&mut self, source: usize, key: &[u8], cell: Cell<'_>) {
+        let is_doubtful = match (self.sources[source], &self.newest) {
+            ((Standing::Flushed, _), _) => return,
+            ((Standing::Outdated, _), _) => true,
+            ((_, Some(node)), Some((topology, ring, next))) => {
+                let token = KeyHash::of(key, topology.hash_seed).token();
+                !next.iter().chain([ring]).any(|ring| ring.preference_list(token).contains(&node))
+            }
+            _ => false,
+        };
+        let value = || match cell.content {
+            Content::Value { value, expires_at } => Some((value.to_vec(), expires_at)),
+            Content::Tombstone | Content::Expired | Content::Hollow { .. } => None,
+        };
+        match self.cells.entry(key.into()) {
+            Entry::Vacant(entry) => {
+                _ = entry.insert(NewestCell { rank: cell.rank(), value: value(), is_doubtful })
+            }
+            Entry::Occupied(entry) => {
+                let newest = entry.into_mut();
+                newest.is_doubtful &= is_doubtful;
+                if cell.rank() > newest.rank {
+                    (newest.rank, newest.value) = (cell.rank(), value());
+                }
+            }
+        }
+    }
+
+    /// Ends the merge. Keys that have expired by `now` are left out.
+    #[must_use]
+    pub fn finish(self, now: WallTime) -> Merged {
+        let Self { newest, sources, cells } = self;
+        let is_up_to_date = |node: &&NodeNumber| sources.contains(&(Standing::UpToDate, Some(**node)));
+        let replicas = |list: &[NodeNumber]| list.iter().filter(is_up_to_date).count();
+        let is_covered = |key: &[u8]| match &newest {
+            Some((topology, ring, _)) => {
+                replicas(ring.preference_list(KeyHash::of(key, topology.hash_seed).token())) > 0
+            }
+            None => sources.contains(&(Standing::UpToDate, None)),
+        };
+        let (mut keys, mut outdated_keys) = (Vec::new(), 0);
+        for (key, NewestCell { rank, value, is_doubtful }) in cells {
+            let Some((value, expires_at)) = value.filter(|(_, at)| at.is_none_or(|at| at > now)) else {
+                continue;
+            };
+            if is_doubtful && is_covered(&key) {
+                outdated_keys += 1;
+            } else {
+                keys.push(SavedKey { key, value, expires_at, version: Some(rank.version) });
+            }
+        }
+        let permille = |lacks: &dyn Fn(usize, usize) -> bool| {
+            let Some((_, ring, _)) = &newest else { return 0 };
+            let arcs = ring.arcs().filter(|(_, list)| lacks(replicas(list), list.len()));
+            let tokens: u128 = arcs.map(|(arc, _)| u128::from(arc.end() - arc.start()) + 1).sum();
+            (tokens * 1000).div_ceil(1 << 64) as u16
+        };
+        Merged {
+            keys,
+            outdated_keys,
+            missing_permille: permille(&|read, _| read == 0),
+            uncertain_permille: permille(&|read, all| read > 0 && all - read > all / 2),
+            standings: sources.iter().map(|(standing, _)| *standing).collect(),
+            topology: newest.map(|(topology, ..)| topology),
+        }
+    }
+}
+
+/// Whether a node has not emptied its store for the flush of this epoch.
+fn has_missed(flush: Epoch, member: &MemberOrigin, all: &[&MemberOrigin]) -> bool {
+    // A node reports after it has emptied its store, so an entry that is not committed shows that too.
+    let has_reported = |known: &MemberOrigin| {
+        known.latest.flush.epoch >= flush && !known.latest.flush.pending.contains(&member.number)
+            || known.committed.flush.epoch >= flush && !known.committed.flush.pending.contains(&member.number)
+    };
+    member.latest.flush.epoch < flush || !(has_reported(member) || all.iter().copied().any(has_reported))
+}
+
+/// The standing of a node that has missed no flush.
+fn standing_in(newest: &Topology, member: &MemberOrigin, all: &[&MemberOrigin]) -> Standing {
+    let nodes = (newest.nodes.get(&member.number), member.latest.nodes.get(&member.number));
+    let (Some(last), Some(own)) = nodes else { return Standing::Outdated };
+    let is_later_copy =
+        |other: &&MemberOrigin| other.number == member.number && other.clock_bound > member.clock_bound;
+    // Another process of the node has joined since these files were written.
+    if own.incarnation < last.incarnation || all.iter().any(is_later_copy) {
+        return Standing::Outdated;
+    }
+    match (last.state, own.state) {
+        (NodeState::Active, NodeState::Active) => Standing::UpToDate,
+        (NodeState::Active | NodeState::Recovering, NodeState::Recovering)
+        | (NodeState::Active | NodeState::Joining, NodeState::Joining) => Standing::Incomplete,
+        // The revocation is only in this node's log, and was never committed.
+        (NodeState::Active, _) if member.committed.epoch == newest.epoch => Standing::UpToDate,
+        _ => Standing::Outdated,
+    }
+}
+
+/// The standing of a standalone node. Its log names the keys that it has removed, but a snapshot does not, so a copy
+/// from before that snapshot is outdated.
+fn standing_alone(origin: &CellOrigin, all: &[CellOrigin]) -> Standing {
+    let is_later = |other: &CellOrigin| match (origin, other) {
+        (CellOrigin::Alone { snapshot: Some(own) }, CellOrigin::Alone { snapshot: Some(other) }) => {
+            own.0 == other.0 && own.1 < other.1
+        }
+        _ => false,
+    };
+    if all.iter().any(is_later) { Standing::Outdated } else { Standing::UpToDate }
+}

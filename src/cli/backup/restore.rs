@@ -1,0 +1,175 @@
+//! `annulus restore`: writes the keys of a backup, an RDB file or the directories of nodes to a running cluster.
+//!
+//! Invariant: a damaged source changes nothing. The exit code is 0 only if every key of the source that has not expired
+//! exists in the cluster afterwards, or was left out on request.
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use serde_json::json;
+
+use super::progress::Progress;
+use super::source::KeySource;
+use super::users::{UserRestoration, are_initial};
+use super::{connect, info_field, now};
+use crate::backup::{Existing, Found, KEYS_AT_ONCE, Restored, Restorer, count_absent};
+use crate::cli::output::{CliError, EXIT_PART, print};
+use crate::cli::target::Target;
+use crate::client::{self, ClusterClient};
+use crate::message::Refusal;
+
+/// Options of the `restore` command.
+#[derive(Args, Clone, Debug)]
+pub struct Restore {
+    /// The file, `-` for standard input, or the directory of an incremental backup. Or the `--data-dir` of one or more
+    /// stopped nodes: then the newest version of each key counts.
+    #[arg(required = true)]
+    file: Vec<PathBuf>,
+    /// Keys and users that exist get the values and rules of the file. Without this option they stay as they are.
+    #[arg(long)]
+    replace: bool,
+    /// Restore the users too, with their passwords.
+    #[arg(long)]
+    users: bool,
+    /// The database of an RDB file whose keys are restored.
+    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    database: u64,
+    /// Exit with 0 although keys of other types or databases were left out.
+    #[arg(long)]
+    skip_other: bool,
+    /// Restore what can still be read of damaged directories of nodes. Some keys may be old, or were removed.
+    #[arg(long)]
+    accept_loss: bool,
+    /// Which node to ask, and how.
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Restore {
+    pub(in crate::cli) fn run(&self) -> Result<ExitCode, CliError> {
+        let source = KeySource::of(&self.file, self.database, self.accept_loss, self.target.json)?;
+        let contents = source.check(self.target.json)?;
+        let (users, missing_permille, mut remarks) = match &source {
+            KeySource::Directories { users, missing_permille, remarks, .. } => {
+                (users.as_ref(), *missing_permille, remarks.clone())
+            }
+            _ => (contents.description.as_ref().and_then(|it| it.users.as_ref()), 0, contents.remarks()),
+        };
+        let plan = match users {
+            Some(users) if self.users => Some(UserRestoration::plan(users, &self.target, self.replace)?),
+            None if self.users => {
+                return Err(CliError::NotDone("the source has no users: leave out --users".into()));
+            }
+            _ => None,
+        };
+        let (restored, evicted) = self.write_keys(&source, contents.keys)?;
+        let written = restored.written.saturating_sub(evicted);
+        let users_written = plan.as_ref().map(|plan| plan.run(&self.target)).transpose();
+        let users_written =
+            users_written.map_err(|why| CliError::Part(format!("{why}, and {written} keys")))?;
+        if let Some((written, plan)) = users_written.zip(plan.as_ref()) {
+            remarks += &format!("\n{written} users restored, {} exist and were kept", plan.kept);
+        } else if users.is_some_and(|users| !are_initial(users)) {
+            remarks += "\nthe users were not restored: --users does that";
+        }
+        let value = json!({
+            "restored": written,
+            "kept": restored.kept,
+            "expired": restored.expired,
+            "too_large": restored.too_large,
+            "evicted": evicted,
+            "left_out": contents.left_out,
+            "missing_permille": missing_permille,
+            "users_restored": users_written,
+            "users_kept": plan.map(|plan| plan.kept),
+        });
+        print(self.target.json, &value, || {
+            let others = [
+                (restored.kept, "exist and were kept"),
+                (restored.expired, "have expired"),
+                (restored.too_large, "exceed the limits of the cluster"),
+                (evicted, "are gone again, because the cluster evicts keys at its memory limit"),
+            ];
+            let others = others.into_iter().filter(|(count, _)| *count > 0);
+            let others: String = others.map(|(count, why)| format!(", {count} {why}")).collect();
+            format!("{written} keys restored{others}{remarks}")
+        })?;
+        let has_all = restored.too_large == 0 && evicted == 0 && missing_permille == 0;
+        let is_whole = has_all && (contents.left_out.is_empty() || self.skip_other);
+        Ok(if is_whole { ExitCode::SUCCESS } else { EXIT_PART.into() })
+    }
+
+    /// Writes the `total` keys of a source. Also returns how many of them a cache has evicted again.
+    fn write_keys(&self, source: &KeySource, total: u64) -> Result<(Restored, u64), CliError> {
+        let mut client = connect(&self.target)?;
+        let may_evict =
+            info_field(&self.target, "memory", "maxmemory_policy").as_deref() != Some("noeviction");
+        let mut progress = Progress::until_signal(self.target.json)?;
+        let existing = if self.replace { Existing::Replace } else { Existing::Keep };
+        let mut restorer = Restorer::new(&mut client, existing, now());
+        let mut write_all = || -> Result<(), Box<dyn Error>> {
+            for found in source.keys()? {
+                let Found::Key(key) = found? else { continue };
+                restorer.add(key)?;
+                let Restored { written, kept, expired, too_large, .. } = restorer.restored();
+                if progress.note("restored", written + kept + expired + too_large, Some(total)).is_break() {
+                    return Err("it was interrupted".into());
+                }
+            }
+            Ok(restorer.finish()?)
+        };
+        let (written, restored) = (write_all(), restorer.restored());
+        let absent = written
+            .and_then(|()| if may_evict { absent_keys(source, &mut client, &mut progress) } else { Ok(0) });
+        let absent = absent.map_err(|error| match restored.written {
+            0 if !restored.in_doubt => CliError::NotDone(error.to_string()),
+            done => {
+                let bound = if may_evict {
+                    "up to "
+                } else if restored.in_doubt {
+                    "at least "
+                } else {
+                    ""
+                };
+                CliError::Part(format!(
+                    "{error}; {bound}{done} of {total} keys were restored: repeat the command to go on"
+                ))
+            }
+        })?;
+        Ok((restored, absent.saturating_sub(restored.too_large)))
+    }
+}
+
+/// Counts the keys of a source that the cluster lacks. A cache accepts every write, and evicts earlier ones for it.
+fn absent_keys(
+    source: &KeySource,
+    client: &mut ClusterClient,
+    progress: &mut Progress,
+) -> Result<u64, Box<dyn Error>> {
+    let (mut entries, mut absent, mut checked) = (source.keys()?.peekable(), 0, 0);
+    while entries.peek().is_some() {
+        let (mut keys, mut expiring) = (Vec::new(), Vec::new());
+        for found in entries.by_ref().take(KEYS_AT_ONCE) {
+            if let Found::Key(saved) = found?
+                && saved.expires_at.is_none_or(|at| at > now())
+            {
+                keys.push(saved.key);
+                expiring.extend(saved.expires_at);
+            }
+        }
+        let found_absent = match count_absent(client, &keys) {
+            // A user that may only write cannot find out.
+            Err(client::Error::Refused { reason: Refusal::NotPermitted, .. }) => return Ok(absent),
+            counted => counted?,
+        };
+        let expired_meanwhile = expiring.into_iter().filter(|at| *at <= now()).count();
+        absent += found_absent.saturating_sub(expired_meanwhile as u64);
+        checked += keys.len() as u64;
+        if progress.note("read back", checked, None).is_break() {
+            return Err("it was interrupted".into());
+        }
+    }
+    Ok(absent)
+}

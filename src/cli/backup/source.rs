@@ -1,0 +1,251 @@
+//! What `restore` and `inspect` read: a backup, an RDB file, a pipe with either, or the directories of nodes.
+//!
+//! Invariant: a source can be read several times, so that all of it is checked before any key is written. A pipe is
+//! copied to a temporary file for that.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Seek, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use super::progress::Progress;
+use super::rotation::backups_in;
+use super::survivors::{self, share};
+use crate::backup::{
+    BEGINNING_BYTES, BackupDescription, Draft, Found, KeyFile, LeftOut, RdbError, SavedKey, SavedUsers,
+    check_beginning, is_incremental, open_incremental,
+};
+use crate::cli::output::CliError;
+use crate::message::peer::Cell;
+use crate::store::Store;
+use crate::types::Token;
+
+/// Something with keys.
+pub(in crate::cli) enum KeySource {
+    /// A backup or an RDB file, of which one database is read. The draft is the copy of a pipe.
+    File { path: PathBuf, file: File, database: u64, _copy: Option<Draft> },
+    /// The directory of an incremental backup.
+    Incremental(PathBuf),
+    /// What was merged from the directories of nodes.
+    Directories { keys: Vec<SavedKey>, users: Option<SavedUsers>, missing_permille: u16, remarks: String },
+}
+
+/// The entries of a source, until its end or an error.
+pub(in crate::cli) type Entries<'s> = Box<dyn Iterator<Item = Result<Found, CliError>> + 's>;
+
+/// A file that cannot be read.
+pub(super) fn unreadable(path: &Path, error: &dyn fmt::Display) -> CliError {
+    let name = if path == Path::new("-") { Path::new("standard input") } else { path };
+    CliError::NotDone(format!("cannot read {}: {error}", name.display()))
+}
+
+/// Whether a path is to be read as the `--data-dir` of a node.
+pub(in crate::cli) fn is_data_dir(path: &Path) -> bool {
+    path.is_dir() && !is_incremental(path) && misnamed(path).is_none()
+}
+
+/// What to name in place of a directory that has backups, or the append-only files of Redis.
+fn misnamed(directory: &Path) -> Option<String> {
+    if directory.join("values").is_dir() {
+        return None;
+    }
+    if let Some(newest) = backups_in(directory).ok()?.first() {
+        return Some(format!("name one of its backups, such as {}", newest.display()));
+    }
+    let mut names = directory.read_dir().ok()?.flatten().map(|entry| entry.file_name());
+    names
+        .any(|name| name.to_string_lossy().ends_with(".aof.manifest"))
+        .then(|| RdbError::AppendOnly.to_string())
+}
+
+/// Visits the cells of a store, dead ones too, until an error.
+pub(in crate::cli) fn each_cell<E>(
+    store: &Store,
+    mut visit: impl FnMut(&[u8], Cell<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    let (mut from, mut failed) = (Some(Token(0)), None);
+    while let Some(token) = from.filter(|_| failed.is_none()) {
+        let visit = |key: &[u8], cell: Cell<'_>| {
+            failed = failed.take().or_else(|| visit(key, cell).err());
+            failed.is_none()
+        };
+        from = store.stream(token, |_| true, visit);
+    }
+    failed.map_or(Ok(()), Err)
+}
+
+/// Copies a pipe to a temporary file, unless its first bytes show that it has no keys: it may be endless.
+fn copy_of(path: &Path, mut pipe: File) -> Result<Draft, CliError> {
+    if pipe.is_terminal() {
+        return Err(CliError::Usage(
+            "a backup is not read from a terminal: name a file, or use a pipe".into(),
+        ));
+    }
+    let mut beginning = Vec::new();
+    let begun = (&mut pipe).take(BEGINNING_BYTES as u64).read_to_end(&mut beginning);
+    begun.map_err(|error| unreadable(path, &error))?;
+    check_beginning(&beginning).map_err(|error| unreadable(path, &error))?;
+    let directory = std::env::temp_dir();
+    let mut copy = || {
+        let draft = Draft::create(&directory)?;
+        draft.file()?.write_all(&beginning)?;
+        io::copy(&mut pipe, &mut draft.file()?).map(|_| draft)
+    };
+    let advice =
+        |error| format!("copying it to {} failed: {error}; TMPDIR names another place", directory.display());
+    copy().map_err(|error| unreadable(path, &advice(error)))
+}
+
+impl KeySource {
+    /// Opens one file or backup, or reads the directories of any number of nodes.
+    pub(super) fn of(
+        paths: &[PathBuf],
+        database: u64,
+        accepts_loss: bool,
+        json: bool,
+    ) -> Result<Self, CliError> {
+        match (paths, paths.iter().find(|path| !is_data_dir(path))) {
+            (_, None) => survivors::read_directories(paths, accepts_loss, &mut Progress::new(json)),
+            ([path], _) if !accepts_loss => Self::of_file(path, database),
+            (_, Some(path)) => {
+                path.metadata().map_err(|error| unreadable(path, &error))?;
+                Err(CliError::Usage(format!(
+                    "{} is not the --data-dir of a node: only those are read together, or with --accept-loss",
+                    path.display()
+                )))
+            }
+        }
+    }
+
+    /// Opens a backup or an RDB file; `-` is standard input.
+    pub(in crate::cli) fn of_file(path: &Path, database: u64) -> Result<Self, CliError> {
+        let failed = |error: io::Error| unreadable(path, &error);
+        if is_incremental(path) {
+            return Ok(Self::Incremental(path.into()));
+        }
+        if path.is_dir() {
+            return Err(unreadable(path, &misnamed(path).unwrap_or_else(|| "it is no regular file".into())));
+        }
+        // A replica makes the snapshot of its primary its base, and nothing in that file says so.
+        if path.to_string_lossy().ends_with(".base.rdb") {
+            return Err(unreadable(path, &RdbError::AppendOnly));
+        }
+        let is_input = path == Path::new("-") || path == Path::new("/dev/stdin");
+        let file = if is_input {
+            io::stdin().as_fd().try_clone_to_owned().map(File::from)
+        } else {
+            File::open(path)
+        };
+        let file = file.map_err(failed)?;
+        if file.metadata().map_err(failed)?.is_file() {
+            return Ok(Self::File { path: path.into(), file, database, _copy: None });
+        }
+        let copy = copy_of(path, file)?;
+        Ok(Self::File { path: path.into(), file: copy.file().map_err(failed)?, database, _copy: Some(copy) })
+    }
+
+    /// Begins to read it. Only one reading may be in progress.
+    fn open(&self) -> Result<(Entries<'_>, Option<BackupDescription>), CliError> {
+        let (path, opened) = match self {
+            Self::Directories { keys, .. } => {
+                return Ok((Box::new(keys.iter().cloned().map(Found::Key).map(Ok)), None));
+            }
+            Self::Incremental(path) => (path, open_incremental(path)),
+            Self::File { path, file, database, .. } => {
+                let file = file.try_clone().and_then(|mut file| file.rewind().map(|()| file));
+                (path, KeyFile::open(file.map_err(|error| unreadable(path, &error))?, *database))
+            }
+        };
+        let file = opened.map_err(|error| unreadable(path, &error))?;
+        let description = file.description().cloned();
+        Ok((Box::new(file.map(|found| found.map_err(|error| unreadable(path, &error)))), description))
+    }
+
+    /// Its entries.
+    pub(in crate::cli) fn keys(&self) -> Result<Entries<'_>, CliError> {
+        Ok(self.open()?.0)
+    }
+
+    /// Reads all of it, and so checks it.
+    pub(in crate::cli) fn check(&self, json: bool) -> Result<FileContents, CliError> {
+        let ((entries, description), mut progress) = (self.open()?, Progress::new(json));
+        let mut contents = FileContents { description, ..FileContents::default() };
+        let mut left_out = BTreeMap::<LeftOut, u64>::new();
+        for found in entries {
+            match found? {
+                Found::Key(key) => {
+                    contents.keys += 1;
+                    contents.keys_expiring += u64::from(key.expires_at.is_some());
+                }
+                Found::LeftOut(why) => *left_out.entry(why).or_default() += 1,
+            }
+            let _ = progress.note("checked", contents.keys, None);
+        }
+        contents.left_out = left_out.into_iter().map(|(why, count)| (why.to_string(), count)).collect();
+        Ok(contents)
+    }
+}
+
+/// What a source has.
+#[derive(Default, Debug)]
+pub(in crate::cli) struct FileContents {
+    pub(super) keys: u64,
+    keys_expiring: u64,
+    /// The types of the keys that cannot be restored, and how many have each.
+    pub(super) left_out: BTreeMap<String, u64>,
+    pub(super) description: Option<BackupDescription>,
+}
+
+impl FileContents {
+    /// The keys that cannot be restored, and where the others come from, in lines that follow a first one.
+    pub(super) fn remarks(&self) -> String {
+        let left_out: Vec<_> = self.left_out.iter().map(|(why, count)| format!("{why}: {count}")).collect();
+        let mut text = String::new();
+        if !left_out.is_empty() {
+            text += &format!("\nleft out: {}", left_out.join(", "));
+        }
+        let Some(BackupDescription { made_at, cluster, nodes, missing_permille, .. }) = &self.description
+        else {
+            return text;
+        };
+        let of = cluster.as_ref().map_or("a standalone node".into(), |id| format!("the cluster {id}"));
+        text += &format!("\nthe backup was made at {made_at} of {of} ({})", nodes.join(", "));
+        if *missing_permille > 0 {
+            text += &format!(", when {} of the ring had no replica left", share(*missing_permille));
+        }
+        text
+    }
+
+    /// The names of the users, if the source has them.
+    fn users(&self) -> Option<Vec<&str>> {
+        Some(self.description.as_ref()?.users.as_ref()?.keys().map(String::as_str).collect())
+    }
+
+    /// The same as the text, for programs. The rules of users are left out.
+    pub(in crate::cli) fn json(&self) -> Value {
+        let description = self.description.as_ref();
+        json!({
+            "keys": self.keys,
+            "keys_expiring": self.keys_expiring,
+            "left_out": self.left_out,
+            "made_at": description.map(|it| &it.made_at),
+            "cluster": description.map(|it| &it.cluster),
+            "nodes": description.map(|it| &it.nodes),
+            "release": description.map(|it| &it.release),
+            "missing_permille": description.map(|it| it.missing_permille),
+            "users": self.users(),
+        })
+    }
+}
+
+impl fmt::Display for FileContents {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { keys, keys_expiring, .. } = self;
+        write!(out, "{keys} keys, {keys_expiring} of them with an expiry time{}", self.remarks())?;
+        self.users().map_or(Ok(()), |users| write!(out, "\nusers: {}", users.join(", ")))
+    }
+}

@@ -1,0 +1,254 @@
+//! Reads what is left of a cluster: the nodes that still answer, or the directories of stopped ones.
+//!
+//! Invariant: nothing is changed, and no quorum is needed. [`Merge`] decides which keys exist; all of them are in
+//! memory afterwards.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+
+use super::now;
+use super::progress::Progress;
+use super::source::{KeySource, each_cell, unreadable};
+use super::users::read_user_file;
+use crate::backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, Merged, Standing};
+use crate::cli::output::{CliError, note};
+use crate::cli::target::Target;
+use crate::client::{ClientOptions, CommandClient, CommandReply};
+use crate::message::description::Cluster;
+use crate::message::peer::{Cell, Content};
+use crate::message::topology::Topology;
+use crate::protocol::record::Record;
+use crate::server::disk::inspect::{read_manifest, read_metadata, read_removals};
+use crate::server::{ValuesError, read_values};
+use crate::types::{NodeNumber, Version, WallTime};
+
+/// A share of the ring in words.
+pub(super) fn share(permille: u16) -> String {
+    format!("{:.1}%", f64::from(permille) / 10.0)
+}
+
+/// What the operator must know of a merge of the sources with these names, in lines that follow a first one.
+pub(super) fn remarks(merged: &Merged, names: &[String]) -> String {
+    let mut text = format!("\nread {}", names.join(", "));
+    for (name, standing) in names.iter().zip(&merged.standings) {
+        let remark = match standing {
+            Standing::UpToDate => continue,
+            Standing::Incomplete => "may lack keys that it had acknowledged",
+            Standing::Outdated => "is outdated",
+            Standing::Flushed => "has missed a FLUSHALL, and was left out",
+        };
+        text += &format!("\n{name} {remark}");
+    }
+    let Merged { outdated_keys, missing_permille, uncertain_permille, .. } = *merged;
+    if outdated_keys > 0 {
+        text += &format!("\n{outdated_keys} keys that only outdated replicas have count as removed");
+    }
+    if uncertain_permille > 0 {
+        let share = share(uncertain_permille);
+        text +=
+            &format!("\n{share} of the ring was read from too few replicas to be sure of the last writes");
+    }
+    if missing_permille > 0 {
+        let share = share(missing_permille);
+        text += &format!("\n{share} of the ring has no up-to-date replica among them: keys are missing");
+    }
+    text
+}
+
+fn begin(origins: &[CellOrigin], names: &[String]) -> Result<Merge, CliError> {
+    Merge::new(origins).map_err(|DifferentClusters(one, other)| {
+        CliError::NotDone(format!("{} and {} belong to different clusters", names[one], names[other]))
+    })
+}
+
+/// A node that answers.
+struct Survivor {
+    client: CommandClient,
+    number: NodeNumber,
+    has_values: bool,
+    topology: Topology,
+}
+
+impl Survivor {
+    fn connect(address: SocketAddr, options: &ClientOptions) -> Result<Self, String> {
+        let mut client =
+            CommandClient::connect_with(&[address], options).map_err(|error| error.to_string())?;
+        let state = match client.call(&[b"CLUSTER", b"CELLS"]).map_err(|error| error.to_string())? {
+            CommandReply::Bulk(state) => postcard::from_bytes::<(_, _, Topology)>(&state).ok(),
+            CommandReply::Error(error) => return Err(error),
+            _ => None,
+        };
+        let state = state.filter(|(_, _, topology)| topology.fault().is_none());
+        let (number, has_values, topology) =
+            state.ok_or("its reply is not understood: use the node's release")?;
+        Ok(Self { client, number, has_values, topology })
+    }
+
+    fn origin(&self) -> CellOrigin {
+        let (committed, latest) = (self.topology.clone(), self.topology.clone());
+        CellOrigin::Member(Box::new(MemberOrigin {
+            number: self.number,
+            committed,
+            latest,
+            clock_bound: WallTime(0),
+        }))
+    }
+
+    /// Passes all of its cells to `add`, until that returns an error.
+    fn read(&mut self, mut add: impl FnMut(&[u8], Cell<'_>) -> Result<(), String>) -> Result<(), String> {
+        let mut cursor = b"0".to_vec();
+        loop {
+            let page =
+                match self.client.call(&[b"CLUSTER", b"CELLS", &cursor]).map_err(|it| it.to_string())? {
+                    CommandReply::Array(page) => page,
+                    CommandReply::Error(error) => return Err(error),
+                    _ => Vec::new(),
+                };
+            let malformed = || Err("a page is malformed".into());
+            let [CommandReply::Bulk(next), CommandReply::Bulk(records)] = &page[..] else {
+                return malformed();
+            };
+            for record in Record::all(records) {
+                let Some(Record::Stored { key, cell }) = record else { return malformed() };
+                add(key, cell)?;
+            }
+            if next == b"0" {
+                return Ok(());
+            }
+            cursor.clone_from(next);
+        }
+    }
+}
+
+/// Merges what the nodes of a cluster hold that still answer, and returns their names too.
+pub(super) fn read_nodes(
+    cluster: &Cluster,
+    target: &Target,
+    progress: &mut Progress,
+) -> Result<(Merged, Vec<String>), CliError> {
+    let (options, mut addresses) = (target.options()?, target.addresses()?);
+    // Also those that gossip calls dead: the node that was asked may be the one that is cut off.
+    addresses.extend(cluster.nodes.iter().filter_map(|node| node.clients.to_socket_addrs().ok()?.next()));
+    let (mut nodes, mut failures) = (BTreeMap::new(), BTreeMap::new());
+    for address in addresses {
+        if failures.contains_key(&address) {
+            continue;
+        }
+        match Survivor::connect(address, &options) {
+            Ok(node) if format!("{:016x}", node.topology.cluster.0) != cluster.id => {
+                _ = failures.insert(address, "it belongs to another cluster".into());
+            }
+            Ok(node) => _ = nodes.insert(node.number, node),
+            Err(error) => _ = failures.insert(address, error),
+        }
+    }
+    let failures: Vec<_> =
+        failures.iter().map(|(address, why)| format!("{address} is left out: {why}")).collect();
+    if nodes.is_empty() {
+        return Err(CliError::NotDone(format!("no node can be read: {}", failures.join("; "))));
+    }
+    if !target.json {
+        failures.iter().for_each(|failure| note(failure));
+    }
+    let name = |node: &Survivor| {
+        node.topology
+            .nodes
+            .get(&node.number)
+            .map_or_else(|| node.number.to_string(), |it| it.name.to_string())
+    };
+    let (origins, names): (Vec<_>, Vec<_>) = nodes.values().map(|node| (node.origin(), name(node))).unzip();
+    let (mut merge, mut cells) = (begin(&origins, &names)?, 0);
+    for (index, node) in nodes.values_mut().enumerate() {
+        if !node.has_values {
+            merge.note_incomplete(index);
+        }
+        let read = node.read(|key, cell| {
+            merge.add(index, key, cell);
+            cells += 1;
+            if progress.note("read", cells, None).is_break() {
+                Err("it was interrupted".into())
+            } else {
+                Ok(())
+            }
+        });
+        let failed =
+            |error| format!("the backup is not complete, and no file was left: {}: {error}", names[index]);
+        read.map_err(|error| CliError::NotDone(failed(error)))?;
+    }
+    Ok((merge.finish(now()), names))
+}
+
+/// Where the values in a directory come from.
+fn origin_of(directory: &Path, accepts_loss: bool) -> Result<CellOrigin, CliError> {
+    match read_metadata(directory) {
+        Ok(Some(metadata)) => {
+            let mut state = metadata.persistent_state;
+            let latest = state.latest_topology();
+            state.entries.retain(|entry| entry.index <= state.commit);
+            let (number, clock_bound, committed) =
+                (metadata.number, metadata.clock_bound, state.latest_topology());
+            Ok(CellOrigin::Member(Box::new(MemberOrigin { number, committed, latest, clock_bound })))
+        }
+        Err(error) if !accepts_loss => Err(unreadable(
+            directory,
+            &format!("its metadata: {error}; --accept-loss reads its values without"),
+        )),
+        _ => {
+            let snapshot = read_manifest(directory).ok().and_then(|it| Some((it.hash_seed?, it.segment)));
+            Ok(CellOrigin::Alone { snapshot })
+        }
+    }
+}
+
+/// Merges the values in the directories of stopped nodes. With `accepts_loss`, what is damaged in them is left out.
+pub(super) fn read_directories(
+    directories: &[PathBuf],
+    accepts_loss: bool,
+    progress: &mut Progress,
+) -> Result<KeySource, CliError> {
+    let names: Vec<String> = directories.iter().map(|path| path.display().to_string()).collect();
+    let origins =
+        directories.iter().map(|path| origin_of(path, accepts_loss)).collect::<Result<Vec<_>, _>>()?;
+    let (mut merge, mut cells) = (begin(&origins, &names)?, 0);
+    let are_alone = origins.iter().all(|origin| matches!(origin, CellOrigin::Alone { .. }));
+    let failed = |error: ValuesError| CliError::NotDone(error.to_string());
+    for (index, directory) in directories.iter().enumerate() {
+        let (store, _) = match read_values(directory, false) {
+            Err(ValuesError::Load { .. }) if accepts_loss => {
+                merge.note_incomplete(index);
+                read_values(directory, true).map_err(failed)?
+            }
+            intact => {
+                let intact = intact.map_err(failed)?;
+                if directories.len() > 1 && are_alone {
+                    let tombstone =
+                        |until| Cell { version: Version::last_of(until), content: Content::Tombstone };
+                    read_removals(directory, |key, until| merge.add(index, key, tombstone(until)))
+                        .map_err(failed)?;
+                }
+                intact
+            }
+        };
+        each_cell(&store, |key, cell| {
+            merge.add(index, key, cell);
+            cells += 1;
+            let _ = progress.note("read", cells, None);
+            Ok::<_, CliError>(())
+        })?;
+    }
+    let merged = merge.finish(now());
+    let users = match &merged.topology {
+        Some(topology) => {
+            Some(topology.users.users.iter().map(|(name, it)| (name.clone(), it.rules.clone())).collect())
+        }
+        None => read_user_file(directories)?,
+    };
+    let remarks = remarks(&merged, &names);
+    Ok(KeySource::Directories {
+        keys: merged.keys,
+        users,
+        missing_permille: merged.missing_permille,
+        remarks,
+    })
+}

@@ -1,0 +1,111 @@
+//! The users in a backup: reads them from a cluster, and writes them to one.
+//!
+//! Invariant: both use ACL commands, so the node checks the permission and the rules. Passwords travel as hashes. The
+//! user of this connection is changed last, because the change may take away its right to change the others.
+
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::PathBuf;
+
+use super::source::unreadable;
+use crate::backup::SavedUsers;
+use crate::cli::output::CliError;
+use crate::cli::target::Target;
+use crate::client::{CommandClient, CommandReply};
+use crate::command::users::{DEFAULT_RULES, DEFAULT_USER};
+use crate::message::topology::UserRules;
+
+/// No node writes a longer file of users.
+const USER_FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// What stands for `reset` for the default user, whose password no rule may change.
+const RESET_DEFAULT: &str = "resetkeys resetchannels -@all clearselectors levels=one,quorum,all,linearizable";
+
+/// A line of ACL LIST. Whether the default user needs a password is a setting of each node, and is left out.
+fn parse_line(line: &str) -> Option<(String, UserRules)> {
+    let (name, rules) = line.strip_prefix("user ")?.split_once(' ')?;
+    let rules = if name == DEFAULT_USER { rules.replacen(" nopass ", " ", 1) } else { rules.into() };
+    Some((name.into(), UserRules(rules.into())))
+}
+
+/// The users of a cluster; `None` if this user may not list them.
+pub(super) fn list(client: &mut CommandClient) -> Result<Option<SavedUsers>, CliError> {
+    let failed = |why: &dyn std::fmt::Display| CliError::NotDone(format!("cannot list the users: {why}"));
+    let user = |line: &CommandReply| match line {
+        CommandReply::Bulk(line) => parse_line(str::from_utf8(line).ok()?),
+        _ => None,
+    };
+    let users = match client.call(&[b"ACL", b"LIST"]).map_err(|error| failed(&error))? {
+        CommandReply::Array(lines) => lines.iter().map(user).collect(),
+        CommandReply::Error(error) if error.starts_with("NOPERM") => return Ok(None),
+        CommandReply::Error(error) => return Err(failed(&error)),
+        _ => None,
+    };
+    users.map(Some).ok_or_else(|| failed(&"the reply is not understood"))
+}
+
+/// The users of standalone nodes, from the file that was changed last.
+pub(super) fn read_user_file(directories: &[PathBuf]) -> Result<Option<SavedUsers>, CliError> {
+    let dated = |path: PathBuf| Some((fs::metadata(&path).ok()?.modified().ok()?, path));
+    let Some((_, path)) = directories.iter().map(|directory| directory.join("users")).filter_map(dated).max()
+    else {
+        return Ok(None);
+    };
+    let mut text = String::new();
+    let read = File::open(&path).and_then(|file| file.take(USER_FILE_BYTES_MAX).read_to_string(&mut text));
+    read.map_err(|error| unreadable(&path, &error))?;
+    Ok(Some(text.lines().filter_map(parse_line).collect()))
+}
+
+/// Whether a source has no users but the default one with its first rules.
+pub(super) fn are_initial(users: &SavedUsers) -> bool {
+    users.iter().all(|(name, rules)| name == DEFAULT_USER && &*rules.0 == DEFAULT_RULES)
+}
+
+/// A restoration of users that is about to begin.
+pub(super) struct UserRestoration<'u> {
+    /// The users to write, in their order.
+    changes: Vec<(&'u str, &'u UserRules)>,
+    /// Number of users that exist and stay as they are.
+    pub(super) kept: usize,
+}
+
+impl<'u> UserRestoration<'u> {
+    /// Decides which users are written. The default user always exists, so it counts as absent until it is changed.
+    pub(super) fn plan(users: &'u SavedUsers, target: &Target, replaces: bool) -> Result<Self, CliError> {
+        let mut client = target.commands()?;
+        let refused =
+            || CliError::NotDone("--users needs a user that may run ACL LIST and ACL SETUSER".into());
+        let present = list(&mut client)?.ok_or_else(refused)?;
+        let own = client.call(&[b"ACL", b"WHOAMI"]).ok();
+        let is_own = |name: &str| own == Some(CommandReply::Bulk(name.into()));
+        let is_written = |(name, rules): &(&str, &UserRules)| match present.get(*name) {
+            Some(present) if present == *rules => false,
+            Some(present) => replaces || *name == DEFAULT_USER && &*present.0 == DEFAULT_RULES,
+            None => true,
+        };
+        let mut changes: Vec<_> =
+            users.iter().map(|(name, rules)| (name.as_str(), rules)).filter(is_written).collect();
+        // New users come first: a node refuses a change after which no user could change users.
+        changes.sort_by_key(|(name, _)| (is_own(name), present.contains_key(*name)));
+        Ok(Self { kept: users.len() - changes.len(), changes })
+    }
+
+    /// Writes the users, and returns their number; or says which one has failed.
+    pub(super) fn run(&self, target: &Target) -> Result<usize, String> {
+        let mut client = target.commands().map_err(|error| error.to_string())?;
+        for (done, (name, rules)) in self.changes.iter().enumerate() {
+            let reset = if *name == DEFAULT_USER { RESET_DEFAULT } else { "reset" };
+            let words =
+                ["ACL", "SETUSER", name].into_iter().chain(reset.split(' ')).chain(rules.0.split(' '));
+            let why = match client.call(&words.map(str::as_bytes).collect::<Vec<_>>()) {
+                Ok(CommandReply::Status(status)) if status == "OK" => continue,
+                Ok(CommandReply::Error(error)) => error,
+                Ok(_) => "the reply is not understood".into(),
+                Err(error) => error.to_string(),
+            };
+            return Err(format!("the user {name} was not restored: {why}; {done} users were restored"));
+        }
+        Ok(self.changes.len())
+    }
+}
