@@ -15,6 +15,7 @@ pub mod link;
 pub mod local;
 mod memory;
 pub mod metrics;
+pub mod process;
 pub mod streaming;
 pub mod topology;
 pub mod turn;
@@ -62,9 +63,6 @@ pub const SPIN_US_MAX: i64 = 1_000_000;
 
 /// Default maximum number of connections of a node.
 pub const CONNECTIONS_MAX_DEFAULT: usize = 10_000;
-
-/// File descriptors of a process other than those of its connections.
-pub const OTHER_DESCRIPTORS: u64 = 64;
 
 /// Default time within which a new connection must send its first byte.
 pub const FIRST_BYTE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);

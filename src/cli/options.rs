@@ -9,6 +9,7 @@ mod error;
 pub(super) mod files;
 pub(super) mod given;
 pub(super) mod input;
+pub(super) mod renewal;
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::SocketAddr;

@@ -1,23 +1,27 @@
 //! The `annulus` program: runs a command, or a node until SIGTERM or SIGINT.
 //!
-//! Exit codes: see [`cli`](super). A node exits with 0 after a clean stop, 1 if it could not start or continue, and 2
-//! for invalid options.
+//! Exit codes: see [`cli`](super). A node exits with 0 after a clean stop, 2 if its configuration is wrong, so
+//! that starting it again cannot help, and 1 if it could not start or continue for another reason.
 
-use std::io::Write;
+use std::error::Error;
+use std::io::{self, Write};
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use clap::{CommandFactory, FromArgMatches};
 use sd_notify::NotifyState;
 use signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 
+use super::options::renewal::Renewal;
 use super::values::with_home_in_paths;
-use super::{Cli, CliError, Command, Configuration, Options, log, wants_json};
-use crate::config::{Config, HugePages, Limits, Password};
-use crate::server::{RunningNode, Stopper, raise_open_files_for, set_log_level};
-use crate::tls::Identity;
+use super::{Cli, CliError, Command, Configuration, log, wants_json};
+use crate::config::process::{RENEWAL_INTERVAL, other_descriptors};
+use crate::config::{Config, HugePages};
+use crate::message::topology::Denial;
+use crate::server::machine::clock::pause;
+use crate::server::{BeginError, RunningNode, StartError, Stopper, raise_open_files_for, set_log_level};
 
 /// Runs the program with the arguments of this process.
 #[must_use]
@@ -41,6 +45,7 @@ pub fn main() -> ExitCode {
     }
     let Command::Node(node) = &arguments.command else { return ExitCode::SUCCESS };
     let mut configuration = node.configuration();
+    let mut renewal = Renewal::new(&configuration.options);
     let mut config = match configuration.config() {
         Ok(config) => config,
         Err(problems) => {
@@ -54,26 +59,39 @@ pub fn main() -> ExitCode {
     set_log_level(options.log_level());
     log::begin(options.log_format());
     problems.iter().for_each(|problem| tracing::warn!("{problem}"));
-    options.warn_of_readers();
+    renewal.begin(&config);
     if config.huge_pages != HugePages::Always
         && let Err(error) = rustix::thread::disable_transparent_huge_pages(true)
     {
         tracing::debug!(%error, "the kernel keeps its setting of huge pages");
     }
-    match run(&mut config, &options, node.stops_at_eof()) {
+    match run(&mut config, renewal, node.stops_at_eof()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!("{error}");
-            ExitCode::FAILURE
+            if is_permanent(&*error) {
+                CliError::Usage(String::new()).code().into()
+            } else {
+                ExitCode::FAILURE
+            }
         }
     }
+}
+
+/// Whether a node has ended because its configuration is wrong. The cluster may say so only when the node runs.
+fn is_permanent(error: &(dyn Error + 'static)) -> bool {
+    let of_thread = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+    error.downcast_ref().is_some_and(StartError::is_permanent)
+        || of_thread.is_some_and(|error| {
+            error.is::<Denial>() || error.downcast_ref().is_some_and(BeginError::is_permanent)
+        })
 }
 
 /// Signals that are ignored: other servers use them, and by default they would end this process.
 const IGNORED: [i32; 3] = [SIGUSR1, SIGUSR2, SIGALRM];
 
-fn run(config: &mut Config, options: &Options, stops_at_eof: bool) -> Result<(), Box<dyn std::error::Error>> {
-    fit_descriptors(&mut config.limits);
+fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), Box<dyn Error>> {
+    fit_descriptors(config);
     // Before any thread starts, so that no signal is missed.
     let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP].iter().chain(&IGNORED))?;
     // Until the node runs, a signal ends the process: the node may be waiting to join a cluster.
@@ -85,7 +103,7 @@ fn run(config: &mut Config, options: &Options, stops_at_eof: bool) -> Result<(),
     if stops_at_eof {
         std::thread::Builder::new().name("standard input".into()).spawn(move || {
             // No input is expected, so an error counts as the end too.
-            let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
+            let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
             tracing::info!("standard input has ended: answering what was read, then stopping");
             match node_started.try_recv() {
                 Ok(stopper) => stopper.stop(),
@@ -103,12 +121,14 @@ fn run(config: &mut Config, options: &Options, stops_at_eof: bool) -> Result<(),
         connections_max = config.limits.connections_max,
         "starting"
     );
+    let renewal = watch_files(renewal)?;
     let node = RunningNode::start(config)?;
+    locked(&renewal).begin_serving(&node);
     // The receiver exists only with `--stop-at-eof`.
     let _ = started.send(node.stopper());
     starting.store(false, Ordering::SeqCst);
     // The only line on standard output. Scripts read the port from it if the system chose it.
-    if let Err(error) = writeln!(std::io::stdout(), "listening on {}", node.address()) {
+    if let Err(error) = writeln!(io::stdout(), "listening on {}", node.address()) {
         tracing::warn!("cannot say on standard output where this node listens: {error}");
     }
     tracing::info!(
@@ -120,8 +140,7 @@ fn run(config: &mut Config, options: &Options, stops_at_eof: bool) -> Result<(),
     if let Some(period) = sd_notify::watchdog_enabled() {
         node.watch(period / 3, || notify(&[NotifyState::Watchdog]))?;
     }
-    let (stopper, options) = (node.stopper(), options.clone());
-    let (set_password, set_identity) = (node.password_setter(), node.identity_setter());
+    let stopper = node.stopper();
     std::thread::Builder::new().name("signals".into()).spawn(move || {
         for signal in signals.forever() {
             if signal == SIGHUP {
@@ -129,7 +148,7 @@ fn run(config: &mut Config, options: &Options, stops_at_eof: bool) -> Result<(),
                     &[&[NotifyState::Reloading], &*Vec::from_iter(NotifyState::monotonic_usec_now())]
                         .concat(),
                 );
-                reload(&options, &set_password, &set_identity);
+                locked(&renewal).reload();
                 notify(&[NotifyState::Ready]);
                 continue;
             }
@@ -155,34 +174,31 @@ fn notify(state: &[NotifyState<'_>]) {
     }
 }
 
-/// Reads the password file again.
-fn reload(options: &Options, set_password: &impl Fn(Password), set_identity: &impl Fn(Identity)) {
-    let (password, identity) = (options.password(), options.identity());
-    if matches!((&password, &identity), (Ok(None), Ok(None))) {
-        return tracing::info!(
-            "SIGHUP: nothing to read again, the node has no password file and no identity"
-        );
+/// Starts the thread that notices renewed files, if the node has any.
+fn watch_files(renewal: Renewal) -> io::Result<Arc<Mutex<Renewal>>> {
+    let (has_files, renewal) = (renewal.has_files(), Arc::new(Mutex::new(renewal)));
+    let watched = Arc::clone(&renewal);
+    if has_files {
+        std::thread::Builder::new().name("renewal".into()).spawn(move || {
+            loop {
+                pause(RENEWAL_INTERVAL);
+                locked(&watched).attend();
+            }
+        })?;
     }
-    match password {
-        Ok(password) => password.into_iter().for_each(|password| {
-            set_password(password);
-            tracing::info!("SIGHUP: read the password file again; clients that are connected stay");
-        }),
-        Err(error) => tracing::error!("SIGHUP: the password stays as it was: {error}"),
-    }
-    match identity {
-        Ok(identity) => identity.into_iter().for_each(|identity| {
-            set_identity(identity);
-            tracing::info!("SIGHUP: read this node's identity again; links that are up stay");
-        }),
-        Err(error) => tracing::error!("SIGHUP: this node's identity stays as it was: {error}"),
-    }
+    Ok(renewal)
 }
 
-/// Raises the soft limit of open files as far as needed and the hard limit allows, and reduces the maximum number of
+fn locked(renewal: &Mutex<Renewal>) -> MutexGuard<'_, Renewal> {
+    renewal.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Raises the soft limit of open files as far as the hard limit allows, and reduces the maximum number of
 /// connections to what fits.
-fn fit_descriptors(limits: &mut Limits) {
-    let fitting = raise_open_files_for(limits.connections_max);
+fn fit_descriptors(config: &mut Config) {
+    let others = other_descriptors(config.workers.get(), config.cluster.is_some());
+    let limits = &mut config.limits;
+    let fitting = raise_open_files_for(limits.connections_max, others);
     if fitting < limits.connections_max {
         tracing::warn!(
             "lowered --connections-max from {} to {fitting}, for which the limit of open files suffices: raise that \

@@ -200,7 +200,8 @@ impl<const MIN: u64, const MAX: u64> Size<MIN, MAX> {
     }
 
     /// The number of bytes.
-    pub(crate) fn bytes(self) -> u64 {
+    #[must_use]
+    pub fn bytes(self) -> u64 {
         self.0
     }
 }

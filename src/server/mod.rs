@@ -18,6 +18,7 @@ mod execute;
 mod http;
 pub(crate) mod machine;
 mod net;
+mod preflight;
 mod replication;
 mod session;
 mod shared;
@@ -42,14 +43,17 @@ use mio::{Poll, Waker};
 use tokio::sync::Notify;
 
 use crate::cluster::topology::Leadership;
-use crate::config::{self, Config, CoordinatorConfig, HugePages, Limits, Password, StoreConfig, turn};
+use crate::config::{
+    self, ClientTls, ClusterConfig, Config, CoordinatorConfig, HugePages, Limits, Password, StoreConfig, turn,
+};
 use crate::hybrid_clock::HybridClock;
 use crate::message::consensus::VoterSet;
 use crate::protocol::handshake::{Handshake, Purpose};
 use crate::store::Store;
-use crate::tls::{CurrentIdentity, Identity};
+use crate::tls::CurrentIdentity;
 use crate::types::{ProcessId, Timestamp, WriterId};
 
+use control::waiting::ClientPorts;
 pub use control::{BeginError, NewClusterError, force_new_cluster};
 use control::{Beginning, Control, Ports};
 pub use disk::{
@@ -57,16 +61,19 @@ pub use disk::{
 };
 pub use embedded::EmbeddedNode;
 use execute::engine::Engine;
+use http::HttpPort;
 use machine::clock::Clock;
 pub use machine::log_level::{log_level, set_log_level};
 pub use machine::process::raise_open_files_for;
 use machine::{huge_pages, purge};
 use net::link::LinkBuffers;
 use net::listener;
+pub(crate) use net::listener::try_address;
 #[doc(hidden)]
 pub use net::mailbox::Mailbox;
 #[doc(hidden)]
 pub use net::sync as mailbox_parts;
+pub(crate) use preflight::check_directory;
 use replication::Replication;
 use session::password::{NodePassword, WrongPasswords};
 use shared::Shared;
@@ -90,7 +97,7 @@ const INCARNATION: u32 = 1;
 pub struct RunningNode {
     shared: Arc<Shared>,
     tls_address: Option<SocketAddr>,
-    http_address: Option<SocketAddr>,
+    http: Option<HttpPort>,
     /// The workers and, in a cluster, the control thread.
     threads: Vec<JoinHandle<io::Result<()>>>,
     /// The thread that saves changes. It ends after the others.
@@ -104,11 +111,9 @@ impl RunningNode {
     /// [`StartError`].
     pub fn start(config: &Config) -> Result<Self, StartError> {
         let count = config.workers.get();
-        let bound = listener::bind(config.listen, count);
-        let (listeners, address) =
-            bound.map_err(|source| StartError::Listen { address: config.listen, source })?;
-        let (mut tls_listeners, tls_address) = bind_tls(config)?;
-        let (membership, mut peer_listeners) = meet(config, address, &listeners)?;
+        let (mut clients, address, tls_address) = listen_for_clients(config)?;
+        let http = listen_for_http(config, &clients)?;
+        let (membership, mut peer_listeners) = meet(config, address, &clients)?;
         let cluster = membership.as_ref().map(|(cluster, _)| Arc::clone(cluster));
         let limits = &limits_in(config, cluster.as_deref());
         let hash_seed = cluster.as_ref().map(|cluster| cluster.snapshot().topology.hash_seed);
@@ -118,10 +123,7 @@ impl RunningNode {
             Waker::new(poll.registry(), WAKER).map(|waker| Mailbox::new(turn::MAILBOX_MESSAGES, waker))
         };
         let mailboxes = polls.iter().map(mailbox).collect::<io::Result<Box<[_]>>>()?;
-        let (file, known_users) = config.data_dir.as_deref().map(UserFile::open).transpose()?.unzip();
-        let known_users = membership.as_ref().map(|(_, beginning)| beginning.users()).or(known_users);
-        let are_stored = known_users.is_some();
-        let users = UserRegistry::new(known_users.unwrap_or_default(), are_stored);
+        let (file, users) = users(config, membership.as_ref())?;
         let background = cluster.as_ref().map(|cluster| Arc::clone(&cluster.background));
         let background = background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count)));
         background.set_objective(limits.background_p99);
@@ -156,15 +158,15 @@ impl RunningNode {
         });
         let time = Clock::start();
         let threads = Vec::with_capacity(count + 1);
-        let mut node = Self { shared, tls_address, http_address: None, threads, saver: None };
-        node.begin_http(config, time)?;
+        let mut node = Self { shared, tls_address, http, threads, saver: None };
+        node.http.iter().for_each(|http| http.serve_node(Arc::clone(&node.shared), time));
         let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());
-        node.load_values(config, has_replicas, time, &listeners)?;
+        node.load_values(config, has_replicas, time, &clients)?;
         let users = UserThread::new(Arc::clone(&node.shared), time, file);
         node.spawn("users", move || users.run())?;
         node.manage_memory(config)?;
-        for (index, (poll, listener)) in polls.into_iter().zip(listeners).enumerate() {
-            let tls = tls_listeners.pop().map(|listener| (PortKind::Tls, listener));
+        for (index, (poll, listener)) in polls.into_iter().zip(clients.plain).enumerate() {
+            let tls = clients.tls.pop().map(|listener| (PortKind::Tls, listener));
             let ports = [(PortKind::Plain, listener)].into_iter().chain(tls).collect();
             node.begin_worker(config, time, index, poll, ports, peer_listeners.pop())?;
         }
@@ -181,7 +183,7 @@ impl RunningNode {
         config: &Config,
         has_replicas: bool,
         time: Clock,
-        clients: &[TcpListener],
+        clients: &ClientPorts,
     ) -> Result<(), StartError> {
         let Some(directory) = data_dir(config).cloned() else { return Ok(()) };
         let (shared, accepts_loss) = (Arc::clone(&self.shared), config.accepts_loss);
@@ -235,15 +237,6 @@ impl RunningNode {
         })
     }
 
-    /// Starts the HTTP endpoint, if there is one.
-    fn begin_http(&mut self, config: &Config, time: Clock) -> Result<(), StartError> {
-        let Some(http) = &config.http else { return Ok(()) };
-        let begun = http::begin(http, Arc::clone(&self.shared), time);
-        let address = begun.map_err(|source| StartError::Listen { address: http.listen, source })?;
-        self.http_address = Some(address);
-        Ok(())
-    }
-
     /// Starts returning free memory to the system, and using huge pages.
     fn manage_memory(&self, config: &Config) -> io::Result<()> {
         if !config.owns_process {
@@ -282,8 +275,8 @@ impl RunningNode {
 
     /// The address of the HTTP endpoint, if there is one.
     #[must_use]
-    pub const fn http_address(&self) -> Option<SocketAddr> {
-        self.http_address
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        self.http.as_ref().map(HttpPort::address)
     }
 
     /// A handle that can stop the node from another thread.
@@ -298,12 +291,10 @@ impl RunningNode {
         move |password| shared.password.replace(password)
     }
 
-    /// Returns a function that replaces the node's certificate and authorities, for other nodes and for clients with
-    /// TLS. Existing links stay up.
-    pub fn identity_setter(&self) -> impl Fn(Identity) + Send + 'static {
-        let cluster = self.shared.cluster.as_ref().and_then(|cluster| cluster.identity.get());
-        let current = cluster.or_else(|| self.shared.identity.get());
-        move |identity| current.iter().for_each(|current| current.renew(&identity))
+    /// Returns a function that changes the token of the HTTP endpoint, if that requires one.
+    pub fn token_setter(&self) -> impl Fn(Box<str>) + Send + 'static {
+        let set = self.http.as_ref().map(HttpPort::token_setter);
+        move |token| set.iter().for_each(|set| set(token.clone()))
     }
 
     /// Calls `report` at this interval, as long as all event loops and the control thread turn.
@@ -348,7 +339,7 @@ impl RunningNode {
 
 impl Drop for RunningNode {
     fn drop(&mut self) {
-        if !self.threads.is_empty() || self.saver.is_some() || self.http_address.is_some() {
+        if !self.threads.is_empty() || self.saver.is_some() || self.http.is_some() {
             self.stopper().stop();
             // Callers that need the result use `stop` or `wait`.
             let _ = self.join();
@@ -361,22 +352,27 @@ type Membership = (Arc<ClusterHandle>, Beginning);
 
 /// Listens for other nodes and determines the node's role, if it belongs to a cluster.
 ///
-/// Meanwhile clients at `client_listeners` are told the reason for waiting.
+/// Meanwhile clients at `client_ports` are told the reason for waiting.
 fn meet(
     config: &Config,
     clients: SocketAddr,
-    client_listeners: &[TcpListener],
+    client_ports: &ClientPorts,
 ) -> Result<(Option<Membership>, Vec<TcpListener>), StartError> {
     let (count, buffered_bytes_max) = (config.workers.get(), config.limits.peer_buffered_bytes_max);
     let Some(cluster) = &config.cluster else { return Ok((None, Vec::new())) };
-    let address = cluster.peer_listen;
-    let bound = listener::bind(address, count);
-    let (listeners, address) = bound.map_err(|source| StartError::PeerListen { address, source })?;
+    let (listeners, address) = listen("--peer-listen", cluster.peer_listen, count)?;
     tracing::info!("listening for other nodes on {address}");
-    let ports = Ports { peers: &listeners, clients: client_listeners };
+    let ports = Ports { peers: &listeners, clients: client_ports };
     // A random id of this process.
     let process_id = ProcessId(NonZeroU64::new(fastrand::u64(..)).unwrap_or(NonZeroU64::MIN));
+    let file = UserFile::in_directory(&cluster.data_dir);
+    let found = control::read_metadata(&cluster.data_dir).map_err(BeginError::File)?;
+    let cluster = &ClusterConfig { users: file.for_cluster(cluster, found.as_ref())?, ..cluster.clone() };
     let beginning = control::begin(cluster, process_id, address, clients, &ports)?;
+    // The metadata of a cluster that has not opened may still be given up, and its users with it.
+    if beginning.metadata.persistent_state.latest_topology().open {
+        file.retire(&beginning.users())?;
+    }
     let waker = Waker::new(beginning.poll.registry(), control::WAKER)?;
     let mailbox = Mailbox::new(config::control::MAILBOX_MESSAGES, waker);
     let topology = beginning.topology().clone();
@@ -406,14 +402,47 @@ fn saving(config: &Config, membership: Option<&Membership>) -> Saving {
     Saving::new(config.durability, of_cluster, data_dir(config).is_some(), config.workers.get())
 }
 
-/// The listeners for clients with TLS, one for each worker; none if there is no such port.
-fn bind_tls(config: &Config) -> Result<(Vec<TcpListener>, Option<SocketAddr>), StartError> {
-    let Some(tls) = &config.tls else { return Ok((Vec::new(), None)) };
-    let address = tls.listen;
-    let bound = listener::bind(address, config.workers.get());
-    let (listeners, address) = bound.map_err(|source| StartError::Listen { address, source })?;
-    tracing::info!("listening for clients with TLS on {address}");
-    Ok((listeners, Some(address)))
+/// The users with which the node starts, and the file in which a standalone one keeps them.
+fn users(
+    config: &Config,
+    membership: Option<&Membership>,
+) -> Result<(Option<UserFile>, UserRegistry), StartError> {
+    if let Some((_, beginning)) = membership {
+        return Ok((None, UserRegistry::new(beginning.users(), true)));
+    }
+    let file = config.data_dir.as_deref().map(UserFile::in_directory);
+    let known = file.as_ref().map(|file| file.prepare().and_then(|()| file.for_standalone())).transpose()?;
+    let are_stored = known.is_some();
+    Ok((file, UserRegistry::new(known.unwrap_or_default(), are_stored)))
+}
+
+/// Opens `count` listeners on the address of an option; returns them with their actual address.
+fn listen(
+    option: &'static str,
+    address: SocketAddr,
+    count: usize,
+) -> Result<(Vec<TcpListener>, SocketAddr), StartError> {
+    listener::bind(address, count).map_err(|source| StartError::Listen { option, address, source })
+}
+
+/// The listeners for clients, one of each kind for each worker, with their addresses without and with TLS.
+fn listen_for_clients(config: &Config) -> Result<(ClientPorts, SocketAddr, Option<SocketAddr>), StartError> {
+    let (plain, address) = listen("--listen", config.listen, config.workers.get())?;
+    let ports =
+        ClientPorts { plain, status: Arc::new("starting".to_owned().into()), ..ClientPorts::default() };
+    let Some(ClientTls { listen: tls_address, identity }) = &config.tls else {
+        return Ok((ports, address, None));
+    };
+    let (tls, tls_address) = listen("--tls-listen", *tls_address, config.workers.get())?;
+    tracing::info!("listening for clients with TLS on {tls_address}");
+    Ok((ClientPorts { tls, identity: Some(identity.clone()), ..ports }, address, Some(tls_address)))
+}
+
+/// Opens the HTTP endpoint, if there is one.
+fn listen_for_http(config: &Config, clients: &ClientPorts) -> Result<Option<HttpPort>, StartError> {
+    let Some(http) = &config.http else { return Ok(None) };
+    let listener = listen("--http-listen", http.listen, 1)?.0.remove(0);
+    Ok(Some(HttpPort::open(listener.into(), http, Arc::clone(&clients.status))?))
 }
 
 /// The limits of the node. The cluster decides how long values can be.

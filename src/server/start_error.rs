@@ -1,8 +1,9 @@
-//! Why a node did not start.
+//! Why a node did not start, and whether another attempt can succeed.
 
 use std::io;
 use std::net::SocketAddr;
 
+use super::control::MetadataFileError;
 use super::{BeginError, UserFileError, ValuesError};
 
 /// A hint for the errors of [`StartError`].
@@ -14,19 +15,10 @@ fn in_use(error: &io::Error) -> &'static str {
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The node cannot listen on the address.
-    #[error("cannot listen on {address}: {source}; {}choose another address with --listen", in_use(source))]
+    #[error("cannot listen on {address}: {source}; {}choose another address with {option}", in_use(source))]
     Listen {
-        /// The address.
-        address: SocketAddr,
-        /// The error of the operating system.
-        source: io::Error,
-    },
-    /// The node cannot listen on the address for other nodes.
-    #[error(
-        "cannot listen on {address} for other nodes: {source}; {}choose another address with --peer-listen",
-        in_use(source)
-    )]
-    PeerListen {
+        /// The option that names the address.
+        option: &'static str,
         /// The address.
         address: SocketAddr,
         /// The error of the operating system.
@@ -44,4 +36,28 @@ pub enum StartError {
     /// An event loop or a thread cannot be created.
     #[error("cannot start a worker: {0}")]
     Worker(#[from] io::Error),
+}
+impl StartError {
+    /// Whether the configuration is wrong, so that every start with it fails. An address or a directory that another
+    /// process holds, and an address that the machine does not have yet, may be free at the next attempt.
+    #[must_use]
+    pub fn is_permanent(&self) -> bool {
+        use io::ErrorKind::{
+            AlreadyExists, InvalidInput, NotADirectory, PermissionDenied, ReadOnlyFilesystem,
+        };
+        match self {
+            Self::Cluster(error) => error.is_permanent(),
+            Self::Listen { source, .. } => matches!(source.kind(), PermissionDenied | InvalidInput),
+            Self::Users(
+                UserFileError::Io { source, .. }
+                | UserFileError::Metadata(MetadataFileError::Directory { source, .. }),
+            )
+            | Self::Values(ValuesError::Directory { source, .. }) => {
+                matches!(source.kind(), PermissionDenied | NotADirectory | ReadOnlyFilesystem | AlreadyExists)
+            }
+            Self::Users(UserFileError::Metadata(_)) => false,
+            Self::Users(_) | Self::Values(ValuesError::Unused(_)) => true,
+            Self::Values(_) | Self::Worker(_) => false,
+        }
+    }
 }

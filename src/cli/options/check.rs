@@ -1,23 +1,28 @@
 //! Checks what a node needs from its machine and its network: addresses, directories, memory, certificates and names.
 //!
-//! Invariant: it changes nothing, and finds all problems that it can see. Whether options are valid, and together, is
-//! decided elsewhere.
+//! Invariant: it changes nothing. The start runs [`Options::check`] too. What the start finds out by doing it,
+//! [`Options::check_machine`] asks the same functions of the server. An error means that the node would not start.
+//! Whether options are valid, and together, is decided elsewhere.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
 use bytesize::ByteSize;
 use rustix::fs::{Access, access, statvfs};
+use rustix::process::{getegid, getgroups};
 use rustls::CertificateError;
 use rustls::Error::InvalidCertificate;
 use rustls::pki_types::UnixTime;
 
+use super::files::invisible;
 use super::{Options, Whole, state_directory};
-use crate::config::{DEAD_SHARE_DEFAULT, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
+use crate::config::{DEAD_SHARE_DEFAULT, Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use crate::message::endpoint::Endpoint;
 use crate::server::machine::memory;
+use crate::server::{BeginError, StartError, check_directory, try_address};
 use crate::tls::{Identity, reason};
 
 /// Free space below which a warning is due, in bytes. The metadata of a large cluster need less than a MiB.
@@ -45,40 +50,86 @@ const fn warning(option: &'static str, message: String) -> Found {
 }
 
 impl Options {
-    /// All problems. The ports of a node that `is_running` are in use, and not tried.
-    pub(super) fn check(&self, is_running: bool) -> Vec<Found> {
-        let mut found = if is_running { Vec::new() } else { self.check_ports() };
-        found.extend(self.check_memory());
+    /// The problems that a node looks for before it starts.
+    pub(super) fn check(&self) -> Vec<Found> {
+        let mut found = Vec::from_iter(self.check_memory());
         found.extend(self.identity().ok().flatten().and_then(|identity| self.check_certificate(&identity)));
+        found.extend(self.check_secrets());
+        found.extend(self.check_access());
         if self.id.is_some() {
             found.extend(self.check_advertised());
-            found.extend(self.seeds().filter_map(|name| check_name("--join", name)));
         }
-        let directory = self.data_dir.clone().or_else(|| state_directory(self.id.as_ref()?));
-        found.extend(directory.and_then(|directory| check_directory(&directory)));
         found
     }
 
-    /// Listens on every address for a moment.
-    fn check_ports(&self) -> Vec<Found> {
-        let peers = self.id.as_ref().map(|_| self.peer_listen.unwrap_or(PEER_LISTEN_DEFAULT));
-        let addresses = [
-            ("--listen", Some(self.listen.unwrap_or(LISTEN_DEFAULT))),
-            ("--peer-listen", peers),
-            ("--tls-listen", self.tls_listen),
-            ("--http-listen", self.http_listen),
+    /// The problems that a starting node runs into. The ports and the directory of one that `is_running` are in use.
+    pub(super) fn check_machine(&self, is_running: bool) -> Vec<Found> {
+        let cannot_listen = |(option, address)| {
+            try_address(address).err().map(|reason| error(option, cannot_listen(option, address, &reason)))
+        };
+        let mut found = Vec::from_iter(self.addresses().filter(|_| !is_running).filter_map(cannot_listen));
+        let config = self.config().ok().filter(|_| !self.check_access().is_some_and(|found| found.is_error));
+        let mut has_metadata = false;
+        match config.map(|config| check_directory(&config, is_running)) {
+            None => {}
+            Some(Ok(findings)) => {
+                has_metadata = findings.has_metadata;
+                found.extend(findings.damage.map(|damage| warning("--data-dir", damage.to_string())));
+            }
+            Some(Err(reason @ StartError::Cluster(BeginError::Advertised { .. }))) => {
+                found.push(error("--peer-advertise", reason.to_string()));
+            }
+            Some(Err(reason)) => found.push(error("--data-dir", reason.to_string())),
+        }
+        if self.id.is_some() {
+            found.extend(self.check_names(has_metadata));
+        }
+        found
+    }
+
+    /// Whether the node can use its directory. A standalone node that saves no values starts with a read-only one.
+    fn check_access(&self) -> Option<Found> {
+        let directory = self.data_dir.clone().or_else(|| state_directory(self.id.as_ref()?))?;
+        let saves = self.id.is_some() || self.durability.unwrap_or_default() != Durability::None;
+        check_access(&directory, saves || !directory.exists())
+    }
+
+    /// Looks up the names that the node tells clients, and those that it joins through.
+    fn check_names(&self, has_metadata: bool) -> Vec<Found> {
+        let mut found: Vec<Found> = self.seeds().filter_map(|name| check_name("--join", name)).collect();
+        // A new node that can ask no other waits, and never begins to serve.
+        let waits = !has_metadata && found.len() == self.seeds().count();
+        found.iter_mut().for_each(|found| found.is_error = waits);
+        found.extend(self.advertise.as_ref().and_then(|name| check_name("--advertise", &name.to_string())));
+        found
+    }
+
+    /// Whether others can read the files with secrets, and whether a person can type what is in them.
+    pub(super) fn check_secrets(&self) -> Vec<Found> {
+        let files = [
+            (
+                "--password-file",
+                &self.password_file,
+                self.password().ok().flatten().map(|it| it.bytes().to_vec()),
+            ),
+            (
+                "--http-token-file",
+                &self.http_token_file,
+                self.token().ok().flatten().map(|it| it.as_bytes().to_vec()),
+            ),
+            ("--cluster-secret-file", &self.cluster_secret_file, None),
+            ("--tls-key", &self.tls_key, None),
         ];
-        // All at once, so that two options with one port are found.
-        let (mut open, mut found) = (Vec::new(), Vec::new());
-        for (option, address) in addresses {
-            let Some(address) = address else { continue };
-            match TcpListener::bind(address) {
-                Ok(listener) => open.push((option, address, listener)),
-                Err(reason) => {
-                    let other = open.iter().find(|(_, other, _)| other.port() == address.port());
-                    let other = other.map(|(other, ..)| *other);
-                    found.push(error(option, cannot_listen(option, address, &reason, other)));
-                }
+        let mut found = Vec::new();
+        for (option, path, secret) in files {
+            let Some(path) = path else { continue };
+            let name = path.display();
+            if is_open_to_others(path) {
+                found.push(warning(option, format!("others than its owner may read {name}: chmod 600 it")));
+            }
+            if let Some(what) = secret.as_deref().and_then(invisible) {
+                let message = format!("{option} {name}: the secret has {what}, which clients must send too");
+                found.push(warning(option, message));
             }
         }
         found
@@ -155,13 +206,12 @@ impl Options {
         ];
         let check = |(option, advertised, listens): (_, &Option<Endpoint>, SocketAddr)| {
             let endpoint = advertised.as_ref()?;
-            let Some(ip) = endpoint.ip() else { return check_name(option, &endpoint.to_string()) };
-            if endpoint.port() == 0 || ip.is_multicast() {
+            if endpoint.port() == 0 || endpoint.ip().is_some_and(|ip| ip.is_multicast()) {
                 let message =
                     format!("{option} {endpoint}: no program can connect to it: name an address and a port");
                 return Some(error(option, message));
             }
-            (ip.is_loopback() && !listens.ip().is_loopback()).then(|| {
+            (endpoint.ip()?.is_loopback() && !listens.ip().is_loopback()).then(|| {
                 let message = format!("{option} {endpoint}: only programs on this machine can connect to it");
                 warning(option, message)
             })
@@ -170,20 +220,25 @@ impl Options {
     }
 }
 
-fn cannot_listen(option: &str, address: SocketAddr, reason: &io::Error, other: Option<&str>) -> String {
-    let advice = match (reason.kind(), other) {
-        (io::ErrorKind::AddrInUse, Some(other)) => format!("{other} has the same port: choose another"),
-        (io::ErrorKind::AddrInUse, None) => {
+/// Whether other users have access to a file. Kubernetes mounts secrets as files of root that the group of the process
+/// may read, which lets no other user in.
+fn is_open_to_others(path: &Path) -> bool {
+    let Some(file) = std::fs::metadata(path).ok().filter(std::fs::Metadata::is_file) else { return false };
+    let mut groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
+    let is_handed_over = file.uid() == 0 && groups.any(|group| group.as_raw() == file.gid());
+    file.mode() & if is_handed_over { 0o037 } else { 0o077 } != 0
+}
+
+fn cannot_listen(option: &str, address: SocketAddr, reason: &io::Error) -> String {
+    let advice = match reason.kind() {
+        io::ErrorKind::AddrInUse => {
             "another process uses it: stop that or choose another port; add --running if it is this node"
-                .to_owned()
         }
-        (io::ErrorKind::AddrNotAvailable, _) => {
-            "no network interface of this machine has this address: choose one of `ip address`".to_owned()
+        io::ErrorKind::AddrNotAvailable => {
+            "no network interface of this machine has this address: choose one of `ip address`"
         }
-        (io::ErrorKind::PermissionDenied, _) => {
-            "this user may not use it: choose a port from 1024 on".to_owned()
-        }
-        _ => reason.to_string(),
+        io::ErrorKind::PermissionDenied => "this user may not use it: choose a port from 1024 on",
+        _ => &reason.to_string(),
     };
     format!("{option} {address}: {advice}")
 }
@@ -196,11 +251,11 @@ fn check_name(option: &'static str, name: &str) -> Option<Found> {
         Ok(None) => "it has no address".to_owned(),
         Err(reason) => reason.to_string(),
     };
-    Some(error(option, format!("{option} {name}: cannot look up {host}: {reason}")))
+    Some(warning(option, format!("{option} {name}: cannot look up {host}: {reason}")))
 }
 
 /// Whether the node can write its metadata to a directory, which it creates if it is missing.
-fn check_directory(directory: &Path) -> Option<Found> {
+fn check_access(directory: &Path, must_write: bool) -> Option<Found> {
     const OPTION: &str = "--data-dir";
     let existing = directory.ancestors().find(|path| path.exists())?;
     let about = |what: &str| format!("{OPTION} {}: {what}", directory.display());
@@ -210,7 +265,7 @@ fn check_directory(directory: &Path) -> Option<Found> {
     if let Err(reason) = access(existing, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK) {
         let message =
             format!("this user cannot write to {}: {}", existing.display(), io::Error::from(reason));
-        return Some(error(OPTION, about(&message)));
+        return Some(Found { option: OPTION, is_error: must_write, message: about(&message) });
     }
     let free = statvfs(existing).ok().map(|system| system.f_bavail.saturating_mul(system.f_frsize))?;
     (free < FREE_BYTES_MIN).then(|| {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: all errors are found, not only the first. It reads no files.
 
-use std::net::Ipv6Addr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 use super::{Options, OptionsError};
 use crate::config::{Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
@@ -15,6 +15,7 @@ impl Options {
         let listen = self.listen.unwrap_or(LISTEN_DEFAULT);
         let is_exposed = !listen.ip().is_loopback() && !self.insecure && self.password_file.is_none();
         let mut errors = Vec::from_iter(is_exposed.then_some(OptionsError::Exposed(listen)));
+        errors.extend(self.shared_ports());
         match &self.id {
             Some(name) => errors.extend(self.contradictions_of_member(name)),
             None => {
@@ -24,6 +25,33 @@ impl Options {
             }
         }
         errors
+    }
+
+    /// The addresses that the node listens on, with their options.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+        let addresses = [
+            ("--listen", Some(self.listen.unwrap_or(LISTEN_DEFAULT))),
+            ("--peer-listen", self.id.as_ref().map(|_| self.peer_listen.unwrap_or(PEER_LISTEN_DEFAULT))),
+            ("--tls-listen", self.tls_listen),
+            ("--http-listen", self.http_listen),
+        ];
+        addresses.into_iter().filter_map(|(option, address)| Some((option, address?)))
+    }
+
+    /// The options whose port an earlier one has taken.
+    fn shared_ports(&self) -> impl Iterator<Item = OptionsError> {
+        let includes = |wide: SocketAddr, other: SocketAddr| {
+            wide.ip() == other.ip() || wide.ip().is_unspecified() && (wide.is_ipv6() || other.is_ipv4())
+        };
+        self.addresses().enumerate().filter_map(move |(place, (option, address))| {
+            let clashes = |other: SocketAddr| {
+                address.port() != 0
+                    && other.port() == address.port()
+                    && (includes(address, other) || includes(other, address))
+            };
+            let (other, _) = self.addresses().take(place).find(|(_, other)| clashes(*other))?;
+            Some(OptionsError::SamePort { option, address, other })
+        })
     }
 
     /// The errors of a node that belongs to a cluster.

@@ -38,6 +38,16 @@ pub enum OptionsError {
         /// The option for the advertised address.
         advertises: &'static str,
     },
+    /// Two options name one port.
+    #[error("{option} {address}: {other} has the same port: choose another")]
+    SamePort {
+        /// The option.
+        option: &'static str,
+        /// Its address.
+        address: SocketAddr,
+        /// The other option.
+        other: &'static str,
+    },
     /// An address in `--join` is invalid.
     #[error(
         "--join {0} has no port: expected HOST:PORT of another node's --peer-listen, by default port 7500"
@@ -114,6 +124,7 @@ impl OptionsError {
             Self::PeersExposed(_) => vec!["--peer-listen", "--cluster-secret-file", "--tls-cert"],
             Self::NeedsId(option) => vec![option, "--id"],
             Self::NotAddressable { listens, advertises, .. } => vec![listens, advertises],
+            Self::SamePort { option, other, .. } => vec![option, other],
             Self::NoPort(_) => vec!["--join"],
             Self::NeedsJoin => vec!["--replace", "--join"],
             Self::NotStopped(_) => vec!["--replace", "--confirm-stopped"],

@@ -15,19 +15,6 @@ const CERTIFICATE: [&str; 3] = ["--tls-cert", "--tls-key", "--tls-ca"];
 const CLIENT_CA: &str = "--tls-client-ca";
 
 impl Options {
-    /// Logs a warning for each file with a secret that other users may read.
-    pub fn warn_of_readers(&self) {
-        #[cfg(unix)]
-        for path in [&self.password_file, &self.cluster_secret_file, &self.tls_key, &self.http_token_file] {
-            if let Some(path) = path
-                && let Ok(metadata) = std::fs::metadata(path)
-                && std::os::unix::fs::PermissionsExt::mode(&metadata.permissions()) & 0o077 != 0
-            {
-                tracing::warn!("others than its owner may read {}: chmod 600 it", path.display());
-            }
-        }
-    }
-
     /// Reads the password file; `None` if clients need no password.
     ///
     /// # Errors
@@ -38,18 +25,22 @@ impl Options {
 
     /// The HTTP endpoint, if one is configured.
     pub(super) fn http(&self) -> Result<Option<HttpConfig>, OptionsError> {
-        const OPTION: &str = "--http-token-file";
         let Some(listen) = self.http_listen else { return Ok(None) };
-        let token = match self.http_token_file.as_deref() {
-            None if listen.ip().is_loopback() => None,
-            None => return Err(OptionsError::MetricsExposed(listen)),
-            Some(path) => {
-                let token = only_secret(OPTION, path)?.and_then(|token| String::from_utf8(token).ok());
-                // HTTP removes the blanks around the value of a header.
-                Some(token.ok_or_else(|| unusable(OPTION, path, &"it must contain one line"))?.trim().into())
-            }
-        };
+        let token = self.token()?;
+        if token.is_none() && !listen.ip().is_loopback() {
+            return Err(OptionsError::MetricsExposed(listen));
+        }
         Ok(Some(HttpConfig { listen, token }))
+    }
+
+    /// Reads the token of the HTTP endpoint; `None` if it needs none.
+    pub(super) fn token(&self) -> Result<Option<Box<str>>, OptionsError> {
+        const OPTION: &str = "--http-token-file";
+        let Some(path) = self.http_token_file.as_deref() else { return Ok(None) };
+        let token = only_secret(OPTION, path)?.and_then(|token| String::from_utf8(token).ok());
+        // HTTP removes the blanks around the value of a header.
+        let token = token.map(|token| Box::from(token.trim())).filter(|token: &Box<str>| !token.is_empty());
+        token.map(Some).ok_or_else(|| unusable(OPTION, path, &"it must contain one line"))
     }
 
     /// Reads the identity of the node from its files; `None` if none is configured.

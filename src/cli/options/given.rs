@@ -14,6 +14,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 use super::Options;
+use super::check::Found;
 use crate::cli::values::with_home_in_paths;
 use crate::config::Config;
 
@@ -262,25 +263,27 @@ impl Configuration {
         Self { options, problems, given }
     }
 
-    /// Combines the options.
+    /// Combines the options, and checks them as far as a node does before it starts.
     ///
     /// # Errors
     /// All problems, at least one of which is an error.
     pub fn config(&mut self) -> Result<Config, &[Problem]> {
-        match self.options.config() {
-            Ok(config) if self.problems.iter().all(|problem| !problem.is_error) => return Ok(config),
-            Ok(_) => {}
-            Err(errors) => {
-                self.add(errors.iter().map(|error| (error.options(), true, error.to_string())).collect());
-            }
-        }
-        Err(&self.problems)
+        let config = self.options.config();
+        let errors = config.as_ref().err().into_iter().flatten();
+        self.add(errors.map(|error| (error.options(), true, error.to_string())).collect());
+        self.add_found(self.options.check());
+        config.ok().filter(|_| self.problems.iter().all(|problem| !problem.is_error)).ok_or(&self.problems)
     }
 
-    /// Checks what a node with these options needs from its machine and its network.
+    /// Finds what a node with these options would run into on this machine when it starts.
     pub fn check_machine(&mut self, is_running: bool) {
-        let found = self.options.check(is_running).into_iter();
-        self.add(found.map(|found| (vec![found.option], found.is_error, found.message)).collect());
+        self.add_found(self.options.check_machine(is_running));
+    }
+
+    fn add_found(&mut self, found: Vec<Found>) {
+        self.add(
+            found.into_iter().map(|found| (vec![found.option], found.is_error, found.message)).collect(),
+        );
     }
 
     /// Adds problems with the options that they follow from. Those of invalid options are left out, because they may
@@ -292,8 +295,9 @@ impl Configuration {
             };
             options.iter().filter_map(given).map(|given| &given.place).collect()
         };
-        let is_invalid =
-            |place: &&Place| self.problems.iter().any(|problem| problem.place.as_ref() == Some(*place));
+        let is_invalid = |place: &&Place| {
+            self.problems.iter().any(|problem| problem.is_error && problem.place.as_ref() == Some(*place))
+        };
         let added = found.into_iter().filter_map(|(options, is_error, message)| {
             let places = places(&options);
             let place = places.first().copied().cloned();

@@ -13,6 +13,7 @@ use crate::command::error::{
 use crate::command::subcommand::Subcommands;
 use crate::config::anti_entropy;
 use crate::config::background::OBJECTIVE_MS_BOUNDS;
+use crate::config::process::other_descriptors;
 use crate::config::topology::{DRIFT_MS_BOUNDS, OPERATION_TIMEOUT_MS_BOUNDS, VALUE_BYTES_MAX_BOUNDS};
 use crate::config::{
     DEAD_BYTES_MAX_LEAST, Durability, Eviction, LogLevel, MEMORY_BYTES_MAX_LEAST, REPLICAS_MAX,
@@ -123,6 +124,8 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
     let known = settings(context.engine);
     let names: Vec<String> =
         arguments.iter_from(2, 2).take(arguments.len() / 2 - 1).map(small_letters).collect();
+    let shared = &context.engine.shared;
+    let other_descriptors = other_descriptors(shared.mailboxes.len(), shared.cluster.is_some());
     let mut changes = Vec::new();
     for (place, name) in names.iter().enumerate() {
         if !known.iter().any(|(known, _)| known == name) {
@@ -133,8 +136,10 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
             false => {
                 let value = &arguments[3 + 2 * place];
                 let saving = &context.engine.shared.saving;
-                durability(name, value, saving, &changes)
-                    .map_or_else(|| Change::read(name, value), |own| own.map(Change::Durability))
+                durability(name, value, saving, &changes).map_or_else(
+                    || Change::read(name, value, other_descriptors),
+                    |own| own.map(Change::Durability),
+                )
             }
         };
         changes.push(change.map_err(|reason| CommandError::Setting { name: name.clone(), reason })?);
@@ -254,7 +259,7 @@ fn durability(
 
 impl Change {
     /// Parses a change, or returns what is wrong with it.
-    fn read(name: &str, value: &[u8]) -> Result<Self, SettingError> {
+    fn read(name: &str, value: &[u8], other_descriptors: u64) -> Result<Self, SettingError> {
         let number = |bounds| within(operation::parse_integer(value), bounds);
         let count = |bounds| number(bounds).map(|number| usize::try_from(number).unwrap_or(usize::MAX));
         let seconds = |bounds| time(value, Duration::from_secs(1), bounds).map(i64::unsigned_abs);
@@ -271,7 +276,9 @@ impl Change {
             }
             "maxmemory-dead" => dead_max(value).map(Self::DeadMax),
             "maxclients" => match count(1..=i64::from(u32::MAX))? {
-                connections if process::raise_open_files_for(connections) < connections => {
+                connections
+                    if process::raise_open_files_for(connections, other_descriptors) < connections =>
+                {
                     Err(SettingError::TooFewFiles)
                 }
                 connections => Ok(Self::ConnectionsMax(connections)),

@@ -1,65 +1,80 @@
 //! What a process answers and logs while it waits to join its cluster, or loads its values.
 //!
 //! Invariant: the node is not running yet, so answering blocks, for a bounded time each. Clients are told the reason
-//! for waiting.
+//! for waiting, with or without TLS, on a bounded number of threads, so that a silent one keeps no other waiting.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mio::net::TcpListener;
+use rustls::StreamOwned;
 
 use crate::config::control::{PROBE_TIMEOUT, PROBES_AT_ONCE, WAITING_LOG_INTERVAL};
 use crate::config::durability::LOADING_ANSWER_INTERVAL;
-use crate::protocol::handshake::{
-    HANDSHAKE_BYTES, Handshake, Purpose, decode_handshake, encode_handshake, extension_bytes,
-};
-use crate::server::net::stream::{Blocking, accept_blocking};
+use crate::config::process::{EARLY_CLIENT_TIMEOUT, EARLY_CLIENTS_MAX};
 use crate::tls::Identity;
-use crate::types::{NodeNumber, ProcessId, Timestamp};
+use crate::types::Timestamp;
 
 /// The ports of a waiting process.
 pub(crate) struct Ports<'l> {
     /// Listeners for other nodes.
     pub(crate) peers: &'l [TcpListener],
-    pub(crate) clients: &'l [TcpListener],
+    pub(crate) clients: &'l ClientPorts,
+}
+
+/// The listeners for clients, until the workers take them.
+#[derive(Default)]
+pub(crate) struct ClientPorts {
+    pub(crate) plain: Vec<TcpListener>,
+    pub(crate) tls: Vec<TcpListener>,
+    /// The identity for clients with TLS.
+    pub(crate) identity: Option<Identity>,
+    /// What the process waits for, which the HTTP endpoint tells too.
+    pub(crate) status: Arc<Mutex<String>>,
+    /// Each thread that answers a client holds a clone.
+    pub(crate) answering: Arc<()>,
 }
 
 impl Ports<'_> {
-    /// Answers the leader, which checks whether this process is reachable, other joining processes, and clients.
-    pub(super) fn answer(
-        &self,
-        process_id: ProcessId,
-        identity: Option<&Identity>,
-        waits_for: &Mutex<String>,
-    ) {
-        // Failures do not matter: the leader tries again.
-        for stream in self.peers.iter().flat_map(callers) {
-            let _ = introduce(stream, process_id, identity);
-        }
-        self.answer_clients(waits_for);
-    }
-
     /// Tells clients what the process waits for.
     pub(super) fn answer_clients(&self, waits_for: &Mutex<String>) {
-        for stream in self.clients.iter().flat_map(callers) {
-            let reason = waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            let _ = put_off(stream, &format!("waiting to join its cluster: {reason}"));
+        let reason = waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        self.clients.put_off(&format!("waiting to join its cluster: {reason}"));
+    }
+}
+
+impl ClientPorts {
+    /// Tells the clients that have connected why they are not served.
+    fn put_off(&self, status: &str) {
+        status.clone_into(&mut self.status.lock().unwrap_or_else(PoisonError::into_inner));
+        for (listeners, identity) in [(&self.plain, None), (&self.tls, self.identity.as_ref())] {
+            let has_room = || Arc::strong_count(&self.answering) <= EARLY_CLIENTS_MAX;
+            let accepted = |listener: &TcpListener| has_room().then(|| listener.accept().ok()).flatten();
+            for (socket, _) in listeners.iter().flat_map(|listener| std::iter::from_fn(|| accepted(listener)))
+            {
+                let (counted, identity) = (Arc::clone(&self.answering), identity.cloned());
+                let line = format!("-LOADING this node is {}\r\n", status.replace(['\r', '\n'], " "));
+                // A client whose answer fails, or gets no thread, sees its connection closed.
+                let _ = std::thread::Builder::new().name("early client".into()).spawn(move || {
+                    let _counted = counted;
+                    answer(socket.into(), identity.as_ref(), &line)
+                });
+            }
         }
     }
 }
 
 /// Runs `load`, which notes its progress in percent. If that takes long, clients are told so.
-pub(crate) fn while_loading<R>(clients: &[TcpListener], percent: &AtomicU64, load: impl FnOnce() -> R) -> R {
+pub(crate) fn while_loading<R>(clients: &ClientPorts, percent: &AtomicU64, load: impl FnOnce() -> R) -> R {
     std::thread::scope(|scope| {
         let (_loads, ended) = mpsc::channel::<()>();
         scope.spawn(move || {
             while ended.recv_timeout(LOADING_ANSWER_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let reason = format!("loading its values: {}%", percent.load(Ordering::Relaxed));
-                clients.iter().flat_map(callers).for_each(|stream| _ = put_off(stream, &reason));
+                clients.put_off(&format!("loading its values: {}%", percent.load(Ordering::Relaxed)));
             }
         });
         load()
@@ -77,28 +92,22 @@ pub(super) fn begin(stream: &TcpStream) -> io::Result<()> {
     stream.set_write_timeout(Some(PROBE_TIMEOUT))
 }
 
-fn introduce(socket: TcpStream, process_id: ProcessId, identity: Option<&Identity>) -> io::Result<()> {
-    begin(&socket)?;
-    let stream = &mut *accept_blocking(socket, identity)?;
-    let theirs = read_handshake(stream)?;
-    let own = Handshake { purpose: Purpose::Welcome, node: NodeNumber(0), process_id, ..theirs };
-    stream.write_all(&encode_handshake(&own))
+/// Answers the first bytes of a client with one line.
+fn answer(socket: TcpStream, identity: Option<&Identity>, line: &str) -> io::Result<()> {
+    socket.set_nonblocking(false)?;
+    socket.set_read_timeout(Some(EARLY_CLIENT_TIMEOUT))?;
+    socket.set_write_timeout(Some(EARLY_CLIENT_TIMEOUT))?;
+    let Some(identity) = identity else { return reply(&mut &socket, line) };
+    let mut stream = StreamOwned::new(identity.serve_blocking().map_err(io::Error::other)?, socket);
+    reply(&mut stream, line)?;
+    stream.conn.send_close_notify();
+    stream.flush()
 }
 
-/// Tells a client why it is not served.
-fn put_off(mut stream: TcpStream, reason: &str) -> io::Result<()> {
-    begin(&stream)?;
+fn reply(stream: &mut (impl Read + Write), line: &str) -> io::Result<()> {
     // If the connection were closed before its request is read, it would be reset and the reply lost.
     let _ = stream.read(&mut [0; 4096])?;
-    write!(stream, "-LOADING this node is {reason}\r\n")
-}
-
-/// Reads a handshake, and skips its extension.
-pub(super) fn read_handshake(stream: &mut dyn Blocking) -> io::Result<Handshake> {
-    let mut bytes = [0; HANDSHAKE_BYTES];
-    stream.read_exact(&mut bytes)?;
-    io::copy(&mut stream.take(extension_bytes(&bytes) as u64), &mut io::sink())?;
-    decode_handshake(&bytes).map_err(io::Error::other)
+    stream.write_all(line.as_bytes())
 }
 
 /// Logs the reason for waiting when it changes, and each minute.
@@ -130,8 +139,8 @@ fn clients_are_told_how_much_is_loaded() {
     let listener = TcpListener::bind(([127, 0, 0, 1], 0).into()).expect("a port is free");
     let mut client = TcpStream::connect(listener.local_addr().expect("it is bound")).expect("it listens");
     client.write_all(b"PING\r\n").expect("it is connected");
-    let reply = while_loading(&[listener], &AtomicU64::new(42), || {
-        io::read_to_string(client).expect("it is answered")
-    });
+    let ports = ClientPorts { plain: vec![listener], ..ClientPorts::default() };
+    let reply =
+        while_loading(&ports, &AtomicU64::new(42), || io::read_to_string(client).expect("it is answered"));
     assert_eq!(reply, "-LOADING this node is loading its values: 42%\r\n");
 }

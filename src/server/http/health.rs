@@ -14,10 +14,18 @@ use std::sync::atomic::Ordering;
 /// The results of several checks.
 pub(super) struct Checks(Vec<(&'static str, bool)>);
 
-/// The answer to every request while the node loads its values. It is live, because a restart would only begin again.
-pub(super) fn loading(shared: &Shared, asks_liveness: bool) -> Response<Body> {
+/// The answer to every request while the node starts. It is live, because a restart would only begin again.
+pub(super) fn starting(doing: &str, asks_liveness: bool) -> Response<Body> {
     let status = if asks_liveness { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    text(status, format!("loading values: {}%\n", shared.saving.loaded_percent.load(Ordering::Relaxed)))
+    text(status, format!("{doing}\n"))
+}
+
+/// That answer while the node loads its values.
+pub(super) fn loading(shared: &Shared, asks_liveness: bool) -> Response<Body> {
+    starting(
+        &format!("loading values: {}%", shared.saving.loaded_percent.load(Ordering::Relaxed)),
+        asks_liveness,
+    )
 }
 
 /// Whether all event loops run.

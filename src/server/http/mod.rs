@@ -1,7 +1,8 @@
 //! The HTTP endpoint for operators: metrics, health checks and the console.
 //!
 //! Invariant: it runs on a thread of its own, and no request of a client waits for it. It collects data as `INFO` does,
-//! and gives up after [`COLLECTION_TIMEOUT`]. It changes nothing.
+//! and gives up after [`COLLECTION_TIMEOUT`]. It changes nothing. The port is open from the beginning of the start, so
+//! that a node which waits for its cluster is not taken for a dead one.
 
 mod console;
 mod debug;
@@ -13,8 +14,8 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use http_body_util::channel::Channel;
 use http_body_util::{Either, Full};
@@ -29,6 +30,8 @@ use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use subtle::ConstantTimeEq;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use console::Updates;
@@ -36,6 +39,7 @@ use console::Updates;
 use crate::config::HttpConfig;
 use crate::config::metrics::{COLLECTION_PAUSE, HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT, KEYS_SHOWN};
 use crate::server::machine::clock::Clock;
+use crate::server::machine::process::spares_files;
 use crate::server::shared::Shared;
 use crate::server::shared::collection::{Wanted, collect};
 
@@ -43,31 +47,97 @@ use crate::server::shared::collection::{Wanted, collect};
 struct Endpoint {
     shared: Arc<Shared>,
     clock: Clock,
-    token: Option<Box<str>>,
+    /// The token that is required, if any. It can be renewed.
+    token: Option<Arc<RwLock<Box<str>>>>,
     updates: Updates,
 }
 
-/// Starts to serve; returns the address that it listens on.
-///
-/// # Errors
-/// The address cannot be used, or the thread cannot be started.
-pub(crate) fn begin(config: &HttpConfig, shared: Arc<Shared>, clock: Clock) -> io::Result<SocketAddr> {
-    let listener = std::net::TcpListener::bind(config.listen)?;
-    listener.set_nonblocking(true)?;
-    let address = listener.local_addr()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let endpoint = Arc::new(Endpoint { shared, clock, token: config.token.clone(), updates: Updates::new() });
-    let thread = std::thread::Builder::new().name("http".into());
-    thread.spawn(move || {
-        let shared = Arc::clone(&endpoint.shared);
-        let publisher = Arc::clone(&endpoint);
-        runtime.spawn(async move { publisher.updates.publish(&publisher).await });
-        runtime.spawn(serve(listener, endpoint));
-        // Dropping the runtime ends the rest.
-        runtime.block_on(shared.http_stop.notified());
-    })?;
-    tracing::info!("console, metrics and health checks: http://{address}/");
-    Ok(address)
+/// What the port answers from: first the status of the start, then the node.
+struct Source {
+    status: Arc<Mutex<String>>,
+    endpoint: OnceLock<Arc<Endpoint>>,
+}
+
+/// The open port. It is closed when the node stops, or when this is dropped.
+pub(crate) struct HttpPort {
+    address: SocketAddr,
+    source: Arc<Source>,
+    token: Option<Arc<RwLock<Box<str>>>>,
+    runtime: Handle,
+    stop: Arc<Notify>,
+}
+
+impl HttpPort {
+    /// Starts to answer health checks with `status`, which says what the starting node waits for.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub(crate) fn open(
+        listener: std::net::TcpListener,
+        config: &HttpConfig,
+        status: Arc<Mutex<String>>,
+    ) -> io::Result<Self> {
+        let address = listener.local_addr()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (source, stop) =
+            (Arc::new(Source { status, endpoint: OnceLock::new() }), Arc::new(Notify::new()));
+        runtime.spawn(serve(listener, Arc::clone(&source)));
+        let token = config.token.clone().map(|token| Arc::new(RwLock::new(token)));
+        let port =
+            Self { address, source, token, runtime: runtime.handle().clone(), stop: Arc::clone(&stop) };
+        // Dropping the runtime ends its tasks.
+        std::thread::Builder::new().name("http".into()).spawn(move || runtime.block_on(stop.notified()))?;
+        tracing::info!("console, metrics and health checks: http://{address}/");
+        Ok(port)
+    }
+
+    /// Answers from this node from now on.
+    pub(crate) fn serve_node(&self, shared: Arc<Shared>, clock: Clock) {
+        let endpoint = Endpoint { shared, clock, token: self.token.clone(), updates: Updates::new() };
+        let endpoint = self.source.endpoint.get_or_init(|| Arc::new(endpoint));
+        let (publisher, shared, stop) =
+            (Arc::clone(endpoint), Arc::clone(&endpoint.shared), Arc::clone(&self.stop));
+        self.runtime.spawn(async move { publisher.updates.publish(&publisher).await });
+        self.runtime.spawn(async move {
+            shared.http_stop.notified().await;
+            stop.notify_one();
+        });
+    }
+
+    pub(crate) const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Returns a function that replaces the token, if one is required.
+    pub(crate) fn token_setter(&self) -> impl Fn(Box<str>) + Send + use<> {
+        let token = self.token.clone();
+        move |renewed| {
+            if let Some(token) = &token {
+                *token.write().unwrap_or_else(PoisonError::into_inner) = renewed;
+            }
+        }
+    }
+}
+
+impl Drop for HttpPort {
+    fn drop(&mut self) {
+        self.stop.notify_one();
+    }
+}
+
+impl Source {
+    async fn answer(&self, request: &Request<Incoming>) -> Response<Body> {
+        if request.method() != Method::GET {
+            return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported\n".into());
+        }
+        match self.endpoint.get() {
+            Some(endpoint) => endpoint.answer(request).await,
+            None => {
+                let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+                health::starting(&status, request.uri().path() == "/livez")
+            }
+        }
+    }
 }
 
 /// A connection, and whether a request on it is being answered.
@@ -76,7 +146,7 @@ struct OpenConnection {
     is_busy: Arc<AtomicBool>,
 }
 
-async fn serve(listener: std::net::TcpListener, endpoint: Arc<Endpoint>) {
+async fn serve(listener: std::net::TcpListener, source: Arc<Source>) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "no metrics are served"),
@@ -94,15 +164,18 @@ async fn serve(listener: std::net::TcpListener, endpoint: Arc<Endpoint>) {
             let Some(oldest) = idle.and_then(|oldest| open.remove(oldest)) else { continue };
             oldest.task.abort();
         }
-        let endpoint = Arc::clone(&endpoint);
+        if !spares_files(&socket) {
+            continue;
+        }
+        let source = Arc::clone(&source);
         let is_busy = Arc::new(AtomicBool::new(false));
         let busy = Arc::clone(&is_busy);
         let connection = tokio::spawn(async move {
             let service = service_fn(|request| {
-                let (endpoint, busy) = (Arc::clone(&endpoint), Arc::clone(&busy));
+                let (source, busy) = (Arc::clone(&source), Arc::clone(&busy));
                 async move {
                     busy.store(true, Ordering::Relaxed);
-                    let response = endpoint.answer(&request).await;
+                    let response = source.answer(&request).await;
                     let is_stream = matches!(response.body(), Either::Right(_));
                     busy.store(is_stream, Ordering::Relaxed);
                     Ok::<_, Infallible>(response)
@@ -121,9 +194,6 @@ async fn serve(listener: std::net::TcpListener, endpoint: Arc<Endpoint>) {
 
 impl Endpoint {
     async fn answer(&self, request: &Request<Incoming>) -> Response<Body> {
-        if request.method() != Method::GET {
-            return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported\n".into());
-        }
         let uri = request.uri();
         let has = |wanted: &str| uri.query().is_some_and(|query| query.split('&').any(|word| word == wanted));
         if self.shared.saving.is_loading.load(Ordering::Relaxed) {
@@ -161,8 +231,7 @@ impl Endpoint {
         let wanted = Wanted { counters: true, stages: !redis_names, ..Wanted::default() };
         let collected = collect(&self.shared.mailboxes, wanted).await;
         let Some(merged) = collected.and_then(|collected| collected.counters) else { return no_answer() };
-        let encode = if redis_names { metrics::encode_as_redis } else { metrics::encode };
-        typed(metrics::CONTENT_TYPE, encode(&self.shared, self.clock.now(), &merged))
+        typed(metrics::CONTENT_TYPE, metrics::scrape(&self.shared, &self.clock, &merged, redis_names).await)
     }
 
     /// Answers requests for data that may contain keys.
@@ -228,6 +297,7 @@ impl Endpoint {
 
     fn is_authorized(&self, request: &Request<Incoming>) -> bool {
         let Some(token) = &self.token else { return true };
+        let token = token.read().unwrap_or_else(PoisonError::into_inner);
         let given = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
         let given = given.and_then(|value| value.strip_prefix(b"Bearer "));
         given.is_some_and(|given| given.ct_eq(token.as_bytes()).into())

@@ -4,31 +4,41 @@
 //! system does not report is 0.
 
 use std::fs::File;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::OTHER_DESCRIPTORS;
+use crate::config::process::{FILE_DESCRIPTORS, KEPT_DESCRIPTORS};
 
-/// Raises the soft limit of open files for `connections` connections, up to the hard limit; returns for how many
-/// connections it suffices.
+/// The limit of open files, once the node has raised it.
+static OPEN_FILES_MAX: AtomicU64 = AtomicU64::new(u64::MAX);
+
+/// Raises the soft limit of open files to the hard one; returns for how many of `connections` it suffices if the node
+/// needs `others` for itself.
 #[must_use]
-pub fn raise_open_files_for(connections: usize) -> usize {
-    let mut limit = getrlimit(Resource::Nofile);
-    let wanted = connections as u64 + OTHER_DESCRIPTORS;
+pub fn raise_open_files_for(connections: usize, others: u64) -> usize {
+    let limit = getrlimit(Resource::Nofile);
+    let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    let open_files = if raised.is_ok() { limit.maximum } else { limit.current }.unwrap_or(u64::MAX);
+    OPEN_FILES_MAX.store(open_files, Ordering::Relaxed);
     // If the limit is very low, half of it is for connections.
-    let suffices = |open_files: u64| {
-        let left = open_files.saturating_sub(OTHER_DESCRIPTORS).max(open_files / 2);
-        left.min(connections as u64) as usize
-    };
-    let before = limit.current.unwrap_or(wanted);
-    if before >= wanted {
-        return connections;
-    }
-    let allowed = limit.maximum.map_or(wanted, |maximum| maximum.min(wanted));
-    limit.current = Some(allowed);
-    suffices(if setrlimit(Resource::Nofile, limit).is_ok() { allowed } else { before })
+    open_files.saturating_sub(others).max(open_files / 2).min(connections as u64) as usize
+}
+
+/// Whether an accepted socket leaves the descriptors that the node needs for its files. The system gives out the lowest
+/// free number, so the highest ones stay free if sockets that get one of them are closed at once.
+pub(crate) fn spares_files(socket: &impl AsRawFd) -> bool {
+    let limit = OPEN_FILES_MAX.load(Ordering::Relaxed);
+    (socket.as_raw_fd() as u64) < limit - FILE_DESCRIPTORS.min(limit / 8)
+}
+
+/// Whether a client's socket leaves those descriptors, and some for links with other nodes too.
+pub(crate) fn spares_files_and_links(socket: &impl AsRawFd) -> bool {
+    let limit = OPEN_FILES_MAX.load(Ordering::Relaxed);
+    (socket.as_raw_fd() as u64) < limit - KEPT_DESCRIPTORS.min(limit / 4)
 }
 
 /// CPU time in user mode and in the kernel, of all threads.
@@ -97,9 +107,9 @@ mod tests {
 
     #[test]
     fn no_more_connections_fit_than_files_may_be_open() {
-        assert_eq!(raise_open_files_for(1), 1);
+        assert_eq!(raise_open_files_for(1, 64), 1);
         let Some(maximum) = getrlimit(Resource::Nofile).maximum else { return println!("skipped: no limit") };
-        let most = maximum.saturating_sub(OTHER_DESCRIPTORS).max(maximum / 2) as usize;
-        assert_eq!(raise_open_files_for(usize::MAX / 2), most);
+        let most = maximum.saturating_sub(64).max(maximum / 2) as usize;
+        assert_eq!(raise_open_files_for(usize::MAX / 2, 64), most);
     }
 }

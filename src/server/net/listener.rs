@@ -1,12 +1,15 @@
 //! Listening sockets: one per worker on the same port, so that the kernel distributes the connections.
 //!
-//! Invariant: all sockets have the same address. If port 0 is requested, the first one chooses the port.
+//! Invariant: all sockets have the same address. If port 0 is requested, the first one chooses the port. `[::]`
+//! stands for all addresses of both families, whatever the system's default is. Accepted sockets have TCP keepalive.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use mio::net::TcpListener;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
+
+use crate::config::process::{CLIENT_KEEPALIVE_AFTER, CLIENT_KEEPALIVE_PROBES};
 
 /// Length of the kernel's queue of connections for each worker.
 const BACKLOG: i32 = 1024;
@@ -16,9 +19,7 @@ const BACKLOG: i32 = 1024;
 /// # Errors
 /// An error of the operating system; probably the address is in use.
 pub(crate) fn bind(address: SocketAddr, count: usize) -> io::Result<(Vec<TcpListener>, SocketAddr)> {
-    // The first attempt is without SO_REUSEPORT: another process on this port must cause an error, not silently share
-    // its clients.
-    drop(listening_socket(address, false)?);
+    try_address(address)?;
     let first = listening_socket(address, true)?;
     let bound = first.local_addr()?;
     let mut listeners = vec![first];
@@ -28,8 +29,30 @@ pub(crate) fn bind(address: SocketAddr, count: usize) -> io::Result<(Vec<TcpList
     Ok((listeners, bound))
 }
 
+/// Checks that the address can be listened on. The socket lacks `SO_REUSEPORT`: another process on this port must cause
+/// an error, not silently share its clients.
+///
+/// # Errors
+/// As [`bind`].
+pub(crate) fn try_address(address: SocketAddr) -> io::Result<()> {
+    listening_socket(address, false).map(drop)
+}
+
 fn listening_socket(address: SocketAddr, share: bool) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    let is_any = address.ip() == Ipv6Addr::UNSPECIFIED;
+    let socket = match Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP)) {
+        Err(error) if is_any && error.raw_os_error() == Some(libc::EAFNOSUPPORT) => {
+            return listening_socket((Ipv4Addr::UNSPECIFIED, address.port()).into(), share);
+        }
+        socket => socket?,
+    };
+    if is_any {
+        socket.set_only_v6(false)?;
+    }
+    // Accepted sockets inherit this. Without it, the connection of a client whose machine has vanished stays for ever.
+    let keepalive =
+        TcpKeepalive::new().with_time(CLIENT_KEEPALIVE_AFTER).with_retries(CLIENT_KEEPALIVE_PROBES);
+    socket.set_tcp_keepalive(&keepalive.with_interval(CLIENT_KEEPALIVE_AFTER / CLIENT_KEEPALIVE_PROBES))?;
     socket.set_reuse_address(true)?;
     if share {
         socket.set_reuse_port(true)?;

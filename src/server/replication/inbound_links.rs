@@ -18,6 +18,7 @@ use crate::config::link::INBOUND_MAX;
 use crate::message::peer::ReplicaResponse;
 use crate::operation::budget::Budget;
 use crate::protocol::handshake::LinkRefusal;
+use crate::server::machine::process::spares_files;
 use crate::server::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
 use crate::server::net::stream::Stream;
 use crate::server::replication::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Welcome};
@@ -114,8 +115,14 @@ impl InboundLinks {
                 self.accepting = false;
                 return;
             };
-            if self.inbound_links.len() >= INBOUND_MAX {
-                self.limited_log.log(now, PEER, Some(peer), &LinkError::TooMany(INBOUND_MAX));
+            let has_descriptor = spares_files(&socket);
+            if self.inbound_links.len() >= INBOUND_MAX || !has_descriptor {
+                match has_descriptor {
+                    true => self.limited_log.log(now, PEER, Some(peer), &LinkError::TooMany(INBOUND_MAX)),
+                    false => {
+                        self.limited_log.log(now, PEER, Some(peer), &"the limit of open files is too low")
+                    }
+                }
                 // The oldest link without a handshake is closed, so that silent connections do not block nodes.
                 let silent =
                     self.inbound_links.iter().filter(|(_, inbound_link)| inbound_link.node().is_none());
@@ -123,6 +130,10 @@ impl InboundLinks {
                     continue;
                 };
                 self.remove(oldest);
+                if !has_descriptor {
+                    // A node connects again, and then gets the descriptor that has become free.
+                    continue;
+                }
             }
             let entry = self.inbound_links.vacant_entry();
             let token = Token(INBOUND + entry.key());

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a connection is counted for a worker before that worker gets it, so that many simultaneous ones are
 //! evenly distributed. The limit applies to the whole node. At the limit, the oldest connection that is silent or
-//! unauthenticated is closed for a new one; some connections are reserved for clients on this machine. If file
-//! descriptors run out, accepting pauses.
+//! unauthenticated is closed for a new one; some connections are reserved for clients on this machine. Clients never
+//! get the last file descriptors. If those run out all the same, accepting pauses.
 
 use std::io::{ErrorKind, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -15,6 +15,7 @@ use mio::{Interest, Registry, Token};
 use crate::config::LOOPBACK_CONNECTIONS;
 use crate::config::turn::ACCEPTED_MAX;
 use crate::server::execute::engine::Engine;
+use crate::server::machine::process::spares_files_and_links;
 use crate::server::net::stream::Stream;
 use crate::server::session::{Protocol, Session};
 use crate::server::shared::messages::{PortKind, ToWorker};
@@ -103,7 +104,15 @@ impl Acceptor {
     ) {
         engine.recorder.totals.connections_accepted += 1;
         let most = connections_max_for(engine.shared.settings.connections_max(), address.ip());
-        if engine.shared.connections() >= most && !close_silent(engine, connections, address.ip()) {
+        let has_descriptor = spares_files_and_links(&stream);
+        let is_full = engine.shared.connections() >= most || !has_descriptor;
+        let has_place = !is_full || close_silent(engine, connections, address.ip());
+        if !has_descriptor {
+            let why =
+                "the remaining descriptors are kept for the node's files: raise the limit of open files";
+            connections.limited_log.log_client(engine.now, "refused", Some(address), &why);
+        }
+        if !has_place || !has_descriptor {
             engine.recorder.totals.connections_refused += 1;
             if self.port == PortKind::Plain {
                 let _ = stream.write(REFUSAL);

@@ -1,0 +1,73 @@
+//! Finds out whether a node would start with its directory, by the functions that the start calls.
+//!
+//! Invariant: nothing is changed, and no other node is asked.
+
+use std::fs::{File, TryLockError};
+use std::path::Path;
+
+use super::control::{self, MetadataFileError, read_metadata};
+use super::user_file::UserFile;
+use super::{BeginError, StartError, ValuesError, data_dir, disk, read_values};
+use crate::config::{Config, Durability};
+use crate::durability::LoadError;
+use crate::message::consensus::Metadata;
+
+/// What the directory of a node that would start has.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// Whether the node has belonged to a cluster, so that it can find the others without `--join`.
+    pub(crate) has_metadata: bool,
+    /// Damage that the node would get over, with `--accept-loss` or from other nodes.
+    pub(crate) damage: Option<ValuesError>,
+}
+
+/// Checks the directory. That of a node which `is_running` is locked, and its values are not read.
+///
+/// # Errors
+/// The error with which the start would fail.
+pub(crate) fn check_directory(config: &Config, is_running: bool) -> Result<Findings, StartError> {
+    let Some(directory) = data_dir(config) else { return Ok(Findings::default()) };
+    let users = UserFile::in_directory(directory);
+    let mut found = None;
+    if let Some(cluster) = &config.cluster {
+        if !is_running && is_locked(directory) {
+            return Err(BeginError::File(MetadataFileError::InUse(directory.display().to_string())).into());
+        }
+        found = read_metadata(directory).map_err(BeginError::File)?;
+        users.for_cluster(cluster, found.as_ref())?;
+        control::check(cluster, found.as_ref())?;
+    } else {
+        users.for_standalone()?;
+    }
+    let known = found.as_ref().map(|found: &Metadata| found.persistent_state.latest_topology());
+    let durability =
+        config.durability.max(known.as_ref().map(|known| known.settings.durability).unwrap_or_default());
+    // A node that joins learns the cluster's durability only then.
+    let joins = known.is_none() && config.cluster.as_ref().is_some_and(|cluster| !cluster.join.is_empty());
+    if !joins {
+        disk::check(directory, durability, config.cluster.is_some())?;
+    }
+    let has_replicas = known.as_ref().is_some_and(|known| known.ring().replicas() > 1);
+    let loads = !is_running && durability != Durability::None;
+    let damage = match loads.then(|| read_values(directory, false).err()).flatten() {
+        None | Some(ValuesError::NoValues(_)) => None,
+        Some(error) if is_got_over(&error, has_replicas, config.accepts_loss) => Some(error),
+        Some(error) => return Err(error.into()),
+    };
+    Ok(Findings { has_metadata: known.is_some(), damage })
+}
+
+fn is_got_over(error: &ValuesError, has_replicas: bool, accepts_loss: bool) -> bool {
+    let ValuesError::Load { source, .. } = error else { return false };
+    match source {
+        LoadError::Damaged { .. } | LoadError::Unreadable(_) => accepts_loss || has_replicas,
+        LoadError::Missing(_) => accepts_loss,
+        _ => false,
+    }
+}
+
+/// Whether a node of a cluster runs in the directory.
+fn is_locked(directory: &Path) -> bool {
+    let lock = File::open(directory.join("lock"));
+    lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
