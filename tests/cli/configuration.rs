@@ -1,5 +1,13 @@
 //! What is wrong with a configuration, or missing on the machine, is told before a node starts.
 
+mod bench;
+mod certificates;
+mod inputs;
+mod limits;
+mod renewal;
+mod starting;
+mod users;
+
 use std::net::{Ipv4Addr, TcpListener};
 
 use serde_json::Value;
