@@ -33,7 +33,9 @@ impl ExpiryGrace {
         WallTime(wall.0.saturating_sub(grace_ms))
     }
 
-    fn at(&self, now: Timestamp) -> Duration {
+    /// The period at `now`. A tombstone lives somewhat longer.
+    #[must_use]
+    pub fn at(&self, now: Timestamp) -> Duration {
         if now < self.held_until { self.present.max(self.held) } else { self.present }
     }
 }

@@ -21,5 +21,6 @@ pub mod replica;
 pub mod ring;
 pub mod scan;
 pub mod seeded_bug;
+pub mod tombstone_pace;
 pub mod topology;
 pub mod view;

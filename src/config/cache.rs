@@ -15,6 +15,12 @@ pub const ROOM_FACTOR: usize = 2;
 pub const RESERVED_PERCENT_MAX: i64 = 50;
 /// … and writes wait while those and the present ones take more than this.
 pub const DEAD_PERCENT_MAX: i64 = 85;
+/// Above this percentage of that limit, tombstones are made at a pace …
+pub const PACED_ABOVE_PERCENT: i64 = 30;
+/// … that falls to nothing at this one. So writes become slower, and do not stop until the next collection.
+pub const PACED_UP_TO_PERCENT: i64 = 82;
+/// How much of that pace a worker can save up.
+pub const BURST: Duration = Duration::from_millis(50);
 /// How long a write waits for the collection of tombstones at most, and then again for room.
 pub const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Number of keys that one worker evicts at the same time.
@@ -25,3 +31,4 @@ pub const EVICTIONS_PER_TURN_MAX: usize = 256;
 pub const PAUSE: Duration = Duration::from_millis(100);
 
 const _: () = assert!(EVICTS_ABOVE_PERCENT < WAITS_ABOVE_PERCENT && RESERVED_PERCENT_MAX < DEAD_PERCENT_MAX);
+const _: () = assert!(RESERVED_PERCENT_MAX < PACED_UP_TO_PERCENT && PACED_UP_TO_PERCENT < DEAD_PERCENT_MAX);

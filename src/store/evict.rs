@@ -31,6 +31,8 @@ pub struct Pressure {
     pub room_bytes: usize,
     /// Whether dead cells are near their limit, so that new keys should wait for a collection.
     pub is_crowded: bool,
+    /// Bytes of tombstones that may be made before that, if they are so few that they must be made at a pace.
+    pub dead_room_bytes: Option<usize>,
     /// Size of the largest write for which room is made.
     pub write_bytes_max: usize,
 }
@@ -46,6 +48,8 @@ pub struct Victim {
     pub version: Version,
     /// The size of its cell.
     pub bytes: usize,
+    /// Whether it expires, so that room for its tombstone is reserved already.
+    pub expires: bool,
 }
 
 /// The policy and its effects.

@@ -4,7 +4,8 @@
 
 use crate::config::Eviction;
 use crate::config::cache::{
-    DEAD_PERCENT_MAX, EVICTS_ABOVE_PERCENT, RESERVED_PERCENT_MAX, WAITS_ABOVE_PERCENT,
+    DEAD_PERCENT_MAX, EVICTS_ABOVE_PERCENT, PACED_ABOVE_PERCENT, PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX,
+    WAITS_ABOVE_PERCENT,
 };
 use crate::config::store::SAMPLED_CELLS;
 use crate::store::Store;
@@ -24,6 +25,8 @@ impl Store {
             needs_expiring: excess <= 0 || self.evictor.policy() == Eviction::Volatile,
             room_bytes: bytes(max / 100 * WAITS_ABOVE_PERCENT - used),
             is_crowded: dead + reserved > dead_max / 100 * DEAD_PERCENT_MAX,
+            dead_room_bytes: (dead + reserved > dead_max / 100 * PACED_ABOVE_PERCENT)
+                .then(|| bytes(dead_max / 100 * PACED_UP_TO_PERCENT - dead - reserved)),
             write_bytes_max: bytes(max / WRITE_SHARE_MAX),
         }
     }
@@ -38,7 +41,13 @@ impl Store {
                 seen += 1;
                 if oldest.as_ref().is_none_or(|oldest| cell.version() < oldest.version) {
                     let (key, version, bytes) = (cell.key(), cell.version(), cell.charged_bytes());
-                    oldest = Some(Victim { key: key.into(), hash: self.hash(key), version, bytes });
+                    oldest = Some(Victim {
+                        key: key.into(),
+                        hash: self.hash(key),
+                        version,
+                        bytes,
+                        expires: cell.expires(),
+                    });
                 }
             });
             (seen == SAMPLED_CELLS).then_some(())

@@ -5,10 +5,13 @@
 //! and only while there are keys to evict.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::cell_size::cell_bytes;
 use crate::cluster::coordinator::{Action, Effects};
+use crate::cluster::tombstone_pace::TombstonePace;
 use crate::command::Update;
 use crate::command::codec::encode;
 use crate::config::Eviction;
@@ -54,6 +57,11 @@ impl Postponed {
         if let OwnedWrite::Put { value, .. } = &self.write { Some(value) } else { None }
     }
 
+    /// The size of the tombstone for which a replica reserves room when it stores this write.
+    fn reserved_bytes(&self) -> usize {
+        reserved_bytes(&self.key, matches!(self.write, OwnedWrite::Put { expires_at: Some(_), .. }))
+    }
+
     fn bytes(&self) -> usize {
         self.key.len()
             + match &self.write {
@@ -61,6 +69,10 @@ impl Postponed {
                 OwnedWrite::Change(change) => change.len(),
             }
     }
+}
+
+fn reserved_bytes(key: &[u8], expires: bool) -> usize {
+    if expires { cell_bytes(key.len(), 0, true) } else { 0 }
 }
 
 /// The state of one worker.
@@ -74,6 +86,7 @@ pub(super) struct Cache {
     begun: VecDeque<usize>,
     begun_bytes: usize,
     postponed: VecDeque<Postponed>,
+    pace: TombstonePace,
     /// Evictions in progress, and the bytes that they will free.
     evictions: usize,
     evicted_bytes: usize,
@@ -106,9 +119,14 @@ impl Cache {
     ) -> bool {
         let bytes = key.len() + operation.bytes();
         let is_hopeless = self.pressure.is_some_and(|pressure| bytes > pressure.write_bytes_max);
+        let expires = matches!(operation, KeyOperation::Write(Action::Put { expires_at: Some(_), .. }));
         let write = match operation {
             KeyOperation::Read(_) | KeyOperation::Write(Action::Remove) => return false,
-            _ if is_hopeless || self.postponed.is_empty() && self.admits(bytes, false) => return false,
+            _ if is_hopeless
+                || self.postponed.is_empty() && self.admits(bytes, reserved_bytes(key, expires), false) =>
+            {
+                return false;
+            }
             KeyOperation::Write(Action::Put { value, expires_at }) => {
                 OwnedWrite::Put { value: outbox.share_or_copy(value), expires_at: *expires_at }
             }
@@ -121,23 +139,27 @@ impl Cache {
     }
 
     /// Takes room for a write, if there is any. One that `has_waited` is not held up by dead cells.
-    fn admits(&mut self, bytes: usize, has_waited: bool) -> bool {
+    fn admits(&mut self, bytes: usize, reserved_bytes: usize, has_waited: bool) -> bool {
         let needed = self.begun_bytes * self.writers + ROOM_FACTOR * bytes;
-        let fits = self.pressure.is_none_or(|it| needed <= it.room_bytes && (has_waited || !it.is_crowded));
+        let is_paced = reserved_bytes > 0 && !self.pace.allows();
+        let fits = |it: Pressure| needed <= it.room_bytes && (has_waited || !it.is_crowded && !is_paced);
+        let fits = self.pressure.is_none_or(fits);
         if fits {
+            self.pace.spend(reserved_bytes);
             self.begun.push_back(bytes);
             self.begun_bytes += bytes;
         }
         fits
     }
 
-    /// Notes the state of the store, and the evictions that have ended. This worker has `under_way` operations.
+    /// Notes the state of the store, and the evictions that have ended. This worker has `under_way` operations,
+    /// and a tombstone lives for more than `grace`.
     #[inline]
     pub(super) fn observe(
         &mut self,
         store: &Store,
         serves: bool,
-        writers: usize,
+        (writers, grace): (usize, Duration),
         under_way: usize,
         outbox: &mut Outbox,
     ) {
@@ -163,6 +185,8 @@ impl Cache {
         let wanted_bytes = self.postponed.front().map_or(0, |first| ROOM_FACTOR * first.bytes());
         self.pressure = (evicts && outbox.now >= self.exhausted_until).then(|| store.pressure(wanted_bytes));
         self.writers = writers;
+        let room_bytes = self.pressure.and_then(|it| it.dead_room_bytes).map(|bytes| bytes / writers.max(1));
+        self.pace.observe(outbox.now, room_bytes, grace);
     }
 
     /// Returns the next operation that is to begin: a write that need not wait any more, or an eviction. `count` were
@@ -171,7 +195,8 @@ impl Cache {
     pub(super) fn next(&mut self, now: Timestamp, store: &Store, count: usize) -> Option<Postponed> {
         let pressure = self
             .pressure
-            .filter(|pressure| pressure.excess_bytes > self.evicted_bytes && now >= self.paused_until);
+            .filter(|pressure| pressure.excess_bytes > self.evicted_bytes && now >= self.paused_until)
+            .filter(|pressure| pressure.needs_expiring || self.pace.allows());
         if let Some(pressure) =
             pressure.filter(|_| self.evictions < EVICTIONS_MAX && count < EVICTIONS_PER_TURN_MAX)
         {
@@ -180,12 +205,14 @@ impl Cache {
                 None => (self.pressure, self.exhausted_until) = (None, now.after(PAUSE)),
             }
         }
-        let (bytes, until) = self.postponed.front().map(|first| (first.bytes(), first.until))?;
-        let begins = self.admits(bytes, now >= until) || now >= until.after(WAIT_MAX);
+        let (bytes, reserved, until) =
+            self.postponed.front().map(|first| (first.bytes(), first.reserved_bytes(), first.until))?;
+        let begins = self.admits(bytes, reserved, now >= until) || now >= until.after(WAIT_MAX);
         if begins { self.postponed.pop_front() } else { None }
     }
 
-    fn evict(&mut self, now: Timestamp, Victim { key, hash, version, bytes }: Victim) -> Postponed {
+    fn evict(&mut self, now: Timestamp, Victim { key, hash, version, bytes, expires }: Victim) -> Postponed {
+        self.pace.spend(if expires { 0 } else { cell_bytes(key.len(), 0, false) });
         (self.evictions, self.evicted_bytes) = (self.evictions + 1, self.evicted_bytes + bytes);
         let change = encode(&Update::Remove { condition: Condition::VersionIs(version) }, false);
         let waiting = Waiting::Own { operation: OwnOperation::Eviction { bytes }, begun: now };

@@ -2,6 +2,8 @@
 //!
 //! Invariant: they begin like those of clients, and are not admitted a second time.
 
+use std::time::Duration;
+
 use crate::cluster::coordinator::Effects;
 use crate::server::replication::operations::Operations;
 use crate::store::Store;
@@ -10,10 +12,10 @@ use crate::store::is_long;
 impl Operations {
     /// Starts evictions, and the writes that have waited for room. `serves` says whether the local replica is active.
     #[inline]
-    pub(super) fn make_room(&mut self, store: &Store, serves: bool) {
+    pub(super) fn make_room(&mut self, store: &Store, serves: bool, grace: Duration) {
         let writers = self.coordinator.share().workers as usize * self.view.ring.replicas();
         let under_way = self.coordinator.under_way() + self.forwarding.under_way();
-        self.cache.observe(store, serves, writers, under_way, &mut self.outbox);
+        self.cache.observe(store, serves, (writers, grace), under_way, &mut self.outbox);
         for count in 0.. {
             let Some(mut next) = self.cache.next(self.turn_at, store, count) else { break };
             if let Some(value) = next.shared().filter(|value| is_long(value)) {
