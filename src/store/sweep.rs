@@ -166,11 +166,14 @@ impl Store {
         Garbage { taken, memory: Arc::clone(&self.memory) }
     }
 
-    /// The same for a replica, which has no version beyond `latest`. It refuses new ones up to then, so that the
-    /// versions of a key still rise. When the journal is saved next, the removal survives a loss of power.
+    /// The same for a replica, which has no version beyond `latest`. It refuses all versions up to then, so that
+    /// the versions of a key still rise. That includes repairs: a replica that was emptied earlier may have taken a
+    /// lower version than this one has acknowledged since, and a read must have the key agreed on anew instead of
+    /// spreading it. When the journal is saved next, the removal survives a loss of power.
     pub fn clear_replica(&self, latest: WallTime) -> Garbage {
         self.table.note_issued(Stamp::last_of(latest));
         self.floors.raise_fence(Stamp::last_of(latest));
+        self.raise_fence(Stamp::last_of(latest));
         let garbage = self.clear();
         self.journal().note_all_relied_on();
         garbage

@@ -127,7 +127,6 @@ impl World {
 
     /// Finishes the request. Operations without a result have an unknown outcome.
     fn finish_request(&mut self, batcher: usize) {
-        self.note_flush();
         for Part { id, planned, told } in std::mem::take(&mut self.batchers[batcher].parts) {
             if !self.clients.record(id, planned.ask, told.unwrap_or(OperationResult::Unknown), self.now_ns) {
                 self.report_violation(format!("a client is told what it did not ask: {planned:?}"));

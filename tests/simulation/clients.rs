@@ -90,9 +90,6 @@ pub(crate) struct Clients {
     adds_to_fleeting: bool,
     /// The last number that was read.
     seen: u64,
-    /// Whether a flush is under way. Nodes that have emptied their stores may then store lower versions than the others
-    /// still acknowledge, so that versions say nothing about the order.
-    pub(crate) flushes: bool,
     pub(crate) expiries: Vec<Expiry>,
     /// Whether all clocks are always correct.
     clocks_are_right: bool,
@@ -109,7 +106,6 @@ impl Clients {
             fleeting_of_ten: bias.fleeting_of_ten,
             adds_to_fleeting: bias.extended,
             seen: 0,
-            flushes: false,
             expiries: Vec::new(),
             clocks_are_right,
         }
@@ -315,8 +311,7 @@ impl Clients {
         told: OperationResult,
         now_ns: u64,
     ) -> bool {
-        let flushes = self.flushes;
-        let rank = |version: Version| (!flushes).then(|| VersionRank::of(version, false));
+        let rank = |version: Version| Some(VersionRank::of(version, false));
         match (told, ask) {
             (OperationResult::Written(version), _) => {
                 self.history.done(id, Answer::Applied, rank(version), now_ns);

@@ -50,11 +50,6 @@ fn incarnation(node: &Node) -> Option<Incarnation> {
 }
 
 impl World {
-    /// Tells the record of the history whether a flush is under way.
-    pub(crate) fn note_flush(&mut self) {
-        self.clients.flushes = !self.latest_topology().flush.pending.is_empty();
-    }
-
     /// The client begins a flush now and then, or looks at the one that runs.
     pub(crate) fn flush_on(&mut self) {
         let may_begin = self.flusher.left > 0 && !self.healing;

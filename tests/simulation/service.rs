@@ -181,7 +181,6 @@ impl World {
         {
             self.mixed.note(key, version, before);
         }
-        self.note_flush();
         if !self.clients.finish(client, told, self.now_ns) {
             self.report_violation(format!("client {client} is told what it did not ask"));
         }
