@@ -67,6 +67,8 @@ pub enum SeededBug {
     ServedBeforeFlushed,
     /// A flush is acknowledged as soon as the log has it.
     FlushAnsweredEarly,
+    /// A leader logs a flush although it may have lost its followers.
+    FlushNotConfirmed,
     /// A source leaves out every span of which the receiver holds any cells.
     HeldNotCompared,
     /// An attempt counts as refused for good as soon as one replica refuses it for good.
@@ -175,6 +177,10 @@ pub enum SeededBug {
     LostTailTrusted,
     /// A node that may lack its last writes drops all of them.
     SavedValuesDropped,
+    /// The topology log forgets that a node was revoked once it recovers.
+    RevocationForgotten,
+    /// A round does not blame the replica that refuses its repairs.
+    FullReplicaNotBlamed,
     /// The topology log forgets the earlier processes of a node that recovers.
     CompactedWhileRecovering,
     /// After a loss of power, a node does not take what other recovering replicas have saved.

@@ -10,7 +10,9 @@ pub const INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
 pub const INTERVAL_SECONDS_MAX: i64 = 24 * 60 * 60;
 /// Pause after a comparison that has found differences or could not be completed.
 pub const SOON: Duration = Duration::from_secs(2);
-/// Pause between two comparisons while dead cells take more than a quarter of their limit.
+/// A node is crowded if its dead cells take more than their limit divided by this.
+pub const CROWDED_SHARE: u64 = 4;
+/// Pause between two comparisons while a replica is crowded.
 pub const CROWDED_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a replica may take for a step.
 pub const STEP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -29,6 +31,10 @@ pub const DIGEST_BITS_MORE: u8 = 6;
 pub const DIGEST_BITS_MAX: u8 = 48;
 /// … unless it has no more cells than this: then they are listed.
 pub const LISTED_CELLS_MAX: u32 = 64;
+/// They are listed too if a replica lacks at least one in so many: smaller slices would nearly all differ.
+pub const LISTED_IF_ONE_IN: u32 = 32;
+/// Neighbouring slices with at least so many cells are listed in one step.
+pub const JOINED_CELLS_MIN: u32 = 8;
 /// Keys that are repaired at the same time.
 pub const REPAIRS_MAX: usize = 64;
 /// Keys that wait for their repair before further ones are looked for, approximately.
@@ -43,3 +49,15 @@ pub const FLOORS_MAX: usize = 1 << 20;
 pub const DESCRIBED_SETS_MAX: usize = 32;
 /// Interval at which that description is renewed; ten times as often during a comparison.
 pub const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(1);
+/// A replica hinders the rounds if it has failed so many times in a row …
+pub const FAILURES_MIN: u32 = 3;
+/// … for at least this long.
+pub const PATIENCE: Duration = Duration::from_secs(3);
+/// Interval at which a node tells others that it is crowded, or that its transfer advances …
+pub const NEEDS_INTERVAL: Duration = Duration::from_millis(250);
+/// … and how long they rely on that.
+pub const NEEDS_HOLD_FOR: Duration = Duration::from_secs(1);
+/// The time in which the growth of dead cells is measured.
+pub const GROWTH_WINDOW: Duration = Duration::from_secs(1);
+/// A crowded node needs room if that growth would reach the limit within so many seconds.
+pub const FULL_WITHIN_SECONDS: u64 = 4;

@@ -225,6 +225,11 @@ fn store_with((at_ms, content): (u64, Content<'_>)) -> Store {
     store
 }
 
+fn active_replica(epoch: Epoch) -> Replica {
+    let clock_bound = WallTime(u64::MAX);
+    Replica { epoch, role: ReplicaRole::Active, drift_max: Duration::ZERO, clock_bound, suspended_ms: 0 }
+}
+
 /// Compares three replicas with these cells; the last one may be `replaced` in a new epoch when all have sent the key's
 /// digest. Returns whether the key is repaired before a floor rises, so that nothing is forgotten.
 fn repairs_first(cells: [(u64, Content<'_>); 3], mut replaced: Option<Store>) -> bool {
@@ -233,13 +238,7 @@ fn repairs_first(cells: [(u64, Content<'_>); 3], mut replaced: Option<Store>) ->
     let ring = Ring::new(&nodes.map(member), NonZeroUsize::new(3).expect("not zero"), 7);
     let mut view = RoutingView::new(Epoch(1), Arc::new(ring), nodes[0], nodes[1..].iter().copied());
     let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
-    let mut replica = Replica {
-        epoch: view.epoch,
-        role: ReplicaRole::Active,
-        drift_max: Duration::ZERO,
-        clock_bound: WallTime(u64::MAX),
-        suspended_ms: 0,
-    };
+    let mut replica = active_replica(view.epoch);
     let token = ComparedCells::token(&stores[0], b"key");
     let covers = |span: TokenSpan| (span.first..=span.last).contains(&token);
     let mut rounds = AntiEntropy::new(PART_BITS);
@@ -278,4 +277,36 @@ fn what_was_compared_in_one_epoch_raises_no_floor_in_the_next() {
     let repairs = || repairs_first([REMOVED; 3], Some(store_with(OLD)));
     assert!(repairs());
     assert!(!with_bug(SeededBug::RoundOutlivesEpoch, repairs));
+}
+
+/// The replicas that are named after ten seconds of rounds in which the last one lacks a key and refuses its repair.
+fn named_beside_a_full_replica() -> Vec<u16> {
+    let (stores, nodes) =
+        ([store_with(OLD), store_with(OLD), crate::node::new_store()], [1, 2, 3].map(NodeNumber));
+    let member = |node| Member { node, token_owner: node, zone: Zone(0), virtual_nodes: 4 };
+    let ring = Ring::new(&nodes.map(member), NonZeroUsize::new(3).expect("not zero"), 7);
+    let view = RoutingView::new(Epoch(1), Arc::new(ring), nodes[0], nodes);
+    let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
+    let mut rounds = AntiEntropy::new(PART_BITS);
+    for step in 1..1_000 {
+        let mut orders = Orders::default();
+        rounds.resume(Timestamp(step * 10 * MS), &view, floor, Duration::from_secs(1), &mut orders);
+        for order in orders.0 {
+            match order {
+                RoundOrder::Repair(number, _) => rounds.repaired(number, false),
+                RoundOrder::Ask(to, request) => {
+                    let (store, mut bytes) = (&stores[usize::from(to.0) - 1], Vec::new());
+                    answer(&request, &active_replica(view.epoch), floor, store, &mut bytes);
+                    rounds.handle(to, &next_message(&bytes).expect("it answers").0, store);
+                }
+            }
+        }
+    }
+    rounds.hindering().1.into_iter().map(|node| node.0).collect()
+}
+
+#[test]
+fn a_replica_that_refuses_its_repairs_is_named() {
+    assert_eq!(named_beside_a_full_replica(), [3]);
+    assert!(with_bug(SeededBug::FullReplicaNotBlamed, named_beside_a_full_replica).is_empty());
 }

@@ -6,11 +6,14 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::anti_entropy::RoundSink;
 use crate::cluster::anti_entropy::answer::ComparedCells;
+use crate::cluster::anti_entropy::pass::PartWork;
 use crate::cluster::anti_entropy::status::{ReplicaSet, share_of};
-use crate::cluster::anti_entropy::{PartWork, RoundSink};
 use crate::cluster::seeded_bug::SeededBug;
-use crate::config::anti_entropy::{DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, LISTED_CELLS_MAX};
+use crate::config::anti_entropy::{
+    DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, JOINED_CELLS_MIN, LISTED_CELLS_MAX, LISTED_IF_ONE_IN,
+};
 use crate::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
 use crate::protocol::page::{RangeDigests, RangeInventory};
 use crate::types::{NodeNumber, Stamp, Token, TokenSpan};
@@ -73,10 +76,10 @@ pub(super) fn conclude<S: RoundSink>(
     until: Stamp,
     work: &mut PartWork,
 ) {
-    let heard: Vec<Heard> = heard.into_iter().map(|(_, heard)| heard).collect();
+    let (nodes, heard): (Vec<NodeNumber>, Vec<Heard>) = heard.into_iter().unzip();
     match step {
         RangeStep::Digest { span, above, bits } => compare_digests(span, above, bits, &heard, work),
-        RangeStep::List { span, above } => compare_cells::<S>(span, above, heard, until, work),
+        RangeStep::List { span, above } => compare_cells::<S>(span, above, (&nodes, heard), until, work),
         RangeStep::Fence | RangeStep::Raise { .. } => {}
     }
 }
@@ -109,29 +112,41 @@ fn compare_digests(span: TokenSpan, above: Stamp, bits: u8, heard: &[Heard], wor
         }
         let span = TokenSpan { first: Token(start(index)), last: Token(end(index)) };
         let cells = digests().map(|digest| digest.cells).max().unwrap_or(0);
+        let lacking = cells - digests().map(|digest| digest.cells).min().unwrap_or(0);
         let finer = bits.saturating_add(DIGEST_BITS_MORE);
-        work.steps.push(if cells > LISTED_CELLS_MAX && finer <= DIGEST_BITS_MAX {
-            RangeStep::Digest { span, above, bits: finer }
-        } else {
-            RangeStep::List { span, above }
-        });
+        if cells > LISTED_CELLS_MAX && lacking < cells / LISTED_IF_ONE_IN && finer <= DIGEST_BITS_MAX {
+            work.steps.push(RangeStep::Digest { span, above, bits: finer });
+            continue;
+        }
+        // Where a replica has missed many writes, a step for each slice would take a round trip for every few keys.
+        match work.steps.last_mut() {
+            Some(RangeStep::List { span: before, above: same })
+                if cells >= JOINED_CELLS_MIN
+                    && *same == above
+                    && before.last.0.checked_add(1) == Some(span.first.0) =>
+            {
+                before.last = span.last;
+            }
+            _ => work.steps.push(RangeStep::List { span, above }),
+        }
     }
 }
 
 fn compare_cells<S: RoundSink>(
     span: TokenSpan,
     above: Stamp,
-    heard: Vec<Heard>,
+    (nodes, heard): (&[NodeNumber], Vec<Heard>),
     until: Stamp,
     work: &mut PartWork,
 ) {
-    let next = heard.iter().filter_map(|heard| heard.next).min();
+    let (next, mut listed) = (heard.iter().filter_map(|heard| heard.next).min(), span);
     if let Some(next) = next.filter(|next| (span.first..=span.last).contains(next)) {
         if next == span.first {
             work.failed = true;
             return;
         }
         work.steps.push(RangeStep::List { span: TokenSpan { first: next, last: span.last }, above });
+        listed.last = Token(next.0 - 1);
     }
     let lowest: Vec<Stamp> = heard.iter().map(|heard| heard.lowest).collect();
     let mut keys: BTreeMap<Box<[u8]>, Vec<Option<Summary>>> = BTreeMap::new();
@@ -143,10 +158,16 @@ fn compare_cells<S: RoundSink>(
         }
     }
     let before = work.keys.len();
-    let differing = keys.into_iter().filter(|(_, cells)| differs::<S>(cells, &lowest, until));
-    work.keys.extend(differing.map(|(key, _)| key));
+    for (key, cells) in keys.into_iter().filter(|(_, cells)| differs::<S>(cells, &lowest, until)) {
+        let ranks = || cells.iter().map(|cell| cell.map(|cell| cell.rank));
+        let newest = ranks().max().flatten();
+        for (node, _) in nodes.iter().zip(ranks()).filter(|(_, rank)| *rank < newest) {
+            *work.lacking.entry(*node).or_default() += 1;
+        }
+        work.keys.push(key);
+    }
     if work.keys.len() > before {
-        work.again.push(RangeStep::List { span, above });
+        work.again.push(RangeStep::List { span: listed, above });
     }
 }
 
@@ -224,6 +245,8 @@ mod tests {
         assert_eq!(told, [digest(at(8, 9), 3, 12), RangeStep::List { span: at(6, 7), above: Stamp(3) }]);
         let (told, _) = steps([digests(&[1, 2, 3, 4], 900), digests(&[1, 2, 3, 5], 900)], 3);
         assert_eq!(told, [digest(at(8, 9), 3, 18)]);
+        let (told, _) = steps([digests(&[1, 2, 3, 4], 900), digests(&[5, 6, 7, 4], 100)], 3);
+        assert_eq!(told, [RangeStep::List { span: at(5, 8), above: Stamp(3) }], "one lacks many");
         assert!(
             steps([digests(&[1], 1), digests(&[], 1)], 3).1,
             "a replica that answers nothing stops the round"

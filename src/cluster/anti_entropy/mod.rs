@@ -14,8 +14,10 @@
 //! A replica that recovers or receives keys has no floor for them: the next round compares all their cells.
 
 mod answer;
+mod blame;
 mod compared;
 mod parts;
+mod pass;
 mod status;
 
 use std::collections::BTreeSet;
@@ -24,16 +26,18 @@ use std::time::Duration;
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
-use crate::config::anti_entropy::{DIGEST_BITS, KEYS_MAX, REPAIRS_MAX, SOON, STEP_TIMEOUT, TRIES_MAX};
-use crate::message::peer::{CollectionFloor, OperationId, RangeRequest, RangeStep};
+use crate::config::anti_entropy::{SOON, STEP_TIMEOUT};
+use crate::message::peer::{CollectionFloor, OperationId, RangeRequest};
 use crate::protocol::peer::PeerMessage;
 use crate::types::{Epoch, NodeNumber, Stamp, Timestamp};
 
 pub use answer::{ComparedCells, answer};
 pub use status::{ReplicaSet, ReplicaSets};
 
-use compared::{Heard, conclude};
+use blame::Blame;
+use compared::Heard;
 use parts::{RingPart, driven_parts};
+use pass::{Pass, id_of};
 
 /// What the machine asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,49 +74,7 @@ pub struct AntiEntropy {
     missing: BTreeSet<NodeNumber>,
     counts: RoundCounts,
     sets: ReplicaSets,
-}
-
-/// A comparison of all parts.
-#[derive(Debug)]
-struct Pass {
-    floor: CollectionFloor,
-    /// Replicas that refuse versions up to the floor.
-    fenced: BTreeSet<NodeNumber>,
-    /// Index of the present part.
-    place: usize,
-    work: PartWork,
-    awaited: Option<Awaited>,
-    /// Whether the next comparison should begin soon.
-    again_soon: bool,
-}
-
-/// The comparison of one part.
-#[derive(Debug, Default)]
-struct PartWork {
-    /// What remains to be done, the next step last.
-    steps: Vec<RangeStep>,
-    /// Whether the first digests were requested.
-    begun: bool,
-    /// Keys that differ and wait for their repair.
-    keys: Vec<Box<[u8]>>,
-    repairing: usize,
-    /// Repairs that were not counted for the set of replicas yet.
-    repaired: u64,
-    /// Steps to repeat after the repairs.
-    again: Vec<RangeStep>,
-    tries: u32,
-    failed: bool,
-    raised: bool,
-}
-
-/// A step that replicas carry out.
-#[derive(Debug)]
-struct Awaited {
-    round: u32,
-    since: Timestamp,
-    step: RangeStep,
-    missing: Vec<NodeNumber>,
-    heard: Vec<(NodeNumber, Heard)>,
+    blame: Blame,
 }
 
 impl AntiEntropy {
@@ -129,6 +91,7 @@ impl AntiEntropy {
             missing: BTreeSet::new(),
             counts: RoundCounts::default(),
             sets: ReplicaSets::new(),
+            blame: Blame::default(),
         }
     }
 
@@ -142,6 +105,12 @@ impl AntiEntropy {
     #[must_use]
     pub const fn sets(&self) -> &ReplicaSets {
         &self.sets
+    }
+
+    /// The replicas that keep them from finishing, and the epoch in which they do.
+    #[must_use]
+    pub fn hindering(&self) -> (Epoch, BTreeSet<NodeNumber>) {
+        (self.epoch, self.blame.hindering())
     }
 
     /// Has the next comparison begin no later than `at`.
@@ -218,7 +187,7 @@ impl AntiEntropy {
             self.sets = status::renewed(&self.sets, &self.parts);
         }
         while self.pass.as_mut().is_some_and(|pass| {
-            pass.conclude_step::<S>(now, view, &self.parts, &mut self.counts, &mut self.sets)
+            pass.conclude_step::<S>(now, view, &self.parts, &mut self.counts, &mut self.sets, &mut self.blame)
         }) {
             let Some(pass) = &mut self.pass else { return };
             let Some(part) = self.parts.get(pass.place) else {
@@ -230,6 +199,9 @@ impl AntiEntropy {
             let serves = |node: &&NodeNumber| !view.in_quorum(**node) || !view.is_reachable(**node);
             let absent: Vec<NodeNumber> = part.members.iter().filter(serves).copied().collect();
             if !absent.is_empty() {
+                // A replica that recovers is judged by its progress.
+                let unreached = absent.iter().copied().filter(|node| view.in_quorum(*node)).collect();
+                self.blame.note_failed(now, part, view.own, &unreached);
                 self.missing.extend(absent);
                 self.counts.postponed += 1;
                 // Outcomes of its repairs do not concern the next part.
@@ -260,7 +232,7 @@ impl AntiEntropy {
             self.epoch = view.epoch;
             self.parts = driven_parts(view, self.part_bits);
             self.sets = status::renewed(&self.sets, &self.parts);
-            self.pass = None;
+            (self.pass, self.blame) = (None, Blame::default());
             self.next_at = self.next_at.min(now.after(SOON));
         }
         if self.pass.is_none() && self.is_anybody_back(view) {
@@ -294,7 +266,10 @@ impl AntiEntropy {
         awaited.missing.retain(|node| *node != from);
         match heard {
             Some(heard) => awaited.heard.push((from, heard)),
-            None => pass.work.failed = true,
+            None => {
+                pass.work.culprits.insert(from);
+                pass.work.failed = true;
+            }
         }
     }
 
@@ -342,141 +317,6 @@ impl RoundSink for Vec<RoundOrder> {
     fn put(&mut self, order: RoundOrder) {
         self.push(order);
     }
-}
-
-impl Pass {
-    fn new(floor: CollectionFloor) -> Self {
-        Self {
-            floor,
-            fenced: BTreeSet::new(),
-            place: 0,
-            work: PartWork::default(),
-            awaited: None,
-            again_soon: false,
-        }
-    }
-
-    /// Uses the answers to the present step. Returns `false` if some are missing, or repairs are in progress.
-    fn conclude_step<S: RoundSink>(
-        &mut self,
-        now: Timestamp,
-        view: &RoutingView,
-        parts: &[RingPart],
-        counts: &mut RoundCounts,
-        sets: &mut ReplicaSets,
-    ) -> bool {
-        let Some(part) = parts.get(self.place) else { return true };
-        let set = sets.get_mut(&part.members).expect("each part has its set");
-        set.repaired += std::mem::take(&mut self.work.repaired);
-        if let Some(awaited) = &mut self.awaited {
-            let late = now >= awaited.since.after(STEP_TIMEOUT);
-            let most = awaited.missing.len() == 1 && awaited.heard.len() > 1;
-            if S::seeded_bug() == SeededBug::ComparedWithoutOne && most {
-                awaited.missing.clear();
-            }
-            let lost = awaited.missing.iter().any(|node| !view.is_reachable(*node));
-            if !awaited.missing.is_empty() && !late && !lost && !self.work.failed {
-                return false;
-            }
-            self.work.failed |= !awaited.missing.is_empty();
-            let Awaited { step, heard, .. } = self.awaited.take().expect("it was there");
-            match step {
-                _ if self.work.failed => {}
-                RangeStep::Fence => self.fenced.extend(heard.iter().map(|(node, _)| *node)),
-                RangeStep::Raise { .. } => {
-                    self.work.raised = true;
-                    set.note_agreed(now, part.span);
-                }
-                RangeStep::Digest { .. } | RangeStep::List { .. } => {
-                    compared::note(step, &heard, set);
-                    conclude::<S>(step, heard, self.floor.stamp, &mut self.work);
-                }
-            }
-        }
-        if self.work.failed {
-            self.work.keys.clear();
-        }
-        if self.work.repairing > 0 {
-            return self.work.repairing < REPAIRS_MAX && !self.work.keys.is_empty();
-        }
-        if self.work.failed || self.work.raised {
-            set.is_postponed |= self.work.failed;
-            counts.postponed += u64::from(self.work.failed);
-            self.leave_part(self.work.failed);
-        }
-        true
-    }
-
-    fn leave_part(&mut self, again_soon: bool) {
-        self.again_soon |= again_soon || self.work.tries > 0;
-        self.place += 1;
-        self.work = PartWork::default();
-    }
-
-    /// The next step of the present part, and the replicas that must carry it out. `None`: repair keys.
-    fn next_step<S: RoundSink>(&mut self, part: &RingPart) -> Option<(RangeStep, Vec<NodeNumber>)> {
-        let RingPart { span, members } = part;
-        let unfenced: Vec<NodeNumber> =
-            members.iter().copied().filter(|node| !self.fenced.contains(node)).collect();
-        if !unfenced.is_empty() && S::seeded_bug() != SeededBug::ComparedBeforeFenced {
-            return Some((RangeStep::Fence, unfenced));
-        }
-        let work = &mut self.work;
-        if !work.begun {
-            work.begun = true;
-            // The highest possible: the replicas answer with their own floors.
-            let above = Stamp(u64::MAX);
-            if S::seeded_bug() != SeededBug::FloorWithoutComparison {
-                work.steps.push(RangeStep::Digest { span: *span, above, bits: DIGEST_BITS });
-            }
-        }
-        if work.keys.len() >= KEYS_MAX || work.steps.is_empty() && !work.keys.is_empty() {
-            return None;
-        }
-        if let Some(step) = work.steps.pop() {
-            return Some((step, members.clone()));
-        }
-        if !work.again.is_empty() {
-            work.tries += 1;
-            work.failed = work.tries > TRIES_MAX;
-            work.steps = std::mem::take(&mut work.again);
-            return work.steps.pop().map(|step| (step, members.clone()));
-        }
-        Some((RangeStep::Raise { span: *span }, members.clone()))
-    }
-
-    fn ask(
-        &mut self,
-        (step, nodes): (RangeStep, Vec<NodeNumber>),
-        (since, round): (Timestamp, u32),
-        (epoch, own): (Epoch, NodeNumber),
-        out: &mut impl RoundSink,
-    ) {
-        // The local replica is asked last, because its answer may arrive at once.
-        for node in nodes.iter().filter(|node| **node != own).chain(nodes.iter().filter(|node| **node == own))
-        {
-            let request = RangeRequest { operation: id_of(*node, round), epoch, floor: self.floor, step };
-            out.put(RoundOrder::Ask(*node, request));
-        }
-        self.awaited = Some(Awaited { round, since, step, missing: nodes, heard: Vec::new() });
-    }
-
-    /// Orders repairs, as many as are possible at the same time. Returns whether any is in progress.
-    fn order_repairs(&mut self, number: u32, out: &mut impl RoundSink) -> bool {
-        let work = &mut self.work;
-        while work.repairing < REPAIRS_MAX
-            && let Some(key) = work.keys.pop()
-        {
-            work.repairing += 1;
-            out.put(RoundOrder::Repair(number, key));
-        }
-        work.repairing > 0
-    }
-}
-
-/// The id of a request.
-fn id_of(node: NodeNumber, round: u32) -> OperationId {
-    OperationId::Page { slot: u32::from(node.0), round }
 }
 
 #[cfg(test)]

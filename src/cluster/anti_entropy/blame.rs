@@ -1,0 +1,98 @@
+//! Finds the replicas that keep rounds from finishing.
+//!
+//! Invariant: a replica is named only if it has failed several times over some seconds, in one part or in all of its
+//! parts, without a success in between. A single late answer names no node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::cluster::anti_entropy::parts::RingPart;
+use crate::config::anti_entropy::{FAILURES_MIN, PATIENCE};
+use crate::types::{NodeNumber, Timestamp, Token};
+
+/// Failures without a success in between.
+#[derive(Debug)]
+struct Streak {
+    since: Timestamp,
+    last_at: Timestamp,
+    failures: u32,
+}
+
+/// The failures of replicas in one epoch.
+#[derive(Default, Debug)]
+pub(super) struct Blame {
+    /// Those in the part that begins with a token, and under `None` those in any part. A replica that is silent fails
+    /// in one part after another; one whose memory is full fails in the same parts of each comparison.
+    streaks: BTreeMap<(NodeNumber, Option<Token>), Streak>,
+}
+
+impl Blame {
+    /// Records that a part could not be compared because of `culprits`. If those are most of its replicas, the fault
+    /// is taken to be that of the node `own`, which drives the round: its links or its clock.
+    pub(super) fn note_failed(
+        &mut self,
+        now: Timestamp,
+        part: &RingPart,
+        own: NodeNumber,
+        culprits: &BTreeSet<NodeNumber>,
+    ) {
+        let is_alone = 2 * culprits.len() > part.members.len();
+        for node in
+            part.members.iter().filter(|node| if is_alone { **node == own } else { culprits.contains(node) })
+        {
+            for place in [None, Some(part.span.first)] {
+                let new = Streak { since: now, last_at: now, failures: 0 };
+                let streak = self.streaks.entry((*node, place)).or_insert(new);
+                (streak.last_at, streak.failures) = (now, streak.failures.saturating_add(1));
+            }
+        }
+    }
+
+    /// Records that all replicas of a part have the same cells.
+    pub(super) fn note_agreed(&mut self, part: &RingPart) {
+        for node in &part.members {
+            self.streaks.remove(&(*node, None));
+            self.streaks.remove(&(*node, Some(part.span.first)));
+        }
+    }
+
+    /// The replicas that have failed for long enough.
+    pub(super) fn hindering(&self) -> BTreeSet<NodeNumber> {
+        let is_long = |streak: &Streak| {
+            streak.failures >= FAILURES_MIN && streak.last_at >= streak.since.after(PATIENCE)
+        };
+        self.streaks.iter().filter(|(_, streak)| is_long(streak)).map(|((node, _), _)| *node).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::TokenSpan;
+
+    fn part(first: u64) -> RingPart {
+        let span = TokenSpan { first: Token(first), last: Token(first) };
+        RingPart { span, members: [1, 2, 3].map(NodeNumber).into() }
+    }
+
+    /// The nodes that are named after one failure a second in the parts `failed`, each followed by a success in another
+    /// part if `others_agree`.
+    fn named(failed: &[u64], culprits: &[u16], others_agree: bool) -> Vec<u16> {
+        let (mut blame, culprits) = (Blame::default(), culprits.iter().copied().map(NodeNumber).collect());
+        for (second, first) in (0..).zip(failed) {
+            blame.note_failed(Timestamp(second * 1_000_000_000), &part(*first), NodeNumber(1), &culprits);
+            if others_agree {
+                blame.note_agreed(&part(99));
+            }
+        }
+        blame.hindering().into_iter().map(|node| node.0).collect()
+    }
+
+    #[test]
+    fn a_replica_is_named_if_it_fails_everywhere_or_in_one_part_for_long() {
+        assert_eq!(named(&[1, 2, 3, 4], &[3], false), [3]);
+        assert_eq!(named(&[1, 1, 1, 1], &[3], true), [3]);
+        assert_eq!(named(&[1, 2], &[3], false), [0; 0]);
+        assert_eq!(named(&[1, 2, 3, 4], &[3], true), [0; 0]);
+        assert_eq!(named(&[1, 2, 3, 4], &[2, 3], false), [1]);
+    }
+}

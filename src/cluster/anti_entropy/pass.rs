@@ -1,0 +1,219 @@
+//! One comparison of all the parts that a node drives: which step comes next, and what the answers to it mean.
+//!
+//! Invariant: one step or one set of repairs is in progress at a time. A part that fails is left for the next
+//! comparison, and its floor stays.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::blame::Blame;
+use super::compared::{self, Heard, conclude};
+use super::parts::RingPart;
+use super::{ReplicaSets, RoundCounts, RoundOrder, RoundSink};
+use crate::cluster::seeded_bug::SeededBug;
+use crate::cluster::view::RoutingView;
+use crate::config::anti_entropy::{DIGEST_BITS, KEYS_MAX, REPAIRS_MAX, STEP_TIMEOUT, TRIES_MAX};
+use crate::message::peer::{CollectionFloor, OperationId, RangeRequest, RangeStep};
+use crate::types::{Epoch, NodeNumber, Stamp, Timestamp};
+
+/// A comparison of all parts.
+#[derive(Debug)]
+pub(super) struct Pass {
+    pub(super) floor: CollectionFloor,
+    /// Replicas that refuse versions up to the floor.
+    pub(super) fenced: BTreeSet<NodeNumber>,
+    /// Index of the present part.
+    pub(super) place: usize,
+    pub(super) work: PartWork,
+    pub(super) awaited: Option<Awaited>,
+    /// Whether the next comparison should begin soon.
+    pub(super) again_soon: bool,
+}
+
+/// The comparison of one part.
+#[derive(Debug, Default)]
+pub(super) struct PartWork {
+    /// What remains to be done, the next step last.
+    pub(super) steps: Vec<RangeStep>,
+    /// Whether the first digests were requested.
+    pub(super) begun: bool,
+    /// Keys that differ and wait for their repair.
+    pub(super) keys: Vec<Box<[u8]>>,
+    pub(super) repairing: usize,
+    /// Repairs that were not counted for the set of replicas yet.
+    pub(super) repaired: u64,
+    /// Steps to repeat after the repairs.
+    pub(super) again: Vec<RangeStep>,
+    pub(super) tries: u32,
+    /// The number of differing keys that each replica lacks.
+    pub(super) lacking: BTreeMap<NodeNumber, u64>,
+    /// The replicas that have refused a step, or have not answered.
+    pub(super) culprits: BTreeSet<NodeNumber>,
+    pub(super) failed: bool,
+    pub(super) raised: bool,
+}
+
+/// A step that replicas carry out.
+#[derive(Debug)]
+pub(super) struct Awaited {
+    pub(super) round: u32,
+    pub(super) since: Timestamp,
+    pub(super) step: RangeStep,
+    pub(super) missing: Vec<NodeNumber>,
+    pub(super) heard: Vec<(NodeNumber, Heard)>,
+}
+
+impl Pass {
+    pub(super) fn new(floor: CollectionFloor) -> Self {
+        Self {
+            floor,
+            fenced: BTreeSet::new(),
+            place: 0,
+            work: PartWork::default(),
+            awaited: None,
+            again_soon: false,
+        }
+    }
+
+    /// Uses the answers to the present step. Returns `false` if some are missing, or repairs are in progress.
+    pub(super) fn conclude_step<S: RoundSink>(
+        &mut self,
+        now: Timestamp,
+        view: &RoutingView,
+        parts: &[RingPart],
+        counts: &mut RoundCounts,
+        sets: &mut ReplicaSets,
+        blame: &mut Blame,
+    ) -> bool {
+        let Some(part) = parts.get(self.place) else { return true };
+        let set = sets.get_mut(&part.members).expect("each part has its set");
+        set.repaired += std::mem::take(&mut self.work.repaired);
+        if let Some(awaited) = &mut self.awaited {
+            let late = now >= awaited.since.after(STEP_TIMEOUT);
+            let most = awaited.missing.len() == 1 && awaited.heard.len() > 1;
+            if S::seeded_bug() == SeededBug::ComparedWithoutOne && most {
+                awaited.missing.clear();
+            }
+            let lost = awaited.missing.iter().any(|node| !view.is_reachable(*node));
+            if !awaited.missing.is_empty() && !late && !lost && !self.work.failed {
+                return false;
+            }
+            let is_culprit = |node: &&NodeNumber| late || !view.is_reachable(**node);
+            self.work.culprits.extend(awaited.missing.iter().filter(is_culprit));
+            self.work.failed |= !awaited.missing.is_empty();
+            let Awaited { step, heard, .. } = self.awaited.take().expect("it was there");
+            match step {
+                _ if self.work.failed => {}
+                RangeStep::Fence => self.fenced.extend(heard.iter().map(|(node, _)| *node)),
+                RangeStep::Raise { .. } => {
+                    self.work.raised = true;
+                    set.note_agreed(now, part.span);
+                    blame.note_agreed(part);
+                }
+                RangeStep::Digest { .. } | RangeStep::List { .. } => {
+                    compared::note(step, &heard, set);
+                    conclude::<S>(step, heard, self.floor.stamp, &mut self.work);
+                }
+            }
+        }
+        if self.work.failed {
+            self.work.keys.clear();
+        }
+        if self.work.repairing > 0 {
+            return self.work.repairing < REPAIRS_MAX && !self.work.keys.is_empty();
+        }
+        if self.work.failed {
+            blame.note_failed(now, part, view.own, &self.work.take_culprits::<S>());
+        }
+        if self.work.failed || self.work.raised {
+            set.is_postponed |= self.work.failed;
+            counts.postponed += u64::from(self.work.failed);
+            self.leave_part(self.work.failed);
+        }
+        true
+    }
+
+    pub(super) fn leave_part(&mut self, again_soon: bool) {
+        self.again_soon |= again_soon || self.work.tries > 0;
+        self.place += 1;
+        self.work = PartWork::default();
+    }
+
+    /// The next step of the present part, and the replicas that must carry it out. `None`: repair keys.
+    pub(super) fn next_step<S: RoundSink>(
+        &mut self,
+        part: &RingPart,
+    ) -> Option<(RangeStep, Vec<NodeNumber>)> {
+        let RingPart { span, members } = part;
+        let unfenced: Vec<NodeNumber> =
+            members.iter().copied().filter(|node| !self.fenced.contains(node)).collect();
+        if !unfenced.is_empty() && S::seeded_bug() != SeededBug::ComparedBeforeFenced {
+            return Some((RangeStep::Fence, unfenced));
+        }
+        let work = &mut self.work;
+        if !work.begun {
+            work.begun = true;
+            // The highest possible: the replicas answer with their own floors.
+            let above = Stamp(u64::MAX);
+            if S::seeded_bug() != SeededBug::FloorWithoutComparison {
+                work.steps.push(RangeStep::Digest { span: *span, above, bits: DIGEST_BITS });
+            }
+        }
+        if work.keys.len() >= KEYS_MAX || work.steps.is_empty() && !work.keys.is_empty() {
+            return None;
+        }
+        if let Some(step) = work.steps.pop() {
+            return Some((step, members.clone()));
+        }
+        if !work.again.is_empty() {
+            work.tries += 1;
+            work.failed = work.tries > TRIES_MAX;
+            work.steps = std::mem::take(&mut work.again);
+            return work.steps.pop().map(|step| (step, members.clone()));
+        }
+        Some((RangeStep::Raise { span: *span }, members.clone()))
+    }
+
+    pub(super) fn ask(
+        &mut self,
+        (step, nodes): (RangeStep, Vec<NodeNumber>),
+        (since, round): (Timestamp, u32),
+        (epoch, own): (Epoch, NodeNumber),
+        out: &mut impl RoundSink,
+    ) {
+        // The local replica is asked last, because its answer may arrive at once.
+        for node in nodes.iter().filter(|node| **node != own).chain(nodes.iter().filter(|node| **node == own))
+        {
+            let request = RangeRequest { operation: id_of(*node, round), epoch, floor: self.floor, step };
+            out.put(RoundOrder::Ask(*node, request));
+        }
+        self.awaited = Some(Awaited { round, since, step, missing: nodes, heard: Vec::new() });
+    }
+
+    /// Orders repairs, as many as are possible at the same time. Returns whether any is in progress.
+    pub(super) fn order_repairs(&mut self, number: u32, out: &mut impl RoundSink) -> bool {
+        let work = &mut self.work;
+        while work.repairing < REPAIRS_MAX
+            && let Some(key) = work.keys.pop()
+        {
+            work.repairing += 1;
+            out.put(RoundOrder::Repair(number, key));
+        }
+        work.repairing > 0
+    }
+}
+
+impl PartWork {
+    /// The replicas because of which the part has failed. If all have answered, repairs have failed or not helped: that
+    /// is put down to the replica that lacks most, whose memory or disk may be full.
+    fn take_culprits<S: RoundSink>(&mut self) -> BTreeSet<NodeNumber> {
+        if self.culprits.is_empty() && S::seeded_bug() != SeededBug::FullReplicaNotBlamed {
+            self.culprits.extend(self.lacking.iter().max_by_key(|(_, keys)| **keys).map(|(node, _)| *node));
+        }
+        std::mem::take(&mut self.culprits)
+    }
+}
+
+/// The id of a request.
+pub(super) fn id_of(node: NodeNumber, round: u32) -> OperationId {
+    OperationId::Page { slot: u32::from(node.0), round }
+}
