@@ -136,13 +136,15 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
         config.workers.get(),
         node.address().port()
     );
-    notify(&[NotifyState::Ready]);
-    if let Some(period) = sd_notify::watchdog_enabled() {
-        node.watch(period / 3, || notify(&[NotifyState::Watchdog]))?;
-    }
-    let stopper = node.stopper();
+    let is_ready = Arc::new(AtomicBool::new(false));
+    let (stopper, was_ready) = (node.stopper(), Arc::clone(&is_ready));
     std::thread::Builder::new().name("signals".into()).spawn(move || {
         for signal in signals.forever() {
+            if signal == SIGHUP && !was_ready.load(Ordering::SeqCst) {
+                // The end of a reload would be taken for the end of the start.
+                locked(&renewal).reload();
+                continue;
+            }
             if signal == SIGHUP {
                 notify(
                     &[&[NotifyState::Reloading], &*Vec::from_iter(NotifyState::monotonic_usec_now())]
@@ -160,9 +162,16 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
             }
             tracing::info!("signal {signal}: answering what was read, then stopping");
             notify(&[NotifyState::Stopping]);
-            stopper.stop();
+            stopper.stop_when_free();
         }
     })?;
+    if node.wait_until_ready() {
+        is_ready.store(true, Ordering::SeqCst);
+        notify(&[NotifyState::Ready]);
+    }
+    if let Some(period) = sd_notify::watchdog_enabled() {
+        node.watch(period / 3, || notify(&[NotifyState::Watchdog]))?;
+    }
     node.wait()?;
     Ok(())
 }

@@ -6,17 +6,12 @@
 //! there is nothing else. Values that belong to an earlier process than the last one are a restored old copy, and
 //! are not used.
 
-use std::collections::VecDeque;
-
 use crate::message::control::LogPosition;
-use crate::message::topology::NodeState;
+use crate::message::topology::{NodeState, Predecessor};
 use crate::types::ProcessId;
 
 /// Number of processes that are remembered as having loaded the values.
 const LOADED_MAX: usize = 4;
-
-/// Number of processes that are remembered as having joined.
-const PREDECESSORS_MAX: usize = 64;
 
 /// The processes of a node that saved values belong to.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -52,8 +47,13 @@ impl Owners {
         self
     }
 
-    fn have(self, process: ProcessId) -> bool {
-        self.joined.is_none_or(|joined| joined == process) || self.loaded.contains(&Some(process))
+    /// Whether every process that was active since the owner has joined had these values. It is not enough that the
+    /// last one had: it may have joined with an old copy, and ended before it noticed that.
+    fn go_on(self, predecessors: &[Predecessor]) -> bool {
+        let Some(joined) = self.joined else { return true };
+        let active = predecessors.iter().take_while(|(state, _)| *state == NodeState::Active);
+        let mut since = active.map(|(_, process)| *process).take_while(|process| *process != joined);
+        since.all(|process| self.loaded.contains(&Some(process)))
     }
 }
 
@@ -68,14 +68,10 @@ impl KeptValues {
         }
     }
 
-    /// Whether the node had other values when its last process ended. `before` is the state that the node had when the
-    /// present process joined, and its process of that time, if they are known.
+    /// Whether the node had other values when its last process ended.
     #[must_use]
-    pub fn are_of_another_time(self, before: Option<Process>) -> bool {
-        match (self, before) {
-            (Self::All(owners), Some((NodeState::Active, process))) => !owners.have(process),
-            _ => false,
-        }
+    pub fn are_of_another_time(self, predecessors: &[Predecessor]) -> bool {
+        matches!(self, Self::All(owners) if !owners.go_on(predecessors))
     }
 
     /// Whether the files were set back: they end with `loaded_group`, and a process that had them has synced more.
@@ -87,43 +83,22 @@ impl KeptValues {
 
     /// Whether a process that recovers keeps the values.
     #[must_use]
-    pub fn outlast(self, predecessors: &Predecessors) -> bool {
+    pub fn outlast(self, predecessors: &[Predecessor]) -> bool {
         let (Self::Most(owners) | Self::All(owners)) = self else { return false };
-        // Nothing is collected while a node recovers, so a process that has ended before it looked at them is skipped.
-        let decide = |&(state, process): &Process| match state {
-            NodeState::Active => Some(owners.have(process)),
-            NodeState::Recovering => (owners.joined == Some(process)).then_some(true),
-            _ => Some(false),
-        };
-        predecessors.0.iter().find_map(decide).unwrap_or(false)
-    }
-}
-
-/// A process of a node, and the state of the node.
-type Process = (NodeState, ProcessId);
-
-/// The earlier processes of a node, the latest first, each with the state that the node had when the next one joined.
-#[derive(Clone, Default, Debug)]
-pub struct Predecessors(VecDeque<Process>);
-
-impl Predecessors {
-    /// Notes what an entry of the log has made of the node.
-    pub fn note(&mut self, before: Option<Process>, after: Option<Process>) {
-        match (before, after) {
-            (Some(before), Some((_, process))) if before.1 != process => {
-                self.0.truncate(PREDECESSORS_MAX - 1);
-                self.0.push_front(before);
+        for (place, &(state, process)) in predecessors.iter().enumerate() {
+            match state {
+                NodeState::Active => return owners.go_on(&predecessors[place..]),
+                // A process that was revoked may have marked its values before that, and have ended before it dropped
+                // them. They lack the removals that the others have forgotten since.
+                NodeState::Recovering if owners.joined == Some(process) => {
+                    return predecessors.get(place + 1) != Some(&(NodeState::Revoked, process));
+                }
+                // Nothing is collected while a node recovers, so a process that ended before it marked them is skipped.
+                NodeState::Recovering => {}
+                _ => return false,
             }
-            (_, Some((state, _))) if before == after || state == NodeState::Active => {}
-            // Its values have been given up.
-            _ => self.0.clear(),
         }
-    }
-
-    /// The one before the present process.
-    #[must_use]
-    pub fn last(&self) -> Option<Process> {
-        self.0.front().copied()
+        false
     }
 }
 
@@ -132,24 +107,33 @@ mod tests {
     use super::*;
     use NodeState::{Active, Recovering, Revoked};
 
-    /// Whether the values of process 1 are kept after the node has gone through these states and processes.
-    fn are_kept(history: &[(NodeState, u64)]) -> bool {
-        let process = |id: u64| ProcessId(id.try_into().unwrap());
-        let mut predecessors = Predecessors::default();
-        for step in history.windows(2) {
-            let [before, after] = [step[0], step[1]].map(|(state, id)| Some((state, process(id))));
-            predecessors.note(before, after);
-        }
-        KeptValues::Most(Owners::joined(process(1))).outlast(&predecessors)
+    fn process(id: u64) -> ProcessId {
+        ProcessId(id.try_into().unwrap())
+    }
+
+    /// The predecessors of a node that has gone through these states and processes.
+    fn after(history: &[(NodeState, u64)]) -> Vec<Predecessor> {
+        history.iter().rev().map(|&(state, id)| (state, process(id))).collect()
     }
 
     #[test]
     fn values_outlast_any_losses_of_power_unless_the_node_has_gone_on_without_them() {
-        assert!(are_kept(&[(Active, 1), (Recovering, 2)]));
-        assert!(are_kept(&[(Active, 1), (Recovering, 2), (Recovering, 3), (Recovering, 4)]));
-        assert!(!are_kept(&[(Active, 1), (Recovering, 2), (Active, 2), (Recovering, 3)]));
-        assert!(!are_kept(&[(Active, 1), (Revoked, 1), (Recovering, 2)]));
-        assert!(!are_kept(&[(Active, 1), (Recovering, 2), (Revoked, 2), (Recovering, 2), (Recovering, 3)]));
-        assert!(!are_kept(&[(Recovering, 2), (Recovering, 3)]), "the log does not reach back");
+        let are_kept = |history: &[_]| KeptValues::Most(Owners::joined(process(1))).outlast(&after(history));
+        assert!(are_kept(&[(Active, 1)]));
+        assert!(are_kept(&[(Active, 1), (Recovering, 2), (Recovering, 3)]));
+        assert!(are_kept(&[(Revoked, 9), (Recovering, 1)]), "it had received them");
+        assert!(!are_kept(&[(Active, 1), (Active, 2)]));
+        assert!(!are_kept(&[(Revoked, 1)]));
+        assert!(!are_kept(&[(Revoked, 1), (Recovering, 1)]));
+        assert!(!are_kept(&[(Active, 1), (Revoked, 2), (Recovering, 2)]));
+        assert!(!are_kept(&[(Recovering, 2)]), "the lineage does not reach back");
+    }
+
+    #[test]
+    fn an_old_copy_stays_one_after_a_process_has_joined_with_it() {
+        let loaded = |id| KeptValues::All(Owners::joined(process(1))).loaded_by(Some(process(id)));
+        assert!(!loaded(2).are_of_another_time(&after(&[(Active, 1), (Active, 2)])));
+        assert!(loaded(3).are_of_another_time(&after(&[(Active, 1), (Active, 2)])));
+        assert!(loaded(3).are_of_another_time(&after(&[(Active, 1), (Active, 2), (Active, 3)])));
     }
 }

@@ -10,6 +10,10 @@ use crate::config::CLOCK_AHEAD_MAX;
 pub const ASK_PAUSE: Duration = Duration::from_millis(100);
 /// How long a node waits for the outcome of a topology command; less than the timeout of the command-line tools.
 pub const ORDER_TIMEOUT: Duration = Duration::from_secs(4);
+/// A leader drops a request that it has not proposed yet, if it is not repeated for this long.
+pub const REQUEST_STANDS_FOR: Duration = Duration::from_millis(300);
+/// How long before that timeout a leader may receive a request, so that what it proposes is committed in time.
+pub const LAST_REQUEST_BEFORE: Duration = Duration::from_millis(500);
 /// Minimum time without a leader before a node may continue without the only voter.
 pub const LEADERLESS_MIN: Duration = Duration::from_secs(2);
 /// Maximum number of topology commands that are requested at once.
@@ -106,8 +110,24 @@ pub const ABSENCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after the leader has tried to remove a dead node.
 pub const ABSENCE_RETRY_PAUSE: Duration = Duration::from_secs(60);
 
-/// Interval at which a node checks whether a dead one keeps it from dropping dead cells.
-pub const REVOKE_PAUSE: Duration = Duration::from_secs(1);
+/// A recovery or rebalance that has not advanced for this long may be ended if dead cells need room.
+pub const TRANSFER_STALL_MAX: Duration = Duration::from_secs(2);
+
+/// Interval at which a node that starts looks whether it is ready.
+pub const READY_PAUSE: Duration = Duration::from_millis(10);
+/// How long a node that is told to stop goes on serving for a node that recovers from it …
+pub const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
+/// … unless that node has not advanced for this long.
+pub const STOP_STALL_MAX: Duration = Duration::from_secs(10);
+/// How long a node without durability waits for a sign of a node that is away, when it is told to stop.
+pub const RETURN_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a revoked node lets the others drop dead cells, at most, before it recovers.
+pub const RECOVERY_DEFERRED_MAX: Duration = Duration::from_secs(5);
+/// The pause before the next recovery if one was revoked. It doubles each time …
+pub const RECOVERY_PAUSE_MIN: Duration = Duration::from_secs(8);
+/// … up to this.
+pub const RECOVERY_PAUSE_MAX: Duration = Duration::from_secs(64);
 
 /// Shards from which one turn of the control thread removes keys that this node does not own.
 pub const TIDIED_SHARDS: usize = 64;

@@ -35,7 +35,7 @@ pub const ELECTION_GRACE_TICKS_MAX: u64 = 450;
 pub const ELECTION_GRACE_HALVED_AFTER: Duration = Duration::from_secs(30);
 /// Number of log entries after which a snapshot replaces them.
 pub const ENTRIES_MAX: usize = 64;
-/// The same while a node recovers.
+/// The same while a node recovers, in a cluster that uses a protocol before version 14.
 pub const ENTRIES_WHILE_RECOVERING_MAX: usize = 1024;
 /// Maximum size of the entries in one message, approximately.
 pub const MESSAGE_BYTES_MAX: u64 = 256 << 10;

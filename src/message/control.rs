@@ -70,6 +70,29 @@ pub enum ControlMessage {
     },
     /// The position of the sender's commit log, or the last one that it knows of the receiver's. Since version 13.
     Synced(LogPosition),
+    /// A [`Request`](Self::Request) whose client gives up at some time. Since version 14.
+    TimedRequest {
+        /// Identifies the answer.
+        id: u32,
+        /// The command.
+        command: Box<TopologyChange>,
+        /// The time of the cluster after which it is ignored. The remaining time would not do: a link that is cut keeps
+        /// a message for minutes, and then delivers it.
+        until: WallTime,
+    },
+    /// What the sender needs of the others; repeated while there is anything. Since version 14.
+    Needs(Needs),
+}
+
+/// What a node needs of the others.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Needs {
+    /// It has so many dead cells that anti-entropy rounds should follow each other closely.
+    pub is_crowded: bool,
+    /// It will refuse new keys soon, unless dead cells are collected.
+    pub needs_room: bool,
+    /// Its recovery or its part of a rebalance advances, and needs time.
+    pub advances: bool,
 }
 
 /// How much of a node's commit log was on disk.

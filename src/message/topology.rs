@@ -6,6 +6,7 @@
 
 mod denial;
 mod layout;
+mod lineage;
 mod protocol_versions;
 mod users;
 
@@ -20,6 +21,7 @@ use crate::types::{
 };
 
 pub use denial::Denial;
+pub use lineage::{Lineage, PREDECESSORS_MAX, Predecessor};
 pub use protocol_versions::ProtocolVersions;
 pub use users::{StoredUser, UserChange, UserRules, UserTable};
 
@@ -250,6 +252,9 @@ pub struct Topology {
     /// The last removal of all keys. Since version 13.
     #[serde(skip)]
     pub flush: Box<Flush>,
+    /// The past of the nodes that have restarted or were revoked. Since version 14.
+    #[serde(skip)]
+    pub lineages: BTreeMap<NodeNumber, Lineage>,
 }
 
 /// A flush: an epoch that every node begins with an empty store.
@@ -398,7 +403,7 @@ pub enum TopologyChange {
     /// From now on, all nodes use this version of the protocol.
     UseProtocol(u8),
     /// Revokes a dead replica, so that the others can drop dead cells without it. Nothing is lost: it is denied unless
-    /// the others are active and a majority.
+    /// the others are active and a majority. Since version 14, nodes request [`LeaveOut`](Self::LeaveOut) instead.
     RevokeReplica {
         /// The node.
         node: NodeNumber,
@@ -432,6 +437,21 @@ pub enum TopologyChange {
         /// Its new zone.
         zone: Name,
     },
+    /// A recovering node has kept the values that it had saved, so at most its last writes are missing.
+    KeepsValues {
+        /// The node.
+        node: NodeNumber,
+        /// Its incarnation.
+        incarnation: Incarnation,
+    },
+    /// Revokes a replica, dead or alive, that keeps the others from dropping dead cells. Nothing is lost: it is denied
+    /// unless a majority of the replicas of each key stays active.
+    LeaveOut {
+        /// The node.
+        node: NodeNumber,
+        /// The epoch of the request.
+        epoch: Epoch,
+    },
 }
 
 impl TopologyChange {
@@ -443,6 +463,7 @@ impl TopologyChange {
             Self::Set(Setting::Durability(_)) | Self::SetForced(Setting::Durability(_)) => {
                 ProtocolVersions::V13
             }
+            Self::KeepsValues { .. } | Self::LeaveOut { .. } => ProtocolVersions::V14,
             _ => 0,
         }
     }

@@ -25,6 +25,8 @@ mod kind {
     pub(super) const FIND_SLOW: u8 = 73;
     pub(super) const SLOW_FOUND: u8 = 74;
     pub(super) const SYNCED: u8 = 75;
+    pub(super) const ASK_UNTIL: u8 = 78;
+    pub(super) const NEEDS: u8 = 79;
 }
 
 /// Bytes before the content: the kind, zeros, and from the fifth byte the number of a request or 0.
@@ -37,6 +39,8 @@ pub fn encode_control(control: &ControlMessage, out: &mut Vec<u8>) {
         ControlMessage::Gossip(_) => (kind::GOSSIP, 0),
         ControlMessage::Consensus(_) => (kind::CONSENSUS, 0),
         ControlMessage::Request { id, .. } => (kind::ASK, *id),
+        ControlMessage::TimedRequest { id, .. } => (kind::ASK_UNTIL, *id),
+        ControlMessage::Needs(_) => (kind::NEEDS, 0),
         ControlMessage::Response { id, .. } => (kind::TOLD, *id),
         ControlMessage::Time(_) => (kind::TIME, 0),
         ControlMessage::Received { .. } => (kind::RECEIVED, 0),
@@ -53,6 +57,8 @@ pub fn encode_control(control: &ControlMessage, out: &mut Vec<u8>) {
         ControlMessage::Gossip(bytes) => out.extend_from_slice(bytes),
         ControlMessage::Consensus(message) => write(message, out),
         ControlMessage::Request { command, .. } => write(command, out),
+        ControlMessage::TimedRequest { command, until, .. } => write(&(command, until), out),
+        ControlMessage::Needs(needs) => write(needs, out),
         ControlMessage::Response { response, .. } => write(response, out),
         ControlMessage::Time(time) => write(time, out),
         ControlMessage::Received { permille } => write(permille, out),
@@ -79,7 +85,13 @@ pub fn decode_control(frame: Frame<'_>) -> Result<ControlMessage, ProtocolError>
     let id = u32::from_le_bytes([a, b, c, d]);
     let has_id = matches!(
         header[0],
-        kind::ASK | kind::TOLD | kind::FIND_KEY | kind::KEY_FOUND | kind::FIND_SLOW | kind::SLOW_FOUND
+        kind::ASK_UNTIL
+            | kind::ASK
+            | kind::TOLD
+            | kind::FIND_KEY
+            | kind::KEY_FOUND
+            | kind::FIND_SLOW
+            | kind::SLOW_FOUND
     );
     if reserved != [0; 3] || id != 0 && !has_id {
         return Err(broken(Field::Reserved, Fault::Undefined));
@@ -88,6 +100,10 @@ pub fn decode_control(frame: Frame<'_>) -> Result<ControlMessage, ProtocolError>
         kind::GOSSIP => Ok(ControlMessage::Gossip(content.to_vec())),
         kind::CONSENSUS => read(content).map(ControlMessage::Consensus),
         kind::ASK => read(content).map(|command| ControlMessage::Request { id, command }),
+        kind::ASK_UNTIL => {
+            read(content).map(|(command, until)| ControlMessage::TimedRequest { id, command, until })
+        }
+        kind::NEEDS => read(content).map(ControlMessage::Needs),
         kind::TOLD => read(content).map(|response| ControlMessage::Response { id, response }),
         kind::TIME => read(content).map(ControlMessage::Time),
         kind::RECEIVED => read(content).map(|permille| ControlMessage::Received { permille }),

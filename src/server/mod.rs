@@ -305,6 +305,19 @@ impl RunningNode {
         watchdog::begin(Arc::clone(&self.shared), interval, report)
     }
 
+    /// Waits until the node serves and counts toward quorums, so that another one may be restarted; returns `false` if
+    /// it stops before. The founders of a cluster do not wait for each other.
+    #[must_use]
+    pub fn wait_until_ready(&self) -> bool {
+        while !self.shared.is_told_to_stop() {
+            if self.shared.cluster.as_ref().is_none_or(|cluster| cluster.is_ready()) {
+                return true;
+            }
+            machine::clock::pause(config::control::READY_PAUSE);
+        }
+        false
+    }
+
     /// Waits until the node has stopped.
     ///
     /// # Errors
@@ -468,6 +481,18 @@ impl Drop for StopOnDrop {
 pub struct Stopper(Arc<Shared>);
 
 impl Stopper {
+    /// Stops the node as soon as no other one recovers from it, within a bound; returns at once. A second call is like
+    /// [`stop`](Self::stop).
+    pub fn stop_when_free(&self) {
+        match &self.0.cluster {
+            Some(cluster) if !cluster.is_told_to_stop.swap(true, Ordering::Relaxed) => {
+                // If the mailbox is full, the control thread is awake.
+                let _ = cluster.control.send(ToControl::Wake);
+            }
+            _ => self.stop(),
+        }
+    }
+
     /// Tells all workers to stop; returns at once.
     pub fn stop(&self) {
         self.0.stopping.store(true, Ordering::Relaxed);

@@ -238,7 +238,7 @@ fn names_that_never_repeat_are_refused_when_dead_cells_are_at_their_limit_and_re
 }
 
 /// Removes keys that were set to come to the limit of dead cells; returns how many, and how many sets were refused.
-fn come_and_go(client: &mut Client, round: usize) -> usize {
+pub(crate) fn come_and_go(client: &mut Client, round: usize) -> usize {
     let long = "x".repeat(180);
     let mut refused = 0;
     for key in 0..500 {

@@ -3,10 +3,10 @@
 use annulus::message::consensus::{
     Change, LogEntry, Message, MessageKind as RaftKind, Metadata, PersistentState, Role, Snapshot, VoterSet,
 };
-use annulus::message::control::{ChangeResponse, ClockMessage, ClockReadings, ControlMessage};
+use annulus::message::control::{ChangeResponse, ClockMessage, ClockReadings, ControlMessage, Needs};
 use annulus::message::topology::{
-    Denial, JoinRequest, ProtocolVersions, Rebalance, RingMembers, Setting, Settings, Topology,
-    TopologyChange,
+    Denial, JoinRequest, Lineage, NodeState, ProtocolVersions, Rebalance, RingMembers, Setting, Settings,
+    Topology, TopologyChange,
 };
 use annulus::protocol::control::{decode_control, encode_control};
 use annulus::protocol::metadata::{decode_metadata, encode_metadata};
@@ -223,5 +223,26 @@ fn what_version_13_adds() {
     topology.rebalance = Some(Rebalance { since: epoch, next, pending: [node].into() });
     let bytes = postcard::to_stdvec(&topology).expect("it can be written");
     assert!(hex(&bytes).ends_with("03 01 01 01 01 01 05 01 01 07 00"), "{}", hex(&bytes));
+    assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
+}
+
+#[test]
+fn what_version_14_adds() {
+    let (node, incarnation, epoch) = (NodeNumber(1), Incarnation(1), Epoch(2));
+    let keeps = TopologyChange::KeepsValues { node, incarnation };
+    change_is(keeps.clone(), "0B 00 00 00 42 00 00 00 00 00 00 00 13 01 01");
+    change_is(TopologyChange::LeaveOut { node, epoch }, "0B 00 00 00 42 00 00 00 00 00 00 00 14 01 02");
+    control_is(
+        ControlMessage::TimedRequest { id: 7, command: Box::new(keeps), until: WallTime(5) },
+        "0C 00 00 00 4E 00 00 00 07 00 00 00 13 01 01 05",
+    );
+    let needs = Needs { is_crowded: true, needs_room: false, advances: true };
+    control_is(ControlMessage::Needs(needs), "0B 00 00 00 4F 00 00 00 00 00 00 00 01 00 01");
+    let mut topology = persistent_state().snapshot.topology;
+    let predecessors = vec![(NodeState::Revoked, topology.nodes[&node].process_id)];
+    (topology.protocol, topology.lineages) =
+        (14, [(node, Lineage { predecessors, keeps_values: true })].into());
+    let bytes = postcard::to_stdvec(&topology).expect("it can be written");
+    assert!(hex(&bytes).ends_with("01 01 01 04 82 02 01"), "{}", hex(&bytes));
     assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
 }

@@ -116,6 +116,8 @@ const CORRECTED: Bias = Bias {
     mixed_disks: false,
     entries: 0,
     copied: false,
+    revokes_live: false,
+    confirms_flushes: false,
     calm: false,
     compares: false,
     busy: false,

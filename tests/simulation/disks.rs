@@ -145,8 +145,9 @@ impl Node {
     /// Decides whether a node that recovers keeps what it has loaded.
     pub(crate) fn keep_values(&mut self) -> bool {
         if !std::mem::replace(&mut self.knows_values, true) {
+            let predecessors = self.log.topology().predecessors(self.number);
             self.keeps_values =
-                self.kept.outlast(self.log.predecessors()) && seeded_bug() != SeededBug::SavedValuesDropped;
+                self.kept.outlast(predecessors) && seeded_bug() != SeededBug::SavedValuesDropped;
             let kept = if self.keeps_values {
                 KeptValues::Most(Owners::joined(process(self.process_id)))
             } else {

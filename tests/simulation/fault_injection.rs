@@ -263,7 +263,7 @@ impl World {
         let before = before.map(|node| (node.state, node.process_id));
         let Some(disk) = &mut self.nodes[number].disk else { return false };
         self.count.copies += u64::from(disk.put_back(&mut self.disks));
-        disk.kept.are_of_another_time(before) && seeded_bug() != SeededBug::OldCopyTrusted
+        disk.kept.are_of_another_time(before.as_slice()) && seeded_bug() != SeededBug::OldCopyTrusted
     }
 
     pub(crate) fn restart(&mut self, number: usize, stood_still: bool) {

@@ -90,10 +90,17 @@ impl World {
         let node = self.faults[fault].node;
         if self.can_lose(node) {
             self.given_up = Some(GivenUp { fault, done: false });
-            self.cut_off(node, true);
-            self.look_around();
+            if !self.stays_connected(fault) {
+                self.cut_off(node, true);
+                self.look_around();
+            }
             self.give_up(fault);
         }
+    }
+
+    /// Whether the node is revoked as a sick one is, while it serves.
+    fn stays_connected(&self, fault: usize) -> bool {
+        self.bias.revokes_live && self.faults[fault].measure >= 0
     }
 
     fn give_up(&mut self, fault: usize) {
@@ -104,6 +111,7 @@ impl World {
         let (number, epoch) = (self.nodes[node].number, self.nodes[other].log.topology().epoch);
         let command = match measure {
             ..0 => TopologyChange::Revoke { nodes: [number].into() },
+            _ if self.stays_connected(fault) => TopologyChange::LeaveOut { node: number, epoch },
             _ => TopologyChange::RevokeReplica { node: number, epoch },
         };
         if self.retry(other, &command) {
@@ -122,7 +130,7 @@ impl World {
     /// The node is reachable again.
     pub(crate) fn end_giving_up(&mut self, fault: usize) {
         let node = self.faults[fault].node;
-        if self.is_giving_up(fault) {
+        if self.is_giving_up(fault) && !self.stays_connected(fault) {
             self.cut_off(node, false);
             self.look_around();
         }

@@ -28,6 +28,7 @@ mod flushes;
 mod gossip;
 mod interrupted;
 mod invariants;
+mod late_flush;
 mod leaves;
 mod links;
 mod losses;
@@ -120,6 +121,8 @@ fn bias_of(seed: u64, durable: bool) -> Bias {
         durable,
         durable_requests: durable && (seed / 16) % 4 == 1,
         mixed_disks: durable && (seed / 16) % 4 == 3,
+        revokes_live: (seed / 256) % 2 == 1,
+        confirms_flushes: (seed / 256) % 2 == 1,
         entries: if durable && (seed / 64) % 4 == 3 { 48 + seed % 17 } else { 0 },
         ..Bias::default()
     }

@@ -10,7 +10,8 @@ use crate::{bias_of, run_leaning};
 
 /// The list of bugs, and the tests that find them.
 const BUGS: &str = include_str!("../../src/cluster/seeded_bug.rs");
-const HUNTS: [&str; 17] = [
+const HUNTS: [&str; 18] = [
+    include_str!("late_flush.rs"),
     include_str!("rejoining.rs"),
     include_str!("seeded_bugs.rs"),
     include_str!("streamed.rs"),
@@ -74,6 +75,8 @@ const NOTHING: Bias = Bias {
     mixed_disks: false,
     entries: 0,
     copied: false,
+    revokes_live: false,
+    confirms_flushes: false,
     calm: false,
     busy: false,
     compares: false,

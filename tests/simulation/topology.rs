@@ -272,7 +272,8 @@ impl World {
             if !reached || !asked.up || asked.paused + asked.disk_stalled > 0 {
                 break;
             }
-            let result = self.consult(place, |log, now, out| log.ask(now, command, out));
+            let ask = if self.bias.confirms_flushes { TopologyLog::ask_in_time } else { TopologyLog::ask };
+            let result = self.consult(place, |log, now, out| ask(log, now, command, out));
             self.trace.note(self.now_ns, &[11, number as u64, place as u64], || {
                 format!("node {number} asks node {place} for {command:?}: {result:?}")
             });

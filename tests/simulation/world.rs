@@ -96,6 +96,10 @@ pub(crate) struct Bias {
     pub(crate) entries: u64,
     /// Whether old copies of disks are put back often.
     pub(crate) copied: bool,
+    /// Whether replicas are revoked while they are alive and connected, as sick ones are.
+    pub(crate) revokes_live: bool,
+    /// Whether a leader confirms that it has its followers before it logs a flush.
+    pub(crate) confirms_flushes: bool,
     /// Whether there are no faults except those of the test.
     pub(crate) calm: bool,
 }

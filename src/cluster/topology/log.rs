@@ -9,7 +9,7 @@ use super::convert;
 use crate::cluster::seeded_bug::SeededBug;
 use crate::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
 use crate::message::consensus::{Index, PersistentState, Snapshot, Term, VoterSet};
-use crate::message::topology::{Denial, JoinRequest, NodeState, Topology, TopologyChange};
+use crate::message::topology::{Denial, JoinRequest, NodeState, ProtocolVersions, Topology, TopologyChange};
 use crate::types::NodeNumber;
 
 /// The log of one node.
@@ -73,11 +73,15 @@ impl Log {
         self.snapshot = snapshot;
     }
 
-    /// Drops applied entries if there are many, and if a restart can continue from the applied state. A node
-    /// that recovers needs them for longer: they show whether it may keep the values that it has saved.
+    /// Drops applied entries if there are many, and if a restart can continue from the applied state. Before
+    /// version 14 a snapshot has no lineages, so a node that recovers needs the entries for longer: they show whether
+    /// it may keep the values that it has saved.
     pub(super) fn compact(&mut self, bug: SeededBug) {
-        let recovers = self.applied.topology.nodes.values().any(|node| node.state == NodeState::Recovering);
-        let waits = recovers && bug != SeededBug::CompactedWhileRecovering;
+        let topology = &self.applied.topology;
+        let recovers = topology.nodes.values().any(|node| node.state == NodeState::Recovering);
+        let waits = recovers
+            && topology.protocol < ProtocolVersions::V14
+            && bug != SeededBug::CompactedWhileRecovering;
         let is_long = self.entries.len() > if waits { ENTRIES_WHILE_RECOVERING_MAX } else { ENTRIES_MAX };
         if is_long && self.applied.fault().is_none() {
             let applied = (self.applied.index - self.snapshot.index) as usize;

@@ -10,6 +10,7 @@
 //!                            voters: who is to vote ◄────────────────────────────────┘
 //! ```
 
+mod confirming;
 mod convert;
 mod effects;
 mod election_grace;
@@ -29,7 +30,6 @@ use std::collections::BTreeSet;
 use raft::eraftpb;
 use raft::{INVALID_ID, ProgressState, RawNode, SnapshotStatus, StateRole};
 
-use crate::cluster::kept_values::Predecessors;
 use crate::cluster::rate_limit::RateLimit;
 use crate::cluster::seeded_bug::SeededBug;
 use crate::config::topology::{
@@ -45,6 +45,7 @@ pub use effects::{ChangeStatus, Leadership, RaftEffect, RaftEffects};
 pub use plausible::RejectReason;
 pub use validate::PersistentStateError;
 
+use confirming::Unconfirmed;
 use election_grace::ElectionGrace;
 use invariants::Before;
 use log::Log;
@@ -78,7 +79,7 @@ pub struct TopologyLog {
     ending: Option<Epoch>,
     /// See [`Self::clocks_at_least`].
     clocks_at_least: WallTime,
-    predecessors: Predecessors,
+    unconfirmed: Vec<Unconfirmed>,
 }
 
 impl TopologyLog {
@@ -123,7 +124,7 @@ impl TopologyLog {
             moved: (0, 0),
             ending: None,
             clocks_at_least: WallTime(0),
-            predecessors: Predecessors::default(),
+            unconfirmed: Vec::new(),
         };
         log.draw();
         if persistent_state.snapshot.voter_set.voters == [own] {
@@ -261,16 +262,17 @@ impl TopologyLog {
             return ChangeStatus::InProgress;
         }
         let is_urgent = matches!(command, TopologyChange::Flushed { .. });
-        // If a proposal is dropped because too many are in progress, the request will be repeated.
-        let log = &self.raft.raft.raft_log;
-        if log.last_index() - log.committed < UNCOMMITTED_ENTRIES_MAX / 2
-            && (is_urgent || self.proposals.admit(now))
-        {
-            let bytes = convert::command_bytes(&Change::Topology(command.clone()));
-            let _ = self.raft.propose(Vec::new(), bytes);
-        }
+        self.propose(now, convert::command_bytes(&Change::Topology(command.clone())), is_urgent);
         self.resume(now, out);
         ChangeStatus::InProgress
+    }
+
+    /// Proposes an entry, and returns whether it did. If too many are in progress, the request will be repeated.
+    fn propose(&mut self, now: Timestamp, bytes: Vec<u8>, is_urgent: bool) -> bool {
+        let log = &self.raft.raft.raft_log;
+        log.last_index() - log.committed < UNCOMMITTED_ENTRIES_MAX / 2
+            && (is_urgent || self.proposals.admit(now))
+            && self.raft.propose(Vec::new(), bytes).is_ok()
     }
 
     /// If this node is the leader, transfers leadership to another voter. Called before it stops.
@@ -355,7 +357,8 @@ impl TopologyLog {
         let (applied, epoch) = (self.applied(), self.topology().epoch);
         let before = Before { applied, epoch, leadership: self.leadership };
         self.carry_out(out);
-        if self.keep_voters::<O>() | self.keep_moving() | self.pass_on(now) | self.raise_protocol() {
+        let has_proposed = self.keep_voters::<O>() | self.keep_moving() | self.pass_on(now);
+        if has_proposed | self.raise_protocol() | self.propose_confirmed(now) {
             self.carry_out(out);
         }
         let leader = convert::node(self.raft.raft.leader_id);
@@ -389,7 +392,6 @@ impl TopologyLog {
             let log = self.raft.mut_store();
             if !ready.snapshot().is_empty() {
                 log.restore(convert::from_own_snapshot(ready.snapshot()));
-                self.predecessors = Predecessors::default();
             }
             log.append(ready.entries());
             if let Some(state) = ready.hs() {
@@ -438,23 +440,13 @@ impl TopologyLog {
             if let Some(state) = voter_set {
                 applied.voter_set = convert::from_conf_state(&state);
             } else if let Change::Topology(command) = change {
-                let own =
-                    |topology: &Topology| topology.nodes.get(&self.own).map(|it| (it.state, it.process_id));
-                let before = own(&applied.topology);
                 // A denied command was checked against an older state when it was proposed, and has no effect.
                 let done = applied.topology.apply_under::<O>(&command).is_ok();
-                self.predecessors.note(before, own(&applied.topology));
                 if let (true, TopologyChange::StepClocks { to, .. }) = (done, command) {
                     self.clocks_at_least = to;
                 }
             }
         }
-    }
-
-    /// The earlier processes of this node, as far as the log reaches back.
-    #[must_use]
-    pub const fn predecessors(&self) -> &Predecessors {
-        &self.predecessors
     }
 
     /// As the leader, whether a node is alive and has answered recently.

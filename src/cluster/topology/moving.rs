@@ -30,9 +30,10 @@ impl TopologyLog {
                 topology.denies_move(&topology.members_with_zone(*node, zone), &self.dead)
             }
             TopologyChange::Revoke { nodes } => nodes.iter().find_map(alive),
-            TopologyChange::RevokeReplica { node, epoch } => {
-                alive(node).or_else(|| topology.judge_replica(*node, *epoch, &self.dead).err())
+            TopologyChange::RevokeReplica { node, .. } => {
+                alive(node).or_else(|| topology.judge_revocation(command, &self.dead).err())
             }
+            TopologyChange::LeaveOut { .. } => topology.judge_revocation(command, &self.dead).err(),
             _ => None,
         }
     }

@@ -5,6 +5,7 @@
 //! is not known here: the leader checks that before it proposes.
 
 mod flushing;
+mod lineage;
 mod moves;
 mod plan;
 mod revoking;
@@ -68,6 +69,7 @@ impl Topology {
             greatest_loss: None,
             users: UserTable::default(),
             flush: Box::default(),
+            lineages: BTreeMap::new(),
         }
     }
 
@@ -113,7 +115,13 @@ impl Topology {
             TopologyChange::PauseRebalances(paused) => self.pause(*paused),
             TopologyChange::UseProtocol(version) => self.protocol = self.protocol.max(*version),
             TopologyChange::Revoke { nodes } => self.revoke::<O>(nodes),
-            TopologyChange::RevokeReplica { node, .. } => self.revoke::<O>(&[*node].into()),
+            TopologyChange::RevokeReplica { node, .. } | TopologyChange::LeaveOut { node, .. } => {
+                self.revoke::<O>(&[*node].into());
+            }
+            TopologyChange::KeepsValues { .. } if self.has(command) => {}
+            TopologyChange::KeepsValues { node, .. } => {
+                self.lineages.entry(*node).or_default().keeps_values = true
+            }
             TopologyChange::BoundStreamed { .. } if self.has(command) => {}
             TopologyChange::BoundStreamed { node, until, .. } => {
                 self.nodes.entry(*node).and_modify(|node| node.streamed_until = *until);
@@ -128,11 +136,9 @@ impl Topology {
             }
             TopologyChange::Flushed { node, .. } => _ = self.flush.pending.remove(node),
             TopologyChange::Recover { .. } if self.has(command) => {}
-            TopologyChange::Recover { node, .. } => {
-                self.nodes.entry(*node).and_modify(|node| node.state = NodeState::Recovering);
-                self.epoch.0 += 1;
-            }
+            TopologyChange::Recover { node, .. } => self.begin_recovery::<O>(*node),
         }
+        self.lineages.retain(|node, _| self.nodes.contains_key(node));
         Ok(())
     }
 
@@ -154,6 +160,7 @@ impl Topology {
             TopologyChange::Join(join_request) => self.judge_entrance(join_request),
             TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => judge_setting(*setting),
             TopologyChange::BoundStreamed { node, incarnation, .. }
+            | TopologyChange::KeepsValues { node, incarnation }
             | TopologyChange::Flush { node, incarnation, .. }
             | TopologyChange::Flushed { node, incarnation, .. } => match self.nodes.get(node) {
                 Some(present) if present.incarnation == *incarnation => Ok(()),
@@ -186,8 +193,8 @@ impl Topology {
             TopologyChange::CancelRebalance { .. }
             | TopologyChange::PauseRebalances(_)
             | TopologyChange::Revoke { .. } => Ok(()),
-            TopologyChange::RevokeReplica { node, epoch } => {
-                self.judge_replica(*node, *epoch, &BTreeSet::new())
+            TopologyChange::RevokeReplica { .. } | TopologyChange::LeaveOut { .. } => {
+                self.judge_revocation(command, &BTreeSet::new())
             }
             TopologyChange::StepClocks { epoch, .. } if *epoch != self.epoch => {
                 Err(Denial::ReportOutdated(*epoch))
@@ -239,7 +246,13 @@ impl Topology {
             }
             TopologyChange::UseProtocol(version) => self.protocol >= *version,
             TopologyChange::Revoke { nodes } => self.are_revoked(nodes.iter()),
-            TopologyChange::RevokeReplica { node, .. } => self.are_revoked([*node].iter()),
+            TopologyChange::RevokeReplica { node, .. } | TopologyChange::LeaveOut { node, .. } => {
+                self.are_revoked([*node].iter())
+            }
+            TopologyChange::KeepsValues { node, .. } => {
+                self.keeps_values(*node)
+                    || self.nodes.get(node).is_none_or(|it| it.state != NodeState::Recovering)
+            }
             TopologyChange::Recover { node, incarnation, .. } => {
                 self.nodes.get(node).is_some_and(|present| {
                     present.incarnation == *incarnation && present.state != NodeState::Revoked
@@ -356,6 +369,7 @@ impl Topology {
             None => self.number(),
         };
         let lost = node.state == NodeState::Recovering;
+        self.note_predecessor(number);
         self.nodes.insert(number, node);
         if lost {
             self.lose_data::<O>(holder.map(|(number, _)| number), number);
@@ -415,8 +429,9 @@ impl Topology {
     /// Counts a loss that comes with the next epoch.
     fn add_loss(&mut self) {
         let ring = self.ring();
-        let active = |other: &NodeNumber| self.nodes[other].state == NodeState::Active;
-        let empty = ring.arcs().filter(|(_, list)| !list.iter().any(active));
+        let has_data =
+            |other: &NodeNumber| self.nodes[other].state == NodeState::Active || self.keeps_values(*other);
+        let empty = ring.arcs().filter(|(_, list)| !list.iter().any(has_data));
         let length: u128 = empty.map(|(arc, _)| u128::from(arc.end() - arc.start()) + 1).sum();
         let permille = u16::try_from((length * 1000) >> 64).expect("arcs do not overlap");
         self.losses += 1;

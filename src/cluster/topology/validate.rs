@@ -13,7 +13,9 @@ use crate::config::topology::{
     VOTERS_MAX, ZONES_MAX,
 };
 use crate::message::consensus::{Change, LogEntry, Metadata, PersistentState, Role, Snapshot, VoterSet};
-use crate::message::topology::{Node, NodeState, Rebalance, Topology, TopologyChange, UserTable};
+use crate::message::topology::{
+    Node, NodeState, PREDECESSORS_MAX, Rebalance, Topology, TopologyChange, UserTable,
+};
 use crate::types::{INCARNATIONS_MAX, NodeNumber, Stamp, WallTime};
 
 /// Why a state is invalid.
@@ -184,6 +186,8 @@ impl Topology {
             ("users", are_few_users(&self.users) && have_known_revisions(&self.users)),
             ("flushes", self.flush.epoch <= self.epoch),
             ("flushes", self.flush.pending.len().max(self.flush.requests.len()) <= usize::from(NODES_MAX)),
+            ("lineages", self.lineages.keys().all(|node| *node < self.next_node)),
+            ("lineages", self.lineages.values().all(|it| it.predecessors.len() <= PREDECESSORS_MAX)),
             ("nodes", self.nodes.values().all(|node| self.is_possible(node))),
             ("protocol", self.nodes.values().all(|node| node.protocol.contain(self.protocol))),
             (

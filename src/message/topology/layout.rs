@@ -34,14 +34,17 @@ impl Serialize for Topology {
             return (Written(self),).serialize(serializer);
         }
         let other_zone = self.rebalance.as_ref().and_then(|rebalance| rebalance.next.other_zone);
-        (Written(self), Added { flush: self.flush.clone(), other_zone, durability: self.settings.durability })
-            .serialize(serializer)
+        let added = Added { flush: self.flush.clone(), other_zone, durability: self.settings.durability };
+        if self.protocol < ProtocolVersions::V14 {
+            return (Written(self), added).serialize(serializer);
+        }
+        (Written(self), added, &self.lineages).serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Topology {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(2, Parts)
+        deserializer.deserialize_tuple(3, Parts)
     }
 }
 
@@ -61,6 +64,9 @@ impl<'de> Visitor<'de> for Parts {
             let added: Added = parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?;
             (topology.flush, topology.settings.durability) = (added.flush, added.durability);
             topology.rebalance.iter_mut().for_each(|rebalance| rebalance.next.other_zone = added.other_zone);
+        }
+        if topology.protocol >= ProtocolVersions::V14 {
+            topology.lineages = parts.next_element()?.ok_or_else(|| Error::invalid_length(2, &self))?;
         }
         Ok(topology)
     }

@@ -22,8 +22,8 @@ impl ProtocolVersions {
     /// other nodes, durable requests, the durability of a cluster, and the positions of commit logs.
     pub const V13: u8 = 13;
 
-    /// The version that adds requests with a deadline, the revocation of live replicas, and reports on the health of
-    /// nodes.
+    /// The version that adds the lineages of nodes, requests with a deadline, the revocation of live replicas, and
+    /// reports on the health of nodes.
     pub const V14: u8 = 14;
 
     /// Whether the program speaks this version.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::cluster::membership::Liveness;
 use crate::cluster::topology::rules::RingChange;
 use crate::command::error::CommandError;
-use crate::message::topology::{Setting, Topology, TopologyChange};
+use crate::message::topology::{Topology, TopologyChange};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
@@ -80,12 +80,7 @@ pub(super) fn pause(context: &mut Context<'_>, pauses: bool) -> Result<(), Comma
 /// replication factor is set back.
 pub(super) fn cancel(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (topology, _) = known(context)?;
-    let Some(rebalance) = &topology.rebalance else { return Err(CommandError::NothingMoves) };
-    let command = if rebalance.next.replicas_per_key == topology.replicas_per_key {
-        TopologyChange::CancelRebalance { since: rebalance.since, keeps_out: topology.moves_to_joining() }
-    } else {
-        TopologyChange::Set(Setting::ReplicationFactor(topology.replicas_per_key))
-    };
+    let command = topology.cancellation().ok_or(CommandError::NothingMoves)?;
     context.ask(Query::ChangeTopology(command));
     Ok(())
 }

@@ -1,18 +1,19 @@
 //! Changes of the topology that clients or this node request: they are sent to the leader until the outcome is known.
 //!
 //! Invariant: the number of requests is bounded, and those of clients have a timeout. Each client gets one outcome:
-//! done, refused or unknown; after that the request is not sent again. A newer value of a setting replaces an older
-//! one, so that the older one is never applied after it.
+//! done, refused or unknown; after that the request is not sent again, and a leader ignores copies that arrive late. A
+//! newer value of a setting replaces an older one, so that the older one is never applied after it.
 
 use std::collections::VecDeque;
 use std::io;
 use std::mem::discriminant;
+use std::time::Duration;
 
 use crate::cluster::topology::ChangeStatus;
 use crate::command::error::{CommandError, NotAsked};
-use crate::config::control::{ASK_PAUSE, ORDER_TIMEOUT, REQUESTERS_MAX, WANTED_MAX};
+use crate::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT, REQUESTERS_MAX, WANTED_MAX};
 use crate::message::control::ControlMessage;
-use crate::message::topology::{Denial, TopologyChange};
+use crate::message::topology::{Denial, ProtocolVersions, TopologyChange};
 use crate::server::control::core::Core;
 use crate::server::shared::Shared;
 use crate::server::shared::messages::{Requester, ToWorker};
@@ -31,6 +32,15 @@ struct Pending {
 }
 
 impl Pending {
+    /// The message for the leader, who may receive it within the time that is `left`.
+    fn request(&self, core: &Core, left: Option<Duration>) -> ControlMessage {
+        let (id, command) = (self.id, Box::new(self.command.clone()));
+        match left.filter(|_| core.log.topology().protocol >= ProtocolVersions::V14) {
+            Some(left) => ControlMessage::TimedRequest { id, command, until: core.wall.after(left) },
+            None => ControlMessage::Request { id, command },
+        }
+    }
+
     /// The error if it is given up: `reason`, unless it was sent.
     fn unconfirmed(&self, reason: NotAsked) -> CommandError {
         if self.sent { CommandError::Unconfirmed } else { CommandError::NotAsked(reason) }
@@ -139,30 +149,31 @@ impl Wanted {
             self.ask_at = now.after(ASK_PAUSE);
         }
         for mut pending in std::mem::take(&mut self.pending) {
-            let verdict = if due || core.log.topology().has(&pending.command) {
-                core.act(|log, out| log.ask(now, &pending.command, out))?
+            let left = pending.until.map(|until| Duration::from_nanos(until.nanos_since(now)));
+            let left = left.map(|left| left.saturating_sub(LAST_REQUEST_BEFORE));
+            let verdict = if due && left != Some(Duration::ZERO) || core.log.topology().has(&pending.command)
+            {
+                Some(core.act(|log, out| log.ask_in_time(now, &pending.command, out))?)
             } else {
-                self.pending.push(pending);
-                continue;
+                None
             };
             match verdict {
-                ChangeStatus::Done if !has_taken_effect(core, &pending.command) => pending.sent = true,
-                ChangeStatus::Done => {
+                Some(ChangeStatus::Done) if !has_taken_effect(core, &pending.command) => pending.sent = true,
+                Some(ChangeStatus::Done) => {
                     self.answer(&pending.requesters, &Ok(()));
                     continue;
                 }
-                ChangeStatus::Denied(denial) => {
+                Some(ChangeStatus::Denied(denial)) => {
                     tracing::warn!("cannot carry out {:?}: {denial}", pending.command);
                     self.answer(&pending.requesters, &Err(CommandError::Denied(denial)));
                     continue;
                 }
-                ChangeStatus::NotLeader(Some(leader)) => {
-                    let command = Box::new(pending.command.clone());
-                    pending.sent |=
-                        core.lines.send_to(leader, &ControlMessage::Request { id: pending.id, command });
+                Some(ChangeStatus::NotLeader(Some(leader))) => {
+                    let request = pending.request(core, left);
+                    pending.sent |= core.lines.send_to(leader, &request);
                 }
-                ChangeStatus::InProgress => pending.sent = true,
-                ChangeStatus::NotLeader(None) => {}
+                Some(ChangeStatus::InProgress) => pending.sent = true,
+                Some(ChangeStatus::NotLeader(None)) | None => {}
             }
             if pending.until.is_none_or(|until| now < until) {
                 self.pending.push(pending);

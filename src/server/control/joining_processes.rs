@@ -125,6 +125,7 @@ impl JoiningProcesses {
                 Ok(true)
             }
             TopologyChange::Recover { node, .. }
+            | TopologyChange::KeepsValues { node, .. }
             | TopologyChange::Flush { node, .. }
             | TopologyChange::Flushed { node, .. } => {
                 judge_report(core, speaker, *node, WallTime(0))?;

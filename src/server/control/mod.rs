@@ -14,6 +14,7 @@ mod absences;
 mod asking;
 mod clock_bound;
 mod clocks;
+mod collecting;
 mod core;
 mod file;
 mod flushing;
@@ -31,6 +32,7 @@ mod seeds;
 mod start;
 mod survivor;
 mod tidy;
+mod transfers;
 pub(super) mod waiting;
 
 use std::io;
@@ -63,6 +65,7 @@ use absences::Absences;
 use asking::Wanted;
 use clock_bound::ClockBound;
 use clocks::Clocks;
+use collecting::Collecting;
 use core::Core;
 use flushing::Flushing;
 use gossip::{Gossip, Reach};
@@ -75,6 +78,7 @@ use reports::{Reports, note_revoked};
 use seeds::{SEEDS, Seeds};
 use survivor::Stopped;
 use tidy::Tidiness;
+use transfers::Transfers;
 use waiting::WaitLog;
 pub(crate) use waiting::{Ports, while_loading};
 
@@ -101,6 +105,8 @@ pub(crate) struct Control {
     inspection: Inspection,
     clock_bound: ClockBound,
     reports: Reports,
+    collecting: Collecting,
+    transfers: Transfers,
     absences: Absences,
     removal: Removal,
     stopped: Stopped,
@@ -144,6 +150,8 @@ impl Control {
             inspection: Inspection::default(),
             clock_bound,
             reports: Reports::default(),
+            collecting: Collecting::default(),
+            transfers: Transfers::default(),
             absences: Absences::default(),
             removal,
             stopped: Stopped::default(),
@@ -194,8 +202,16 @@ impl Control {
             self.clock_bound.raise(&mut self.core, now)?;
             self.reports.report_whole(&self.core, &mut self.clock_bound, &mut self.wanted, now);
             self.reports.report_streamed(&self.core, &mut self.wanted, now);
-            self.reports.ask_to_recover(&self.core, &mut self.wanted, now);
-            self.reports.ask_to_revoke(&self.core, &mut self.wanted, now);
+            self.reports.report_kept(&self.core, &mut self.wanted, now);
+            self.reports.ask_to_recover(
+                &self.core,
+                self.collecting.others_need_room(now),
+                &mut self.wanted,
+                now,
+            );
+            self.transfers.waits_for_clock = self.reports.whole.is_some_and(|it| self.core.wall <= it.latest);
+            self.collecting.attend(&mut self.core, &mut self.transfers, &mut self.wanted, now);
+            self.transfers.stop_if_free(&self.core, now);
             self.absences.attend(&self.core, &mut self.wanted, now);
             self.tidiness.tidy(&self.core, self.publisher.ring());
             self.publish(now)?;
@@ -247,6 +263,7 @@ impl Control {
                         addresses.into_iter().for_each(|address| lines.learn(address));
                         // A node that can connect to this one can probably be reached too.
                         lines.try_now(theirs.node);
+                        self.transfers.note_link(now, theirs.node, theirs.process_id);
                     }
                 }
                 ToControl::Search(search) => self.inspection.search(&mut self.core, &search),
@@ -287,7 +304,18 @@ impl Control {
                 core.act(|log, out| log.handle(now, &message, out))
             }
             ControlMessage::Consensus(_) => Ok(()),
-            ControlMessage::Request { id, command } => self.answer(now, source, id, &command),
+            ControlMessage::TimedRequest { until, .. } if core.wall > until => Ok(()),
+            ControlMessage::Request { id, command } | ControlMessage::TimedRequest { id, command, .. } => {
+                self.answer(now, source, id, &command)
+            }
+            ControlMessage::Needs(needs) => {
+                self.collecting.note(now, needs);
+                speaker
+                    .filter(|_| needs.advances)
+                    .into_iter()
+                    .for_each(|from| self.transfers.note_advanced(now, from));
+                Ok(())
+            }
             ControlMessage::Response { id, response } => self.handle_response(now, source, id, *response),
             ControlMessage::Time(message) => {
                 self.clocks.handle(core, source, message);
@@ -329,7 +357,7 @@ impl Control {
         let verdict = match self.joining_processes.may_ask(core, now, source, command) {
             Ok(true) => {
                 self.stopped.continue_without(core, &mut self.joining_processes, now, command)?;
-                core.act(|log, out| log.ask(now, command, out))?
+                core.act(|log, out| log.ask_in_time(now, command, out))?
             }
             Ok(false) => ChangeStatus::InProgress,
             Err(denial) => ChangeStatus::Denied(denial),
@@ -452,7 +480,13 @@ impl Control {
         core.knows_time = true;
         core.read_clocks();
         self.clock_bound.judge(core).map_err(io::Error::other)?;
-        self.join_request.keeps_data = matches!(core.shared.saving.kept(), KeptValues::All(_));
+        let saving = &core.shared.saving;
+        // Files that were set back lose their mark first. If this process ended just after it has joined, the next one
+        // could not tell them from files that only lack their last writes.
+        if saving.kept() == KeptValues::Nothing && !saving.mark(KeptValues::Nothing) {
+            return Ok(());
+        }
+        self.join_request.keeps_data = matches!(saving.kept(), KeptValues::All(_));
         if self.join_request.keeps_data && !self.clock_bound.is_fence_past(core, now) {
             return Ok(());
         }

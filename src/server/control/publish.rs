@@ -136,6 +136,11 @@ impl Publisher {
                     epoch.0
                 );
             }
+            Some(Loss { epoch, permille: 0, .. }) => tracing::error!(
+                "acknowledged writes may be lost: every key has a replica that kept its data, but too few are sure \
+                 to have the last writes (epoch {}, losses={count})",
+                epoch.0
+            ),
             Some(Loss { epoch, permille, .. }) => tracing::error!(
                 "acknowledged writes may be lost: of {}.{}% of the keys no replica had kept its data, of others too \
                  few (epoch {}, losses={count})",

@@ -1,5 +1,5 @@
 //! A node's reports to the topology log: that it has received its data, up to which time it may hold streamed cells,
-//! that it is alive although its data was given up, and that a dead node keeps it from dropping dead cells.
+//! that it recovers with its saved values, and that it is alive although its data was given up.
 //!
 //! Invariant: a report is sent only if the rings have not changed meanwhile, and after every worker has adopted the
 //! epoch that it is about.
@@ -8,15 +8,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::cluster::kept_values::{KeptValues, Owners};
-use crate::config::control::{MARK_PAUSE, REVOKE_PAUSE};
-use crate::message::topology::{NodeState, Topology, TopologyChange};
+use crate::config::control::{MARK_PAUSE, RECOVERY_DEFERRED_MAX, RECOVERY_PAUSE_MAX, RECOVERY_PAUSE_MIN};
+use crate::message::topology::{NodeState, ProtocolVersions, Topology, TopologyChange};
 use crate::server::control::asking::Wanted;
 use crate::server::control::clock_bound::ClockBound;
 use crate::server::control::core::Core;
 use crate::server::machine::clock::pause;
 use crate::server::shared::events::ClusterEvent;
 use crate::server::shared::messages::Whole;
-use crate::store::Store;
 use crate::types::{Epoch, Stamp, Timestamp};
 
 /// Pending reports.
@@ -33,19 +32,13 @@ pub(super) struct Reports {
     pub(super) recovers: bool,
     /// The last epoch in which it asked.
     recovers_since: Epoch,
-    /// When it is checked next whether a dead node must be revoked.
-    revokes_at: Timestamp,
+    /// When it learned that it was revoked, and how long it waits then.
+    revoked_at: Timestamp,
+    recovery_pause: Duration,
+    /// The last epoch in which it reported that it has kept its values.
+    kept_since: Epoch,
     /// The last state of this node that was noted.
     state: Option<NodeState>,
-}
-
-/// Whether dead cells, and those that values will leave, take three quarters of their limit. Without others, those that
-/// values will leave are no reason: only a lack of room that dropping dead cells can mend counts.
-fn needs_room(store: &Store) -> bool {
-    let Some(bytes_max) = store.dead_bytes_max() else { return false };
-    let dead = store.dead_bytes();
-    let left = bytes_max.saturating_sub(dead + store.reserved_dead_bytes());
-    left <= bytes_max / 4 && dead >= left
 }
 
 impl Reports {
@@ -53,8 +46,8 @@ impl Reports {
     /// because the next process would take them for those of this one; returns when that is done.
     pub(super) fn has_old_values(&self, core: &Core) -> bool {
         let saving = &core.shared.saving;
-        let is_old =
-            self.state.is_none() && saving.kept().are_of_another_time(core.log.predecessors().last());
+        let predecessors = core.log.topology().predecessors(core.metadata.number);
+        let is_old = self.state.is_none() && saving.kept().are_of_another_time(predecessors);
         while is_old && !saving.mark(saving.kept()) && !core.shared.stopping.load(Ordering::Relaxed) {
             pause(MARK_PAUSE);
         }
@@ -71,8 +64,17 @@ impl Reports {
         if before == Some(state) {
             return;
         }
+        match (before, state) {
+            (Some(NodeState::Recovering), NodeState::Revoked) => {
+                self.recovery_pause = (2 * self.recovery_pause).clamp(RECOVERY_PAUSE_MIN, RECOVERY_PAUSE_MAX);
+            }
+            (_, NodeState::Active) => self.recovery_pause = Duration::ZERO,
+            _ => {}
+        }
+        self.revoked_at = core.clock.now();
+        let predecessors = core.log.topology().predecessors(core.metadata.number);
         // What was loaded counts for the first state only.
-        let keeps = before.is_none() && saving.kept().outlast(core.log.predecessors());
+        let keeps = before.is_none() && saving.kept().outlast(predecessors);
         let keeps = keeps && state == NodeState::Recovering;
         core.cluster.keeps_values.store(keeps, Ordering::SeqCst);
         if keeps {
@@ -110,7 +112,11 @@ impl Reports {
         };
         let due = |whole: &mut Whole| {
             let adopted = core.cluster.adopted() >= epoch;
-            whole.epoch == epoch && core.wall > whole.latest && adopted && is_saved()
+            whole.epoch == epoch
+                && core.wall > whole.latest
+                && adopted
+                && !is_to_report_kept(core)
+                && is_saved()
         };
         let Some(Whole { latest, receiving, complete, .. }) = self.whole.take_if(due) else { return };
         core.shared.store.raise_fence(Stamp::last_of(latest));
@@ -142,40 +148,52 @@ impl Reports {
         }
     }
 
-    /// Asks to recover, once no worker serves keys any more.
-    pub(super) fn ask_to_recover(&mut self, core: &Core, wanted: &mut Wanted, now: Timestamp) {
+    /// Reports that this node recovers with its saved values, so that a loss is not counted as one of all its keys.
+    pub(super) fn report_kept(&mut self, core: &Core, wanted: &mut Wanted, now: Timestamp) {
+        let (node, topology) = (core.metadata.number, core.log.topology());
+        if let Some(present) = topology.nodes.get(&node)
+            && self.kept_since != topology.epoch
+            && is_to_report_kept(core)
+        {
+            self.kept_since = topology.epoch;
+            wanted.add_own(now, TopologyChange::KeepsValues { node, incarnation: present.incarnation });
+        }
+    }
+
+    /// Asks to recover, once no worker serves keys any more. The others collect nothing while this node recovers, so
+    /// they get some time before if they `need_room`, and more each time that a recovery was revoked.
+    pub(super) fn ask_to_recover(
+        &mut self,
+        core: &Core,
+        need_room: bool,
+        wanted: &mut Wanted,
+        now: Timestamp,
+    ) {
         let (node, topology) = (core.metadata.number, core.log.topology());
         let epoch = topology.epoch;
         if !self.recovers || self.recovers_since == epoch || core.cluster.adopted() < epoch {
             return;
         }
+        if now < self.revoked_at.after(self.recovery_pause.max(RECOVERY_DEFERRED_MAX * u32::from(need_room)))
+        {
+            return;
+        }
         self.recovers_since = epoch;
         if let Some(present) = topology.nodes.get(&node) {
             tracing::warn!(
-                "this node was taken for dead, and its data given up: it gets it back from the others"
+                "this node was taken for dead or sick, and its data given up: it gets it back from the others"
             );
             wanted.add_own(now, TopologyChange::Recover { node, incarnation: present.incarnation, epoch });
         }
     }
+}
 
-    /// Asks to revoke a dead node that keeps the others from dropping dead cells, when these are near their limit.
-    pub(super) fn ask_to_revoke(&mut self, core: &Core, wanted: &mut Wanted, now: Timestamp) {
-        if now < self.revokes_at {
-            return;
-        }
-        self.revokes_at = now.after(REVOKE_PAUSE);
-        if !core.admitted || !needs_room(&core.shared.store) {
-            return;
-        }
-        let topology = core.log.topology();
-        let dead = core.dead().into_iter().collect();
-        let Some(node) = topology.dispensable(core.metadata.number, &dead) else { return };
-        tracing::warn!(
-            node = topology.nodes[&node].name.text(),
-            "dead cells are near their limit, and cannot be dropped while a node is dead: asked to give up its data"
-        );
-        wanted.add_own(now, TopologyChange::RevokeReplica { node, epoch: topology.epoch });
-    }
+/// Whether this node recovers with its saved values, and the log can be told so but does not know it yet.
+fn is_to_report_kept(core: &Core) -> bool {
+    let topology = core.log.topology();
+    core.cluster.keeps_values.load(Ordering::SeqCst)
+        && topology.protocol >= ProtocolVersions::V14
+        && !topology.keeps_values(core.metadata.number)
 }
 
 /// Counts and logs the nodes that are revoked in `topology` and were not before.
@@ -185,10 +203,20 @@ pub(super) fn note_revoked(core: &Core, topology: &Topology) {
         let known = before.topology.nodes.get(number);
         if node.state == NodeState::Revoked && known.is_some_and(|known| known.state != NodeState::Revoked) {
             core.cluster.events.note(ClusterEvent::Revoked);
-            tracing::warn!(
-                node = node.name.text(),
-                "the data of a dead node was given up: the others continue without it, and it recovers when it is back"
-            );
+            let name = node.name.text();
+            if core.suspected_or_dead.contains_key(number) {
+                tracing::warn!(
+                    node = name,
+                    "the data of a dead node was given up: the others continue without it, and it recovers when it is \
+                     back"
+                );
+            } else {
+                tracing::warn!(
+                    node = name,
+                    "the data of a sick node was given up: the others continue without it; look at its log, its disk \
+                     and its memory"
+                );
+            }
         }
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn started(shared: &Shared) -> Checks {
 
 /// Whether the node can serve requests.
 pub(super) fn ready(shared: &Shared, now: Timestamp) -> Checks {
-    let mut checks = vec![("not-stopping", !shared.stopping.load(Ordering::Relaxed))];
+    let mut checks = vec![("not-stopping", !shared.is_told_to_stop())];
     if let Some(cluster) = shared.described(now) {
         let own = cluster.nodes.iter().find(|node| node.name == cluster.reported_by);
         let owners = cluster.nodes.iter().filter(|node| node.owns());

@@ -4,6 +4,8 @@
 //! the budget for background work allows them.
 
 use std::collections::VecDeque;
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 
 use crate::cluster::anti_entropy::{AntiEntropy, RoundOrder, answer};
 use crate::cluster::background::Job;
@@ -11,7 +13,7 @@ use crate::cluster::coordinator::Action;
 use crate::cluster::expiry::ExpiryGrace;
 use crate::cluster::replica::Replica;
 use crate::cluster::view::RoutingView;
-use crate::config::anti_entropy::{CROWDED_INTERVAL, DESCRIPTION_INTERVAL, PART_BITS};
+use crate::config::anti_entropy::{CROWDED_INTERVAL, CROWDED_SHARE, DESCRIPTION_INTERVAL, PART_BITS};
 use crate::message::peer::CollectionFloor;
 use crate::protocol::page::encode_range_request;
 use crate::protocol::peer::PeerMessage;
@@ -89,7 +91,7 @@ impl Rounds {
         ]
     }
 
-    /// Describes them to operators now and then.
+    /// Describes them now and then, for operators and for the control thread.
     pub(super) fn describe(
         &mut self,
         now: Timestamp,
@@ -102,6 +104,7 @@ impl Rounds {
         };
         if let Some(machine) = self.machine.as_ref().filter(is_due) {
             self.described_at = now;
+            *cluster.hindering.lock().unwrap_or_else(PoisonError::into_inner) = machine.hindering();
             describe_rounds(cluster, now, machine.sets(), view, store);
         }
     }
@@ -139,7 +142,13 @@ impl Rounds {
                 machine.handle(own, &message, store);
             }
         }
-        let is_crowded = store.dead_bytes_max().is_some_and(|bytes_max| store.dead_bytes() > bytes_max / 4);
+        let is_crowded =
+            store.dead_bytes_max().is_some_and(|bytes_max| store.dead_bytes() > bytes_max / CROWDED_SHARE)
+                || context
+                    .shared
+                    .cluster
+                    .as_ref()
+                    .is_some_and(|it| it.others_are_crowded.load(Ordering::Relaxed));
         let interval =
             if is_crowded { CROWDED_INTERVAL } else { context.shared.settings.anti_entropy_interval() };
         // The interval may have become shorter.

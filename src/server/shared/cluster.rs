@@ -51,6 +51,12 @@ pub(crate) struct ClusterHandle {
     silent: Mutex<BTreeSet<(NodeNumber, usize)>>,
     /// What the anti-entropy rounds that this node drives have found.
     pub(crate) rounds: Mutex<RoundsDescription>,
+    /// The replicas that keep those rounds from finishing, and the epoch in which they do.
+    pub(crate) hindering: Mutex<(Epoch, BTreeSet<NodeNumber>)>,
+    /// Whether another replica has so many dead cells that the rounds should follow each other closely.
+    pub(crate) others_are_crowded: AtomicBool,
+    /// Whether the node stops as soon as no recovery needs it.
+    pub(crate) is_told_to_stop: AtomicBool,
     /// Counters of cluster events.
     pub(crate) events: ClusterEvents,
     /// The mailbox of the control thread.
@@ -126,6 +132,9 @@ impl ClusterHandle {
             links: Mutex::default(),
             received: Mutex::default(),
             rounds: Mutex::default(),
+            hindering: Mutex::default(),
+            others_are_crowded: AtomicBool::new(false),
+            is_told_to_stop: AtomicBool::new(false),
             silent: Mutex::default(),
             events: ClusterEvents::default(),
             control,
@@ -306,6 +315,20 @@ impl ClusterHandle {
 
     pub(crate) fn wanted_clock_bound(&self) -> WallTime {
         WallTime(self.wanted_clock_bound_ms.load(Ordering::Relaxed))
+    }
+
+    /// Whether this node has all the data that it is to serve, and its workers know that; or its cluster still waits
+    /// for its first nodes.
+    pub(crate) fn is_ready(&self) -> bool {
+        let ClusterSnapshot { topology, admitted, .. } = &*self.snapshot();
+        let lacks_data = |state| matches!(state, NodeState::Recovering | NodeState::Revoked);
+        let serves = || {
+            topology.nodes.get(&self.own.node).is_some_and(|node| !lacks_data(node.state))
+                && !topology.flush.pending.contains(&self.own.node)
+                && self.adopted() >= topology.epoch
+                && self.serving.iter().all(|serves| serves.load(Ordering::Acquire))
+        };
+        *admitted && (!topology.open || serves())
     }
 
     /// The name of this node's state. It is `active` only once every worker serves requests.

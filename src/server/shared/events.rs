@@ -1,6 +1,6 @@
 //! Counts of cluster events, such as elections and lost links, since the node started.
 //!
-//! Invariant: these events are rare, so all threads share atomic counters. Nothing depends on them.
+//! Invariant: these events are rare, so all threads share atomic counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -64,6 +64,11 @@ pub(crate) struct ClusterEvents {
 impl ClusterEvents {
     pub(crate) fn note(&self, event: ClusterEvent) {
         self.add(event, 1);
+    }
+
+    /// How often an event has happened.
+    pub(crate) fn count(&self, event: ClusterEvent) -> u64 {
+        self.counts[event as usize].load(Ordering::Relaxed)
     }
 
     pub(crate) fn add(&self, event: ClusterEvent, count: usize) {

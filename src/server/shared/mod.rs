@@ -77,6 +77,12 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Whether the node stops, or serves only until a recovery does not need it any more.
+    pub(crate) fn is_told_to_stop(&self) -> bool {
+        self.stopping.load(Ordering::Relaxed)
+            || self.cluster.as_ref().is_some_and(|cluster| cluster.is_told_to_stop.load(Ordering::Relaxed))
+    }
+
     /// Frees the cells of a cleared store; many of them on a thread of their own, because that takes long.
     pub(crate) fn free(self: &Arc<Self>, garbage: Garbage) {
         if garbage.cells() <= FREED_AT_ONCE_MAX {

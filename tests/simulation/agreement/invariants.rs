@@ -107,6 +107,8 @@ pub(crate) fn lost_agreement(world: &World) -> Option<String> {
         | TopologyChange::UseProtocol(_)
         | TopologyChange::Revoke { .. }
         | TopologyChange::RevokeReplica { .. }
+        | TopologyChange::LeaveOut { .. }
+        | TopologyChange::KeepsValues { .. }
         | TopologyChange::Flush { .. }
         | TopologyChange::Flushed { .. }
         | TopologyChange::ChangeZone { .. }

@@ -248,10 +248,12 @@ impl Topology {
             | TopologyChange::Transferred { incarnation, epoch, .. }
             | TopologyChange::Flushed { incarnation, epoch, .. }
             | TopologyChange::Recover { incarnation, epoch, .. } => (*incarnation, *epoch),
-            TopologyChange::RevokeReplica { epoch, .. } => (Incarnation(0), *epoch),
-            TopologyChange::BoundStreamed { incarnation, .. } | TopologyChange::Flush { incarnation, .. } => {
-                (*incarnation, self.epoch)
+            TopologyChange::RevokeReplica { epoch, .. } | TopologyChange::LeaveOut { epoch, .. } => {
+                (Incarnation(0), *epoch)
             }
+            TopologyChange::BoundStreamed { incarnation, .. }
+            | TopologyChange::KeepsValues { incarnation, .. }
+            | TopologyChange::Flush { incarnation, .. } => (*incarnation, self.epoch),
             _ => return false,
         };
         incarnation >= self.next_incarnation || epoch > self.epoch

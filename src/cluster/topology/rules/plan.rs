@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cluster::ring::{lacks, share};
 use crate::cluster::topology::rules::{judge_replicas, judge_virtual_nodes};
 use crate::message::description::RingPlan;
-use crate::message::topology::{Denial, Name, Node, RingMembers, Topology, TopologyChange};
+use crate::message::topology::{Denial, Name, Node, RingMembers, Setting, Topology, TopologyChange};
 use crate::types::NodeNumber;
 
 /// A change of the ring.
@@ -82,6 +82,18 @@ impl Topology {
             }
         }
         Ok(TopologyChange::Rebalance { epoch: self.epoch, next })
+    }
+
+    /// The command that ends the present rebalance, and keeps the leader from starting it again: joining nodes stay
+    /// without keys, and the replication factor is set back.
+    #[must_use]
+    pub fn cancellation(&self) -> Option<TopologyChange> {
+        let rebalance = self.rebalance.as_ref()?;
+        Some(if rebalance.next.replicas_per_key == self.replicas_per_key {
+            TopologyChange::CancelRebalance { since: rebalance.since, keeps_out: self.moves_to_joining() }
+        } else {
+            TopologyChange::Set(Setting::ReplicationFactor(self.replicas_per_key))
+        })
     }
 
     fn known(&self, name: &str) -> Result<(NodeNumber, &Node), Denial> {

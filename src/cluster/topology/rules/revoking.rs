@@ -1,14 +1,14 @@
-//! Revokes dead replicas: their data is given up, and the others continue without them.
+//! Revokes replicas: their data is given up, and the others continue without them.
 //!
-//! Invariant: unless an operator accepts a loss, one replica of a range is revoked at a time, and the others are active
-//! and a majority. Every acknowledged write is then on one of them, and they can go on comparing their cells.
+//! Invariant: unless an operator accepts a loss, a majority of the replicas of each key stays active. Every
+//! acknowledged write is then on one of them, and they can go on comparing their cells.
 
 use std::collections::BTreeSet;
 
 use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::topology::RaftEffects;
-use crate::message::topology::{Denial, NodeState, Topology};
-use crate::types::{Epoch, NodeNumber};
+use crate::message::topology::{Denial, NodeState, ProtocolVersions, Topology, TopologyChange};
+use crate::types::NodeNumber;
 
 impl Topology {
     /// Gives up the data of these nodes. They are left out until they ask to recover.
@@ -40,13 +40,28 @@ impl Topology {
         !nodes.any(|node| self.nodes.get(node).is_some_and(|node| awaited(node.state)))
     }
 
-    /// Checks whether the other replicas can do without `node`: they are active, a majority, and none is in `dead`.
-    pub(in crate::cluster::topology) fn judge_replica(
+    /// Lets a revoked node recover.
+    pub(super) fn begin_recovery<O: RaftEffects>(&mut self, node: NodeNumber) {
+        // The process may end before it has dropped its values, and its successor must not take them for valid ones.
+        if O::seeded_bug() != SeededBug::RevocationForgotten {
+            self.note_predecessor(node);
+        }
+        self.nodes.entry(node).and_modify(|node| node.state = NodeState::Recovering);
+        self.epoch.0 += 1;
+    }
+
+    /// Checks whether the other replicas can do without the node that `command` revokes: those that are active and not
+    /// in `dead` are a majority. Any other command passes.
+    pub(in crate::cluster) fn judge_revocation(
         &self,
-        node: NodeNumber,
-        epoch: Epoch,
+        command: &TopologyChange,
         dead: &BTreeSet<NodeNumber>,
     ) -> Result<(), Denial> {
+        let (node, epoch, needs_all) = match *command {
+            TopologyChange::RevokeReplica { node, epoch } => (node, epoch, true),
+            TopologyChange::LeaveOut { node, epoch } => (node, epoch, false),
+            _ => return Ok(()),
+        };
         self.judge_report(epoch)?;
         if let Some(rebalance) = &self.rebalance {
             return Err(Denial::KeysMove(rebalance.since));
@@ -57,21 +72,35 @@ impl Topology {
         };
         let can_do_without = |list: &[NodeNumber]| {
             let others = list.iter().filter(counts).count();
-            others + 1 == list.len() && others > list.len() / 2
+            others > list.len() / 2 && (others + 1 == list.len() || !needs_all)
         };
         let ring = self.ring();
         let all = ring.arcs().filter(|(_, list)| list.contains(&node)).all(|(_, list)| can_do_without(list));
         if all { Ok(()) } else { Err(Denial::IsNeeded(present.name.clone())) }
     }
 
-    /// A dead node that has keys in common with `own`, and that the other replicas of its keys can do without.
+    /// The other replicas of the keys that `node` owns.
     #[must_use]
-    pub fn dispensable(&self, own: NodeNumber, dead: &BTreeSet<NodeNumber>) -> Option<NodeNumber> {
+    pub fn partners(&self, node: NodeNumber) -> BTreeSet<NodeNumber> {
         let ring = self.ring();
-        let shares = |node: &NodeNumber| {
-            ring.arcs().any(|(_, list)| list.contains(&own) && list.contains(node))
-                && !self.are_revoked([*node].iter())
+        let lists = ring.arcs().filter(|(_, list)| list.contains(&node));
+        lists.flat_map(|(_, list)| list).copied().filter(|other| *other != node).collect()
+    }
+
+    /// A command that revokes one of the `hindering` nodes, if the other replicas of its keys can do without all of
+    /// them. Before version 14 only a `dead` one can be revoked.
+    #[must_use]
+    pub fn revocation(
+        &self,
+        hindering: &BTreeSet<NodeNumber>,
+        dead: &BTreeSet<NodeNumber>,
+    ) -> Option<(NodeNumber, TopologyChange)> {
+        let (unwell, epoch) = (hindering | dead, self.epoch);
+        let command = |&node: &NodeNumber| match self.protocol {
+            ProtocolVersions::V14.. => Some((node, TopologyChange::LeaveOut { node, epoch })),
+            _ => dead.contains(&node).then_some((node, TopologyChange::RevokeReplica { node, epoch })),
         };
-        dead.iter().copied().find(|node| shares(node) && self.judge_replica(*node, self.epoch, dead).is_ok())
+        let mut commands = hindering.iter().filter_map(command);
+        commands.find(|(_, command)| !self.has(command) && self.judge_revocation(command, &unwell).is_ok())
     }
 }

@@ -1,0 +1,149 @@
+//! Keeps the collection of dead cells going: when they near their limit, whatever stands in the way of anti-entropy
+//! rounds is taken out of the way, so that new keys are not refused while a majority is well.
+//!
+//! Invariant: nothing is revoked or cancelled unless a node lacks room, and no recovery or rebalance is while it
+//! advances. The topology log decides whether the other replicas can do without a node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+
+use crate::config::anti_entropy::{
+    CROWDED_SHARE, FULL_WITHIN_SECONDS, GROWTH_WINDOW, NEEDS_HOLD_FOR, NEEDS_INTERVAL, PATIENCE,
+};
+use crate::message::control::{ControlMessage, Needs};
+use crate::message::topology::{NodeState, ProtocolVersions};
+use crate::server::control::asking::Wanted;
+use crate::server::control::core::Core;
+use crate::server::control::transfers::Transfers;
+use crate::store::Store;
+use crate::types::{NodeNumber, Timestamp};
+
+/// What this node knows about its own need for room and that of others.
+#[derive(Default)]
+pub(super) struct Collecting {
+    next_at: Timestamp,
+    /// The room that was left for dead cells at a recent time, and how much was taken in the window before.
+    left: (Timestamp, u64),
+    growth_bytes: u64,
+    /// When a node that has keys in common with this one last said that it is crowded, and that it needs room.
+    crowded_at: Option<Timestamp>,
+    needed_at: Option<Timestamp>,
+    /// Since when such nodes do not answer the workers.
+    unreached: BTreeMap<NodeNumber, Timestamp>,
+}
+
+fn is_recent(at: Option<Timestamp>, now: Timestamp) -> bool {
+    at.is_some_and(|at| now < at.after(NEEDS_HOLD_FOR))
+}
+
+impl Collecting {
+    /// Records what another node needs.
+    pub(super) fn note(&mut self, now: Timestamp, needs: Needs) {
+        self.crowded_at = if needs.is_crowded { Some(now) } else { self.crowded_at };
+        self.needed_at = if needs.needs_room { Some(now) } else { self.needed_at };
+    }
+
+    /// Whether another node needs room for dead cells.
+    pub(super) fn others_need_room(&self, now: Timestamp) -> bool {
+        is_recent(self.needed_at, now)
+    }
+
+    /// Tells the other nodes what this one needs, and requests a remedy if there is one.
+    pub(super) fn attend(
+        &mut self,
+        core: &mut Core,
+        transfers: &mut Transfers,
+        wanted: &mut Wanted,
+        now: Timestamp,
+    ) {
+        if now < self.next_at || !core.admitted {
+            return;
+        }
+        self.next_at = now.after(NEEDS_INTERVAL);
+        core.cluster.others_are_crowded.store(is_recent(self.crowded_at, now), Ordering::Relaxed);
+        let needs =
+            Needs { advances: transfers.update(core, now), ..self.own_needs(&core.shared.store, now) };
+        let (own, topology) = (core.metadata.number, core.log.topology());
+        let is_unreached = |node: &NodeNumber| *node != own && !core.cluster.reaches(*node);
+        self.unreached.retain(|node, _| topology.nodes.contains_key(node) && is_unreached(node));
+        topology
+            .nodes
+            .keys()
+            .filter(|node| is_unreached(node))
+            .for_each(|node| _ = self.unreached.entry(*node).or_insert(now));
+        if needs != Needs::default() && topology.protocol >= ProtocolVersions::V14 {
+            // Any node may have to know that a rebalance advances.
+            let all = || topology.nodes.keys().copied().filter(|node| *node != own).collect();
+            for node in if needs.advances { all() } else { topology.partners(own) } {
+                core.lines.send_to(node, &ControlMessage::Needs(needs));
+            }
+        }
+        if needs.needs_room || self.others_need_room(now) {
+            self.remedy(core, needs.needs_room, transfers, wanted, now);
+        }
+    }
+
+    /// Room is needed if dead cells, and those that values will leave, take three quarters of their limit, or will
+    /// take all of it within seconds. Those that values will leave are no reason by themselves: only a lack of room
+    /// that dropping dead cells can mend counts.
+    fn own_needs(&mut self, store: &Store, now: Timestamp) -> Needs {
+        let Some(bytes_max) = store.dead_bytes_max() else { return Needs::default() };
+        let dead = store.dead_bytes();
+        let left = bytes_max.saturating_sub(dead + store.reserved_dead_bytes());
+        if now >= self.left.0.after(GROWTH_WINDOW) {
+            self.growth_bytes = self.left.1.saturating_sub(left);
+            self.left = (now, left);
+        }
+        let is_crowded = dead > bytes_max / CROWDED_SHARE;
+        let fills_soon = is_crowded && self.growth_bytes.saturating_mul(FULL_WITHIN_SECONDS) > left;
+        Needs { is_crowded, needs_room: left <= bytes_max / 4 && dead >= left || fills_soon, advances: false }
+    }
+
+    fn remedy(
+        &self,
+        core: &Core,
+        is_needy: bool,
+        transfers: &Transfers,
+        wanted: &mut Wanted,
+        now: Timestamp,
+    ) {
+        let (own, topology) = (core.metadata.number, core.log.topology());
+        if let Some((rebalance, command)) = topology.rebalance.as_ref().zip(topology.cancellation()) {
+            let stands = rebalance.pending.iter().all(|node| transfers.has_stalled(*node, now));
+            if is_needy && (stands || topology.paused) {
+                tracing::warn!(
+                    "dead cells are near their limit, and cannot be dropped while a rebalance is paused or waits: \
+                     asked to cancel it; start the change again when it can end"
+                );
+                wanted.add_own(now, command);
+            }
+            return;
+        }
+        let dead: BTreeSet<NodeNumber> = core.dead().into_iter().collect();
+        let (epoch, mut hindering) =
+            core.cluster.hindering.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        hindering.retain(|_| epoch == topology.epoch);
+        let state = |node: &NodeNumber| topology.nodes.get(node).map(|node| node.state);
+        if is_needy && state(&own) == Some(NodeState::Active) {
+            let mut partners = topology.partners(own);
+            partners.retain(|node| state(node) != Some(NodeState::Revoked));
+            // If several nodes do not answer this one, the fault may be its own.
+            let unreached: Vec<_> =
+                self.unreached.iter().filter(|(node, _)| partners.contains(node)).collect();
+            if let [(node, since)] = unreached[..] {
+                hindering.extend((now >= since.after(PATIENCE)).then_some(*node));
+            }
+            let is_stuck =
+                |node| state(&node) == Some(NodeState::Recovering) && transfers.has_stalled(node, now);
+            hindering.extend(partners.into_iter().filter(|node| dead.contains(node) || is_stuck(*node)));
+        }
+        let Some((node, command)) = topology.revocation(&hindering, &dead) else { return };
+        let reason = if dead.contains(&node) { "is dead" } else { "cannot compare or receive its cells" };
+        tracing::warn!(
+            node = topology.nodes[&node].name.text(),
+            "dead cells are near their limit, and cannot be dropped while a node {reason}: asked to give up its data"
+        );
+        wanted.add_own(now, command);
+    }
+}
