@@ -54,7 +54,7 @@ use crate::tls::CurrentIdentity;
 use crate::types::{ProcessId, Timestamp, WriterId};
 
 use control::waiting::ClientPorts;
-pub use control::{BeginError, NewClusterError, force_new_cluster};
+pub use control::{BeginError, MetadataFileError, NewClusterError, force_new_cluster};
 use control::{Beginning, Control, Ports};
 pub use disk::{
     ValuesError, {adopt_values, read_values},
@@ -424,7 +424,7 @@ fn users(
         return Ok((None, UserRegistry::new(beginning.users(), true)));
     }
     let file = config.data_dir.as_deref().map(UserFile::in_directory);
-    let known = file.as_ref().map(|file| file.prepare().and_then(|()| file.for_standalone())).transpose()?;
+    let known = file.as_ref().map(UserFile::open).transpose()?;
     let are_stored = known.is_some();
     Ok((file, UserRegistry::new(known.unwrap_or_default(), are_stored)))
 }

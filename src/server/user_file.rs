@@ -7,6 +7,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use crate::cluster::topology::validate::are_few_users;
 use crate::command::users::User;
@@ -15,7 +16,7 @@ use crate::config::topology::USERS_BYTES_MAX;
 use crate::message::consensus::Metadata;
 use crate::message::topology::{StoredUser, UserRules, UserTable};
 use crate::server::control::{MetadataFileError, read_metadata};
-use crate::server::machine::files::{check_format, create_directory};
+use crate::server::machine::files::{VALUES, check_format, create_directory};
 
 /// The name of the file.
 const NAME: &str = "users";
@@ -64,6 +65,13 @@ pub enum UserFileError {
         /// Why the cluster does not get them.
         why: &'static str,
     },
+    /// The node's cluster knows neither the users nor the values that it has had since.
+    #[error(
+        "{0} was used without --id after this node had belonged to a cluster, which would drop its users or its keys. \
+         To keep both, remove the files metadata and metadata.copy there: the node then creates a new cluster. To \
+         return to the old one, with only the users and keys that its nodes have, remove the file users"
+    )]
+    WasStandalone(String),
 }
 
 impl UserFile {
@@ -80,9 +88,15 @@ impl UserFile {
         UserFileError::Io { path: self.0.display().to_string(), source }
     }
 
-    /// Creates the directory if needed.
-    pub(super) fn prepare(&self) -> Result<(), UserFileError> {
-        create_directory(self.directory()).map_err(|error| self.failed(error))
+    /// Creates the directory if needed, and returns the users with which a standalone node starts.
+    pub(super) fn open(&self) -> Result<UserTable, UserFileError> {
+        create_directory(self.directory()).map_err(|error| self.failed(error))?;
+        let table = self.for_standalone()?;
+        if self.metadata_written_at().is_some() && !self.is_newer_than_metadata() {
+            // The file keeps the users if the metadata is removed, and tells a later start with `--id` of this one.
+            self.write(&table).map_err(|error| self.failed(error))?;
+        }
+        Ok(table)
     }
 
     /// The users with which a standalone node starts. Changes nothing.
@@ -105,16 +119,21 @@ impl UserFile {
             return Ok(UserTable::default());
         }
         let Some(own) = self.read()? else { return Ok(UserTable::default()) };
-        let why = match known {
-            _ if !is_member && !config.join.is_empty() && !own.users.is_empty() => {
-                "a cluster takes only from the node that creates it: start this node without --join, and let the \
-                 others join it"
+        if let Some(known) = known.filter(|_| self.is_newer_than_metadata()) {
+            // A member takes no values that were saved outside its cluster, and without replicas there are no others.
+            let loses_keys =
+                is_member && known.ring().replicas() < 2 && self.directory().join(VALUES).exists();
+            if loses_keys || lines(&known.users) != lines(&own) {
+                return Err(UserFileError::WasStandalone(self.directory().display().to_string()));
             }
-            Some(known) if self.is_newer_than_metadata() && lines(&known.users) != lines(&own) => {
-                "were changed after it last ran with --id"
-            }
-            _ if !are_few_users(&own) => "are more than a cluster can have",
-            _ => return Ok(own),
+        }
+        let why = if !is_member && !config.join.is_empty() && !own.users.is_empty() {
+            "a cluster takes only from the node that creates it: start this node without --join, and let the others \
+             join it"
+        } else if !are_few_users(&own) {
+            "are more than a cluster can have"
+        } else {
+            return Ok(own);
         };
         Err(UserFileError::WouldBeDropped { path: self.0.display().to_string(), why })
     }
@@ -138,12 +157,13 @@ impl UserFile {
         Ok(())
     }
 
-    /// Whether the file exists, and no metadata was written after it.
+    /// Whether the file exists, and was written after any metadata.
     fn is_newer_than_metadata(&self) -> bool {
-        let written_at =
-            |name| fs::metadata(self.directory().join(name)).and_then(|file| file.modified()).ok();
-        written_at(NAME)
-            .is_some_and(|own| ["metadata", "metadata.copy"].iter().all(|copy| Some(own) >= written_at(copy)))
+        written_at(&self.0).is_some_and(|own| Some(own) > self.metadata_written_at())
+    }
+
+    fn metadata_written_at(&self) -> Option<SystemTime> {
+        ["metadata", "metadata.copy"].iter().filter_map(|copy| written_at(&self.directory().join(copy))).max()
     }
 
     /// The users in the file; `None` if it does not exist.
@@ -186,6 +206,10 @@ impl UserFile {
         File::open(self.directory())?.sync_all()
     }
 }
+fn written_at(path: &Path) -> Option<SystemTime> {
+    fs::metadata(path).and_then(|file| file.modified()).ok()
+}
+
 /// The lines of the file for these users.
 fn lines(table: &UserTable) -> String {
     table.users.iter().map(|(name, user)| format!("user {name} {}\n", user.rules.0)).collect()

@@ -34,12 +34,14 @@ fn users_pass_into_a_cluster_and_out_of_it_with_their_changes() {
     let member = bench.start(MEMBER);
     assert_eq!(admin(&member, "first").call(&["ACL", "SETUSER", "admin", "<first", ">second"]), Reply::ok());
     member.stop();
-    for options in [STANDALONE, MEMBER, STANDALONE] {
-        let node = bench.start(options);
-        admin(&node, "second");
-        assert_ne!(node.call("AUTH admin first"), Reply::ok());
-        node.stop();
-    }
+    let standalone = bench.start(STANDALONE);
+    admin(&standalone, "second");
+    assert_ne!(standalone.call("AUTH admin first"), Reply::ok());
+    standalone.stop();
+    // Its old cluster would give up all keys.
+    bench.assert_refused(MEMBER, "remove the files metadata and metadata.copy");
+    assert_eq!(bench.run("rm data/metadata data/metadata.copy").0, 0);
+    admin(&bench.start(MEMBER), "second");
 }
 
 #[test]
@@ -49,8 +51,9 @@ fn a_start_that_would_drop_users_is_refused() {
     let node = bench.start(STANDALONE);
     assert_eq!(admin(&node, "first").call(&["ACL", "SETUSER", "admin", "<first", ">second"]), Reply::ok());
     node.stop();
-    bench.assert_refused(MEMBER, "were changed after it last ran with --id");
     admin(&bench.start(STANDALONE), "second");
+    assert_eq!(bench.run("rm -r data/values").0, 0);
+    bench.assert_refused(MEMBER, "was used without --id");
 
     locked(&bench, "--data-dir other").stop();
     bench.assert_refused(&format!("--data-dir other --id n2 --join {}", free_address()), "without --join");
