@@ -481,8 +481,6 @@ pub mod store {
     pub const SAMPLED_CELLS: usize = 16;
     /// … among at most this many slots.
     pub const SAMPLED_SLOTS_MAX: usize = 1024;
-    /// Maximum number of keys that one write removes to make room.
-    pub const EVICTED_AT_ONCE_MAX: usize = 1 << 16;
 
     /// Number of memory domains. Threads in different domains allocate and count cells without contention; further
     /// threads share domains.

@@ -53,6 +53,7 @@ use crate::store::Store;
 use crate::tls::CurrentIdentity;
 use crate::types::{ProcessId, Timestamp, WriterId};
 
+pub(crate) use control::read_metadata;
 use control::waiting::ClientPorts;
 pub use control::{BeginError, MetadataFileError, NewClusterError, force_new_cluster};
 use control::{Beginning, Control, Ports};
@@ -379,7 +380,7 @@ fn meet(
     // A random id of this process.
     let process_id = ProcessId(NonZeroU64::new(fastrand::u64(..)).unwrap_or(NonZeroU64::MIN));
     let file = UserFile::in_directory(&cluster.data_dir);
-    let found = control::read_metadata(&cluster.data_dir).map_err(BeginError::File)?;
+    let found = read_metadata(&cluster.data_dir).map_err(BeginError::File)?;
     let cluster = &ClusterConfig { users: file.for_cluster(cluster, found.as_ref())?, ..cluster.clone() };
     let beginning = control::begin(cluster, process_id, address, clients, &ports)?;
     // The metadata of a cluster that has not opened may still be given up, and its users with it.
