@@ -21,6 +21,7 @@ pub mod replica;
 pub mod ring;
 pub mod scan;
 pub mod seeded_bug;
+pub mod survey;
 pub mod tombstone_pace;
 pub mod topology;
 pub mod view;

@@ -117,8 +117,13 @@ mod explained {
             let counts = |holder: &&NodeNumber| {
                 nodes.iter().find(|node| node.number == holder.0).is_some_and(in_quorum)
             };
-            let lacks = |list: &[NodeNumber]| list.iter().filter(counts).count() <= list.len() / 2;
-            self.parts().filter(|(_, list)| lacks(list)).map(|(part, _)| part).sum()
+            self.share_where(|list| list.iter().filter(counts).count() <= list.len() / 2)
+        }
+
+        /// The share of the ring, 0 to 1, whose lists of replicas meet the condition.
+        #[must_use]
+        pub fn share_where(&self, condition: impl Fn(&[NodeNumber]) -> bool) -> f64 {
+            self.parts().filter(|(_, list)| condition(list)).map(|(part, _)| part).sum()
         }
 
         /// The arcs of the ring as shares of it, with their replicas.

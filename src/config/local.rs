@@ -27,3 +27,9 @@ pub const DEMO_WITHIN: Duration = Duration::from_secs(15);
 
 /// Refresh interval of a watched cluster.
 pub const WATCH_PERIOD: Duration = Duration::from_millis(200);
+
+/// How long a command that waits gives a node for one answer.
+pub const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+
+/// How long a command that waits for its change goes on while no node answers.
+pub const SILENCE_MAX: Duration = Duration::from_secs(30);

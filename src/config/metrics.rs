@@ -44,3 +44,29 @@ pub const CELLS_PER_PLACE: usize = 32;
 
 /// Maximum number of keys, connections and slow commands that are shown.
 pub const KEYS_SHOWN: usize = 20;
+
+/// Number of events that a node remembers for its console.
+pub const EVENTS_KEPT: usize = 100;
+
+/// The share of a limit from which the verdict on health warns …
+pub const NEAR_LIMIT_SHARE: f64 = 0.9;
+/// … and from which requests are about to be refused.
+pub const AT_LIMIT_SHARE: f64 = 0.97;
+
+/// The free disk space that the next snapshot needs, as a multiple of the memory of the values.
+pub const SNAPSHOT_ROOM_FACTOR: f64 = 1.5;
+
+/// The offset of a machine's clock from which the verdict on health warns, in milliseconds.
+pub const CLOCK_OFFSET_MS_MAX: u64 = 200;
+
+/// How long the verdict on health warns of a loss of writes.
+pub const LOSS_SHOWN_FOR: Duration = Duration::from_secs(3600);
+
+/// The cells that a node may lack without counting as behind; writes under way make replicas differ by a few.
+pub const BEHIND_CELLS_MAX: u64 = 1000;
+
+/// The share of a node's memory that a change of the ring may fill. The rest allows for the error of the estimate.
+pub const FILLED_SHARE_MAX: f64 = 0.95;
+
+/// The disk space that received keys need, as a multiple of their memory: they are logged, and then in a snapshot.
+pub const RECEIVED_DISK_FACTOR: u64 = 2;

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::message::consensus;
+use crate::message::description::survey::NodeReport;
 use crate::message::topology::{Denial, Topology, TopologyChange};
 use crate::types::{NodeNumber, ProcessId, Timestamp, Version, WallTime};
 
@@ -70,6 +71,18 @@ pub enum ControlMessage {
     },
     /// The position of the sender's commit log, or the last one that it knows of the receiver's. Since version 13.
     Synced(LogPosition),
+    /// A request for the node's state at this moment, for an operator. Since version 14.
+    FindReport {
+        /// Identifies the answer.
+        id: u32,
+    },
+    /// The answer to such a request.
+    ReportFound {
+        /// The id of the request.
+        id: u32,
+        /// The state.
+        report: Box<NodeReport>,
+    },
     /// A [`Request`](Self::Request) whose client gives up at some time. Since version 14.
     TimedRequest {
         /// Identifies the answer.

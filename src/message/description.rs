@@ -3,6 +3,9 @@
 //! Invariant: fields are never removed, so readers can ignore unknown ones. Numbers that may exceed 2^53 are strings,
 //! because many JSON parsers use doubles.
 
+#[cfg(feature = "node")]
+pub mod survey;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -171,6 +174,12 @@ impl ClusterNode {
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.liveness == "alive"
+    }
+
+    /// Whether the node that sends the description has a link to it, and takes it for alive and not for recovering.
+    #[cfg(feature = "node")]
+    pub(crate) fn is_usable(&self) -> bool {
+        self.is_alive() && self.links > 0 && !["recovering", "revoked"].contains(&self.state.as_str())
     }
 
     /// Whether it owns a part of the ring.

@@ -25,6 +25,8 @@ mod kind {
     pub(super) const FIND_SLOW: u8 = 73;
     pub(super) const SLOW_FOUND: u8 = 74;
     pub(super) const SYNCED: u8 = 75;
+    pub(super) const FIND_REPORT: u8 = 76;
+    pub(super) const REPORT_FOUND: u8 = 77;
     pub(super) const ASK_UNTIL: u8 = 78;
     pub(super) const NEEDS: u8 = 79;
 }
@@ -50,6 +52,8 @@ pub fn encode_control(control: &ControlMessage, out: &mut Vec<u8>) {
         ControlMessage::FindSlow { id } => (kind::FIND_SLOW, *id),
         ControlMessage::SlowFound { id, .. } => (kind::SLOW_FOUND, *id),
         ControlMessage::Synced(_) => (kind::SYNCED, 0),
+        ControlMessage::FindReport { id } => (kind::FIND_REPORT, *id),
+        ControlMessage::ReportFound { id, .. } => (kind::REPORT_FOUND, *id),
     };
     out.extend_from_slice(&[kind, 0, 0, 0]);
     out.extend_from_slice(&id.to_le_bytes());
@@ -65,7 +69,8 @@ pub fn encode_control(control: &ControlMessage, out: &mut Vec<u8>) {
         ControlMessage::FindKey { key, .. } => out.extend_from_slice(key),
         ControlMessage::KeyFound { copy, .. } => write(copy, out),
         ControlMessage::Unreached(nodes) => write(nodes, out),
-        ControlMessage::FindSlow { .. } => {}
+        ControlMessage::FindSlow { .. } | ControlMessage::FindReport { .. } => {}
+        ControlMessage::ReportFound { report, .. } => write(report, out),
         ControlMessage::SlowFound { entries, .. } => write(entries, out),
         ControlMessage::Synced(position) => write(position, out),
     }
@@ -92,6 +97,8 @@ pub fn decode_control(frame: Frame<'_>) -> Result<ControlMessage, ProtocolError>
             | kind::KEY_FOUND
             | kind::FIND_SLOW
             | kind::SLOW_FOUND
+            | kind::FIND_REPORT
+            | kind::REPORT_FOUND
     );
     if reserved != [0; 3] || id != 0 && !has_id {
         return Err(broken(Field::Reserved, Fault::Undefined));
@@ -113,6 +120,8 @@ pub fn decode_control(frame: Frame<'_>) -> Result<ControlMessage, ProtocolError>
         kind::FIND_SLOW => read(content).map(|()| ControlMessage::FindSlow { id }),
         kind::SLOW_FOUND => read(content).map(|entries| ControlMessage::SlowFound { id, entries }),
         kind::SYNCED => read(content).map(ControlMessage::Synced),
+        kind::FIND_REPORT => read(content).map(|()| ControlMessage::FindReport { id }),
+        kind::REPORT_FOUND => read(content).map(|report| ControlMessage::ReportFound { id, report }),
         _ => Err(broken(Field::Opcode, Fault::Undefined)),
     }
 }
@@ -147,6 +156,8 @@ fn messages_for_operators_have_these_bytes() {
         (ControlMessage::Synced(position), 75, 0, b"\x02\x01\x09"),
         (ControlMessage::FindSlow { id: 7 }, 73, 7, b""),
         (ControlMessage::SlowFound { id: 7, entries: Vec::new() }, 74, 7, b"\0"),
+        (ControlMessage::FindReport { id: 7 }, 76, 7, b""),
+        (ControlMessage::ReportFound { id: 7, report: Box::default() }, 77, 7, &[0; 24]),
         (ControlMessage::KeyFound { id: 7, copy: None }, 71, 7, b"\0"),
         (ControlMessage::KeyFound { id: 7, copy }, 71, 7, b"\x01\x80\x02\x09\0\x03\x01\x05"),
     ] {

@@ -9,7 +9,7 @@ use crate::message::description::Cluster;
 use crate::message::topology::TopologyChange;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
-use crate::server::admin::{ring, slots};
+use crate::server::admin::{cells, ring, slots};
 use crate::server::execute::context::Context;
 use crate::server::execute::query::Query;
 use crate::types::NodeNumber;
@@ -18,12 +18,15 @@ const HELP: &[&str] = &[
     "CLUSTER <subcommand> [<arg> ...]. Subcommands are:",
     "CANCEL",
     "    Cancel the rebalance: its keys stay where they were. Joining nodes get none until RESUME.",
+    "CELLS [<cursor>]",
+    "    Return what this node itself holds, page by page, for `annulus backup --accept-loss`.",
     "INFO",
     "    Return information about the cluster.",
     "KEYSLOT <key>",
     "    Return the hash slot for <key>. Any node takes any key: slots only spread clients over nodes.",
-    "LEAVE <node> [<node> ...]",
+    "LEAVE <node> [<node> ...] [FORCE]",
     "    Move the keys of these nodes to the others. Then they leave the cluster, and their processes end.",
+    "    A change of the ring is refused if a node has no room for its new keys, except with FORCE.",
     "MYID",
     "    Return the id of this node.",
     "NODES",
@@ -32,13 +35,13 @@ const HELP: &[&str] = &[
     "    Pause rebalances: none starts, and the present one makes no progress.",
     "PLAN LEAVE|REMOVE|WEIGHT|ZONE|REPLICAS <arg> [<arg> ...]",
     "    Return what the change would do, as JSON; nothing is changed.",
-    "REBALANCE",
+    "REBALANCE [FORCE]",
     "    Give all nodes the same number of virtual nodes.",
     "RECOVER ACCEPT-LOSS CONFIRM-STOPPED <node> [<node> ...]",
     "    Give up what only these dead nodes have, so that those that lost their data need not wait for them. Their",
     "    processes must have ended. What was lost is counted in losses of INFO; a dead node that returns gets back",
     "    what the others have. The answer tells the outcome.",
-    "REMOVE <node> [<node> ...]",
+    "REMOVE <node> [<node> ...] [FORCE]",
     "    Remove these dead nodes. The others take over their keys.",
     "RESUME",
     "    Continue rebalances.",
@@ -46,9 +49,11 @@ const HELP: &[&str] = &[
     "    Return the slots and the nodes that clients are to ask for them.",
     "SLOTS",
     "    Return the same in another form.",
-    "WEIGHT <node> <virtual-nodes>",
+    "STATUS",
+    "    Ask all nodes for their states, and return these with the health of the cluster, as JSON.",
+    "WEIGHT <node> <virtual-nodes> [FORCE]",
     "    Change the number of virtual nodes of a node, and so its share of the keys.",
-    "ZONE <node> <zone>",
+    "ZONE <node> <zone> [FORCE]",
     "    Put a node into another zone, and move keys so that their replicas are in different zones.",
     "HELP",
     "    Prints this help.",
@@ -57,6 +62,7 @@ const HELP: &[&str] = &[
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Asked {
     Cancel,
+    Cells,
     Change,
     Help,
     Info,
@@ -69,12 +75,14 @@ enum Asked {
     Resume,
     Shards,
     Slots,
+    Status,
 }
 
 const CLUSTER: Subcommands<Asked> = Subcommands::new(
     "cluster",
     &[
         ("cancel", 2..=2, Asked::Cancel),
+        ("cells", 2..=3, Asked::Cells),
         ("help", 2..=2, Asked::Help),
         ("info", 2..=2, Asked::Info),
         ("keyslot", 3..=3, Asked::KeySlot),
@@ -83,12 +91,13 @@ const CLUSTER: Subcommands<Asked> = Subcommands::new(
         ("nodes", 2..=2, Asked::Nodes),
         ("pause", 2..=2, Asked::Pause),
         ("plan", ANY, Asked::Plan),
-        ("rebalance", 2..=2, Asked::Change),
+        ("rebalance", 2..=3, Asked::Change),
         ("recover", ANY, Asked::Recover),
         ("remove", ANY, Asked::Change),
         ("resume", 2..=2, Asked::Resume),
         ("shards", 2..=2, Asked::Shards),
         ("slots", 2..=2, Asked::Slots),
+        ("status", 2..=2, Asked::Status),
         ("weight", ANY, Asked::Change),
         ("zone", ANY, Asked::Change),
     ],
@@ -101,6 +110,11 @@ pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
             context.help(HELP);
             return Ok(());
         }
+        Asked::Status if context.engine.shared.cluster.is_some() => {
+            context.ask(Query::Survey);
+            return Ok(());
+        }
+        Asked::Cells => return cells::cells(context, arguments),
         Asked::Recover => return recover(context, arguments),
         Asked::Change => return ring::change(context, arguments),
         Asked::Plan => return ring::plan(context, arguments),

@@ -3,6 +3,8 @@
 //! Invariant: nothing here accesses a key. What needs data of all workers becomes a query, which is answered later.
 
 mod acl;
+mod audit;
+mod cells;
 pub(crate) mod client_line;
 mod clients;
 mod cluster;
@@ -32,9 +34,9 @@ pub(crate) fn run(
         NodeCommand::Acl => acl::acl(context, arguments),
         NodeCommand::Auth => clients::auth(context, arguments),
         NodeCommand::Client => clients::client(context, arguments),
-        NodeCommand::Cluster => cluster::cluster(context, arguments),
+        NodeCommand::Cluster => audit::cluster(context, arguments, cluster::cluster),
         NodeCommand::Command => command_docs::command(context, arguments),
-        NodeCommand::Config => config::config(context, arguments),
+        NodeCommand::Config => audit::config(context, arguments, config::config),
         NodeCommand::Consistency => clients::consistency(context, arguments),
         NodeCommand::Echo => clients::echo(context, arguments),
         NodeCommand::Hello => clients::hello(context, arguments),

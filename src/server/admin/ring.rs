@@ -15,8 +15,8 @@ use crate::server::execute::context::Context;
 use crate::server::execute::query::Query;
 use crate::types::NodeNumber;
 
-/// Parses a change, from its first word on.
-fn parse(arguments: &Arguments<'_>, first: usize) -> Result<RingChange, CommandError> {
+/// Parses a change from the words `first..end`.
+fn parse(arguments: &Arguments<'_>, first: usize, end: usize) -> Result<RingChange, CommandError> {
     let text = |place: usize| {
         let word = arguments.get(place).ok_or(CommandError::RingSyntax)?;
         std::str::from_utf8(word).map(str::to_owned).map_err(|_| CommandError::RingSyntax)
@@ -24,8 +24,8 @@ fn parse(arguments: &Arguments<'_>, first: usize) -> Result<RingChange, CommandE
     fn parsed<T: std::str::FromStr>(text: &str) -> Result<T, CommandError> {
         text.parse().map_err(|_| CommandError::RingSyntax)
     }
-    let names = || (first + 1..arguments.len()).map(text).collect::<Result<Vec<String>, _>>();
-    let words = arguments.len() - first;
+    let names = || (first + 1..end).map(text).collect::<Result<Vec<String>, _>>();
+    let words = end - first;
     match (text(first)?.to_ascii_lowercase().as_str(), words) {
         ("leave", 2..) => Ok(RingChange::Leave(names()?)),
         ("remove", 2..) => Ok(RingChange::Remove(names()?)),
@@ -47,23 +47,24 @@ fn known(context: &Context<'_>) -> Result<(Topology, BTreeSet<NodeNumber>), Comm
 
 /// CLUSTER LEAVE, REMOVE, WEIGHT, REBALANCE and ZONE.
 pub(super) fn change(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let change = parse(arguments, 1)?;
     let (topology, dead) = known(context)?;
+    // The last word is the option only if it is not the name of a node or of a zone.
+    let (whole, last) = (parse(arguments, 1, arguments.len()), &arguments[arguments.len() - 1]);
+    let is_name = matches!(whole, Ok(RingChange::Zone(..)))
+        || whole.is_ok() && topology.nodes.values().any(|node| node.name.text().as_bytes() == last);
+    let force = last.eq_ignore_ascii_case(b"force") && !is_name;
+    let change = if force { parse(arguments, 1, arguments.len() - 1) } else { whole }?;
     let command = topology.command_for(&change, &dead).map_err(CommandError::Denied)?;
-    context.ask(Query::ChangeTopology(command));
+    context.ask(if force { Query::ForceTopology(command) } else { Query::ChangeTopology(command) });
     Ok(())
 }
 
 /// CLUSTER PLAN: what a change would do, as JSON.
 pub(super) fn plan(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let change = parse(arguments, 2)?;
+    let change = parse(arguments, 2, arguments.len())?;
     let (topology, dead) = known(context)?;
     let command = topology.command_for(&change, &dead).map_err(CommandError::Denied)?;
-    let next = match command {
-        TopologyChange::Rebalance { next, .. } => next,
-        TopologyChange::ChangeZone { node, zone, .. } => topology.members_with_zone(node, &zone),
-        _ => topology.members(),
-    };
+    let next = topology.members_after(&command).unwrap_or_else(|| topology.members());
     let plan = serde_json::to_string(&topology.plan(&next, &dead)).expect("names and numbers are valid JSON");
     reply::bulk(context.out.bytes(), plan.as_bytes());
     Ok(())

@@ -1,8 +1,8 @@
 //! Removes nodes that have been dead for longer than `--remove-dead-after`.
 //!
 //! Invariant: only the leader removes nodes, and by the same command as an operator: it is refused while the other
-//! replicas cannot do without them. As many nodes stay as a key has replicas. Every node measures how
-//! long others have been dead, so the time does not begin anew with each leader.
+//! replicas cannot do without them. As many nodes stay as a key has replicas, and they must have room for the keys.
+//! Every node measures how long others have been dead, so the time does not begin anew with each leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,6 +12,8 @@ use crate::config::control::{ABSENCE_CHECK_INTERVAL, ABSENCE_RETRY_PAUSE};
 use crate::message::topology::{Node, Topology, TopologyChange};
 use crate::server::control::asking::Wanted;
 use crate::server::control::core::Core;
+use crate::server::shared::description::survey::Surveying;
+use crate::server::shared::events::audit::AuditedChange;
 use crate::types::{NodeNumber, Timestamp};
 
 /// The dead nodes, and since when this node knows.
@@ -19,6 +21,8 @@ use crate::types::{NodeNumber, Timestamp};
 pub(super) struct Absences {
     since: BTreeMap<NodeNumber, Timestamp>,
     next_at: Timestamp,
+    /// Asks the other nodes for their room, when a removal is due.
+    surveying: Option<Surveying>,
 }
 
 impl Absences {
@@ -30,19 +34,28 @@ impl Absences {
         self.next_at = now.after(ABSENCE_CHECK_INTERVAL);
         let dead: BTreeSet<NodeNumber> = core.dead().into_iter().collect();
         self.note(&dead, now);
-        let Some(limit) = core.shared.settings.remove_dead_after() else { return };
-        if !core.log.leads() {
+        let (topology, surveying) = (core.log.topology(), self.surveying.take());
+        let limit = core.shared.settings.remove_dead_after().filter(|_| core.log.leads());
+        let Some((names, command)) = limit.and_then(|limit| self.removal(topology, &dead, limit, now)) else {
             return;
+        };
+        let Some(surveying) = surveying else {
+            // The next check has the answers.
+            self.surveying = Surveying::begin(&core.cluster, now, None);
+            return;
+        };
+        // If it is refused, an operator has to act.
+        self.next_at = now.after(ABSENCE_RETRY_PAUSE);
+        let (nodes, survey) = (names.join(" "), surveying.finish(&core.shared, now));
+        if let Some(lack) =
+            topology.plan_that_needs_room(&command).and_then(|plan| survey.lack_of_room(&plan))
+        {
+            return tracing::warn!(nodes, "not removed in spite of --remove-dead-after, because {lack}");
         }
-        if let Some((names, command)) = self.removal(core.log.topology(), &dead, limit, now) {
-            tracing::warn!(
-                nodes = names.join(" "),
-                "removed, because dead for longer than --remove-dead-after"
-            );
-            wanted.add_own(now, command);
-            // If it is refused, an operator has to act.
-            self.next_at = now.after(ABSENCE_RETRY_PAUSE);
-        }
+        tracing::warn!(nodes, "removed, because dead for longer than --remove-dead-after");
+        let (user, what) = ("--remove-dead-after".into(), format!("remove {nodes}"));
+        AuditedChange { category: "cluster", user, client: None, what }.requested();
+        wanted.add_own(now, command);
     }
 
     fn note(&mut self, dead: &BTreeSet<NodeNumber>, now: Timestamp) {

@@ -1,7 +1,10 @@
-//! What nodes tell each other for their operators: copies of a key, slow commands, and how far a transfer is.
+//! What nodes tell each other for their operators: their states, copies of a key, slow commands, and how far a
+//! transfer is.
 //!
-//! Invariant: no decision depends on it. A search ends with the request that began it, and answers that come later are
-//! ignored. A node tells its progress only while it receives data, and once afterwards.
+//! Invariant: no decision about a key depends on it. A search ends with the request that began it, and answers that
+//! come later are ignored. A node tells its progress only while it receives data, and once afterwards.
+
+mod chronicle;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -13,7 +16,11 @@ use crate::message::topology::{NodeState, ProtocolVersions};
 use crate::server::control::core::Core;
 use crate::server::control::lines::Source;
 use crate::server::shared::collection::{ClusterSearch, Collection, Sought, Wanted, copy_of};
+use crate::server::shared::description::survey::own_report;
+use crate::server::shared::messages::ToWorker;
 use crate::types::{NodeNumber, Timestamp};
+
+use chronicle::Chronicle;
 
 /// The searches of this node, and when it tells its progress next.
 #[derive(Default)]
@@ -26,6 +33,7 @@ pub(super) struct Inspection {
     tell_at: Timestamp,
     /// The progress that the others know, in thousandths.
     told_permille: u16,
+    chronicle: Chronicle,
 }
 
 impl Inspection {
@@ -38,10 +46,12 @@ impl Inspection {
             Sought::Key(key) => ControlMessage::FindKey { id: self.last_id, key: key.clone() },
             Sought::SlowLog if core.log.topology().protocol < ProtocolVersions::V13 => return,
             Sought::SlowLog => ControlMessage::FindSlow { id: self.last_id },
+            Sought::Reports => ControlMessage::FindReport { id: self.last_id },
         };
         for &node in &search.nodes {
-            // The search reports a node without a link as one that does not answer.
-            core.lines.send_to(node, &question);
+            if !core.lines.send_to(node, &question) {
+                add_answer(core, search, node, None);
+            }
         }
     }
 
@@ -59,9 +69,15 @@ impl Inspection {
                 core.lines.send_message(source, &ControlMessage::KeyFound { id, copy });
             }
             ControlMessage::FindSlow { id } => _ = self.slow_requests.insert(from, id),
-            ControlMessage::KeyFound { id, .. } | ControlMessage::SlowFound { id, .. } => {
+            ControlMessage::FindReport { id } => {
+                let report = Box::new(own_report(&core.shared, core.clock.now()));
+                core.lines.send_message(source, &ControlMessage::ReportFound { id, report });
+            }
+            ControlMessage::KeyFound { id, .. }
+            | ControlMessage::SlowFound { id, .. }
+            | ControlMessage::ReportFound { id, .. } => {
                 if let Some(search) = self.searches.get(&id).and_then(Weak::upgrade) {
-                    search.add(from, message);
+                    add_answer(core, &search, from, Some(message));
                 }
             }
             ControlMessage::Received { permille } => core.cluster.note_received(from, permille),
@@ -85,6 +101,7 @@ impl Inspection {
 
     /// Tells the other nodes once a second how much of its data this node has received, if it lacks some.
     pub(super) fn attend(&mut self, core: &mut Core, now: Timestamp) {
+        self.chronicle.attend(core, now);
         if !self.slow_requests.is_empty() {
             self.send_slow_log(core);
         }
@@ -104,5 +121,14 @@ impl Inspection {
         for node in nodes {
             core.lines.send_to(node, &ControlMessage::Received { permille });
         }
+    }
+}
+
+/// Records what a node has answered, and wakes the worker that waits if this was the last node.
+fn add_answer(core: &Core, search: &ClusterSearch, from: NodeNumber, answer: Option<ControlMessage>) {
+    search.add(from, answer);
+    if let Some(worker) = search.requester.filter(|_| search.is_complete()) {
+        // If the mailbox is full, the worker is awake.
+        let _ = core.shared.mailboxes[worker].send(ToWorker::Collected);
     }
 }

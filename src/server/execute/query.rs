@@ -25,8 +25,12 @@ pub(crate) enum Query {
     Kill { filter: ClientFilter, counted: bool },
     /// Reset the counters or the slow log of all workers.
     Forget(Forget),
-    /// Apply a change to the topology.
+    /// Apply a change to the topology, if the nodes have room for the keys that it brings them.
     ChangeTopology(TopologyChange),
+    /// Apply a change to the topology, whether they have room or not.
+    ForceTopology(TopologyChange),
+    /// Ask all nodes for their states.
+    Survey,
     /// Check a password, and log the client in if it is right.
     Login(Box<Login>),
     /// Change users.
@@ -45,10 +49,12 @@ impl Query {
             | Self::Stats { .. }
             | Self::Latencies { .. }
             | Self::SlowLog { .. }
+            | Self::Survey
             | Self::Clients(_) => false,
             Self::Kill { .. }
             | Self::Forget(_)
             | Self::ChangeTopology(_)
+            | Self::ForceTopology(_)
             | Self::Login(_)
             | Self::ChangeUsers(_)
             | Self::Denied { .. }

@@ -19,11 +19,14 @@ use crate::cluster::placement::{Placement, replicas};
 use crate::command::counted::operation_name;
 use crate::config::metrics::{KEYS_SHOWN, WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX};
 use crate::message::control::{ControlMessage, CopyState, KeyCopy};
-use crate::message::description::{Cluster, ClusterNode};
+use crate::message::description::ClusterNode;
+use crate::message::description::survey::Survey;
 use crate::metrics::Recorder;
 use crate::server::admin::info::stats_counters;
 use crate::server::shared::Shared;
+use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::collection::{Collected, Sought, Wanted, collect, copy_of, search};
+use crate::server::shared::description::survey::{health_of, own_report, survey};
 use crate::types::{Level, NodeNumber, Timestamp, WallTime};
 
 const PAGE: &str = include_str!("console.html");
@@ -88,13 +91,9 @@ impl Updates {
             while self.latest.receiver_count() > 0 {
                 let wanted = Wanted { counters: true, slow_log: true, ..Wanted::default() };
                 let collected = collect(&endpoint.shared.mailboxes, wanted).await;
-                let state = state(
-                    &endpoint.shared,
-                    endpoint.clock.now(),
-                    endpoint.clock.wall(),
-                    collected,
-                    &mut history,
-                );
+                let Endpoint { shared, clock, .. } = endpoint;
+                let survey = survey(shared, || clock.now()).await;
+                let state = state(shared, clock.now(), clock.wall(), survey, collected, &mut history);
                 self.latest.send_replace(format!("data: {state}\n\n").into());
                 sleep(WATCH_INTERVAL).await;
             }
@@ -165,6 +164,7 @@ fn state(
     shared: &Shared,
     now: Timestamp,
     wall: WallTime,
+    survey: Option<Survey>,
     collected: Option<Collected>,
     history: &mut History,
 ) -> Value {
@@ -178,17 +178,10 @@ fn state(
         "checks": checks.results().map(|(name, passed)| (name.to_owned(), passed.into())).collect::<Map<_, _>>(),
         "answers": collected.is_some(),
     });
-    if let (Some(cluster), Some(handle)) = (shared.described(now), &shared.cluster) {
-        let placement = Placement::of(&cluster);
-        state["clock_offset_ms"] = handle.time.machine_ahead_ms().into();
-        state["without_quorum"] =
-            placement.as_ref().map_or(1.0, |placement| placement.without_quorum(&cluster.nodes)).into();
-        state["shares"] = json!(placement.map(|placement| placement.shares(&cluster.nodes)));
-        let name = |node: &ClusterNode| {
-            handle.received().get(&NodeNumber(node.number)).map(|it| (node.name.clone(), (*it).into()))
-        };
-        state["received_permille"] = cluster.nodes.iter().filter_map(name).collect::<Map<_, _>>().into();
-        state["cluster"] = json!(Cluster { hash_seed: String::new(), ..cluster });
+    state["health"] = json!(health_of(shared, now, survey.as_ref()));
+    match (survey, &shared.cluster) {
+        (Some(survey), Some(handle)) => add_cluster(&mut state, survey, handle),
+        _ => state["report"] = json!(own_report(shared, now)),
     }
     let Some(mut collected) = collected else { return state };
     let Some(merged) = collected.counters else { return state };
@@ -210,6 +203,21 @@ fn state(
     collected.slow.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.id));
     state["slow_log"] = collected.slow.iter().take(KEYS_SHOWN).map(slow).collect();
     state
+}
+
+/// Adds the cluster as this node and the others report it, and what has happened to it.
+fn add_cluster(state: &mut Value, mut survey: Survey, handle: &ClusterHandle) {
+    let nodes = &survey.cluster.nodes;
+    state["clock_offset_ms"] = handle.time.machine_ahead_ms().into();
+    state["without_quorum"] = survey.without_quorum().into();
+    state["shares"] = json!(Placement::of(&survey.cluster).map(|placement| placement.shares(nodes)));
+    let received = handle.received();
+    let name =
+        |node: &ClusterNode| Some((node.name.clone(), (*received.get(&NodeNumber(node.number))?).into()));
+    state["received_permille"] = nodes.iter().filter_map(name).collect::<Map<_, _>>().into();
+    state["events"] = json!(handle.events.history().events);
+    survey.cluster.hash_seed.clear();
+    state["cluster"] = survey.to_json();
 }
 
 /// Where a key is, and what each of its replicas stores of it.

@@ -36,10 +36,12 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 98] = [
+pub(super) static FAMILIES: [Family; 101] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
+    gauge("health", "The verdict of `annulus cluster status`: 0 is healthy, 1 degraded and 2 failing."),
+    gauge("health_problem", "1 for each kind of problem that the verdict on health finds, 0 for the others."),
     counter("cpu_seconds", "CPU time of the process in seconds, by mode: `user` or `system`."),
     gauge("workers", "Number of event loops."),
     counter("turns", "Iterations of all event loops."),
@@ -129,6 +131,7 @@ pub(super) static FAMILIES: [Family; 98] = [
     ),
     gauge("losses", "How often keys became available again although acknowledged writes may be missing."),
     gauge("rebalance_pending_nodes", "Nodes that a rebalance waits for."),
+    gauge("rebalance_paused", "1 while rebalances are paused, else 0."),
     gauge("clock_offset_seconds", "Seconds by which the machine's clock is ahead of the cluster's time."),
     gauge("recovery_ratio", "Share of the data, 0 to 1, that the latest recovery of this node has received."),
     gauge("recovery_cells", "Cells that the latest recovery or rebalance has received."),

@@ -6,6 +6,7 @@
 use super::families::{FAMILIES, Family, Labels, Samples, Value, counter, gauge};
 use super::health;
 use crate::cluster::placement::Placement;
+use crate::cluster::survey::health::{Health, kinds};
 use crate::command::counted::operation_name;
 use crate::message::description::{Cluster, RoundsDescription};
 use crate::metrics::{ErrorKind, Recorder, Stage};
@@ -15,6 +16,7 @@ use crate::server::machine::memory;
 use crate::server::machine::process::CpuTime;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
+use crate::server::shared::description::survey::{health_of, survey};
 use crate::types::Timestamp;
 
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -31,15 +33,17 @@ pub(super) async fn scrape(shared: &Shared, clock: &Clock, merged: &Recorder, re
     if redis_names {
         return encode_as_redis(shared, clock.now(), merged);
     }
-    encode(shared, clock.now(), merged)
+    let survey = survey(shared, || clock.now()).await;
+    encode(shared, clock.now(), merged, &health_of(shared, clock.now(), survey.as_ref()))
 }
 
 /// The metrics of the node, from the merged data of all workers.
-pub(super) fn encode(shared: &Shared, now: Timestamp, merged: &Recorder) -> String {
+fn encode(shared: &Shared, now: Timestamp, merged: &Recorder, health: &Health) -> String {
     let mut samples = Samples::default();
     let version = vec![("version", env!("CARGO_PKG_VERSION").to_owned())];
     samples.add_labelled("build_info", version, Value::Whole(1));
     samples.add("ready", health::ready(shared, now).passed().into());
+    add_health(&mut samples, health);
     for (name, value) in stats_counters(shared, now, merged) {
         match name {
             "recovery_permille" => {
@@ -85,6 +89,16 @@ pub(super) fn encode(shared: &Shared, now: Timestamp, merged: &Recorder) -> Stri
         add_rounds(&mut samples, &cluster.rounds);
     }
     samples.encode("annulus", &FAMILIES)
+}
+
+/// The verdict, and for each kind of problem whether it is present.
+fn add_health(samples: &mut Samples, health: &Health) {
+    samples.add("health", health.worst().map_or(0, |severity| severity as u64));
+    for kind in kinds() {
+        let labels = vec![("problem", kind.problem.into()), ("severity", <&str>::from(kind.severity).into())];
+        let is_present = health.problems.iter().any(|problem| problem.kind == kind);
+        samples.add_labelled("health_problem", labels, Value::Whole(is_present.into()));
+    }
 }
 
 /// The latencies of each operation and level; in a cluster also of its stages.
@@ -137,6 +151,7 @@ fn add_cluster(samples: &mut Samples, handle: &ClusterHandle, cluster: &Cluster)
     samples.add("losses", cluster.losses.into());
     let pending = cluster.rebalance.as_ref().map_or(0, |rebalance| rebalance.pending.len());
     samples.add("rebalance_pending_nodes", pending as u64);
+    samples.add("rebalance_paused", cluster.paused.into());
     let without_quorum =
         Placement::of(cluster).map_or(1.0, |placement| placement.without_quorum(&cluster.nodes));
     let mut ratio = |name, value| samples.add_labelled(name, Labels::new(), Value::Fraction(value));
@@ -157,7 +172,7 @@ fn add_cluster(samples: &mut Samples, handle: &ClusterHandle, cluster: &Cluster)
 }
 
 /// The metrics that dashboards of Redis use, with the names, kinds and meanings of `redis_exporter` 1.45.
-pub(super) fn encode_as_redis(shared: &Shared, now: Timestamp, merged: &Recorder) -> String {
+fn encode_as_redis(shared: &Shared, now: Timestamp, merged: &Recorder) -> String {
     let (store, totals) = (&shared.store, &merged.totals);
     let mut samples = Samples::default();
     let memory_max_bytes = store.memory_bytes_max().unwrap_or(0);

@@ -160,25 +160,58 @@ pub(crate) enum Sought {
     Key(Vec<u8>),
     /// Their latest slow commands.
     SlowLog,
+    /// Their states at this moment.
+    Reports,
 }
 
 /// A search on other nodes.
 pub(crate) struct ClusterSearch {
     pub(crate) sought: Sought,
     pub(crate) nodes: Vec<NodeNumber>,
-    found: Mutex<BTreeMap<NodeNumber, ControlMessage>>,
+    /// The worker that is woken when the search is complete; `None` for a thread that looks itself.
+    pub(crate) requester: Option<usize>,
+    /// The answers; `None` for a node that could not be asked.
+    found: Mutex<BTreeMap<NodeNumber, Option<ControlMessage>>>,
 }
 
 impl ClusterSearch {
-    /// Records the answer of a node.
-    pub(crate) fn add(&self, from: NodeNumber, answer: ControlMessage) {
+    /// Has the control thread ask these nodes; `None` if its mailbox is full.
+    pub(crate) fn begin(
+        cluster: &ClusterHandle,
+        sought: Sought,
+        nodes: Vec<NodeNumber>,
+        requester: Option<usize>,
+    ) -> Option<Arc<Self>> {
+        let search = Arc::new(Self { sought, nodes, requester, found: Mutex::default() });
+        cluster.control.send(ToControl::Search(Arc::clone(&search))).ok().map(|()| search)
+    }
+
+    /// Records the answer of a node, or that it could not be asked.
+    pub(crate) fn add(&self, from: NodeNumber, answer: Option<ControlMessage>) {
         if self.nodes.contains(&from) {
             self.found.lock().unwrap_or_else(PoisonError::into_inner).insert(from, answer);
         }
     }
 
-    fn found(&self) -> BTreeMap<NodeNumber, ControlMessage> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// Whether no further answer will come.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner).len() == self.nodes.len()
+    }
+
+    /// Waits until the search is complete, or until the nodes that are left count as not answering.
+    pub(crate) async fn wait(&self) {
+        let complete = async {
+            while !self.is_complete() {
+                tokio::time::sleep(COLLECTION_PAUSE).await;
+            }
+        };
+        let _ = tokio::time::timeout(COLLECTION_TIMEOUT, complete).await;
+    }
+
+    /// The answers so far.
+    pub(crate) fn found(&self) -> BTreeMap<NodeNumber, ControlMessage> {
+        let found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        found.iter().filter_map(|(node, answer)| Some((*node, answer.clone()?))).collect()
     }
 }
 
@@ -188,16 +221,8 @@ pub(crate) async fn search(
     sought: Sought,
     nodes: Vec<NodeNumber>,
 ) -> BTreeMap<NodeNumber, ControlMessage> {
-    let search = Arc::new(ClusterSearch { sought, nodes, found: Mutex::default() });
-    if cluster.control.send(ToControl::Search(Arc::clone(&search))).is_ok() {
-        let complete = async {
-            while search.found().len() < search.nodes.len() {
-                tokio::time::sleep(COLLECTION_PAUSE).await;
-            }
-        };
-        // The others are reported as not answering.
-        let _ = tokio::time::timeout(COLLECTION_TIMEOUT, complete).await;
-    }
+    let Some(search) = ClusterSearch::begin(cluster, sought, nodes, None) else { return BTreeMap::new() };
+    search.wait().await;
     search.found()
 }
 

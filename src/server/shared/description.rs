@@ -1,5 +1,7 @@
 //! Describes the cluster for clients and operators.
 
+pub(crate) mod survey;
+
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
 

@@ -2,7 +2,13 @@
 //!
 //! Invariant: these events are rare, so all threads share atomic counters.
 
+pub(crate) mod audit;
+pub(crate) mod history;
+
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use history::History;
 
 /// An event in the cluster, as this node sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,6 +65,7 @@ pub(crate) struct ClusterEvents {
     recovery_permille: AtomicU64,
     /// Time that it still takes, if it goes on as it did on average.
     recovery_left_s: AtomicU64,
+    history: Mutex<History>,
 }
 
 impl ClusterEvents {
@@ -86,6 +93,16 @@ impl ClusterEvents {
     /// The progress of the last recovery or rebalance, in thousandths.
     pub(crate) fn recovery_permille(&self) -> u16 {
         u16::try_from(self.recovery_permille.load(Ordering::Relaxed)).unwrap_or(u16::MAX)
+    }
+
+    /// The time that it still takes, in seconds.
+    pub(crate) fn recovery_left_s(&self) -> u64 {
+        self.recovery_left_s.load(Ordering::Relaxed)
+    }
+
+    /// The latest events in words.
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// All counters with their names in metrics.

@@ -10,6 +10,7 @@
 
 mod accept;
 mod batch;
+mod changes;
 mod connection;
 mod connections;
 mod dispatch;
@@ -30,12 +31,10 @@ use mio::event::Event;
 use mio::net::TcpListener;
 use mio::{Events, Poll, Token};
 
-use crate::command::Dialect;
 use crate::config::turn;
-use crate::protocol::resp::RespVersion;
 use crate::server::execute::engine::Engine;
 use crate::server::replication::Replication;
-use crate::server::shared::messages::{PortKind, Requester, ToWorker};
+use crate::server::shared::messages::{PortKind, ToWorker};
 use crate::types::Timestamp;
 
 use accept::{Acceptor, FIRST_CONNECTION, serve};
@@ -244,10 +243,8 @@ impl Worker {
             ToWorker::Forwarded(forwarded) => {
                 peers.handle_forwarded(engine.now, &forwarded, &engine.shared.store);
             }
-            ToWorker::ChangeOutcome { requester: Requester { connection, session, count, .. }, outcome } => {
-                // Only RESP has these commands, and their replies are the same in RESP 2 and 3.
-                let dialect = Dialect::Resp(RespVersion::Two);
-                connections.answer(engine, connection, session, dialect, &outcome.map(|()| count));
+            ToWorker::ChangeOutcome { requester, outcome } => {
+                self.queries.changes.finish(engine, connections, requester, outcome);
             }
             ToWorker::LoggedIn { login, requester, outcome } => {
                 self.queries.finish_login(engine, connections, login, requester, outcome);

@@ -15,7 +15,6 @@ use crate::command::error::quoted;
 use crate::command::{CommandError, Dialect, refuse};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work;
-use crate::message::topology::TopologyChange;
 use crate::metrics::ErrorKind;
 use crate::operation::budget::Budget;
 use crate::protocol::resp::{RespVersion, reply};
@@ -26,9 +25,10 @@ use crate::server::replication::Replication;
 use crate::server::session::client_filter::ClientFilter;
 use crate::server::session::password::Account;
 use crate::server::shared::collection::{Collected, Collection, Forget, Wanted};
-use crate::server::shared::messages::{Requester, ToControl, ToWorker};
+use crate::server::shared::messages::{Requester, ToWorker};
 use crate::server::shared::slow_log;
 use crate::server::shared::users::{Actor, Login, LoginReply, UserTask};
+use crate::server::worker::changes::Changes;
 use crate::server::worker::connection::Connection;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::intake::Asked;
@@ -74,6 +74,8 @@ impl PendingQuery {
             | Query::Login(_)
             | Query::ChangeUsers(_)
             | Query::ChangeTopology(_)
+            | Query::ForceTopology(_)
+            | Query::Survey
             | Query::Rest(_) => {}
         }
         true
@@ -111,6 +113,8 @@ pub(super) struct Queries {
     waiting: VecDeque<PendingQuery>,
     /// Errors that are delayed.
     denied: Vec<Denied>,
+    /// Changes of the cluster, and surveys of its nodes.
+    pub(super) changes: Changes,
 }
 
 /// A delayed error.
@@ -125,7 +129,7 @@ struct Denied {
 impl Queries {
     pub(super) fn new(index: usize) -> Self {
         let (served, waiting, denied) = (VecDeque::new(), VecDeque::new(), Vec::new());
-        Self { index, collection: None, merged: None, served, waiting, denied }
+        Self { index, collection: None, merged: None, served, waiting, denied, changes: Changes::default() }
     }
 
     /// Whether there are more queries to answer than fit into a turn.
@@ -143,11 +147,13 @@ impl Queries {
         unfinished: &mut UnfinishedCommands,
     ) {
         let Asked { connection, session, peer, query } = asked;
+        let requester = Requester { worker: self.index, connection, session, count: None };
+        let actor = |connections: &Connections| {
+            let user = connections.slab.get(connection).map_or("", |it| it.session.user_name());
+            Actor { user: user.to_owned(), peer }
+        };
         match query {
-            Query::Denied { at, user, reply } => {
-                let requester = Requester { worker: self.index, connection, session, count: None };
-                self.deny(engine, connections, requester, at, &user, &reply);
-            }
+            Query::Denied { at, user, reply } => self.deny(engine, connections, requester, at, &user, &reply),
             Query::Login(mut login) => {
                 let client = Arc::new(());
                 login.client = Arc::downgrade(&client);
@@ -161,14 +167,21 @@ impl Queries {
                 }
             }
             Query::ChangeUsers(change) => {
-                let user =
-                    connections.slab.get(connection).map_or("", |it| it.session.user_name()).to_owned();
-                let (actor, dialect) = (Actor { user, peer }, Dialect::Resp(RespVersion::Two));
+                let (actor, dialect) = (actor(connections), Dialect::Resp(RespVersion::Two));
+                let audited = Changes::of_users(&change, actor.clone());
                 let task = |to| UserTask::Change(change, to, actor);
-                self.ask_users(engine, (connection, session), dialect, task);
+                if self.ask_users(engine, (connection, session), dialect, task) {
+                    self.changes.expect(requester, audited);
+                }
             }
             Query::Rest(rest) => unfinished.add(connection, session, rest),
-            Query::ChangeTopology(command) => self.order(command, connection, session, engine),
+            Query::ChangeTopology(command) => {
+                self.changes.request(engine, connections, (requester, actor(connections)), command, false);
+            }
+            Query::ForceTopology(command) => {
+                self.changes.request(engine, connections, (requester, actor(connections)), command, true);
+            }
+            Query::Survey => self.changes.survey(engine, connections, requester, None),
             query => self.waiting.push_back(PendingQuery { connection, session, query, place: 0 }),
         }
     }
@@ -242,23 +255,14 @@ impl Queries {
         self.denied.push(Denied { at, connection, session, dialect, error });
     }
 
-    /// Asks the control thread for a change of the topology, and for its outcome.
-    fn order(&mut self, command: TopologyChange, connection: usize, session: u64, engine: &Engine) {
-        let requester = Requester { worker: self.index, connection, session, count: None };
-        let cluster = engine.shared.cluster.as_ref();
-        let sent =
-            cluster.is_some_and(|cluster| cluster.control.send(ToControl::Ask(command, requester)).is_ok());
-        if !sent {
-            let (dialect, error) = (Dialect::Resp(RespVersion::Two), CommandError::ControlOverloaded);
-            self.denied.push(Denied { at: engine.now, connection, session, dialect, error });
-        }
-    }
-
     /// Answers queries with the collected data, and starts the next collection.
     #[inline]
     pub(super) fn attend(&mut self, worker: &mut QueryContext<'_>) {
         if self.collection.is_some() || self.merged.is_some() || !self.waiting.is_empty() {
             self.collect(worker);
+        }
+        if self.changes.has_surveys() {
+            self.changes.attend(worker.engine, worker.connections);
         }
     }
 
@@ -462,6 +466,8 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
             | Query::Login(_)
             | Query::ChangeUsers(_)
             | Query::ChangeTopology(_)
+            | Query::ForceTopology(_)
+            | Query::Survey
             | Query::Rest(_),
             _,
         ) => {}

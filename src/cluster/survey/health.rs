@@ -1,0 +1,265 @@
+//! The verdict on health, which `cluster status`, the console and the metrics show.
+//!
+//! Invariant: a problem is critical if requests or changes of the cluster fail because of it, and a warning if they
+//! are served with less redundancy or room than intended. Whether one node can serve is for `/readyz` to say.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::{UNREACHABLE, percent};
+use crate::config::metrics::{
+    AT_LIMIT_SHARE, CLOCK_OFFSET_MS_MAX, LOSS_SHOWN_FOR, NEAR_LIMIT_SHARE, SNAPSHOT_ROOM_FACTOR,
+};
+use crate::message::description::survey::{NodeReport, Survey, Usage};
+
+/// How bad a problem is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+#[serde(into = "&str")]
+pub enum Severity {
+    /// Requests are served.
+    Warning = 1,
+    /// Requests or changes of the cluster fail.
+    Critical = 2,
+}
+
+impl From<Severity> for &str {
+    fn from(severity: Severity) -> Self {
+        match severity {
+            Severity::Warning => "warning",
+            Severity::Critical => "critical",
+        }
+    }
+}
+
+/// A kind of problem.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+pub struct Kind {
+    /// Its name in JSON and in the metrics.
+    pub problem: &'static str,
+    /// How bad it is.
+    pub severity: Severity,
+    /// What follows from it, or what to do.
+    pub advice: &'static str,
+}
+
+const fn critical(problem: &'static str, advice: &'static str) -> Kind {
+    Kind { problem, severity: Severity::Critical, advice }
+}
+
+const fn warning(problem: &'static str, advice: &'static str) -> Kind {
+    Kind { problem, severity: Severity::Warning, advice }
+}
+
+const NOT_OPEN: Kind = critical("not_open", "Start them with --join; then clients are served.");
+const NO_QUORUM: Kind = critical("no_quorum", "Most of their replicas are missing: start these nodes.");
+const NO_LEADER: Kind =
+    critical("no_leader", "Nodes cannot join or return until most voters reach each other.");
+const DEAD: Kind = warning("node_dead", "Keys have fewer replicas until a dead node is back or replaced.");
+const SILENT: Kind = warning("node_unreachable", "A node that stays silent is declared dead.");
+const NOT_SERVING: Kind = warning("node_not_serving", "Such a node counts toward no quorum.");
+const BEHIND: Kind = warning("node_behind", "Until then, reads at the level `one` may return old values.");
+const APART: Kind = warning("nodes_apart", "If this lasts, look at the network between them.");
+const PAUSED: Kind = warning("rebalance_paused", "`annulus cluster resume` continues it.");
+const LOST: Kind = warning("writes_lost", "The log of every node names the epoch and the share of the keys.");
+
+/// A problem of single nodes: its kind, its text before their names, and whether a report shows it.
+type NodeCheck = (Kind, &'static str, fn(&NodeReport) -> bool);
+
+const NODE_CHECKS: [NodeCheck; 9] = [
+    (
+        critical("disk_full", "Writes are refused: free space, or enlarge the disk."),
+        "The disk is full",
+        |report| report.disk.is_some_and(|disk| disk.full),
+    ),
+    (
+        critical("memory_full", "Writes are refused at the limit: add nodes, or raise --memory-max."),
+        "The memory for values is full",
+        |report| !evicts(report) && is_at_limit(report.memory_bytes),
+    ),
+    (
+        critical("dead_cells_full", "No new keys are made at the limit: raise --dead-max."),
+        "The memory for dead cells is full",
+        |report| is_at_limit(report.dead_bytes),
+    ),
+    (
+        critical("connections_full", "Further clients are refused: raise --connections-max."),
+        "The connections are used up",
+        |report| is_at_limit(report.connections),
+    ),
+    (
+        warning("disk_near_limit", "Writes are refused when the disk is full: free space, or enlarge it."),
+        "The next snapshot may not fit on the disk",
+        |report| {
+            let needed = report.memory_bytes.used as f64 * SNAPSHOT_ROOM_FACTOR;
+            report
+                .disk
+                .is_some_and(|disk| !disk.full && disk.free_bytes > 0 && (disk.free_bytes as f64) < needed)
+        },
+    ),
+    (
+        warning("memory_near_limit", "Writes are refused at the limit: add nodes, or raise --memory-max."),
+        "The memory for values is nearly full",
+        |report| !evicts(report) && is_near_limit(report.memory_bytes),
+    ),
+    (
+        warning("dead_cells_near_limit", "No new keys are made at the limit: raise --dead-max."),
+        "The memory for dead cells is nearly full",
+        |report| is_near_limit(report.dead_bytes),
+    ),
+    (
+        warning(
+            "connections_near_limit",
+            "Further clients are refused at the limit: raise --connections-max.",
+        ),
+        "The connections are nearly used up",
+        |report| is_near_limit(report.connections),
+    ),
+    (
+        warning("clock_wrong", "Synchronize it, with NTP for example."),
+        "The machine's clock is wrong",
+        |report| report.clock_offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX,
+    ),
+];
+
+/// Whether the node makes room for writes by itself. A cache is meant to be full.
+fn evicts(report: &NodeReport) -> bool {
+    report.memory_policy == "allkeys" || report.memory_policy == "volatile" && report.keys_expiring > 0
+}
+
+fn is_at_limit(usage: Usage) -> bool {
+    usage.share() >= AT_LIMIT_SHARE
+}
+
+fn is_near_limit(usage: Usage) -> bool {
+    (NEAR_LIMIT_SHARE..AT_LIMIT_SHARE).contains(&usage.share())
+}
+
+/// All kinds of problems.
+pub fn kinds() -> impl Iterator<Item = Kind> {
+    let of_cluster = [NOT_OPEN, NO_QUORUM, NO_LEADER, DEAD, SILENT, NOT_SERVING, BEHIND, APART, PAUSED, LOST];
+    of_cluster.into_iter().chain(NODE_CHECKS.map(|(kind, ..)| kind))
+}
+
+/// Something that is wrong.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Problem {
+    /// Its kind.
+    #[serde(flatten)]
+    pub kind: Kind,
+    /// What is wrong, as a sentence without a full stop.
+    pub summary: String,
+    /// The names of the nodes that it concerns.
+    pub nodes: Vec<String>,
+}
+
+/// The health of a cluster, or of a standalone node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Health {
+    /// `healthy` without problems, `degraded` with warnings only, else `failing`.
+    pub verdict: &'static str,
+    /// The problems, the worst first.
+    pub problems: Vec<Problem>,
+}
+
+impl Health {
+    /// The health of a standalone node.
+    #[must_use]
+    pub fn of_standalone(report: NodeReport) -> Self {
+        Self::of(problems_of_nodes(&[("this node".to_owned(), report)].into()))
+    }
+
+    fn of(mut problems: Vec<Problem>) -> Self {
+        problems.sort_by_key(|problem| Reverse(problem.kind.severity));
+        let verdict = match problems.first().map(|problem| problem.kind.severity) {
+            None => "healthy",
+            Some(Severity::Warning) => "degraded",
+            Some(Severity::Critical) => "failing",
+        };
+        Self { verdict, problems }
+    }
+
+    /// The severity of the worst problem; `None` without problems.
+    #[must_use]
+    pub fn worst(&self) -> Option<Severity> {
+        self.problems.first().map(|problem| problem.kind.severity)
+    }
+}
+
+fn problems_of_nodes(reports: &BTreeMap<String, NodeReport>) -> Vec<Problem> {
+    let check = |(kind, text, has_it): NodeCheck| {
+        let nodes = reports.iter().filter(|(_, report)| has_it(report)).map(|(name, _)| name.clone());
+        let nodes: Vec<String> = nodes.collect();
+        (!nodes.is_empty()).then(|| Problem {
+            kind,
+            summary: format!("{text} on {}", nodes.join(", ")),
+            nodes,
+        })
+    };
+    NODE_CHECKS.into_iter().filter_map(check).collect()
+}
+
+impl Survey {
+    /// The health of the cluster.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let cluster = &self.cluster;
+        let mut problems = Vec::new();
+        let mut add =
+            |kind, summary: &str, nodes| problems.push(Problem { kind, summary: summary.into(), nodes });
+        let without_quorum = self.without_quorum();
+        if !cluster.open {
+            add(NOT_OPEN, "The cluster waits for more nodes", Vec::new());
+        } else if without_quorum > 0.0 {
+            let missing = self.names(|node| node.owns() && !self.serves(node));
+            add(NO_QUORUM, &format!("{} of all keys cannot be written", percent(without_quorum)), missing);
+        }
+        if cluster.leader.is_none() {
+            add(NO_LEADER, "The cluster has no leader", Vec::new());
+        }
+        let is_new = |seconds: u64| seconds < LOSS_SHOWN_FOR.as_secs();
+        if self.reports.values().any(|report| report.loss_seconds_ago.is_some_and(is_new)) {
+            add(LOST, "Acknowledged writes may be lost", Vec::new());
+        }
+        let waits = cluster.rebalance.is_some()
+            || cluster.replicas != cluster.settings.replication_factor
+            || cluster.nodes.iter().any(|node| node.state == "unassigned");
+        if cluster.paused && waits {
+            add(PAUSED, "A rebalance is paused", Vec::new());
+        }
+        problems.extend(self.missing_nodes());
+        problems.extend(problems_of_nodes(&self.reports));
+        Health::of(problems)
+    }
+
+    /// The nodes that do not serve, or do not serve all others, by the reason.
+    fn missing_nodes(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut add = |kind, nodes: Vec<String>, of_one: &str, of_several: &str| {
+            let predicate = if nodes.len() == 1 { of_one } else { of_several };
+            let summary = format!("{} {predicate}", nodes.join(", "));
+            problems.extend((!nodes.is_empty()).then_some(Problem { kind, summary, nodes }));
+        };
+        let silent = |is_dead: bool| {
+            self.names(|node| self.state_of(node) == UNREACHABLE && (node.liveness == "dead") == is_dead)
+        };
+        add(DEAD, silent(true), "is dead", "are dead");
+        add(SILENT, silent(false), "does not answer", "do not answer");
+        for state in ["stopping", "starting", "recovering", "revoked"] {
+            let nodes = self.names(|node| self.state_of(node) == state);
+            add(NOT_SERVING, nodes, &format!("is {state}"), &format!("are {state}"));
+        }
+        add(
+            BEHIND,
+            self.catching_up(),
+            "is catching up on missed writes",
+            "are catching up on missed writes",
+        );
+        let apart = self.names(|node| {
+            self.state_of(node) == "active" && !(node.is_alive() && self.missed_by(node).is_empty())
+        });
+        add(APART, apart, "is not reached by all nodes", "are not reached by all nodes");
+        problems
+    }
+}

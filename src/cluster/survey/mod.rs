@@ -1,0 +1,96 @@
+//! What follows from the reports of all nodes: the state of each, the health of the cluster, whether a node may stop,
+//! and whether the nodes have room for a change of the ring.
+//!
+//! Invariant: these are pure functions of a [`Survey`], so the command line, the console and the metrics agree.
+
+pub mod health;
+mod readiness;
+pub mod room;
+#[cfg(test)]
+mod tests;
+
+use serde_json::{Value, json};
+
+use crate::cluster::placement::Placement;
+use crate::config::metrics::BEHIND_CELLS_MAX;
+use crate::message::description::ClusterNode;
+use crate::message::description::survey::Survey;
+use crate::types::NodeNumber;
+
+/// The state of a node that did not answer.
+pub const UNREACHABLE: &str = "unreachable";
+
+impl Survey {
+    /// The state to show for a node. It is `active` only if the log says so and the node has just confirmed it.
+    #[must_use]
+    pub fn state_of<'s>(&'s self, node: &'s ClusterNode) -> &'s str {
+        match self.reports.get(&node.name) {
+            None if self.asked_all || !node.is_alive() => UNREACHABLE,
+            None => &node.state,
+            Some(report) if report.state != "active" => &report.state,
+            // The node that asked does not know of the restart yet, and so refuses the links of the new process.
+            Some(report) if report.incarnation != node.incarnation => "starting",
+            Some(_) => &node.state,
+        }
+    }
+
+    /// Whether a node counts toward quorums.
+    #[must_use]
+    pub fn serves(&self, node: &ClusterNode) -> bool {
+        node.is_alive() && self.state_of(node) == "active"
+    }
+
+    /// The share of the ring, 0 to 1, of which less than a majority of the replicas serves.
+    #[must_use]
+    pub fn without_quorum(&self) -> f64 {
+        let serving = self.numbers(|node| self.serves(node));
+        let placement = Placement::of(&self.cluster);
+        placement.map_or(1.0, |placement| placement.share_where(|list| lacks_majority(list, &serving)))
+    }
+
+    /// The description of the cluster for operators: each node has the state to show, and its report.
+    #[must_use]
+    pub fn to_json(&self) -> Value {
+        let mut value = json!(self.cluster);
+        for (shown, node) in value["nodes"].as_array_mut().into_iter().flatten().zip(&self.cluster.nodes) {
+            shown["topology_state"] = json!(node.state);
+            shown["state"] = json!(self.state_of(node));
+            shown["report"] = json!(self.reports.get(&node.name));
+        }
+        value
+    }
+
+    fn numbers(&self, condition: impl Fn(&ClusterNode) -> bool) -> Vec<NodeNumber> {
+        self.cluster.nodes.iter().filter(|node| condition(node)).map(|node| NodeNumber(node.number)).collect()
+    }
+
+    fn names(&self, condition: impl Fn(&ClusterNode) -> bool) -> Vec<String> {
+        self.cluster.nodes.iter().filter(|node| condition(node)).map(|node| node.name.clone()).collect()
+    }
+
+    /// The serving nodes that have missed many writes, which anti-entropy rounds are bringing them.
+    fn catching_up(&self) -> Vec<String> {
+        self.names(|node| {
+            let behind = self.reports.values().filter_map(|report| report.rounds.behind.get(&node.name));
+            self.serves(node)
+                && behind.fold(0, |sum: u64, cells| sum.saturating_add(*cells)) > BEHIND_CELLS_MAX
+        })
+    }
+
+    /// The serving nodes that cannot use `node`.
+    fn missed_by(&self, node: &ClusterNode) -> Vec<String> {
+        self.names(|other| {
+            self.serves(other)
+                && self.reports.get(&other.name).is_some_and(|it| it.misses.contains(&node.name))
+        })
+    }
+}
+
+fn lacks_majority(replicas: &[NodeNumber], serving: &[NodeNumber]) -> bool {
+    replicas.iter().filter(|replica| serving.contains(replica)).count() <= replicas.len() / 2
+}
+
+/// A share of the keys that is not 0, which is never rounded to 0%.
+fn percent(share: f64) -> String {
+    format!("{:.0}%", (share * 100.0).max(1.0))
+}

@@ -1,0 +1,65 @@
+//! Records what happens to the cluster: as events for the console, and as audit lines for nodes that come and go.
+//!
+//! Invariant: it compares what the control thread has published, so it notices a change whichever way it was made.
+
+use std::sync::Arc;
+
+use crate::message::description::Cluster;
+use crate::message::topology::Topology;
+use crate::server::control::core::Core;
+use crate::server::shared::cluster::ClusterSnapshot;
+use crate::server::shared::description::describe;
+use crate::server::shared::events::audit::AuditedChange;
+use crate::server::shared::events::history::Tone;
+use crate::types::Timestamp;
+
+/// What was last seen.
+#[derive(Default)]
+pub(super) struct Chronicle {
+    seen: Option<(Arc<ClusterSnapshot>, Cluster)>,
+    /// The highest count of losses so far. Those of the first topology happened before this process started.
+    losses: Option<u32>,
+    disk_was_full: bool,
+}
+
+impl Chronicle {
+    pub(super) fn attend(&mut self, core: &Core, now: Timestamp) {
+        let is_full = core.shared.store.journal().is_full();
+        if is_full != std::mem::replace(&mut self.disk_was_full, is_full) {
+            let (tone, state) = if is_full { (Tone::Bad, "is full") } else { (Tone::Good, "has room again") };
+            let text = format!("The disk of {} {state}.", core.cluster.name);
+            core.cluster.events.history().add(core.clock.wall(), tone, text);
+        }
+        let snapshot = core.cluster.snapshot();
+        // The state of this node itself also changes when its workers begin to serve.
+        let is_known = |(seen, cluster): &(Arc<ClusterSnapshot>, Cluster)| {
+            let own = cluster.nodes.iter().find(|node| node.name == cluster.reported_by);
+            Arc::ptr_eq(seen, &snapshot) && own.is_none_or(|own| own.state == core.cluster.state())
+        };
+        if self.seen.as_ref().is_some_and(is_known) {
+            return;
+        }
+        let (cluster, wall) = (describe(&core.cluster, now), core.clock.wall());
+        if let Some((before, described)) = &self.seen {
+            audit_members(&before.topology, &snapshot.topology);
+            core.cluster.events.history().compare(wall, described, &cluster);
+        }
+        if cluster.losses > *self.losses.get_or_insert(cluster.losses) {
+            self.losses = Some(cluster.losses);
+            let mut history = core.cluster.events.history();
+            history.loss_at = Some(now);
+            history.add(wall, Tone::Bad, "Acknowledged writes may be lost.");
+        }
+        self.seen = Some((snapshot, cluster));
+    }
+}
+
+/// Logs the nodes that have joined, or replaced another. No client requests that: the process itself does, from its
+/// peer address.
+fn audit_members(before: &Topology, after: &Topology) {
+    for (_, node) in after.nodes.range(before.next_node..) {
+        let verb = if before.node_named(&node.name).is_some() { "replace" } else { "join" };
+        let (user, what) = (format!("node {}", node.name), format!("{verb} {}", node.name));
+        AuditedChange { category: "cluster", user, client: Some(node.peer_address), what }.ended(Ok(()));
+    }
+}

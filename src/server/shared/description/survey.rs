@@ -1,0 +1,140 @@
+//! Asks all nodes for their states, and makes the report of this one.
+//!
+//! Invariant: nothing is cached, so every report of a survey was made after the survey began.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::cluster::survey::health::Health;
+use crate::config::Durability;
+use crate::config::metrics::COLLECTION_TIMEOUT;
+use crate::message::control::ControlMessage;
+use crate::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
+use crate::message::topology::ProtocolVersions;
+use crate::server::shared::Shared;
+use crate::server::shared::cluster::ClusterHandle;
+use crate::server::shared::collection::{ClusterSearch, Sought};
+use crate::server::shared::description::describe;
+use crate::types::{NodeNumber, Timestamp};
+
+/// A survey that waits for the answers of the other nodes.
+pub(crate) struct Surveying {
+    cluster: Arc<ClusterHandle>,
+    /// `None` if the cluster's protocol has no reports.
+    search: Option<Arc<ClusterSearch>>,
+    until: Timestamp,
+}
+
+impl Surveying {
+    /// Asks the other nodes; `None` if the control thread is overloaded. The worker `requester` is woken when all have
+    /// answered.
+    pub(crate) fn begin(
+        cluster: &Arc<ClusterHandle>,
+        now: Timestamp,
+        requester: Option<usize>,
+    ) -> Option<Self> {
+        let topology = &cluster.snapshot().topology;
+        let mut search = None;
+        if topology.protocol >= ProtocolVersions::V14 {
+            let others = topology.nodes.keys().copied().filter(|node| *node != cluster.own.node).collect();
+            search = Some(ClusterSearch::begin(cluster, Sought::Reports, others, requester)?);
+        }
+        Some(Self { cluster: Arc::clone(cluster), search, until: now.after(COLLECTION_TIMEOUT) })
+    }
+
+    /// Whether all nodes have answered, or their time is over.
+    pub(crate) fn is_over(&self, now: Timestamp) -> bool {
+        now >= self.until || self.search.as_ref().is_none_or(|search| search.is_complete())
+    }
+
+    /// The survey, with the answers that have come.
+    pub(crate) fn finish(&self, shared: &Shared, now: Timestamp) -> Survey {
+        let cluster = describe(&self.cluster, now);
+        let mut answers = self.search.as_ref().map(|search| search.found()).unwrap_or_default();
+        let mut reports = BTreeMap::from([(cluster.reported_by.clone(), own_report(shared, now))]);
+        for node in &cluster.nodes {
+            if let Some(ControlMessage::ReportFound { report, .. }) = answers.remove(&NodeNumber(node.number))
+            {
+                reports.insert(node.name.clone(), *report);
+            }
+        }
+        Survey { cluster, reports, asked_all: self.search.is_some() }
+    }
+}
+
+/// Surveys the cluster for the HTTP endpoint; `None` if the node is standalone.
+pub(crate) async fn survey(shared: &Shared, now: impl Fn() -> Timestamp) -> Option<Survey> {
+    let cluster = shared.cluster.as_ref()?;
+    // If the control thread is overloaded, what the log and gossip say must do.
+    let unasked = || Surveying { cluster: Arc::clone(cluster), search: None, until: now() };
+    let surveying = Surveying::begin(cluster, now(), None).unwrap_or_else(unasked);
+    if let Some(search) = &surveying.search {
+        search.wait().await;
+    }
+    Some(surveying.finish(shared, now()))
+}
+
+/// The health of the cluster by this survey, or without one that of this standalone node.
+pub(crate) fn health_of(shared: &Shared, now: Timestamp, survey: Option<&Survey>) -> Health {
+    survey.map_or_else(|| Health::of_standalone(own_report(shared, now)), Survey::health)
+}
+
+/// The state of this node.
+pub(crate) fn own_report(shared: &Shared, now: Timestamp) -> NodeReport {
+    let Shared { store, saving, settings, .. } = shared;
+    let wanted = saving.wanted();
+    let disk = (wanted != Durability::None).then(|| DiskReport {
+        used_bytes: saving.snapshot_bytes.load(Ordering::Relaxed) + saving.log_bytes.load(Ordering::Relaxed),
+        free_bytes: saving.free_bytes.load(Ordering::Relaxed),
+        full: store.journal().is_full(),
+    });
+    let dead_bytes = store.dead_bytes() + store.reserved_dead_bytes();
+    let mut report = NodeReport {
+        state: "active".into(),
+        release: env!("CARGO_PKG_VERSION").into(),
+        keys: store.live_len() as u64,
+        keys_expiring: store.expiring_len() as u64,
+        memory_bytes: Usage { used: store.used_bytes(), max: store.memory_bytes_max().unwrap_or(0) },
+        memory_policy: store.evictor().policy().name().into(),
+        dead_bytes: Usage { used: dead_bytes, max: store.dead_bytes_max().unwrap_or(0) },
+        connections: Usage { used: shared.connections() as u64, max: settings.connections_max() as u64 },
+        workers: shared.mailboxes.len() as u64,
+        durability: durability_in_effect(shared),
+        durability_wanted: wanted,
+        disk,
+        ..NodeReport::default()
+    };
+    if let Some(cluster) = &shared.cluster {
+        add_membership(&mut report, cluster, now);
+    }
+    if shared.is_told_to_stop() {
+        report.state = "stopping".into();
+    }
+    report
+}
+
+/// What acknowledged writes survive now: nothing until the first snapshot is complete.
+pub(crate) fn durability_in_effect(shared: &Shared) -> Durability {
+    // The setting may have been raised again while the files are being removed.
+    let begins = shared.saving.wanted() != Durability::None && !shared.store.journal().is_whole();
+    if begins { Durability::None } else { shared.saving.durability() }
+}
+
+fn add_membership(report: &mut NodeReport, handle: &ClusterHandle, now: Timestamp) {
+    let cluster = describe(handle, now);
+    for node in &cluster.nodes {
+        if node.name == cluster.reported_by {
+            report.incarnation = node.incarnation;
+        } else if !node.is_usable() || !handle.reaches(NodeNumber(node.number)) {
+            report.misses.push(node.name.clone());
+        }
+    }
+    report.state = handle.state().into();
+    report.epoch = cluster.epoch;
+    report.clock_offset_ms = handle.time.machine_ahead_ms();
+    report.recovery_permille = handle.events.recovery_permille().into();
+    report.recovery_left_seconds = handle.events.recovery_left_s();
+    report.loss_seconds_ago = handle.events.history().loss_at.map(|at| now.nanos_since(at) / 1_000_000_000);
+    report.rounds = cluster.rounds;
+}

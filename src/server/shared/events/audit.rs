@@ -1,0 +1,48 @@
+//! The audit lines about changes of the cluster and of a node's settings.
+//!
+//! Invariant: no line is left out, because only those who may make such changes can cause one. The fields are those of
+//! the audit lines about users.
+
+use std::net::SocketAddr;
+
+use crate::command::CommandError;
+use crate::metrics::ErrorKind;
+
+/// A change, and who requests it.
+#[derive(Clone, Debug)]
+pub(crate) struct AuditedChange {
+    /// `cluster`, or `config` for a setting.
+    pub(crate) category: &'static str,
+    pub(crate) user: String,
+    pub(crate) client: Option<SocketAddr>,
+    pub(crate) what: String,
+}
+
+impl AuditedChange {
+    /// Logs that the change is about to be sent to the leader. If the node ends now, this is its only line.
+    pub(crate) fn requested(&self) {
+        self.log("requested", None);
+    }
+
+    /// Logs the outcome.
+    pub(crate) fn ended(&self, outcome: Result<(), &CommandError>) {
+        match outcome {
+            Ok(()) => self.log("done", None),
+            Err(error) if error.kind() == ErrorKind::Unknown => self.log("unknown", Some(error)),
+            Err(error) => self.log("refused", Some(error)),
+        }
+    }
+
+    fn log(&self, outcome: &str, error: Option<&CommandError>) {
+        let (category, user, what) = (self.category, self.user.as_str(), self.what.as_str());
+        let client = self.client.map(tracing::field::display);
+        match error.map(ToString::to_string).as_deref() {
+            None => {
+                tracing::info!(target: "audit", category, user, client, what, outcome, "audit: {category} {outcome}");
+            }
+            Some(reason) => tracing::warn!(
+                target: "audit", category, user, client, what, outcome, reason, "audit: {category} {outcome}"
+            ),
+        }
+    }
+}

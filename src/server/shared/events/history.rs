@@ -1,0 +1,102 @@
+//! The latest events of the cluster in words, so that a console shows what happened before it was opened.
+//!
+//! Invariant: events are the differences between two descriptions that follow each other. A bounded number is kept, in
+//! memory only.
+
+use std::collections::VecDeque;
+
+use serde::Serialize;
+
+use crate::config::metrics::EVENTS_KEPT;
+use crate::message::description::{Cluster, ClusterNode};
+use crate::types::{Timestamp, WallTime};
+
+/// How the console colours an event.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Tone {
+    Plain,
+    Good,
+    Warn,
+    Bad,
+}
+
+/// Something that happened.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Event {
+    at_ms: u64,
+    text: String,
+    tone: Tone,
+}
+
+/// The events since this process started.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// The latest first.
+    pub(crate) events: VecDeque<Event>,
+    /// When this process last learnt of a new loss.
+    pub(crate) loss_at: Option<Timestamp>,
+}
+
+impl History {
+    pub(crate) fn add(&mut self, at: WallTime, tone: Tone, text: impl Into<String>) {
+        self.events.push_front(Event { at_ms: at.0, text: text.into(), tone });
+        self.events.truncate(EVENTS_KEPT);
+    }
+
+    /// Adds what has changed between two descriptions.
+    pub(crate) fn compare(&mut self, at: WallTime, before: &Cluster, after: &Cluster) {
+        for node in &after.nodes {
+            match before.nodes.iter().find(|known| known.name == node.name) {
+                Some(known) => self.compare_node(at, known, node),
+                None => self.add(at, Tone::Good, format!("{} has joined.", node.name)),
+            }
+        }
+        for gone in before.nodes.iter().filter(|known| after.nodes.iter().all(|node| node.name != known.name))
+        {
+            self.add(at, Tone::Warn, format!("{} is no longer a node.", gone.name));
+        }
+        match &after.leader {
+            same if *same == before.leader => {}
+            Some(leader) => self.add(at, Tone::Plain, format!("{leader} leads in term {}.", after.term)),
+            None => self.add(at, Tone::Bad, "No node leads."),
+        }
+        let since = |cluster: &Cluster| cluster.rebalance.as_ref().map(|rebalance| rebalance.since);
+        let moves_otherwise = since(before) != since(after);
+        for (happened, tone, text) in [
+            (moves_otherwise && before.rebalance.is_some(), Tone::Good, "The rebalance ended."),
+            (moves_otherwise && after.rebalance.is_some(), Tone::Plain, "A rebalance began."),
+            (after.paused && !before.paused, Tone::Warn, "Rebalances were paused."),
+            (before.paused && !after.paused, Tone::Plain, "Rebalances continue."),
+            (before.settings != after.settings, Tone::Plain, "A setting of the cluster was changed."),
+        ] {
+            if happened {
+                self.add(at, tone, text);
+            }
+        }
+    }
+
+    fn compare_node(&mut self, at: WallTime, before: &ClusterNode, after: &ClusterNode) {
+        let ClusterNode { name, state, liveness, .. } = after;
+        if before.number != after.number {
+            self.add(at, Tone::Warn, format!("{name} was replaced."));
+        } else if before.incarnation != after.incarnation {
+            self.add(at, Tone::Warn, format!("{name} has restarted."));
+        }
+        if before.liveness != *liveness {
+            let tone = match liveness.as_str() {
+                "alive" => Tone::Good,
+                "dead" => Tone::Bad,
+                _ => Tone::Warn,
+            };
+            self.add(at, tone, format!("{name} is {liveness}."));
+        }
+        if before.state != *state {
+            self.add(
+                at,
+                if state == "active" { Tone::Good } else { Tone::Plain },
+                format!("{name} is {state}."),
+            );
+        }
+    }
+}

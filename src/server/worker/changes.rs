@@ -1,0 +1,220 @@
+//! Changes of the cluster that the clients of one worker request, and the surveys of the nodes that they ask for.
+//!
+//! Invariant: every change that is sent on gets an audit line before, and one with its outcome, even if its client has
+//! left by then. A change that moves keys is sent only after the nodes have reported that they have room for them.
+
+use crate::cluster::membership::Liveness;
+use crate::cluster::survey::room::refusal;
+use crate::command::{CommandError, Dialect};
+use crate::message::description::RingPlan;
+use crate::message::description::survey::Survey;
+use crate::message::topology::{Denial, RingMembers, Setting, TopologyChange};
+use crate::protocol::resp::{RespVersion, reply};
+use crate::server::execute::engine::Engine;
+use crate::server::shared::cluster::ClusterSnapshot;
+use crate::server::shared::description::survey::Surveying;
+use crate::server::shared::events::audit::AuditedChange;
+use crate::server::shared::messages::{Requester, ToControl};
+use crate::server::shared::users::{Actor, UserCommand};
+use crate::server::worker::connections::Connections;
+use crate::types::NodeNumber;
+
+/// A survey under way.
+struct PendingSurvey {
+    surveying: Surveying,
+    requester: Requester,
+    /// The change that waits for it; `None` if the client has asked for the survey itself.
+    change: Option<(TopologyChange, RingPlan)>,
+}
+
+/// What the clients of this worker wait for.
+#[derive(Default)]
+pub(super) struct Changes {
+    surveys: Vec<PendingSurvey>,
+    /// The changes whose outcome is not known yet, each with the id of its client's session.
+    open: Vec<(u64, AuditedChange)>,
+}
+
+impl Changes {
+    /// A change of users, as the line with its outcome names it.
+    pub(super) fn of_users(command: &UserCommand, Actor { user, peer }: Actor) -> AuditedChange {
+        let (category, what) = match command {
+            UserCommand::Set { name, .. } => ("setuser", name.clone()),
+            UserCommand::Delete { names } => ("deluser", names.join(" ")),
+        };
+        AuditedChange { category, user, client: peer, what }
+    }
+
+    /// Remembers a change until its outcome comes.
+    pub(super) fn expect(&mut self, requester: Requester, change: AuditedChange) {
+        self.open.push((requester.session, change));
+    }
+
+    /// Begins a change of the topology. With `force` the nodes are not asked for their room.
+    pub(super) fn request(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        (requester, Actor { user, peer }): (Requester, Actor),
+        command: TopologyChange,
+        force: bool,
+    ) {
+        let Some(snapshot) = engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot()) else {
+            return self.finish(engine, connections, requester, Err(CommandError::NoCluster));
+        };
+        let is_forced = force || matches!(command, TopologyChange::SetForced(_));
+        let what = in_words(&snapshot, &command) + if is_forced { " (forced)" } else { "" };
+        let change = AuditedChange { category: "cluster", user, client: peer, what };
+        change.requested();
+        self.expect(requester, change);
+        match snapshot.topology.plan_that_needs_room(&command).filter(|_| !force) {
+            Some(plan) => self.survey(engine, connections, requester, Some((command, plan))),
+            None => self.send(engine, connections, requester, command),
+        }
+    }
+
+    /// Asks all nodes for their states.
+    pub(super) fn survey(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        requester: Requester,
+        change: Option<(TopologyChange, RingPlan)>,
+    ) {
+        let cluster = engine.shared.cluster.as_ref();
+        match cluster.and_then(|cluster| Surveying::begin(cluster, engine.now, Some(requester.worker))) {
+            Some(surveying) => self.surveys.push(PendingSurvey { surveying, requester, change }),
+            None => self.finish(engine, connections, requester, Err(CommandError::ControlOverloaded)),
+        }
+    }
+
+    #[inline]
+    pub(super) const fn has_surveys(&self) -> bool {
+        !self.surveys.is_empty()
+    }
+
+    /// Goes on with the surveys that are over.
+    #[cold]
+    pub(super) fn attend(&mut self, engine: &mut Engine, connections: &mut Connections) {
+        let now = engine.now;
+        let over: Vec<_> = self.surveys.extract_if(.., |pending| pending.surveying.is_over(now)).collect();
+        for PendingSurvey { surveying, requester, change } in over {
+            let survey = surveying.finish(&engine.shared, now);
+            let Some((command, plan)) = change else {
+                answer_survey(engine, connections, requester, survey);
+                continue;
+            };
+            match survey.lack_of_room(&plan) {
+                None => self.send(engine, connections, requester, command),
+                Some(lack) => {
+                    let error = CommandError::Denied(Denial::OutOfBounds(refusal(&lack)));
+                    self.finish(engine, connections, requester, Err(error));
+                }
+            }
+        }
+    }
+
+    /// Asks the control thread for a change, and for its outcome.
+    fn send(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        requester: Requester,
+        command: TopologyChange,
+    ) {
+        let cluster = engine.shared.cluster.as_ref();
+        if cluster.is_none_or(|cluster| cluster.control.send(ToControl::Ask(command, requester)).is_err()) {
+            self.finish(engine, connections, requester, Err(CommandError::ControlOverloaded));
+        }
+    }
+
+    /// Logs the outcome of a change, and tells its client.
+    pub(super) fn finish(
+        &mut self,
+        engine: &mut Engine,
+        connections: &mut Connections,
+        Requester { connection, session, count, .. }: Requester,
+        outcome: Result<(), CommandError>,
+    ) {
+        if let Some(place) = self.open.iter().position(|(id, _)| *id == session) {
+            let (_, change) = self.open.remove(place);
+            // The thread for users logs what it refuses itself.
+            if change.category == "cluster"
+                || !matches!(outcome, Err(CommandError::User(_) | CommandError::Word { .. }))
+            {
+                change.ended(outcome.as_ref().copied());
+            }
+        }
+        // Only RESP has these commands, and their replies are the same in RESP 2 and 3.
+        connections.answer(
+            engine,
+            connection,
+            session,
+            Dialect::Resp(RespVersion::Two),
+            &outcome.map(|()| count),
+        );
+    }
+}
+
+/// Replies to CLUSTER STATUS.
+fn answer_survey(
+    engine: &mut Engine,
+    connections: &mut Connections,
+    requester: Requester,
+    mut survey: Survey,
+) {
+    let Some(mut output) = connections.resume(requester.connection, requester.session) else { return };
+    let health = survey.health();
+    // The seed of key hashes is only for users who may run all of CLUSTER.
+    survey.cluster.hash_seed.clear();
+    let mut value = serde_json::json!(survey);
+    value["health"] = serde_json::json!(health);
+    reply::bulk(output.bytes(), value.to_string().as_bytes());
+    connections.deliver(engine, requester.connection, output);
+}
+
+/// A change in the words of `annulus cluster`.
+fn in_words(snapshot: &ClusterSnapshot, command: &TopologyChange) -> String {
+    let name = |node: &NodeNumber| name_of(snapshot, *node);
+    match command {
+        TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => match setting {
+            Setting::DriftMaxMs(ms) => format!("settings drift-max-ms {ms}"),
+            Setting::OperationTimeoutMs(ms) => format!("settings operation-timeout-ms {ms}"),
+            Setting::ReplicationFactor(factor) => format!("settings replication-factor {factor}"),
+            Setting::ValueBytesMax(bytes) => format!("settings value-max {bytes}"),
+            Setting::Durability(durability) => format!("settings durability {}", durability.name()),
+        },
+        TopologyChange::Remove { node } => departure(snapshot, *node),
+        TopologyChange::Rebalance { next, .. } => ring_in_words(snapshot, next),
+        TopologyChange::ChangeZone { node, zone, .. } => format!("zone {} {zone}", name(node)),
+        TopologyChange::CancelRebalance { .. } => "cancel".into(),
+        TopologyChange::PauseRebalances(true) => "pause".into(),
+        TopologyChange::PauseRebalances(false) => "resume".into(),
+        TopologyChange::Revoke { nodes } => {
+            format!("recover --accept-loss {}", nodes.iter().map(name).collect::<Vec<_>>().join(" "))
+        }
+        TopologyChange::Flush { .. } => "flushall".into(),
+        // Clients request no other.
+        other => format!("{other:?}"),
+    }
+}
+
+/// How the members of a ring differ from the present ones.
+fn ring_in_words(snapshot: &ClusterSnapshot, next: &RingMembers) -> String {
+    let difference = |(node, weight): (NodeNumber, u16)| match next.owners.get(&node) {
+        None => Some(departure(snapshot, node)),
+        Some(next) => (*next != weight).then(|| format!("weight {} {next}", name_of(snapshot, node))),
+    };
+    let differences: Vec<String> =
+        snapshot.topology.members().owners.into_iter().filter_map(difference).collect();
+    if differences.is_empty() { "rebalance".into() } else { differences.join(", ") }
+}
+
+fn departure(snapshot: &ClusterSnapshot, node: NodeNumber) -> String {
+    let is_dead = snapshot.suspected_or_dead.get(&node) == Some(&Liveness::Dead);
+    format!("{} {}", if is_dead { "remove" } else { "leave" }, name_of(snapshot, node))
+}
+
+fn name_of(snapshot: &ClusterSnapshot, node: NodeNumber) -> &str {
+    snapshot.topology.nodes.get(&node).map_or("?", |node| node.name.text())
+}
