@@ -41,7 +41,7 @@ pub use options::given::{Configuration, Problem, ProcessOptions};
 pub use options::{LogFormat, Options, OptionsError};
 pub use output::{CliError, wants_json};
 pub use program::main;
-pub use target::{Target, TlsTarget};
+pub use target::{Target, TargetAddress, TlsTarget};
 pub use values::{Milliseconds, OutOfBounds, Seconds, Shards, Size, Time, Whole};
 
 const EXAMPLES_AND_EXIT_CODES: &str = "\
@@ -54,7 +54,7 @@ Exit codes:
   0  success
   1  failure; nothing was changed
   2  wrong options or configuration
-  3  the answer is no: the key does not exist, the condition does not hold, or no leader is known
+  3  the answer is no: the key does not exist, the condition does not hold, or the cluster is not as asked
   4  the outcome is unknown: a write may or may not take effect
   5  a part was not done: the message says which";
 
@@ -96,15 +96,17 @@ Examples:
     /// Checks a configuration file, or prints one with all options.
     #[command(subcommand, after_help = "Example:\n  annulus config default > annulus.toml")]
     Config(ConfigCommand),
-    /// Copies all keys of a running cluster to a file.
+    /// Copies all keys and users of a running cluster to a file.
     #[command(after_help = "Example:\n  annulus backup monday.backup --target 127.0.0.1:7400")]
     Backup(Backup),
-    /// Writes the keys of a backup, or of an RDB file of Redis or Valkey, to a running cluster.
+    /// Writes the keys of a backup, of an RDB file of Redis or Valkey, or of the directories of stopped nodes to a
+    /// running cluster.
     #[command(
         visible_alias = "import",
         after_help = "\
 Examples:
   annulus restore monday.backup --target 127.0.0.1:7400
+  annulus restore rescued/n1 rescued/n2
   annulus import dump.rdb --replace"
     )]
     Restore(Restore),

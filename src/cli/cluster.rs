@@ -4,11 +4,13 @@
 
 mod changes;
 mod differences;
+mod direct;
 mod force;
+mod operator;
 mod placement;
 mod rounds;
 mod status;
-mod tell;
+mod wait;
 mod watch;
 
 use std::ffi::OsString;
@@ -23,21 +25,46 @@ use super::output::CliError;
 use super::output::{EXIT_NO, print};
 use super::target::Target;
 use super::values::Size;
-use crate::client::Operations;
 use crate::cluster::placement::Placement;
-use crate::message::description::Cluster;
+use crate::message::description::{Cluster, ClusterNode};
 
+use changes::RingOptions;
+use operator::Operator;
 pub(super) use status::status;
+use wait::Waiting;
 
 /// Commands for a cluster.
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
-    /// Shows the nodes, the leader and running changes.
-    #[command(after_help = "Example:\n  annulus cluster status --json")]
+    /// Shows the health of the cluster, its nodes, the leader and running changes.
+    #[command(after_help = "Examples:\n  annulus cluster status --json\n  annulus cluster status --check")]
     Status {
+        /// Exit with 3 unless the cluster is healthy.
+        #[arg(long)]
+        check: bool,
         /// Which node to ask.
         #[command(flatten)]
         target: Target,
+    },
+    /// Waits until all nodes are active and no keys move; exits with 3 if --timeout is over before.
+    #[command(after_help = "Examples:\n  annulus cluster wait\n  annulus cluster wait n4 --timeout 600")]
+    #[command(mut_arg("timeout", wait::timeout_of_waiting))]
+    Wait {
+        /// Wait only for these nodes, which need not have joined yet.
+        nodes: Vec<String>,
+        /// Which node to ask.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Says whether nodes can be stopped while every key keeps a majority of its replicas; exits with 3 if not.
+    #[command(after_help = "Example:\n  annulus cluster ok-to-stop n3 --wait")]
+    OkToStop {
+        /// Names of the nodes that are to stop at the same time.
+        #[arg(required = true)]
+        nodes: Vec<String>,
+        /// Which node to ask, and whether to wait.
+        #[command(flatten)]
+        waiting: Waiting,
     },
     /// Shows how keys are distributed over the nodes.
     #[command(after_help = "Example:\n  annulus cluster ring")]
@@ -73,13 +100,13 @@ Examples:
         setting: Option<String>,
         /// Its new value.
         value: Option<String>,
-        /// Change the replication factor even if a node is dead or recovering; keys may be unavailable until it is
-        /// back.
+        /// Change the replication factor even if a node is dead or recovering, or has no room for its new keys; keys
+        /// may then be unavailable, and writes refused.
         #[arg(long, requires = "value")]
         force: bool,
-        /// Which node to ask.
+        /// Which node to ask, and whether to wait.
         #[command(flatten)]
-        target: Target,
+        waiting: Waiting,
     },
     /// Gives up the data of dead nodes, so that recovering nodes can continue without it.
     #[command(after_help = "\
@@ -115,14 +142,14 @@ Examples:
         target: Target,
     },
     /// Moves the keys of nodes to the others; then the nodes leave the cluster, and their processes end.
-    #[command(after_help = "Example:\n  annulus cluster leave n3")]
+    #[command(after_help = "Example:\n  annulus cluster leave n3 --wait")]
     Leave {
         /// Names of the nodes.
         #[arg(required = true)]
         nodes: Vec<String>,
-        /// Which node to ask.
+        /// How to make the change.
         #[command(flatten)]
-        target: Target,
+        options: RingOptions,
     },
     /// Removes dead nodes; the others take over their keys.
     #[command(after_help = "Example:\n  annulus cluster remove n3")]
@@ -130,9 +157,9 @@ Examples:
         /// Names of the nodes.
         #[arg(required = true)]
         nodes: Vec<String>,
-        /// Which node to ask.
+        /// How to make the change.
         #[command(flatten)]
-        target: Target,
+        options: RingOptions,
     },
     /// Shows the command with which another machine takes the place of a dead node.
     #[command(after_help = "Example:\n  annulus cluster replace n3")]
@@ -146,9 +173,9 @@ Examples:
     /// Gives all nodes the same number of virtual nodes, and so equal shares of the keys.
     #[command(after_help = "Example:\n  annulus cluster rebalance")]
     Rebalance {
-        /// Which node to ask.
+        /// How to make the change.
         #[command(flatten)]
-        target: Target,
+        options: RingOptions,
     },
     /// Changes a node's number of virtual nodes, and so its share of the keys.
     #[command(after_help = "Example:\n  annulus cluster weight n3 128")]
@@ -157,9 +184,9 @@ Examples:
         node: String,
         /// Number of its virtual nodes.
         virtual_nodes: u16,
-        /// Which node to ask.
+        /// How to make the change.
         #[command(flatten)]
-        target: Target,
+        options: RingOptions,
     },
     /// Puts a node into another zone, and moves keys so that their replicas are in different zones.
     #[command(after_help = "Example:\n  annulus cluster zone n3 rack-2")]
@@ -168,9 +195,9 @@ Examples:
         node: String,
         /// Name of its new zone.
         zone: String,
-        /// Which node to ask.
+        /// How to make the change.
         #[command(flatten)]
-        target: Target,
+        options: RingOptions,
     },
     /// Shows what a change would do, and changes nothing.
     #[command(after_help = "Example:\n  annulus cluster plan leave n3")]
@@ -193,9 +220,9 @@ Examples:
     /// Continues rebalances, also to joining nodes for which they were cancelled.
     #[command(after_help = "Example:\n  annulus cluster resume")]
     Resume {
-        /// Which node to ask.
+        /// Which node to ask, and whether to wait.
         #[command(flatten)]
-        target: Target,
+        waiting: Waiting,
     },
     /// Cancels the rebalance: keys stay where they were, and joining nodes get none until `cluster resume`.
     #[command(after_help = "Example:\n  annulus cluster cancel")]
@@ -216,7 +243,9 @@ Examples:
 impl ClusterCommand {
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
         match self {
-            Self::Status { target } => status::print_status(target),
+            Self::Status { check, target } => status::print_status(target, *check),
+            Self::Wait { nodes, target } => wait::settled(target, nodes),
+            Self::OkToStop { nodes, waiting } => wait::ok_to_stop(waiting, nodes),
             Self::Ring { target } => placement::ring(target),
             Self::Explain { key, target } => placement::explain(key.as_bytes(), target),
             Self::Leader { target } => {
@@ -227,48 +256,32 @@ impl ClusterCommand {
                 print(target.json, &value, words)?;
                 Ok(if known { ExitCode::SUCCESS } else { EXIT_NO.into() })
             }
-            Self::Settings { setting: Some(setting), value: Some(value), force, target } => {
-                tell::setting(target, setting, value, *force)
+            Self::Settings { setting: Some(setting), value: Some(value), force, waiting } => {
+                changes::setting(waiting, setting, value, *force)
             }
-            Self::Settings { target, .. } => {
-                let settings = describe(target)?.settings;
-                print(target.json, &settings, || {
-                    format!(
-                        "replication-factor {}\ndrift-max-ms {}\noperation-timeout-ms {}\nvalue-max {}\ndurability {}",
-                        settings.replication_factor,
-                        settings.drift_max_ms,
-                        settings.operation_timeout_ms,
-                        Size::<0, { u64::MAX }>::of(settings.value_bytes_max.into()),
-                        settings.durability.name()
-                    )
-                })
-            }
+            Self::Settings { waiting, .. } => print_settings(&waiting.target),
             Self::Recover { data_dir: Some(directory), yes, target, .. } => {
                 force::new_cluster(directory, *yes, target.json)
             }
-            Self::Recover { confirm_stopped, target, .. } => tell::accept_loss(target, confirm_stopped),
-            Self::Leave { nodes, target } => {
-                let names = nodes.iter().map(String::as_str);
-                let words: Vec<&str> = ["LEAVE"].into_iter().chain(names).collect();
-                changes::start(target, &words, &format!("then {} leave the cluster", nodes.join(", ")))
-            }
-            Self::Remove { nodes, target } => {
-                let names = nodes.iter().map(String::as_str);
-                let words: Vec<&str> = ["REMOVE"].into_iter().chain(names).collect();
-                changes::start(target, &words, &format!("then {} are removed", nodes.join(", ")))
-            }
+            Self::Recover { confirm_stopped, target, .. } => changes::accept_loss(target, confirm_stopped),
+            Self::Leave { nodes, options } => depart(options, "LEAVE", nodes),
+            Self::Remove { nodes, options } => depart(options, "REMOVE", nodes),
             Self::Replace { node, target } => changes::replace(target, node),
-            Self::Rebalance { target } => changes::rebalance(target),
-            Self::Weight { node, virtual_nodes, target } => {
-                let words = ["WEIGHT", node, &virtual_nodes.to_string()];
-                changes::start(target, &words, &format!("then {node} has {virtual_nodes} virtual nodes"))
+            Self::Rebalance { options } => changes::rebalance(options),
+            Self::Weight { node, virtual_nodes, options } => {
+                let then = format!("{node} has {virtual_nodes} virtual nodes");
+                changes::start(options, &["WEIGHT", node, &virtual_nodes.to_string()], &then, |cluster| {
+                    find(cluster, node).is_ok_and(|node| node.virtual_nodes == *virtual_nodes)
+                })
             }
-            Self::Zone { node, zone, target } => {
-                changes::start(target, &["ZONE", node, zone], &format!("then {node} is in {zone}"))
+            Self::Zone { node, zone, options } => {
+                changes::start(options, &["ZONE", node, zone], &format!("{node} is in {zone}"), |cluster| {
+                    find(cluster, node).is_ok_and(|node| node.zone == *zone)
+                })
             }
             Self::Plan { change, target } => changes::plan(target, change),
             Self::Pause { target } => changes::control(target, "PAUSE", "rebalances are paused"),
-            Self::Resume { target } => changes::control(target, "RESUME", "rebalances continue"),
+            Self::Resume { waiting } => changes::resume(waiting),
             Self::Cancel { target } => {
                 changes::control(target, "CANCEL", "the rebalance is cancelled: keys stay where they were")
             }
@@ -277,11 +290,40 @@ impl ClusterCommand {
     }
 }
 
-const STANDALONE: &str = "this node is standalone: it was started without --id and belongs to no cluster";
+fn print_settings(target: &Target) -> Result<ExitCode, CliError> {
+    let settings = describe(target)?.settings;
+    print(target.json, &settings, || {
+        format!(
+            "replication-factor {}\ndrift-max-ms {}\noperation-timeout-ms {}\nvalue-max {}\ndurability {}",
+            settings.replication_factor,
+            settings.drift_max_ms,
+            settings.operation_timeout_ms,
+            Size::<0, { u64::MAX }>::of(settings.value_bytes_max.into()),
+            settings.durability.name()
+        )
+    })
+}
+
+/// Takes nodes out of the cluster with the subcommand `verb`.
+fn depart(options: &RingOptions, verb: &str, nodes: &[String]) -> Result<ExitCode, CliError> {
+    let words: Vec<&str> = [verb].into_iter().chain(nodes.iter().map(String::as_str)).collect();
+    let then = format!("the cluster is without {}", nodes.join(", "));
+    changes::start(options, &words, &then, |cluster| {
+        cluster.nodes.iter().all(|node| !nodes.contains(&node.name))
+    })
+}
 
 /// The cluster in the view of a node.
 fn describe(target: &Target) -> Result<Cluster, CliError> {
-    target.connect()?.cluster()?.ok_or_else(|| CliError::NotDone(STANDALONE.into()))
+    Ok(Operator::new(target)?.describe()?)
+}
+
+/// The node of this name.
+fn find<'c>(cluster: &'c Cluster, name: &str) -> Result<&'c ClusterNode, CliError> {
+    cluster.nodes.iter().find(|node| node.name == name).ok_or_else(|| {
+        let names: Vec<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
+        CliError::NotDone(format!("no node is called {name}; the nodes are {}", names.join(", ")))
+    })
 }
 
 fn placement(cluster: &Cluster) -> Result<Placement, CliError> {

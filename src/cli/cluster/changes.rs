@@ -1,60 +1,209 @@
-//! Commands that change the ring, and what a change would do.
+//! Commands that change a cluster, and what a change of the ring would do.
 //!
-//! Invariant: a node decides and computes; this only words it. Bytes are estimated from what live nodes store now.
+//! Invariant: a node decides; this only words it. With `--wait`, success means that the ring is as requested and that
+//! every node that answers has adopted it, not merely that no keys move any more.
 
-use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::process::ExitCode;
 
-use serde_json::json;
+use bytesize::ByteSize;
+use clap::Args;
+use serde_json::{Value, json};
 
-use super::super::output::print;
-use super::differences::stats;
-use super::{describe, placement, tell};
-use crate::cli::output::CliError;
+use super::operator::Operator;
+use super::wait::{self, Waiting};
+use super::{describe, find};
+use crate::cli::output::{CliError, print};
 use crate::cli::target::Target;
 use crate::cli::values::Size;
+use crate::cluster::survey::room::{Room, refusal};
+use crate::config::local::SILENCE_MAX;
+use crate::message::description::survey::Survey;
 use crate::message::description::{Cluster, RingPlan};
+use crate::message::topology::ProtocolVersions;
+use crate::types::Durability;
 
 /// Number of addresses that a new node is given to join through.
 const JOINED_MAX: usize = 3;
 
-fn ask(target: &Target, words: &[&str]) -> Result<String, CliError> {
-    let words: Vec<&[u8]> = [&"CLUSTER"].into_iter().chain(words).map(|word| word.as_bytes()).collect();
-    tell::ask(target, &words)
+const SETTINGS: [&str; 5] =
+    ["replication-factor", "drift-max-ms", "operation-timeout-ms", "value-max", "durability"];
+
+/// The options of a change of the ring.
+#[derive(Args, Debug)]
+pub struct RingOptions {
+    /// Start the change even if a node has no room for its new keys; writes may then be refused.
+    #[arg(long)]
+    force: bool,
+
+    #[command(flatten)]
+    waiting: Waiting,
 }
 
-/// Starts a change, and says what follows when its keys have moved.
-pub(super) fn start(target: &Target, words: &[&str], then: &str) -> Result<ExitCode, CliError> {
-    ask(target, words)?;
-    print(target.json, &json!({ "started": true }), || {
-        format!("keys move to their new nodes, {then}; `annulus cluster status` shows the progress")
+/// Starts a change of the ring, after which `is_made` holds; `then` says so in words.
+pub(super) fn start(
+    RingOptions { force, waiting }: &RingOptions,
+    change: &[&str],
+    then: &str,
+    is_made: impl Fn(&Cluster) -> bool,
+) -> Result<ExitCode, CliError> {
+    let mut operator = waiting.operator()?;
+    let before = operator.describe()?;
+    let nodes_check_room = before.protocol >= ProtocolVersions::V14;
+    if !nodes_check_room && !force {
+        check_room(&mut operator, change)?;
+    }
+    let last: &[&str] = if *force && nodes_check_room { &["FORCE"] } else { &[] };
+    operator.change(&[&["CLUSTER"], change, last].concat())?;
+    if !waiting.wait {
+        return print(waiting.target.json, &json!({ "started": true }), || {
+            format!("keys move to their new nodes, then {then}; `annulus cluster status` shows the progress")
+        });
+    }
+    complete(&mut operator, &waiting.target, |survey| {
+        let cluster = &survey.cluster;
+        if is_made(cluster) {
+            return Ok(Vec::new());
+        }
+        // One epoch begins a rebalance and another ends it. A node that is behind knows of neither.
+        if cluster.rebalance.is_none() && cluster.epoch >= before.epoch + 2 {
+            return Err(cancelled());
+        }
+        Ok(vec![survey.moving().unwrap_or_else(|| "keys are about to move".into())])
+    })?;
+    print(waiting.target.json, &json!({ "started": true, "done": true }), || {
+        format!("keys have moved: {then}")
     })
 }
 
-/// Gives all owners the same number of virtual nodes, unless they have it.
-pub(super) fn rebalance(target: &Target) -> Result<ExitCode, CliError> {
-    let cluster = describe(target)?;
-    let weights: BTreeSet<_> =
-        cluster.nodes.iter().filter(|node| node.owns()).map(|node| node.virtual_nodes).collect();
-    if weights.len() > 1 {
-        return start(target, &["REBALANCE"], "then all nodes have equal shares");
+fn cancelled() -> CliError {
+    CliError::NotDone("the change was cancelled: keys stay where they were".into())
+}
+
+/// Does what the nodes of an earlier release do not do themselves.
+fn check_room(operator: &mut Operator, change: &[&str]) -> Result<(), CliError> {
+    let survey = operator.survey()?;
+    if survey.cluster.rebalance.is_some() {
+        return Ok(());
     }
-    print(target.json, &json!({ "started": false }), || {
+    let plan = operator.read(&[&["CLUSTER", "PLAN"], change].concat())?;
+    survey.lack_of_room(&plan).map_or(Ok(()), |lack| Err(CliError::NotDone(refusal(&lack))))
+}
+
+/// Waits until `pending` finds nothing to wait for, and all nodes are in one epoch.
+fn complete(
+    operator: &mut Operator,
+    target: &Target,
+    pending: impl Fn(&Survey) -> Result<Vec<String>, CliError>,
+) -> Result<(), CliError> {
+    let mut is_cancelled = false;
+    let waited = wait::until(operator, target, SILENCE_MAX, |survey| {
+        let mut reasons = pending(survey).inspect_err(|_| is_cancelled = true)?;
+        reasons.extend(survey.in_other_epochs());
+        Ok(reasons)
+    });
+    let why = match waited {
+        Ok(reasons) if reasons.is_empty() => return Ok(()),
+        Err(error) if is_cancelled => return Err(error),
+        Ok(reasons) => reasons.join("; "),
+        Err(error) => error.to_string(),
+    };
+    Err(CliError::Unknown(format!("the change has begun, but was not seen to end ({why})")))
+}
+
+/// Gives all owners the same number of virtual nodes, unless they have it.
+pub(super) fn rebalance(options: &RingOptions) -> Result<ExitCode, CliError> {
+    let are_equal = |cluster: &Cluster| {
+        let mut weights = cluster.nodes.iter().filter(|node| node.owns()).map(|node| node.virtual_nodes);
+        weights.next().is_none_or(|first| weights.all(|weight| weight == first))
+    };
+    let cluster = options.waiting.operator()?.describe()?;
+    // A rebalance under way may be about to make them unequal: then the node says that one runs at a time.
+    if !are_equal(&cluster) || cluster.rebalance.is_some() {
+        return start(options, &["REBALANCE"], "all nodes have equal shares", are_equal);
+    }
+    print(options.waiting.target.json, &json!({ "started": false }), || {
         "all nodes have the same number of virtual nodes: nothing moves".into()
+    })
+}
+
+/// Changes a setting of all nodes.
+pub(super) fn setting(
+    waiting: &Waiting,
+    setting: &str,
+    value: &str,
+    force: bool,
+) -> Result<ExitCode, CliError> {
+    if !SETTINGS.contains(&setting) {
+        let known = SETTINGS.join(", ");
+        return Err(CliError::Usage(format!("unknown setting {setting}: expected one of {known}")));
+    }
+    let mut operator = waiting.operator()?;
+    let before = operator.describe()?;
+    if setting == "replication-factor" && before.protocol < ProtocolVersions::V14 && !force {
+        check_room(&mut operator, &["REPLICAS", value])?;
+    }
+    let name = format!("cluster-{setting}");
+    let words = ["CONFIG", "SET", &name, value, "FORCE"];
+    operator.change(if force { &words } else { &words[..4] })?;
+    let durability = Durability::named(value.as_bytes()).filter(|_| setting == "durability");
+    let factor = value.parse::<u8>().ok().filter(|_| setting == "replication-factor");
+    if waiting.wait {
+        complete(&mut operator, &waiting.target, |survey| {
+            let cluster = &survey.cluster;
+            match (factor, durability) {
+                (Some(factor), _) if cluster.settings.replication_factor != factor => Err(cancelled()),
+                (Some(factor), _) if cluster.replicas != factor => Ok(survey.moving().into_iter().collect()),
+                (_, Some(durability)) => Ok(not_yet_durable(survey, durability)),
+                _ => Ok(Vec::new()),
+            }
+        })?;
+    }
+    let size = value.parse::<Size<0, { u64::MAX }>>().ok().filter(|_| setting == "value-max");
+    let shown = size.map_or_else(|| value.to_owned(), |size| size.to_string());
+    let note = match durability {
+        Some(_) if !waiting.wait => {
+            "; `annulus cluster status` shows for each node whether it holds there yet"
+        }
+        _ => "",
+    };
+    print(waiting.target.json, &json!({ "setting": setting, "value": value }), || {
+        format!("{setting} is {shown}{note}")
+    })
+}
+
+/// The nodes on which the cluster's durability does not hold yet.
+fn not_yet_durable(survey: &Survey, durability: Durability) -> Vec<String> {
+    let holds = |name: &String| {
+        let report = survey.reports.get(name);
+        report.is_some_and(|report| {
+            report.durability == report.durability_wanted && report.durability >= durability
+        })
+    };
+    let names = survey.cluster.nodes.iter().map(|node| &node.name).filter(|name| !holds(name));
+    names.map(|name| format!("{name} has not confirmed the durability")).collect()
+}
+
+/// Gives up the data of dead nodes.
+pub(super) fn accept_loss(target: &Target, stopped: &[String]) -> Result<ExitCode, CliError> {
+    let mut words = vec!["CLUSTER", "RECOVER", "ACCEPT-LOSS"];
+    if !stopped.is_empty() {
+        words.push("CONFIRM-STOPPED");
+        words.extend(stopped.iter().map(String::as_str));
+    }
+    Operator::new(target)?.change(&words)?;
+    print(target.json, &json!({ "accepted": true, "given_up": stopped }), || {
+        format!(
+            "gave up the data that only {} had; `annulus cluster status` shows the loss",
+            stopped.join(", ")
+        )
     })
 }
 
 /// Prints the command that starts the replacement of a dead node.
 pub(super) fn replace(target: &Target, name: &str) -> Result<ExitCode, CliError> {
     let cluster = describe(target)?;
-    let Some(node) = cluster.nodes.iter().find(|node| node.name == name) else {
-        let names: Vec<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
-        return Err(CliError::NotDone(format!(
-            "no node is called {name}; the nodes are {}",
-            names.join(", ")
-        )));
-    };
+    let node = find(&cluster, name)?;
     if node.liveness != "dead" {
         return Err(CliError::NotDone(format!(
             "{name} is not dead: stop it first, or add the new node under another name and run \
@@ -74,45 +223,50 @@ pub(super) fn replace(target: &Target, name: &str) -> Result<ExitCode, CliError>
     })
 }
 
-/// Pauses, continues or cancels rebalances.
+/// Pauses or cancels rebalances.
 pub(super) fn control(target: &Target, word: &str, done: &str) -> Result<ExitCode, CliError> {
-    ask(target, &[word])?;
+    Operator::new(target)?.change(&["CLUSTER", word])?;
     print(target.json, &json!({ "done": true }), || done.to_owned())
+}
+
+/// Continues rebalances.
+pub(super) fn resume(waiting: &Waiting) -> Result<ExitCode, CliError> {
+    let mut operator = waiting.operator()?;
+    operator.change(&["CLUSTER", "RESUME"])?;
+    if waiting.wait {
+        complete(&mut operator, &waiting.target, |survey| Ok(survey.moving().into_iter().collect()))?;
+    }
+    let words =
+        if waiting.wait { "rebalances continue, and no keys move any more" } else { "rebalances continue" };
+    print(waiting.target.json, &json!({ "done": true }), || words.into())
 }
 
 /// Prints what a change would do.
 pub(super) fn plan(target: &Target, change: &[String]) -> Result<ExitCode, CliError> {
-    let told =
-        ask(target, &["PLAN"].into_iter().chain(change.iter().map(String::as_str)).collect::<Vec<_>>())?;
-    let plan: RingPlan =
-        serde_json::from_str(&told).map_err(|error| CliError::Unknown(format!("not a plan: {error}")))?;
-    let cluster = describe(target)?;
-    let bytes = bytes_of_ring(&cluster, target)?;
-    let mut value = json!(plan);
-    value["bytes"] = json!(bytes);
-    print(target.json, &value, || words(&plan, bytes, cluster.settings.replication_factor))
+    let mut operator = Operator::new(target)?;
+    let request: Vec<&str> =
+        ["CLUSTER", "PLAN"].into_iter().chain(change.iter().map(String::as_str)).collect();
+    let plan: RingPlan = operator.read(&request)?;
+    let survey = operator.survey()?;
+    let (bytes, room) = (survey.bytes_of_ring(), survey.room(&plan));
+    let mut value: Value = json!(plan);
+    (value["bytes"], value["room"]) = (json!(bytes), json!(room));
+    print(target.json, &value, || words(&plan, bytes, &room, survey.cluster.settings.replication_factor))
 }
 
-/// Bytes of one replica of all keys, as far as the live nodes tell.
-fn bytes_of_ring(cluster: &Cluster, target: &Target) -> Result<f64, CliError> {
-    let stats = stats(cluster, target)?;
-    let shares = placement(cluster)?.shares(&cluster.nodes);
-    let (mut bytes, mut held) = (0.0, 0.0);
-    for (node, share) in cluster.nodes.iter().zip(shares) {
-        let Some(used) = stats.get(&node.name).and_then(|stats| stats.get("memory_used_bytes")) else {
-            continue;
-        };
-        bytes += *used as f64;
-        held += share.held;
-    }
-    Ok(if held > 0.0 { bytes / held } else { 0.0 })
-}
-
-fn words(plan: &RingPlan, bytes: f64, factor: u8) -> String {
+fn words(plan: &RingPlan, bytes: f64, rooms: &[Room], factor: u8) -> String {
     let mut text = String::new();
     for (node, share) in &plan.receives {
-        let size = Size::<0, { u64::MAX }>::of((share * bytes) as u64);
-        let _ = writeln!(text, "{node} would receive {:.1}% of the keys, about {size}", share * 100.0);
+        let size = ByteSize((share * bytes) as u64).display().iec();
+        let _ = write!(text, "{node} would receive {:.1}% of the keys, about {size}", share * 100.0);
+        if let Some(room) = rooms.iter().find(|room| room.node == *node && room.memory_bytes.max > 0) {
+            let _ =
+                write!(text, ", and then need {:.0}% of its memory limit", room.memory_bytes.share() * 100.0);
+        }
+        text.push('\n');
+    }
+    for lack in rooms.iter().filter_map(|room| room.lack.as_ref()) {
+        let _ = writeln!(text, "no room, so the change needs --force: {lack}");
     }
     let (before, after) = (plan.replicas_before, plan.replicas_after);
     if before != after {
@@ -132,20 +286,6 @@ fn words(plan: &RingPlan, bytes: f64, factor: u8) -> String {
     text + &format!("{unavailable:.1}% of the keys would be unavailable meanwhile")
 }
 
-/// How far the nodes are that receive keys.
-pub(super) fn progress(cluster: &Cluster, target: &Target) -> Result<String, CliError> {
-    let mut text = String::new();
-    let Some(rebalance) = &cluster.rebalance else { return Ok(text) };
-    for (node, stats) in stats(cluster, target)?.iter().filter(|(node, _)| rebalance.pending.contains(node)) {
-        let of = |name| stats.get(name).copied().unwrap_or(0);
-        let (permille, left_s) = (of("recovery_permille"), of("recovery_left_seconds"));
-        if (1..1000).contains(&permille) {
-            let _ = writeln!(text, "{node} has received {}%, about {left_s} s are left", permille / 10);
-        }
-    }
-    Ok(text)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -159,7 +299,7 @@ mod tests {
             waits_for: vec!["n2".into()],
             unavailable: 0.5,
         };
-        let told = words(&plan, 4096.0, 3);
+        let told = words(&plan, 4096.0, &[], 3);
         assert!(told.contains("n1 would receive 25.0% of the keys, about 1"), "{told}");
         assert!(
             told.contains("2 replicas instead of 3: fewer nodes than the replication factor remain"),

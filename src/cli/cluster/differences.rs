@@ -7,17 +7,16 @@ use std::fmt::Write;
 
 use serde::Serialize;
 
-use crate::cli::output::CliError;
-use crate::cli::target::Target;
-use crate::client::{Client, Operations};
-use crate::message::description::Cluster;
+use crate::message::description::survey::{NodeReport, Survey};
 
-/// Statistics that contain a setting, and the name of its option.
-const SETTINGS: [(&str, &str); 4] = [
-    ("connections_max", "connections-max"),
-    ("memory_dead_max_bytes", "dead-max"),
-    ("memory_max_bytes", "memory-max"),
-    ("workers", "workers"),
+/// The name of an option, and its value in a report.
+type Setting = (&'static str, fn(&NodeReport) -> u64);
+
+const SETTINGS: [Setting; 4] = [
+    ("connections-max", |report| report.connections.max),
+    ("dead-max", |report| report.dead_bytes.max),
+    ("memory-max", |report| report.memory_bytes.max),
+    ("workers", |report| report.workers),
 ];
 
 /// A setting with different values.
@@ -28,43 +27,15 @@ pub(super) struct Difference {
     values: BTreeMap<String, u64>,
 }
 
-/// The live nodes that accept a connection, with their names.
-pub(super) fn clients(
-    cluster: &Cluster,
-    target: &Target,
-) -> Result<impl Iterator<Item = (String, Client)>, CliError> {
-    let (options, alive) = (target.options()?, cluster.nodes.iter().filter(|node| node.is_alive()));
-    Ok(alive.filter_map(move |node| {
-        Some((node.name.clone(), Client::connect_with(&node.clients, options.clone()).ok()?))
-    }))
-}
-
-/// The counters of all live nodes, by the names of the nodes and their own.
-pub(super) fn stats(
-    cluster: &Cluster,
-    target: &Target,
-) -> Result<BTreeMap<String, BTreeMap<String, u64>>, CliError> {
-    let told = clients(cluster, target)?.filter_map(|(name, mut client)| {
-        let stats = client.stats().ok()?;
-        let counters = stats.counters.into_iter().map(|counter| (counter.name.to_string(), counter.value));
-        Some((name, counters.collect()))
-    });
-    Ok(told.collect())
-}
-
-/// Compares the settings of all live nodes.
-pub(super) fn differences(cluster: &Cluster, target: &Target) -> Result<Vec<Difference>, CliError> {
-    let mut told: [BTreeMap<String, u64>; SETTINGS.len()] = Default::default();
-    for (node, counters) in stats(cluster, target)? {
-        for ((name, _), values) in SETTINGS.iter().zip(&mut told) {
-            values.extend(counters.get(*name).map(|value| (node.clone(), *value)));
-        }
-    }
-    let differ = |values: &BTreeMap<String, u64>| {
-        values.values().next().is_some_and(|first| values.values().any(|value| value != first))
+/// Compares the settings of all nodes that have reported theirs.
+pub(super) fn differences(survey: &Survey) -> Vec<Difference> {
+    let reports = survey.reports.iter().filter(|(_, report)| report.workers > 0);
+    let compare = |(setting, value): Setting| {
+        let values: BTreeMap<_, _> =
+            reports.clone().map(|(name, report)| (name.clone(), value(report))).collect();
+        (values.values().min() != values.values().max()).then_some(Difference { setting, values })
     };
-    let all = SETTINGS.iter().zip(told).filter(|(_, values)| differ(values));
-    Ok(all.map(|(&(_, setting), values)| Difference { setting, values }).collect())
+    SETTINGS.into_iter().filter_map(compare).collect()
 }
 
 /// One line per difference.

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::super::output::print;
+use super::operator::Operator;
 use super::{describe, placement};
 use crate::cli::output::CliError;
 use crate::cli::output::table;
@@ -71,8 +72,9 @@ struct Met<'c> {
 }
 
 pub(super) fn explain(key: &[u8], target: &Target) -> Result<ExitCode, CliError> {
-    let cluster = describe(target)?;
-    let placement = placement(&cluster)?;
+    let survey = Operator::new(target)?.survey()?;
+    let (placement, mut cluster) = (placement(&survey.cluster)?, survey.cluster.clone());
+    cluster.nodes.iter_mut().for_each(|node| node.state = survey.state_of(node).to_owned());
     let explanation = placement.ring.explain(placement.token(key));
     let explained = Explained {
         token: format!("{:016x}", explanation.token.0),

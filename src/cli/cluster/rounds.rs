@@ -5,26 +5,22 @@
 
 use std::fmt::Write;
 
-use super::differences::clients;
-use crate::cli::output::{CliError, table};
-use crate::cli::target::Target;
-use crate::client::Operations;
-use crate::message::description::{Cluster, ReplicaSetDescription, RoundsDescription};
+use crate::cli::output::table;
+use crate::message::description::survey::{NodeReport, Survey};
+use crate::message::description::{ReplicaSetDescription, RoundsDescription};
 
 /// Number of sets in the text; JSON has all.
 const ROWS_MAX: usize = 10;
 
 /// The rounds of all live nodes; first the sets that wait, then those that have not agreed for longest.
-pub(super) fn of_all(cluster: &Cluster, target: &Target) -> Result<RoundsDescription, CliError> {
+pub(super) fn of_all(survey: &Survey) -> RoundsDescription {
     let mut all = RoundsDescription::default();
-    for Cluster { rounds, .. } in
-        clients(cluster, target)?.filter_map(|(_, mut client)| client.cluster().ok()?)
-    {
-        rounds.behind.into_iter().for_each(|(node, cells)| *all.behind.entry(node).or_default() += cells);
-        all.sets.extend(rounds.sets);
+    for NodeReport { rounds, .. } in survey.reports.values() {
+        rounds.behind.iter().for_each(|(node, cells)| *all.behind.entry(node.clone()).or_default() += cells);
+        all.sets.extend(rounds.sets.iter().cloned());
     }
     all.sets.sort_by_key(|set| (set.waits_for.is_none(), set.agreed_seconds_ago.map(std::cmp::Reverse)));
-    Ok(all)
+    all
 }
 
 /// A table of the sets, and a line for each node that is behind.

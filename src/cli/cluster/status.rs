@@ -1,55 +1,128 @@
-//! `cluster status`: the nodes, what moves, and what to do about it.
+//! `cluster status`: the health of the cluster, its nodes, what moves, and what to do about it.
+//!
+//! Invariant: a node is shown as `active` only if it has just said so itself.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::process::ExitCode;
 
+use bytesize::ByteSize;
 use serde_json::json;
 
-use super::{changes, describe, differences, rounds};
-use crate::cli::output::{CliError, print, table};
+use super::operator::Operator;
+use super::{differences, rounds};
+use crate::cli::output::{CliError, EXIT_NO, print, table};
 use crate::cli::target::Target;
+use crate::cluster::survey::health::{Problem, Severity};
+use crate::message::description::survey::{NodeReport, Survey};
 use crate::message::description::{Cluster, ClusterNode, RebalanceDescription};
 
-pub(super) fn print_status(target: &Target) -> Result<ExitCode, CliError> {
-    let mut cluster = describe(target)?;
-    cluster.rounds = rounds::of_all(&cluster, target)?;
-    let differences = differences::differences(&cluster, target)?;
-    let mut value = json!(cluster);
-    value["differences"] = json!(differences);
-    let progress = changes::progress(&cluster, target)?;
+/// Prints the status. With `check`, the exit code says whether the cluster is healthy.
+pub(super) fn print_status(target: &Target, check: bool) -> Result<ExitCode, CliError> {
+    let mut survey = Operator::new(target)?.survey()?;
+    survey.cluster.rounds = rounds::of_all(&survey);
+    let (health, differences) = (survey.health(), differences::differences(&survey));
+    let mut value = survey.to_json();
+    (value["health"], value["differences"]) = (json!(health), json!(differences));
     print(target.json, &value, || {
-        status(&cluster)
-            + &progress
-            + &rounds::in_words(&cluster.rounds)
-            + &differences::in_words(&differences)
-    })
+        overview(&survey) + &rounds::in_words(&survey.cluster.rounds) + &differences::in_words(&differences)
+    })?;
+    Ok(if check && health.worst().is_some() { EXIT_NO.into() } else { ExitCode::SUCCESS })
 }
 
-/// A table of the nodes, with additional information.
+/// The status by one node's description alone, for a cluster that has just been started.
 pub(in crate::cli) fn status(cluster: &Cluster) -> String {
-    let mut text = String::new();
+    overview(&Survey { cluster: cluster.clone(), reports: BTreeMap::new(), asked_all: false })
+}
+
+/// The verdict, a table of the nodes, the problems, and what to do.
+pub(super) fn overview(survey: &Survey) -> String {
+    let (cluster, health) = (&survey.cluster, survey.health());
     let leader = cluster.leader.as_deref().unwrap_or("none");
-    let state = if cluster.open { "open" } else { "waiting for more nodes" };
-    let _ = writeln!(
-        text,
-        "cluster {}: {state}, epoch {}, leader {leader} in term {}, reported by {}\n",
-        cluster.id, cluster.epoch, cluster.term, cluster.reported_by
+    let state = match health.worst() {
+        _ if !cluster.open => "waiting for more nodes".into(),
+        Some(Severity::Critical) => health.verdict.into(),
+        Some(Severity::Warning) | None => format!("open, {}", health.verdict),
+    };
+    let mut text = format!(
+        "cluster {}: {state}, epoch {}, leader {leader} in term {}, reported by {}\n\n{}",
+        cluster.id,
+        cluster.epoch,
+        cluster.term,
+        cluster.reported_by,
+        nodes(survey)
     );
-    let heads = ["NODE", "STATE", "LIVENESS", "VOTES", "ZONE", "CLIENTS", "PEERS"].map(String::from);
-    let mut rows = vec![heads];
-    rows.extend(cluster.nodes.iter().map(|node| {
+    if !health.problems.is_empty() {
+        text.push('\n');
+    }
+    for Problem { kind, summary, .. } in &health.problems {
+        let _ = writeln!(text, "{}: {summary}. {}", <&str>::from(kind.severity), kind.advice);
+    }
+    text + &advice(cluster) + &progress(survey)
+}
+
+fn nodes(survey: &Survey) -> String {
+    let mut places =
+        vec![["NODE", "STATE", "LIVENESS", "VOTES", "ZONE", "CLIENTS", "PEERS"].map(String::from)];
+    let mut contents = vec![["KEYS", "MEMORY", "DISK", "DURABILITY", "RELEASE"].map(String::from)];
+    for node in &survey.cluster.nodes {
+        let ClusterNode { name, liveness, zone, clients, peers, .. } = node;
         let votes = if node.votes { "yes" } else { "no" };
-        [
-            node.name.clone(),
-            node.state.clone(),
-            node.liveness.clone(),
-            votes.into(),
-            node.zone.clone(),
-            node.clients.to_string(),
-            node.peers.to_string(),
-        ]
-    }));
-    text.push_str(&table(&rows));
+        let (clients, peers) = (clients.to_string(), peers.to_string());
+        places.push([name, survey.state_of(node), liveness, votes, zone, &clients, &peers].map(String::from));
+        let report = survey.reports.get(name).filter(|report| !report.release.is_empty());
+        contents.push(report.map_or_else(|| ["-"; 5].map(String::from), figures));
+    }
+    if survey.reports.is_empty() {
+        return table(&places);
+    }
+    let join = |(place, content): ([String; 7], [String; 5])| {
+        let mut cells = place.into_iter().chain(content);
+        std::array::from_fn(|_| cells.next().unwrap_or_default())
+    };
+    table::<12>(&places.into_iter().zip(contents).map(join).collect::<Vec<_>>())
+}
+
+/// What a node holds. No cell has a space, so that scripts can split the line.
+fn figures(report: &NodeReport) -> [String; 5] {
+    let size = |bytes| ByteSize(bytes).display().iec().to_string().replace(' ', "");
+    let memory = match report.memory_bytes.max {
+        0 => size(report.memory_bytes.used),
+        max => format!("{}/{}", size(report.memory_bytes.used), size(max)),
+    };
+    let disk = report.disk.map_or_else(
+        || "-".into(),
+        |disk| match disk.full {
+            true => format!("{}/full", size(disk.used_bytes)),
+            false => {
+                format!("{}/{}", size(disk.used_bytes), size(disk.used_bytes.saturating_add(disk.free_bytes)))
+            }
+        },
+    );
+    let mut durability = report.durability.name().to_owned();
+    if report.durability != report.durability_wanted {
+        let _ = write!(durability, "->{}", report.durability_wanted.name());
+    }
+    [report.keys.to_string(), memory, disk, durability, report.release.clone()]
+}
+
+/// How far the nodes are that receive keys.
+fn progress(survey: &Survey) -> String {
+    let pending = survey.cluster.rebalance.iter().flat_map(|rebalance| &rebalance.pending);
+    let mut text = String::new();
+    for (node, report) in &survey.reports {
+        let moves = !survey.cluster.paused && pending.clone().any(|name| name == node);
+        if (moves || report.state == "recovering") && (1..1000).contains(&report.recovery_permille) {
+            let (percent, left_s) = (report.recovery_permille / 10, report.recovery_left_seconds);
+            let _ = writeln!(text, "{node} has received {percent}%, about {left_s} s are left");
+        }
+    }
+    text
+}
+
+/// What the cluster waits for, and the commands that help.
+fn advice(cluster: &Cluster) -> String {
+    let mut text = String::new();
     if !cluster.open {
         text.push_str("\nstart more nodes with --join and an address of PEERS: then clients are served\n");
     } else if cluster.leader.is_none() {
@@ -82,7 +155,13 @@ pub(in crate::cli) fn status(cluster: &Cluster) -> String {
             "\nlosses: {} (keys were served again, although acknowledged writes may be missing)",
             cluster.losses
         );
-        if let Some(loss) = &cluster.greatest_loss {
+        if let Some(loss) = cluster.greatest_loss.as_ref().filter(|loss| loss.permille == 0) {
+            let epoch = loss.epoch;
+            let _ = writeln!(
+                text,
+                "in epoch {epoch}, every key still had a replica with data: only late writes may be missing"
+            );
+        } else if let Some(loss) = &cluster.greatest_loss {
             let (epoch, percent, tenth) = (loss.epoch, loss.permille / 10, loss.permille % 10);
             let _ = writeln!(
                 text,
@@ -121,7 +200,8 @@ fn put_off(cluster: &Cluster) -> String {
 /// The nodes that a rebalance waits for, and the command that cancels it.
 fn pending(cluster: &Cluster, rebalance: &RebalanceDescription) -> String {
     let (before, after) = (cluster.replicas, rebalance.replicas);
-    let mut text = format!("\nkeys move since epoch {}", rebalance.since);
+    let verb = if cluster.paused { "wait to move" } else { "move" };
+    let mut text = format!("\nkeys {verb} since epoch {}", rebalance.since);
     if before != after {
         let _ = write!(text, ", from {before} to {after} replicas");
     }
@@ -134,6 +214,7 @@ fn pending(cluster: &Cluster, rebalance: &RebalanceDescription) -> String {
         let does = match (state.as_str(), liveness.as_str()) {
             (_, "dead") => format!("is dead: {}", revival(name)),
             ("recovering" | "revoked", _) => "recovers its data, then receives its new keys".into(),
+            _ if cluster.paused => "receives its new keys when rebalances continue".into(),
             _ => "receives its new keys".into(),
         };
         let _ = writeln!(text, "  {name} {does}");

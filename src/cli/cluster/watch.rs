@@ -8,39 +8,46 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use super::super::output::write;
-use super::STANDALONE;
-use super::status::status;
-use crate::cli::clock::{now_in_utc, pause};
+use super::operator::Operator;
+use super::status::overview;
+use crate::cli::clock::{now, now_in_utc, pause};
 use crate::cli::output::CliError;
 use crate::cli::target::Target;
-use crate::client::Operations;
 use crate::config::local::WATCH_PERIOD;
-use crate::message::description::Cluster;
+use crate::message::description::survey::Survey;
 
 /// The values that are compared: by node and property; the name is empty for the cluster.
 type Facts<'c> = BTreeMap<(&'c str, &'static str), String>;
 
 pub(super) fn watch(target: &Target) -> Result<ExitCode, CliError> {
-    let mut client = target.connect()?;
-    let mut known: Option<Cluster> = None;
+    let mut operator = Operator::new(target)?;
+    let mut known = operator.survey()?;
+    if target.json {
+        let state = json!({ "time": now_in_utc(), "event": "state", "cluster": known.to_json() });
+        write(format!("{state}\n").as_bytes())?;
+    } else {
+        write(format!("{}\n{}\n", now_in_utc(), overview(&known)).as_bytes())?;
+    }
+    let mut answered = now();
     loop {
-        let cluster = client.cluster()?.ok_or_else(|| CliError::NotDone(STANDALONE.into()))?;
-        match &known {
-            None if target.json => {
-                let state = json!({ "time": now_in_utc(), "event": "state", "cluster": cluster });
-                write(format!("{state}\n").as_bytes())?;
-            }
-            None => write(format!("{}\n{}\n", now_in_utc(), status(&cluster)).as_bytes())?,
-            Some(known) => tell_differences(target.json, &facts(known), &facts(&cluster))?,
-        }
-        known = Some(cluster);
         pause(WATCH_PERIOD);
+        match operator.survey() {
+            Ok(survey) => {
+                tell_differences(target.json, &facts(&known), &facts(&survey))?;
+                (known, answered) = (survey, now());
+            }
+            Err(unasked) if unasked.may_pass && now() - answered < 2 * target.timeout() => {}
+            Err(unasked) => return Err(unasked.error),
+        }
     }
 }
 
-fn facts(cluster: &Cluster) -> Facts<'_> {
+fn facts(survey: &Survey) -> Facts<'_> {
+    let cluster = &survey.cluster;
     let rebalance = cluster.rebalance.as_ref();
     let mut facts = Facts::from([
+        (("", "health"), survey.health().verdict.to_owned()),
+        (("", "paused"), cluster.paused.to_string()),
         (("", "leader"), cluster.leader.clone().unwrap_or_default()),
         (("", "term"), cluster.term.to_string()),
         (("", "epoch"), cluster.epoch.to_string()),
@@ -48,7 +55,7 @@ fn facts(cluster: &Cluster) -> Facts<'_> {
         (("", "pending_nodes"), rebalance.map(|rebalance| rebalance.pending.join(" ")).unwrap_or_default()),
     ]);
     for node in &cluster.nodes {
-        facts.insert((&node.name, "state"), node.state.clone());
+        facts.insert((&node.name, "state"), survey.state_of(node).to_owned());
         facts.insert((&node.name, "liveness"), node.liveness.clone());
         facts.insert((&node.name, "incarnation"), node.incarnation.to_string());
         facts.insert((&node.name, "clients"), node.clients.to_string());
@@ -71,14 +78,17 @@ fn tell_differences(as_json: bool, before: &Facts<'_>, after: &Facts<'_>) -> Res
 fn difference(as_json: bool, fact: (&str, &str), was: Option<&String>, is: Option<&String>) -> String {
     let known = |text: Option<&String>| text.filter(|text| !text.is_empty()).cloned();
     let ((node, field), was, is) = (fact, known(was), known(is));
+    let of = if node.is_empty() { String::new() } else { format!("node {node} ") };
     if as_json {
+        let what = if field == "pending_nodes" { "movement awaits".into() } else { format!("{of}{field}") };
         let node = Some(node).filter(|node| !node.is_empty());
         return json!({
             "time": now_in_utc(), "event": "change", "node": node, "field": field, "before": was, "after": is,
+            // The former form of the same.
+            "what": what, "was": was.as_deref().unwrap_or_default(), "is": is.as_deref().unwrap_or_default(),
         })
         .to_string();
     }
-    let of = if node.is_empty() { String::new() } else { format!("node {node} ") };
     let shown = |text: Option<String>| text.unwrap_or_else(|| "none".into());
     format!("{} {of}{field}: {} -> {}", now_in_utc(), shown(was), shown(is))
 }
@@ -100,6 +110,7 @@ mod tests {
             [&line["node"], &line["field"], &line["before"], &line["after"]],
             ["n2", "liveness", "alive", "dead"]
         );
+        assert_eq!([&line["what"], &line["was"], &line["is"]], ["node n2 liveness", "alive", "dead"]);
         let line = difference(false, ("", "leader"), Some(&none), Some(&"n1".into()));
         assert!(line.ends_with("Z leader: none -> n1"), "{line}");
     }

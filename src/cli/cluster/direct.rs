@@ -1,0 +1,86 @@
+//! Surveys a cluster whose nodes cannot ask each other, as during an upgrade, by connecting to each of them.
+//!
+//! Invariant: an answer counts only if it comes from the node of that name and cluster. A user without INFO learns the
+//! state of a node, but not its figures.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, ToSocketAddrs};
+
+use crate::client::{Client, ClientOptions, CommandClient, CommandReply, Operations};
+use crate::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
+use crate::message::description::{Cluster, ClusterNode};
+use crate::types::Durability;
+
+/// Asks all nodes at once. The one that has described the cluster is at the address `asked`.
+pub(super) fn survey(cluster: Cluster, asked: Option<SocketAddr>, options: &ClientOptions) -> Survey {
+    let ask = |node: &ClusterNode| {
+        let addresses: Vec<SocketAddr> = match asked.filter(|_| node.name == cluster.reported_by) {
+            Some(address) => vec![address],
+            None => node.clients.to_socket_addrs().ok()?.collect(),
+        };
+        let theirs = Client::connect_with(addresses.as_slice(), options.clone()).ok()?.cluster().ok()??;
+        let is_it = theirs.id == cluster.id && theirs.reported_by == node.name;
+        is_it.then(|| (node.name.clone(), report(theirs, &info(&addresses, options).unwrap_or_default())))
+    };
+    let reports = std::thread::scope(|scope| {
+        let asking: Vec<_> = cluster.nodes.iter().map(|node| scope.spawn(|| ask(node))).collect();
+        asking.into_iter().filter_map(|thread| thread.join().expect("asking does not panic")).collect()
+    });
+    Survey { cluster, reports, asked_all: true }
+}
+
+/// The fields of INFO.
+fn info(addresses: &[SocketAddr], options: &ClientOptions) -> Option<BTreeMap<String, String>> {
+    let CommandReply::Bulk(text) =
+        CommandClient::connect_with(addresses, options).ok()?.call(&[b"INFO"]).ok()?
+    else {
+        return None;
+    };
+    let text = String::from_utf8(text).ok()?;
+    Some(
+        text.lines()
+            .filter_map(|line| line.split_once(':'))
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect(),
+    )
+}
+
+/// The report of the node that has sent this description and these fields.
+fn report(cluster: Cluster, info: &BTreeMap<String, String>) -> NodeReport {
+    let text = |name: &str| info.get(name).cloned().unwrap_or_default();
+    let number = |name: &str| text(name).parse::<u64>().unwrap_or(0);
+    let durability = |name: &str| Durability::named(text(name).as_bytes()).unwrap_or_default();
+    let of_keyspace = |name: &str| {
+        text("db0").split(',').find_map(|field| field.strip_prefix(name)?.parse().ok()).unwrap_or(0)
+    };
+    let (own, others): (Vec<_>, Vec<_>) =
+        cluster.nodes.iter().partition(|node| node.name == cluster.reported_by);
+    let disk = DiskReport {
+        used_bytes: number("snapshot_bytes").saturating_add(number("commit_log_bytes")),
+        free_bytes: number("disk_free_bytes"),
+        full: number("disk_full") == 1,
+    };
+    let dead_bytes = number("used_memory_dead").saturating_add(number("reserved_memory_dead"));
+    NodeReport {
+        state: own.first().map_or_else(|| "removed".into(), |own| own.state.clone()),
+        incarnation: own.first().map_or(0, |own| own.incarnation),
+        epoch: cluster.epoch,
+        release: text("annulus_version"),
+        keys: of_keyspace("keys="),
+        keys_expiring: of_keyspace("expires="),
+        memory_bytes: Usage { used: number("used_memory"), max: number("maxmemory") },
+        memory_policy: text("maxmemory_policy"),
+        dead_bytes: Usage { used: dead_bytes, max: number("maxmemory_dead") },
+        connections: Usage { used: number("connected_clients"), max: number("maxclients") },
+        workers: number("workers"),
+        durability: durability("durability"),
+        durability_wanted: durability("durability_wanted"),
+        disk: info.contains_key("disk_free_bytes").then_some(disk),
+        clock_offset_ms: text("clock_offset_ms").parse().unwrap_or(0),
+        recovery_permille: number("recovery_permille"),
+        recovery_left_seconds: number("recovery_left_seconds"),
+        loss_seconds_ago: None,
+        misses: others.iter().filter(|node| !node.is_usable()).map(|node| node.name.clone()).collect(),
+        rounds: cluster.rounds,
+    }
+}
