@@ -3,6 +3,7 @@
 //! Invariant: fields are never removed, so readers can ignore unknown ones. Numbers that may exceed 2^53 are strings,
 //! because many JSON parsers use doubles.
 
+mod aliases;
 #[cfg(feature = "node")]
 pub mod survey;
 
@@ -15,6 +16,7 @@ use crate::message::endpoint::Endpoint;
 
 /// A cluster as a node knows it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Cluster {
     /// Id of the cluster, in hexadecimal digits.
     pub id: String,
@@ -141,6 +143,7 @@ pub struct RingPlan {
 
 /// A node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct ClusterNode {
     /// Its name.
     pub name: String,

@@ -22,6 +22,7 @@ use crate::server::machine::memory;
 use crate::server::machine::process::CpuTime;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterTime;
+use crate::server::shared::description::survey::durability_in_effect;
 use crate::types::Timestamp;
 
 /// The Redis version whose commands are supported. Clients use it to choose their commands.
@@ -77,9 +78,29 @@ pub(crate) fn info(engine: &Engine, merged: &Recorder, sections: &[String]) -> S
     text
 }
 
+/// Fields that had another name, which INFO and the native `Stats` have too.
+const FORMER_NAMES: [(&str, &str); 8] = [
+    ("pending_nodes", "movement_awaits"),
+    ("operations_under_way", "worker_operations_under_way"),
+    ("falsely_declared_dead", "renewals"),
+    ("reads_confirmed", "reads_agreed"),
+    ("operations_hedged", "hurried"),
+    ("rounds_fast_path", "rounds_ridden"),
+    ("replica_requests", "inquiries"),
+    ("replica_requests_refused", "inquiries_refused"),
+];
+
+/// The name of a field, and its former one if it has one.
+fn names(name: &str) -> impl Iterator<Item = &str> {
+    let former = FORMER_NAMES.iter().find(|(present, _)| *present == name).map(|(_, former)| *former);
+    std::iter::once(name).chain(former)
+}
+
 fn line(text: &mut String, name: &str, value: impl std::fmt::Display) {
-    // Writing to a string cannot fail.
-    let _ = write!(text, "{name}:{value}\r\n");
+    for name in names(name) {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{name}:{value}\r\n");
+    }
 }
 
 /// The mode that clients are told.
@@ -130,9 +151,8 @@ fn memory(text: &mut String, engine: &Engine, _merged: &Recorder) {
 fn persistence(text: &mut String, engine: &Engine, _merged: &Recorder) {
     let saving = &engine.shared.saving;
     let (wanted, journal) = (saving.wanted(), engine.shared.store.journal());
-    // The setting may have been raised again while the files are being removed.
     let begins = wanted != Durability::None && !journal.is_whole();
-    let present = if begins { Durability::None } else { saving.durability() };
+    let present = durability_in_effect(&engine.shared);
     line(text, "loading", 0);
     line(text, "aof_enabled", u8::from(wanted != Durability::None));
     line(text, "durability", present.name());
@@ -297,13 +317,14 @@ fn background(text: &mut String, engine: &Engine, _merged: &Recorder) {
     });
 }
 
-/// Errors by error code.
+/// Errors by error code, and the same errors by kind.
 fn error_stats(text: &mut String, _engine: &Engine, merged: &Recorder) {
     let mut counts = BTreeMap::new();
     for kind in ErrorKind::ALL {
         *counts.entry(kind.code()).or_default() += merged.errors(kind);
     }
-    for (code, count) in counts.into_iter().filter(|(_, count): &(_, u64)| *count > 0) {
+    let kinds = ErrorKind::ALL.map(|kind| (kind.name(), merged.errors(kind)));
+    for (code, count) in counts.into_iter().chain(kinds).filter(|(_, count): &(_, u64)| *count > 0) {
         let _ = write!(text, "errorstat_{code}:count={count}\r\n");
     }
 }
@@ -440,7 +461,10 @@ pub(crate) fn answer_stats(engine: &Engine, merged: &Recorder, id: RequestId, ou
     let stages: Vec<(String, &Latencies)> = stages.filter(|(_, latencies)| latencies.count() > 0).collect();
     let stages = stages.iter().map(|(name, latencies)| row(name.as_str(), latencies.count(), 0, latencies));
     let stats = Stats {
-        counters: counters.into_iter().map(|(name, value)| Counter { name, value }).collect(),
+        counters: counters
+            .into_iter()
+            .flat_map(|(name, value)| names(name).map(move |name| Counter { name, value }))
+            .collect(),
         operations: operations.chain(stages).collect(),
     };
     encode_response(id, &Outcome::Done(Reply::Stats(stats)), out);
