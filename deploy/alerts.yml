@@ -3,6 +3,22 @@
 groups:
   - name: annulus
     rules:
+      # The verdict of `annulus cluster status` and of the console. The other rules say more about single causes.
+      - alert: AnnulusFailing
+        expr: max by (job, problem) (annulus_health_problem{severity="critical"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} is failing: {{ $labels.problem }}."
+          action: "`annulus cluster status` names the nodes, and says what to do."
+      - alert: AnnulusDegraded
+        expr: max by (job, problem) (annulus_health_problem{severity="warning"}) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} is degraded: {{ $labels.problem }}."
+          action: "`annulus cluster status` names the nodes, and says what to do."
+
       # Availability.
       - alert: AnnulusNodeDown
         expr: up{job=~"annulus.*"} == 0
@@ -45,8 +61,12 @@ groups:
         annotations:
           summary: "Nodes of {{ $labels.job }} answer late again and again."
           action: Look for an overloaded machine or a failing network.
+      # The count is compared across instances, because the nodes that report a loss may have new addresses, as pods
+      # do. The verdict covers an outage so long that no earlier count is left.
       - alert: AnnulusWritesLost
-        expr: max by (job) (delta(annulus_losses[1h])) > 0
+        expr: >-
+          max by (job) (annulus_losses) > min_over_time((max by (job) (annulus_losses))[1h:15s])
+          or max by (job) (annulus_health_problem{problem="writes_lost"}) == 1
         labels: {severity: critical}
         annotations:
           summary: "Acknowledged writes of {{ $labels.job }} may be lost."
@@ -54,7 +74,7 @@ groups:
 
       # Keys that move.
       - alert: AnnulusRebalanceStuck
-        expr: max by (job) (annulus_rebalance_pending_nodes) > 0 and sum by (job) (increase(annulus_recovery_pages_total[10m])) == 0
+        expr: max by (job) (annulus_rebalance_pending_nodes) > 0 and sum by (job) (increase(annulus_recovery_pages_total[10m])) == 0 unless max by (job) (annulus_rebalance_paused) == 1
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -256,11 +256,14 @@ def main(folder, resources):
     alerts = {}
     if prometheus:
         check("promtool", subprocess.run(["promtool", "check", "rules", DEPLOY / "alerts.yml"]).returncode, 0)
+        cases = DEPLOY.parent / "tests/clients/alerts.yml"
+        check("cases of the alerts", subprocess.run(["promtool", "test", "rules", cases]).returncode, 0)
         eventually("Prometheus answers", lambda: prometheus.query("up") is not None)
         alerts = check_expressions(prometheus)
 
     # Alerts whose conditions become true when nodes are killed.
-    first, later = ["AnnulusNodeDown", "AnnulusNodeDead"], ["AnnulusQuorumLost", "AnnulusLeaderMissing"]
+    first = ["AnnulusNodeDown", "AnnulusNodeDead", "AnnulusDegraded"]
+    later = ["AnnulusQuorumLost", "AnnulusLeaderMissing", "AnnulusFailing"]
 
     def alarms(names, expected):
         for name in names if prometheus else ():
