@@ -3,6 +3,7 @@
 //! Invariant: every value is written once; what a client does not know the outcome of is recorded so, and the client
 //! connects anew.
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -32,11 +33,38 @@ pub(crate) struct Served {
 /// Lets clients work at quorum through all nodes while `trouble` happens; nodes in `stays_up` are those whose service
 /// is looked at.
 pub(crate) fn work_beside(cluster: &Cluster, stays_up: &[usize], trouble: impl FnOnce()) -> Served {
+    let addresses = cluster.nodes.iter().map(|node| node.address).collect();
+    work_as(
+        &Workload { addresses, options: ClientOptions::default(), pause: Duration::ZERO },
+        stays_up,
+        trouble,
+    )
+}
+
+/// Where clients connect, how, and how long each pauses after an operation.
+pub(crate) struct Workload {
+    pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) options: ClientOptions,
+    pub(crate) pause: Duration,
+}
+
+/// Ends the clients, also when the test fails.
+struct StopOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The same as [`work_beside`], with clients of any kind.
+pub(crate) fn work_as(workload: &Workload, stays_up: &[usize], trouble: impl FnOnce()) -> Served {
     let stop = AtomicBool::new(false);
     let started = Instant::now();
     let (done, last_done_ns, longest_ns) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
-    let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.address).collect();
+    let addresses = &workload.addresses;
     let history = std::thread::scope(|scope| {
+        let stops = StopOnDrop(&stop);
         let clients: Vec<_> = (0..CLIENTS)
             .map(|client| {
                 let node = client as usize % addresses.len();
@@ -51,12 +79,12 @@ pub(crate) fn work_beside(cluster: &Cluster, stays_up: &[usize], trouble: impl F
                             longest_ns.fetch_max(now_ns.saturating_sub(before_ns), Ordering::Relaxed);
                         }
                     };
-                    work(client, address, started, stop, note_done)
+                    work(client, address, workload, started, stop, note_done)
                 })
             })
             .collect();
         trouble();
-        stop.store(true, Ordering::Relaxed);
+        drop(stops);
         let mut history = History::new();
         for client in clients {
             history.absorb(&client.join().expect("a client does not panic"));
@@ -69,18 +97,16 @@ pub(crate) fn work_beside(cluster: &Cluster, stays_up: &[usize], trouble: impl F
 
 fn work(
     client: u32,
-    address: std::net::SocketAddr,
+    address: SocketAddr,
+    workload: &Workload,
     started: Instant,
     stop: &AtomicBool,
     note_done: impl Fn(),
 ) -> History {
     let mut history = History::new();
     let mut random = fastrand::Rng::with_seed(u64::from(client));
-    let options = ClientOptions {
-        level: Some(Level::Quorum),
-        read_timeout: Some(Duration::from_secs(2)),
-        ..ClientOptions::default()
-    };
+    let (level, read_timeout) = (Some(Level::Quorum), Some(Duration::from_secs(2)));
+    let options = ClientOptions { level, read_timeout, ..workload.options.clone() };
     let mut connection: Option<Client> = None;
     let mut next_value = u64::from(client) << 32;
     while !stop.load(Ordering::Relaxed) {
@@ -143,6 +169,8 @@ fn work(
             Some(Error::Refused { .. } | Error::Unknown { .. }) => {}
             Some(_) => connection = None,
         }
+        // A long run must leave a history that can be judged.
+        std::thread::sleep(workload.pause);
     }
     history
 }

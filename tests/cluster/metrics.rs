@@ -163,7 +163,7 @@ fn slow_commands_hits_and_misses_are_told_by_a_cluster_too() {
 }
 
 /// The first JSON object that a node answers to an operator.
-fn ask(cluster: &Cluster, node: usize, path: &str) -> Value {
+pub(crate) fn ask(cluster: &Cluster, node: usize, path: &str) -> Value {
     let log = cluster.log(node);
     let address = log.split("http://").nth(1).and_then(|rest| rest.split('/').next()).expect("it is logged");
     let mut stream = TcpStream::connect(address).unwrap();

@@ -304,13 +304,13 @@ pub(crate) fn name(node: usize) -> String {
 }
 
 /// A node that was killed must find its port free when it is started anew, so the kernel does not choose it.
-fn new_address() -> Ipv4Addr {
+pub(crate) fn new_address() -> Ipv4Addr {
     static CLUSTERS: AtomicU8 = AtomicU8::new(1);
     let [_, _, high, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, high | 1, low, CLUSTERS.fetch_add(1, Ordering::Relaxed))
 }
 
-fn new_directory() -> PathBuf {
+pub(crate) fn new_directory() -> PathBuf {
     static CLUSTERS: AtomicU32 = AtomicU32::new(1);
     let number = CLUSTERS.fetch_add(1, Ordering::Relaxed);
     let directory = std::env::temp_dir().join(format!("annulus-cluster-{}-{number}", std::process::id()));

@@ -10,8 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use annulus::client::{Client, ClusterClient, Error, Operations};
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client as RespClient, Reply, wait_until};
+use support::harness::{Client as RespClient, Reply, request, wait_until};
 
+use crate::guide::run_rolling_restart;
+use crate::moves::fill;
 use crate::nodes::{Cluster, name};
 
 const CLIENTS: usize = 6;
@@ -99,6 +101,48 @@ pub(crate) fn restart_each(cluster: &mut Cluster) {
 #[test]
 fn a_rolling_restart_fails_nobody_who_tries_twice() {
     restart_each(&mut Cluster::start_to_fail(3));
+}
+
+/// The number in an environment variable, or `default`.
+fn number_in(variable: &str, default: usize) -> usize {
+    std::env::var(variable).map_or(default, |number| number.parse().expect("it is a number"))
+}
+
+/// How many of the keys of [`fill`] are missing.
+fn missing_keys(client: &mut RespClient, keys: usize) -> usize {
+    let missing_from = |first: usize| {
+        let keys = first..keys.min(first + 100);
+        keys.clone().for_each(|key| client.send(&request(&["STRLEN", &format!("key:{key}")])));
+        keys.filter(|_| client.reply() != Reply::Integer(100)).count()
+    };
+    (0..keys).step_by(100).map(missing_from).sum()
+}
+
+/// `ROLLING_RESTARTS` is how often the loop runs over all nodes, and `ROLLING_KEYS` the number of keys. With
+/// `FORMER_RELEASE` the first run is an upgrade from that program.
+#[test]
+fn the_loop_of_the_guide_loses_no_key_without_durability() {
+    let (restarts, keys) = (number_in("ROLLING_RESTARTS", 2), number_in("ROLLING_KEYS", 20_000));
+    let mut cluster = match std::env::var_os("FORMER_RELEASE") {
+        Some(former) => Cluster::start_program(3, former.as_ref(), &["--operation-timeout-ms", "8000"]),
+        None => Cluster::start(3),
+    };
+    cluster.program = None;
+    fill(&mut cluster.resp(0), keys, 100);
+    let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.address).collect();
+    let target = addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    for run in 0..restarts {
+        // A killed node cannot finish what others need of it: then only the loop protects the keys.
+        let signal = if run % 2 == 0 { Signal::TERM } else { Signal::KILL };
+        run_rolling_restart(3, &["--target".into(), target.clone()], |node| {
+            cluster.nodes[node].signal(signal);
+            cluster.nodes[node].exit();
+            cluster.restart_at(node, addresses[node]);
+        });
+        assert_eq!(missing_keys(&mut cluster.resp(run % 3), keys), 0, "after run {run}");
+        assert_eq!(cluster.resp(0).info("losses"), 0, "after run {run}");
+        println!("run {run}: all {keys} keys are there");
+    }
 }
 
 impl Cluster {
