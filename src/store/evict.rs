@@ -27,8 +27,10 @@ pub struct Pressure {
     pub excess_bytes: usize,
     /// Whether only keys with an expiry time help.
     pub needs_expiring: bool,
-    /// Bytes that may be written before that is done.
-    pub room_bytes: usize,
+    /// Bytes of values and tables.
+    pub used_bytes: usize,
+    /// Writes wait that would take them above this: by the limit to which keys are evicted, and by the configured one.
+    pub waits_above_bytes: [usize; 2],
     /// Whether dead cells are near their limit, so that new keys should wait for a collection.
     pub is_crowded: bool,
     /// Bytes of tombstones that may be made before that, if they are so few that they must be made at a pace.

@@ -3,6 +3,7 @@
 //! Invariant: nothing is removed here.
 
 use crate::config::Eviction;
+use crate::config::anti_entropy::CROWDED_SHARE;
 use crate::config::cache::{
     DEAD_PERCENT_MAX, EVICTS_ABOVE_PERCENT, PACED_ABOVE_PERCENT, PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX,
     WAITS_ABOVE_PERCENT,
@@ -17,18 +18,26 @@ impl Store {
     pub fn pressure(&self, wanted_bytes: usize) -> Pressure {
         let (max, dead_max) = self.memory.limits();
         let (used, dead) = (self.used_bytes() as i64, self.dead_bytes() as i64);
+        let set_max = self.memory.bytes_max().map_or(i64::MAX, u64::cast_signed);
         let reserved = self.memory.reserved_bytes();
         let excess = used + wanted_bytes as i64 - max / 100 * EVICTS_ABOVE_PERCENT;
         let bytes = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
         Pressure {
             excess_bytes: bytes(excess.max(reserved - dead_max / 100 * RESERVED_PERCENT_MAX)),
             needs_expiring: excess <= 0 || self.evictor.policy() == Eviction::Volatile,
-            room_bytes: bytes(max / 100 * WAITS_ABOVE_PERCENT - used),
+            used_bytes: bytes(used),
+            waits_above_bytes: [max, set_max].map(|max| bytes(max / 100 * WAITS_ABOVE_PERCENT)),
             is_crowded: dead + reserved > dead_max / 100 * DEAD_PERCENT_MAX,
             dead_room_bytes: (dead + reserved > dead_max / 100 * PACED_ABOVE_PERCENT)
                 .then(|| bytes(dead_max / 100 * PACED_UP_TO_PERCENT - dead - reserved)),
-            write_bytes_max: bytes(max / WRITE_SHARE_MAX),
+            write_bytes_max: bytes(set_max / WRITE_SHARE_MAX),
         }
+    }
+
+    /// Whether dead cells take so much of their limit that they should be collected without delay.
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        self.dead_bytes_max().is_some_and(|bytes_max| self.dead_bytes() > bytes_max / CROWDED_SHARE)
     }
 
     /// Chooses the oldest of a few keys; `None` if no key is stored, or no `expiring` one.

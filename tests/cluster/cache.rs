@@ -1,4 +1,4 @@
-//! Cache mode: a full cluster evicts its oldest keys from all replicas, and goes on taking writes.
+//! Cache mode: a full cluster evicts its oldest keys from all replicas, and refuses no write.
 
 use rustix::process::Signal;
 use support::harness::{Client, Reply, request, wait_until};
@@ -28,12 +28,6 @@ fn fill(client: &mut Client, name: &str, keys: usize, value_bytes: usize, option
     errors
 }
 
-/// The same for more than fits. On a busy machine a replica may evict too late for a few writes.
-fn overfill(client: &mut Client, name: &str, keys: usize, value_bytes: usize, options: &[&str]) {
-    let errors = fill(client, name, keys, value_bytes, options);
-    assert!(errors.len() <= keys / 50, "{} errors, such as {:?}", errors.len(), errors.first());
-}
-
 /// Which of these keys exist at a level.
 fn existing(client: &mut Client, level: &str, name: &str, keys: std::ops::Range<usize>) -> Vec<usize> {
     keys.filter(|key| client.call(&["AT", level, "EXISTS", &format!("{name}:{key}")]) == Reply::Integer(1))
@@ -41,10 +35,10 @@ fn existing(client: &mut Client, level: &str, name: &str, keys: std::ops::Range<
 }
 
 #[test]
-fn a_full_cluster_evicts_its_oldest_keys() {
+fn a_full_cluster_evicts_its_oldest_keys_and_takes_values_of_all_sizes() {
     let cluster = start(3, "allkeys");
     let mut client = cluster.resp(0);
-    overfill(&mut client, "key", 60_000, 1000, &[]);
+    assert_eq!(fill(&mut client, "key", 60_000, 1000, &[]), []);
     let (oldest, newest) = (
         existing(&mut client, "quorum", "key", 0..1000),
         existing(&mut client, "quorum", "key", 59_000..60_000),
@@ -57,16 +51,8 @@ fn a_full_cluster_evicts_its_oldest_keys() {
         // and six workers evict at the same time.
         (50_000..=60_000).contains(&(evicted + left.unsigned_abs())) && left > 1000
     });
-}
-
-#[test]
-fn a_full_cluster_takes_values_of_all_sizes() {
-    let cluster = start(3, "allkeys");
-    for (keys, bytes) in [(30, 1 << 20), (8, 3 << 20), (200, 10)] {
-        let (mut client, value) = (cluster.resp(1), "v".repeat(bytes));
-        for key in (0..keys).map(|key| format!("other:{key}")) {
-            wait_until("there is room", || client.call(&["SET", &key, &value]) == Reply::ok());
-        }
+    for (keys, bytes) in [(60, 1 << 20), (8, 3 << 20), (2000, 10)] {
+        assert_eq!(fill(&mut cluster.resp(1), "other", keys, bytes, &[]), [], "{bytes} bytes");
         assert!((0..3).all(|node| cluster.resp(node).info("used_memory_values") <= LIMIT_BYTES));
     }
 }
@@ -78,7 +64,7 @@ fn a_replica_that_missed_evictions_brings_no_key_back() {
     assert_eq!(fill(&mut client, "old", 1000, 4000, &[]), []);
     cluster.nodes[2].signal(Signal::STOP);
     wait_until("it is dead", || cluster.described(0, 2).get("liveness") == "dead");
-    overfill(&mut client, "new", 8000, 4000, &[]);
+    assert_eq!(fill(&mut client, "new", 8000, 4000, &[]), []);
     let left = existing(&mut client, "quorum", "old", 0..1000);
     assert!(left.len() < 900, "{} are left", left.len());
     cluster.nodes[2].signal(Signal::CONT);
@@ -92,8 +78,21 @@ fn only_keys_that_expire_are_evicted_if_the_policy_says_so() {
     let cluster = start(4, "volatile");
     let mut client = cluster.resp(0);
     assert_eq!(fill(&mut client, "kept", 2000, 2000, &[]), []);
-    overfill(&mut client, "brief", 20_000, 2000, &["EX", "1000"]);
+    assert_eq!(fill(&mut client, "brief", 20_000, 2000, &["EX", "1000"]), []);
     assert_eq!(existing(&mut client, "quorum", "kept", 0..2000).len(), 2000);
     let errors = fill(&mut client, "lasting", 15_000, 2000, &[]);
     assert!(errors.iter().any(|error| format!("{error:?}").contains("OOM")), "{:?}", errors.first());
+}
+
+#[test]
+fn a_node_that_restarts_with_a_lower_limit_has_keys_evicted_until_it_can_recover() {
+    let mut cluster = Cluster::start_with_options(3, &["--memory-policy", "allkeys"]);
+    assert_eq!(fill(&mut cluster.resp(0), "key", 4_000, 10_000, &[]), []);
+    cluster.nodes[2].signal(Signal::TERM);
+    cluster.nodes[2].exit();
+    cluster.nodes[2] = cluster.start_node(2, 0, &["--memory-max", &LIMIT_BYTES.to_string()]);
+    wait_until("it has recovered", || cluster.state(2) == "active");
+    assert!(cluster.resp(2).info("used_memory_values") <= LIMIT_BYTES);
+    let Reply::Integer(left) = cluster.resp(0).call(&["DBSIZE"]) else { panic!("it is a number") };
+    assert!(left > 300, "{left} keys are left");
 }

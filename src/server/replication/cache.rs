@@ -1,8 +1,8 @@
 //! Cache mode in a cluster: evicts keys of this replica before its memory is full, and lets writes wait for that.
 //!
 //! Invariant: a key is evicted by consensus, as if a client removed it on condition of its version. So all replicas
-//! agree on it, a newer value is never lost in its place, and no older one returns. A write waits for a bounded time,
-//! and only while there are keys to evict.
+//! agree on it, a newer value is not lost in its place, and no older one returns. Only a replica that recovers removes
+//! keys without a condition. A write waits for a bounded time, and only while there are keys to evict.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use crate::cell_size::cell_bytes;
 use crate::cluster::coordinator::{Action, Effects};
+use crate::cluster::replica::ReplicaRole;
 use crate::cluster::tombstone_pace::TombstonePace;
 use crate::command::Update;
 use crate::command::codec::encode;
@@ -36,6 +37,7 @@ pub(super) struct Postponed {
 enum OwnedWrite {
     Put { value: Bytes, expires_at: Option<WallTime> },
     Change(Vec<u8>),
+    Remove,
 }
 
 impl Postponed {
@@ -48,6 +50,7 @@ impl Postponed {
             OwnedWrite::Change(change) => {
                 KeyOperation::Change { change: std::mem::take(change), reads: false, is_combinable: false }
             }
+            OwnedWrite::Remove => KeyOperation::Write(Action::Remove),
         };
         (&self.key, operation)
     }
@@ -67,6 +70,7 @@ impl Postponed {
             + match &self.write {
                 OwnedWrite::Put { value, .. } => value.len(),
                 OwnedWrite::Change(change) => change.len(),
+                OwnedWrite::Remove => 0,
             }
     }
 }
@@ -82,11 +86,18 @@ pub(super) struct Cache {
     pressure: Option<Pressure>,
     /// Number of coordinators that may write as much as this one at the same time.
     writers: usize,
+    /// Writes wait that would take the store above this. When the limit to which keys are evicted falls, this follows
+    /// a little slower than the evictions, so that writes get a part of the room that those make.
+    ceiling_bytes: usize,
     /// Sizes of the latest writes, which may not have reached the store yet, and their sum.
     begun: VecDeque<usize>,
     begun_bytes: usize,
     postponed: VecDeque<Postponed>,
     pace: TombstonePace,
+    /// Whether the local replica recovers. It then takes no part in consensus, and would keep what is evicted by that.
+    /// So its keys are evicted by plain removals, which it gets too. Without them, a node that restarts with a lower
+    /// limit could never hold what the others have.
+    recovers: bool,
     /// Evictions in progress, and the bytes that they will free.
     evictions: usize,
     evicted_bytes: usize,
@@ -142,7 +153,9 @@ impl Cache {
     fn admits(&mut self, bytes: usize, reserved_bytes: usize, has_waited: bool) -> bool {
         let needed = self.begun_bytes * self.writers + ROOM_FACTOR * bytes;
         let is_paced = reserved_bytes > 0 && !self.pace.allows();
-        let fits = |it: Pressure| needed <= it.room_bytes && (has_waited || !it.is_crowded && !is_paced);
+        let fits = |it: Pressure| {
+            it.used_bytes + needed <= self.ceiling_bytes && (has_waited || !it.is_crowded && !is_paced)
+        };
         let fits = self.pressure.is_none_or(fits);
         if fits {
             self.pace.spend(reserved_bytes);
@@ -158,22 +171,32 @@ impl Cache {
     pub(super) fn observe(
         &mut self,
         store: &Store,
-        serves: bool,
-        (writers, grace): (usize, Duration),
+        role: ReplicaRole,
+        (workers, replicas): (usize, usize),
+        grace: Duration,
         under_way: usize,
         outbox: &mut Outbox,
     ) {
-        let evicts = serves && store.evictor().policy() != Eviction::Never;
+        let evicts = match store.evictor().policy() {
+            Eviction::Never => false,
+            Eviction::Volatile => role == ReplicaRole::Active,
+            Eviction::All => matches!(role, ReplicaRole::Active | ReplicaRole::Recovering),
+        };
+        self.recovers = role == ReplicaRole::Recovering;
         if !evicts && !self.is_on() && self.evictions == 0 {
             return;
         }
         let is_eviction =
             |(operation, _): &mut (OwnOperation, _)| matches!(operation, OwnOperation::Eviction { .. });
+        let (writers, mut evicted_bytes) = (workers * replicas, 0);
         for (operation, removed) in outbox.ended.extract_if(.., is_eviction) {
             let OwnOperation::Eviction { bytes } = operation else { continue };
             (self.evictions, self.evicted_bytes) = (self.evictions - 1, self.evicted_bytes - bytes);
             match removed {
-                Some(true) => store.evictor().note_evicted(),
+                Some(true) => {
+                    store.evictor().note_evicted();
+                    evicted_bytes += bytes;
+                }
                 Some(false) => {}
                 None => self.paused_until = outbox.now.after(PAUSE),
             }
@@ -185,6 +208,10 @@ impl Cache {
         let wanted_bytes = self.postponed.front().map_or(0, |first| ROOM_FACTOR * first.bytes());
         self.pressure = (evicts && outbox.now >= self.exhausted_until).then(|| store.pressure(wanted_bytes));
         self.writers = writers;
+        if let Some(Pressure { waits_above_bytes: [wanted, most], .. }) = self.pressure {
+            let followed = evicted_bytes * workers / 4 * 3;
+            self.ceiling_bytes = self.ceiling_bytes.saturating_sub(followed).max(wanted).min(most);
+        }
         let room_bytes = self.pressure.and_then(|it| it.dead_room_bytes).map(|bytes| bytes / writers.max(1));
         self.pace.observe(outbox.now, room_bytes, grace);
     }
@@ -214,15 +241,13 @@ impl Cache {
     fn evict(&mut self, now: Timestamp, Victim { key, hash, version, bytes, expires }: Victim) -> Postponed {
         self.pace.spend(if expires { 0 } else { cell_bytes(key.len(), 0, false) });
         (self.evictions, self.evicted_bytes) = (self.evictions + 1, self.evicted_bytes + bytes);
-        let change = encode(&Update::Remove { condition: Condition::VersionIs(version) }, false);
         let waiting = Waiting::Own { operation: OwnOperation::Eviction { bytes }, begun: now };
-        Postponed {
-            waiting,
-            key,
-            hash,
-            level: Level::Linearizable,
-            write: OwnedWrite::Change(change),
-            until: now,
-        }
+        let (level, write) = if self.recovers {
+            (Level::Quorum, OwnedWrite::Remove)
+        } else {
+            let change = encode(&Update::Remove { condition: Condition::VersionIs(version) }, false);
+            (Level::Linearizable, OwnedWrite::Change(change))
+        };
+        Postponed { waiting, key, hash, level, write, until: now }
     }
 }

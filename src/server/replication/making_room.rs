@@ -5,17 +5,18 @@
 use std::time::Duration;
 
 use crate::cluster::coordinator::Effects;
+use crate::cluster::replica::ReplicaRole;
 use crate::server::replication::operations::Operations;
 use crate::store::Store;
 use crate::store::is_long;
 
 impl Operations {
-    /// Starts evictions, and the writes that have waited for room. `serves` says whether the local replica is active.
+    /// Starts evictions, and the writes that have waited for room. `role` is that of the local replica.
     #[inline]
-    pub(super) fn make_room(&mut self, store: &Store, serves: bool, grace: Duration) {
-        let writers = self.coordinator.share().workers as usize * self.view.ring.replicas();
+    pub(super) fn make_room(&mut self, store: &Store, role: ReplicaRole, grace: Duration) {
+        let writers = (self.coordinator.share().workers as usize, self.view.ring.replicas());
         let under_way = self.coordinator.under_way() + self.forwarding.under_way();
-        self.cache.observe(store, serves, (writers, grace), under_way, &mut self.outbox);
+        self.cache.observe(store, role, writers, grace, under_way, &mut self.outbox);
         for count in 0.. {
             let Some(mut next) = self.cache.next(self.turn_at, store, count) else { break };
             if let Some(value) = next.shared().filter(|value| is_long(value)) {

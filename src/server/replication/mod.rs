@@ -316,11 +316,7 @@ impl Replication {
     ) {
         let store = &shared.store;
         self.release_saved(store);
-        self.operations.make_room(
-            store,
-            self.replica.role == ReplicaRole::Active,
-            self.grace.at(self.operations.turn_at),
-        );
+        self.operations.make_room(store, self.replica.role, self.grace.at(self.operations.turn_at));
         self.operations.begin_combined(store);
         self.operations.send_forwarded(shared);
         // The worker runs at least once per interval; a longer pause means that the process was suspended. Requests
