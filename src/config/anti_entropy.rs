@@ -53,6 +53,8 @@ pub const DESCRIPTION_INTERVAL: Duration = Duration::from_secs(1);
 pub const FAILURES_MIN: u32 = 3;
 /// … for at least this long.
 pub const PATIENCE: Duration = Duration::from_secs(3);
+/// So does one that has lacked so many keys in a comparison that has taken as long.
+pub const LACKING_MIN: u64 = 256;
 /// Interval at which a node tells others that it is crowded, or that its transfer advances …
 pub const NEEDS_INTERVAL: Duration = Duration::from_millis(250);
 /// … and how long they rely on that.

@@ -106,6 +106,8 @@ pub struct Needs {
     pub needs_room: bool,
     /// Its recovery or its part of a rebalance advances, and needs time.
     pub advances: bool,
+    /// Its disk is full, so it refuses clients' writes and depends on repairs.
+    pub is_full: bool,
 }
 
 /// How much of a node's commit log was on disk.

@@ -1,7 +1,7 @@
 //! What a cluster keeps of what has expired or was removed, and what it refuses when its memory is full.
 
 use rustix::process::Signal;
-use support::harness::{Client, Reply, wait_until};
+use support::harness::{Client, Reply, request, wait_until};
 
 use crate::nodes::Cluster;
 
@@ -240,12 +240,14 @@ fn names_that_never_repeat_are_refused_when_dead_cells_are_at_their_limit_and_re
 /// Removes keys that were set to come to the limit of dead cells; returns how many, and how many sets were refused.
 pub(crate) fn come_and_go(client: &mut Client, round: usize) -> usize {
     let long = "x".repeat(180);
-    let mut refused = 0;
-    for key in 0..500 {
-        let name = format!("round{round}{long}:{key:07}");
-        refused += usize::from(client.call(&["SET", &name, "v"]) != Reply::ok());
-        assert!(matches!(client.call(&["DEL", &name]), Reply::Integer(_) | Reply::Error(_)));
-    }
+    let mut send = |command: &str, value: &[&str]| {
+        for key in 0..500 {
+            client.send(&request(&[&[command, &format!("round{round}{long}:{key:07}")], value].concat()));
+        }
+        (0..500).map(|_| client.reply()).collect::<Vec<_>>()
+    };
+    let refused = send("SET", &["v"]).into_iter().filter(|reply| *reply != Reply::ok()).count();
+    assert!(send("DEL", &[]).iter().all(|reply| matches!(reply, Reply::Integer(_) | Reply::Error(_))));
     refused
 }
 

@@ -236,8 +236,8 @@ fn what_version_14_adds() {
         ControlMessage::TimedRequest { id: 7, command: Box::new(keeps), until: WallTime(5) },
         "0C 00 00 00 4E 00 00 00 07 00 00 00 13 01 01 05",
     );
-    let needs = Needs { is_crowded: true, needs_room: false, advances: true };
-    control_is(ControlMessage::Needs(needs), "0B 00 00 00 4F 00 00 00 00 00 00 00 01 00 01");
+    let needs = Needs { is_crowded: true, needs_room: false, advances: true, is_full: false };
+    control_is(ControlMessage::Needs(needs), "0C 00 00 00 4F 00 00 00 00 00 00 00 01 00 01 00");
     let mut topology = persistent_state().snapshot.topology;
     let predecessors = vec![(NodeState::Revoked, topology.nodes[&node].process_id)];
     (topology.protocol, topology.lineages) =

@@ -1,12 +1,13 @@
 //! Finds the replicas that keep rounds from finishing.
 //!
 //! Invariant: a replica is named only if it has failed several times over some seconds, in one part or in all of its
-//! parts, without a success in between. A single late answer names no node.
+//! parts, without a success in between; or if a comparison has spent some seconds on repairs of mostly that replica.
+//! A single late answer names no node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::anti_entropy::parts::RingPart;
-use crate::config::anti_entropy::{FAILURES_MIN, PATIENCE};
+use crate::config::anti_entropy::{FAILURES_MIN, LACKING_MIN, PATIENCE};
 use crate::types::{NodeNumber, Timestamp, Token};
 
 /// Failures without a success in between.
@@ -23,9 +24,24 @@ pub(super) struct Blame {
     /// Those in the part that begins with a token, and under `None` those in any part. A replica that is silent fails
     /// in one part after another; one whose memory is full fails in the same parts of each comparison.
     streaks: BTreeMap<(NodeNumber, Option<Token>), Streak>,
+    /// When the present comparison began and ended its last part, and the keys that each replica has lacked in it.
+    pass: (Timestamp, Timestamp),
+    lacking: BTreeMap<NodeNumber, u64>,
 }
 
 impl Blame {
+    /// Records that a comparison of all parts begins.
+    pub(super) fn note_begun(&mut self, now: Timestamp) {
+        self.pass = (now, now);
+        self.lacking.clear();
+    }
+
+    /// Records how many keys each replica has lacked in a part.
+    pub(super) fn note_lacking(&mut self, now: Timestamp, lacking: &BTreeMap<NodeNumber, u64>) {
+        self.pass.1 = now;
+        lacking.iter().for_each(|(node, keys)| *self.lacking.entry(*node).or_default() += keys);
+    }
+
     /// Records that a part could not be compared because of `culprits`. If those are most of its replicas, the fault
     /// is taken to be that of the node `own`, which drives the round: its links or its clock.
     pub(super) fn note_failed(
@@ -55,12 +71,18 @@ impl Blame {
         }
     }
 
-    /// The replicas that have failed for long enough.
+    /// The replicas that have failed, or have needed repairs, for long enough.
     pub(super) fn hindering(&self) -> BTreeSet<NodeNumber> {
         let is_long = |streak: &Streak| {
             streak.failures >= FAILURES_MIN && streak.last_at >= streak.since.after(PATIENCE)
         };
-        self.streaks.iter().filter(|(_, streak)| is_long(streak)).map(|((node, _), _)| *node).collect()
+        let failing = self.streaks.iter().filter(|(_, streak)| is_long(streak)).map(|((node, _), _)| *node);
+        // A replica that refuses clients' writes and takes repairs fails no step, but its repairs never end.
+        let all: u64 = self.lacking.values().sum();
+        let is_slow = self.pass.1 >= self.pass.0.after(PATIENCE);
+        let behind =
+            self.lacking.iter().filter(|(_, keys)| is_slow && **keys >= LACKING_MIN.max(all / 4 * 3));
+        failing.chain(behind.map(|(node, _)| *node)).collect()
     }
 }
 
@@ -85,6 +107,18 @@ mod tests {
             }
         }
         blame.hindering().into_iter().map(|node| node.0).collect()
+    }
+
+    #[test]
+    fn a_replica_is_named_if_its_repairs_hold_up_a_comparison() {
+        let named = |seconds: u64, lacking: [u64; 2]| {
+            let mut blame = Blame::default();
+            let lacking = [2, 3].map(NodeNumber).into_iter().zip(lacking).collect();
+            blame.note_lacking(Timestamp(seconds * 1_000_000_000), &lacking);
+            blame.hindering().into_iter().map(|node| node.0).collect::<Vec<_>>()
+        };
+        assert_eq!(named(3, [10, 900]), [3]);
+        assert!([named(2, [10, 900]), named(3, [900, 900]), named(3, [0, 9])].iter().all(Vec::is_empty));
     }
 
     #[test]

@@ -184,6 +184,7 @@ impl AntiEntropy {
             let missed = std::mem::take(&mut self.missing);
             self.parts.sort_by_key(|part| !part.members.iter().any(|node| missed.contains(node)));
             self.pass = Some(Pass::new(old));
+            self.blame.note_begun(now);
             self.sets = status::renewed(&self.sets, &self.parts);
         }
         while self.pass.as_mut().is_some_and(|pass| {

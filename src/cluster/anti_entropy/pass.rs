@@ -125,6 +125,7 @@ impl Pass {
             blame.note_failed(now, part, view.own, &self.work.take_culprits::<S>());
         }
         if self.work.failed || self.work.raised {
+            blame.note_lacking(now, &self.work.lacking);
             set.is_postponed |= self.work.failed;
             counts.postponed += u64::from(self.work.failed);
             self.leave_part(self.work.failed);

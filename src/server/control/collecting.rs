@@ -9,7 +9,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use crate::config::anti_entropy::{
-    CROWDED_SHARE, FULL_WITHIN_SECONDS, GROWTH_WINDOW, NEEDS_HOLD_FOR, NEEDS_INTERVAL, PATIENCE,
+    FULL_WITHIN_SECONDS, GROWTH_WINDOW, NEEDS_HOLD_FOR, NEEDS_INTERVAL, PATIENCE,
 };
 use crate::message::control::{ControlMessage, Needs};
 use crate::message::topology::{NodeState, ProtocolVersions};
@@ -29,6 +29,8 @@ pub(super) struct Collecting {
     /// When a node that has keys in common with this one last said that it is crowded, and that it needs room.
     crowded_at: Option<Timestamp>,
     needed_at: Option<Timestamp>,
+    /// When each of them last said that its disk is full.
+    full_at: BTreeMap<NodeNumber, Timestamp>,
     /// Since when such nodes do not answer the workers.
     unreached: BTreeMap<NodeNumber, Timestamp>,
 }
@@ -39,7 +41,8 @@ fn is_recent(at: Option<Timestamp>, now: Timestamp) -> bool {
 
 impl Collecting {
     /// Records what another node needs.
-    pub(super) fn note(&mut self, now: Timestamp, needs: Needs) {
+    pub(super) fn note(&mut self, now: Timestamp, from: NodeNumber, needs: Needs) {
+        self.full_at.extend(needs.is_full.then_some((from, now)));
         self.crowded_at = if needs.is_crowded { Some(now) } else { self.crowded_at };
         self.needed_at = if needs.needs_room { Some(now) } else { self.needed_at };
     }
@@ -62,8 +65,14 @@ impl Collecting {
         }
         self.next_at = now.after(NEEDS_INTERVAL);
         core.cluster.others_are_crowded.store(is_recent(self.crowded_at, now), Ordering::Relaxed);
-        let needs =
-            Needs { advances: transfers.update(core, now), ..self.own_needs(&core.shared.store, now) };
+        let is_full = core.shared.store.journal().is_full();
+        self.full_at.extend(is_full.then_some((core.metadata.number, now)));
+        self.full_at.retain(|_, at| is_recent(Some(*at), now));
+        let needs = Needs {
+            advances: transfers.update(core, now),
+            is_full,
+            ..self.own_needs(&core.shared.store, now)
+        };
         let (own, topology) = (core.metadata.number, core.log.topology());
         let is_unreached = |node: &NodeNumber| *node != own && !core.cluster.reaches(*node);
         self.unreached.retain(|node, _| topology.nodes.contains_key(node) && is_unreached(node));
@@ -95,9 +104,13 @@ impl Collecting {
             self.growth_bytes = self.left.1.saturating_sub(left);
             self.left = (now, left);
         }
-        let is_crowded = dead > bytes_max / CROWDED_SHARE;
+        let is_crowded = store.is_crowded();
         let fills_soon = is_crowded && self.growth_bytes.saturating_mul(FULL_WITHIN_SECONDS) > left;
-        Needs { is_crowded, needs_room: left <= bytes_max / 4 && dead >= left || fills_soon, advances: false }
+        Needs {
+            is_crowded,
+            needs_room: left <= bytes_max / 4 && dead >= left || fills_soon,
+            ..Needs::default()
+        }
     }
 
     fn remedy(
@@ -136,6 +149,7 @@ impl Collecting {
             }
             let is_stuck =
                 |node| state(&node) == Some(NodeState::Recovering) && transfers.has_stalled(node, now);
+            hindering.extend(self.full_at.keys().filter(|node| **node == own || partners.contains(node)));
             hindering.extend(partners.into_iter().filter(|node| dead.contains(node) || is_stuck(*node)));
         }
         let Some((node, command)) = topology.revocation(&hindering, &dead) else { return };

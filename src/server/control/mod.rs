@@ -309,7 +309,7 @@ impl Control {
                 self.answer(now, source, id, &command)
             }
             ControlMessage::Needs(needs) => {
-                self.collecting.note(now, needs);
+                speaker.into_iter().for_each(|from| self.collecting.note(now, from, needs));
                 speaker
                     .filter(|_| needs.advances)
                     .into_iter()

@@ -174,8 +174,10 @@ impl Reports {
         if !self.recovers || self.recovers_since == epoch || core.cluster.adopted() < epoch {
             return;
         }
-        if now < self.revoked_at.after(self.recovery_pause.max(RECOVERY_DEFERRED_MAX * u32::from(need_room)))
-        {
+        // With a full disk it would be revoked again. But it may be its own values that fill it, so it tries at times.
+        let for_disk = RECOVERY_PAUSE_MAX * u32::from(core.shared.store.journal().is_full());
+        let for_others = RECOVERY_DEFERRED_MAX * u32::from(need_room);
+        if now < self.revoked_at.after(self.recovery_pause.max(for_disk).max(for_others)) {
             return;
         }
         self.recovers_since = epoch;

@@ -143,7 +143,7 @@ pub(super) static FAMILIES: [Family; 101] = [
     counter("nodes_suspected", "How often this node suspected another one because it did not answer."),
     counter("nodes_dead", "How often another node was declared dead."),
     counter("falsely_declared_dead", "How often this node was declared dead although it was alive."),
-    counter("nodes_revoked", "How often the data of a dead node was given up."),
+    counter("nodes_revoked", "How often the data of a dead or sick node was given up."),
     counter("links_lost", "Connections to other nodes that broke."),
     counter("links_cut", "Connections to other nodes that were closed because their buffers were too large."),
     gauge("peer_buffered_bytes", "Bytes in the buffers of all connections to other nodes."),

@@ -1,7 +1,7 @@
 //! Anti-entropy rounds on this node: the first worker drives them, every worker answers those of other nodes.
 //!
 //! Invariant: a turn contains at most one step for the local replica, which takes about a millisecond. Steps wait until
-//! the budget for background work allows them.
+//! the budget for background work allows them, unless a replica is crowded.
 
 use std::collections::VecDeque;
 use std::sync::PoisonError;
@@ -13,7 +13,7 @@ use crate::cluster::coordinator::Action;
 use crate::cluster::expiry::ExpiryGrace;
 use crate::cluster::replica::Replica;
 use crate::cluster::view::RoutingView;
-use crate::config::anti_entropy::{CROWDED_INTERVAL, CROWDED_SHARE, DESCRIPTION_INTERVAL, PART_BITS};
+use crate::config::anti_entropy::{CROWDED_INTERVAL, DESCRIPTION_INTERVAL, PART_BITS};
 use crate::message::peer::CollectionFloor;
 use crate::protocol::page::encode_range_request;
 use crate::protocol::peer::PeerMessage;
@@ -142,13 +142,12 @@ impl Rounds {
                 machine.handle(own, &message, store);
             }
         }
-        let is_crowded =
-            store.dead_bytes_max().is_some_and(|bytes_max| store.dead_bytes() > bytes_max / CROWDED_SHARE)
-                || context
-                    .shared
-                    .cluster
-                    .as_ref()
-                    .is_some_and(|it| it.others_are_crowded.load(Ordering::Relaxed));
+        let is_crowded = store.is_crowded()
+            || context
+                .shared
+                .cluster
+                .as_ref()
+                .is_some_and(|it| it.others_are_crowded.load(Ordering::Relaxed));
         let interval =
             if is_crowded { CROWDED_INTERVAL } else { context.shared.settings.anti_entropy_interval() };
         // The interval may have become shorter.
@@ -197,6 +196,10 @@ impl Rounds {
         let (ended, job) = (clock.now(), Job::AntiEntropy);
         let worked_ns = ended.nanos_since(now);
         self.rests_until = shared.background.spent(job, ended, worked_ns);
+        if is_crowded {
+            // Writes wait for the collection, so rounds get half of the time whatever the budget says.
+            self.rests_until = self.rests_until.min(Timestamp(ended.0 + worked_ns));
+        }
         worked_ns
     }
 }

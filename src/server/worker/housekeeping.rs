@@ -59,7 +59,9 @@ impl Housekeeping {
         }
         let idle_until = engine.now.after(turn::HOUSEKEEPING_INTERVAL);
         self.next_at = if sweeps || looks {
-            let next_at = engine.shared.background.next(self.job, engine.now);
+            // Writes wait for a crowded store, whatever the budget says.
+            let budget = || engine.shared.background.next(self.job, engine.now);
+            let next_at = if engine.shared.store.is_crowded() { engine.now } else { budget() };
             next_at.max(engine.now.after(turn::SWEEP_PAUSE)).min(idle_until)
         } else {
             idle_until
