@@ -319,9 +319,12 @@ impl Topology {
         if holder.as_ref().is_some_and(|(_, node)| node.process_id == join_request.process_id) {
             return;
         }
+        // A converted entry must lead to the same state as a converted snapshot that includes it. Version 4 listed the
+        // zone of every process, and had no lineages.
+        let is_converted = join_request.protocol == ProtocolVersions::CONVERTED;
         let zone = match &holder {
-            Some((_, before)) => before.zone,
-            None => self.zone(&join_request.zone),
+            Some((_, before)) if !is_converted => before.zone,
+            _ => self.zone(&join_request.zone),
         };
         let incarnation = self.next_incarnation;
         self.next_incarnation.0 += 1;
@@ -369,7 +372,9 @@ impl Topology {
             None => self.number(),
         };
         let lost = node.state == NodeState::Recovering;
-        self.note_predecessor(number);
+        if !is_converted {
+            self.note_predecessor(number);
+        }
         self.nodes.insert(number, node);
         if lost {
             self.lose_data::<O>(holder.map(|(number, _)| number), number);
@@ -383,13 +388,15 @@ impl Topology {
         number
     }
 
-    /// Opens the cluster when it has enough nodes.
+    /// Opens the cluster when it has enough nodes. A converted node counts once it has been started again.
     fn open_if_due(&mut self) {
-        if !self.open && self.nodes.len() >= usize::from(self.settings.bootstrap_expect) {
+        let is_there = |node: &Node| node.protocol != ProtocolVersions::CONVERTED;
+        let there = self.nodes.values().filter(|node| is_there(node)).count();
+        if !self.open && there >= usize::from(self.settings.bootstrap_expect) {
             self.open = true;
             self.epoch.0 += 1;
             self.replicas_per_key = self.settings.replication_factor;
-            self.nodes.values_mut().for_each(|node| node.state = NodeState::Active);
+            self.nodes.values_mut().filter(|it| is_there(it)).for_each(|it| it.state = NodeState::Active);
         }
     }
 

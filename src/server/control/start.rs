@@ -261,7 +261,9 @@ fn never_opened(metadata: &Metadata) -> bool {
         Change::Topology(TopologyChange::Join(join_request)) => join_request.name != metadata.name,
         _ => false,
     };
-    !snapshot.topology.open && snapshot.topology.nodes.len() <= 1 && !entries.iter().any(lets_other_in)
+    // A converted snapshot is closed even if its cluster had opened with a single node.
+    let is_closed = !snapshot.topology.open && snapshot.topology.settings.bootstrap_expect > 1;
+    is_closed && snapshot.topology.nodes.len() <= 1 && !entries.iter().any(lets_other_in)
 }
 
 /// Logs options that differ from the cluster's settings.
