@@ -16,6 +16,7 @@ pub(crate) mod disk;
 mod embedded;
 mod execute;
 mod http;
+mod listeners;
 pub(crate) mod machine;
 mod net;
 mod preflight;
@@ -44,7 +45,7 @@ use tokio::sync::Notify;
 
 use crate::cluster::topology::Leadership;
 use crate::config::{
-    self, ClientTls, ClusterConfig, Config, CoordinatorConfig, HugePages, Limits, Password, StoreConfig, turn,
+    self, ClusterConfig, Config, CoordinatorConfig, HugePages, Limits, Password, StoreConfig, turn,
 };
 use crate::hybrid_clock::HybridClock;
 use crate::message::consensus::VoterSet;
@@ -63,12 +64,12 @@ pub use disk::{
 pub use embedded::EmbeddedNode;
 use execute::engine::Engine;
 use http::HttpPort;
+use listeners::{listen, listen_for_clients, listen_for_http};
 use machine::clock::Clock;
 pub use machine::log_level::{log_level, set_log_level};
 pub use machine::process::raise_open_files_for;
 use machine::{huge_pages, purge};
 use net::link::LinkBuffers;
-use net::listener;
 pub(crate) use net::listener::try_address;
 #[doc(hidden)]
 pub use net::mailbox::Mailbox;
@@ -428,35 +429,6 @@ fn users(
     let known = file.as_ref().map(UserFile::open).transpose()?;
     let are_stored = known.is_some();
     Ok((file, UserRegistry::new(known.unwrap_or_default(), are_stored)))
-}
-
-/// Opens `count` listeners on the address of an option; returns them with their actual address.
-fn listen(
-    option: &'static str,
-    address: SocketAddr,
-    count: usize,
-) -> Result<(Vec<TcpListener>, SocketAddr), StartError> {
-    listener::bind(address, count).map_err(|source| StartError::Listen { option, address, source })
-}
-
-/// The listeners for clients, one of each kind for each worker, with their addresses without and with TLS.
-fn listen_for_clients(config: &Config) -> Result<(ClientPorts, SocketAddr, Option<SocketAddr>), StartError> {
-    let (plain, address) = listen("--listen", config.listen, config.workers.get())?;
-    let ports =
-        ClientPorts { plain, status: Arc::new("starting".to_owned().into()), ..ClientPorts::default() };
-    let Some(ClientTls { listen: tls_address, identity }) = &config.tls else {
-        return Ok((ports, address, None));
-    };
-    let (tls, tls_address) = listen("--tls-listen", *tls_address, config.workers.get())?;
-    tracing::info!("listening for clients with TLS on {tls_address}");
-    Ok((ClientPorts { tls, identity: Some(identity.clone()), ..ports }, address, Some(tls_address)))
-}
-
-/// Opens the HTTP endpoint, if there is one.
-fn listen_for_http(config: &Config, clients: &ClientPorts) -> Result<Option<HttpPort>, StartError> {
-    let Some(http) = &config.http else { return Ok(None) };
-    let listener = listen("--http-listen", http.listen, 1)?.0.remove(0);
-    Ok(Some(HttpPort::open(listener.into(), http, Arc::clone(&clients.status))?))
 }
 
 /// The limits of the node. The cluster decides how long values can be.

@@ -3,8 +3,9 @@
 use std::io;
 use std::net::SocketAddr;
 
-use super::control::MetadataFileError;
-use super::{BeginError, UserFileError, ValuesError};
+use super::control::{BeginError, MetadataFileError};
+use super::disk::ValuesError;
+use super::user_file::UserFileError;
 
 /// A hint for the errors of [`StartError`].
 fn in_use(error: &io::Error) -> &'static str {

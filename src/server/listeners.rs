@@ -1,0 +1,46 @@
+//! Opens the ports of a node. They are open before it waits for anything, so that it can say what it waits for.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use mio::net::TcpListener;
+
+use super::control::waiting::ClientPorts;
+use super::http::HttpPort;
+use super::net::listener;
+use super::start_error::StartError;
+use crate::config::{ClientTls, Config};
+
+/// Opens `count` listeners on the address of an option; returns them with their actual address.
+pub(super) fn listen(
+    option: &'static str,
+    address: SocketAddr,
+    count: usize,
+) -> Result<(Vec<TcpListener>, SocketAddr), StartError> {
+    listener::bind(address, count).map_err(|source| StartError::Listen { option, address, source })
+}
+
+/// The listeners for clients, one of each kind for each worker, with their addresses without and with TLS.
+pub(super) fn listen_for_clients(
+    config: &Config,
+) -> Result<(ClientPorts, SocketAddr, Option<SocketAddr>), StartError> {
+    let (plain, address) = listen("--listen", config.listen, config.workers.get())?;
+    let ports =
+        ClientPorts { plain, status: Arc::new("starting".to_owned().into()), ..ClientPorts::default() };
+    let Some(ClientTls { listen: tls_address, identity }) = &config.tls else {
+        return Ok((ports, address, None));
+    };
+    let (tls, tls_address) = listen("--tls-listen", *tls_address, config.workers.get())?;
+    tracing::info!("listening for clients with TLS on {tls_address}");
+    Ok((ClientPorts { tls, identity: Some(identity.clone()), ..ports }, address, Some(tls_address)))
+}
+
+/// Opens the HTTP endpoint, if there is one.
+pub(super) fn listen_for_http(
+    config: &Config,
+    clients: &ClientPorts,
+) -> Result<Option<HttpPort>, StartError> {
+    let Some(http) = &config.http else { return Ok(None) };
+    let listener = listen("--http-listen", http.listen, 1)?.0.remove(0);
+    Ok(Some(HttpPort::open(listener.into(), http, Arc::clone(&clients.status))?))
+}
