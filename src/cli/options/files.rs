@@ -190,7 +190,8 @@ fn explained(error: &IdentityError, content: &[u8]) -> String {
             format!("the key is damaged or of an unsupported kind, such as P-521: use {KEYS}")
         }
         _ if content.first() == Some(&SEQUENCE) && !has("-----BEGIN") => format!(
-            "{error}, but looks like DER or PKCS #12: convert it with `openssl x509`, `openssl pkey` or `openssl pkcs12`"
+            "{error}, but looks like DER or PKCS #12: convert it with `openssl x509`, \
+             `openssl pkey` or `openssl pkcs12`"
         ),
         _ if has("BEGIN PKCS7") => {
             format!("{error}, but PKCS #7: convert it with `openssl pkcs7 -print_certs`")

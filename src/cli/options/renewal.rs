@@ -1,7 +1,7 @@
 //! Gives a running node the new content of its files with secrets and certificates.
 //!
-//! Invariant: what cannot be used changes nothing. Contents are compared, not times, because Kubernetes renews a file by
-//! pointing a link elsewhere. Without SIGHUP, a content is used when two readings in a row have found it, so that a
+//! Invariant: what cannot be used changes nothing. Contents are compared, not times, because Kubernetes renews a file
+//! by pointing a link elsewhere. Without SIGHUP, a content is used when two readings in a row have found it, so that a
 //! file that is being written, or a certificate whose key follows in a moment, is left alone.
 
 use std::path::PathBuf;
