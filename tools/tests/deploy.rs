@@ -1,0 +1,70 @@
+//! The files in `deploy/` fit the program and each other.
+
+// The functions that tests share are tests too, which the lint cannot know.
+#![allow(clippy::unwrap_used)]
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use annulus::message::endpoint::Endpoint;
+use serde_json::Value;
+
+fn path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name)
+}
+
+/// What follows the last `before` in a file, up to the next `after`.
+fn between(name: &str, before: &str, after: &str) -> String {
+    let text = std::fs::read_to_string(path(name)).unwrap();
+    text.rsplit_once(before).unwrap().1.split_once(after).unwrap().0.to_owned()
+}
+
+fn printed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+#[test]
+fn every_runtime_finds_the_name_of_the_image() {
+    // Any program with a version does, and this one is far smaller than a node with debug information.
+    let program = printed(Command::new("python3").args(["-c", "import sys; print(sys.executable)"]));
+    let image = std::env::temp_dir().join(format!("annulus-image-{}.tar", std::process::id()));
+    printed(Command::new("python3").arg("-B").arg(path("image")).arg(program).arg(&image));
+    let [index, manifest] = ["index.json", "manifest.json"].map(|name| {
+        serde_json::from_str::<Value>(&printed(Command::new("tar").arg("xOf").arg(&image).arg(name))).unwrap()
+    });
+    std::fs::remove_file(image).unwrap();
+    let name = manifest[0]["RepoTags"][0].as_str().unwrap();
+    assert!(name.starts_with("annulus:3."), "{name}");
+    for annotation in ["io.containerd.image.name", "org.opencontainers.image.ref.name"] {
+        assert_eq!(index["manifests"][0]["annotations"][annotation], format!("docker.io/library/{name}"));
+    }
+}
+
+#[test]
+fn the_manifest_advertises_a_pod_of_either_family() {
+    let template = between("kubernetes.yaml", "ANNULUS_PEER_ADVERTISE, value: \"", "\"");
+    for ip in ["10.1.2.3", "fd00:10:244::5"] {
+        let endpoint: Endpoint = template.replace("$(POD_IP)", ip).parse().unwrap();
+        assert_eq!((endpoint.ip(), endpoint.port()), (ip.parse().ok(), 7500));
+    }
+}
+
+#[test]
+fn the_volume_of_the_manifest_has_room_for_the_values_of_a_full_node() {
+    let gibibytes = |before| between("kubernetes.yaml", before, "Gi").parse::<f64>().unwrap();
+    // The share of memory for values, their size on disk, the least log, and the space that stays free.
+    assert!(gibibytes("storage: ") >= gibibytes("memory: ") * 0.6 * 3.5 + 0.25 + 0.125);
+}
+
+#[test]
+fn a_stopping_node_is_not_killed_while_a_recovery_may_depend_on_it() {
+    for (name, before, after) in [
+        ("annulus.service", "TimeoutStopSec=", "\n"),
+        ("compose.yaml", "stop_grace_period: ", "s\n"),
+        ("kubernetes.yaml", "terminationGracePeriodSeconds: ", "\n"),
+    ] {
+        assert!(between(name, before, after).parse::<u64>().unwrap() >= 90, "{name}");
+    }
+}
