@@ -1,9 +1,31 @@
 //! The load generator's options and report format, shared with programs that run the generator or read its reports.
 
 pub mod report;
+pub mod targets;
 
+use annulus::cli::{OutOfBounds, Size};
+use annulus::protocol::FrameLimits;
 use clap::ValueEnum;
 use serde::Serialize;
+
+/// The longest value that a server can be configured to accept, in bytes.
+pub const VALUE_BYTES_MAX: usize = 512 << 20;
+
+/// Limits of the native protocol that allow such values.
+#[must_use]
+pub fn frame_limits() -> FrameLimits {
+    let (usual, value_bytes_max) = (FrameLimits::default(), VALUE_BYTES_MAX as u32);
+    let frame_bytes_max = value_bytes_max + (usual.frame_bytes_max - usual.value_bytes_max);
+    FrameLimits { value_bytes_max, frame_bytes_max, ..usual }
+}
+
+/// Parses the length of a value: bytes, or a size with a unit, such as `16MiB`.
+///
+/// # Errors
+/// The text is no size, or one above [`VALUE_BYTES_MAX`].
+pub fn value_bytes(text: &str) -> Result<usize, OutOfBounds> {
+    text.parse().map(|size: Size<0, { VALUE_BYTES_MAX as u64 }>| size.bytes() as usize)
+}
 
 /// The protocols that the load generator supports. They are implemented as dialects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]

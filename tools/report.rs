@@ -95,7 +95,7 @@ pub struct LoadSettings {
     pub probes_per_second: Option<f64>,
 }
 
-/// The result of a phase.
+/// The result of a phase: of the requests that were due within it, whenever they were answered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Phase {
     /// Number of replies, including errors.
@@ -108,14 +108,21 @@ pub struct Phase {
     pub stored: u64,
     /// Error replies.
     pub errors: u64,
+    /// Requests that got no reply, because their connection was lost, they were never sent, or the run was aborted.
+    #[serde(default)]
+    pub unanswered: u64,
     /// Duration of the phase.
     pub duration_ms: f64,
-    /// Replies per second.
+    /// Replies per second, without a backlog that was answered after the phase.
     pub operations_per_second: f64,
     /// Mean number of replies per read from a socket. It also tells how many requests arrive at the server together.
     pub replies_per_read: f64,
-    /// Latency from sending a request to its reply; in an open loop, from its scheduled time.
+    /// Latency from sending a request to its reply; in an open loop, from its scheduled time. Unanswered requests
+    /// are included with their ages, and error replies are not.
     pub latency_us: Latency,
+    /// Latency of error replies; absent without any.
+    #[serde(default)]
+    pub error_latency_us: Option<Latency>,
     /// The result per operation.
     #[serde(default)]
     pub by_operation: Vec<Part>,
@@ -158,10 +165,16 @@ pub struct Part {
     pub stored: u64,
     /// Error replies.
     pub errors: u64,
+    /// Requests that got no reply, because their connection was lost, they were never sent, or the run was aborted.
+    #[serde(default)]
+    pub unanswered: u64,
     /// Replies per second.
     pub operations_per_second: f64,
-    /// Latency.
+    /// Latency, without error replies.
     pub latency_us: Latency,
+    /// Latency of error replies; absent without any.
+    #[serde(default)]
+    pub error_latency_us: Option<Latency>,
 }
 
 /// The result of the probe, which sends one get at a time over a separate connection.
@@ -171,6 +184,9 @@ pub struct Probe {
     pub operations: u64,
     /// Error replies.
     pub errors: u64,
+    /// Requests that got no reply, because their connection was lost, they were never sent, or the run was aborted.
+    #[serde(default)]
+    pub unanswered: u64,
     /// Latency from the scheduled time of a get.
     pub latency_us: Latency,
     /// Latency from sending it.
@@ -226,6 +242,9 @@ pub struct Step {
     pub operations_per_second: f64,
     /// Latency.
     pub latency_us: Latency,
+    /// Requests that got no reply, because their connection was lost, they were never sent, or the run was aborted.
+    #[serde(default)]
+    pub unanswered: u64,
     /// Fraction of the requests that the generator sent late.
     pub sent_late: f64,
     /// Whether the step was ended early because its result was certain.
@@ -280,7 +299,7 @@ pub struct OpenLoop {
     pub late_us_max: f64,
     /// Latency from sending a request to its reply, as a closed loop measures it.
     pub service_us: Latency,
-    /// Whether the server answered less than 99% of the scheduled requests.
+    /// Whether the server answered less than 99% of the scheduled requests in time.
     pub short_of_rate: bool,
 }
 

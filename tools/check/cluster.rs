@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use annulus_tools::targets::resolve;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -17,13 +18,11 @@ pub(crate) fn check(options: &ClusterOptions) -> Result<Judgement, Box<dyn Error
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&stop))?;
     }
-    let password = options.password_file.as_ref().map(std::fs::read).transpose()?;
-    let password = password.map(|bytes| bytes.trim_ascii_end().to_vec());
+    let (targets, login) = resolve(&options.target, &options.login)?;
     let run = format!("{:08x}:", fastrand::u32(..));
     let load = Load {
-        targets: options.target.clone(),
-        password,
-        tls: options.tls.options()?,
+        targets: targets.iter().map(|target| target.address).collect(),
+        login,
         prefix: format!("{}{run}", options.prefix),
         options: options.load.clone(),
     };

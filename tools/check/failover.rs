@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use annulus::local::{Nodes, ask};
 use annulus::message::description::Cluster;
 use annulus::types::Level;
+use annulus_tools::targets::Login;
 use rustix::process::Signal;
 use serde::Serialize;
 use serde_json::json;
@@ -132,8 +133,7 @@ fn lose(
     let victim = others[round as usize / 2 % others.len()];
     let load = Load {
         targets: (0..nodes.count()).map(|node| nodes.address(node)).collect(),
-        password: None,
-        tls: None,
+        login: Login::default(),
         prefix: format!("failover:{round}:"),
         options: LoadOptions {
             seconds: 3600,

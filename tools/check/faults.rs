@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 
 use annulus::local::{LocalAddresses, LocalError, Nodes, Plan, ask, free_addresses};
 use annulus::message::description::Cluster;
+use annulus_tools::targets::Login;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::fault_injection::{FaultInjection, WHOLE_WITHIN};
 use crate::judge::{Judgement, judge};
 use crate::load::Load;
-use crate::options::FaultsOptions;
+use crate::options::{FaultsOptions, LoadOptions};
 use crate::proxy::{Passages, Proxy};
 use crate::results::{RunResult, append, read, summary};
 
@@ -59,10 +60,10 @@ fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResul
     let (mut nodes, proxies) = start(options.program.as_deref(), count, workers, &directory, &passages)?;
     let load = Load {
         targets: (0..nodes.count()).map(|node| nodes.address(node)).collect(),
-        password: None,
-        tls: None,
+        login: Login::default(),
         prefix: "check:".into(),
-        options: options.load.clone(),
+        // Its nodes have the default limit.
+        options: LoadOptions { value_max: options.load.value_max.min(16 << 20), ..options.load.clone() },
     };
     let started = Instant::now();
     let mut fault_injection = FaultInjection::new(&mut nodes, &passages, seed);
@@ -97,6 +98,7 @@ fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResul
         unknown: told.unknown,
         long_read: told.long_read,
         longest_gap_ms: told.longest_gap.as_millis() as u64,
+        troubles: faults.clone(),
         faults,
         losses,
         ended,

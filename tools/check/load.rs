@@ -13,8 +13,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use annulus::client::{Client, ClientOptions, ConditionalWrite, Error, Operations};
 use annulus::history::{Answer, ClientId, History, Invocation, Key, VersionRank};
 use annulus::message::{Condition, ExpiryChange, Reply, Request};
-use annulus::tls::TlsOptions;
 use annulus::types::{Level, Version};
+use annulus_tools::frame_limits;
+use annulus_tools::targets::Login;
 
 use crate::expiry::{Expiring, STEP, add_removals};
 use crate::kinds::{Asked, DRAWS, KINDS, Kind, kind};
@@ -37,11 +38,10 @@ const LASTING_MS: std::ops::Range<u64> = 200..1500;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Who is asked, and for what.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Load {
     pub(crate) targets: Vec<SocketAddr>,
-    pub(crate) password: Option<Vec<u8>>,
-    pub(crate) tls: Option<TlsOptions>,
+    pub(crate) login: Login,
     pub(crate) prefix: String,
     pub(crate) options: LoadOptions,
 }
@@ -81,6 +81,8 @@ impl Load {
             let workers: Vec<_> = (0..self.options.clients).map(work).collect();
             workers.into_iter().map(|worker| worker.join().expect("a client does not panic")).collect()
         });
+        // An outage that lasts until the end is a gap too.
+        gap.note_done();
         let mut told = Told {
             history: History::new(),
             done: 0,
@@ -251,13 +253,16 @@ impl<'l> Worker<'l> {
         if self.connection.is_none() {
             let address = self.load.targets[self.tried % self.load.targets.len()];
             self.tried += 1;
+            let (Login { user, password, tls }, usual) = (self.load.login.clone(), ClientOptions::default());
             let options = ClientOptions {
                 connect_timeout: PATIENCE,
                 read_timeout: Some(PATIENCE),
-                password: self.load.password.clone(),
-                tls: self.load.tls.clone(),
+                user: user.unwrap_or_else(|| usual.user.clone()),
+                password,
+                tls,
+                limits: frame_limits(),
                 durable: self.load.options.durable,
-                ..ClientOptions::default()
+                ..usual
             };
             self.connection = Client::connect_with(address, options).ok();
             if self.connection.is_none() {

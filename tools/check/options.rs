@@ -1,9 +1,10 @@
 //! The command line.
 
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
-use annulus::cli::TlsTarget;
+use annulus::cli::{OutOfBounds, Seconds};
+use annulus_tools::targets::LoginOptions;
+use annulus_tools::value_bytes;
 use clap::{Args, Parser, Subcommand};
 
 /// Loads a cluster, records the history of all requests, and verifies its consistency.
@@ -46,7 +47,7 @@ pub(crate) struct LoadOptions {
     pub(crate) keys: u64,
 
     /// Bytes of the longest values. Most values have 64.
-    #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
+    #[arg(long, value_name = "BYTES", default_value_t = 16 << 20, value_parser = value_bytes)]
     pub(crate) value_max: usize,
 
     /// Make all requests durable. The nodes must save their values.
@@ -56,16 +57,12 @@ pub(crate) struct LoadOptions {
 
 #[derive(Args, Debug)]
 pub(crate) struct ClusterOptions {
-    /// Client addresses of the nodes.
-    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true, value_parser = resolved)]
-    pub(crate) target: Vec<SocketAddr>,
-
-    /// File with the password of the cluster.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) password_file: Option<PathBuf>,
+    /// Client addresses of the nodes, or redis:// URLs.
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true)]
+    pub(crate) target: Vec<String>,
 
     #[command(flatten)]
-    pub(crate) tls: TlsTarget,
+    pub(crate) login: LoginOptions,
 
     /// Prefix of all keys. They are removed at the end.
     #[arg(long, default_value = "annulus-check:")]
@@ -171,13 +168,7 @@ pub(crate) struct FaultsOptions {
     pub(crate) load: LoadOptions,
 }
 
-fn seconds(text: &str) -> Result<u64, &'static str> {
-    text.parse().map_err(|_| "expected a whole number, without a unit")
-}
-
-/// The first address of a name.
-fn resolved(name: &str) -> Result<SocketAddr, String> {
-    let wrong = |reason: &str| format!("{reason}; expected HOST:PORT, such as 127.0.0.1:7400");
-    let mut addresses = name.to_socket_addrs().map_err(|error| wrong(&error.to_string()))?;
-    addresses.next().ok_or_else(|| wrong("no address found"))
+/// Parses seconds, or a duration with a unit.
+fn seconds(text: &str) -> Result<u64, OutOfBounds> {
+    text.parse().map(|seconds: Seconds<0, { u32::MAX as i64 }>| seconds.duration().as_secs())
 }

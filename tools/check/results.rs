@@ -28,7 +28,11 @@ pub(crate) struct RunResult {
     pub(crate) long_read: u64,
     pub(crate) longest_gap_ms: u64,
     /// How often each kind of fault was injected.
+    #[serde(default)]
     pub(crate) faults: BTreeMap<String, u64>,
+    /// The same under its former name, which older files have instead, and older scripts read.
+    #[serde(default)]
+    pub(crate) troubles: BTreeMap<String, u64>,
     /// How often a node counted again without all that was acknowledged.
     pub(crate) losses: u64,
     /// Nodes that ended by themselves.
@@ -36,6 +40,10 @@ pub(crate) struct RunResult {
 }
 
 impl RunResult {
+    fn faults(&self) -> &BTreeMap<String, u64> {
+        if self.faults.is_empty() { &self.troubles } else { &self.faults }
+    }
+
     /// Whether nothing was found.
     pub(crate) fn judgement(&self) -> Judgement {
         if self.ended.is_empty() && self.losses == 0 { self.judged.judgement } else { Judgement::Broken }
@@ -67,7 +75,7 @@ pub(crate) fn summary(results: &[RunResult]) -> String {
     let sum = |of: fn(&RunResult) -> u64| results.iter().map(of).sum::<u64>();
     let count = |judgement| results.iter().filter(|result| result.judgement() == judgement).count();
     let mut faults: BTreeMap<&str, u64> = BTreeMap::new();
-    for (kind, count) in results.iter().flat_map(|result| &result.faults) {
+    for (kind, count) in results.iter().flat_map(RunResult::faults) {
         *faults.entry(kind).or_default() += count;
     }
     let faults: Vec<String> = faults.iter().map(|(kind, count)| format!("{kind} {count}")).collect();

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use annulus::client::{Client, ClientOptions, Operations};
 use annulus::local::Nodes;
+use annulus_tools::targets::Login;
 
 use crate::faults::{scratch, start};
 use crate::judge::{Judgement, judge};
@@ -36,8 +37,7 @@ pub(crate) fn check(options: &SaturatedOptions) -> Result<Judgement, Box<dyn Err
         start(options.program.as_deref(), 3, options.workers.into(), &directory, &passages)?;
     let load = Load {
         targets: (0..nodes.count()).map(|node| nodes.address(node)).collect(),
-        password: None,
-        tls: None,
+        login: Login::default(),
         prefix: "saturated:".into(),
         options: LoadOptions {
             seconds: options.seconds,

@@ -12,7 +12,7 @@ const SEPARATOR: u8 = b' ';
 /// How long the value of a number is at least, filler included.
 fn length(number: u64, bytes_max: usize) -> usize {
     let bytes = match number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32 & 0xffff {
-        0..48 => 16 << 20,
+        0..48 => bytes_max,
         48..400 => 1 << 20,
         400..2000 => 64 << 10,
         2000..8000 => 4 << 10,

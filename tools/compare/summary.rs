@@ -227,6 +227,8 @@ mod tests {
                 misses: 0,
                 stored: 0,
                 errors: 0,
+                unanswered: 0,
+                error_latency_us: None,
                 duration_ms: 1.0,
                 operations_per_second: 1.0,
                 replies_per_read: 1.0,

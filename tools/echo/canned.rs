@@ -9,7 +9,7 @@ const KIND_AT: usize = 1;
 /// Offset of the `$` before the key's length: behind `*2\r\n$3\r\nGET\r\n`.
 const KEY_LENGTH_AT: usize = 13;
 /// Digits of a declared length at most: a request beyond it has not the shape.
-const LENGTH_DIGITS_MAX: usize = 8;
+const LENGTH_DIGITS_MAX: usize = 9;
 /// Bytes of output after which a turn writes before it goes on.
 pub(crate) const OUTPUT_HIGH_WATER_BYTES: usize = 256 * 1024;
 
@@ -105,7 +105,7 @@ mod tests {
             &b"*1\r\n$4\r\nPING\r\n"[..],
             b"*4\r\n$3\r\nSET\r\n$1\r\na\r\n",
             b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n",
-            b"*2\r\n$3\r\nGET\r\n$999999999\r\n",
+            b"*2\r\n$3\r\nGET\r\n$9999999999\r\n",
             b"*2\r\n$3\r\nGET\r\n$\r\n",
             b"*3\r\n$3\r\nSET\r\n$1\r\na\r\nx",
         ] {

@@ -6,14 +6,18 @@
 
 use std::io::{ErrorKind, Read, Write};
 
+use annulus_tools::VALUE_BYTES_MAX;
 use mio::net::TcpStream;
 
 use crate::canned::{Canned, OUTPUT_HIGH_WATER_BYTES};
 
 /// Bytes asked of a socket at once. A read that gives fewer has emptied it.
 const READ_BYTES: usize = 64 * 1024;
-/// Room before a read for the start of a request that an earlier read ended in. Longer requests are refused.
-const PARTIAL_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Room before a read for the start of a request that an earlier read ended in. A longer start stays with its connection
+/// and is not copied for each turn.
+const COPIED_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Longer requests are refused.
+const PARTIAL_BYTES_MAX: usize = VALUE_BYTES_MAX + COPIED_BYTES_MAX;
 
 /// The buffers of the loop, lent to the connection whose turn it is.
 pub(crate) struct Scratch {
@@ -26,7 +30,7 @@ impl Scratch {
     pub(crate) fn new(canned: Canned) -> Self {
         Self {
             canned,
-            input: vec![0; PARTIAL_BYTES_MAX + READ_BYTES],
+            input: vec![0; COPIED_BYTES_MAX + READ_BYTES],
             output: Vec::with_capacity(2 * OUTPUT_HIGH_WATER_BYTES),
         }
     }
@@ -43,6 +47,8 @@ pub(crate) struct Connection {
     partial: Vec<u8>,
     /// Output that the kernel did not take.
     pending: Vec<u8>,
+    /// How much of it the kernel has taken since.
+    written: usize,
     /// The socket may hold unread bytes: no short read since the last readable event.
     readable: bool,
     /// The peer has closed its end: a short read does not prove that nothing follows.
@@ -57,6 +63,7 @@ impl Connection {
             socket,
             partial: Vec::new(),
             pending: Vec::new(),
+            written: 0,
             readable: false,
             hung_up: false,
             finished: false,
@@ -77,8 +84,11 @@ impl Connection {
         self.readable |= (readable || hung_up) && !self.finished;
         self.hung_up |= hung_up;
         if !self.pending.is_empty() {
-            let written = write(&mut self.socket, &self.pending)?;
-            self.pending.drain(..written);
+            self.written += write(&mut self.socket, &self.pending[self.written..])?;
+            if self.written == self.pending.len() {
+                self.pending.clear();
+                self.written = 0;
+            }
         }
         while self.pending.is_empty() && (self.readable || !self.partial.is_empty()) {
             scratch.output.clear();
@@ -94,6 +104,18 @@ impl Connection {
     /// Reads until a short read and answers what is whole. True if another round could find more to do.
     fn fill_and_answer(&mut self, scratch: &mut Scratch) -> Result<bool, Closed> {
         let Scratch { canned, input, output } = scratch;
+        while self.partial.len() > COPIED_BYTES_MAX {
+            let taken = canned.answer(&self.partial, output).map_err(|_| Closed)?;
+            self.partial.drain(..taken);
+            if taken > 0 || !self.readable {
+                return Ok(taken > 0);
+            }
+            if self.partial.len() > PARTIAL_BYTES_MAX {
+                return Err(Closed);
+            }
+            let read = self.read(&mut input[..READ_BYTES])?;
+            self.partial.extend_from_slice(&input[..read]);
+        }
         let mut filled = self.partial.len();
         input[..filled].copy_from_slice(&self.partial);
         self.partial.clear();
@@ -106,8 +128,9 @@ impl Connection {
             input.copy_within(taken..filled, 0);
             filled -= taken;
             taken = 0;
-            if filled > PARTIAL_BYTES_MAX {
-                return Err(Closed);
+            if filled > COPIED_BYTES_MAX {
+                self.partial.extend_from_slice(&input[..filled]);
+                return Ok(true);
             }
             let read = self.read(&mut input[filled..filled + READ_BYTES])?;
             filled += read;

@@ -29,12 +29,9 @@ struct Options {
     #[arg(long, default_value = "127.0.0.1:7390")]
     listen: SocketAddr,
     /// Bytes of the value that every GET is answered with.
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(0..=VALUE_BYTES_MAX))]
-    value_bytes: u32,
+    #[arg(long, default_value_t = 64, value_parser = annulus_tools::value_bytes)]
+    value_bytes: usize,
 }
-
-/// Largest canned value: a turn's output must stay a sensible buffer.
-const VALUE_BYTES_MAX: i64 = 1 << 20;
 
 /// Events taken from the kernel at once.
 const EVENTS_MAX: usize = 1024;
@@ -62,7 +59,7 @@ fn serve(options: &Options) -> io::Result<()> {
 
     let mut events = Events::with_capacity(EVENTS_MAX);
     let mut connections = Slab::new();
-    let mut scratch = Scratch::new(Canned::new(options.value_bytes as usize));
+    let mut scratch = Scratch::new(Canned::new(options.value_bytes));
     loop {
         match poll.poll(&mut events, None) {
             Ok(()) => {}

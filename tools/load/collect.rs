@@ -12,10 +12,10 @@ use crate::counters::Counters;
 use crate::pool::StagePlan;
 use crate::process::{Moment, Unreadable};
 use crate::settings::Settings;
+use crate::stage::{Failed, Stage, WorkerMessage};
 use crate::stop::Stop;
 use crate::timeline::Timeline;
 use crate::watch::Watch;
-use crate::worker::{Failed, Stage, WorkerMessage};
 
 /// Maximum delay until the start of the measurement or the end of a thread is noticed.
 const LOOK: Duration = Duration::from_millis(50);
@@ -25,8 +25,9 @@ pub(crate) struct Collected {
     pub(crate) timeline: Timeline,
     /// Number of threads that have not ended.
     pub(crate) running: usize,
-    /// When the last thread ended.
+    /// When the last thread stopped sending, and when the last one stopped waiting for replies.
     pub(crate) ended_at: Instant,
+    pub(crate) drained_at: Instant,
     /// CPU times at the start of the measurement and at the end of the last thread.
     pub(crate) start: Option<Moment>,
     pub(crate) end: Result<Moment, Unreadable>,
@@ -65,10 +66,11 @@ pub(crate) fn collect(
             Ok(WorkerMessage::Interval { worker, number, counters }) => {
                 recycle(stage, collected.timeline.tell(worker, number, counters));
             }
-            Ok(WorkerMessage::Ended { worker, at, failed }) => {
+            Ok(WorkerMessage::Ended { worker, at, drained_at, failed }) => {
                 collected.timeline.end(worker);
                 collected.running -= 1;
                 collected.ended_at = collected.ended_at.max(at);
+                collected.drained_at = collected.drained_at.max(drained_at);
                 if failed.is_some() {
                     stop.abort();
                     collected.failed = collected.failed.take().or(failed);
@@ -85,7 +87,7 @@ pub(crate) fn collect(
             watch.interval(stage, number, ended_at, &counters, moment());
             recycle(stage, Some(counters));
         }
-        if is_lost(stage_plan, &collected.timeline.sum) {
+        if collected.running > 0 && is_lost(stage_plan, &collected.timeline.sum) {
             collected.cut_short = true;
             stage.enough.store(true, Ordering::Relaxed);
         }

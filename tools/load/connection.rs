@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::ops::Range;
 use std::time::Instant;
 
+use annulus_tools::VALUE_BYTES_MAX;
 use thiserror::Error;
 
 use crate::dialect::{Dialect, Malformed, Outcome, Reply};
@@ -17,6 +18,11 @@ use crate::socket::Socket;
 
 /// Maximum number of bytes per read.
 const READ_BYTES_MAX: usize = 256 * 1024;
+/// An incomplete reply of up to this length is copied in front of the next read. A longer one stays where it is, and the
+/// next read is appended: copying it for each read would take a time quadratic in its length.
+const COPIED_BYTES_MAX: usize = 64 * 1024;
+/// In every protocol, a value is surrounded by a line with the key and a few numbers.
+const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + 64 * 1024;
 
 /// The connection has failed, because of the server or the network.
 #[derive(Debug, Error)]
@@ -59,8 +65,8 @@ pub(crate) enum Read {
 /// The receive buffer, shared by all connections of a thread.
 pub(crate) struct ReadBuffer {
     bytes: Vec<u8>,
-    /// Space before the received bytes for an incomplete reply from an earlier read.
-    partial_bytes_max: usize,
+    /// The content, if it begins with a long reply; otherwise empty.
+    long: Vec<u8>,
     /// Bytes requested per read. If fewer are returned, the socket is empty.
     read_bytes: usize,
     /// Length of the buffer's content: the incomplete reply and the bytes of the last read.
@@ -68,22 +74,16 @@ pub(crate) struct ReadBuffer {
 }
 
 impl ReadBuffer {
-    /// A buffer for replies of `D` with values of at most `value_bytes_max` and on average `value_bytes_mean` bytes. A
-    /// read returns about `replies` replies, or all if it is `None`.
-    pub(crate) fn new<D: Dialect>(
-        value_bytes_max: usize,
-        value_bytes_mean: f64,
-        replies: Option<usize>,
-    ) -> Self {
-        // In every protocol, the value is surrounded by a line with the key and a few numbers.
-        let partial_bytes_max = value_bytes_max + 64 * 1024;
+    /// A buffer for replies of `D` with values of `value_bytes_mean` bytes on average. A read returns about
+    /// `replies` replies, or all if it is `None`.
+    pub(crate) fn new<D: Dialect>(value_bytes_mean: f64, replies: Option<usize>) -> Self {
         let reply_bytes = value_bytes_mean as usize + D::REPLY_OVERHEAD_BYTES;
         let read_bytes = replies.map_or(READ_BYTES_MAX, |replies| READ_BYTES_MAX.min(replies * reply_bytes));
-        Self { bytes: vec![0; partial_bytes_max + read_bytes], partial_bytes_max, read_bytes, filled: 0 }
+        Self { bytes: vec![0; COPIED_BYTES_MAX + read_bytes], long: Vec::new(), read_bytes, filled: 0 }
     }
 
     pub(crate) fn filled(&self) -> &[u8] {
-        &self.bytes[..self.filled]
+        if self.long.is_empty() { &self.bytes[..self.filled] } else { &self.long }
     }
 }
 
@@ -205,21 +205,30 @@ impl<D: Dialect> Connection<D> {
             }
         }
         // Otherwise, written bytes would accumulate on a connection that always has pending output.
-        self.output.drain(..self.written);
-        self.written = 0;
+        // Waiting for half of them keeps a long value from being moved after each write.
+        if self.written >= self.output.len().div_ceil(2) {
+            self.output.drain(..self.written);
+            self.written = 0;
+        }
         Ok(())
     }
 
     /// Reads once. Then pass the content of `buffer` to [`answer`](Self::answer) and [`keep`](Self::keep).
     pub(crate) fn read(&mut self, buffer: &mut ReadBuffer) -> Result<Read, Broken> {
-        let kept = self.partial.len();
-        buffer.bytes[..kept].copy_from_slice(&self.partial);
+        let is_long = self.partial.len() > COPIED_BYTES_MAX;
+        let kept = if is_long { 0 } else { self.partial.len() };
+        buffer.long.clear();
+        buffer.bytes[..kept].copy_from_slice(&self.partial[..kept]);
         let room = &mut buffer.bytes[kept..kept + buffer.read_bytes];
         loop {
             match self.socket.read(room) {
                 Ok(0) => return Err(Broken::Closed),
                 Ok(read) => {
                     buffer.filled = kept + read;
+                    if is_long {
+                        self.partial.extend_from_slice(&buffer.bytes[..read]);
+                        std::mem::swap(&mut self.partial, &mut buffer.long);
+                    }
                     return Ok(if read == buffer.read_bytes { Read::Full } else { Read::Short });
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -257,13 +266,18 @@ impl<D: Dialect> Connection<D> {
         }
     }
 
-    /// Keeps an incomplete reply for the next read.
-    pub(crate) fn keep(&mut self, rest: &[u8], buffer: &ReadBuffer) -> Result<(), Broken> {
-        if rest.len() > buffer.partial_bytes_max {
-            return Err(Broken::TooLong(buffer.partial_bytes_max));
+    /// Keeps the last `rest` bytes of the buffer, an incomplete reply, for the next read.
+    pub(crate) fn keep(&mut self, rest: usize, buffer: &mut ReadBuffer) -> Result<(), Broken> {
+        if rest > REPLY_BYTES_MAX {
+            return Err(Broken::TooLong(REPLY_BYTES_MAX));
         }
-        self.partial.clear();
-        self.partial.extend_from_slice(rest);
+        if rest > 0 && rest == buffer.long.len() {
+            std::mem::swap(&mut self.partial, &mut buffer.long);
+        } else {
+            let filled = buffer.filled();
+            self.partial.clear();
+            self.partial.extend_from_slice(&filled[filled.len() - rest..]);
+        }
         Ok(())
     }
 }
@@ -296,12 +310,12 @@ mod tests {
     #[test]
     fn what_a_read_ends_in_is_kept_for_the_next() {
         let (mut connection, mut peer) = connection(Resp::default());
-        let mut buffer = ReadBuffer::new::<Resp>(0, 0.0, None);
+        let mut buffer = ReadBuffer::new::<Resp>(0.0, None);
         connection.push(request(7));
         peer.write_all(b"$3\r\na").unwrap();
         assert_eq!(connection.read(&mut buffer).unwrap(), Read::Short);
         assert!(connection.answer(buffer.filled()).unwrap().is_none());
-        connection.keep(buffer.filled(), &buffer).unwrap();
+        connection.keep(buffer.filled().len(), &mut buffer).unwrap();
         peer.write_all(b"bc\r\n+OK\r\n").unwrap();
         connection.read(&mut buffer).unwrap();
         let (reply, answered) = connection.answer(buffer.filled()).unwrap().unwrap();

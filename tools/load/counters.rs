@@ -1,39 +1,62 @@
 //! Counters and latencies of an interval by server and operation, and their sums.
 //!
-//! Invariant: latencies are stored as histograms, and percentiles are computed at the end, never averaged. Each reply
-//! is recorded in one histogram; all others are sums of these. This module does not read the clock.
+//! Invariant: latencies are stored as histograms, and percentiles are computed at the end, never averaged. Each
+//! request is recorded in one histogram; all others are sums of these. Error replies have histograms of their own,
+//! because a server that refuses quickly must not look fast. This module does not read the clock.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use annulus_tools::report::{Latency, Part};
 use hdrhistogram::Histogram;
 
-use crate::connection::Times;
+use crate::connection::UnderWay;
 use crate::dialect::Outcome;
 
 /// Longer latencies are recorded as this value.
-const LATENCY_NS_MAX: u64 = 60_000_000_000;
+const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
 /// Significant decimal digits of a recorded latency.
 const LATENCY_DIGITS: u8 = 3;
+/// Maximum number of different ages that are recorded for requests that were never sent.
+const UNSENT_AGES_MAX: u64 = 1000;
 
 /// Replies of one server to one operation.
 #[derive(Clone)]
 pub(crate) struct Replies {
     /// Counters by [`Outcome`], in its order.
     outcomes: [u64; 4],
+    /// Replies that came too long after the measurement to count toward its rate.
+    pub(crate) overdue: u64,
+    /// Requests without a reply.
+    pub(crate) unanswered: u64,
+    /// Latencies of successful replies, and ages of unanswered requests.
     pub(crate) latency_ns: Histogram<u64>,
+    /// Latencies of error replies; `None` until there is one.
+    error_latency_ns: Option<Histogram<u64>>,
 }
 
 impl Replies {
     fn none() -> Self {
-        Self { outcomes: [0; 4], latency_ns: histogram() }
+        Self { outcomes: [0; 4], overdue: 0, unanswered: 0, latency_ns: histogram(), error_latency_ns: None }
     }
 
     fn add(&mut self, other: &Self) {
         for (own, others) in self.outcomes.iter_mut().zip(other.outcomes) {
             *own += others;
         }
+        self.overdue += other.overdue;
+        self.unanswered += other.unanswered;
         add(&mut self.latency_ns, &other.latency_ns);
+        if let Some(others) = &other.error_latency_ns {
+            add(self.error_latency_ns.get_or_insert_with(histogram), others);
+        }
+    }
+
+    fn clear(&mut self) {
+        if self.count() + self.unanswered > 0 {
+            (self.outcomes, self.overdue, self.unanswered, self.error_latency_ns) = ([0; 4], 0, 0, None);
+            self.latency_ns.reset();
+        }
     }
 
     pub(crate) fn of(&self, outcome: Outcome) -> u64 {
@@ -42,6 +65,11 @@ impl Replies {
 
     pub(crate) fn count(&self) -> u64 {
         self.outcomes.iter().sum()
+    }
+
+    /// Number of replies that count toward the rate.
+    pub(crate) fn in_time(&self) -> u64 {
+        self.count() - self.overdue
     }
 
     /// Converts the counters to a part of a phase with this duration.
@@ -53,8 +81,10 @@ impl Replies {
             misses: self.of(Outcome::Miss),
             stored: self.of(Outcome::Stored),
             errors: self.of(Outcome::Error),
-            operations_per_second: self.count() as f64 / duration.as_secs_f64().max(1e-9),
+            unanswered: self.unanswered,
+            operations_per_second: self.in_time() as f64 / duration.as_secs_f64().max(1e-9),
             latency_us: latency_us(&self.latency_ns),
+            error_latency_us: self.error_latency_ns.as_ref().map(latency_us),
         }
     }
 }
@@ -74,6 +104,8 @@ pub(crate) struct Counters {
     shape: Shape,
     /// By server, then by operation.
     replies: Vec<Replies>,
+    /// Requests that were never sent, and so have neither a server nor an operation.
+    unsent: Option<Replies>,
     /// Latency from sending a request, in an open loop.
     pub(crate) service_ns: Option<Histogram<u64>>,
     /// Number of scheduled requests, number of those sent late or not at all, and the longest delay.
@@ -91,6 +123,7 @@ impl Counters {
         Self {
             shape,
             replies: vec![Replies::none(); shape.targets * shape.operations],
+            unsent: None,
             service_ns: shape.open.then(histogram),
             due: 0,
             sent_late: 0,
@@ -100,22 +133,41 @@ impl Counters {
         }
     }
 
-    /// Records a reply that arrived at `now` from `target` to the operation at position `place`.
+    /// Records the reply to a request that arrived at `now` from `target`.
     #[inline]
     pub(crate) fn record(
         &mut self,
         target: usize,
-        place: usize,
+        request: &UnderWay,
         outcome: Outcome,
-        times: Times,
         now: Instant,
+        is_overdue: bool,
     ) {
-        let nanos = |since: Instant| u64::try_from((now - since).as_nanos()).unwrap_or(u64::MAX);
-        let replies = &mut self.replies[target * self.shape.operations + place];
+        let replies = &mut self.replies[target * self.shape.operations + request.place];
         replies.outcomes[outcome as usize] += 1;
-        replies.latency_ns.saturating_record(nanos(times.due));
+        replies.overdue += u64::from(is_overdue);
+        if outcome == Outcome::Error {
+            replies
+                .error_latency_ns
+                .get_or_insert_with(histogram)
+                .saturating_record(nanos(now - request.times.due));
+        } else {
+            self.record_latency(target, request, now);
+        }
+    }
+
+    /// Records a request to `target` that is given up at `now`. Its age is the least that its latency would have been.
+    pub(crate) fn record_unanswered(&mut self, target: usize, request: &UnderWay, now: Instant) {
+        self.replies[target * self.shape.operations + request.place].unanswered += 1;
+        self.record_latency(target, request, now);
+    }
+
+    #[inline]
+    fn record_latency(&mut self, target: usize, request: &UnderWay, now: Instant) {
+        let replies = &mut self.replies[target * self.shape.operations + request.place];
+        replies.latency_ns.saturating_record(nanos(now - request.times.due));
         if let Some(service_ns) = &mut self.service_ns {
-            service_ns.saturating_record(nanos(times.sent));
+            service_ns.saturating_record(nanos(now - request.times.sent));
         }
     }
 
@@ -126,12 +178,22 @@ impl Counters {
         self.late_max = self.late_max.max(late);
     }
 
-    /// Records scheduled requests that were not sent; the first one has this delay.
-    pub(crate) fn owe(&mut self, owed: u64, late: Duration) {
+    /// Records `owed` requests that were due at equal intervals within `due`, and are given up at `now` without having
+    /// been sent.
+    pub(crate) fn owe(&mut self, owed: u64, due: Range<Instant>, now: Instant) {
+        if owed == 0 {
+            return;
+        }
         self.due += owed;
         self.sent_late += owed;
-        if owed > 0 {
-            self.late_max = self.late_max.max(late);
+        self.late_max = self.late_max.max(now - due.start);
+        let unsent = self.unsent.get_or_insert_with(Replies::none);
+        unsent.unanswered += owed;
+        let ages = owed.min(UNSENT_AGES_MAX);
+        for age in 0..ages {
+            let due_at = due.start + (due.end - due.start).mul_f64(age as f64 / ages as f64);
+            let count = owed * (age + 1) / ages - owed * age / ages;
+            unsent.latency_ns.saturating_record_n(nanos(now - due_at), count);
         }
     }
 
@@ -144,6 +206,9 @@ impl Counters {
         if let Some((own, others)) = self.service_ns.as_mut().zip(other.service_ns.as_ref()) {
             add(own, others);
         }
+        if let Some(others) = &other.unsent {
+            self.unsent.get_or_insert_with(Replies::none).add(others);
+        }
         self.due += other.due;
         self.sent_late += other.sent_late;
         self.late_max = self.late_max.max(other.late_max);
@@ -153,20 +218,17 @@ impl Counters {
 
     /// Resets the counters, but keeps their memory.
     pub(crate) fn clear(&mut self) {
-        for replies in self.replies.iter_mut().filter(|replies| replies.count() > 0) {
-            replies.outcomes = [0; 4];
-            replies.latency_ns.reset();
-        }
+        self.replies.iter_mut().for_each(Replies::clear);
         if let Some(service_ns) = &mut self.service_ns {
             service_ns.reset();
         }
         (self.due, self.sent_late, self.late_max, self.reads) = (0, 0, Duration::ZERO, 0);
-        self.first_error = None;
+        (self.unsent, self.first_error) = (None, None);
     }
 
     /// The sum of all replies.
     pub(crate) fn all(&self) -> Replies {
-        sum(&self.replies)
+        sum(self.replies.iter().chain(&self.unsent))
     }
 
     /// Replies to the operation at position `place`.
@@ -189,6 +251,10 @@ fn sum<'a>(parts: impl IntoIterator<Item = &'a Replies>) -> Replies {
     let mut sum = parts.next().cloned().unwrap_or_else(Replies::none);
     parts.for_each(|part| sum.add(part));
     sum
+}
+
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 fn add(own: &mut Histogram<u64>, others: &Histogram<u64>) {
@@ -236,6 +302,7 @@ pub(crate) fn latency_us(histogram: &Histogram<u64>) -> Latency {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::connection::Times;
 
     #[test]
     fn targets_and_operations_are_told_apart_and_summed() {
@@ -244,9 +311,10 @@ mod tests {
         let due = Instant::now();
         let at = |us| due + Duration::from_micros(us);
         let times = Times { due, sent: at(1) };
-        one.record(0, 0, Outcome::Hit, times, at(100));
-        one.record(1, 2, Outcome::Stored, times, at(200));
-        other.record(1, 0, Outcome::Miss, times, at(300));
+        let request = |place| UnderWay { times, index: 0, place, writes_next: false };
+        one.record(0, &request(0), Outcome::Hit, at(100), false);
+        one.record(1, &request(2), Outcome::Stored, at(200), false);
+        other.record(1, &request(0), Outcome::Miss, at(300), false);
         other.first_error = Some((1, "no".to_owned()));
         one.add(&other);
         assert_eq!((one.answered(), one.all().count()), (3, 3));

@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use annulus::cli::now_in_utc;
 use annulus_tools::Protocol;
 use annulus_tools::report::Environment;
+use annulus_tools::targets::without_logins;
 
+use crate::dialect::{Dialect, Resp};
 use crate::settings::Settings;
 use crate::socket::BlockingSocket;
 
@@ -50,7 +52,7 @@ impl Beginning {
             servers: servers
                 .map(|target| server(target.address, settings, password).unwrap_or_default())
                 .collect(),
-            arguments: std::env::args().skip(1).collect(),
+            arguments: std::env::args().skip(1).map(|argument| without_logins(&argument)).collect(),
         }
     }
 }
@@ -64,10 +66,9 @@ fn server(address: SocketAddr, settings: &Settings, password: Option<&[u8]>) -> 
         BufReader::new(stream.take(ANSWER_BYTES_MAX)).read_line(&mut line).ok()?;
         return line.strip_prefix("VERSION ").map(|version| format!("memcached {}", version.trim()));
     }
-    if let Some(password) = password {
-        let head = format!("*2\r\n$4\r\nAUTH\r\n${}\r\n", password.len());
-        stream.write_all(&[head.as_bytes(), password, b"\r\n"].concat()).ok()?;
-    }
+    let mut greeting = Vec::new();
+    Resp::default().of_user(settings.user.as_deref()).greet(password, &mut greeting);
+    stream.write_all(&greeting).ok()?;
     stream.write_all(b"*2\r\n$4\r\nINFO\r\n$6\r\nserver\r\n").ok()?;
     let lines = BufReader::new(stream.take(ANSWER_BYTES_MAX)).lines().map_while(Result::ok);
     // Servers compatible with Redis report their own name after the version of Redis.

@@ -4,7 +4,7 @@
 //! [`keys`], [`values`], [`weighted`] and [`command`] generate requests, [`dialect`] encodes them, and
 //! [`Sending`](annulus_tools::Sending), [`schedule`] and [`plan`] decide when to send them. [`greeting`] opens
 //! connections, [`connection`] tracks their requests, and [`reconnect`] replaces lost ones. A [`worker`] is a thread
-//! with a share of the connections, pinned to one of the [`cores`]. [`pool`] runs a stage on all workers, [`mod@run`]
+//! with a share of the connections, pinned to one of the [`cores`]. [`pool`] runs a [`stage`] on all workers, [`mod@run`]
 //! defines the stages, [`search`] chooses rates, and [`stop`] handles signals. [`counters`] counts, [`collect`],
 //! [`timeline`] and [`summary`] combine the counters, [`process`] reads CPU times, [`watch`] shows the progress, and
 //! [`environment`] records the circumstances. [`report`](annulus_tools::report) and [`table`] format the result;
@@ -42,6 +42,7 @@ mod search;
 mod served;
 mod settings;
 mod socket;
+mod stage;
 mod stop;
 mod summary;
 mod table;
@@ -110,10 +111,13 @@ fn run(options: &RunOptions, settings: &Settings) -> ExitCode {
         Ok(watch) => watch,
         Err(error) => return fail(&Unwritable(output.hdr_log.as_deref(), &error), 1),
     };
+    let user = settings.user.as_deref();
     let report = match settings.protocol {
-        Protocol::Resp => run::run(settings, &Resp::new(settings.level, settings.wait), &stop, &mut watch),
+        Protocol::Resp => {
+            run::run(settings, &Resp::new(settings.level, settings.wait).of_user(user), &stop, &mut watch)
+        }
         Protocol::Memcached => run::run(settings, &Memcached, &stop, &mut watch),
-        Protocol::Native => run::run(settings, &Native::new(settings.level), &stop, &mut watch),
+        Protocol::Native => run::run(settings, &Native::new(settings.level, user), &stop, &mut watch),
     };
     let log_failed = watch.end();
     if let Err(unwritable) = write(&report, output) {

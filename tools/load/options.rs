@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use annulus::cli::TlsTarget;
 use annulus::types::Level;
+use annulus_tools::targets::LoginOptions;
 use annulus_tools::{Protocol, Sending};
 use clap::{ArgGroup, Args, Parser};
 
@@ -48,7 +48,7 @@ pub(crate) enum Subcommand {
         #[arg(long, value_name = "FILE")]
         html: Option<String>,
         /// Result of a run against annulus-echo, as the lower limit of CPU time.
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, alias = "floor", value_name = "FILE")]
         baseline: Option<String>,
         /// Compare results of different loads nevertheless.
         #[arg(long)]
@@ -77,8 +77,8 @@ pub(crate) struct RunOptions {
 #[derive(Args)]
 #[command(next_help_heading = "Targets")]
 pub(crate) struct ServerOptions {
-    /// Address of a server, HOST:PORT; for several, separate them with commas or repeat the option. Connections are
-    /// distributed over them.
+    /// Address of a server, HOST:PORT or a redis:// URL; for several, separate them with commas or repeat the
+    /// option. Connections are distributed over them.
     #[arg(
         long = "target",
         default_value = "127.0.0.1:7400",
@@ -97,11 +97,8 @@ pub(crate) struct ServerOptions {
     /// replicas.
     #[arg(long, value_name = "REPLICAS", value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) wait: Option<u8>,
-    /// File with the password. A line break at its end is ignored.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) password_file: Option<String>,
     #[command(flatten)]
-    pub(crate) tls: TlsTarget,
+    pub(crate) login: LoginOptions,
     /// Replace lost connections and continue; the exit code is then 4. Otherwise, the first lost connection ends the
     /// run.
     #[arg(long)]

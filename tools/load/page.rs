@@ -40,9 +40,14 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
     }
     marks.extend(result.search.as_ref().and_then(unmet));
     let Some(phase) = &result.measured else { return marks };
+    if phase.operations == 0 && phase.open_loop.is_none() {
+        marks
+            .push("nothing was measured: no request was both sent after the warm-up and answered".to_owned());
+    }
     if let Some(open) = phase.open_loop {
         if open.short_of_rate {
-            let share = 100.0 * phase.operations as f64 / open.due.max(1) as f64;
+            let in_time = phase.operations_per_second * phase.duration_ms / 1e3;
+            let share = 100.0 * in_time / open.due.max(1) as f64;
             marks.push(format!("short of its rate: {share:.1}% of what was due was answered in time"));
         }
         // With a search, the rate met its objective even though some requests were late.
@@ -187,14 +192,15 @@ fn table(measured: &[Plotted<'_>]) -> String {
     }
     let mut text = String::from(
         "<div class=wide><table><tr><th><th>operations/s<th>p50 us<th>p99 us<th>p99.9 us<th>p99.99 us<th>max us\
-         <th>service p99.9 us<th>sent late<th>errors<th>server CPU us/op</tr>",
+         <th>service p99.9 us<th>sent late<th>errors<th>unanswered<th>server CPU us/op</tr>",
     );
     for Plotted { name, colour, phase } in measured {
         let latency = &phase.latency_us;
         let or_dash = |value: Option<String>| value.unwrap_or_else(|| "–".to_owned());
         let _ = write!(
             text,
-            "<tr><td>{}{}<td>{:.0}<td>{:.1}<td>{:.1}<td>{:.1}<td>{:.1}<td>{:.1}<td>{}<td>{}<td>{}<td>{}</tr>",
+            "<tr><td>{}{}<td>{:.0}<td>{:.1}<td>{:.1}<td>{:.1}<td>{:.1}<td>{:.1}<td>{}<td>{}<td>{}<td>{}\
+             <td>{}</tr>",
             key(*colour),
             escaped(name),
             phase.operations_per_second,
@@ -206,6 +212,7 @@ fn table(measured: &[Plotted<'_>]) -> String {
             or_dash(phase.open_loop.map(|open| format!("{:.1}", open.service_us.p99_9))),
             or_dash(phase.open_loop.map(|open| open.sent_late.to_string())),
             phase.errors,
+            phase.unanswered,
             or_dash(phase.server_cpu_us_per_operation.map(|cpu_us| format!("{cpu_us:.3}"))),
         );
     }
@@ -230,6 +237,8 @@ fn parts(measured: &[Plotted<'_>]) -> String {
             misses: 0,
             stored: 0,
             errors: probe.errors,
+            unanswered: probe.unanswered,
+            error_latency_us: None,
             operations_per_second: probe.operations as f64 / (phase.duration_ms / 1e3).max(1e-9),
             latency_us: probe.latency_us,
         });

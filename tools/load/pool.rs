@@ -28,11 +28,12 @@ use crate::schedule::{Arrivals, Schedule};
 use crate::search::Objective;
 use crate::served::Served;
 use crate::settings::Settings;
+use crate::stage::{Failed, Loss, Stage, WorkerMessage};
 use crate::stop::Stop;
 use crate::summary::{self, Ends};
 use crate::timeline::Timeline;
 use crate::watch::Watch;
-use crate::worker::{ConnectionLimits, Failed, Loss, Stage, Worker, WorkerMessage};
+use crate::worker::{ConnectionLimits, Worker};
 
 /// Maximum number of outstanding requests per connection in an open loop.
 const OUTSTANDING_MAX: usize = 65_536;
@@ -131,7 +132,7 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
         let connection_limits = ConnectionLimits { outstanding_max, reply_timeout: settings.reply_timeout };
         let lengths = &settings.values.lengths;
         let replies = replies_per_read(settings.sending, settings.load.pipeline);
-        let buffer = ReadBuffer::new::<D>(lengths.most(), lengths.mean(), replies);
+        let buffer = ReadBuffer::new::<D>(lengths.mean(), replies);
         let requests = Requests::new(settings, mix, self.shared);
         let replacements = reconnector.as_mut().map(Reconnector::worker);
         Worker::new(number, connection_limits, requests, buffer, replacements, self.stop.flag())
@@ -235,6 +236,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             timeline: Timeline::new(self.workers.len(), shape),
             running: self.workers.len(),
             ended_at: count_from,
+            drained_at: count_from,
             start: stage_plan.warm_up.is_zero().then_some(start),
             end: Moment::now(&[]),
             probed: None,
@@ -266,14 +268,12 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             plan: Plan::Mix,
             shape: Shape { targets: 1, operations: 1, open: true },
             // The probe runs until the stage ends, and then reports all counters at once.
-            until: None,
             interval: Duration::from_hours(1000),
             ..*stage
         };
         let probe_rate = settings.load.probes_per_second.filter(|_| stage_plan.plan != Plan::Preload);
         thread::scope(|scope| {
             let (tell, heard) = mpsc::channel();
-            let mut threads = Vec::new();
             for (number, worker) in self.workers.iter_mut().enumerate() {
                 let schedule = stage_plan.rate.map(|rate| {
                     // Schedules with equal intervals are offset, so that requests are evenly spaced.
@@ -283,17 +283,17 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                     Schedule::new(rate * share, settings.arrivals, seed, begin + turn)
                 });
                 let (tell, core) = (tell.clone(), core(&settings.pins, number));
-                threads.push(scope.spawn(move || {
+                scope.spawn(move || {
                     pin(core);
-                    worker.run_and_drain(stage, schedule, &tell)
-                }));
+                    worker.run(stage, schedule, &tell);
+                });
             }
             let (tell_probe, heard_probe) = mpsc::channel();
             if let Some((probe, rate)) = self.probe.as_mut().zip(probe_rate) {
                 let schedule = Schedule::new(rate, Arrivals::Fixed, seed, begin.max(Instant::now()));
                 let stage = &probed;
                 let tell = tell_probe.clone();
-                threads.push(scope.spawn(move || probe.run_and_drain(stage, Some(schedule), &tell)));
+                scope.spawn(move || probe.run(stage, Some(schedule), &tell));
             }
             drop((tell, tell_probe));
             if let Some(reconnector) = &mut self.reconnector {
@@ -309,10 +309,6 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                     }
                 }
             }
-            for thread in threads {
-                let drained = thread.join().expect("a worker does not panic");
-                collected.failed = collected.failed.take().or(drained.err());
-            }
         });
     }
 
@@ -325,7 +321,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         watch: &mut Watch<'_>,
     ) -> Result<StageResult, Failure> {
         let Settings { targets, mix, keep_going, .. } = self.settings;
-        let Collected { timeline, start, end, ended_at, probed, failed, cut_short, .. } = collected;
+        let Collected { timeline, start, end, ended_at, drained_at, probed, failed, cut_short, .. } =
+            collected;
         let end = match end {
             // If a server has exited, its CPU time is lost but the counters are not.
             Err(_) if failed.is_some() || *keep_going => Moment::now(&[])?,
@@ -333,7 +330,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         };
         let sum = timeline.sum;
         let phase = start.filter(|_| ended_at > count_from).map(|start| {
-            let ends = Ends { start: &start, end: &end, count_from, duration: ended_at - count_from };
+            let ends =
+                Ends { start: &start, end: &end, count_from, duration: ended_at - count_from, drained_at };
             let targets: Vec<&str> = targets.iter().map(|target| &*target.name).collect();
             let operations = match stage_plan.plan {
                 Plan::Preload => &[Operation::Set],

@@ -150,7 +150,13 @@ fn verdict(staged: &StageResult, objective: &Objective) -> Verdict {
     }
     let open = staged.phase.as_ref().and_then(|phase| phase.open_loop);
     let kept_up = open.is_some_and(|open| open.due > 0 && !open.short_of_rate) && !staged.cut_short;
-    if kept_up && objective.is_met(&staged.sum.all().latency_ns) { Verdict::Met } else { Verdict::Missed }
+    // The age of an unanswered request may be within the objective; its latency is not.
+    let all = staged.sum.all();
+    if kept_up && all.unanswered == 0 && objective.is_met(&all.latency_ns) {
+        Verdict::Met
+    } else {
+        Verdict::Missed
+    }
 }
 
 fn step(rate: f64, phase: &Phase, verdict: Verdict, cut_short: bool) -> Step {
@@ -159,6 +165,7 @@ fn step(rate: f64, phase: &Phase, verdict: Verdict, cut_short: bool) -> Step {
         verdict,
         operations_per_second: phase.operations_per_second,
         latency_us: phase.latency_us,
+        unanswered: phase.unanswered,
         sent_late: phase.open_loop.map_or(0.0, |open| open.late_share()),
         cut_short,
     }

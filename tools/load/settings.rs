@@ -3,15 +3,12 @@
 //! Invariant: a [`Settings`] can be run. Invalid combinations, such as more threads than connections, are refused with
 //! one line before connecting.
 
-use std::fs::File;
-use std::io::{self, Read};
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
-use annulus::cli::OptionsError;
 use annulus::tls::TlsOptions;
 use annulus::types::Level;
 use annulus_tools::report::LoadSettings;
+use annulus_tools::targets::{Login, Target, resolve};
 use annulus_tools::{Protocol, Sending};
 use thiserror::Error;
 
@@ -26,8 +23,6 @@ use crate::values::{Lengths, Values};
 
 /// Room for inserted keys: more than a day with a million per second.
 const INSERTS_MAX: u64 = 100_000_000_000;
-/// Maximum number of bytes read from a password file; more than any server accepts.
-const PASSWORD_BYTES_MAX: u64 = 64 * 1024;
 
 /// The end of the measured phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,13 +31,6 @@ pub(crate) enum Until {
     Elapsed(Duration),
     /// After this number of replies.
     Answered(u64),
-}
-
-/// A server.
-pub(crate) struct Target {
-    /// Its address on the command line.
-    pub(crate) name: String,
-    pub(crate) address: SocketAddr,
 }
 
 /// Settings of the search for the highest rate.
@@ -64,6 +52,7 @@ pub(crate) struct Settings {
     pub(crate) protocol: Protocol,
     pub(crate) level: Option<Level>,
     pub(crate) wait: Option<u8>,
+    pub(crate) user: Option<String>,
     pub(crate) password: Option<Vec<u8>>,
     /// How to connect with TLS.
     pub(crate) tls: Option<TlsOptions>,
@@ -93,10 +82,8 @@ pub(crate) struct Settings {
 /// The command line is invalid; an error of the user.
 #[derive(Debug, Error)]
 pub(crate) enum Refused {
-    #[error("cannot resolve {target}: {source}; expected HOST:PORT, such as 127.0.0.1:7400")]
-    Resolve { target: String, source: io::Error },
-    #[error("{target} names no address")]
-    NoAddress { target: String },
+    #[error("{0}")]
+    Targets(String),
     #[error(transparent)]
     Key(#[from] TooNarrow),
     #[error(
@@ -110,12 +97,6 @@ pub(crate) enum Refused {
          give --connections {} or more", threads * targets
     )]
     TooFewConnections { connections: usize, threads: usize, targets: usize },
-    #[error(transparent)]
-    Tls(#[from] OptionsError),
-    #[error("--password-file {path}: {source}")]
-    PasswordFile { path: String, source: io::Error },
-    #[error("--password-file {path} must hold one line")]
-    NoPassword { path: String },
     #[error("--password-file: memcached's text protocol has no password")]
     NoPasswords,
     #[error("--level is for Annulus' own protocol and RESP, --wait for RESP alone")]
@@ -153,7 +134,7 @@ impl RunOptions {
     /// Converts the options to settings.
     pub(crate) fn settings(&self) -> Result<Settings, Refused> {
         let Self { servers, sending, length, work, search, output } = self;
-        let targets = servers.targets.iter().map(|name| resolved(name)).collect::<Result<Vec<_>, _>>()?;
+        let (targets, Login { user, password, tls }) = servers.resolve()?;
         self.check_together()?;
         let open = self.is_open();
         let connections = sending.connections as usize;
@@ -165,7 +146,7 @@ impl RunOptions {
         let (seconds, warm_up_ms) = if search.find_max { (3, 500) } else { (10, 0) };
         let duration = length.duration.unwrap_or(Duration::from_secs(seconds));
         let until = length.requests.map_or(Until::Elapsed(duration), Until::Answered);
-        let target = servers.targets.join(",");
+        let target = targets.iter().map(|target| &*target.name).collect::<Vec<_>>().join(",");
         Ok(Settings {
             load: LoadSettings {
                 target: target.clone(),
@@ -190,8 +171,9 @@ impl RunOptions {
             protocol: servers.protocol,
             level: servers.level,
             wait: servers.wait,
-            password: servers.password()?,
-            tls: servers.tls.options()?,
+            user,
+            password,
+            tls,
             keep_going: servers.keep_going,
             server_pids: servers.server_pids.clone(),
             sending: sending.send,
@@ -219,31 +201,13 @@ impl RunOptions {
     }
 }
 
-fn resolved(name: &str) -> Result<Target, Refused> {
-    let address = name
-        .to_socket_addrs()
-        .map_err(|source| Refused::Resolve { target: name.to_owned(), source })?
-        .next()
-        .ok_or_else(|| Refused::NoAddress { target: name.to_owned() })?;
-    Ok(Target { name: name.to_owned(), address })
-}
-
 impl ServerOptions {
-    fn password(&self) -> Result<Option<Vec<u8>>, Refused> {
-        let Some(path) = self.password_file.clone() else { return Ok(None) };
-        if self.protocol == Protocol::Memcached {
+    fn resolve(&self) -> Result<(Vec<Target>, Login), Refused> {
+        let (targets, login) = resolve(&self.targets, &self.login).map_err(Refused::Targets)?;
+        if login.password.is_some() && self.protocol == Protocol::Memcached {
             return Err(Refused::NoPasswords);
         }
-        let mut bytes = Vec::new();
-        File::open(&path)
-            .and_then(|file| file.take(PASSWORD_BYTES_MAX).read_to_end(&mut bytes))
-            .map_err(|source| Refused::PasswordFile { path: path.clone(), source })?;
-        let line = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
-        if line.is_empty() || line.contains(&b'\n') {
-            return Err(Refused::NoPassword { path });
-        }
-        Ok(Some(line.to_vec()))
+        Ok((targets, login))
     }
 }
 

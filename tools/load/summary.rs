@@ -20,8 +20,10 @@ pub(crate) struct Ends<'a> {
     pub(crate) start: &'a Moment,
     pub(crate) end: &'a Moment,
     pub(crate) count_from: Instant,
-    /// Time from the start to the last counted reply.
+    /// Time for which requests were sent.
     pub(crate) duration: Duration,
+    /// When the last counted reply came.
+    pub(crate) drained_at: Instant,
 }
 
 impl Ends<'_> {
@@ -29,7 +31,8 @@ impl Ends<'_> {
     /// measurement starts and ends, which matters in short phases.
     fn per_operation_us(&self, nanos: u64, operations: u64) -> f64 {
         let read_s = (self.end.at - self.start.at.max(self.count_from)).as_secs_f64();
-        let share = if read_s > 0.0 { self.duration.as_secs_f64() / read_s } else { 1.0 };
+        let share =
+            if read_s > 0.0 { (self.drained_at - self.count_from).as_secs_f64() / read_s } else { 1.0 };
         nanos as f64 / 1e3 * share / operations.max(1) as f64
     }
 }
@@ -43,8 +46,10 @@ pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[Operation], t
         misses,
         stored,
         errors,
+        unanswered,
         operations_per_second,
         latency_us: latency,
+        error_latency_us,
         ..
     } = all.part("", ends.duration);
     let by_operation = operations.iter().enumerate();
@@ -56,6 +61,8 @@ pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[Operation], t
         misses,
         stored,
         errors,
+        unanswered,
+        error_latency_us,
         duration_ms: ends.duration.as_secs_f64() * 1e3,
         operations_per_second,
         replies_per_read: answered as f64 / sum.reads.max(1) as f64,
@@ -70,7 +77,7 @@ pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[Operation], t
             sent_late: sum.sent_late,
             late_us_max: sum.late_max.as_secs_f64() * 1e6,
             service_us: latency_us(service_ns),
-            short_of_rate: (answered as f64) < ANSWERED_MIN * sum.due as f64,
+            short_of_rate: (all.in_time() as f64) < ANSWERED_MIN * sum.due as f64,
         }),
         percentiles_us: percentiles_us(&all.latency_ns),
         series: Vec::new(),
@@ -87,6 +94,7 @@ pub(crate) fn probe(sum: &Counters) -> Probe {
     Probe {
         operations: all.count(),
         errors: all.of(Outcome::Error),
+        unanswered: all.unanswered,
         latency_us: latency_us(&all.latency_ns),
         service_us: latency_us(service_ns),
     }

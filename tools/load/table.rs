@@ -4,7 +4,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use annulus_tools::report::{Environment, LoadSettings, Part, Phase, Report, SearchReport, Verdict};
+use annulus_tools::report::{Environment, Latency, LoadSettings, Part, Phase, Report, SearchReport, Verdict};
 
 /// Formats a result as lines of the table.
 pub(crate) struct Table<'a, T>(pub(crate) &'a T);
@@ -94,6 +94,7 @@ impl Display for Table<'_, SearchReport> {
             let latency = &step.latency_us;
             let verdict = match step.verdict {
                 Verdict::Met => "met",
+                Verdict::Missed if step.unanswered > 0 => "missed, with unanswered requests",
                 Verdict::Missed if step.is_late() => "missed, and the generator was late",
                 Verdict::Missed => "missed",
                 Verdict::Unfinished => "unfinished",
@@ -122,23 +123,19 @@ impl Display for Table<'_, Phase> {
         writeln!(formatter, "errors                    {}", self.0.errors)?;
         writeln!(formatter, "misses                    {}", self.0.misses)?;
         writeln!(formatter, "duration ms               {:.1}", self.0.duration_ms)?;
-        if self.0.operations == 0 {
-            return Ok(()); // Nothing was answered, so there are no latencies.
+        if self.0.unanswered > 0 {
+            writeln!(
+                formatter,
+                "UNANSWERED                {} (in the latencies at their age)",
+                self.0.unanswered
+            )?;
+        }
+        if self.0.operations + self.0.unanswered == 0 {
+            return Ok(()); // Nothing was due, so there are no latencies.
         }
         writeln!(formatter, "operations/s              {:.0}", self.0.operations_per_second)?;
         writeln!(formatter, "replies per read          {:.1}", self.0.replies_per_read)?;
-        let latency = &self.0.latency_us;
-        for (name, value_us) in [
-            ("mean", latency.mean),
-            ("p50", latency.p50),
-            ("p90", latency.p90),
-            ("p99", latency.p99),
-            ("p99.9", latency.p99_9),
-            ("p99.99", latency.p99_99),
-            ("max", latency.max),
-        ] {
-            writeln!(formatter, "latency {name:<6} us         {value_us:.1}")?;
-        }
+        write_latencies(self.0, formatter)?;
         let operations = self.0.by_operation.iter().filter(|_| self.0.by_operation.len() > 1);
         let parts =
             operations.map(|part| ("", part)).chain(self.0.by_target.iter().map(|part| ("at ", part)));
@@ -152,7 +149,10 @@ impl Display for Table<'_, Phase> {
                 open.sent_late, open.late_us_max
             )?;
             if open.short_of_rate {
-                writeln!(formatter, "SHORT OF ITS RATE         answered less than 99% of what was due")?;
+                writeln!(
+                    formatter,
+                    "SHORT OF ITS RATE         answered less than 99% of what was due in time"
+                )?;
             }
             if open.is_late() {
                 writeln!(
@@ -182,6 +182,27 @@ impl Display for Table<'_, Phase> {
         }
         writeln!(formatter, "own CPU us/operation      {:.3}", self.0.generator_cpu_us_per_operation)
     }
+}
+
+/// Writes the latencies of a phase, and those of its errors.
+fn write_latencies(phase: &Phase, formatter: &mut Formatter<'_>) -> fmt::Result {
+    let Latency { mean, p50, p90, p99, p99_9, p99_99, max } = phase.latency_us;
+    let figures = [
+        ("mean", mean),
+        ("p50", p50),
+        ("p90", p90),
+        ("p99", p99),
+        ("p99.9", p99_9),
+        ("p99.99", p99_99),
+        ("max", max),
+    ];
+    if phase.operations + phase.unanswered > phase.errors {
+        for (name, value_us) in figures {
+            writeln!(formatter, "latency {name:<6} us         {value_us:.1}")?;
+        }
+    }
+    let Some(Latency { p50, p99, max, .. }) = phase.error_latency_us else { return Ok(()) };
+    writeln!(formatter, "latency of errors         p50 {p50:.1} us, p99 {p99:.1} us, max {max:.1} us")
 }
 
 /// Formats the result for one operation or server as one line.

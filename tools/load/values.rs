@@ -5,13 +5,11 @@
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
+use annulus_tools::{VALUE_BYTES_MAX, value_bytes};
 use fastrand::Rng;
 use thiserror::Error;
 
 use crate::weighted::Weighted;
-
-/// Maximum length of a value; no server accepts longer ones.
-const VALUE_BYTES_MAX: usize = 512 << 20;
 
 /// The lengths of `--value-bytes`.
 #[derive(Clone, PartialEq, Debug)]
@@ -27,7 +25,7 @@ pub(crate) enum Lengths {
 /// The text is not a valid length.
 #[derive(Debug, PartialEq, Eq, Error)]
 #[error(
-    "expected bytes up to {VALUE_BYTES_MAX} as in 64, a range as in 16..1024, or lengths with their weights as in \
+    "expected bytes up to {VALUE_BYTES_MAX} as in 64 or 1MiB, a range as in 16..1024, or lengths with their weights as in \
      64:80,1024:15,65536:5"
 )]
 pub(crate) struct NoLengths;
@@ -53,7 +51,7 @@ impl FromStr for Lengths {
 }
 
 fn bytes(text: &str) -> Result<usize, NoLengths> {
-    text.parse().ok().filter(|length| *length <= VALUE_BYTES_MAX).ok_or(NoLengths)
+    value_bytes(text).map_err(|_| NoLengths)
 }
 
 impl Display for Lengths {

@@ -14,12 +14,12 @@ use hdrhistogram::serialization::interval_log::{
 };
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::counters::{Counters, latency_us};
+use crate::counters::{Counters, Replies, latency_us};
 use crate::plan::Plan;
 use crate::pool::StagePlan;
 use crate::process::Moment;
 use crate::settings::Settings;
-use crate::worker::Stage;
+use crate::stage::Stage;
 
 /// Intervals shorter than this fraction of the configured length are omitted from the series, because their rates are
 /// imprecise.
@@ -128,8 +128,8 @@ impl<'w> Watch<'w> {
     ) {
         let end = stage.count_from + stage.interval * (number + 1);
         let end = ended_at.map_or(end, |ended_at| ended_at.clamp(self.seen_until, end));
-        let length = end - self.seen_until;
-        let slice = self.slice(end, length, counters, servers.as_ref());
+        let (length, all) = (end - self.seen_until, counters.all());
+        let slice = self.slice(end, length, &all, servers.as_ref());
         self.bar.set_position(millis(self.bar.elapsed()));
         self.bar.set_message(format!(
             "{:.0}/s, p50 {:.0} us, p99 {:.0} us, max {:.0} us",
@@ -138,20 +138,20 @@ impl<'w> Watch<'w> {
         if stage.plan != Plan::Preload {
             self.log_interval(length, counters);
         }
-        if length >= stage.interval.mul_f64(WHOLE) {
+        // The last interval has the requests that were outstanding at the end, however short it is.
+        if length >= stage.interval.mul_f64(WHOLE) || !length.is_zero() && all.overdue + all.unanswered > 0 {
             self.series.push(slice);
         }
         (self.seen_until, self.servers) = (end, servers);
     }
 
-    fn slice(&self, end: Instant, length: Duration, counters: &Counters, servers: Option<&Moment>) -> Slice {
-        let all = counters.all();
+    fn slice(&self, end: Instant, length: Duration, all: &Replies, servers: Option<&Moment>) -> Slice {
         let latency = latency_us(&all.latency_ns);
         let spent_ns =
             servers.zip(self.servers.as_ref()).and_then(|(now, then)| now.server_nanos_since(then));
         Slice {
             at_ms: (end - self.count_from).as_secs_f64() * 1e3,
-            operations_per_second: all.count() as f64 / length.as_secs_f64().max(1e-9),
+            operations_per_second: all.in_time() as f64 / length.as_secs_f64().max(1e-9),
             p50_us: latency.p50,
             p99_us: latency.p99,
             max_us: latency.max,

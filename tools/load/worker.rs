@@ -1,14 +1,14 @@
 //! A worker: a thread whose event loop drives a share of the connections.
 //!
-//! Invariant: a stage counts replies that arrive during its measurement, after the warm-up. In a closed loop, latency
-//! is measured from sending a request to its reply, which hides requests delayed by a stall. In an open loop, it is
-//! measured from the scheduled time. A lost connection ends the stage, or is left out until it is replaced; earlier
-//! counters are kept.
+//! Invariant: a stage counts the requests that are due during its measurement, after the warm-up: each with the latency
+//! of its reply, however late that comes, or with its age when it is given up. In a closed loop a request is due when it
+//! is sent, which hides requests delayed by a stall. In an open loop it is due at its scheduled time. A lost connection
+//! ends the stage, or is left out until it is replaced; earlier counters are kept.
 
 use std::io;
+use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -22,6 +22,7 @@ use crate::plan::{Plan, Requests};
 use crate::reconnect::{Missing, Replacements};
 use crate::schedule::{LATE, Schedule};
 use crate::served::Served;
+use crate::stage::{Failed, Loss, Measurement, Stage, WorkerMessage};
 
 /// Event types of connections.
 const INTEREST: Interest = Interest::READABLE.add(Interest::WRITABLE);
@@ -31,50 +32,6 @@ const READS_PER_TURN_MAX: usize = 16;
 const DUE_PER_TURN_MAX: usize = 4096;
 /// Maximum wait for events, after which a worker checks whether the stage has ended.
 const WAIT_MAX: Duration = Duration::from_millis(50);
-
-/// Parameters of a stage, shared by all workers.
-pub(crate) struct Stage<'a> {
-    pub(crate) plan: Plan,
-    pub(crate) shape: Shape,
-    /// Start of the measurement, after the warm-up.
-    pub(crate) count_from: Instant,
-    /// End of the measurement; `None` if the plan ends by itself.
-    pub(crate) until: Option<Instant>,
-    /// Length of the intervals in which counters are reported.
-    pub(crate) interval: Duration,
-    /// Set to end the stage early.
-    pub(crate) enough: &'a AtomicBool,
-    /// The time of the last successful reply.
-    pub(crate) served: &'a Served,
-    /// Unused counters, for reuse.
-    pub(crate) spares: &'a Mutex<Vec<Counters>>,
-}
-
-/// Messages from a running worker.
-pub(crate) enum WorkerMessage {
-    /// Counters of one interval.
-    Interval { worker: usize, number: u32, counters: Counters },
-    /// The worker has stopped counting.
-    Ended { worker: usize, at: Instant, failed: Option<Failed> },
-}
-
-/// Why a worker had to stop.
-#[derive(Debug)]
-pub(crate) enum Failed {
-    /// A connection to the server with this index was lost.
-    Target(usize, Broken),
-    /// The event loop failed.
-    Loop(io::Error),
-}
-
-/// A lost connection, with `--keep-going`.
-#[derive(Debug)]
-pub(crate) struct Loss {
-    pub(crate) target: usize,
-    pub(crate) reason: Broken,
-    /// Number of requests without a reply.
-    pub(crate) requests: usize,
-}
 
 /// Limits for connections.
 #[derive(Clone, Copy)]
@@ -106,6 +63,7 @@ pub(crate) struct Worker<'a, D> {
     /// Number of outstanding requests on all connections.
     outstanding: usize,
     counters: Counters,
+    measurement: Measurement,
     /// Whether the warm-up is over; the end and the number of the current interval.
     counting: bool,
     cut_at: Option<Instant>,
@@ -145,6 +103,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             touched: Vec::new(),
             outstanding: 0,
             counters: Counters::new(Shape { targets: 0, operations: 0, open: false }),
+            measurement: Measurement::from(Instant::now()),
             counting: false,
             cut_at: None,
             interval: 0,
@@ -165,40 +124,51 @@ impl<'a, D: Dialect> Worker<'a, D> {
         Ok(())
     }
 
-    /// Runs a stage, reports its counters, and then waits for outstanding replies, which are not counted.
-    pub(crate) fn run_and_drain(
+    /// Runs a stage, waits for the replies that are outstanding at its end, and reports its counters, and the reason if it
+    /// fails.
+    pub(crate) fn run(
         &mut self,
         stage: &Stage<'_>,
         schedule: Option<Schedule>,
         tell: &Sender<WorkerMessage>,
-    ) -> Result<(), Failed> {
-        if !self.run(stage, schedule, tell) {
-            return Ok(());
-        }
-        self.requests.plan = Plan::Drain;
-        (self.schedule, self.cut_at) = (None, None);
-        self.drive(&Stage { until: None, enough: &AtomicBool::new(false), ..*stage }, tell)
-    }
-
-    /// Runs a stage and reports its counters, and the reason if it fails. Returns whether it succeeded.
-    fn run(&mut self, stage: &Stage<'_>, schedule: Option<Schedule>, tell: &Sender<WorkerMessage>) -> bool {
+    ) {
         self.requests.plan = stage.plan;
         self.schedule = schedule;
         self.counters = Counters::new(stage.shape);
+        self.measurement = Measurement::from(stage.count_from);
         (self.counting, self.interval, self.cut_at) = (false, 0, Some(stage.count_from));
-        let failed = self.drive(stage, tell).err();
-        let went_well = failed.is_none();
+        let driven = self.drive(stage, tell);
         let now = Instant::now();
         let at = stage.until.map_or(now, |until| until.min(now));
-        // The receiver exists until all workers have ended.
-        if self.counting {
-            self.owe(at);
-            let counters = std::mem::replace(&mut self.counters, Counters::new(stage.shape));
-            let _ =
-                tell.send(WorkerMessage::Interval { worker: self.number, number: self.interval, counters });
+        self.measurement.end(at);
+        // Requests that came due during the last turn are still sent, but none that is due at the end itself.
+        let driven = driven.and_then(|()| self.send_due(at - Duration::from_micros(1), now));
+        let unsent = self.schedule.take().filter(|_| self.requests.more());
+        let failed = driven.and_then(|()| self.drain(stage, tell)).err();
+        let drained_at = Instant::now();
+        for connection in self.connections.iter().flatten() {
+            give_up(connection, &self.measurement, &mut self.counters, drained_at);
         }
-        let _ = tell.send(WorkerMessage::Ended { worker: self.number, at, failed });
-        went_well
+        if let Some(schedule) = unsent {
+            let owed = schedule.owed(at).saturating_sub(schedule.owed(stage.count_from));
+            self.counters.owe(owed, schedule.due().max(stage.count_from)..at, drained_at);
+        }
+        // The receiver exists until all workers have ended.
+        let worker = self.number;
+        if at > stage.count_from {
+            let counters = std::mem::replace(&mut self.counters, Counters::new(stage.shape));
+            let _ = tell.send(WorkerMessage::Interval { worker, number: self.interval, counters });
+        }
+        let _ = tell.send(WorkerMessage::Ended { worker, at, drained_at, failed });
+    }
+
+    /// Waits for the outstanding replies, which are the slowest of a stage, unless the run is aborted.
+    fn drain(&mut self, stage: &Stage<'_>, tell: &Sender<WorkerMessage>) -> Result<(), Failed> {
+        if self.outstanding == 0 || self.abort.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        (self.requests.plan, self.cut_at) = (Plan::Drain, None);
+        self.drive(&Stage { until: None, enough: &AtomicBool::new(false), ..*stage }, tell)
     }
 
     /// Sends and receives until the stage is over.
@@ -219,7 +189,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 self.cut(stage, tell, now);
             }
             self.take_replacements()?;
-            self.send_due(now)?;
+            self.send_due(now, now)?;
             self.look_for_silence(now)?;
             match self.poll.poll(&mut events, Some(self.wait(stage.until, now))) {
                 Ok(()) => {}
@@ -298,21 +268,9 @@ impl<'a, D: Dialect> Worker<'a, D> {
                 number: number.saturating_sub(1),
                 counters,
             });
-        } else {
-            self.counters.clear();
-            self.counting = true;
         }
-        self.interval = number;
+        (self.counting, self.interval) = (true, number);
         self.cut_at = Some(stage.count_from + stage.interval * (number + 1));
-    }
-
-    /// Counts requests that were scheduled before `at` and could not be sent.
-    fn owe(&mut self, at: Instant) {
-        if self.requests.more()
-            && let Some(schedule) = &self.schedule
-        {
-            self.counters.owe(schedule.owed(at), at.saturating_duration_since(schedule.due()));
-        }
     }
 
     /// Removes a lost connection, or ends the stage.
@@ -323,6 +281,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         self.live -= 1;
         self.outstanding -= connection.outstanding;
         connection.lost().for_each(|lost| self.requests.settle(lost));
+        give_up(&connection, &self.measurement, &mut self.counters, Instant::now());
         let Some(replacements) = &self.replacements else { return Err(Failed::Target(target, reason)) };
         self.losses.push(Loss { target, reason, requests: connection.outstanding });
         self.idle_since = Some(Instant::now());
@@ -381,7 +340,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
     /// Processes the replies that were read from a connection, and prepares the requests that follow.
     fn take_replies(&mut self, number: usize, served: &Served) -> Result<(), Broken> {
         let now = Instant::now();
-        let mut succeeded = false;
+        let (mut succeeded, mut counted) = (false, false);
         let Some(connection) = &mut self.connections[number] else { return Ok(()) };
         let outstanding = connection.outstanding;
         let mut rest = self.buffer.filled();
@@ -400,8 +359,13 @@ impl<'a, D: Dialect> Worker<'a, D> {
             }
             self.requests.settle(&answered);
             succeeded |= reply.outcome != Outcome::Error;
-            self.counters.record(connection.target, answered.place, reply.outcome, answered.times, now);
             connection.note_error(&reply, bytes);
+            if !self.measurement.counts(answered.times.due) {
+                continue;
+            }
+            counted = true;
+            let is_overdue = self.measurement.is_overdue(answered.times.due, now);
+            self.counters.record(connection.target, &answered, reply.outcome, now, is_overdue);
             if self.counters.first_error.is_none()
                 && let Some(error) = &connection.error
             {
@@ -411,11 +375,10 @@ impl<'a, D: Dialect> Worker<'a, D> {
         if succeeded {
             served.note(now);
         }
-        let over = outstanding - connection.outstanding;
-        self.outstanding -= over;
-        self.counters.reads += u64::from(over > 0);
+        self.outstanding -= outstanding - connection.outstanding;
+        self.counters.reads += u64::from(counted);
         parsed?;
-        connection.keep(rest, &self.buffer)
+        connection.keep(rest.len(), &mut self.buffer)
     }
 
     /// Writes the output of a connection. In a closed loop, encodes the next requests first.
@@ -428,10 +391,10 @@ impl<'a, D: Dialect> Worker<'a, D> {
         if connection.output.is_empty() { Ok(()) } else { connection.flush() }
     }
 
-    /// Sends scheduled requests, regardless of outstanding ones.
-    fn send_due(&mut self, now: Instant) -> Result<(), Failed> {
+    /// Sends the requests that are scheduled `until` this time, regardless of outstanding ones.
+    fn send_due(&mut self, until: Instant, now: Instant) -> Result<(), Failed> {
         let Some(schedule) = &mut self.schedule else { return Ok(()) };
-        while schedule.due() <= now && self.touched.len() < DUE_PER_TURN_MAX && self.live > 0 {
+        while schedule.due() <= until && self.touched.len() < DUE_PER_TURN_MAX && self.live > 0 {
             let number = self.next_connection % self.connections.len();
             let Some(connection) = &mut self.connections[number] else {
                 self.next_connection = number + 1;
@@ -444,8 +407,10 @@ impl<'a, D: Dialect> Worker<'a, D> {
             let times = Times { due: schedule.due(), sent: now };
             self.requests.draw(connection, times);
             self.outstanding += 1;
-            let late = now - times.due;
-            self.counters.sent(late, late > LATE);
+            if self.measurement.counts(times.due) {
+                let late = now - times.due;
+                self.counters.sent(late, late > LATE);
+            }
             schedule.advance();
             self.touched.push(number);
             self.next_connection = number + 1;
@@ -458,5 +423,17 @@ impl<'a, D: Dialect> Worker<'a, D> {
         }
         self.touched.clear();
         Ok(())
+    }
+}
+
+/// Counts the outstanding requests of a connection as unanswered.
+fn give_up<D: Dialect>(
+    connection: &Connection<D>,
+    measurement: &Measurement,
+    counters: &mut Counters,
+    now: Instant,
+) {
+    for request in connection.lost().filter(|request| measurement.counts(request.times.due)) {
+        counters.record_unanswered(connection.target, request, now);
     }
 }

@@ -38,6 +38,22 @@ fn three_runs_with_faults_break_no_promise() {
 }
 
 #[test]
+fn results_with_the_former_name_of_faults_are_read() {
+    let results = scratch("old-results");
+    let line = serde_json::json!({
+        "seed": 1, "seconds": 15, "nodes": 3, "done": 9, "refused": 0, "unknown": 0, "longest_gap_ms": 5,
+        "judged": {
+            "judgement": "kept", "linearizable_keys": 1, "quorum_keys": 1, "undecided_keys": 0, "violations": [],
+        },
+        "troubles": {"kill": 7}, "losses": 0, "ended": [],
+    });
+    std::fs::write(&results, format!("{line}\n")).expect("there is room");
+    let output = check(&["faults", "--runs", "1", "--results", results.to_str().expect("a path of words")]);
+    std::fs::remove_file(&results).expect("it is there");
+    assert!(output.status.success() && told(&output).contains("faults: kill 7"), "{}", told(&output));
+}
+
+#[test]
 fn a_cluster_of_somebody_else_is_checked_and_left_as_it_was() {
     let addresses = free_addresses(6).expect("there are free addresses");
     let place = |pair: &[_]| LocalAddresses { clients: pair[0], peers: pair[1], advertised: pair[1] };
@@ -54,7 +70,7 @@ fn a_cluster_of_somebody_else_is_checked_and_left_as_it_was() {
         nodes.start(node).expect("it starts");
     }
     nodes.wait_until_whole().expect("it opens");
-    let targets: Vec<String> = (0..3).map(|node| nodes.address(node).to_string()).collect();
+    let targets: Vec<String> = (0..3).map(|node| format!("redis://{}", nodes.address(node))).collect();
     let output = check(&["cluster", "--target", &targets.join(","), "--seconds", "3"]);
     let told = told(&output);
     assert!(output.status.success() && told.contains("every guarantee held"), "{told}");

@@ -102,7 +102,9 @@ fn decimal_line(bytes: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
 
 /// Length of the first line, including `\r\n`; `None` while it is incomplete.
 fn line_bytes(bytes: &[u8]) -> Option<usize> {
-    bytes.iter().position(|&byte| byte == b'\n').map(|at| at + 1)
+    /// No line is longer. Without a bound, each read of an endless one would search all of it again.
+    const LINE_BYTES_MAX: usize = 64 * 1024;
+    bytes.iter().take(LINE_BYTES_MAX).position(|&byte| byte == b'\n').map(|at| at + 1)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use annulus::protocol::client::{decode_response, encode_request};
 use annulus::protocol::frame::{Frame, Split, split_frame};
 use annulus::protocol::preamble::{Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble};
 use annulus::types::Level;
+use annulus_tools::frame_limits;
 
 use super::{Dialect, Malformed, Outcome, Reply, Request};
 
@@ -24,11 +25,13 @@ pub(crate) struct Native {
     greeted: bool,
     gives_password: bool,
     level: Option<Level>,
+    /// The user that has the password; empty for the default one.
+    user: String,
 }
 
 impl Native {
-    pub(crate) fn new(level: Option<Level>) -> Self {
-        Self { level, ..Self::default() }
+    pub(crate) fn new(level: Option<Level>, user: Option<&str>) -> Self {
+        Self { level, limits: frame_limits(), user: user.unwrap_or_default().into(), ..Self::default() }
     }
 
     fn greeting(&mut self, bytes: &[u8]) -> Result<Option<Reply>, Malformed> {
@@ -63,7 +66,7 @@ impl Dialect for Native {
         output.extend_from_slice(&encode_preamble(Preamble { level: self.level }));
         let Some(password) = password else { return 1 };
         self.gives_password = true;
-        let request = message::Request::Authenticate { user: b"", password };
+        let request = message::Request::Authenticate { user: self.user.as_bytes(), password };
         encode_request(&Envelope { id: PASSWORD_ID, level: None, request, durable: false }, output);
         2
     }

@@ -11,14 +11,21 @@ use super::{Dialect, Malformed, Outcome, Reply, Request, decimal_line, line_byte
 #[derive(Clone, Default)]
 pub(crate) struct Resp {
     level: Option<Level>,
+    /// The user that has the password, unless it is the default one.
+    user: Option<String>,
     wait: Option<u8>,
     /// Number of missing replies to the greeting.
     greetings: usize,
 }
 
 impl Resp {
+    /// The same dialect for this user.
+    pub(crate) fn of_user(self, user: Option<&str>) -> Self {
+        Self { user: user.map(String::from), ..self }
+    }
+
     pub(crate) fn new(level: Option<Level>, wait: Option<u8>) -> Self {
-        Self { level, wait, greetings: 0 }
+        Self { level, wait, ..Self::default() }
     }
 
     /// Parses the reply to a write, which has a length of `first_bytes`, and to the WAIT after it.
@@ -42,7 +49,9 @@ impl Dialect for Resp {
 
     fn greet(&mut self, password: Option<&[u8]>, output: &mut Vec<u8>) -> usize {
         if let Some(password) = password {
-            output.extend_from_slice(b"*2\r\n$4\r\nAUTH\r\n");
+            output.extend_from_slice(if self.user.is_some() { b"*3" } else { b"*2" });
+            output.extend_from_slice(b"\r\n$4\r\nAUTH\r\n");
+            self.user.iter().for_each(|user| push_bulk(output, user.as_bytes()));
             push_bulk(output, password);
         }
         if let Some(level) = self.level {

@@ -5,6 +5,7 @@
 // The functions that tests share are tests too, which the lint cannot know.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+mod delays;
 mod failures;
 mod open_loop;
 mod processes;
@@ -91,6 +92,21 @@ fn the_native_protocol_finds_what_it_stored() {
         let measured = &report["measured"];
         assert_eq!(measured["operations"], 10007);
         assert_eq!((&measured["misses"], &measured["errors"]), (&0.into(), &0.into()));
+    }
+}
+
+#[test]
+fn values_as_long_as_the_server_allows_are_written_and_read() {
+    let (node, baseline) = (Baseline::node(&["--value-max", "80MiB"]), Baseline::start());
+    let work = ["--keys", "1", "--connections", "1", "--requests", "2", "--read-ratio", "1"];
+    for (target, protocol) in [(&node, "resp"), (&node, "native"), (&baseline, "resp")] {
+        // The second run reads a value that is far longer than those that it would write.
+        for more in [&["--preload", "--value-bytes", "70MiB"][..], &[]] {
+            let options = ["--protocol", protocol, "--reply-timeout", "20s"];
+            let output = load(&target.address, &[&work[..], &options, more].concat());
+            assert!(output.status.success(), "{protocol}: {}", String::from_utf8_lossy(&output.stderr));
+            assert_eq!(report(&output)["measured"]["hits"], 2);
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use annulus::tls::Identity;
 use annulus::tls::authority::{Authority, Holder, Validity};
 use rustix::process::Signal;
 use serde_json::Value;
-use support::harness::node;
+use support::harness::{Client, Reply, node};
 
 use crate::processes::{Baseline, complaint, is_done, load, report, send, wait_until};
 
@@ -220,6 +220,24 @@ fn an_interrupted_run_reports_what_it_has_and_says_so() {
 fn operations_of_steps(report: &Value) -> f64 {
     assert_eq!(report["search"]["steps"][0]["verdict"], "unfinished");
     report["search"]["steps"][0]["operations_per_second"].as_f64().unwrap()
+}
+
+#[test]
+fn a_url_names_the_user_and_its_password_appears_in_no_report() {
+    let node = Baseline::node(&[]);
+    let mut client = Client::connect(node.address.parse().unwrap());
+    assert_eq!(client.call(&["ACL", "SETUSER", "app", "on", ">se@cret", "~*", "+get"]), Reply::ok());
+    let url = format!("redis://app:se%40cret@{}/0", node.address);
+    for protocol in ["resp", "native"] {
+        let run = |reads| load(&url, &["--protocol", protocol, "--requests", "9", "--read-ratio", reads]);
+        let output = run("1");
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(report(&output)["load"]["target"], *node.address);
+        assert!(!String::from_utf8_lossy(&output.stdout).contains("cret"));
+        assert_eq!(report(&run("0"))["measured"]["errors"], 9, "that user may not write");
+    }
+    let wrong = complaint(&load(&url.replace("redis:", "rediss:"), &[]));
+    assert!(wrong.contains("--tls-ca") && !wrong.contains("cret"), "{wrong}");
 }
 
 #[test]

@@ -1,0 +1,95 @@
+//! What the workers of a stage share, and what they report.
+//!
+//! Invariant: a request belongs to the measurement if it was due within it, whenever its reply comes.
+
+use std::io;
+use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+use crate::connection::Broken;
+use crate::counters::{Counters, Shape};
+use crate::plan::Plan;
+use crate::served::Served;
+
+/// Parameters of a stage, shared by all workers.
+pub(crate) struct Stage<'a> {
+    pub(crate) plan: Plan,
+    pub(crate) shape: Shape,
+    /// Start of the measurement, after the warm-up.
+    pub(crate) count_from: Instant,
+    /// End of the measurement; `None` if the plan ends by itself.
+    pub(crate) until: Option<Instant>,
+    /// Length of the intervals in which counters are reported.
+    pub(crate) interval: Duration,
+    /// Set to end the stage early.
+    pub(crate) enough: &'a AtomicBool,
+    /// The time of the last successful reply.
+    pub(crate) served: &'a Served,
+    /// Unused counters, for reuse.
+    pub(crate) spares: &'a Mutex<Vec<Counters>>,
+}
+
+/// Messages from a running worker.
+pub(crate) enum WorkerMessage {
+    /// Counters of one interval.
+    Interval { worker: usize, number: u32, counters: Counters },
+    /// The worker has stopped sending `at` this time, and has waited for replies until `drained_at`.
+    Ended { worker: usize, at: Instant, drained_at: Instant, failed: Option<Failed> },
+}
+
+/// Why a worker had to stop.
+#[derive(Debug)]
+pub(crate) enum Failed {
+    /// A connection to the server with this index was lost.
+    Target(usize, Broken),
+    /// The event loop failed.
+    Loop(io::Error),
+}
+
+/// A lost connection, with `--keep-going`.
+#[derive(Debug)]
+pub(crate) struct Loss {
+    pub(crate) target: usize,
+    pub(crate) reason: Broken,
+    /// Number of requests without a reply.
+    pub(crate) requests: usize,
+}
+
+/// The measurement of a stage, as one worker sees it.
+pub(crate) struct Measurement {
+    from: Instant,
+    /// Its end, once that has come.
+    until: Option<Instant>,
+    /// The shortest latency before the end.
+    least_latency: Option<Duration>,
+}
+
+impl Measurement {
+    pub(crate) const fn from(from: Instant) -> Self {
+        Self { from, until: None, least_latency: None }
+    }
+
+    pub(crate) const fn end(&mut self, at: Instant) {
+        self.until = Some(at);
+    }
+
+    /// Whether a request that was due at this time counts.
+    #[inline]
+    pub(crate) fn counts(&self, due: Instant) -> bool {
+        due >= self.from
+    }
+
+    /// Notes a reply at `now`, and returns whether it is too late to count toward the rate.
+    ///
+    /// A server that keeps up, but is 100 ms away, answers the last requests 100 ms after the end. Only replies that come
+    /// later than its shortest latency explains are a backlog.
+    #[inline]
+    pub(crate) fn is_overdue(&mut self, due: Instant, now: Instant) -> bool {
+        if let Some(until) = self.until {
+            return now > until + self.least_latency.unwrap_or_default();
+        }
+        self.least_latency = Some(self.least_latency.map_or(now - due, |least| least.min(now - due)));
+        false
+    }
+}

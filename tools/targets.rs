@@ -1,0 +1,101 @@
+//! The servers that a tool connects to, and how it logs in.
+//!
+//! Invariant: a target may be a URL with a password, which neither errors nor reports repeat.
+
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
+
+use annulus::cli::{TargetAddress, TlsTarget, read_password};
+use annulus::tls::TlsOptions;
+use clap::Args;
+
+/// Options about logging in.
+#[derive(Args, Debug, Clone)]
+pub struct LoginOptions {
+    /// File with the password. A line break at its end is ignored.
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+    /// Name of the user that has the password.
+    #[arg(long, value_name = "NAME")]
+    pub user: Option<String>,
+    /// How to connect with TLS.
+    #[command(flatten)]
+    pub tls: TlsTarget,
+}
+
+/// A server.
+pub struct Target {
+    /// Its host and port.
+    pub name: String,
+    /// The first address of its host.
+    pub address: SocketAddr,
+}
+
+/// How to log in.
+#[derive(Clone, Default)]
+pub struct Login {
+    /// The user, unless it is the default one.
+    pub user: Option<String>,
+    /// The password.
+    pub password: Option<Vec<u8>>,
+    /// How to connect with TLS.
+    pub tls: Option<TlsOptions>,
+}
+
+/// Resolves the values of `--target`, and combines the users and passwords in them with those of `options`.
+///
+/// # Errors
+/// A line that says what is wrong with the command line or a file.
+pub fn resolve(given: &[String], options: &LoginOptions) -> Result<(Vec<Target>, Login), String> {
+    let read = options.password_file.as_deref().map(read_password).transpose();
+    let mut login = Login {
+        user: options.user.clone(),
+        password: read.map_err(|error| error.to_string())?.map(|password| password.bytes().to_vec()),
+        tls: options.tls.options().map_err(|error| error.to_string())?,
+    };
+    let mut targets = Vec::new();
+    for given in given {
+        let TargetAddress { host_and_port: name, needs_tls, user, password } =
+            given.parse().map_err(|reason| format!("invalid value for --target: {reason}"))?;
+        if needs_tls && login.tls.is_none() {
+            return Err(
+                "rediss:// needs --tls-ca: name the file of the authority that has signed the servers".into(),
+            );
+        }
+        agree(&mut login.user, user, "users")?;
+        agree(&mut login.password, password, "passwords")?;
+        let mut addresses =
+            name.to_socket_addrs().map_err(|error| format!("cannot resolve {name}: {error}"))?;
+        let address = addresses.next().ok_or_else(|| format!("{name} names no address"))?;
+        targets.push(Target { name, address });
+    }
+    // Servers from before users were introduced refuse every name.
+    login.user = login.user.filter(|user| user != "default");
+    if login.user.is_some() && login.password.is_none() {
+        return Err("a user needs a password: name the file that holds it with --password-file".into());
+    }
+    Ok((targets, login))
+}
+
+fn agree<T: PartialEq>(known: &mut Option<T>, another: Option<T>, what: &str) -> Result<(), String> {
+    match another {
+        Some(another) if known.as_ref().is_some_and(|known| *known != another) => {
+            Err(format!("--target and the other options name different {what}: give one"))
+        }
+        Some(another) => {
+            *known = Some(another);
+            Ok(())
+        }
+        None => Ok(()),
+    }
+}
+
+/// An argument of the command line without the users and passwords of the URLs in it.
+#[must_use]
+pub fn without_logins(argument: &str) -> String {
+    let hide = |part: &str| match part.split_once("://").zip(part.rsplit_once('@')) {
+        Some(((scheme, _), (_, place))) => format!("{scheme}://{place}"),
+        None => part.to_owned(),
+    };
+    argument.split(',').map(hide).collect::<Vec<_>>().join(",")
+}
