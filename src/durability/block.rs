@@ -12,7 +12,7 @@ use std::io;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::durability::disk::{DiskFile, is_unreadable};
+use crate::durability::disk::{DiskFile, is_full, is_unreadable};
 
 /// The unit in which disks write.
 pub(super) const SECTOR_BYTES: u64 = 512;
@@ -268,7 +268,11 @@ impl<F: DiskFile> BlockFile<F> {
         while offset < self.offset {
             let length = (self.offset - offset).min(bytes.len() as u64) as usize;
             self.file.read(offset, &mut bytes[..length])?;
-            self.file.write(offset, &[&bytes[..length]])?;
+            match self.file.write(offset, &[&bytes[..length]]) {
+                // Only a file system that copies on write needs space for this, and it caches nothing that has failed.
+                Err(error) if is_full(&error) => break,
+                written => written?,
+            }
             offset += length as u64;
         }
         self.file.sync()

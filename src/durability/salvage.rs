@@ -48,6 +48,12 @@ pub fn salvage<D: Disk>(disk: &D, loader: &mut Loader<'_>) -> io::Result<Loaded>
 
 /// Passes the number and the records of each valid block to `apply`.
 fn each_block(file: impl DiskFile, id: Option<u64>, mut apply: impl FnMut(u64, &[u8])) -> io::Result<()> {
+    // What a newer release has written must not be taken for damage.
+    if let Err(error) = BlockFile::open(file.share()?)
+        && error.kind() == io::ErrorKind::Unsupported
+    {
+        return Err(error);
+    }
     let mut file = BlockFile::open_damaged(file, id);
     while let Some((head, records)) = file.read_next_valid()? {
         if head.kind == BlockKind::Records {

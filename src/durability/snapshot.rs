@@ -10,13 +10,17 @@
 //! snapshot 7  │ part 7-1  │ part 7-2  │ part 7-3  │ part 7-4  │
 //! snapshot 9  │ part 7-1  │ part 9-1 │ part 9-2   │ part 7-4  │
 //! ```
+//!
+//! If space is short, it lists its parts in the last manifest as it goes, in place of the old ones, which it removes.
+//! That is safe for the same reason: the log since the last snapshot has every change that they lack.
 
 use std::collections::VecDeque;
-use std::{io, mem};
+use std::io;
 
 use crate::config::durability::{PART_BYTES, SNAPSHOT_PAGE_BYTES_MIN, SNAPSHOT_PAGE_BYTES_PER_CELL};
 use crate::durability::cell_file::CellFileWriter;
 use crate::durability::disk::Disk;
+use crate::durability::load::newest_snapshot;
 use crate::durability::manifest::{Manifest, Part, RING, remove_replaced};
 use crate::durability::names::{UNFINISHED, part_name, snapshot_name};
 use crate::protocol::record::Record;
@@ -64,8 +68,14 @@ pub struct SnapshotWriter<D: Disk> {
     /// The parts of the last snapshot from there on that stay.
     kept: VecDeque<Part>,
     open: Option<(Part, CellFileWriter<D::File>)>,
-    /// Number of parts that it has begun, and that no manifest lists.
+    /// Number of parts that it has begun, and of those that a manifest may list.
     begun: u64,
+    listed: u64,
+    /// The snapshot on disk, if its parts are replaced one after another.
+    replaced: Option<Manifest>,
+    /// What had been written when that was done last, and whether it is due again.
+    listed_bytes: u64,
+    lists_next: bool,
     written_bytes: u64,
     /// The last group with a change that it may have read.
     last_group: u64,
@@ -94,9 +104,20 @@ impl<D: Disk> SnapshotWriter<D> {
             kept: kept.cloned().collect(),
             open: None,
             begun: 0,
+            listed: 0,
+            replaced: None,
+            listed_bytes: 0,
+            lists_next: false,
             written_bytes: 0,
             last_group: 0,
         }
+    }
+
+    /// Has each old part removed as soon as its successor is written. That needs less space, and more syncs.
+    pub fn free_space_early(&mut self) {
+        // An earlier writer may have failed half-way, so only the disk knows which parts there are.
+        self.replaced =
+            newest_snapshot(&self.disk).ok().filter(|last| last.hash_seed == self.manifest.hash_seed);
     }
 
     /// Takes the next step, unless the last one has completed it or has failed. All groups up to `synced` are on disk.
@@ -104,6 +125,12 @@ impl<D: Disk> SnapshotWriter<D> {
     /// # Errors
     /// An I/O error. The log is still complete.
     pub fn advance(&mut self, store: &Store, synced: u64) -> io::Result<SnapshotStep> {
+        if self.lists_next {
+            if synced < self.last_group {
+                return Ok(SnapshotStep::Waits);
+            }
+            self.list_written(store)?;
+        }
         while let Some(part) = self.kept.pop_front_if(|part| Some(part.span.first) == self.next) {
             self.next = after(part.span.last);
             self.manifest.parts.push(part);
@@ -123,7 +150,10 @@ impl<D: Disk> SnapshotWriter<D> {
 
     fn write_page(&mut self, store: &Store, from: Token) -> io::Result<()> {
         let (mut part, mut pages) = self.open.take().map_or_else(|| self.begin_part(from), Ok)?;
-        let last = self.kept.front().map_or(RING.last, |kept| before(kept.span.first));
+        let end = self.kept.front().map_or(RING.last, |kept| before(kept.span.first));
+        let old = self.replaced.iter().flat_map(|replaced| &replaced.parts).find(|old| old.span.last >= from);
+        let old_end = old.map(|old| old.span.last);
+        let last = old_end.map_or(end, |old_end| old_end.min(end));
         let mut records = Records::default();
         let next = store.stream(
             from,
@@ -139,7 +169,9 @@ impl<D: Disk> SnapshotWriter<D> {
         self.written_bytes += records.bytes() as u64;
         part.span.last = next.map_or(last, |next| before(next).min(last));
         self.next = after(part.span.last);
-        if part.span.last == last || pages.bytes() >= self.sizes.part {
+        let is_worth = self.written_bytes - self.listed_bytes >= self.sizes.part / 4;
+        self.lists_next = old_end == Some(part.span.last) && self.next.is_some() && is_worth;
+        if part.span.last == end || self.lists_next || pages.bytes() >= self.sizes.part {
             self.manifest.parts.push(Part { bytes: pages.end()?, ..part });
         } else {
             self.open = Some((part, pages));
@@ -155,21 +187,36 @@ impl<D: Disk> SnapshotWriter<D> {
         Ok((part, pages))
     }
 
+    /// Replaces the old parts before `next`, which is the first token of one.
+    fn list_written(&mut self, store: &Store) -> io::Result<()> {
+        let Some(Manifest { segment, hash_seed, parts, .. }) = &self.replaced else { return Ok(()) };
+        let rest = parts.iter().filter(|old| Some(old.span.first) >= self.next);
+        let parts = self.manifest.parts.iter().chain(rest).cloned().collect();
+        let mixed =
+            Manifest { segment: *segment, hash_seed: *hash_seed, floor: store.removed_until(), parts };
+        (self.listed_bytes, self.lists_next) = (self.written_bytes, false);
+        self.publish(&mixed)
+    }
+
     fn complete(&mut self, store: &Store) -> io::Result<Manifest> {
-        self.manifest.floor = store.removed_until();
-        self.manifest.write(self.disk.create(UNFINISHED)?, self.random.u64(..))?;
+        let manifest = Manifest { floor: store.removed_until(), ..self.manifest.clone() };
+        self.publish(&manifest).map(|()| manifest)
+    }
+
+    fn publish(&mut self, manifest: &Manifest) -> io::Result<()> {
+        manifest.write(self.disk.create(UNFINISHED)?, self.random.u64(..))?;
         // The new name may be there even if this fails.
-        self.begun = 0;
-        self.disk.rename(UNFINISHED, &snapshot_name(self.manifest.segment))?;
-        remove_replaced(&self.disk, &self.manifest)?;
-        Ok(mem::take(&mut self.manifest))
+        self.listed = self.begun;
+        self.disk.rename(UNFINISHED, &snapshot_name(manifest.segment))?;
+        remove_replaced(&self.disk, manifest)
     }
 }
 
 impl<D: Disk> Drop for SnapshotWriter<D> {
     fn drop(&mut self) {
         // They take space that others need. What cannot be removed is left to the next snapshot.
-        (1..=self.begun).for_each(|index| _ = self.disk.remove(&part_name(self.manifest.segment, index)));
+        let unlisted = self.listed + 1..=self.begun;
+        unlisted.for_each(|index| _ = self.disk.remove(&part_name(self.manifest.segment, index)));
     }
 }
 

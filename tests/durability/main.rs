@@ -223,6 +223,9 @@ impl Process {
         let (segment, seed) = (segment + u64::from(is_late), random.u64(..));
         let mut snapshot =
             SnapshotWriter::begin(disk.clone(), &self.store, &mut self.manifest, segment, SIZES, seed);
+        if random.bool() {
+            snapshot.free_space_early();
+        }
         let is_busy = random.bool();
         loop {
             let synced =
@@ -356,6 +359,27 @@ fn a_snapshot_writes_only_the_parts_in_which_keys_have_changed_even_after_a_rest
     assert!((1..all / 8).contains(&written(&manifest)), "{} of {all}", written(&manifest));
     assert_eq!(disk.lengths().len(), manifest.parts.len() + 2, "what it has replaced is removed");
     assert_eq!(content_of(&self::loaded(&disk).0), content_of(&store));
+}
+
+#[test]
+fn a_snapshot_that_frees_space_early_needs_little_beside_the_last_one() {
+    let (disk, store) = (SimulatedDisk::new(Flaw::None), small_store(7));
+    let mut clock = HybridClock::new(WriterId::new(1, 0).unwrap());
+    for key in (0..2000_u32).map(u32::to_le_bytes) {
+        let mutation = Mutation::Store { value: NewValue::Bytes(&[0; 100]), expires_at: None };
+        store.update(store.hash(&key), &key, &mut clock, |_| (mutation, ())).unwrap();
+    }
+    let mut log = CommitLog::begin(disk.clone(), &Loaded::default(), 1).unwrap();
+    let mut last = write_snapshot(&disk, &store, Manifest::default(), log.begin_segment().unwrap());
+    last.outdate();
+    let segment = log.begin_segment().unwrap();
+    let mut snapshot = SnapshotWriter::begin(disk.clone(), &store, &mut last, segment, SIZES, 9);
+    snapshot.free_space_early();
+    while !matches!(snapshot.advance(&store, u64::MAX).unwrap(), SnapshotStep::Complete(_)) {
+        let bytes: u64 = disk.lengths().into_iter().map(|(_, bytes)| bytes as u64).sum();
+        assert!(bytes < last.bytes() * 5 / 4, "{bytes} beside {}", last.bytes());
+    }
+    assert_eq!(content_of(&loaded(&disk).0), content_of(&store));
 }
 
 #[test]

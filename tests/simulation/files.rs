@@ -106,6 +106,7 @@ impl Files {
                     SIZES,
                     random.u64(..),
                 ));
+                snapshot.iter_mut().filter(|_| segment % 2 == 0).for_each(SnapshotWriter::free_space_early);
             }
         }
         for _ in 0..random.usize(..4) {
