@@ -4,6 +4,8 @@
 //! cells than the beginning of the log that follows it. A cell that was stored again after its removal stays, even if
 //! its version is the same. The memory limit holds again when all is loaded. No client is served meanwhile.
 
+mod lower;
+
 use std::collections::HashMap;
 
 use crate::cluster::replica::Source;
@@ -11,7 +13,8 @@ use crate::message::peer::{Cell as PeerCell, Content};
 use crate::protocol::record::Record;
 use crate::store::Store;
 use crate::store::cell::{Cell, DeadCellKind};
-use crate::store::memory::{Exchange, hollow_bytes};
+use crate::store::entry::Entry;
+use crate::store::memory::{Exchange, OutOfMemory, hollow_bytes};
 use crate::store::peer_cell::rank;
 use crate::types::{KeyHash, Stamp};
 
@@ -123,20 +126,8 @@ impl<'s> Loader<'s> {
             return;
         }
         entry.note_written();
-        let dead = |kind| Cell::dead(cell.version, kind, key);
-        let new = match cell.content {
-            Content::Value { value, expires_at } => Cell::new(cell.version, expires_at, key, &[], value),
-            Content::Tombstone => dead(DeadCellKind::Tombstone),
-            Content::Expired => dead(DeadCellKind::Expired),
-            Content::Hollow { expires_at } => dead(DeadCellKind::Hollow { expires_at }),
-        };
-        let growth = entry.growth_bytes();
-        let exchange = Exchange::new(entry.cell(), new.charged_bytes(), new.is_dead(), growth);
-        let exchange = match self.reserves {
-            true => exchange.reserving(entry.cell(), key.len(), new.expires()),
-            false => exchange,
-        };
-        store.memory.exchange(&exchange, Source::Repair).expect("there is no limit");
+        let new = cell_of(key, cell);
+        let growth = store.charge_loaded(&entry, &new, self.reserves).expect("there is no limit");
         store.put_cell(entry, new, growth);
     }
 
@@ -151,5 +142,28 @@ impl<'s> Loader<'s> {
         if reserved {
             self.store.memory.release_reserved(hollow_bytes(key.len()));
         }
+    }
+}
+
+fn cell_of(key: &[u8], cell: &PeerCell<'_>) -> Cell {
+    let dead = |kind| Cell::dead(cell.version, kind, key);
+    match cell.content {
+        Content::Value { value, expires_at } => Cell::new(cell.version, expires_at, key, &[], value),
+        Content::Tombstone => dead(DeadCellKind::Tombstone),
+        Content::Expired => dead(DeadCellKind::Expired),
+        Content::Hollow { expires_at } => dead(DeadCellKind::Hollow { expires_at }),
+    }
+}
+
+impl Store {
+    /// Charges the memory for a cell that is about to be put into `entry`; returns the growth of the table.
+    fn charge_loaded(&self, entry: &Entry<'_>, new: &Cell, reserves: bool) -> Result<i64, OutOfMemory> {
+        let growth = entry.growth_bytes();
+        let exchange = Exchange::new(entry.cell(), new.charged_bytes(), new.is_dead(), growth);
+        let exchange = match reserves {
+            true => exchange.reserving(entry.cell(), new.key().len(), new.expires()),
+            false => exchange,
+        };
+        self.memory.exchange(&exchange, Source::Repair).map(|()| growth)
     }
 }
