@@ -101,6 +101,19 @@ pub(crate) struct Operation {
     pending: u32,
     /// Those of them that the local replica answered at once.
     pending_at_one: u32,
+    /// Those of both whose replies did not wait for the disk, if the node saves its values.
+    sent: (u32, u32),
+    /// How long the replies to requests without a level waited for the disk, if they did.
+    pub disk: Latencies,
+}
+
+/// Requests of one operation whose replies wait for the disk together.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HeldRequests {
+    operation: u16,
+    count: u32,
+    /// Those of them at level `one`.
+    at_one: u32,
 }
 
 impl Operation {
@@ -130,6 +143,7 @@ impl Operation {
         self.count += other.count;
         self.errors += other.errors;
         self.rejections += other.rejections;
+        self.disk.merge(&other.disk);
         for (ours, theirs) in self.latencies.iter_mut().zip(&other.latencies) {
             ours.merge(theirs);
         }
@@ -286,7 +300,7 @@ impl Recorder {
         for operation in self.touched.drain(..) {
             let entry = &mut self.operations[usize::from(operation)];
             let count = u64::from(std::mem::take(&mut entry.pending));
-            entry.count += count;
+            (entry.count, entry.sent) = (entry.count + count, (0, 0));
             let at_one = u64::from(std::mem::take(&mut entry.pending_at_one)).min(count);
             if count > at_one {
                 entry.record_many(None, elapsed_ns, count - at_one);
@@ -295,6 +309,43 @@ impl Recorder {
                 entry.record_many(Some(Level::One), elapsed_ns, at_one);
                 self.stages.record_local(operation, Level::One, elapsed_ns, at_one);
             }
+        }
+    }
+
+    /// Records that the requests which were counted so far in this turn do not wait for the disk.
+    pub(crate) fn note_sent(&mut self) {
+        for operation in &self.touched {
+            let entry = &mut self.operations[usize::from(*operation)];
+            entry.sent = (entry.pending, entry.pending_at_one);
+        }
+    }
+
+    /// Takes the requests out of the turn that were counted since: their latency ends when the disk has their changes.
+    pub(crate) fn take_held(&mut self, mut held: impl FnMut(HeldRequests)) {
+        self.touched.retain(|&operation| {
+            let entry = &mut self.operations[usize::from(operation)];
+            let (count, at_one) = (entry.pending - entry.sent.0, entry.pending_at_one - entry.sent.1);
+            (entry.pending, entry.pending_at_one) = entry.sent;
+            if count > 0 {
+                held(HeldRequests { operation, count, at_one });
+            }
+            entry.pending > 0
+        });
+    }
+
+    /// Records the latency of such requests.
+    pub(crate) fn record_held(
+        &mut self,
+        HeldRequests { operation, count, at_one }: HeldRequests,
+        timing: &Timing,
+    ) {
+        let without_level = u64::from(count.saturating_sub(at_one));
+        if without_level > 0 {
+            self.record_many(operation, None, timing, without_level);
+            self.operations[usize::from(operation)].disk.record_many(timing.disk_ns, without_level);
+        }
+        if at_one > 0 {
+            self.record_many(operation, Some(Level::One), timing, at_one.into());
         }
     }
 
@@ -308,7 +359,11 @@ impl Recorder {
     pub(crate) fn record_many(&mut self, operation: u16, level: Option<Level>, timing: &Timing, count: u64) {
         let entry = &mut self.operations[usize::from(operation)];
         entry.count += count;
-        entry.record_many(level, timing.queue_ns + timing.replicas_ns + timing.flush_ns, count);
+        entry.record_many(
+            level,
+            timing.queue_ns + timing.replicas_ns + timing.disk_ns + timing.flush_ns,
+            count,
+        );
         if let Some(level) = level {
             self.stages.record_many(operation, level, timing, count);
         }
@@ -382,6 +437,23 @@ mod tests {
         assert_eq!(recorder.operations()[0].latencies().at_quantile_ns(0.5), 0);
         let p50_ns = recorder.operations()[1].latencies().at_quantile_ns(0.5);
         assert!((990..=1_010).contains(&p50_ns), "{p50_ns}");
+    }
+
+    #[test]
+    fn only_the_requests_that_waited_for_the_disk_get_its_time() {
+        let (mut recorder, mut held) = (Recorder::new(2), Vec::new());
+        recorder.count(0);
+        recorder.note_sent();
+        [0, 1, 1].into_iter().for_each(|operation| recorder.count(operation));
+        recorder.take_held(|requests| held.push(requests));
+        recorder.count(1);
+        recorder.finish_turn(1_000);
+        let timing = Timing { queue_ns: 0, local_ns: 0, replicas_ns: 1_000, disk_ns: 9_000_000, flush_ns: 0 };
+        held.into_iter().for_each(|requests| recorder.record_held(requests, &timing));
+        for (operation, waited) in recorder.operations().iter().zip([1, 2]) {
+            assert_eq!((operation.count, operation.disk.count()), (waited + 1, waited));
+            assert_eq!(operation.latencies().between(&[2_000, 10_000_000]), [1, waited]);
+        }
     }
 
     #[test]

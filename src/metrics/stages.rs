@@ -14,15 +14,17 @@ pub(crate) enum Stage {
     Queue,
     /// The time that the local replica took for the batch, if it was asked.
     Local,
-    /// From sending the request to its replicas until the level is met.
+    /// From sending the request to its replicas until the level is met, without `Disk`.
     Replicas,
+    /// The time in which the answer of the local replica waited until changes were saved, if it did.
+    Disk,
     /// From then until the reply is written to the socket.
     Flush,
 }
 
 impl Stage {
     /// All of them.
-    pub(crate) const ALL: [Self; 4] = [Self::Queue, Self::Local, Self::Replicas, Self::Flush];
+    pub(crate) const ALL: [Self; 5] = [Self::Queue, Self::Local, Self::Replicas, Self::Disk, Self::Flush];
 
     /// The name in metrics.
     #[must_use]
@@ -31,6 +33,7 @@ impl Stage {
             Self::Queue => "queue",
             Self::Local => "local",
             Self::Replicas => "replicas",
+            Self::Disk => "disk",
             Self::Flush => "flush",
         }
     }
@@ -45,6 +48,8 @@ pub(crate) struct Timing {
     pub local_ns: u64,
     /// See [`Stage::Replicas`].
     pub replicas_ns: u64,
+    /// See [`Stage::Disk`]; 0 if nothing waited.
+    pub disk_ns: u64,
     /// See [`Stage::Flush`].
     pub flush_ns: u64,
 }
@@ -63,12 +68,15 @@ impl Stages {
     }
 
     fn record_many(&mut self, timing: &Timing, count: u64) {
-        let Timing { queue_ns, local_ns, replicas_ns, flush_ns } = *timing;
+        let Timing { queue_ns, local_ns, replicas_ns, disk_ns, flush_ns } = *timing;
         self.latencies[Stage::Queue as usize].record_many(queue_ns, count);
         if local_ns > 0 {
             self.latencies[Stage::Local as usize].record_many(local_ns, count);
         }
         self.latencies[Stage::Replicas as usize].record_many(replicas_ns, count);
+        if disk_ns > 0 {
+            self.latencies[Stage::Disk as usize].record_many(disk_ns, count);
+        }
         self.latencies[Stage::Flush as usize].record_many(flush_ns, count);
     }
 
@@ -132,7 +140,8 @@ mod tests {
 
     #[test]
     fn stages_are_kept_apart_by_operation_and_level_and_merged_as_histograms() {
-        let timing = |queue_ns, local_ns| Timing { queue_ns, local_ns, replicas_ns: 5_000, flush_ns: 70 };
+        let timing =
+            |queue_ns, local_ns| Timing { queue_ns, local_ns, replicas_ns: 5_000, disk_ns: 0, flush_ns: 70 };
         let (mut ours, mut theirs) = (LeveledStages::new(3), LeveledStages::new(3));
         ours.record_many(1, Level::Quorum, &timing(100, 0), 1);
         theirs.record_many(1, Level::Quorum, &timing(100_000, 900), 1);
@@ -143,7 +152,7 @@ mod tests {
         assert_eq!(found, [(1, Level::One), (1, Level::Quorum), (2, Level::All)]);
         let (.., stages) = ours.iter().nth(1).expect("just seen");
         let counts = Stage::ALL.map(|stage| stages.of(stage).count());
-        assert_eq!(counts, [2, 1, 2, 2], "the local replica was asked once");
+        assert_eq!(counts, [2, 1, 2, 0, 2], "the local replica was asked once");
         assert!(stages.of(Stage::Queue).max_ns() >= 99_000);
         assert!(stages.of(Stage::Queue).at_quantile_ns(0.5) < 110);
     }

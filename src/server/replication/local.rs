@@ -16,6 +16,7 @@ use crate::server::machine::clock::Clock;
 use crate::server::replication::lookahead::Lookahead;
 use crate::server::replication::operations::Operations;
 use crate::server::replication::serve::{next_message, serve_request};
+use crate::server::replication::unsaved::OwnAnswer;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::store::{Store, shared_or_copied, with_shareable};
 use crate::types::{NodeNumber, WallTime};
@@ -126,7 +127,13 @@ impl LocalReplica<'_> {
 
     /// Passes the answers whose changes are saved to the coordinator.
     pub(super) fn release(own: NodeNumber, store: &Store, operations: &mut Operations) {
-        while let Some((answer, value)) = operations.unsaved.next_saved(store.journal()) {
+        while let Some(OwnAnswer { answer, value, client, since }) =
+            operations.unsaved.next_saved(store.journal())
+        {
+            if let Some(client) = client {
+                let now = operations.outbox.now;
+                operations.outbox.for_each_part(client, |reply_to| reply_to.end_disk_wait(since, now));
+            }
             operations.outbox.announce_shareable(&value);
             let answer = ReplicaResponse { result: answer.result.with_value(&value), ..answer };
             operations.coordinator.answer(own, &answer, &mut operations.outbox);
@@ -157,7 +164,11 @@ impl LocalReplica<'_> {
         if let Some(group) = self.store.journal().take_awaited() {
             let value = if long.is_empty() { Bytes::copy_from_slice(short) } else { long };
             let answer = ReplicaResponse { operation: request.operation, result };
-            return operations.unsaved.add(group, answer, value);
+            let (client, since) = (coordinator.client_of(request.operation), outbox.now);
+            if let Some(client) = client {
+                outbox.for_each_part(client, |reply_to| reply_to.begin_disk_wait(since));
+            }
+            return operations.unsaved.add(group, OwnAnswer { answer, value, client, since });
         }
         let value = if long.is_empty() { short.as_slice() } else { &long };
         let answer = ReplicaResponse { operation: request.operation, result: result.with_value(value) };

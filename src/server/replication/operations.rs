@@ -28,7 +28,7 @@ use crate::server::replication::key_operation::{KeyOperation, Part};
 use crate::server::replication::multi_key::{BatchParts, KeyParts, Parts};
 use crate::server::replication::outbox::Outbox;
 use crate::server::replication::pending_replies::PendingReplies;
-use crate::server::replication::reply_to::ReplyTo;
+use crate::server::replication::reply_to::{DiskWait, ReplyTo};
 use crate::server::replication::serve::next_message;
 use crate::server::replication::unsaved::OwnAnswers;
 use crate::server::replication::waiting::{Destination, ProposalRequester, Waiting};
@@ -253,6 +253,7 @@ impl Operations {
             received: owner.received,
             begun: owner.begun,
             local_ns: 0,
+            disk: DiskWait::default(),
             dialect: part.dialect,
             read: part.key_operation.read(),
         };

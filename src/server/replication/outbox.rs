@@ -307,7 +307,9 @@ impl Outbox {
             }
             _ => None,
         };
-        let read = reply_to.read.unwrap_or(Read::Value);
+        // A range of a missing key is empty in Redis, and absent in the native protocol.
+        let is_absent = current.is_none() && matches!(reply_to.dialect, Dialect::Native(_));
+        let read = reply_to.read.filter(|_| !is_absent).unwrap_or(Read::Value);
         if read.looks_at_all() {
             self.note_work(current.map_or(0, |current| current.value.len()));
         }
@@ -355,15 +357,21 @@ impl Outbox {
             finished.reply_to.local_ns += local_ns;
             finished.decided = self.now;
         }
-        for ClientTag(tag) in self.served.drain(..) {
-            match self.waiting.get_mut(tag as usize) {
-                Some(Waiting::Client(reply_to)) => reply_to.local_ns += local_ns,
-                Some(Waiting::Clients { place, .. }) => {
-                    let (first, others) = &mut self.combined[*place];
-                    [first].into_iter().chain(others).for_each(|reply_to| reply_to.local_ns += local_ns);
-                }
-                _ => {}
+        while let Some(client) = self.served.pop() {
+            self.for_each_part(client, |reply_to| reply_to.local_ns += local_ns);
+        }
+    }
+
+    /// Visits the parts of clients' requests that wait for an operation.
+    #[inline]
+    pub(super) fn for_each_part(&mut self, ClientTag(tag): ClientTag, mut visit: impl FnMut(&mut ReplyTo)) {
+        match self.waiting.get_mut(tag as usize) {
+            Some(Waiting::Client(reply_to)) => visit(reply_to),
+            Some(Waiting::Clients { place, .. }) => {
+                let (first, others) = &mut self.combined[*place];
+                [first].into_iter().chain(others).for_each(visit);
             }
+            _ => {}
         }
     }
 }

@@ -38,10 +38,51 @@ pub(crate) struct ReplyTo {
     pub(crate) begun: Timestamp,
     /// The time that the local replica took, in nanoseconds.
     pub(crate) local_ns: u64,
+    /// The time in which its answers waited for the disk.
+    pub(crate) disk: DiskWait,
     /// The protocol of the client.
     pub(crate) dialect: Dialect,
     /// What to return of the value, for a read.
     pub(crate) read: Option<Read>,
+}
+
+/// How long answers of the local replica to one operation have waited for the disk. Times are in microseconds.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct DiskWait {
+    /// The waits that have ended, and the beginning of the present one, counted from that of the operation.
+    ended_us: u32,
+    since_us: u32,
+    /// Number of answers that wait.
+    answers: u32,
+}
+
+impl ReplyTo {
+    fn age_us(&self, now: Timestamp) -> u32 {
+        u32::try_from(now.nanos_since(self.begun) / 1000).unwrap_or(u32::MAX)
+    }
+
+    pub(super) fn begin_disk_wait(&mut self, now: Timestamp) {
+        if self.disk.answers == 0 {
+            self.disk.since_us = self.age_us(now);
+        }
+        self.disk.answers += 1;
+    }
+
+    /// Ends the wait of an answer that began at `since`. An older one belongs to an earlier operation.
+    pub(super) fn end_disk_wait(&mut self, since: Timestamp, now: Timestamp) {
+        if since >= self.begun && self.disk.answers > 0 {
+            let ended_us = u32::try_from(self.disk_ns(now) / 1000).unwrap_or(u32::MAX);
+            self.disk = DiskWait { ended_us, since_us: self.age_us(now), answers: self.disk.answers - 1 };
+        }
+    }
+
+    /// The time until `now` in which any answer has waited, in nanoseconds.
+    #[inline]
+    pub(crate) fn disk_ns(&self, now: Timestamp) -> u64 {
+        let DiskWait { ended_us, since_us, answers } = self.disk;
+        let present_us = if answers > 0 { self.age_us(now).saturating_sub(since_us) } else { 0 };
+        (u64::from(ended_us) + u64::from(present_us)) * 1000
+    }
 }
 
 /// A reply that was not written yet.

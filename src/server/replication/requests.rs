@@ -20,7 +20,7 @@ use crate::server::replication::key_operation::{KeyOperation, Part};
 use crate::server::replication::multi_key::{KeyParts, Parts, Rest};
 use crate::server::replication::operations::{Operations, Owner};
 use crate::server::replication::pending_replies::{Combine, PendingReplies, Until};
-use crate::server::replication::reply_to::ReplyTo;
+use crate::server::replication::reply_to::{DiskWait, ReplyTo};
 use crate::server::replication::scans::ClusterScans;
 use crate::server::replication::waiting::Waiting;
 use crate::server::session::Session;
@@ -281,6 +281,7 @@ impl Dispatcher<'_, '_> {
             received,
             begun,
             local_ns: 0,
+            disk: DiskWait::default(),
             dialect: given.dialect,
             read: None,
         };

@@ -7,12 +7,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use crate::cluster::coordinator::ClientTag;
 use crate::cluster::link::{Long, Outgoing};
 use crate::config::link::{ANSWERS_BYTES_HIGH, LONG_VALUE_BYTES_MIN};
 use crate::message::peer::ReplicaResponse;
 use crate::protocol::acknowledgement::AnswerWriter;
 use crate::protocol::peer::encode_answer;
 use crate::store::{Journal, shared_or_copied};
+use crate::types::Timestamp;
 
 /// Answers that can be sent when a group of changes is saved.
 struct Unsaved {
@@ -88,16 +90,25 @@ impl UnsavedAnswers {
     }
 }
 
-/// The waiting answers to this worker's own coordinator.
+/// An answer to this worker's own coordinator, and its value.
+pub(super) struct OwnAnswer {
+    pub(super) answer: ReplicaResponse<'static>,
+    pub(super) value: Bytes,
+    /// The client that waits for it, and since when.
+    pub(super) client: Option<ClientTag>,
+    pub(super) since: Timestamp,
+}
+
+/// The waiting ones, each with its group.
 #[derive(Default)]
 pub(super) struct OwnAnswers {
-    queue: VecDeque<(u64, ReplicaResponse<'static>, Bytes)>,
+    queue: VecDeque<(u64, OwnAnswer)>,
 }
 
 impl OwnAnswers {
-    /// Adds an answer, whose value is `value`.
-    pub(super) fn add(&mut self, group: u64, answer: ReplicaResponse<'static>, value: Bytes) {
-        self.queue.push_back((group, answer, value));
+    /// Adds an answer that waits for `group`.
+    pub(super) fn add(&mut self, group: u64, answer: OwnAnswer) {
+        self.queue.push_back((group, answer));
     }
 
     /// Whether no answer waits.
@@ -106,8 +117,8 @@ impl OwnAnswers {
     }
 
     /// Takes the next answer that need not wait any more. One behind an answer to a later group waits with it.
-    pub(super) fn next_saved(&mut self, journal: &Journal) -> Option<(ReplicaResponse<'static>, Bytes)> {
+    pub(super) fn next_saved(&mut self, journal: &Journal) -> Option<OwnAnswer> {
         let saved = journal.saved();
-        self.queue.pop_front_if(|(group, ..)| *group <= saved).map(|(_, answer, value)| (answer, value))
+        self.queue.pop_front_if(|(group, ..)| *group <= saved).map(|(_, answer)| answer)
     }
 }

@@ -1,9 +1,11 @@
 //! The slow log of a worker.
 //!
 //! Invariant: entries, arguments and bytes are bounded, so logging a large command is cheap. The recorded time is the
-//! execution time on the worker, without waiting for the turn or the socket.
+//! execution time on the worker and the wait for the disk, without waiting for the turn or the socket.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::ops::Range;
 
 use crate::config::work::{
     SLOW_ARGUMENT_BYTES_MAX, SLOW_ENTRY_ARGUMENTS_MAX, SLOW_ENTRY_BYTES_MAX, SLOW_LOG_BYTES_MAX,
@@ -17,6 +19,9 @@ use crate::protocol::resp::request::Arguments;
 pub(crate) struct SlowLog {
     entries: VecDeque<SlowEntry>,
     held_bytes: usize,
+    /// Number of entries that were ever added, and of those that [`take_new`](Self::take_new) has returned.
+    added: u64,
+    taken: u64,
 }
 
 impl SlowLog {
@@ -25,10 +30,35 @@ impl SlowLog {
         while entry.held_bytes() > SLOW_ENTRY_BYTES_MAX && entry.arguments.pop().is_some() {}
         self.held_bytes += entry.held_bytes();
         self.entries.push_back(entry);
+        self.added += 1;
         while self.entries.len() > entries_max || self.held_bytes > SLOW_LOG_BYTES_MAX {
             let Some(oldest) = self.entries.pop_front() else { return };
             self.held_bytes -= oldest.held_bytes();
         }
+    }
+
+    /// The numbers of the entries that were added since the last call, which is made after each client's requests.
+    pub(crate) fn take_new(&mut self, client: Option<SocketAddr>) -> Range<u64> {
+        let new = self.added - std::mem::replace(&mut self.taken, self.added);
+        let own = self.entries.iter().rev().take(new as usize).take_while(|entry| entry.peer == client);
+        self.added - own.count() as u64..self.added
+    }
+
+    /// Adds the wait for the disk to those of these entries that are still there.
+    pub(crate) fn add_disk(&mut self, numbers: Range<u64>, disk_us: u64) {
+        let first = self.added - self.entries.len() as u64;
+        for number in numbers.start.max(first)..numbers.end {
+            let entry = &mut self.entries[(number - first) as usize];
+            self.held_bytes -= entry.held_bytes();
+            entry.duration_us += disk_us;
+            entry.arguments.push(disk_note(disk_us));
+            self.held_bytes += entry.held_bytes();
+        }
+    }
+
+    /// Leaves the present entries out of the next [`take_new`](Self::take_new): they are complete.
+    pub(crate) const fn close(&mut self) {
+        self.taken = self.added;
     }
 
     pub(crate) fn entries(&self) -> Vec<SlowEntry> {
@@ -36,8 +66,13 @@ impl SlowLog {
     }
 
     pub(crate) fn clear(&mut self) {
-        *self = Self::default();
+        (self.entries, self.held_bytes) = (VecDeque::new(), 0);
     }
+}
+
+/// The last argument of an entry whose reply has waited for the disk. Clients of Redis expect no further field.
+pub(crate) fn disk_note(disk_us: u64) -> Vec<u8> {
+    format!("... (disk: {disk_us} us)").into_bytes()
 }
 
 /// The arguments of a command, truncated for an entry.

@@ -13,6 +13,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::net::link::LINKS;
 use crate::server::replication::{Finished, Owner, PartReply, Replication, ReplyTo};
 use crate::server::shared::published_view::PublishedView;
+use crate::server::shared::slow_log::disk_note;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
 use crate::store::Store;
@@ -131,6 +132,7 @@ fn attend_cluster(
             let client = &connections.slab[slot];
             engine.peer = client.peer;
             log_if_slow(engine, &client.session, reply.reply_to.operation, duration_us, || arguments);
+            engine.slow_log.close();
         }
         if told && touched.last() != Some(&slot) {
             touched.push(slot);
@@ -186,7 +188,9 @@ fn slow_request(engine: &Engine, connections: &Connections, reply: &Finished) ->
     }
     let client = connections.slab.get(connection).filter(|client| client.session.id == session)?;
     let about = client.pending_replies.as_ref()?.about(sequence);
-    let words = [operation_name(usize::from(operation)).into(), about];
+    let disk_us = reply.reply_to.disk_ns(reply.decided) / 1000;
+    let disk = if disk_us > 0 { disk_note(disk_us) } else { Vec::new() };
+    let words = [operation_name(usize::from(operation)).into(), about, disk];
     Some((duration_us, words.into_iter().filter(|word| !word.is_empty()).collect()))
 }
 
@@ -197,10 +201,12 @@ fn measured(reply: &Finished, now: Timestamp) -> Option<(u16, Option<Level>, Tim
     _ = reply.answers?;
     // A request that is refused at once is decided in the turn that starts it.
     let decided = reply.decided.max(begun);
+    let disk_ns = reply.reply_to.disk_ns(decided);
     let timing = Timing {
         queue_ns: begun.nanos_since(received),
         local_ns,
-        replicas_ns: decided.nanos_since(begun),
+        replicas_ns: decided.nanos_since(begun).saturating_sub(disk_ns),
+        disk_ns,
         flush_ns: now.nanos_since(decided),
     };
     Some((operation, level, timing))

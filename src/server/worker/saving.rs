@@ -1,12 +1,26 @@
 //! Replies that wait until the changes that they depend on are saved.
 //!
 //! Invariant: a reply leaves the node only when everything is saved that its request has changed or seen. Until then
-//! its connection executes nothing further. Without a commit log no reply waits.
+//! its connection executes nothing further, and the wait is part of the latency of its requests. Without a commit log no
+//! reply waits.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
+use crate::command::counted::{is_write, operation_name};
+use crate::command::level::Leveled;
+use crate::command::spec::{self, Subject};
+use crate::config::work::SLOW_ARGUMENT_BYTES_MAX;
+use crate::metrics::{HeldRequests, Timing};
+use crate::protocol::resp::request::Arguments;
 use crate::server::execute::engine::Engine;
+use crate::server::execute::native;
+use crate::server::shared::slow_log::{disk_note, shown};
+use crate::server::worker::batch::{Kind, Request};
 use crate::server::worker::connections::Connections;
+use crate::server::worker::dispatch::log_if_slow;
+use crate::server::worker::execute::Ran;
+use crate::types::Timestamp;
 
 /// A connection that waits.
 struct Held {
@@ -14,15 +28,83 @@ struct Held {
     group: u64,
     slot: usize,
     session: u64,
+    /// The requests that it has just run, if that is why it waits.
+    requests: Option<Waiting>,
+}
+
+/// What is needed to record the latency of the requests that a connection has run in one turn.
+struct Waiting {
+    /// When they were read, and when they had run.
+    read_at: Timestamp,
+    held_at: Timestamp,
+    /// Number of their entries in [`HeldReplies::counted`].
+    counted: usize,
+    /// Their entries in the slow log.
+    logged: Range<u64>,
+    /// The operation that stands for them otherwise, and the length of its key.
+    about: Option<(u16, usize)>,
 }
 
 /// The connections of a worker that wait, in the order of their groups.
 #[derive(Default)]
 pub(super) struct HeldReplies {
     queue: VecDeque<Held>,
+    /// Their requests and the beginnings of their keys, in the same order.
+    counted: VecDeque<HeldRequests>,
+    keys: VecDeque<u8>,
+}
+
+/// The operation and the first key of a request.
+fn described<'b>(ran: &Ran<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
+    let (input, batch) = (&ran.input[request.start..], ran.batch);
+    let Kind::Command(id) = request.kind else {
+        let frame = Some(input).filter(|_| matches!(request.kind, Kind::Frame))?;
+        return native::described(frame, &batch.frame_limits).map(|(it, key)| (it, key.unwrap_or_default()));
+    };
+    let list = &batch.arguments[request.first_argument..request.end_argument];
+    let arguments = Arguments::new(input, &batch.scratch, list);
+    if matches!(spec::entry(id).subject, Subject::AtLevel) {
+        let leveled = Leveled::of(&arguments).ok()?;
+        return Some((leveled.id.0.into(), leveled.key().unwrap_or_default()));
+    }
+    let key = spec::entry(id).keys.first.and_then(|first| arguments.get(first.get()));
+    Some((id.0.into(), key.unwrap_or_default()))
 }
 
 impl Connections {
+    /// Has the replies to the requests that have just run wait for what they have changed or seen. `stopped_at` is the
+    /// offset of the first one that did not run.
+    #[inline]
+    pub(super) fn hold_requests(&mut self, engine: &mut Engine, ran: &Ran<'_>, stopped_at: Option<usize>) {
+        if engine.shared.store.journal().is_on() {
+            self.hold_and_time(engine, ran, stopped_at);
+        }
+    }
+
+    #[inline(never)]
+    fn hold_and_time(&mut self, engine: &mut Engine, ran: &Ran<'_>, stopped_at: Option<usize>) {
+        let before = self.held.queue.len();
+        let logged = engine.slow_log.take_new(self.slab[ran.slot].peer);
+        self.hold(engine, ran.slot);
+        let HeldReplies { queue, counted, keys } = &mut self.held;
+        let Some(held) = queue.get_mut(before) else { return engine.recorder.note_sent() };
+        let others = counted.len();
+        engine.recorder.take_held(|requests| counted.push_back(requests));
+        let requests = ran.batch.requests[ran.requests.clone()].iter();
+        let requests = requests.take_while(|request| stopped_at.is_none_or(|at| request.start < at));
+        let mut all = requests.filter_map(|request| described(ran, request)).peekable();
+        let first = all.peek().copied();
+        let about = all.find(|(operation, _)| is_write(*operation)).or(first);
+        keys.extend(about.map_or(&[][..], |(_, key)| &key[..key.len().min(SLOW_ARGUMENT_BYTES_MAX)]));
+        held.requests = Some(Waiting {
+            read_at: engine.now,
+            held_at: engine.time.now(),
+            counted: counted.len() - others,
+            logged,
+            about: about.map(|(operation, key)| (operation, key.len())),
+        });
+    }
+
     /// Has the replies of a connection wait for what this thread has changed or seen since the last call.
     #[inline]
     pub(super) fn hold(&mut self, engine: &Engine, slot: usize) {
@@ -48,7 +130,7 @@ impl Connections {
         let group = self.held.queue.back().map_or(group, |last| last.group.max(group));
         if group > connection.unsaved {
             connection.unsaved = group;
-            self.held.queue.push_back(Held { group, slot, session: connection.session.id });
+            self.held.queue.push_back(Held { group, slot, session: connection.session.id, requests: None });
         }
     }
 
@@ -67,14 +149,42 @@ impl Connections {
     }
 
     fn release_first(&mut self, engine: &mut Engine) {
-        let Some(Held { group, slot, session }) = self.held.queue.pop_front() else { return };
-        let connection = self.slab.get_mut(slot);
-        let Some(connection) = connection.filter(|at| at.session.id == session && at.unsaved == group) else {
+        let Some(Held { group, slot, session, requests }) = self.held.queue.pop_front() else { return };
+        let is_there = self.slab.get(slot).is_some_and(|at| at.session.id == session);
+        if let Some(requests) = &requests {
+            self.log_wait(engine, is_there.then_some(slot), requests);
+        }
+        if is_there && self.slab[slot].unsaved == group {
+            self.slab[slot].unsaved = 0;
+            self.write(engine, slot);
+            self.settle(engine, slot);
+        }
+        let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
+        let (ran_ns, disk_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
+        let flush_ns = engine.time.now().nanos_since(engine.now);
+        let timing = Timing { queue_ns: 0, local_ns: ran_ns, replicas_ns: ran_ns, disk_ns, flush_ns };
+        self.held
+            .counted
+            .drain(..counted)
+            .for_each(|requests| engine.recorder.record_held(requests, &timing));
+    }
+
+    /// Adds the wait to the slow log: to the entries of these requests, or as one entry for all of them.
+    fn log_wait(&mut self, engine: &mut Engine, slot: Option<usize>, requests: &Waiting) {
+        let disk_us = engine.now.nanos_since(requests.held_at) / 1000;
+        engine.slow_log.add_disk(requests.logged.clone(), disk_us);
+        let Some((operation, key_bytes)) = requests.about else { return };
+        let key = self.held.keys.drain(..key_bytes.min(SLOW_ARGUMENT_BYTES_MAX));
+        let Some(client) = slot.filter(|_| requests.logged.is_empty()).map(|slot| &self.slab[slot]) else {
             return;
         };
-        connection.unsaved = 0;
-        self.write(engine, slot);
-        self.settle(engine, slot);
+        let words = || {
+            let (name, key) = (operation_name(operation.into()), shown(&key.collect::<Vec<u8>>(), key_bytes));
+            [name.into(), key, disk_note(disk_us)].into_iter().filter(|word| !word.is_empty()).collect()
+        };
+        engine.peer = client.peer;
+        log_if_slow(engine, &client.session, operation, disk_us, words);
+        engine.slow_log.close();
     }
 
     /// Asks to be woken when changes are saved, if a reply waits for them, or `others` do.
