@@ -45,11 +45,31 @@ pub const SNAPSHOT_LEAD: u64 = 2;
 /// While less space than this is free on the disk, no value of a client is stored.
 pub const FREE_BYTES_MIN: u64 = 128 << 20;
 
+/// Space that a node which saves values holds in its reserve, for removals and snapshots on a full disk …
+pub const RESERVE_BYTES: u64 = 32 << 20;
+
+/// … the part of it that is kept for the metadata, a restart and `FLUSHALL`, which each node of a cluster holds …
+pub const RESERVE_BYTES_LEAST: u64 = 1 << 20;
+
+/// … and how much of it is given up first when a write finds no space.
+pub const RESERVE_STEP_BYTES: u64 = 64 << 10;
+
 /// Space that a snapshot leaves free for the commit log.
-pub const SNAPSHOT_LEAVES_BYTES: u64 = 32 << 20;
+pub const SNAPSHOT_LEAVES_BYTES: u64 = 4 << 20;
+
+const _: () = assert!(PART_BYTES + PART_BYTES / 4 + SNAPSHOT_LEAVES_BYTES < RESERVE_BYTES);
+
+/// By how much a cell may be longer in a file than in memory.
+pub const CELL_BYTES_ON_DISK_MORE: u64 = 16;
 
 /// How often the free space is looked up, and how long a group that did not fit waits before it is tried again.
 pub const SPACE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The free space is also looked up whenever the commit log has grown by this much.
+pub const SPACE_INTERVAL_BYTES: u64 = 8 << 20;
+
+/// A saved version counts as that of a wrong clock if it is further ahead than this, and beyond the clock bound.
+pub const VERSION_AHEAD_MIN: Duration = Duration::from_secs(1);
 
 /// How often a starting node logs how much it has loaded.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -62,6 +82,9 @@ pub const SNAPSHOT_SYNC_PAUSE: Duration = Duration::from_millis(2);
 
 /// Pause before a failed snapshot is tried again.
 pub const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// The same if it has found no space, because removals may have made it shorter.
+pub const FULL_SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Pause between two checks of all saved files, in seconds: a week.
 pub const SCRUB_INTERVAL_SECONDS_DEFAULT: u64 = 7 * 24 * 60 * 60;

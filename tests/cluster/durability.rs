@@ -1,5 +1,8 @@
 //! Clusters whose nodes save their values: all of them may end at once, and nothing that was acknowledged is lost.
 
+pub(crate) mod damage;
+mod full_disk;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -420,5 +423,24 @@ fn a_node_whose_sync_has_failed_stops_and_recovers_the_last_writes() {
     cluster.restart(2);
     cluster.logs(2, &["may be missing: recovering them"]);
     wait_until("it has recovered", || cluster.state(2) == "active");
+    std::fs::remove_dir_all(&directory).expect("it is there");
+}
+
+#[test]
+fn the_wait_for_slow_disks_is_shown_as_a_stage_of_its_own() {
+    let directory = std::env::temp_dir().join(format!("annulus-slow-{}", std::process::id()));
+    let calls = ["--seccomp-bpf", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=50000"];
+    let Some(traced) = strace(&directory, &calls) else { return };
+    let cluster =
+        Cluster::start_program(3, &traced, &["--durability", "always", "--operation-timeout-ms", "8000"]);
+    let mut client = cluster.resp(0);
+    (0..5).for_each(|key| assert_eq!(client.call(&["AT", "all", "SET", &key.to_string(), "1"]), Reply::ok()));
+    let stages = client.info_text("levelstat_set_all").expect("there were requests");
+    let disk_us =
+        stages.split(',').find_map(|field| field.strip_prefix("disk_p50_usec=")?.parse::<f64>().ok());
+    assert!(disk_us.is_some_and(|us| us > 25_000.0), "{stages}");
+    let slow = format!("{:?}", client.call(&["SLOWLOG", "GET"]));
+    assert!(slow.contains("... (disk: "), "{slow}");
+    drop(cluster);
     std::fs::remove_dir_all(&directory).expect("it is there");
 }

@@ -13,6 +13,7 @@ use annulus::types::{Epoch, Stamp, Version, WallTime, WriterId};
 use rustix::process::Signal;
 use support::harness::{Reply, wait_until};
 
+use crate::durability::damage::stop;
 use crate::forged::{Forger, assert_unharmed};
 use crate::nodes::{Cluster, clock_bound, metadata_path, name, topology};
 
@@ -252,4 +253,74 @@ fn a_node_that_was_handed_its_cells_refuses_what_may_be_below_a_promise_of_other
         !answer.contains("Refused(Epoch(")
     });
     assert!(answer.contains("Superseded") && answer.contains("what: Fence"), "{answer}");
+}
+
+/// Starts three nodes whose clocks are ahead by so much, and has them save their values.
+fn saving_cluster(clocks: MachineClocks, ahead_s: i64) -> Cluster {
+    (0..3).for_each(|node| clocks.set(node, ahead_s));
+    let cluster = Cluster::start_with_clocks(3, clocks);
+    assert_eq!(cluster.resp(0).call(&["CONFIG", "SET", "cluster-durability", "interval"]), Reply::ok());
+    let saves = |node| cluster.resp(node).info_text("durability").as_deref() == Some("interval");
+    wait_until("all save", || (0..3).all(saves));
+    cluster
+}
+
+/// Repeats a command until the node serves it.
+fn served(cluster: &Cluster, node: usize, command: &[&str]) -> Reply {
+    let mut reply = Reply::Null;
+    wait_until(&format!("{command:?} is served"), || {
+        reply = cluster.resp(node).call(command);
+        !matches!(reply, Reply::Error(_))
+    });
+    reply
+}
+
+#[test]
+fn saved_keys_have_their_last_values_and_can_be_changed_after_the_clock_bound_was_lowered() {
+    let Some(clocks) = MachineClocks::new("lowered") else { return };
+    let mut cluster = saving_cluster(clocks, 400 * 24 * HOUR_S);
+    served(
+        &cluster,
+        0,
+        &["AT", "all", "MSET", "missed", "old", "removed", "old", "set", "old", "kept", "old"],
+    );
+    stop(&mut cluster, 2);
+    served(&cluster, 0, &["SET", "missed", "new"]);
+    served(&cluster, 0, &["DEL", "removed"]);
+    (0..2).for_each(|node| stop(&mut cluster, node));
+    for node in 0..3 {
+        cluster.clocks().set(node, 0);
+        cluster.nodes[node] = cluster.start_node(node, 0, &["--lower-clock-bound"]);
+    }
+    served(&cluster, 0, &["AT", "all", "SET", "set", "new"]);
+    assert!(ahead_s(&cluster, 0).abs() <= 1);
+    // The new versions are on disk, and a node without values accepts them.
+    (0..3).for_each(|node| stop(&mut cluster, node));
+    std::fs::remove_dir_all(cluster.directory.join(name(0)).join("values")).expect("it is there");
+    (0..3).for_each(|node| cluster.restart(node));
+    let expected = vec![Reply::bulk("new"), Reply::Null, Reply::bulk("new"), Reply::bulk("old")];
+    assert_eq!(
+        served(&cluster, 0, &["AT", "all", "MGET", "missed", "removed", "set", "kept"]),
+        Reply::List(expected)
+    );
+    assert_eq!(served(&cluster, 0, &["DEL", "kept"]), Reply::Integer(1));
+    assert_eq!(cluster.resp(0).info("losses"), 0);
+}
+
+#[test]
+fn two_nodes_that_restart_use_the_clock_that_is_right() {
+    let Some(clocks) = MachineClocks::new("restart") else { return };
+    let mut cluster = saving_cluster(clocks, 0);
+    served(&cluster, 0, &["AT", "all", "SET", "lasting", "1", "EX", "3600"]);
+    stop(&mut cluster, 2);
+    for wrong_s in [-24 * HOUR_S, 24 * HOUR_S, -100] {
+        (0..2).for_each(|node| stop(&mut cluster, node));
+        cluster.clocks().set(1, wrong_s);
+        (0..2).for_each(|node| cluster.restart(node));
+        for node in 0..2 {
+            served(&cluster, node, &["SET", "key", "value"]);
+            assert!(ahead_s(&cluster, node).abs() <= 1, "{wrong_s}");
+        }
+        assert_eq!(served(&cluster, 0, &["GET", "lasting"]), Reply::bulk("1"));
+    }
 }

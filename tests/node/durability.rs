@@ -1,5 +1,9 @@
 //! Values on disk: what a client was told is done is there after a restart, however the process has ended.
 
+mod full_disk;
+mod kept_files;
+mod latency;
+
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::os::unix::fs::FileExt;
@@ -149,7 +153,7 @@ fn values_are_not_forgotten_by_mistake() {
     let process = directory.start("always");
     assert_eq!(Client::connect(process.address).call(&["SET", "k", "v"]), Reply::ok());
     let path = directory.path().to_str().unwrap();
-    let refused = |arguments: &[&str]| {
+    let refused = |exit_code, arguments: &[&str]| {
         let (stdout, stderr) = (Stdio::null(), Stdio::piped());
         let mut child = Process::command(arguments).stdout(stdout).stderr(stderr).spawn().unwrap();
         let mut code = None;
@@ -157,19 +161,19 @@ fn values_are_not_forgotten_by_mistake() {
             code = child.try_wait().unwrap();
             code.is_some()
         });
-        assert_eq!(code.and_then(|status| status.code()), Some(1));
+        assert_eq!(code.and_then(|status| status.code()), Some(exit_code));
         let mut text = String::new();
         child.stderr.take().unwrap().read_to_string(&mut text).unwrap();
         text
     };
-    let error = refused(&["--data-dir", path, "--durability", "always"]);
+    let error = refused(1, &["--data-dir", path, "--durability", "always"]);
     assert!(error.contains("in use by another process"), "{error}");
     end(process, Signal::TERM);
-    let error = refused(&["--data-dir", path]);
+    let error = refused(2, &["--data-dir", path]);
     assert!(error.contains("give it --durability again"), "{error}");
     end(directory.start("always"), Signal::TERM);
     std::fs::remove_file(directory.path().join("values/log-00000001")).unwrap();
-    let error = refused(&["--data-dir", path, "--durability", "always"]);
+    let error = refused(1, &["--data-dir", path, "--durability", "always"]);
     assert!(error.contains("log-00000001 is missing"), "{error}");
 }
 

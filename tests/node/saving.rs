@@ -57,10 +57,11 @@ fn saving_begins_and_ends_while_a_node_runs() {
     end(process, Signal::KILL);
     end(directory.start("none"), Signal::KILL);
     let process = directory.start("always");
+    let found = Client::connect(process.address).call(&["MGET", "before", "after"]);
     assert_eq!(
-        Client::connect(process.address).call(&["DBSIZE"]),
-        Reply::Integer(0),
-        "outdated values are not loaded"
+        found,
+        Reply::List(vec![Reply::bulk("3"); 2]),
+        "the files stay as they were when saving ended"
     );
 }
 

@@ -9,6 +9,7 @@ pub mod disk;
 pub mod harness;
 pub mod histories;
 pub mod power;
+pub mod small_disk;
 
 use annulus::message::consensus::MessageKind;
 

@@ -14,7 +14,7 @@ mod slewed;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::control::{CLOCK_KNOWN_MAX, CLOCK_STEP_REST};
+use crate::config::control::{CLOCK_BOUND_AHEAD, CLOCK_KNOWN_MAX, CLOCK_STEP_REST, PERSISTED_AHEAD_MAX};
 use crate::message::control::ClockReadings;
 use crate::types::{NodeNumber, Stamp, Timestamp, WallTime};
 
@@ -30,6 +30,9 @@ pub struct ClusterClock {
     stepped_ms: i64,
     /// The machine's clock.
     machine_ms: i64,
+    /// The clock bound that the node's last process has persisted, also as of the last reading of the machine's clock.
+    bound: WallTime,
+    bound_ms: i64,
     others: BTreeMap<NodeNumber, Other>,
     /// The time ordered by the last clock step in the topology log, and when this node learned of it.
     ordered: WallTime,
@@ -85,6 +88,8 @@ impl ClusterClock {
             slewed: SlewedClock::default(),
             stepped_ms: 0,
             machine_ms: 0,
+            bound: WallTime(0),
+            bound_ms: 0,
             others: BTreeMap::new(),
             ordered: WallTime(0),
             stepped_at: None,
@@ -93,9 +98,14 @@ impl ClusterClock {
         }
     }
 
+    /// Records the persisted clock bound, which shows approximately when the node's last process ended.
+    pub const fn resume(&mut self, bound: WallTime) {
+        self.bound = bound;
+    }
+
     /// Returns the time in use at `now`, when the machine's clock says `machine`.
     pub fn show(&mut self, now: Timestamp, machine: WallTime) -> WallTime {
-        self.machine_ms = ahead_ms(machine, now);
+        (self.machine_ms, self.bound_ms) = (ahead_ms(machine, now), ahead_ms(self.bound, now));
         let ahead_ms = self.target_ms() - self.machine_ms;
         self.slewed.show(now, WallTime(machine.0.saturating_add_signed(ahead_ms)))
     }
@@ -150,10 +160,37 @@ impl ClusterClock {
 
     /// Sets the time of a node that does not serve yet: to the time that other nodes use, or to the machines' median.
     pub fn set(&mut self) {
-        let in_use: Vec<i64> = self.others_in_use().collect();
-        let (time_ms, _) = if in_use.is_empty() { middle(self.machines()) } else { middle(in_use) };
         // No thread uses the time yet, so this is its start and does not count as a step.
-        self.slewed.step(time_ms - self.used_ms());
+        self.slewed.step(self.first_ms() - self.used_ms());
+    }
+
+    /// Whether a node that does not serve yet must wait for more clocks: the time that it would get is far before its
+    /// clock bound, and the clocks of at least half of the machines are not.
+    #[must_use]
+    pub fn is_undecided(&self) -> bool {
+        !self.suits_bound(self.first_ms()) && self.suits_bound(middle(self.machines()).1)
+    }
+
+    fn suits_bound(&self, time_ms: i64) -> bool {
+        time_ms + milliseconds(PERSISTED_AHEAD_MAX) >= self.bound_ms
+    }
+
+    /// The time with which a node would begin to serve.
+    fn first_ms(&self) -> i64 {
+        // Of two halves of the machines the earlier one is safer, because values that have expired do not come back.
+        // But two nodes that restart, one with a clock of yesterday, know that it cannot be earlier than their end.
+        let ((low_ms, high_ms), ended_ms) =
+            (middle(self.machines()), self.bound_ms - milliseconds(CLOCK_BOUND_AHEAD));
+        let machines_ms = if high_ms - ended_ms < ended_ms - low_ms { high_ms } else { low_ms };
+        let in_use: Vec<i64> = self.others_in_use().collect();
+        if in_use.is_empty() {
+            return machines_ms;
+        }
+        // A node with a wrong clock may have begun first. It catches up when most others use a later time.
+        let is_minority = 2 * in_use.len() <= self.others.len() + 1;
+        let (used_ms, _) = middle(in_use);
+        let is_wrong = is_minority && !self.suits_bound(used_ms) && self.suits_bound(machines_ms);
+        if is_wrong { machines_ms } else { used_ms }
     }
 
     /// Steps forward to the time of most other nodes if that is ahead by more than the allowed drift, because this

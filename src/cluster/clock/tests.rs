@@ -198,3 +198,27 @@ fn what_no_clock_shows_is_not_believed() {
     clock.add_readings(number(1), Timestamp(2), told, Timestamp(1));
     assert!(!clock.knows(number(1)));
 }
+
+#[test]
+fn a_node_that_restarts_beside_one_wrong_clock_takes_the_right_time_or_waits() {
+    const DAY_MS: i64 = 24 * HOUR_MS;
+    // The error of the other machine, how long the nodes were stopped, and whether a third clock is needed.
+    for (wrong_ms, stopped_ms, waits) in [
+        (-DAY_MS, 5000, false),
+        (DAY_MS, 5000, false),
+        (DAY_MS, 9 * DAY_MS, false),
+        (-DAY_MS, DAY_MS * 3 / 4, true),
+    ] {
+        let mut world = World::new(&[0, wrong_ms]);
+        world.entered.fill(false);
+        for node in 0..2 {
+            world.clocks[node].resume(WallTime(START_MS.saturating_add_signed(-stopped_ms)));
+        }
+        world.tell_all();
+        for node in 0..2 {
+            assert_eq!(world.clocks[node].is_undecided(), waits, "{wrong_ms}, {stopped_ms}");
+            world.clocks[node].set();
+            assert!(waits || world.ahead_ms(node).abs() < 10, "{wrong_ms}, {stopped_ms}");
+        }
+    }
+}

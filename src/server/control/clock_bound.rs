@@ -5,17 +5,22 @@
 //! has passed every ballot that it, or the sources of its cells, may have promised.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::cluster::kept_values::KeptValues;
 use crate::config::CLOCK_AHEAD_MAX;
 use crate::config::control::{
     CLOCK_BOUND_AHEAD, CLOCK_BOUND_INTERVAL, CLOCK_BOUND_NEAR, PERSISTED_AHEAD_MAX, WAIT_LOG_INTERVAL,
     WAIT_LOGGED_MIN,
 };
+use crate::config::durability::VERSION_AHEAD_MIN;
 use crate::message::topology::Denial;
 use crate::server::control::core::Core;
+use crate::server::shared::Shared;
 use crate::server::shared::events::ClusterEvent;
-use crate::types::{NodeNumber, Timestamp, WallTime};
+use crate::server::shared::saving::Doubt;
+use crate::types::{NodeNumber, Stamp, Timestamp, WallTime};
 
 /// The state of the clock bound.
 pub(super) struct ClockBound {
@@ -23,6 +28,8 @@ pub(super) struct ClockBound {
     pub(super) fence: WallTime,
     /// Whether the operator has allowed lowering a bound that is far ahead of the cluster's time.
     may_lower: bool,
+    /// Whether the saved values were compared with the bound.
+    has_checked_values: bool,
     raise_at: Timestamp,
     /// When a wait for the clock is logged again.
     wait_logged_at: Timestamp,
@@ -41,14 +48,40 @@ pub(super) struct BoundTooHigh {
 impl ClockBound {
     /// Begins with the bound that was on disk.
     pub(super) fn new(now: Timestamp, found: WallTime, may_lower: bool) -> Self {
-        Self { fence: found, may_lower, raise_at: now, wait_logged_at: now }
+        Self { fence: found, may_lower, has_checked_values: false, raise_at: now, wait_logged_at: now }
     }
 
     /// Checks the bound when the cluster's time is known.
     pub(super) fn judge(&mut self, core: &mut Core) -> Result<(), BoundTooHigh> {
-        if self.fence <= core.wall.after(PERSISTED_AHEAD_MAX) {
-            return Ok(());
+        if self.fence > core.wall.after(PERSISTED_AHEAD_MAX) {
+            self.lower(core)?;
+            self.has_checked_values = false;
         }
+        if !std::mem::replace(&mut self.has_checked_values, true) {
+            self.check_values(core);
+        }
+        Ok(())
+    }
+
+    /// Has the node recover if its saved versions are beyond the bound, which was lowered now or by an earlier process:
+    /// no write could replace them. The recovery lowers them, when it has merged the cells of all replicas.
+    fn check_values(&self, core: &Core) {
+        let Shared { saving, store, .. } = &*core.shared;
+        let kept = saving.kept();
+        let (KeptValues::Most(owners) | KeptValues::All(owners)) = kept else { return };
+        if !store.has_loaded_above(Stamp::last_of(self.fence.max(core.wall).after(VERSION_AHEAD_MIN))) {
+            return;
+        }
+        tracing::warn!(
+            "saved values have versions of a clock that was ahead: they are lowered when all their replicas are back"
+        );
+        saving.set_loaded(KeptValues::Most(owners), saving.loaded_group.load(Ordering::Relaxed));
+        let doubt = saving.doubt().unwrap_or_default();
+        let is_whole = doubt.is_whole || matches!(kept, KeptValues::All(_));
+        saving.set_doubt(Doubt { is_ahead_since: Some(core.wall), is_whole, ..doubt });
+    }
+
+    fn lower(&mut self, core: &mut Core) -> Result<(), BoundTooHigh> {
         let ahead_s = (self.fence.0 - core.wall.0) / 1000;
         if !self.may_lower {
             return Err(BoundTooHigh { ahead_s });
@@ -58,6 +91,7 @@ impl ClockBound {
              now"
         );
         (self.fence, core.metadata.clock_bound) = (core.wall, core.wall);
+        core.time.resume(core.wall);
         Ok(())
     }
 
@@ -68,9 +102,13 @@ impl ClockBound {
         }
         let latest = core.cluster.wanted_clock_bound();
         if let Some(bound) = self.next(now, core.wall, latest, core.metadata.clock_bound) {
-            core.metadata.clock_bound = bound;
-            core.persist()?;
-            core.cluster.set_clock_bound(bound);
+            let before = std::mem::replace(&mut core.metadata.clock_bound, bound);
+            if core.try_persist()? {
+                core.cluster.set_clock_bound(bound);
+            } else {
+                // The node goes on with the old bound: it serves reads, and refuses writes until there is space.
+                core.metadata.clock_bound = before;
+            }
         }
         Ok(())
     }

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use crate::cluster::clock::Comparison;
 use crate::cluster::topology::Leadership;
-use crate::config::control::{CLOCK_CHECK_INTERVAL, CLOCK_INTERVAL, CLOCK_WAIT_MAX};
+use crate::config::control::{
+    CLOCK_CHECK_INTERVAL, CLOCK_INTERVAL, CLOCK_WAIT_MAX, WAIT_LOG_INTERVAL, WAIT_LOGGED_MIN,
+};
 use crate::message::control::{ClockMessage, ControlMessage};
 use crate::message::topology::{NodeState, TopologyChange};
 use crate::server::control::core::Core;
@@ -25,6 +27,8 @@ pub(super) struct Clocks {
     compare_at: Timestamp,
     /// The last result, which was logged.
     compared: Comparison,
+    /// When it is logged that a starting node cannot tell which clocks are right.
+    undecided_logged_at: Timestamp,
     /// The positions of commit logs, which travel with the readings.
     pub(super) positions: Positions,
 }
@@ -49,7 +53,20 @@ impl Clocks {
         }
         let topology = core.log.topology();
         core.time.forget(now, |node| topology.nodes.contains_key(&node));
-        if core.admitted { self.compare(core, now) } else { Ok(()) }
+        if core.admitted {
+            return self.compare(core, now);
+        }
+        // The readings of the other nodes arrive one after another.
+        if !core.time.is_undecided() {
+            self.undecided_logged_at = now.after(WAIT_LOGGED_MIN);
+        } else if now >= self.undecided_logged_at {
+            self.undecided_logged_at = now.after(WAIT_LOG_INTERVAL);
+            tracing::error!(
+                "the clocks of the machines disagree, and some are far behind the time at which this node last ran: \
+                 correct them, or start the other nodes; this node waits"
+            );
+        }
+        Ok(())
     }
 
     /// Answers a request for readings, or records an answer.
@@ -111,7 +128,7 @@ impl Clocks {
         };
         let others: Vec<&NodeNumber> = core.log.topology().nodes.keys().filter(counts).collect();
         let known = others.iter().filter(|node| core.time.knows(***node)).count();
-        known >= others.len().div_ceil(2)
+        known >= others.len().div_ceil(2) && !core.time.is_undecided()
     }
 }
 

@@ -8,17 +8,20 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::membership::Liveness;
 use crate::cluster::membership::connectivity::Apart;
 use crate::cluster::topology::{ChangeStatus, RaftEffect, RejectReason, TopologyLog};
 use crate::config::control::CLOCK_AGREED_FOR;
+use crate::config::durability::SPACE_INTERVAL;
+use crate::durability::is_full;
 use crate::message::consensus::{Metadata, PersistentState};
 use crate::message::control::{ChangeResponse, ClockReadings, ControlMessage};
 use crate::server::control::file::MetadataFile;
 use crate::server::control::lines::Lines;
-use crate::server::machine::clock::Clock;
+use crate::server::machine::clock::{Clock, pause};
 use crate::server::net::link::LimitedLog;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
@@ -36,6 +39,8 @@ pub(super) struct Core {
     pub(super) cluster: Arc<ClusterHandle>,
     pub(super) shared: Arc<Shared>,
     file: MetadataFile,
+    /// Whether the last write of that file has found space.
+    has_space: bool,
     pub(super) metadata: Metadata,
     pub(super) log: TopologyLog,
     pub(super) lines: Lines,
@@ -73,6 +78,7 @@ impl Core {
             cluster,
             shared,
             file,
+            has_space: true,
             metadata,
             log,
             lines,
@@ -83,6 +89,7 @@ impl Core {
             knows_leader: false,
             limited_log: LimitedLog::default(),
         };
+        core.time.resume(core.metadata.clock_bound);
         core.read_clocks();
         core
     }
@@ -145,16 +152,41 @@ impl Core {
         Ok(result)
     }
 
-    /// Writes the metadata to disk.
+    /// Writes the metadata to disk. If that is full, it waits for space: no message may be sent before.
     pub(super) fn persist(&mut self) -> io::Result<()> {
+        while !self.try_persist()? {
+            if self.shared.stopping.load(Ordering::Relaxed) {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            pause(SPACE_INTERVAL);
+            self.cluster.note_turn();
+        }
+        Ok(())
+    }
+
+    /// The same, but returns `false` if the disk is full.
+    pub(super) fn try_persist(&mut self) -> io::Result<bool> {
         if let Some(fault) = self.metadata.persistent_state.fault() {
             // The state on disk is valid; this one is not.
             tracing::error!("the metadata are not written, so the node stops: {fault}");
             return Err(io::Error::other(fault));
         }
-        self.file.write(&self.metadata).inspect_err(|error| {
-            tracing::error!("the metadata cannot be written, so the node stops: {error}");
-        })
+        let has_space = match self.file.write(&self.metadata) {
+            Ok(()) => true,
+            Err(error) if is_full(&error) => false,
+            Err(error) => {
+                tracing::error!("the metadata cannot be written, so the node stops: {error}");
+                return Err(error);
+            }
+        };
+        match (std::mem::replace(&mut self.has_space, has_space), has_space) {
+            (true, false) => {
+                tracing::error!("the disk has no space for the metadata: this node takes no writes")
+            }
+            (false, true) => tracing::info!("the disk has space for the metadata again"),
+            _ => {}
+        }
+        Ok(has_space)
     }
 
     /// Replaces the topology log by a new one.

@@ -2,20 +2,25 @@
 //!
 //! Invariant: one process uses the directory. If one copy is damaged, the other has the last state, or the one before
 //! if no message depended on the last. A copy gets its name when it is complete, so an empty file is damaged, and not
-//! that of a new node. The copies are overwritten in place, one after the other, which needs no free space and no
-//! update of the directory, so it does not wait for the file system's journal. A failed write is not repeated: the
-//! content of the disk is then unknown, and the node stops. After a failed fsync, later ones may report success without
-//! the data: Rebello et al., "Can Applications Recover from fsync Failures?" (2020).
+//! that of a new node. The copies are overwritten in place, one after the other, which needs no update of the directory,
+//! so it does not wait for the file system's journal. It needs no free space either, unless the file system insists on
+//! copying on write: then it is taken from the node's reserve. A write that has found no space may be repeated. After
+//! any other error the content of the disk is unknown, and the node stops. After a failed fsync, later ones may report
+//! success without the data: Rebello et al., "Can Applications Recover from fsync Failures?" (2020).
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
+
 use crate::cluster::topology::PersistentStateError;
+use crate::config::durability::RESERVE_BYTES_LEAST;
 use crate::message::consensus::Metadata;
 use crate::protocol::metadata::{MetadataError, decode_metadata, encode_metadata};
 use crate::server::machine::files::{DIRECTORY_MODE, VALUES, create_directory, open_if_there, open_private};
+use crate::server::machine::reserve::{RESERVE, Reserve};
 
 /// The names of the copies, in the order in which they are written.
 const COPIES: [&str; 2] = ["metadata", "metadata.copy"];
@@ -26,6 +31,9 @@ const UNFINISHED: &str = "metadata.new";
 /// Free space that a new node must find: more than the metadata of a few nodes needs.
 const ROOM_BYTES: usize = 8 << 10;
 
+/// Space that each copy holds, so that it can grow on a full disk.
+const HELD_BYTES: u64 = 128 << 10;
+
 /// More than any metadata takes; the rest of a longer file is not read.
 const READ_BYTES_MAX: u64 = 64 << 20;
 
@@ -35,6 +43,9 @@ const LOCK: &str = "lock";
 /// The metadata of a node.
 pub(crate) struct MetadataFile {
     copies: [Place; 2],
+    /// The copy that is written first: the one whose last write has failed, so that the other one stays sound.
+    first: usize,
+    reserve: Reserve,
     /// How often the metadata has been written.
     sequence: u64,
     /// Locked while the node runs.
@@ -102,11 +113,12 @@ impl MetadataFile {
         }
         let [first, second] = COPIES.map(|name| Place::find(directory, name));
         let mut copies = [first.map_err(failed)?, second.map_err(failed)?];
+        let reserve = Reserve::of(directory);
         let [first, second] = copies.each_ref().map(|copy| copy.file.as_ref());
         let Some(Newest { metadata, sequence, bytes, copy: first, is_alone }) =
             newest(directory, [first, second])?
         else {
-            return Ok((Self { copies, sequence: 0, _lock: lock }, None));
+            return Ok((Self { copies, first: 0, reserve, sequence: 0, _lock: lock }, None));
         };
         if is_alone {
             tracing::warn!("restored a lost or outdated copy of the metadata in {path}");
@@ -114,9 +126,11 @@ impl MetadataFile {
         // The previous process may have stopped before the data was on disk, or because the disk failed. So the copies
         // are written again before any message depends on them. Writing the same bytes cannot damage them.
         for copy in [first, 1 - first] {
-            copies[copy].write(&bytes).map_err(failed)?;
+            reserve.spend(0, || copies[copy].write(&bytes)).map_err(failed)?;
         }
-        Ok((Self { copies, sequence, _lock: lock }, Some(metadata)))
+        reserve.fill(RESERVE_BYTES_LEAST);
+        copies.iter_mut().for_each(|copy| copy.prepare_for_full_disk(&bytes));
+        Ok((Self { copies, first: 0, reserve, sequence, _lock: lock }, Some(metadata)))
     }
 
     /// Checks that metadata can be written, before there is any.
@@ -132,11 +146,16 @@ impl MetadataFile {
     /// Replaces the metadata, and returns when it is on disk.
     ///
     /// # Errors
-    /// An I/O error. The content of the disk is then unknown.
+    /// An I/O error. Unless the disk is full, its content is then unknown.
     pub(crate) fn write(&mut self, metadata: &Metadata) -> io::Result<()> {
         self.sequence += 1;
         let bytes = encode_metadata(metadata, self.sequence);
-        self.copies.iter_mut().try_for_each(|copy| copy.write(&bytes))
+        for copy in [self.first, 1 - self.first] {
+            self.reserve.spend(0, || self.copies[copy].write(&bytes)).inspect_err(|_| self.first = copy)?;
+        }
+        self.first = 0;
+        self.reserve.fill(RESERVE_BYTES_LEAST);
+        Ok(())
     }
 }
 
@@ -179,6 +198,12 @@ fn newest(directory: &Path, files: [Option<&File>; 2]) -> Result<Option<Newest>,
     }
 }
 
+/// Whether a node runs with this directory. Changes nothing.
+pub(crate) fn is_in_use(directory: &Path) -> bool {
+    let lock = open_if_there(&directory.join(LOCK)).ok().flatten();
+    lock.is_some_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
 /// Reads the metadata that [`MetadataFile::open`] would return, but locks and changes nothing.
 ///
 /// # Errors
@@ -204,15 +229,40 @@ impl Place {
         if let Some(file) = &mut self.file {
             return overwrite(file, bytes);
         }
+        self.create(bytes)
+    }
+
+    fn create(&mut self, bytes: &[u8]) -> io::Result<()> {
         let unfinished = self.directory.join(UNFINISHED);
         let mut file = open_private(&unfinished, true)?;
+        file.set_len(0)?;
+        write_in_place(&file);
         overwrite(&mut file, bytes)?;
         fs::rename(unfinished, self.directory.join(self.name))?;
+        self.file = None;
         // The directory must be on disk too, because it has the name of the file.
         File::open(&self.directory)?.sync_all()?;
         self.file = Some(file);
         Ok(())
     }
+
+    /// Replaces a copy that Btrfs would copy on write, as one of an earlier release or of a backup. If that fails, the
+    /// old one serves.
+    fn prepare_for_full_disk(&mut self, bytes: &[u8]) {
+        let Some(file) = &self.file else { return };
+        let is_btrfs = rustix::fs::fstatfs(file).is_ok_and(|system| system.f_type == libc::BTRFS_SUPER_MAGIC);
+        if is_btrfs && ioctl_getflags(file).is_ok_and(|flags| !flags.contains(IFlags::NOCOW)) {
+            let _ = self.create(bytes);
+        } else {
+            let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, HELD_BYTES);
+        }
+    }
+}
+
+/// Asks the file system to overwrite an empty file in place, and to hold space for it. Not all can do either.
+fn write_in_place(file: &File) {
+    let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
+    let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, HELD_BYTES);
 }
 
 /// Creates a directory to which only the node's user has access. An existing one is restricted only if it contains
@@ -220,12 +270,17 @@ impl Place {
 fn make_private(directory: &Path) -> io::Result<()> {
     create_directory(directory)?;
     let mut names = fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.file_name()));
-    let own = |name: &str| [LOCK, UNFINISHED, VALUES].contains(&name) || COPIES.contains(&name);
+    let others = [LOCK, UNFINISHED, VALUES, RESERVE, "ended", "lost+found"];
+    let own = |name: &str| others.contains(&name) || COPIES.contains(&name);
     let private = names.all(|name| name.is_ok_and(|name| name.to_str().is_some_and(own)));
     if private && fs::set_permissions(directory, Permissions::from_mode(DIRECTORY_MODE)).is_ok() {
         return Ok(());
     }
-    if fs::metadata(directory)?.permissions().mode() & 0o022 != 0 {
+    // Kubernetes gives a volume to root and to the group of the process, which cannot change that.
+    let found = fs::metadata(directory)?;
+    let is_volume =
+        found.uid() == 0 && found.gid() != 0 && found.gid() == rustix::process::getegid().as_raw();
+    if found.mode() & if is_volume { 0o002 } else { 0o022 } != 0 {
         tracing::warn!(
             "--data-dir {}: others may write to this directory: run chmod 700",
             directory.display()

@@ -53,6 +53,8 @@ impl Positions {
         let loaded_group = saving.loaded_group.load(Ordering::Relaxed);
         // Without other replicas, old values are better than none.
         let may_recover = !core.admitted && topology.replicas_per_key > 1;
+        // What is left of damaged files is known to lack writes, and may be all that there is.
+        let may_recover = may_recover && !saving.doubt().is_some_and(|doubt| doubt.is_damaged);
         if may_recover
             && position.node == core.metadata.number
             && saving.kept().are_behind(loaded_group, &position)

@@ -2,12 +2,14 @@
 //!
 //! Invariant: it goes on without acknowledged writes only if other replicas have them, or the operator has accepted the
 //! loss. The files are kept in another directory first. If the process ends meanwhile, the next one finds the damage
-//! again.
+//! again. Whether other replicas have the writes is not known yet, so a node that has some keeps what it can read, and
+//! its recovery decides about that.
 
 use std::io;
 
 use crate::cluster::kept_values::KeptValues;
 use crate::durability::{CommitLog, LoadError, Loaded, SnapshotSizes, SnapshotStep, SnapshotWriter, salvage};
+use crate::server::disk::aside::DAMAGED;
 use crate::server::disk::files::Directory;
 use crate::server::shared::Shared;
 use crate::store::Loader;
@@ -21,6 +23,18 @@ pub(crate) struct Remedies {
     pub(crate) accepts_loss: bool,
 }
 
+impl Remedies {
+    /// Whether a node goes on after loading has failed with this error.
+    pub(crate) const fn get_over(self, error: &LoadError) -> bool {
+        match error {
+            LoadError::Io(_) | LoadError::Unusable { .. } => false,
+            // Somebody has removed it, and may be able to put it back.
+            LoadError::Missing(_) => self.accepts_loss,
+            LoadError::Damaged { .. } | LoadError::Unreadable(_) => self.accepts_loss || self.has_replicas,
+        }
+    }
+}
+
 /// Goes on after loading has failed, if that is allowed. Returns where the log continues.
 ///
 /// # Errors
@@ -29,27 +43,29 @@ pub(super) fn go_on(
     error: LoadError,
     disk: &Directory,
     shared: &Shared,
-    Remedies { has_replicas, accepts_loss }: Remedies,
+    remedies: Remedies,
 ) -> Result<Loaded, LoadError> {
-    let goes_on = match &error {
-        LoadError::Io(_) | LoadError::Unusable { .. } => false,
-        // Somebody has removed it, and may be able to put it back.
-        LoadError::Missing(_) => accepts_loss,
-        LoadError::Damaged { .. } | LoadError::Unreadable(_) => accepts_loss || has_replicas,
-    };
-    if !goes_on {
+    if !remedies.get_over(&error) {
         return Err(error);
     }
-    let aside = disk.keep_aside()?;
+    let aside = disk.keep_aside(DAMAGED)?;
     let (path, found, aside) = (disk.path().display(), error.finding(), aside.display());
     shared.store.drop_unowned(0, usize::MAX / 2, |_| false);
-    if has_replicas {
-        // What can be read may lack a removal whose tombstone the others have collected.
+    let kept = disk.kept_values(true)?;
+    if remedies.has_replicas {
         tracing::error!(
             "{path}: {found}: recovering all values from other nodes; check the disk, then remove {aside}"
         );
-        disk.void().and_then(|()| disk.validate())?;
-        return Ok(Loaded::default());
+        let (KeptValues::Most(owners) | KeptValues::All(owners)) = kept else {
+            // The node was recovering, so nothing depends on these files.
+            disk.void().and_then(|()| disk.validate())?;
+            return Ok(Loaded::default());
+        };
+        disk.mark_salvaged(owners)?;
+        return Ok(keep_what_is_left(disk, shared)?);
+    }
+    if let KeptValues::All(owners) = kept {
+        disk.mark(KeptValues::Most(owners), shared.saving.wanted())?;
     }
     let loaded = keep_what_is_left(disk, shared)?;
     tracing::error!(
@@ -61,10 +77,7 @@ pub(super) fn go_on(
 }
 
 /// Loads what can be read, and replaces the files by a snapshot of it.
-fn keep_what_is_left(disk: &Directory, Shared { store, cluster, saving, .. }: &Shared) -> io::Result<Loaded> {
-    if let KeptValues::All(owners) = disk.kept_values(true)? {
-        disk.mark(KeptValues::Most(owners), saving.wanted())?;
-    }
+fn keep_what_is_left(disk: &Directory, Shared { store, cluster, .. }: &Shared) -> io::Result<Loaded> {
     let mut loader = Loader::new(store, cluster.is_some());
     let mut loaded = salvage(disk, &mut loader)?;
     loader.finish();

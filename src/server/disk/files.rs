@@ -3,7 +3,7 @@
 //! Invariant: one process uses the directory. A new name is on disk before the call returns.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,23 +11,37 @@ use std::time::UNIX_EPOCH;
 
 use crate::cluster::kept_values::{KeptValues, Owners};
 use crate::config::Durability;
-use crate::durability::{Disk, DiskFile};
-use crate::server::machine::files::{VALUES, create_directory, open_private};
+use crate::durability::{Disk, DiskFile, is_full};
+use crate::server::machine::files::{check_format, create_directory, open_if_there, open_private};
+use crate::server::machine::reserve::{Reserve, free_bytes};
 use crate::types::ProcessId;
 
 /// The name of the lock file.
 const LOCK: &str = "lock";
 
 /// The name of the mark that says what the values of a cluster's node are: if they are whole, the setting of the
-/// process that wrote them; then its owners, the identity of the lock file, and the id of the system's start.
+/// process that wrote them; then its owners, the identity of the lock file, the format, and the id of the system's
+/// start or [`SALVAGED`].
 const MARK: &str = "whole";
 
-/// The name of an empty file that says that the others are not to be loaded: the node has begun to save its values
-/// while it ran and does not have all of them on disk yet, or it has stopped to save them.
+/// The name of a mark that says that the other files are not to be loaded: the node has begun to save its values while
+/// it ran and does not have all of them on disk yet, or it has stopped to save them.
 const VOID: &str = "void";
 
-/// The directory in that of a node that keeps damaged files.
-const DAMAGED: &str = "damaged";
+/// The name of a mark that says that a standalone node has stopped to save its values, and has left the files.
+const PAUSED: &str = "paused";
+
+/// The name of the directory that has those files while new ones are [`VOID`].
+pub(super) const PREVIOUS: &str = "previous";
+
+/// The format of the marks.
+const FORMAT: u32 = 1;
+
+/// More than any mark takes; the rest of a longer file is not read.
+const MARK_BYTES_MAX: u64 = 4 << 10;
+
+/// The last word of the mark if the values are what could be read of damaged files.
+const SALVAGED: &str = "salvaged";
 
 /// The place of the identity in the mark.
 const IDENTITY: usize = 2;
@@ -47,6 +61,7 @@ pub(crate) struct Directory {
     path: PathBuf,
     /// Locked while the node runs.
     lock: Arc<File>,
+    reserve: Reserve,
 }
 
 impl Directory {
@@ -55,18 +70,28 @@ impl Directory {
     /// # Errors
     /// An I/O error.
     pub(super) fn open(path: &Path) -> io::Result<Option<Self>> {
+        Self::check_formats(path)?;
         create_directory(path)?;
         // A process may have ended between the creation of the directory and the sync of its name.
-        File::open(path.parent().unwrap_or(path))?.sync_all()?;
+        let data_dir = path.parent().unwrap_or(path);
+        File::open(data_dir)?.sync_all()?;
         let lock = open_private(&path.join(LOCK), true)?;
         match lock.try_lock() {
-            Ok(()) => Ok(Some(Self { path: path.into(), lock: Arc::new(lock) })),
+            Ok(()) => {
+                Ok(Some(Self { path: path.into(), lock: Arc::new(lock), reserve: Reserve::of(data_dir) }))
+            }
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(error),
         }
     }
 
-    fn sync(&self) -> io::Result<()> {
+    /// Refuses a directory with marks of a newer release. Changes nothing.
+    pub(super) fn check_formats(path: &Path) -> io::Result<()> {
+        let check = |name| check_format(name, &read_mark(path, name)?.unwrap_or_default(), FORMAT);
+        [MARK, VOID, PAUSED].into_iter().try_for_each(check)
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
         File::open(&self.path)?.sync_all()
     }
 
@@ -81,44 +106,65 @@ impl Directory {
 
     /// Removes all values, atomically. What is written afterwards counts only after [`validate`](Self::validate).
     pub(super) fn void(&self) -> io::Result<()> {
-        self.create(VOID)?;
+        self.set(VOID)?;
         self.unmark()?;
+        self.resume()?;
         self.names()?.iter().try_for_each(|name| self.remove(name))?;
         self.sync()
     }
 
-    /// Links all files into a directory beside this one, in place of those that it has. Returns a path that can be
-    /// inspected like a `--data-dir`.
-    pub(super) fn keep_aside(&self) -> io::Result<PathBuf> {
-        let aside = self.path.with_file_name(DAMAGED);
-        let values = aside.join(VALUES);
-        if values.exists() {
-            fs::remove_dir_all(&values)?;
-        }
-        create_directory(&values)?;
-        for name in self.names()? {
-            let (from, to) = (self.path.join(&name), values.join(&name));
-            // Some file systems have no links.
-            fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop))?;
-        }
-        File::open(values)?.sync_all().map(|()| aside)
-    }
-
     /// Lets the next process load the files.
     pub(super) fn validate(&self) -> io::Result<()> {
-        self.remove(VOID)?;
-        self.sync()
+        self.unset(VOID)?;
+        self.forget_previous()
+    }
+
+    /// Whether the node has stopped to save its values in a directory, and has left the files.
+    pub(super) fn is_paused(path: &Path) -> bool {
+        path.join(PAUSED).exists()
+    }
+
+    /// Records that.
+    pub(super) fn pause(&self) -> io::Result<()> {
+        self.set(PAUSED)
+    }
+
+    /// Records that it saves them again.
+    pub(super) fn resume(&self) -> io::Result<()> {
+        self.unset(PAUSED)
+    }
+
+    /// Creates a mark whose presence is all that it says.
+    fn set(&self, name: &str) -> io::Result<()> {
+        let mut file = self.reserve().spend(0, || self.create(name))?;
+        match DiskFile::write(&mut file, 0, &[format!("format={FORMAT}\n").as_bytes()]) {
+            // An empty file has the first format too.
+            Err(error) if is_full(&error) => Ok(()),
+            written => written,
+        }
+    }
+
+    fn unset(&self, name: &str) -> io::Result<()> {
+        match self.remove(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| self.sync()),
+        }
+    }
+
+    /// The reserve of the node.
+    pub(super) const fn reserve(&self) -> &Reserve {
+        &self.reserve
     }
 
     /// Space that is free for this process, in bytes.
     pub(super) fn free_bytes(&self) -> io::Result<u64> {
-        let system = rustix::fs::statvfs(&self.path)?;
-        Ok(system.f_bavail.saturating_mul(system.f_frsize))
+        free_bytes(&self.path)
     }
 
-    /// The length of all files together.
+    /// The length of all files together. A snapshot may remove some meanwhile.
     pub(super) fn bytes(&self) -> io::Result<u64> {
-        self.names()?.iter().map(|name| Ok(fs::metadata(self.path.join(name))?.len())).sum()
+        let files = self.names()?.into_iter().filter_map(|name| fs::metadata(self.path.join(name)).ok());
+        Ok(files.map(|file| file.len()).sum())
     }
 
     /// Opens a file that is not changed.
@@ -143,40 +189,57 @@ impl Directory {
         };
         let text = match kept {
             KeptValues::Nothing => return self.unmark(),
-            KeptValues::Most(owners) => format!("{MOST} {} {}", numbers(owners), self.identity()?),
+            // What is salvaged stays so until the node has recovered.
+            KeptValues::Most(owners) => {
+                let salvaged = if self.is_salvaged()? { SALVAGED } else { "" };
+                format!("{MOST} {} {} format={FORMAT} {salvaged}", numbers(owners), self.identity()?)
+            }
             // Whether a loss of power costs the last of them depends on the setting.
             KeptValues::All(owners) => {
-                let boot_id = boot_id();
-                format!("{} {} {} {boot_id}", durability.name(), numbers(owners), self.identity()?)
+                let (setting, boot_id) = (durability.name(), boot_id());
+                format!("{setting} {} {} format={FORMAT} {boot_id}", numbers(owners), self.identity()?)
             }
         };
         self.write_mark(&text)
+    }
+
+    /// Marks the values as what can be read of damaged files.
+    pub(super) fn mark_salvaged(&self, owners: Owners) -> io::Result<()> {
+        self.mark(KeptValues::Most(owners), Durability::None)?;
+        if self.is_salvaged()? {
+            return Ok(());
+        }
+        self.write_mark(&(read_mark(&self.path, MARK)?.unwrap_or_default() + SALVAGED))
+    }
+
+    /// Whether they are marked so.
+    pub(super) fn is_salvaged(&self) -> io::Result<bool> {
+        Ok(read_mark(&self.path, MARK)?.is_some_and(|mark| mark.ends_with(SALVAGED)))
     }
 
     /// Changes a mark of `interval` to say that the last writes may be missing, without any need for space. If the
     /// change does not reach the disk, the system has started again, which says the same.
     pub(super) fn doubt(&self) -> io::Result<()> {
         let (path, setting) = (self.path.join(MARK), Durability::Interval.name());
-        if !path.exists() || !fs::read_to_string(&path)?.starts_with(setting) {
+        if !read_mark(&self.path, MARK)?.is_some_and(|mark| mark.starts_with(setting)) {
             return Ok(());
         }
         open_private(&path, false)?.write_all_at(format!("{MOST:0$}", setting.len()).as_bytes(), 0)
     }
 
     fn write_mark(&self, text: &str) -> io::Result<()> {
-        let mut file = open_private(&self.path.join(UNFINISHED_MARK), true)?;
-        file.set_len(0)?;
-        DiskFile::write(&mut file, 0, &[text.as_bytes()])?;
-        file.sync_data()?;
-        self.rename(UNFINISHED_MARK, MARK)
+        self.reserve().spend(0, || {
+            let mut file = open_private(&self.path.join(UNFINISHED_MARK), true)?;
+            file.set_len(0)?;
+            DiskFile::write(&mut file, 0, &[text.as_bytes()])?;
+            file.sync_data()?;
+            self.rename(UNFINISHED_MARK, MARK)
+        })
     }
 
     /// What the last process has left. `has_ended` says whether it has ended its commit log.
     pub(super) fn kept_values(&self, has_ended: bool) -> io::Result<KeptValues> {
-        let mark = match fs::read_to_string(self.path.join(MARK)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(KeptValues::Nothing),
-            mark => mark?,
-        };
+        let Some(mark) = read_mark(&self.path, MARK)? else { return Ok(KeptValues::Nothing) };
         let mut words = mark.split_whitespace();
         let setting = words.next().unwrap_or_default();
         let mut processes = words.next().unwrap_or_default().split(',');
@@ -196,10 +259,8 @@ impl Directory {
 
     /// Whether the directory is a copy of one that is marked.
     pub(super) fn is_copy(&self) -> io::Result<bool> {
-        match fs::read_to_string(self.path.join(MARK)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            mark => Ok(mark?.split_whitespace().nth(IDENTITY) != Some(&self.identity()?)),
-        }
+        let Some(mark) = read_mark(&self.path, MARK)? else { return Ok(false) };
+        Ok(mark.split_whitespace().nth(IDENTITY) != Some(&self.identity()?))
     }
 
     /// Marks a copied directory as the original, with the last values of its node.
@@ -207,7 +268,7 @@ impl Directory {
         for name in self.names()? {
             self.open_to_read(&name)?.sync_all()?;
         }
-        let mark = fs::read_to_string(self.path.join(MARK))?;
+        let mark = read_mark(&self.path, MARK)?.ok_or(io::ErrorKind::NotFound)?;
         let mut words: Vec<&str> = mark.split_whitespace().collect();
         let identity = self.identity()?;
         if let Some(of) = words.get_mut(IDENTITY - 1..=IDENTITY) {
@@ -217,11 +278,23 @@ impl Directory {
     }
 
     fn unmark(&self) -> io::Result<()> {
-        match fs::remove_file(self.path.join(MARK)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed.and_then(|()| self.sync()),
-        }
+        self.unset(MARK)
     }
+}
+
+/// The text of a mark in a directory; `None` if it is missing.
+fn read_mark(directory: &Path, name: &str) -> io::Result<Option<String>> {
+    open_if_there(&directory.join(name))?
+        .map(|file| io::read_to_string(file.take(MARK_BYTES_MAX)))
+        .transpose()
+}
+
+/// The names of the files of values in a directory.
+pub(super) fn names_in(directory: &Path) -> io::Result<Vec<String>> {
+    let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().into_string()));
+    let names = names.collect::<io::Result<Vec<_>>>()?;
+    let others = [LOCK, MARK, UNFINISHED_MARK, VOID, PAUSED, PREVIOUS];
+    Ok(names.into_iter().flatten().filter(|name| !others.contains(&name.as_str())).collect())
 }
 
 /// The id of this start of the system; empty if it has none.
@@ -236,10 +309,7 @@ impl Disk for Directory {
     type File = File;
 
     fn names(&self) -> io::Result<Vec<String>> {
-        let names = fs::read_dir(&self.path)?.map(|entry| Ok(entry?.file_name().into_string()));
-        let names = names.collect::<io::Result<Vec<_>>>()?;
-        let others = [LOCK, MARK, UNFINISHED_MARK, VOID];
-        Ok(names.into_iter().flatten().filter(|name| !others.contains(&name.as_str())).collect())
+        names_in(&self.path)
     }
 
     fn create(&self, name: &str) -> io::Result<File> {

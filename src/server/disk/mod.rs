@@ -9,12 +9,14 @@
 //!    └── Saved ◄──────────┘
 //! ```
 
+mod aside;
 mod damage;
 mod files;
 pub(crate) mod inspect;
 mod loading;
 mod pace;
 mod saver;
+mod space;
 mod switch;
 
 use std::io;
@@ -28,10 +30,11 @@ use crate::durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
 use crate::server::machine::clock::Clock;
 use crate::server::machine::files::VALUES;
 use crate::server::shared::Shared;
+use crate::server::shared::saving::Doubt;
 use crate::store::Loader;
 
 pub(crate) use damage::Remedies;
-use files::Directory;
+use files::{Directory, names_in};
 pub use inspect::{adopt_values, read_values};
 pub(crate) use switch::save_while_wanted;
 
@@ -113,8 +116,9 @@ pub(crate) fn saved_hash_seed(directory: &Path) -> Option<u64> {
 pub(crate) fn check(directory: &Path, durability: Durability, _is_member: bool) -> Result<(), ValuesError> {
     let path = directory.join(VALUES);
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
-    let is_unused = durability == Durability::None && path.exists() && !Directory::is_void(&path);
-    if is_unused && path.read_dir().map_err(failed)?.count() > 1 {
+    Directory::check_formats(&path).map_err(failed)?;
+    let is_expected = !path.exists() || Directory::is_void(&path) || Directory::is_paused(&path);
+    if durability == Durability::None && !is_expected && !names_in(&path).map_err(failed)?.is_empty() {
         return Err(ValuesError::Unused(path));
     }
     Ok(())
@@ -136,9 +140,15 @@ pub(crate) fn open(
     let failed = |source| ValuesError::Directory { path: path.clone(), source };
     check(directory, durability, process.is_some())?;
     if durability == Durability::None {
+        if Directory::is_paused(&path) {
+            tracing::warn!("{} has saved values, which are loaded only with --durability", path.display());
+        }
         return Ok(None);
     }
     let disk = Directory::open(&path).map_err(failed)?.ok_or_else(|| ValuesError::InUse(path.clone()))?;
+    if disk.restore_previous().map_err(failed)? || Directory::is_paused(&path) {
+        tracing::warn!("{} lacks the changes that were made while durability was none", path.display());
+    }
     if Directory::is_void(&path) {
         disk.void().and_then(|()| disk.validate()).map_err(failed)?;
     }
@@ -160,13 +170,38 @@ pub(crate) fn open(
         Some(_) => disk.kept_values(loaded.has_ended).map_err(failed)?,
         None => KeptValues::Nothing,
     };
+    note_member(&disk, shared, kept, remedies).map_err(failed)?;
+    disk.resume().map_err(failed)?;
     // From now on it depends on the setting of this process what a loss of power costs. What is missing stays missing,
     // however this process ends.
     disk.mark(kept.loaded_by(process), durability).map_err(failed)?;
-    let log = CommitLog::begin(disk.clone(), &loaded, fastrand::u64(..)).map_err(failed)?;
+    let begin = || CommitLog::begin(disk.clone(), &loaded, fastrand::u64(..));
+    let log = disk.reserve().spend(0, begin).map_err(failed)?;
     store.journal().begin(loaded.group);
     if durability == Durability::Interval {
         store.journal().set_syncs_later();
     }
     Ok(Some(Opened { disk, log, snapshot: loaded.snapshot, kept, group: loaded.group }))
+}
+
+/// Prepares for the recovery of a cluster's node, which may drop the values that it has loaded.
+fn note_member(disk: &Directory, shared: &Shared, kept: KeptValues, remedies: Remedies) -> io::Result<()> {
+    let Some(cluster) = &shared.cluster else { return Ok(()) };
+    if disk.is_salvaged()? {
+        let doubt = Doubt { is_damaged: true, accepts_loss: remedies.accepts_loss, ..Doubt::default() };
+        shared.saving.set_doubt(doubt);
+    }
+    // Values without a mark are those of an unfinished recovery, which other nodes have too, or of a standalone node.
+    let own = cluster.snapshot().topology.nodes.get(&cluster.own.node).map(|node| node.process_id);
+    let is_new = own == Some(cluster.own.process_id);
+    if kept == KeptValues::Nothing && (is_new || !remedies.has_replicas) && shared.store.live_len() > 0 {
+        let aside = disk.keep_aside(aside::OUTDATED)?;
+        tracing::warn!(
+            "{} has values that this node may drop, because it has not saved them for this cluster: the files stay in \
+             {}, until you remove it",
+            disk.path().display(),
+            aside.display()
+        );
+    }
+    Ok(())
 }

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::cluster::background::Job;
-use crate::config::durability::SNAPSHOT_LEAVES_BYTES;
 use crate::server::machine::clock::{Clock, pause};
 use crate::server::shared::Shared;
 use crate::types::Timestamp;
@@ -40,8 +39,6 @@ impl Pace {
             pause(Duration::from_nanos(background.spent(Job::Snapshot, now, worked_ns).nanos_since(now)));
         }
         self.begun = self.clock.now();
-        // A snapshot must not take the space that the commit log needs.
-        let has_space = saving.free_bytes.load(Ordering::Relaxed) > SNAPSHOT_LEAVES_BYTES;
-        has_space && !stopping.load(Ordering::Relaxed) && !self.cancels.load(Ordering::Relaxed)
+        !stopping.load(Ordering::Relaxed) && !self.cancels.load(Ordering::Relaxed)
     }
 }

@@ -12,8 +12,8 @@ use std::time::Duration;
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
 use crate::config::durability::{
-    FREE_BYTES_MIN, IDLE, LOG_BYTES_MIN, SNAPSHOT_LEAD, SNAPSHOT_LEAVES_BYTES, SNAPSHOT_RETRY_PAUSE,
-    SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL, SYNC_INTERVAL,
+    FULL_SNAPSHOT_RETRY_PAUSE, IDLE, LOG_BYTES_MIN, RESERVE_BYTES, RESERVE_BYTES_LEAST, SNAPSHOT_LEAD,
+    SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL, SPACE_INTERVAL_BYTES, SYNC_INTERVAL,
 };
 use crate::config::store::DOMAINS;
 use crate::durability::{
@@ -22,6 +22,7 @@ use crate::durability::{
 use crate::server::disk::Opened;
 use crate::server::disk::files::Directory;
 use crate::server::disk::pace::Pace;
+use crate::server::disk::space::Space;
 use crate::server::machine::clock::{Clock, pause};
 use crate::server::shared::Shared;
 use crate::store::Records;
@@ -32,6 +33,7 @@ struct Writing {
     thread: JoinHandle<io::Result<Option<Manifest>>>,
     /// Length of the log that it replaces.
     replaces_bytes: u64,
+    begun: Timestamp,
 }
 
 /// A sync that writers do not wait for.
@@ -66,8 +68,11 @@ pub(super) struct Saver {
     is_damaged: bool,
     /// Tells both threads to end, whatever the setting is changed to meanwhile.
     cancels: Arc<AtomicBool>,
-    /// When the free space was looked up.
-    space_at: Option<Timestamp>,
+    /// The space on the disk, when it was looked up, and the length of the log then.
+    space: Space,
+    space_at: Option<(Timestamp, u64)>,
+    /// When a lack of space may begin the next snapshot.
+    frees_at: Timestamp,
 }
 
 impl Saver {
@@ -91,7 +96,9 @@ impl Saver {
             scrubbed_at: clock.now(),
             is_damaged: false,
             cancels: Arc::default(),
+            space: Space::default(),
             space_at: None,
+            frees_at: Timestamp::default(),
         }
     }
 
@@ -130,7 +137,7 @@ impl Saver {
         }
         self.scrub.take().into_iter().for_each(|thread| _ = thread.join());
         self.sync()?;
-        if is_wanted { self.log.end().map(|()| None) } else { Ok(Some(self.disk)) }
+        self.log.end().map(|()| (!is_wanted).then_some(self.disk))
     }
 
     /// Whether nothing is to be saved any more. If so, no durable request is accepted from now on, although the setting
@@ -271,10 +278,14 @@ impl Saver {
 
     /// Writes a group, as soon as there is space for it.
     fn write(&mut self, group: u64) -> io::Result<()> {
+        let mut is_blocked = false;
         loop {
-            match self.log.write(group, &self.records) {
+            // FLUSHALL needs a little space before it frees any, also after removals have used up the rest.
+            let kept_bytes = if is_blocked && self.shared.store.is_empty() { 0 } else { RESERVE_BYTES_LEAST };
+            match self.disk.reserve().spend(kept_bytes, || self.log.write(group, &self.records)) {
                 Err(error) if is_full(&error) && !self.shared.saving.ends() => {
-                    self.note_free(0);
+                    (is_blocked, self.space.free, self.space_at) = (true, 0, None);
+                    self.note_space();
                     self.sync()?;
                     pause(SPACE_INTERVAL);
                 }
@@ -285,32 +296,31 @@ impl Saver {
 
     /// Looks up the free space now and then, and refuses new values if there is little.
     fn attend_space(&mut self) -> io::Result<()> {
-        let now = self.clock.now();
-        if self.space_at.is_none_or(|at| now >= at.after(SPACE_INTERVAL)) {
-            self.space_at = Some(now);
-            let free = self.disk.free_bytes()?;
-            self.note_free(free);
-            self.note_changes();
+        let (now, log_bytes) = (self.clock.now(), self.log.bytes());
+        let is_due = |(at, bytes): (Timestamp, u64)| {
+            now >= at.after(SPACE_INTERVAL) || log_bytes >= bytes + SPACE_INTERVAL_BYTES
+        };
+        if self.space_at.is_none_or(is_due) {
+            self.space_at = Some((now, log_bytes));
+            if self.snapshot.is_none() {
+                self.disk.reserve().fill(RESERVE_BYTES);
+                self.outdated_bytes = self.manifest.note_changes(&self.shared.store);
+            }
+            self.space = Space::look_up(&self.disk, &self.shared.store, log_bytes)?;
+            self.note_space();
         }
         Ok(())
     }
 
-    fn note_changes(&mut self) {
-        if self.snapshot.is_none() {
-            self.outdated_bytes = self.manifest.note_changes(&self.shared.store);
-        }
-    }
-
-    fn note_free(&self, bytes: u64) {
-        let Shared { saving, store, .. } = &*self.shared;
-        saving.free_bytes.store(bytes, Ordering::Relaxed);
-        let is_full = bytes < FREE_BYTES_MIN;
+    fn note_space(&self) {
+        let (Shared { saving, store, .. }, is_full) = (&*self.shared, self.space.is_full());
+        saving.free_bytes.store(self.space.free, Ordering::Relaxed);
         if store.journal().set_full(is_full) != is_full {
             let path = self.disk.path().display();
             if is_full {
                 tracing::error!(
                     "the disk of {path} is full: values are refused until {} MiB are free",
-                    FREE_BYTES_MIN >> 20
+                    self.space.free_min() >> 20
                 );
             } else {
                 tracing::info!("the disk of {path} has space again");
@@ -336,6 +346,7 @@ impl Saver {
     fn attend_snapshot(&mut self) -> io::Result<()> {
         if let Some(ended) = self.snapshot.take_if(|writing| writing.thread.is_finished()) {
             self.note_ended(ended);
+            self.attend_space()?;
         }
         self.shared.saving.log_bytes.store(self.log.bytes(), Ordering::Relaxed);
         let is_long = self.log.bytes() > LOG_BYTES_MIN.max(self.outdated_bytes) || self.frees_space();
@@ -346,7 +357,9 @@ impl Saver {
             && self.scrub.is_none()
             && may_begin
         {
-            match self.begin_snapshot() {
+            // One that does not fit would only take the space that removals need.
+            let fits = self.space.fits_snapshot().then_some(()).ok_or(io::ErrorKind::StorageFull.into());
+            match fits.and_then(|()| self.begin_snapshot()) {
                 Err(error) if is_full(&error) => self.note_failed(&error),
                 begun => begun?,
             }
@@ -354,18 +367,20 @@ impl Saver {
         Ok(())
     }
 
-    /// Whether the disk is full, and a snapshot is much shorter than what it replaces, because keys were removed.
+    /// Whether space is short, and a snapshot may free some.
     fn frees_space(&self) -> bool {
-        let Shared { saving, store, .. } = &*self.shared;
-        if !store.journal().is_full() {
-            return false;
-        }
-        let (needed, replaced) = (store.used_bytes(), self.log.bytes() + self.manifest.bytes());
-        let fits = saving.free_bytes.load(Ordering::Relaxed) > needed + SNAPSHOT_LEAVES_BYTES;
-        fits && replaced > 2 * needed + SNAPSHOT_LEAVES_BYTES
+        let is_stale = self.manifest.parts.is_empty()
+            || self.outdated_bytes > 0
+            || self.log.bytes() > RESERVE_BYTES_LEAST;
+        let is_short = self.space.is_full() && is_stale || self.space.is_log_too_long();
+        is_short && self.space.fits_snapshot() && self.clock.now() >= self.frees_at
     }
 
-    fn note_ended(&mut self, Writing { thread, replaces_bytes }: Writing) {
+    fn note_ended(&mut self, Writing { thread, replaces_bytes, begun }: Writing) {
+        // While removals go on, such snapshots take at most half of the time.
+        let now = self.clock.now();
+        self.frees_at = now.after(SPACE_INTERVAL.max(Duration::from_nanos(now.nanos_since(begun))));
+        self.space_at = None;
         match thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread has panicked"))) {
             Ok(Some(manifest)) => {
                 let new = manifest.parts.iter().filter(|part| part.snapshot == manifest.segment);
@@ -384,11 +399,12 @@ impl Saver {
     }
 
     fn note_failed(&mut self, error: &io::Error) {
-        self.snapshot_at = self.clock.now().after(SNAPSHOT_RETRY_PAUSE);
+        let retry_pause = if is_full(error) { FULL_SNAPSHOT_RETRY_PAUSE } else { SNAPSHOT_RETRY_PAUSE };
+        self.snapshot_at = self.clock.now().after(retry_pause);
         self.shared.saving.snapshots_failed.fetch_add(1, Ordering::Relaxed);
         tracing::error!(
             "cannot write a snapshot: {error}; the commit log goes on growing, and the next try is in {} s",
-            SNAPSHOT_RETRY_PAUSE.as_secs()
+            retry_pause.as_secs()
         );
     }
 
@@ -438,24 +454,34 @@ impl Saver {
     }
 
     fn begin_snapshot(&mut self) -> io::Result<()> {
-        let segment = self.log.begin_segment()?;
+        let (space, reserve) = (self.space, self.disk.reserve());
+        let left_bytes = space.left_by_snapshot();
+        if space.is_tight {
+            reserve
+                .shrink_to(space.free.saturating_sub(space.needed() + RESERVE_BYTES_LEAST).max(left_bytes));
+        }
+        let segment = reserve.spend(left_bytes, || self.log.begin_segment())?;
         let replaces_bytes = self.log.bytes();
         let (disk, shared, mut pace) = (self.disk.clone(), Arc::clone(&self.shared), self.pace());
         let (sizes, seed) = (SnapshotSizes::of(&shared.store), fastrand::u64(..));
         let mut snapshot =
             SnapshotWriter::begin(disk, &shared.store, &mut self.manifest, segment, sizes, seed);
+        if space.is_tight {
+            snapshot.free_space_early();
+        }
         let write = move || loop {
             match snapshot.advance(&shared.store, shared.saving.synced_group.load(Ordering::Relaxed))? {
                 SnapshotStep::Complete(manifest) => return Ok(Some(manifest)),
                 SnapshotStep::Waits => pause(SNAPSHOT_SYNC_PAUSE),
                 SnapshotStep::Wrote => {}
             }
-            if !pace.rest(replaces_bytes + snapshot.written_bytes() / SNAPSHOT_LEAD) {
+            let has_space = shared.saving.free_bytes.load(Ordering::Relaxed) >= left_bytes;
+            if !has_space || !pace.rest(replaces_bytes + snapshot.written_bytes() / SNAPSHOT_LEAD) {
                 return Ok(None);
             }
         };
         let thread = std::thread::Builder::new().name("snapshot".into()).spawn(write)?;
-        self.snapshot = Some(Writing { thread, replaces_bytes });
+        self.snapshot = Some(Writing { thread, replaces_bytes, begun: self.clock.now() });
         Ok(())
     }
 }

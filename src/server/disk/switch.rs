@@ -1,13 +1,14 @@
 //! Begins and ends saving while the node runs.
 //!
-//! Invariant: the next process loads files only if they have every value. So they are void from the moment that a
-//! change is acknowledged without being written to them, and until a snapshot is complete that began after that has
-//! ended.
+//! Invariant: a node of a cluster loads files only if they have every value. So its files are void from the moment that
+//! a change is acknowledged without being written to them, and until a snapshot is complete that began after that has
+//! ended. A standalone node loads its last complete files, however old. No saved value is removed before a newer
+//! snapshot of the same store is complete.
 //!
 //! ```text
 //! none ── empty void files, record changes ──► first snapshot ── complete ──► interval or always
 //!   ▲                                                                                │
-//!   └──────────────────────── void the files, stop recording ◄───────────────────────┘
+//!   └────── stop recording; leave the files, or in a cluster move them aside ◄───────┘
 //! ```
 
 use std::io;
@@ -16,9 +17,10 @@ use std::sync::Arc;
 
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
-use crate::config::durability::{IDLE, SNAPSHOT_RETRY_PAUSE};
+use crate::config::durability::{IDLE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE};
 use crate::durability::{CommitLog, Loaded, Manifest, is_full};
 use crate::server::disk::Opened;
+use crate::server::disk::aside::OUTDATED;
 use crate::server::disk::files::Directory;
 use crate::server::disk::saver::Saver;
 use crate::server::machine::clock::Clock;
@@ -42,20 +44,45 @@ pub(crate) fn save_while_wanted(
         tracing::error!("cannot save values, so this node stops: {error}");
         io::Error::other(format!("cannot save values: {error}"))
     };
+    // Whether the store has everything that the files have, or what clients have made of it.
+    let mut has_loaded = false;
     while let Some(opened) =
-        opened.take().or_else(|| wait_until_wanted(shared, clock, &data_dir.join(VALUES)))
+        opened.take().or_else(|| wait_until_wanted(shared, clock, &data_dir.join(VALUES), has_loaded))
     {
+        has_loaded = true;
         let files = opened.disk.clone();
         let saved =
             Saver::new(Arc::clone(shared), clock, opened).run().inspect_err(|error| doubt(&files, error));
         let Some(disk) = saved.map_err(failed)? else { break };
-        disk.void().map_err(failed)?;
+        leave(&disk, shared).map_err(failed)?;
         shared.store.journal().end();
         shared.saving.forget_files();
         shared.saving.set_durability(Durability::None, clock.wall());
-        tracing::warn!("changed durability to none, and removed the values in {}", disk.path().display());
     }
     Ok(())
+}
+
+/// Leaves files to which no change will be added.
+fn leave(disk: &Directory, shared: &Shared) -> io::Result<()> {
+    disk.reserve().shrink_to(RESERVE_BYTES_LEAST);
+    if !disk.has_values()? {
+        tracing::warn!("changed durability to none before all values were saved");
+        return disk.void();
+    }
+    if shared.cluster.is_none() {
+        let path = disk.path().display();
+        tracing::warn!(
+            "changed durability to none: the next start with --durability loads {path} as it is now"
+        );
+        return disk.pause();
+    }
+    // The other nodes would count on writes that these files lack.
+    let aside = disk.keep_aside(OUTDATED)?;
+    tracing::warn!(
+        "changed durability to none: the saved values stay in {}, until you remove it",
+        aside.display()
+    );
+    disk.void()
 }
 
 /// Tells the next process that the last writes may be missing: after an error, the system may drop what it has not
@@ -73,7 +100,7 @@ fn doubt(disk: &Directory, error: &io::Error) {
 }
 
 /// Waits until values are to be saved, and begins to record changes; `None` if the node stops before.
-fn wait_until_wanted(shared: &Shared, clock: Clock, path: &Path) -> Option<Opened> {
+fn wait_until_wanted(shared: &Shared, clock: Clock, path: &Path, has_loaded: bool) -> Option<Opened> {
     let (saving, journal, mut try_at) = (&shared.saving, shared.store.journal(), Timestamp::default());
     while !saving.ends() {
         saving.set_sleeps(true);
@@ -83,7 +110,7 @@ fn wait_until_wanted(shared: &Shared, clock: Clock, path: &Path) -> Option<Opene
         }
         saving.answer(&shared.mailboxes);
         if saving.wanted() != Durability::None && clock.now() >= try_at {
-            match begin(shared, path) {
+            match begin(shared, path, has_loaded) {
                 Ok(opened) => return Some(opened),
                 Err(error) => tracing::error!(
                     "cannot begin to save values in {}: {error}; the next try is in {} s",
@@ -100,8 +127,18 @@ fn wait_until_wanted(shared: &Shared, clock: Clock, path: &Path) -> Option<Opene
     None
 }
 
-fn begin(shared: &Shared, path: &Path) -> io::Result<Opened> {
+fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Opened> {
     let disk = Directory::open(path)?.ok_or_else(|| io::Error::other("another process uses it"))?;
+    disk.restore_previous()?;
+    if disk.has_values()? && has_loaded {
+        disk.keep_previous()?;
+    } else if disk.has_values()? {
+        let aside = disk.keep_aside(OUTDATED)?;
+        tracing::warn!(
+            "saved values that this process has not loaded stay in {}, until you remove it",
+            aside.display()
+        );
+    }
     disk.void()?;
     let journal = shared.store.journal();
     let group = journal.saved();

@@ -6,6 +6,7 @@ pub(crate) mod huge_pages;
 pub(crate) mod memory;
 pub(crate) mod process;
 pub(crate) mod purge;
+pub(crate) mod reserve;
 
 /// The log level of the process, which can be changed while it runs.
 pub(crate) mod log_level {

@@ -2,23 +2,29 @@
 //!
 //! Invariant: a page is merged once, if it was requested and has no impossible version.
 
+mod doubted;
+
 use std::sync::atomic::Ordering;
 
 use crate::cluster::background::Job;
 use crate::cluster::recovery::{MergedPage, Recovery};
 use crate::cluster::replica::ReplicaRole;
-use crate::cluster::view::RoutingView;
 use crate::config::CLOCK_AHEAD_MAX;
+use crate::config::control::WAIT_LOG_INTERVAL;
 use crate::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
 use crate::protocol::page::{Page, encode_fetch};
 use crate::server::machine::clock::Clock;
 use crate::server::net::link::LimitedLog;
+use crate::server::replication::Replication;
 use crate::server::replication::operations::Operations;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::events::ClusterEvent;
 use crate::server::shared::messages::{ToControl, Whole};
+use crate::server::shared::saving::Doubt;
 use crate::store::Store;
 use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
+
+use doubted::{Doubted, Verdict};
 
 /// A recovery or rebalance in progress.
 pub(super) struct Recovering {
@@ -27,6 +33,9 @@ pub(super) struct Recovering {
     receiving: Option<Epoch>,
     /// The next shard from which old cells of the keys that it receives are dropped; `None` when all are.
     leftovers: Option<usize>,
+    /// The values that the node has loaded, if it cannot trust them, and when a wait for the operator is logged next.
+    doubted: Option<Doubted>,
+    wait_logged_at: Timestamp,
     /// The rebalance is paused: no further pages are requested.
     paused: bool,
     since: Timestamp,
@@ -42,6 +51,34 @@ impl Recovering {
         self.machine.next_timeout().is_none_or(|at| at <= now)
     }
 
+    /// Whether it is not known yet what becomes of the loaded values.
+    fn is_undecided(&self) -> bool {
+        self.doubted.as_ref().is_some_and(|doubted| doubted.verdict != Verdict::Known)
+    }
+
+    /// Finds out what becomes of them. Requests for pages show which replicas are intact.
+    fn decide(&mut self, now: Timestamp, Operations { outbox, view, .. }: &mut Operations) {
+        let Some(doubted) = &mut self.doubted else { return };
+        doubted.judge();
+        if doubted.verdict == Verdict::Unknown {
+            return self.machine.resume(now, view, |node, fetch| {
+                encode_fetch(&fetch, Vec::new(), outbox.staged[usize::from(node.0)].urgent());
+            });
+        }
+        // Each source begins again.
+        view.holders_of_what_is_lacking()
+            .into_iter()
+            .flatten()
+            .for_each(|node| self.machine.link_lost(*node));
+        if doubted.verdict == Verdict::NeedsAcceptance && now >= self.wait_logged_at {
+            self.wait_logged_at = now.after(WAIT_LOG_INTERVAL);
+            tracing::error!(
+                "this node's files are damaged, and too few other replicas are intact: it waits, and keeps what can be \
+                 read; restart it with --accept-loss to go on with that"
+            );
+        }
+    }
+
     /// Merges a page if it was requested.
     pub(super) fn take(
         &mut self,
@@ -55,9 +92,16 @@ impl Recovering {
         if !self.machine.awaits(from, page.operation) {
             return;
         }
+        if self.leftovers.is_some() {
+            return self.doubted.iter_mut().for_each(|doubted| doubted.note_answered(from));
+        }
         let now = clock.now();
+        let mut lowering = self.doubted.as_mut().filter(|doubted| doubted.doubt.is_ahead_since.is_some());
+        // What is further ahead will be lowered before this node counts toward quorums.
+        let latest_max = if lowering.is_some() { doubted::limit(wall).wall() } else { WallTime(u64::MAX) };
         let latest = page.cells.iter().map(|(_, cell)| cell.version.stamp.wall()).max();
-        if is_beyond_clocks(page, wall) {
+        let latest = latest.filter(|_| lowering.is_none());
+        if lowering.is_none() && is_beyond_clocks(page, wall) {
             // The page will be requested again, so this node continues when the clocks are corrected.
             cluster.events.note(ClusterEvent::StampRejected);
             let ahead_s = page.latest.0.saturating_sub(wall.0) / 1000;
@@ -73,7 +117,11 @@ impl Recovering {
             return cluster.want_clock_bound(latest);
         }
         for (key, cell) in page.cells.iter() {
-            if store.merge_streamed(store.hash(key), key, cell, wall).is_err() {
+            let merged = match &mut lowering {
+                Some(doubted) => doubted.merge(store, from, (key, cell), wall),
+                None => store.merge_streamed(store.hash(key), key, cell, wall),
+            };
+            if merged.is_err() {
                 let line = "this node cannot recover: its memory limit is reached, raise --memory-max";
                 return self.limited_log.warn(now, &line);
             }
@@ -81,7 +129,7 @@ impl Recovering {
         }
         // The source may have determined its latest time before it stored the last of these cells.
         let Page { operation, next, .. } = *page;
-        let latest = page.latest.max(latest.unwrap_or_default());
+        let latest = page.latest.max(latest.unwrap_or_default()).min(latest_max);
         cluster.want_clock_bound(latest);
         let merged_at = clock.now();
         let worked_ns = merged_at.nanos_since(now);
@@ -101,7 +149,18 @@ fn is_beyond_clocks(page: &Page<'_>, wall: WallTime) -> bool {
 
 /// The worker's recovery or rebalance, if the node needs one and this worker does it.
 #[derive(Default)]
-pub(super) struct Recoveries(Option<Recovering>);
+pub(super) struct Recoveries {
+    present: Option<Recovering>,
+    /// Why the node cannot trust the values that it has loaded, if so.
+    doubt: Option<Doubt>,
+}
+
+impl Replication {
+    /// Records that, before a view is adopted in which the node recovers.
+    pub(crate) const fn set_doubt(&mut self, doubt: Option<Doubt>) {
+        self.recoveries.doubt = doubt;
+    }
+}
 
 impl Recoveries {
     /// Starts or ends the recovery, according to a new view.
@@ -115,15 +174,16 @@ impl Recoveries {
         store: &Store,
     ) {
         // Cells of a cancelled rebalance do not count for the next one.
-        if self.0.as_ref().is_some_and(|recovering| recovering.receiving != receiving) {
-            self.0 = None;
+        if self.present.as_ref().is_some_and(|recovering| recovering.receiving != receiving) {
+            self.present = None;
         }
+        let wall = WallTime(operations.outbox.wall_ms);
         let fills = receiving.is_some() && role == ReplicaRole::Active;
         if !fills && role != ReplicaRole::Recovering {
-            self.0 = None;
+            self.present = None;
             return;
         }
-        let recovering = self.0.get_or_insert_with(|| {
+        let recovering = self.present.get_or_insert_with(|| {
             // It may lack cells below the floors that it has.
             store.forget_floors();
             cluster.has_leftovers.store(true, Ordering::SeqCst);
@@ -132,6 +192,13 @@ impl Recoveries {
                 machine: Recovery::new(PAGE_TIMEOUT).salvaging(store.journal().is_on()),
                 receiving,
                 leftovers: Some(0),
+                doubted: self
+                    .doubt
+                    .filter(|_| {
+                        role == ReplicaRole::Recovering && cluster.keeps_values.load(Ordering::SeqCst)
+                    })
+                    .map(|doubt| Doubted::new(doubt, &operations.view, wall)),
+                wait_logged_at: now,
                 paused: false,
                 since: now,
                 cells: 0,
@@ -139,29 +206,32 @@ impl Recoveries {
                 worked_ns: 0,
             }
         });
+        recovering.doubted.iter_mut().for_each(|doubted| doubted.adopt(&operations.view, wall));
         recovering.paused = paused && receiving.is_some();
         self.resume(now, operations, cluster, store);
     }
 
     /// The recovery in progress.
     pub(super) fn as_mut(&mut self) -> Option<&mut Recovering> {
-        self.0.as_mut()
+        self.present.as_mut()
     }
 
     /// Returns the time that merging took since the last call, in nanoseconds.
     pub(super) fn take_worked_ns(&mut self) -> u64 {
-        self.0.as_mut().map_or(0, |recovering| std::mem::take(&mut recovering.worked_ns))
+        self.present.as_mut().map_or(0, |recovering| std::mem::take(&mut recovering.worked_ns))
     }
 
     /// When it has something to do next.
     pub(super) fn next_timeout(&self) -> Option<Timestamp> {
-        let running = self.0.as_ref().filter(|recovering| !recovering.paused);
+        let running = self.present.as_ref().filter(|recovering| !recovering.paused);
         running.and_then(|recovering| recovering.machine.next_timeout())
     }
 
     /// Whether it has work that waits for nothing.
     pub(super) fn has_more(&self) -> bool {
-        self.0.as_ref().is_some_and(|recovering| recovering.leftovers.is_some())
+        self.present
+            .as_ref()
+            .is_some_and(|recovering| recovering.leftovers.is_some() && !recovering.is_undecided())
     }
 
     /// Continues, if it is time to.
@@ -172,12 +242,12 @@ impl Recoveries {
         cluster: &ClusterHandle,
         store: &Store,
     ) {
-        if self.0.as_ref().is_some_and(|recovering| recovering.is_due(now)) {
-            let begins = self.has_more();
+        if self.present.as_ref().is_some_and(|recovering| recovering.is_due(now)) {
+            let begins = self.present.as_ref().is_some_and(|recovering| recovering.leftovers.is_some());
             self.fetch(now, operations, cluster, store);
             // Without other replicas, nothing is missing from the beginning.
             if begins {
-                self.report_if_whole(&operations.view, cluster);
+                self.report_if_whole(operations, cluster, store);
             }
         }
     }
@@ -191,23 +261,31 @@ impl Recoveries {
         store: &Store,
     ) {
         self.fetch(now, operations, cluster, store);
-        self.report_if_whole(&operations.view, cluster);
+        self.report_if_whole(operations, cluster, store);
     }
 
     /// Handles a broken link.
     pub(super) fn link_lost(&mut self, node: NodeNumber) {
-        if let Some(recovering) = &mut self.0 {
+        if let Some(recovering) = &mut self.present {
             recovering.machine.link_lost(node);
         }
     }
 
     fn fetch(&mut self, now: Timestamp, operations: &mut Operations, cluster: &ClusterHandle, store: &Store) {
-        let Some(recovering) = self.0.as_mut() else { return };
+        let Some(recovering) = self.present.as_mut() else { return };
+        if recovering.is_undecided() {
+            recovering.decide(now, operations);
+            if recovering.is_undecided() {
+                return;
+            }
+        }
         if let Some(first) = recovering.leftovers {
             // The keys may have been removed since, and the removals forgotten.
             let view = &operations.view;
             let keeps_values = view.in_quorum(view.own) || cluster.keeps_values.load(Ordering::SeqCst);
-            let keeps = |token| keeps_values && view.ring.preference_list(token).contains(&view.own);
+            let is_used = |token| recovering.doubted.as_ref().is_none_or(|doubted| doubted.keeps(token));
+            let owns = |token| view.ring.preference_list(token).contains(&view.own);
+            let keeps = |token| keeps_values && owns(token) && is_used(token);
             recovering.leftovers = store.drop_unowned(first, LEFTOVER_SHARDS, keeps);
             if recovering.leftovers.is_some() {
                 return;
@@ -226,15 +304,24 @@ impl Recoveries {
         });
     }
 
-    fn report_if_whole(&mut self, view: &RoutingView, cluster: &ClusterHandle) {
-        let recovering = self.0.as_mut().filter(|recovering| recovering.leftovers.is_none());
-        let Some(Recovering { machine, receiving, cells, .. }) = recovering else { return };
+    fn report_if_whole(&mut self, operations: &Operations, cluster: &ClusterHandle, store: &Store) {
+        let recovering = self.present.as_mut().filter(|recovering| recovering.leftovers.is_none());
+        let Some(Recovering { machine, receiving, cells, doubted, .. }) = recovering else { return };
+        let (view, wall) = (&operations.view, WallTime(operations.outbox.wall_ms));
         machine.report(machine.is_recovered(view), |machine| {
+            let (mut latest, mut complete) = (machine.latest(), machine.is_complete(view));
+            if let Some(doubted) = doubted.as_mut().filter(|doubted| doubted.doubt.is_ahead_since.is_some()) {
+                let Ok(lowered) = doubted.lower(store, wall) else { return false };
+                if lowered > 0 {
+                    tracing::warn!("lowered the versions of {lowered} keys to the present time");
+                }
+                latest = latest.max(doubted::limit(wall).wall());
+                complete |= doubted.doubt.is_whole;
+            }
             if machine.is_open() {
                 tracing::info!("received all missing keys (cells={cells})");
                 cluster.events.note_recovery(*cells, 1.0, 0);
             }
-            let (latest, complete) = (machine.latest(), machine.is_complete(view));
             let whole = Whole { latest, receiving: *receiving, epoch: view.epoch, complete };
             // If the control thread's mailbox is full, the report is repeated after the next change.
             cluster.control.send(ToControl::Whole(whole)).is_ok()

@@ -69,6 +69,8 @@ pub(crate) struct Saving {
     ends: AtomicBool,
     /// What the process has loaded.
     kept: Mutex<KeptValues>,
+    /// Why it cannot trust that, if so.
+    doubt: Mutex<Option<Doubt>>,
     /// How the values on disk are marked, and how they are to be.
     marks: Mutex<(Option<KeptValues>, Option<KeptValues>)>,
     /// Length of the commit log since the last snapshot.
@@ -195,6 +197,16 @@ impl Saving {
     /// What the process has loaded.
     pub(crate) fn kept(&self) -> KeptValues {
         *self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Why it cannot trust what it has loaded, if so.
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        *self.doubt.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that, before the process joins its cluster.
+    pub(crate) fn set_doubt(&self, doubt: Doubt) {
+        *self.doubt.lock().unwrap_or_else(PoisonError::into_inner) = Some(doubt);
     }
 
     /// Has the values on disk marked; returns whether that is done, or no next process would load them.

@@ -76,6 +76,7 @@ impl Peers {
         engine.shared.settings.set_value_bytes_max(cluster_view.value_bytes_max);
         engine.limits = engine.shared.limits.with_values_of(cluster_view.value_bytes_max);
         if let Some(replication) = &mut self.0 {
+            replication.set_doubt(engine.shared.saving.doubt());
             replication.adopt(engine.now, cluster_view, &engine.shared.store);
             replication.bound_links(&engine.limits);
         }

@@ -1,0 +1,75 @@
+//! A file that holds space on the disk, and gives it up when other programs have used the rest.
+//!
+//! Invariant: its content is never read, and a node works without it. So no error of this file stops a node.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+
+use crate::config::durability::RESERVE_STEP_BYTES;
+use crate::durability::is_full;
+use crate::server::machine::files::open_private;
+
+/// The name of the file in the directory of a node.
+pub(crate) const RESERVE: &str = "reserve";
+
+/// Space that is free for this process on the disk of `path`, in bytes.
+pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
+    let system = statvfs(path)?;
+    Ok(system.f_bavail.saturating_mul(system.f_frsize))
+}
+
+/// The reserve of a node.
+#[derive(Clone, Debug)]
+pub(crate) struct Reserve(PathBuf);
+
+impl Reserve {
+    pub(crate) fn of(data_dir: &Path) -> Self {
+        Self(data_dir.join(RESERVE))
+    }
+
+    /// The space that it holds.
+    pub(crate) fn bytes(&self) -> u64 {
+        fs::symlink_metadata(&self.0).map_or(0, |file| file.len())
+    }
+
+    /// Grows to `bytes`, unless that would take more than half of the free space.
+    pub(crate) fn fill(&self, bytes: u64) {
+        let missing = bytes.saturating_sub(self.bytes());
+        let has_room = |directory| free_bytes(directory).is_ok_and(|free| free / 2 >= missing);
+        if missing > 0
+            && self.0.parent().is_some_and(has_room)
+            && let Ok(file) = open_private(&self.0, true)
+        {
+            let _ = fallocate(file, FallocateFlags::empty(), 0, bytes);
+        }
+    }
+
+    /// Shrinks to `bytes`; returns whether that has freed any space.
+    pub(crate) fn shrink_to(&self, bytes: u64) -> bool {
+        self.bytes() > bytes && open_private(&self.0, false).and_then(|file| file.set_len(bytes)).is_ok()
+    }
+
+    /// Repeats `write` while it finds the disk full, and gives up more space each time, down to `kept_bytes`. The steps
+    /// are small, because the program that has filled the disk may take whatever is left over.
+    pub(crate) fn spend<T>(
+        &self,
+        kept_bytes: u64,
+        mut write: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        let mut step_bytes = RESERVE_STEP_BYTES;
+        loop {
+            match write() {
+                Err(error)
+                    if is_full(&error)
+                        && self.shrink_to(self.bytes().saturating_sub(step_bytes).max(kept_bytes)) =>
+                {
+                    step_bytes = step_bytes.saturating_mul(2);
+                }
+                written => return written,
+            }
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! A full disk can be freed by removing keys, whoever has filled it.
+
+use rustix::process::Signal;
+use support::harness::{Client, Process, Reply, wait_until};
+use support::small_disk::SmallDisk;
+
+use crate::durability::end;
+
+fn start(disk: &SmallDisk) -> (Process, Client) {
+    let data = disk.path.join("data");
+    let process = Process::start(&["--data-dir", data.to_str().unwrap(), "--durability", "interval"]);
+    let client = Client::connect(process.address);
+    (process, client)
+}
+
+#[test]
+fn a_disk_that_the_node_has_filled_is_freed_by_removing_a_part_of_the_keys() {
+    let Some(disk) = SmallDisk::mount(330) else { return };
+    let (process, mut client) = start(&disk);
+    let (value, mut keys) = ("v".repeat(256 << 10), 0);
+    // More than the space that is left at the end, so that no second snapshot fits.
+    while keys < 800 {
+        wait_until("it is stored", || client.call(&["SET", &keys.to_string(), &value]) == Reply::ok());
+        keys += 1;
+    }
+    std::fs::write(disk.path.join("other"), vec![1; 20 << 20]).unwrap();
+    wait_until("it is full", || client.info("disk_full") == 1);
+    (0..200).for_each(|key| assert_eq!(client.call(&["DEL", &key.to_string()]), Reply::Integer(1)));
+    wait_until("values are stored again", || client.call(&["SET", "new", "1"]) == Reply::ok());
+    end(process, Signal::KILL);
+    let (_process, mut client) = start(&disk);
+    assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(601));
+}
+
+#[test]
+fn removals_a_restart_and_a_flush_work_when_another_program_has_taken_the_last_byte() {
+    let Some(disk) = SmallDisk::mount(400) else { return };
+    let (mut process, mut client) = start(&disk);
+    let (value, long_key) = ("v".repeat(1 << 20), "k".repeat(20_000));
+    for key in 0..130 {
+        wait_until("it is stored", || {
+            client.call(&["SET", &format!("{key}{long_key}"), &value]) == Reply::ok()
+        });
+    }
+    for (key, signal) in [Signal::KILL, Signal::TERM].into_iter().enumerate() {
+        disk.fill();
+        assert_eq!(client.call(&["DEL", &format!("{key}{long_key}")]), Reply::Integer(1));
+        end(process, signal);
+        disk.fill();
+        (process, client) = start(&disk);
+        assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(129 - key as i64));
+    }
+    disk.fill();
+    wait_until("it is full", || client.info("disk_full") == 1);
+    assert_eq!(client.call(&["FLUSHALL"]), Reply::ok());
+    wait_until("values are stored again", || client.call(&["SET", "new", "1"]) == Reply::ok());
+}

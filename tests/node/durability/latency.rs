@@ -1,0 +1,55 @@
+//! The wait for a slow disk is part of the latency that a node reports.
+
+use std::io::Read;
+
+use support::harness::{Client, Process, Reply};
+use support::power::strace;
+
+use crate::durability::Directory;
+
+/// How long each sync takes at least.
+const SYNC_US: f64 = 50_000.0;
+
+#[test]
+fn a_slow_sync_is_shown_in_the_latency_the_disk_stage_and_the_slow_log() {
+    let directory = Directory::new("latency");
+    let calls = ["--seccomp-bpf", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=50000"];
+    let Some(traced) = strace(directory.path(), &calls) else { return };
+    let data = directory.path().join("data");
+    let options =
+        ["--data-dir", data.to_str().unwrap(), "--durability", "always", "--http-listen", "127.0.0.1:0"];
+    let log = directory.path().join("log");
+    let stderr = std::fs::File::create(&log).unwrap();
+    let process = Process::spawn(Process::command_of(&traced, &options).stderr(stderr));
+    let mut client = Client::connect(process.address);
+    for key in ["a", "b", "c"] {
+        assert_eq!(client.call(&["SET", key, "1"]), Reply::ok());
+        assert_eq!(client.call(&["GET", key]), Reply::bulk("1"));
+    }
+    for (line, field) in [("latency_percentiles_usec_set", "p50="), ("levelstat_set_none", "disk_p50_usec=")]
+    {
+        let text = client.info_text(line).unwrap();
+        let us: f64 = text.split(',').find_map(|it| it.strip_prefix(field)).unwrap().parse().unwrap();
+        assert!(us > SYNC_US / 2.0, "{line}: {text}");
+    }
+    assert_eq!(client.info_text("levelstat_get_none"), None, "these values were saved");
+    assert!(client.info_text("cmdstat_set").unwrap().starts_with("calls=3,"));
+    let slow = format!("{:?}", client.call(&["SLOWLOG", "GET"]));
+    assert!(slow.contains(r#"["set", "b", "... (disk: "#), "{slow}");
+
+    // A command that is logged anyway gets no second entry.
+    assert_eq!(client.call(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]), Reply::ok());
+    assert_eq!(client.call(&["SET", "once", "1"]), Reply::ok());
+    let slow = format!("{:?}", client.call(&["SLOWLOG", "GET"]));
+    assert!(slow.contains(r#""once", "1", "... (disk: "#) && slow.matches("once").count() == 1, "{slow}");
+
+    let log = std::fs::read_to_string(log).unwrap();
+    let (_, address) = log.split_once("http://").unwrap();
+    let mut http = Client::connect(address.split(['/', ' ', '\n']).next().unwrap().parse().unwrap());
+    http.send(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    let mut metrics = String::new();
+    http.stream.read_to_string(&mut metrics).unwrap();
+    assert!(
+        metrics.lines().any(|line| line.contains(r#"operation="set""#) && line.contains(r#"stage="disk""#))
+    );
+}
