@@ -39,6 +39,8 @@ pub(crate) enum RuleError {
         "levels= is followed by consistency levels: one, quorum, all or linearizable, separated by commas"
     )]
     Levels,
+    #[error("a node has only the database 0, and these rules forbid it: use `off` or `-@all` instead")]
+    Database,
 }
 
 /// What a user may not do.

@@ -6,6 +6,7 @@
 
 pub(crate) mod categories;
 pub(crate) mod error;
+mod foreign;
 pub(crate) mod password;
 pub(crate) mod selector;
 
@@ -156,6 +157,9 @@ impl User {
         for rule in join_selectors(rules)? {
             let applied = self.apply_one(&rule, salt);
             applied.map_err(|error| CommandError::word(WrongWord::UserRule(error), rule.as_bytes()))?;
+        }
+        if self.selectors.iter().any(|selector| selector.forbids_database) {
+            return Err(CommandError::word(WrongWord::UserRule(RuleError::Database), b"db="));
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use crate::command::spec::{CommandId, KeyAccess, entry, find, named};
 use crate::command::unsupported;
 use crate::command::users::categories::{Action, Actions, Categories, has_subcommands};
 use crate::command::users::error::{Forbidden, RuleError};
+use crate::command::users::foreign::is_foreign;
 use crate::config::users::{PATTERNS_MAX, RULE_BYTES_MAX};
 use crate::config::work::STEPS_PER_PATTERN;
 use crate::operation::budget::Budget;
@@ -44,6 +45,8 @@ pub(crate) struct Selector {
     keys: Vec<KeyPattern>,
     all_channels: bool,
     channels: Vec<Box<str>>,
+    /// Whether the rules of Valkey about databases forbid the only one. Such a selector is never stored.
+    pub(super) forbids_database: bool,
 }
 
 impl Selector {
@@ -58,6 +61,7 @@ impl Selector {
             keys: Vec::new(),
             all_channels: false,
             channels: Vec::new(),
+            forbids_database: false,
         }
     }
 
@@ -84,6 +88,12 @@ impl Selector {
             "resetchannels" => (self.all_channels, self.channels) = (false, Vec::new()),
             "allcommands" | "+@all" => self.start_anew(true),
             "nocommands" | "-@all" => self.start_anew(false),
+            "alldbs" => self.forbids_database = false,
+            "resetdbs" => self.forbids_database = true,
+            lower if let Some(numbers) = lower.strip_prefix("db=") => {
+                let numbers = numbers.split(',').map(str::parse).collect::<Result<Vec<u32>, _>>();
+                self.forbids_database = !numbers.map_err(|_| RuleError::Syntax)?.contains(&0);
+            }
             lower => match rule.as_bytes() {
                 [b'~', ..] => self.add_keys(KeyAccess::BOTH, &rule[1..])?,
                 [b'%', ..] => {
@@ -140,6 +150,9 @@ impl Selector {
     /// Allows or forbids `@category`, `command` or `command|subcommand`.
     fn change_commands(&mut self, name: &str, allowed: bool) -> Result<(), RuleError> {
         check_text(name)?;
+        if is_foreign(name) && !is_known(name) {
+            return Ok(());
+        }
         if let Some(category) = name.strip_prefix('@') {
             let category = Categories::named(category.as_bytes()).ok_or(RuleError::UnknownCommand)?;
             self.allowed.change_category(category, allowed);
@@ -255,6 +268,14 @@ impl Selector {
         // Writing to a string cannot fail.
         let _ = write!(out, "{keys}{space}{reset}{channels}{behind}{}", self.commands());
     }
+}
+
+/// Whether Annulus has a command or subcommand of this name, or knows why it lacks it.
+fn is_known(name: &str) -> bool {
+    let command = name.split_once('|').map_or(name, |(command, _)| command);
+    Action::named(name.as_bytes()).is_some()
+        || unsupported::reason(command.as_bytes()).is_some()
+        || find(command.as_bytes()).is_some() && !has_subcommands(command)
 }
 
 /// Refuses patterns with spaces, which separate rules, and long ones.

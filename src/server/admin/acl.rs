@@ -115,6 +115,10 @@ pub(super) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
             if name.contains(|c: char| c.is_ascii_whitespace() || c == '\0') {
                 return Err(CommandError::User(UserError::Name));
             }
+            // ACL LIST shows this rule, here as in Redis, and it changes nothing.
+            if name == DEFAULT_USER && !context.engine.shared.password.is_set() {
+                rules.retain(|rule| !rule.eq_ignore_ascii_case("nopass"));
+            }
             context.ask(Query::ChangeUsers(UserCommand::Set { name, rules }));
         }
         Asked::Get => match context.engine.shared.users.current().get(&arguments[2]) {
