@@ -10,7 +10,7 @@ use super::description::BackupDescription;
 use super::file::KeyFileError;
 use super::layers::Unmet;
 use super::saved_key::{LONG_BYTES, SavedKey};
-use crate::client::{ClusterClient, Error, Operations};
+use crate::client::{ClusterClient, Error, Operations, is_absent};
 use crate::config::client::PAGE_KEYS;
 use crate::config::durability::PAGE_BYTES;
 use crate::durability::{CellFileWriter, DiskFile};
@@ -140,6 +140,8 @@ impl Copier<'_> {
         let (mut long, mut failed) = (Vec::new(), None);
         client.call_all(&parts.collect::<Vec<_>>(), |index, reply| {
             match reply {
+                // It was removed or has expired since the page was made.
+                Ok(reply) if is_absent(&reply) => {}
                 Ok(Reply::Value { version, expires_at, value }) => {
                     let content = Content::Value { value, expires_at };
                     if self.earlier.meet_unchanged(&keys[index], version, content) {
@@ -150,8 +152,6 @@ impl Copier<'_> {
                         self.push(&keys[index], Cell { version, content });
                     }
                 }
-                // It was removed or has expired since the page was made.
-                Ok(Reply::Absent) => {}
                 Ok(_) => failed = Some(Error::UnexpectedAnswer),
                 Err(error) => failed = Some(error),
             }

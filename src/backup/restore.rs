@@ -6,8 +6,8 @@
 use std::ops::ControlFlow;
 
 use super::saved_key::SavedKey;
-use crate::client::{ClusterClient, Error, Operations};
-use crate::message::{Condition, ExpiryChange, Refusal, Reply, Request};
+use crate::client::{ClusterClient, Error, Operations, is_absent};
+use crate::message::{Condition, ExpiryChange, Refusal, Request};
 use crate::types::WallTime;
 
 /// Number of keys that are sent together.
@@ -187,8 +187,8 @@ pub fn count_absent(client: &mut ClusterClient, keys: &[Vec<u8>]) -> Result<u64,
     let (mut absent, mut failed) = (0, None);
     client.call_all(&requests, |_, reply| {
         match reply {
-            Ok(Reply::Absent) | Err(Error::TooLarge { .. }) => absent += 1,
-            Ok(_) => {}
+            Ok(reply) => absent += u64::from(is_absent(&reply)),
+            Err(Error::TooLarge { .. }) => absent += 1,
             Err(error) => failed = Some(error),
         }
         if failed.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

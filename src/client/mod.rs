@@ -48,6 +48,8 @@ pub use cluster::ClusterClient;
 pub(crate) use commands::{CommandClient, CommandReply};
 pub use error::Error;
 pub use operations::Operations;
+#[cfg(feature = "cli")]
+pub(crate) use operations::is_absent;
 pub use pipeline::{Answers, Batch, Pipeline};
 pub use scan::Scan;
 

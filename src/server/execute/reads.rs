@@ -28,6 +28,11 @@ pub(super) fn answer(
             write_value(dialect, &view.current(), part, out.bytes());
             0
         }
+        // A range of a missing key is empty in Redis, and absent in the native protocol.
+        (Reply::Value(_), None) if matches!(dialect, Dialect::Native(_)) => {
+            command::write(dialect, Reply::Nil, Version::default(), out.bytes());
+            0
+        }
         _ => {
             command::write(dialect, reply, Version::default(), out.bytes());
             0
