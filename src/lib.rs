@@ -31,7 +31,8 @@
 #![cfg_attr(not(feature = "internals"), allow(dead_code, unreachable_pub, unused_imports))]
 
 // Modules are private. The feature `internals` makes those public that tests, benches, fuzz targets and tools need.
-// ARCHITECTURE.md describes them.
+// ARCHITECTURE.md describes them. `client`, `message`, `protocol` and `types` are the deprecated first paths of the
+// names below, so they are public and hidden, and keep their submodules private in the same way.
 #[cfg(feature = "internals")]
 pub mod backup;
 #[cfg(all(feature = "cli", not(feature = "internals")))]
@@ -42,10 +43,9 @@ mod cell_size;
 pub mod cli;
 #[cfg(all(feature = "cli", not(feature = "internals")))]
 mod cli;
-#[cfg(feature = "internals")]
+#[cfg(feature = "client")]
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod client;
-#[cfg(all(feature = "client", not(feature = "internals")))]
-mod client;
 #[cfg(feature = "internals")]
 pub mod cluster;
 #[cfg(all(feature = "node", not(feature = "internals")))]
@@ -70,20 +70,16 @@ mod hybrid_clock;
 pub mod local;
 #[cfg(all(feature = "cli", not(feature = "internals")))]
 mod local;
-#[cfg(feature = "internals")]
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod message;
-#[cfg(not(feature = "internals"))]
-mod message;
 #[cfg(feature = "node")]
 mod metrics;
 #[cfg(feature = "internals")]
 pub mod operation;
 #[cfg(all(feature = "node", not(feature = "internals")))]
 mod operation;
-#[cfg(feature = "internals")]
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod protocol;
-#[cfg(not(feature = "internals"))]
-mod protocol;
 #[cfg(feature = "internals")]
 pub mod server;
 #[cfg(all(feature = "node", not(feature = "internals")))]
@@ -96,10 +92,8 @@ mod store;
 pub mod tls;
 #[cfg(all(feature = "tls", not(feature = "internals")))]
 mod tls;
-#[cfg(feature = "internals")]
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod types;
-#[cfg(not(feature = "internals"))]
-mod types;
 
 /// The part that clients use.
 #[cfg(not(feature = "node"))]

@@ -5,25 +5,43 @@
 //! All types borrow from the received bytes; lists stay encoded and are iterated in place. [`crate::protocol`] encodes
 //! them, and the server handles them.
 
-#[cfg(feature = "node")]
+#[cfg(feature = "internals")]
 pub mod consensus;
-#[cfg(feature = "node")]
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod consensus;
+#[cfg(feature = "internals")]
 pub mod control;
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod control;
 pub mod description;
+#[cfg(feature = "internals")]
 pub mod endpoint;
-#[cfg(feature = "node")]
+#[cfg(not(feature = "internals"))]
+pub(crate) mod endpoint;
+#[cfg(feature = "internals")]
 pub mod failure;
-#[cfg(feature = "node")]
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod failure;
+#[cfg(feature = "internals")]
 pub mod gossip;
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod gossip;
 #[cfg(feature = "node")]
-#[cfg(feature = "node")]
+#[cfg(feature = "internals")]
 pub mod peer;
-#[cfg(feature = "node")]
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod peer;
+#[cfg(feature = "internals")]
 pub mod topology;
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod topology;
 
 use serde::{Deserialize, Serialize};
 
 use crate::types::{Level, Version, WallTime};
+
+/// Deprecated: the earlier name of [`RequestBatch`].
+pub use RequestBatch as Batch;
 
 /// Chosen by the client; the response has the same id.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
@@ -356,6 +374,11 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// The earlier name of [`Self::Standalone`].
+    #[deprecated(note = "use `Refusal::Standalone`")]
+    #[expect(non_upper_case_globals, reason = "it stands for a variant")]
+    pub const Alone: Self = Self::Standalone;
+
     /// The number in the protocol; it is never reused.
     #[must_use]
     pub const fn number(self) -> u8 {

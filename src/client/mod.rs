@@ -124,6 +124,18 @@ impl Default for ClientOptions {
     }
 }
 
+/// The earlier name of [`ClientOptions`].
+#[deprecated(note = "use `annulus::ClientOptions`")]
+pub type Options = ClientOptions;
+
+/// The earlier name of [`ConditionalWrite`].
+#[deprecated(note = "use `annulus::ConditionalWrite`")]
+pub type Conditional = ConditionalWrite;
+
+/// The location of keys in a cluster.
+#[deprecated(note = "`annulus::ClusterClient` sends each request to a replica of its key")]
+pub type Placement = crate::cluster::placement::Placement;
+
 /// The content of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {

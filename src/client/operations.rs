@@ -189,7 +189,7 @@ pub trait Operations {
     }
 }
 
-/// Whether a read has found no key. Nodes of release 0.3 answer a range of a missing key with a value without a version.
+/// Whether a read has found no key. Release 0.3 answers a range of a missing key with a value without a version.
 pub(crate) fn is_absent(reply: &Reply<'_>) -> bool {
     matches!(reply, Reply::Absent)
         || matches!(reply, Reply::Value { version, .. } if *version == Version::default())

@@ -5,38 +5,69 @@
 //! [`handshake`] a link between nodes, [`chunk`] splits long messages, [`client`] encodes requests and responses,
 //! [`peer`] messages between nodes, and `codec` contains the primitives. None of it interprets messages.
 
-#[cfg(feature = "node")]
+#[cfg(feature = "internals")]
 pub mod acknowledgement;
-#[cfg(feature = "node")]
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod acknowledgement;
+#[cfg(feature = "internals")]
 pub mod addresses;
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod addresses;
 #[cfg(feature = "node")]
 mod answer;
 #[cfg(feature = "node")]
 mod cell;
-#[cfg(feature = "node")]
+#[cfg(feature = "internals")]
 pub mod chunk;
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod chunk;
+#[cfg(feature = "internals")]
 pub mod client;
+#[cfg(not(feature = "internals"))]
+pub(crate) mod client;
 mod codec;
-#[cfg(feature = "node")]
+#[cfg(feature = "internals")]
 pub mod control;
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod control;
+#[cfg(feature = "internals")]
 pub mod frame;
-#[cfg(feature = "node")]
+#[cfg(not(feature = "internals"))]
+pub(crate) mod frame;
+#[cfg(feature = "internals")]
 pub mod gossip;
-#[cfg(feature = "node")]
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod gossip;
+#[cfg(feature = "internals")]
 pub mod handshake;
-#[cfg(feature = "node")]
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod handshake;
+#[cfg(feature = "internals")]
 pub mod metadata;
-#[cfg(feature = "node")]
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod metadata;
+#[cfg(feature = "internals")]
 pub mod page;
-#[cfg(feature = "node")]
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod page;
+#[cfg(feature = "internals")]
 pub mod peer;
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod peer;
+#[cfg(feature = "internals")]
 pub mod preamble;
+#[cfg(not(feature = "internals"))]
+pub(crate) mod preamble;
 #[cfg(feature = "node")]
 mod proposal;
-#[cfg(feature = "node")]
+#[cfg(feature = "internals")]
 pub mod record;
-#[cfg(feature = "node")]
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod record;
+#[cfg(feature = "internals")]
 pub mod resp;
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod resp;
 
 use crate::message::{Refusal, RequestId};
 
@@ -53,6 +84,9 @@ pub struct FrameLimits {
     /// Maximum number of requests in a batch.
     pub batch_count_max: u32,
 }
+
+/// Deprecated: the earlier name of [`FrameLimits`].
+pub use FrameLimits as Limits;
 
 impl Default for FrameLimits {
     fn default() -> Self {
