@@ -87,7 +87,7 @@ pub struct Merge {
 
 /// The result of a merge.
 #[derive(Debug)]
-pub struct Merged {
+pub struct MergedKeys {
     /// The keys that exist.
     pub keys: Vec<SavedKey>,
     /// The newest topology; `None` for standalone nodes.
@@ -174,7 +174,7 @@ impl Merge {
 
     /// Ends the merge. Keys that have expired by `now` are left out.
     #[must_use]
-    pub fn finish(self, now: WallTime) -> Merged {
+    pub fn finish(self, now: WallTime) -> MergedKeys {
         let Self { newest, sources, cells } = self;
         let is_up_to_date = |node: &&NodeNumber| sources.contains(&(Standing::UpToDate, Some(**node)));
         let replicas = |list: &[NodeNumber]| list.iter().filter(is_up_to_date).count();
@@ -201,7 +201,7 @@ impl Merge {
             let tokens: u128 = arcs.map(|(arc, _)| u128::from(arc.end() - arc.start()) + 1).sum();
             (tokens * 1000).div_ceil(1 << 64) as u16
         };
-        Merged {
+        MergedKeys {
             keys,
             outdated_keys,
             missing_permille: permille(&|read, _| read == 0),

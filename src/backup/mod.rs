@@ -29,7 +29,7 @@ pub use description::{BackupDescription, SavedUsers};
 pub use draft::{BACKUP_PREFIX, Draft, directory_of, remove_abandoned, remove_backup};
 pub use file::{BEGINNING_BYTES, Found, KeyFile, KeyFileError, LeftOut, check_beginning};
 pub use incremental::{Earlier, back_up_changes, is_incremental, open_incremental};
-pub use merge::{CellOrigin, DifferentClusters, MemberOrigin, Merge, Merged, Standing};
+pub use merge::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergedKeys, Standing};
 pub use rdb::{RdbError, RdbReader};
 pub use restore::{Existing, KEYS_AT_ONCE, RestoreError, Restored, Restorer, count_absent};
 pub use saved_key::SavedKey;

@@ -19,17 +19,17 @@ use bytesize::ByteSize;
 use clap::Args;
 use serde_json::json;
 
-use super::clock::{now_in_utc, since_1970};
+use super::clock::now_in_utc;
 use super::output::{CliError, EXIT_PART, note, print};
 use super::target::Target;
 use crate::backup::{
-    BackupDescription, BackupError, Copied, Draft, Earlier, Merged, back_up, back_up_changes, back_up_keys,
-    directory_of, is_incremental, remove_abandoned,
+    BackupDescription, BackupError, Copied, Draft, Earlier, MergedKeys, back_up, back_up_changes,
+    back_up_keys, directory_of, is_incremental, remove_abandoned,
 };
-use crate::client::{ClusterClient, CommandReply, Error, Operations};
+use crate::client::{ClusterClient, Error, Operations};
 use crate::durability::DiskFile;
 use crate::message::Refusal;
-use crate::types::{Level, WallTime};
+use crate::types::Level;
 use destination::Destination;
 use progress::Progress;
 pub use restore::Restore;
@@ -59,32 +59,12 @@ pub struct Backup {
     target: Target,
 }
 
-/// Connects to a cluster. Its default level may be `one`, which is not enough here.
-fn connect(target: &Target) -> Result<ClusterClient, CliError> {
-    Ok(target.connect()?.with_level(Level::Quorum))
-}
-
-fn now() -> WallTime {
-    WallTime(since_1970().as_millis() as u64)
-}
-
-/// A field of a section of INFO; `None` if the node does not tell it, or not to this user.
-fn info_field(target: &Target, section: &str, name: &str) -> Option<String> {
-    let CommandReply::Bulk(text) = target.commands().ok()?.call(&[b"INFO", section.as_bytes()]).ok()? else {
-        return None;
-    };
-    str::from_utf8(&text)
-        .ok()?
-        .lines()
-        .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.into()))
-}
-
 /// A backup that is about to be written.
 struct Job {
     client: ClusterClient,
     description: BackupDescription,
     /// What the surviving nodes hold, with `--accept-loss`.
-    rescued: Option<Merged>,
+    rescued: Option<MergedKeys>,
     progress: Progress,
 }
 
@@ -129,7 +109,8 @@ impl Backup {
 
     /// Connects, and reads all but the keys; with `--accept-loss`, the keys too.
     fn prepare(&self) -> Result<Job, CliError> {
-        let (made_at, mut client) = (now_in_utc(), connect(&self.target)?);
+        // The default level of the cluster may be `one`, which is not enough here.
+        let (made_at, mut client) = (now_in_utc(), self.target.connect()?.with_level(Level::Quorum));
         let cluster = client.cluster().map_err(|error| {
             CliError::NotDone(format!(
                 "the backup is not complete: cannot ask which cluster this is: {error}"

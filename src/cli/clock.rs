@@ -12,6 +12,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{self, FormatTime};
 
+use crate::types::WallTime;
+
 /// The current time in UTC, in RFC 3339 format.
 #[must_use]
 pub fn now_in_utc() -> String {
@@ -31,6 +33,11 @@ pub(super) fn time_of_day() -> String {
 /// The time of day and the date, since the beginning of 1970.
 pub(super) fn since_1970() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// The same in milliseconds.
+pub(super) fn wall_time() -> WallTime {
+    WallTime(since_1970().as_millis() as u64)
 }
 
 pub(super) fn now() -> Instant {

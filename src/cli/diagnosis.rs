@@ -21,7 +21,12 @@ pub(super) fn explain(addresses: &[SocketAddr], options: &ClientOptions, error: 
     let named = || addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match error {
         Error::Refused { reason: Refusal::AuthenticationRequired, .. } => {
-            format!("{} requires a password: name the file that holds it with --password-file", named())
+            let other =
+                if options.tls.is_some() { ", or the certificate of a user with --tls-cert" } else { "" };
+            format!(
+                "{} requires a password: name the file that holds it with --password-file{other}",
+                named()
+            )
         }
         Error::Refused { reason: Refusal::AuthenticationFailed, .. } => {
             let unseen = options.password.as_deref().and_then(invisible);

@@ -8,9 +8,8 @@ use bytesize::ByteSize;
 use clap::Args;
 use serde_json::json;
 
-use super::CliError;
 use super::backup::{KeySource, each_cell, is_data_dir};
-use super::output::{print, write};
+use super::output::{CliError, print, write};
 use crate::backup::{Found, SavedKey};
 use crate::message::peer::Content;
 use crate::protocol::resp::reply::{array_head, bulk};

@@ -175,7 +175,7 @@ impl Target {
     }
 
     /// Reads the password, if there is a file.
-    pub(super) fn password(&self) -> Result<Option<Password>, CliError> {
+    fn password(&self) -> Result<Option<Password>, CliError> {
         let password = self.password_file.as_deref().map(files::password).transpose();
         password.map_err(|error| CliError::Usage(error.to_string()))
     }

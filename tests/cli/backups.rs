@@ -1,5 +1,7 @@
 //! Backups and RDB files: what is restored, and what is refused.
 
+mod files;
+
 use serde_json::Value;
 
 use crate::{Local, annulus};
@@ -45,7 +47,7 @@ fn files_with_keys_are_restored_whole_or_not_at_all() {
     let other = path("other");
     std::fs::write(&other, "nothing of that kind").expect("there is space");
     for (path, why) in
-        [(&other, "neither a backup"), (&path("none"), "No such file"), (&path(""), "no regular file")]
+        [(&other, "neither a backup"), (&path("none"), "No such file"), (&path(""), "has no values")]
     {
         let (code, told) = local.run(&["restore", path]);
         assert!(code == 1 && told.contains(why), "{code}: {told}");
@@ -120,7 +122,7 @@ fn an_incremental_backup_writes_what_has_changed_and_is_complete_by_itself() {
     let (code, told) = local.run(&["restore", directory.to_str().expect("text")]);
     assert!(code == 1 && told.contains(&last), "{code}: {told}");
     let part = format!("{last_but_one}/part-00000002-0001");
-    for file in [&part, &format!("{last}/list")] {
+    for file in [&part, &format!("{last}/list"), &format!("{last}/description")] {
         let (code, told) = local.run(&["restore", file]);
         assert!(code == 1 && told.contains("one of several files"), "{code}: {told}");
     }

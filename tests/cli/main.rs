@@ -2,7 +2,9 @@
 
 mod backups;
 mod configuration;
+mod earlier_program;
 mod processes;
+mod targets;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener};

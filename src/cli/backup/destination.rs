@@ -9,8 +9,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::now;
 use crate::backup::{BACKUP_PREFIX, directory_of};
+use crate::cli::clock::wall_time;
 use crate::cli::output::CliError;
 use crate::durability::DiskFile;
 
@@ -37,7 +37,7 @@ impl Destination {
         let stream = match path.metadata().map(|metadata| metadata.file_type()) {
             _ if path == Path::new("-") || path == Path::new("/dev/stdout") => standard_output(),
             Ok(kind) if kind.is_dir() => {
-                return Ok(Self::New(path.join(format!("{BACKUP_PREFIX}{}", now().0))));
+                return Ok(Self::New(path.join(format!("{BACKUP_PREFIX}{}", wall_time().0))));
             }
             Ok(kind) if is_open || kind.is_fifo() || kind.is_char_device() => {
                 OpenOptions::new().append(true).open(path)

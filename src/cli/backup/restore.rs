@@ -13,12 +13,13 @@ use serde_json::json;
 use super::progress::Progress;
 use super::source::KeySource;
 use super::users::{UserRestoration, are_initial};
-use super::{connect, info_field, now};
 use crate::backup::{Existing, Found, KEYS_AT_ONCE, Restored, Restorer, count_absent};
+use crate::cli::clock::wall_time;
 use crate::cli::output::{CliError, EXIT_PART, print};
 use crate::cli::target::Target;
-use crate::client::{self, ClusterClient};
+use crate::client::{self, ClusterClient, CommandReply};
 use crate::message::Refusal;
+use crate::types::Level;
 
 /// Options of the `restore` command.
 #[derive(Args, Clone, Debug)]
@@ -48,7 +49,7 @@ pub struct Restore {
 }
 
 impl Restore {
-    pub(in crate::cli) fn run(&self) -> Result<ExitCode, CliError> {
+    pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
         let source = KeySource::of(&self.file, self.database, self.accept_loss, self.target.json)?;
         let contents = source.check(self.target.json)?;
         let (users, missing_permille, mut remarks) = match &source {
@@ -103,12 +104,12 @@ impl Restore {
 
     /// Writes the `total` keys of a source. Also returns how many of them a cache has evicted again.
     fn write_keys(&self, source: &KeySource, total: u64) -> Result<(Restored, u64), CliError> {
-        let mut client = connect(&self.target)?;
+        let mut client = self.target.connect()?.with_level(Level::Quorum);
         let may_evict =
             info_field(&self.target, "memory", "maxmemory_policy").as_deref() != Some("noeviction");
         let mut progress = Progress::until_signal(self.target.json)?;
         let existing = if self.replace { Existing::Replace } else { Existing::Keep };
-        let mut restorer = Restorer::new(&mut client, existing, now());
+        let mut restorer = Restorer::new(&mut client, existing, wall_time());
         let mut write_all = || -> Result<(), Box<dyn Error>> {
             for found in source.keys()? {
                 let Found::Key(key) = found? else { continue };
@@ -142,6 +143,17 @@ impl Restore {
     }
 }
 
+/// A field of a section of INFO; `None` if the node does not tell it, or not to this user.
+fn info_field(target: &Target, section: &str, name: &str) -> Option<String> {
+    let CommandReply::Bulk(text) = target.commands().ok()?.call(&[b"INFO", section.as_bytes()]).ok()? else {
+        return None;
+    };
+    str::from_utf8(&text)
+        .ok()?
+        .lines()
+        .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.into()))
+}
+
 /// Counts the keys of a source that the cluster lacks. A cache accepts every write, and evicts earlier ones for it.
 fn absent_keys(
     source: &KeySource,
@@ -153,7 +165,7 @@ fn absent_keys(
         let (mut keys, mut expiring) = (Vec::new(), Vec::new());
         for found in entries.by_ref().take(KEYS_AT_ONCE) {
             if let Found::Key(saved) = found?
-                && saved.expires_at.is_none_or(|at| at > now())
+                && saved.expires_at.is_none_or(|at| at > wall_time())
             {
                 keys.push(saved.key);
                 expiring.extend(saved.expires_at);
@@ -164,7 +176,7 @@ fn absent_keys(
             Err(client::Error::Refused { reason: Refusal::NotPermitted, .. }) => return Ok(absent),
             counted => counted?,
         };
-        let expired_meanwhile = expiring.into_iter().filter(|at| *at <= now()).count();
+        let expired_meanwhile = expiring.into_iter().filter(|at| *at <= wall_time()).count();
         absent += found_absent.saturating_sub(expired_meanwhile as u64);
         checked += keys.len() as u64;
         if progress.note("read back", checked, None).is_break() {

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 use bytesize::ByteSize;
 
-use super::now;
 use super::source::KeySource;
 use crate::backup::{BACKUP_PREFIX, Found, directory_of, remove_backup};
+use crate::cli::clock::wall_time;
 use crate::cli::output::CliError;
 
 /// The backups in a directory, the newest first. They are named by their times in milliseconds since 1970.
@@ -34,7 +34,7 @@ struct Worth {
 impl Worth {
     /// Adds the keys of a backup, up to an error.
     fn add(&mut self, path: &Path) -> Result<(), CliError> {
-        let now = now();
+        let now = wall_time();
         for found in KeySource::of_file(path, 0)?.keys()? {
             if let Found::Key(saved) = found?
                 && saved.expires_at.is_none_or(|at| at > now)

@@ -16,8 +16,8 @@ use super::progress::Progress;
 use super::rotation::backups_in;
 use super::survivors::{self, share};
 use crate::backup::{
-    BEGINNING_BYTES, BackupDescription, Draft, Found, KeyFile, LeftOut, RdbError, SavedKey, SavedUsers,
-    check_beginning, is_incremental, open_incremental,
+    BEGINNING_BYTES, BackupDescription, Draft, Found, KeyFile, KeyFileError, LeftOut, RdbError, SavedKey,
+    SavedUsers, check_beginning, directory_of, is_incremental, open_incremental,
 };
 use crate::cli::output::CliError;
 use crate::message::peer::Cell;
@@ -25,7 +25,7 @@ use crate::store::Store;
 use crate::types::Token;
 
 /// Something with keys.
-pub(in crate::cli) enum KeySource {
+pub(crate) enum KeySource {
     /// A backup or an RDB file, of which one database is read. The draft is the copy of a pipe.
     File { path: PathBuf, file: File, database: u64, _copy: Option<Draft> },
     /// The directory of an incremental backup.
@@ -35,7 +35,7 @@ pub(in crate::cli) enum KeySource {
 }
 
 /// The entries of a source, until its end or an error.
-pub(in crate::cli) type Entries<'s> = Box<dyn Iterator<Item = Result<Found, CliError>> + 's>;
+pub(crate) type Entries<'s> = Box<dyn Iterator<Item = Result<Found, CliError>> + 's>;
 
 /// A file that cannot be read.
 pub(super) fn unreadable(path: &Path, error: &dyn fmt::Display) -> CliError {
@@ -44,7 +44,7 @@ pub(super) fn unreadable(path: &Path, error: &dyn fmt::Display) -> CliError {
 }
 
 /// Whether a path is to be read as the `--data-dir` of a node.
-pub(in crate::cli) fn is_data_dir(path: &Path) -> bool {
+pub(crate) fn is_data_dir(path: &Path) -> bool {
     path.is_dir() && !is_incremental(path) && misnamed(path).is_none()
 }
 
@@ -63,7 +63,7 @@ fn misnamed(directory: &Path) -> Option<String> {
 }
 
 /// Visits the cells of a store, dead ones too, until an error.
-pub(in crate::cli) fn each_cell<E>(
+pub(crate) fn each_cell<E>(
     store: &Store,
     mut visit: impl FnMut(&[u8], Cell<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
@@ -122,13 +122,16 @@ impl KeySource {
     }
 
     /// Opens a backup or an RDB file; `-` is standard input.
-    pub(in crate::cli) fn of_file(path: &Path, database: u64) -> Result<Self, CliError> {
+    pub(crate) fn of_file(path: &Path, database: u64) -> Result<Self, CliError> {
         let failed = |error: io::Error| unreadable(path, &error);
         if is_incremental(path) {
             return Ok(Self::Incremental(path.into()));
         }
         if path.is_dir() {
             return Err(unreadable(path, &misnamed(path).unwrap_or_else(|| "it is no regular file".into())));
+        }
+        if path.ends_with("description") && is_incremental(directory_of(path)) {
+            return Err(unreadable(path, &KeyFileError::OfNode));
         }
         // A replica makes the snapshot of its primary its base, and nothing in that file says so.
         if path.to_string_lossy().ends_with(".base.rdb") {
@@ -166,12 +169,12 @@ impl KeySource {
     }
 
     /// Its entries.
-    pub(in crate::cli) fn keys(&self) -> Result<Entries<'_>, CliError> {
+    pub(crate) fn keys(&self) -> Result<Entries<'_>, CliError> {
         Ok(self.open()?.0)
     }
 
     /// Reads all of it, and so checks it.
-    pub(in crate::cli) fn check(&self, json: bool) -> Result<FileContents, CliError> {
+    pub(crate) fn check(&self, json: bool) -> Result<FileContents, CliError> {
         let ((entries, description), mut progress) = (self.open()?, Progress::new(json));
         let mut contents = FileContents { description, ..FileContents::default() };
         let mut left_out = BTreeMap::<LeftOut, u64>::new();
@@ -192,7 +195,7 @@ impl KeySource {
 
 /// What a source has.
 #[derive(Default, Debug)]
-pub(in crate::cli) struct FileContents {
+pub(crate) struct FileContents {
     pub(super) keys: u64,
     keys_expiring: u64,
     /// The types of the keys that cannot be restored, and how many have each.
@@ -226,7 +229,7 @@ impl FileContents {
     }
 
     /// The same as the text, for programs. The rules of users are left out.
-    pub(in crate::cli) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let description = self.description.as_ref();
         json!({
             "keys": self.keys,

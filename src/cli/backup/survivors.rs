@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-use super::now;
 use super::progress::Progress;
 use super::source::{KeySource, each_cell, unreadable};
 use super::users::read_user_file;
-use crate::backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, Merged, Standing};
+use crate::backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergedKeys, Standing};
+use crate::cli::clock::wall_time;
 use crate::cli::output::{CliError, note};
 use crate::cli::target::Target;
 use crate::client::{ClientOptions, CommandClient, CommandReply};
@@ -19,8 +19,8 @@ use crate::message::description::Cluster;
 use crate::message::peer::{Cell, Content};
 use crate::message::topology::Topology;
 use crate::protocol::record::Record;
-use crate::server::disk::inspect::{read_manifest, read_metadata, read_removals};
-use crate::server::{ValuesError, read_values};
+use crate::server::disk::inspect::{read_manifest, read_removals};
+use crate::server::{ValuesError, read_metadata, read_values};
 use crate::types::{NodeNumber, Version, WallTime};
 
 /// A share of the ring in words.
@@ -29,7 +29,7 @@ pub(super) fn share(permille: u16) -> String {
 }
 
 /// What the operator must know of a merge of the sources with these names, in lines that follow a first one.
-pub(super) fn remarks(merged: &Merged, names: &[String]) -> String {
+pub(super) fn remarks(merged: &MergedKeys, names: &[String]) -> String {
     let mut text = format!("\nread {}", names.join(", "));
     for (name, standing) in names.iter().zip(&merged.standings) {
         let remark = match standing {
@@ -40,7 +40,7 @@ pub(super) fn remarks(merged: &Merged, names: &[String]) -> String {
         };
         text += &format!("\n{name} {remark}");
     }
-    let Merged { outdated_keys, missing_permille, uncertain_permille, .. } = *merged;
+    let MergedKeys { outdated_keys, missing_permille, uncertain_permille, .. } = *merged;
     if outdated_keys > 0 {
         text += &format!("\n{outdated_keys} keys that only outdated replicas have count as removed");
     }
@@ -126,7 +126,7 @@ pub(super) fn read_nodes(
     cluster: &Cluster,
     target: &Target,
     progress: &mut Progress,
-) -> Result<(Merged, Vec<String>), CliError> {
+) -> Result<(MergedKeys, Vec<String>), CliError> {
     let (options, mut addresses) = (target.options()?, target.addresses()?);
     // Also those that gossip calls dead: the node that was asked may be the one that is cut off.
     addresses.extend(cluster.nodes.iter().filter_map(|node| node.clients.to_socket_addrs().ok()?.next()));
@@ -176,7 +176,7 @@ pub(super) fn read_nodes(
             |error| format!("the backup is not complete, and no file was left: {}: {error}", names[index]);
         read.map_err(|error| CliError::NotDone(failed(error)))?;
     }
-    Ok((merge.finish(now()), names))
+    Ok((merge.finish(wall_time()), names))
 }
 
 /// Where the values in a directory come from.
@@ -192,7 +192,7 @@ fn origin_of(directory: &Path, accepts_loss: bool) -> Result<CellOrigin, CliErro
         }
         Err(error) if !accepts_loss => Err(unreadable(
             directory,
-            &format!("its metadata: {error}; --accept-loss reads its values without"),
+            &format!("{error}. --accept-loss reads its values without the metadata"),
         )),
         _ => {
             let snapshot = read_manifest(directory).ok().and_then(|it| Some((it.hash_seed?, it.segment)));
@@ -237,7 +237,7 @@ pub(super) fn read_directories(
             Ok::<_, CliError>(())
         })?;
     }
-    let merged = merge.finish(now());
+    let merged = merge.finish(wall_time());
     let users = match &merged.topology {
         Some(topology) => {
             Some(topology.users.users.iter().map(|(name, it)| (name.clone(), it.rules.clone())).collect())

@@ -4,24 +4,19 @@
 
 use std::collections::HashSet;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::config::StoreConfig;
 use crate::durability::{
     Disk, DiskFile, LoadError, Loaded, Manifest, Replay, load, load_log, newest_snapshot, read_part, salvage,
 };
-use crate::message::consensus::Metadata;
-use crate::protocol::metadata::decode_metadata;
 use crate::protocol::record::Record;
 use crate::server::disk::ValuesError;
 use crate::server::disk::files::Directory;
 use crate::server::machine::files::VALUES;
 use crate::store::{Loader, Store};
 use crate::types::Stamp;
-
-/// No node writes longer metadata.
-const METADATA_BYTES_MAX: u64 = 256 << 20;
 
 /// A directory of values in which all changes are left out.
 struct ReadOnly {
@@ -141,28 +136,6 @@ pub fn read_values(data_dir: &Path, accepts_loss: bool) -> Result<(Store, Loaded
 pub(crate) fn read_manifest(data_dir: &Path) -> Result<Manifest, ValuesError> {
     let disk = ReadOnly::in_data_dir(data_dir)?;
     newest_snapshot(&disk).map_err(|source| disk.failed(source))
-}
-
-/// The newer intact copy of the metadata in a `--data-dir`; `None` if it has no such files.
-pub(crate) fn read_metadata(data_dir: &Path) -> io::Result<Option<Metadata>> {
-    let read = |name: &str| {
-        let mut bytes = Vec::new();
-        File::open(data_dir.join(name))?.take(METADATA_BYTES_MAX).read_to_end(&mut bytes)?;
-        let (metadata, sequence) = decode_metadata(&bytes).map_err(io::Error::other)?;
-        metadata.fault().map_or(Ok((metadata, sequence)), |fault| Err(io::Error::other(fault)))
-    };
-    let (mut newest, mut failed) = (None, None);
-    for copy in ["metadata", "metadata.copy"].map(read) {
-        match copy {
-            Ok(copy) => newest = newest.into_iter().chain([copy]).max_by_key(|(_, sequence)| *sequence),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => failed = Some(error),
-        }
-    }
-    match (newest, failed) {
-        (None, Some(error)) => Err(error),
-        (newest, _) => Ok(newest.map(|(metadata, _)| metadata)),
-    }
 }
 
 /// Follows which keys a standalone node has, to tell those that it has removed.
