@@ -35,6 +35,7 @@ impl ReadOnly {
             Ok(_) if !Directory::is_void(&path) => {}
             _ => return Err(ValuesError::NoValues(data_dir.into())),
         }
+        Directory::check_formats(&path).map_err(failed)?;
         let lock = File::open(path.join("lock")).ok();
         // Where files cannot be locked, no node runs either.
         if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
