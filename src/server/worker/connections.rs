@@ -137,8 +137,14 @@ impl Connections {
 
     /// Writes `output` to a connection, and keeps the unsent rest.
     #[inline]
-    pub(super) fn send(&mut self, engine: &mut Engine, slot: usize, mut output: Box<Output>) {
+    pub(super) fn send(&mut self, engine: &mut Engine, slot: usize, output: Box<Output>) {
         self.hold(engine, slot);
+        self.send_unless_held(engine, slot, output);
+    }
+
+    /// The same, when it is known whether the replies wait for the disk.
+    #[inline]
+    pub(super) fn send_unless_held(&mut self, engine: &mut Engine, slot: usize, mut output: Box<Output>) {
         let connection = &mut self.slab[slot];
         if connection.unsaved > 0 {
             connection.output = Some(output);

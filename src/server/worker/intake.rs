@@ -215,6 +215,13 @@ impl Intake {
                 }
             }
         }
+        if let Some(query) = query {
+            connection.session.waiting = true;
+            let (session, peer) = (connection.session.id, connection.peer);
+            self.asked.push(Asked { connection: slot, session, peer, query: *query });
+        }
+        connections.hold_requests(engine, &ran, stopped_at);
+        let connection = &mut connections.slab[slot];
         let rest = stopped_at.unwrap_or(consumed);
         if rest < length && !connection.session.closing {
             let start = if let Source::Arena(start) = source { start } else { 0 };
@@ -226,12 +233,7 @@ impl Intake {
         {
             self.spare_inputs.extend(input.into_buffer());
         }
-        if let Some(query) = query {
-            connection.session.waiting = true;
-            let (session, peer) = (connection.session.id, connection.peer);
-            self.asked.push(Asked { connection: slot, session, peer, query: *query });
-        }
-        connections.send(engine, slot, output);
+        connections.send_unless_held(engine, slot, output);
         connections.settle(engine, slot);
     }
 }
