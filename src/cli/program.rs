@@ -7,6 +7,7 @@ use std::error::Error;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use clap::{CommandFactory, FromArgMatches};
@@ -99,19 +100,7 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
     for signal in [SIGTERM, SIGINT] {
         signal_hook::flag::register_conditional_shutdown(signal, 0, Arc::clone(&starting))?;
     }
-    let (started, node_started) = std::sync::mpsc::channel::<Stopper>();
-    if stops_at_eof {
-        std::thread::Builder::new().name("standard input".into()).spawn(move || {
-            // No input is expected, so an error counts as the end too.
-            let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
-            tracing::info!("standard input has ended: answering what was read, then stopping");
-            match node_started.try_recv() {
-                Ok(stopper) => stopper.stop(),
-                // The node does not run yet.
-                Err(_) => std::process::exit(0),
-            }
-        })?;
-    }
+    let started = stops_at_eof.then(stop_at_eof).transpose()?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         pid = std::process::id(),
@@ -124,8 +113,8 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
     let renewal = watch_files(renewal)?;
     let node = RunningNode::start(config)?;
     locked(&renewal).begin_serving(&node);
-    // The receiver exists only with `--stop-at-eof`.
-    let _ = started.send(node.stopper());
+    // If the thread has ended, so does the process.
+    let _ = started.as_ref().map(|started| started.send(node.stopper()));
     starting.store(false, Ordering::SeqCst);
     // The only line on standard output. Scripts read the port from it if the system chose it.
     if let Err(error) = writeln!(io::stdout(), "listening on {}", node.address()) {
@@ -174,6 +163,22 @@ fn run(config: &mut Config, renewal: Renewal, stops_at_eof: bool) -> Result<(), 
     }
     node.wait()?;
     Ok(())
+}
+
+/// Starts the thread that stops the node when standard input ends; returns where it expects the node's stopper.
+fn stop_at_eof() -> io::Result<Sender<Stopper>> {
+    let (started, node_started) = mpsc::channel::<Stopper>();
+    std::thread::Builder::new().name("standard input".into()).spawn(move || {
+        // No input is expected, so an error counts as the end too.
+        let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
+        tracing::info!("standard input has ended: answering what was read, then stopping");
+        match node_started.try_recv() {
+            Ok(stopper) => stopper.stop(),
+            // The node does not run yet.
+            Err(_) => std::process::exit(0),
+        }
+    })?;
+    Ok(started)
 }
 
 /// Tells systemd the state of this service, if it started this process.

@@ -9,8 +9,6 @@ use super::control::{self, MetadataFileError, read_metadata};
 use super::user_file::UserFile;
 use super::{BeginError, StartError, ValuesError, data_dir, disk, read_values};
 use crate::config::{Config, Durability};
-use crate::durability::LoadError;
-use crate::message::consensus::Metadata;
 
 /// What the directory of a node that would start has.
 #[derive(Default)]
@@ -30,7 +28,7 @@ pub(crate) fn check_directory(config: &Config, is_running: bool) -> Result<Findi
     let users = UserFile::in_directory(directory);
     let mut found = None;
     if let Some(cluster) = &config.cluster {
-        if !is_running && is_locked(directory) {
+        if !is_running && is_in_use(directory) {
             return Err(BeginError::File(MetadataFileError::InUse(directory.display().to_string())).into());
         }
         found = read_metadata(directory).map_err(BeginError::File)?;
@@ -39,7 +37,7 @@ pub(crate) fn check_directory(config: &Config, is_running: bool) -> Result<Findi
     } else {
         users.for_standalone()?;
     }
-    let known = found.as_ref().map(|found: &Metadata| found.persistent_state.latest_topology());
+    let known = found.as_ref().map(|found| found.persistent_state.latest_topology());
     let durability =
         config.durability.max(known.as_ref().map(|known| known.settings.durability).unwrap_or_default());
     // A node that joins learns the cluster's durability only then.
@@ -48,26 +46,20 @@ pub(crate) fn check_directory(config: &Config, is_running: bool) -> Result<Findi
         disk::check(directory, durability, config.cluster.is_some())?;
     }
     let has_replicas = known.as_ref().is_some_and(|known| known.ring().replicas() > 1);
+    let remedies = disk::Remedies { has_replicas, accepts_loss: config.accepts_loss };
+    let goes_on =
+        |error: &ValuesError| matches!(error, ValuesError::Load { source, .. } if remedies.get_over(source));
     let loads = !is_running && durability != Durability::None;
     let damage = match loads.then(|| read_values(directory, false).err()).flatten() {
         None | Some(ValuesError::NoValues(_)) => None,
-        Some(error) if is_got_over(&error, has_replicas, config.accepts_loss) => Some(error),
+        Some(error) if goes_on(&error) => Some(error),
         Some(error) => return Err(error.into()),
     };
     Ok(Findings { has_metadata: known.is_some(), damage })
 }
 
-fn is_got_over(error: &ValuesError, has_replicas: bool, accepts_loss: bool) -> bool {
-    let ValuesError::Load { source, .. } = error else { return false };
-    match source {
-        LoadError::Damaged { .. } | LoadError::Unreadable(_) => accepts_loss || has_replicas,
-        LoadError::Missing(_) => accepts_loss,
-        _ => false,
-    }
-}
-
 /// Whether a node of a cluster runs in the directory.
-fn is_locked(directory: &Path) -> bool {
+fn is_in_use(directory: &Path) -> bool {
     let lock = File::open(directory.join("lock"));
     lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }

@@ -2,6 +2,11 @@
 //!
 //! Invariant: nothing is verified here. A certificate that cannot be parsed has no names and no purposes.
 
+#![expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a method of `BERReader` is for fixed lifetimes, and a reader needs a function for all"
+)]
+
 use rustls::pki_types::CertificateDer;
 use yasna::tags::{TAG_BMPSTRING, TAG_UTCTIME};
 use yasna::{ASN1Result, BERReader, BERReaderSeq, Tag};

@@ -14,7 +14,7 @@ use crate::config::{
 
 impl Options {
     /// The options that have a default, with its value on this machine.
-    pub(in crate::cli) fn defaults() -> Self {
+    pub(crate) fn defaults() -> Self {
         let whole = |seconds: Duration| seconds.as_secs().cast_signed();
         let memory_max = Self::default().memory_bytes_max().ok().flatten();
         Self {
@@ -52,7 +52,7 @@ impl Options {
     }
 
     /// The same, with an example for each option without a default.
-    pub(in crate::cli) fn example() -> Self {
+    pub(crate) fn example() -> Self {
         let name = |text: &str| text.parse().ok();
         Self {
             password_file: Some("/etc/annulus/password".into()),

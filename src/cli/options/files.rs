@@ -39,8 +39,10 @@ impl Options {
         let Some(path) = self.http_token_file.as_deref() else { return Ok(None) };
         let token = only_secret(OPTION, path)?.and_then(|token| String::from_utf8(token).ok());
         // HTTP removes the blanks around the value of a header.
-        let token = token.map(|token| Box::from(token.trim())).filter(|token: &Box<str>| !token.is_empty());
-        token.map(Some).ok_or_else(|| unusable(OPTION, path, &"it must contain one line"))
+        let token = token.as_deref().map(str::trim).filter(|token| !token.is_empty());
+        token
+            .map(|token| Some(token.into()))
+            .ok_or_else(|| unusable(OPTION, path, &"it must contain one line"))
     }
 
     /// Reads the identity of the node from its files; `None` if none is configured.

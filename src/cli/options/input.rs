@@ -48,7 +48,7 @@ fn bounded(source: impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// The text of a file, without a byte order mark. UTF-16, which PowerShell writes, is converted to UTF-8.
-pub(in crate::cli) fn read(path: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     read_bytes(path).map(|bytes| text_of(&bytes))
 }
 

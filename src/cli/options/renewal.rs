@@ -55,7 +55,7 @@ struct Setters {
 }
 
 /// The watched files, and what they are for.
-pub(in crate::cli) struct Renewal {
+pub(crate) struct Renewal {
     options: Options,
     watched: Vec<Watched>,
     identity: Option<Identity>,
@@ -65,7 +65,7 @@ pub(in crate::cli) struct Renewal {
 impl Renewal {
     /// Notes what the files contain. This must happen before the configuration is made, or a renewal in between would
     /// be missed.
-    pub(in crate::cli) fn new(options: &Options) -> Self {
+    pub(crate) fn new(options: &Options) -> Self {
         let Options { cluster_secret_file, tls_cert, tls_key, tls_ca, tls_client_ca, .. } = options;
         let files = [
             (Secret::Password, vec![&options.password_file]),
@@ -81,18 +81,18 @@ impl Renewal {
     }
 
     /// Whether there are files to watch.
-    pub(in crate::cli) const fn has_files(&self) -> bool {
+    pub(crate) const fn has_files(&self) -> bool {
         !self.watched.is_empty()
     }
 
     /// Renews the identity from now on: a node that waits to join may be waiting for just that.
-    pub(in crate::cli) fn begin(&mut self, config: &Config) {
+    pub(crate) fn begin(&mut self, config: &Config) {
         let of_cluster = config.cluster.as_ref().and_then(|cluster| cluster.identity.clone());
         self.identity = of_cluster.or_else(|| config.tls.as_ref().map(|tls| tls.identity.clone()));
     }
 
     /// Renews the password and the token too from now on.
-    pub(in crate::cli) fn begin_serving(&mut self, node: &RunningNode) {
+    pub(crate) fn begin_serving(&mut self, node: &RunningNode) {
         self.node = Some(Setters {
             password: Box::new(node.password_setter()),
             token: Box::new(node.token_setter()),
@@ -100,7 +100,7 @@ impl Renewal {
     }
 
     /// Reads the files, and uses those that have changed and stayed so since the last call.
-    pub(in crate::cli) fn attend(&mut self) {
+    pub(crate) fn attend(&mut self) {
         for place in 0..self.watched.len() {
             let Watched { secret, paths, tried, seen } = &mut self.watched[place];
             let (secret, before) = (*secret, std::mem::replace(seen, contents(paths)));
@@ -110,17 +110,17 @@ impl Renewal {
             *tried = before;
             match self.renew(secret) {
                 Ok(()) => {
-                    tracing::info!("renewed {}, because a file has changed; connections stay", secret.name())
+                    tracing::info!("renewed {}, because a file has changed; connections stay", secret.name());
                 }
                 Err(error) => {
-                    tracing::error!("a file has changed, but {} stays as it was: {error}", secret.name())
+                    tracing::error!("a file has changed, but {} stays as it was: {error}", secret.name());
                 }
             }
         }
     }
 
     /// Uses all files at once, whether they have changed or not.
-    pub(in crate::cli) fn reload(&mut self) {
+    pub(crate) fn reload(&mut self) {
         if !self.has_files() {
             tracing::info!("SIGHUP: nothing to read again, the node has no password file and no identity");
         }
@@ -135,7 +135,7 @@ impl Renewal {
                 }
                 (_, Secret::Token) => tracing::info!("SIGHUP: read the HTTP token again"),
                 (_, Secret::Identity) => {
-                    tracing::info!("SIGHUP: read this node's identity again; links that are up stay")
+                    tracing::info!("SIGHUP: read this node's identity again; links that are up stay");
                 }
             }
         }

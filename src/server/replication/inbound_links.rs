@@ -120,7 +120,7 @@ impl InboundLinks {
                 match has_descriptor {
                     true => self.limited_log.log(now, PEER, Some(peer), &LinkError::TooMany(INBOUND_MAX)),
                     false => {
-                        self.limited_log.log(now, PEER, Some(peer), &"the limit of open files is too low")
+                        self.limited_log.log(now, PEER, Some(peer), &"the limit of open files is too low");
                     }
                 }
                 // The oldest link without a handshake is closed, so that silent connections do not block nodes.
