@@ -27,6 +27,8 @@ pub const WAIT_MAX: Duration = Duration::from_secs(5);
 pub const EVICTIONS_MAX: usize = 1024;
 /// Number of evictions that it begins in one turn.
 pub const EVICTIONS_PER_TURN_MAX: usize = 256;
+/// Number of shards after which it looks for no further key in that turn.
+pub const SHARDS_PER_TURN_MAX: usize = 2048;
 /// Pause after an eviction has failed, or no key was found for one.
 pub const PAUSE: Duration = Duration::from_millis(100);
 

@@ -11,6 +11,7 @@ use crate::config::cache::{
 use crate::config::store::SAMPLED_CELLS;
 use crate::store::Store;
 use crate::store::evict::{Pressure, Victim, WRITE_SHARE_MAX};
+use crate::types::KeyHash;
 
 impl Store {
     /// How near this replica is to its limits, if it is to store `wanted_bytes` more.
@@ -40,24 +41,29 @@ impl Store {
         self.dead_bytes_max().is_some_and(|bytes_max| self.dead_bytes() > bytes_max / CROWDED_SHARE)
     }
 
-    /// Chooses the oldest of a few keys; `None` if no key is stored, or no `expiring` one.
+    /// Chooses the oldest of a few keys, other than those that are `evicted` already; `None` if no key is left, or no
+    /// `expiring` one. Adds the shards that it has looked at to `shards`: all of them, if few keys are left.
     #[must_use]
-    pub fn victim(&self, expiring: bool) -> Option<Victim> {
+    pub fn victim(
+        &self,
+        expiring: bool,
+        evicted: impl Fn(KeyHash) -> bool,
+        shards: &mut usize,
+    ) -> Option<Victim> {
         let (mut oldest, mut seen) = (None::<Victim>, 0);
         // A shard may have few cells, so that further ones are needed.
         self.evictor.sample(&self.table, expiring, |shard, from, fit| {
+            *shards += 1;
             self.table.sample(shard, from, fit, SAMPLED_CELLS - seen, |cell| {
-                seen += 1;
                 if oldest.as_ref().is_none_or(|oldest| cell.version() < oldest.version) {
                     let (key, version, bytes) = (cell.key(), cell.version(), cell.charged_bytes());
-                    oldest = Some(Victim {
-                        key: key.into(),
-                        hash: self.hash(key),
-                        version,
-                        bytes,
-                        expires: cell.expires(),
-                    });
+                    let hash = self.hash(key);
+                    if evicted(hash) {
+                        return;
+                    }
+                    oldest = Some(Victim { key: key.into(), hash, version, bytes, expires: cell.expires() });
                 }
+                seen += 1;
             });
             (seen == SAMPLED_CELLS).then_some(())
         });

@@ -200,7 +200,9 @@ fn where_only_some_replicas_have_memory_changes_are_refused_at_once_too() {
 
 #[test]
 fn names_that_never_repeat_are_refused_when_dead_cells_are_at_their_limit_and_removals_go_on() {
-    let cluster = Cluster::start_with_options(3, &["--memory-max", "64MiB", "--dead-max", "1MiB"]);
+    // Dead cells are kept for longer than an operation can take, so none is collected during the test.
+    let options = ["--memory-max", "64MiB", "--dead-max", "1MiB", "--operation-timeout-ms", "60000"];
+    let cluster = Cluster::start_with_options(3, &options);
     let mut client = cluster.resp(0);
     // Long names: few come to the limit.
     let (mut round, long) = (0, "x".repeat(180));

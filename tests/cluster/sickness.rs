@@ -28,7 +28,7 @@ fn a_replica_whose_memory_is_full_is_left_out_until_it_has_room() {
     fill(&mut client, 3_000, 10_000);
     outlast_the_limit(&mut client);
     cluster.logs(0, &["WARN", "the data of a sick node was given up", "n3"]);
-    assert_eq!(cluster.resp(2).call(&["CONFIG", "SET", "maxmemory", "0"]), Reply::ok());
+    assert_eq!(cluster.resp(2).call(&["CONFIG", "SET", "maxmemory", "1gb"]), Reply::ok());
     wait_until("it has recovered", || cluster.state(2) == "active");
     assert_eq!(client.info("losses"), 0);
     assert_full(&mut cluster.resp(2), 3_000, 10_000);

@@ -4,7 +4,7 @@
 //! agree on it, a newer value is not lost in its place, and no older one returns. Only a replica that recovers removes
 //! keys without a condition. A write waits for a bounded time, and only while there are keys to evict.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,7 +16,9 @@ use crate::cluster::tombstone_pace::TombstonePace;
 use crate::command::Update;
 use crate::command::codec::encode;
 use crate::config::Eviction;
-use crate::config::cache::{EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, ROOM_FACTOR, WAIT_MAX};
+use crate::config::cache::{
+    EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, ROOM_FACTOR, SHARDS_PER_TURN_MAX, WAIT_MAX,
+};
 use crate::message::Condition;
 use crate::server::replication::key_operation::KeyOperation;
 use crate::server::replication::outbox::Outbox;
@@ -98,9 +100,11 @@ pub(super) struct Cache {
     /// So its keys are evicted by plain removals, which it gets too. Without them, a node that restarts with a lower
     /// limit could never hold what the others have.
     recovers: bool,
-    /// Evictions in progress, and the bytes that they will free.
-    evictions: usize,
+    /// Evictions in progress, with the bytes that each will free, and the sum of those.
+    evictions: BTreeMap<u64, usize>,
     evicted_bytes: usize,
+    /// Shards in which keys to evict were looked for in this turn.
+    sampled_shards: usize,
     /// No eviction begins before this time, because one has failed.
     paused_until: Timestamp,
     /// No write waits before this time, because no key was found that may be evicted.
@@ -183,15 +187,16 @@ impl Cache {
             Eviction::All => matches!(role, ReplicaRole::Active | ReplicaRole::Recovering),
         };
         self.recovers = role == ReplicaRole::Recovering;
-        if !evicts && !self.is_on() && self.evictions == 0 {
+        if !evicts && !self.is_on() && self.evictions.is_empty() {
             return;
         }
         let is_eviction =
             |(operation, _): &mut (OwnOperation, _)| matches!(operation, OwnOperation::Eviction { .. });
         let (writers, mut evicted_bytes) = (workers * replicas, 0);
         for (operation, removed) in outbox.ended.extract_if(.., is_eviction) {
-            let OwnOperation::Eviction { bytes } = operation else { continue };
-            (self.evictions, self.evicted_bytes) = (self.evictions - 1, self.evicted_bytes - bytes);
+            let OwnOperation::Eviction { hash } = operation else { continue };
+            let bytes = self.evictions.remove(&hash.0).unwrap_or(0);
+            self.evicted_bytes -= bytes;
             match removed {
                 Some(true) => {
                     store.evictor().note_evicted();
@@ -202,12 +207,12 @@ impl Cache {
             }
         }
         // Operations end in about the order in which they began.
-        while self.begun.len() > under_way.saturating_sub(self.evictions) {
+        while self.begun.len() > under_way.saturating_sub(self.evictions.len()) {
             self.begun_bytes -= self.begun.pop_front().unwrap_or(0);
         }
         let wanted_bytes = self.postponed.front().map_or(0, |first| ROOM_FACTOR * first.bytes());
         self.pressure = (evicts && outbox.now >= self.exhausted_until).then(|| store.pressure(wanted_bytes));
-        self.writers = writers;
+        (self.writers, self.sampled_shards) = (writers, 0);
         if let Some(Pressure { waits_above_bytes: [wanted, most], .. }) = self.pressure {
             let followed = evicted_bytes * workers / 4 * 3;
             self.ceiling_bytes = self.ceiling_bytes.saturating_sub(followed).max(wanted).min(most);
@@ -224,12 +229,16 @@ impl Cache {
             .pressure
             .filter(|pressure| pressure.excess_bytes > self.evicted_bytes && now >= self.paused_until)
             .filter(|pressure| pressure.needs_expiring || self.pace.allows());
-        if let Some(pressure) =
-            pressure.filter(|_| self.evictions < EVICTIONS_MAX && count < EVICTIONS_PER_TURN_MAX)
-        {
-            match store.victim(pressure.needs_expiring) {
+        let is_within_turn = count < EVICTIONS_PER_TURN_MAX && self.sampled_shards < SHARDS_PER_TURN_MAX;
+        if let Some(pressure) = pressure.filter(|_| self.evictions.len() < EVICTIONS_MAX && is_within_turn) {
+            let is_evicted = |hash: KeyHash| self.evictions.contains_key(&hash.0);
+            match store.victim(pressure.needs_expiring, is_evicted, &mut self.sampled_shards) {
                 Some(victim) => return Some(self.evict(now, victim)),
-                None => (self.pressure, self.exhausted_until) = (None, now.after(PAUSE)),
+                None if self.evictions.is_empty() => {
+                    (self.pressure, self.exhausted_until) = (None, now.after(PAUSE))
+                }
+                // The last keys are being evicted, and writes wait for that.
+                None => self.sampled_shards = SHARDS_PER_TURN_MAX,
             }
         }
         let (bytes, reserved, until) =
@@ -240,8 +249,9 @@ impl Cache {
 
     fn evict(&mut self, now: Timestamp, Victim { key, hash, version, bytes, expires }: Victim) -> Postponed {
         self.pace.spend(if expires { 0 } else { cell_bytes(key.len(), 0, false) });
-        (self.evictions, self.evicted_bytes) = (self.evictions + 1, self.evicted_bytes + bytes);
-        let waiting = Waiting::Own { operation: OwnOperation::Eviction { bytes }, begun: now };
+        self.evictions.insert(hash.0, bytes);
+        self.evicted_bytes += bytes;
+        let waiting = Waiting::Own { operation: OwnOperation::Eviction { hash }, begun: now };
         let (level, write) = if self.recovers {
             (Level::Quorum, OwnedWrite::Remove)
         } else {

@@ -4,7 +4,7 @@
 
 use crate::message::peer::OperationId;
 use crate::server::replication::reply_to::ReplyTo;
-use crate::types::{NodeNumber, Timestamp};
+use crate::types::{KeyHash, NodeNumber, Timestamp};
 
 /// The requester of a proposal.
 #[derive(Clone, Copy, Debug)]
@@ -45,8 +45,8 @@ pub(super) enum Waiting {
 pub(super) enum OwnOperation {
     /// The anti-entropy round with this number repairs a key.
     Repair { round: u32 },
-    /// A key whose cell has this size is removed to make room.
-    Eviction { bytes: usize },
+    /// The key with this hash is removed to make room.
+    Eviction { hash: KeyHash },
 }
 
 impl Waiting {
