@@ -14,6 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::endpoint::Endpoint;
 
+/// Deprecated: the earlier names of these types.
+pub use {ClusterNode as Node, ClusterSettings as Settings, RebalanceDescription as Movement};
+
 /// A cluster as a node knows it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(remote = "Self")]

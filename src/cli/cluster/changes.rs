@@ -16,7 +16,7 @@ use super::{describe, find};
 use crate::cli::output::{CliError, print};
 use crate::cli::target::Target;
 use crate::cli::values::Size;
-use crate::cluster::survey::room::{Room, refusal};
+use crate::cluster::survey::room::{NodeRoom, refusal};
 use crate::config::local::SILENCE_MAX;
 use crate::message::description::survey::Survey;
 use crate::message::description::{Cluster, RingPlan};
@@ -254,7 +254,7 @@ pub(super) fn plan(target: &Target, change: &[String]) -> Result<ExitCode, CliEr
     print(target.json, &value, || words(&plan, bytes, &room, survey.cluster.settings.replication_factor))
 }
 
-fn words(plan: &RingPlan, bytes: f64, rooms: &[Room], factor: u8) -> String {
+fn words(plan: &RingPlan, bytes: f64, rooms: &[NodeRoom], factor: u8) -> String {
     let mut text = String::new();
     for (node, share) in &plan.receives {
         let size = ByteSize((share * bytes) as u64).display().iec();

@@ -13,7 +13,7 @@ use super::operator::Operator;
 use super::{differences, rounds};
 use crate::cli::output::{CliError, EXIT_NO, print, table};
 use crate::cli::target::Target;
-use crate::cluster::survey::health::{Problem, Severity};
+use crate::cluster::survey::health::{HealthProblem, Severity};
 use crate::message::description::survey::{NodeReport, Survey};
 use crate::message::description::{Cluster, ClusterNode, RebalanceDescription};
 
@@ -31,7 +31,7 @@ pub(super) fn print_status(target: &Target, check: bool) -> Result<ExitCode, Cli
 }
 
 /// The status by one node's description alone, for a cluster that has just been started.
-pub(in crate::cli) fn status(cluster: &Cluster) -> String {
+pub(crate) fn status(cluster: &Cluster) -> String {
     overview(&Survey { cluster: cluster.clone(), reports: BTreeMap::new(), asked_all: false })
 }
 
@@ -55,7 +55,7 @@ pub(super) fn overview(survey: &Survey) -> String {
     if !health.problems.is_empty() {
         text.push('\n');
     }
-    for Problem { kind, summary, .. } in &health.problems {
+    for HealthProblem { kind, summary, .. } in &health.problems {
         let _ = writeln!(text, "{}: {summary}. {}", <&str>::from(kind.severity), kind.advice);
     }
     text + &advice(cluster) + &progress(survey)

@@ -35,7 +35,7 @@ impl From<Severity> for &str {
 
 /// A kind of problem.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-pub struct Kind {
+pub struct ProblemKind {
     /// Its name in JSON and in the metrics.
     pub problem: &'static str,
     /// How bad it is.
@@ -44,28 +44,32 @@ pub struct Kind {
     pub advice: &'static str,
 }
 
-const fn critical(problem: &'static str, advice: &'static str) -> Kind {
-    Kind { problem, severity: Severity::Critical, advice }
+const fn critical(problem: &'static str, advice: &'static str) -> ProblemKind {
+    ProblemKind { problem, severity: Severity::Critical, advice }
 }
 
-const fn warning(problem: &'static str, advice: &'static str) -> Kind {
-    Kind { problem, severity: Severity::Warning, advice }
+const fn warning(problem: &'static str, advice: &'static str) -> ProblemKind {
+    ProblemKind { problem, severity: Severity::Warning, advice }
 }
 
-const NOT_OPEN: Kind = critical("not_open", "Start them with --join; then clients are served.");
-const NO_QUORUM: Kind = critical("no_quorum", "Most of their replicas are missing: start these nodes.");
-const NO_LEADER: Kind =
+const NOT_OPEN: ProblemKind = critical("not_open", "Start them with --join; then clients are served.");
+const NO_QUORUM: ProblemKind =
+    critical("no_quorum", "Most of their replicas are missing: start these nodes.");
+const NO_LEADER: ProblemKind =
     critical("no_leader", "Nodes cannot join or return until most voters reach each other.");
-const DEAD: Kind = warning("node_dead", "Keys have fewer replicas until a dead node is back or replaced.");
-const SILENT: Kind = warning("node_unreachable", "A node that stays silent is declared dead.");
-const NOT_SERVING: Kind = warning("node_not_serving", "Such a node counts toward no quorum.");
-const BEHIND: Kind = warning("node_behind", "Until then, reads at the level `one` may return old values.");
-const APART: Kind = warning("nodes_apart", "If this lasts, look at the network between them.");
-const PAUSED: Kind = warning("rebalance_paused", "`annulus cluster resume` continues it.");
-const LOST: Kind = warning("writes_lost", "The log of every node names the epoch and the share of the keys.");
+const DEAD: ProblemKind =
+    warning("node_dead", "Keys have fewer replicas until a dead node is back or replaced.");
+const SILENT: ProblemKind = warning("node_unreachable", "A node that stays silent is declared dead.");
+const NOT_SERVING: ProblemKind = warning("node_not_serving", "Such a node counts toward no quorum.");
+const BEHIND: ProblemKind =
+    warning("node_behind", "Until then, reads at the level `one` may return old values.");
+const APART: ProblemKind = warning("nodes_apart", "If this lasts, look at the network between them.");
+const PAUSED: ProblemKind = warning("rebalance_paused", "`annulus cluster resume` continues it.");
+const LOST: ProblemKind =
+    warning("writes_lost", "The log of every node names the epoch and the share of the keys.");
 
 /// A problem of single nodes: its kind, its text before their names, and whether a report shows it.
-type NodeCheck = (Kind, &'static str, fn(&NodeReport) -> bool);
+type NodeCheck = (ProblemKind, &'static str, fn(&NodeReport) -> bool);
 
 const NODE_CHECKS: [NodeCheck; 9] = [
     (
@@ -137,17 +141,17 @@ fn is_near_limit(usage: Usage) -> bool {
 }
 
 /// All kinds of problems.
-pub fn kinds() -> impl Iterator<Item = Kind> {
+pub fn kinds() -> impl Iterator<Item = ProblemKind> {
     let of_cluster = [NOT_OPEN, NO_QUORUM, NO_LEADER, DEAD, SILENT, NOT_SERVING, BEHIND, APART, PAUSED, LOST];
     of_cluster.into_iter().chain(NODE_CHECKS.map(|(kind, ..)| kind))
 }
 
 /// Something that is wrong.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct Problem {
+pub struct HealthProblem {
     /// Its kind.
     #[serde(flatten)]
-    pub kind: Kind,
+    pub kind: ProblemKind,
     /// What is wrong, as a sentence without a full stop.
     pub summary: String,
     /// The names of the nodes that it concerns.
@@ -160,7 +164,7 @@ pub struct Health {
     /// `healthy` without problems, `degraded` with warnings only, else `failing`.
     pub verdict: &'static str,
     /// The problems, the worst first.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<HealthProblem>,
 }
 
 impl Health {
@@ -170,7 +174,7 @@ impl Health {
         Self::of(problems_of_nodes(&[("this node".to_owned(), report)].into()))
     }
 
-    fn of(mut problems: Vec<Problem>) -> Self {
+    fn of(mut problems: Vec<HealthProblem>) -> Self {
         problems.sort_by_key(|problem| Reverse(problem.kind.severity));
         let verdict = match problems.first().map(|problem| problem.kind.severity) {
             None => "healthy",
@@ -187,11 +191,11 @@ impl Health {
     }
 }
 
-fn problems_of_nodes(reports: &BTreeMap<String, NodeReport>) -> Vec<Problem> {
+fn problems_of_nodes(reports: &BTreeMap<String, NodeReport>) -> Vec<HealthProblem> {
     let check = |(kind, text, has_it): NodeCheck| {
         let nodes = reports.iter().filter(|(_, report)| has_it(report)).map(|(name, _)| name.clone());
         let nodes: Vec<String> = nodes.collect();
-        (!nodes.is_empty()).then(|| Problem {
+        (!nodes.is_empty()).then(|| HealthProblem {
             kind,
             summary: format!("{text} on {}", nodes.join(", ")),
             nodes,
@@ -206,8 +210,9 @@ impl Survey {
     pub fn health(&self) -> Health {
         let cluster = &self.cluster;
         let mut problems = Vec::new();
-        let mut add =
-            |kind, summary: &str, nodes| problems.push(Problem { kind, summary: summary.into(), nodes });
+        let mut add = |kind, summary: &str, nodes| {
+            problems.push(HealthProblem { kind, summary: summary.into(), nodes })
+        };
         let without_quorum = self.without_quorum();
         if !cluster.open {
             add(NOT_OPEN, "The cluster waits for more nodes", Vec::new());
@@ -234,12 +239,12 @@ impl Survey {
     }
 
     /// The nodes that do not serve, or do not serve all others, by the reason.
-    fn missing_nodes(&self) -> Vec<Problem> {
+    fn missing_nodes(&self) -> Vec<HealthProblem> {
         let mut problems = Vec::new();
         let mut add = |kind, nodes: Vec<String>, of_one: &str, of_several: &str| {
             let predicate = if nodes.len() == 1 { of_one } else { of_several };
             let summary = format!("{} {predicate}", nodes.join(", "));
-            problems.extend((!nodes.is_empty()).then_some(Problem { kind, summary, nodes }));
+            problems.extend((!nodes.is_empty()).then_some(HealthProblem { kind, summary, nodes }));
         };
         let silent = |is_dead: bool| {
             self.names(|node| self.state_of(node) == UNREACHABLE && (node.liveness == "dead") == is_dead)

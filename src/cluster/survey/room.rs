@@ -15,7 +15,7 @@ use crate::message::topology::{RingMembers, Setting, Topology, TopologyChange};
 
 /// What a change would bring one node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct Room {
+pub struct NodeRoom {
     /// Its name.
     pub node: String,
     /// The memory of the keys that it would receive.
@@ -72,7 +72,7 @@ impl Survey {
 
     /// The room of each node that would receive keys.
     #[must_use]
-    pub fn room(&self, plan: &RingPlan) -> Vec<Room> {
+    pub fn room(&self, plan: &RingPlan) -> Vec<NodeRoom> {
         let bytes = self.bytes_of_ring();
         let receivers = plan.receives.iter().filter(|(_, share)| **share > 0.0);
         let room = |(node, share): (&String, &f64)| {
@@ -89,7 +89,7 @@ impl Survey {
     }
 }
 
-fn room(node: &str, report: &NodeReport, receives_bytes: u64) -> Room {
+fn room(node: &str, report: &NodeReport, receives_bytes: u64) -> NodeRoom {
     let memory_bytes =
         Usage { used: report.memory_bytes.used.saturating_add(receives_bytes), ..report.memory_bytes };
     let disk_bytes = receives_bytes.saturating_mul(RECEIVED_DISK_FACTOR);
@@ -103,7 +103,7 @@ fn room(node: &str, report: &NodeReport, receives_bytes: u64) -> Room {
             format!("{node} would need {needed} MiB of its disk, where {free} MiB are free")
         })
     };
-    Room { node: node.to_owned(), receives_bytes, memory_bytes, lack }
+    NodeRoom { node: node.to_owned(), receives_bytes, memory_bytes, lack }
 }
 
 /// The refusal of a change for which [`Survey::lack_of_room`] has given this reason.
