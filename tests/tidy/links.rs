@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Violation;
 
 /// Programs from outside that a document may tell the reader to run.
-const OUTSIDE_PROGRAMS: [&str; 25] = [
+const OUTSIDE_PROGRAMS: [&str; 27] = [
     "apt-get",
     "cargo",
     "cd",
@@ -20,6 +20,7 @@ const OUTSIDE_PROGRAMS: [&str; 25] = [
     "export",
     "git",
     "kill",
+    "mv",
     "nc",
     "node",
     "npm",
@@ -32,9 +33,13 @@ const OUTSIDE_PROGRAMS: [&str; 25] = [
     "redis-cli",
     "redis-server",
     "rustup",
+    "ssh",
     "strace",
     "taskset",
 ];
+
+/// Words of the shell itself with which a line may begin.
+const SHELL_WORDS: [&str; 5] = ["(", ")", "done", "for", "set"];
 
 /// Subcommands of cargo that come with the toolchain.
 const CARGO_SUBCOMMANDS: [&str; 9] =
@@ -221,7 +226,9 @@ fn unknown(command: &str, tree: &Tree) -> Option<String> {
         let missing = !tree.files.contains(program.trim_start_matches("./"));
         return missing.then(|| format!("`{program}` is not in the tree: mend the command"));
     }
-    let known = OUTSIDE_PROGRAMS.contains(&program) || tree.programs.contains(program);
+    let known = OUTSIDE_PROGRAMS.contains(&program)
+        || SHELL_WORDS.contains(&program)
+        || tree.programs.contains(program);
     (!known).then(|| {
         format!("`{program}` is no known program: mend the command, or list it in tests/tidy/links.rs")
     })
