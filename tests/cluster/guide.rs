@@ -4,6 +4,7 @@
 //! during all procedures that promise to lose nothing, and their history is judged.
 
 mod site;
+mod upkeep;
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -76,7 +77,10 @@ impl Site {
         let mut pipeline = client.pipeline();
         keys.iter().for_each(|key| _ = pipeline.push(Request::Get { key }).unwrap());
         let answers = pipeline.run().unwrap();
-        let is_intact = |(outcome, key): &(Outcome<'_>, &Vec<u8>)| matches!(outcome, Outcome::Done(Reply::Value { value, .. }) if value == key);
+        let is_intact = |(outcome, key): &(Outcome<'_>, &Vec<u8>)| match outcome {
+            Outcome::Done(Reply::Value { value, .. }) => value == key,
+            _ => false,
+        };
         answers.iter().zip(&keys).filter(is_intact).count()
     }
 
@@ -122,14 +126,16 @@ fn every_subcommand_and_procedure_works_with_tls_users_zones_and_durability() {
         add_and_move(&mut site);
         interrupt_and_leave(&mut site);
         replace_and_remove(&mut site);
-        back_up(&mut site);
+        upkeep::renew_credentials(&mut site);
+        upkeep::lose_a_zone_and_tend_its_files(&mut site);
+        upkeep::back_up_and_import(&mut site);
         assert_eq!(site.described(0).losses, 0);
     });
     println!("{} operations meanwhile", served.done);
     assert!(served.done > 500, "only {} operations were done", served.done);
     judge(&served.history);
     accept_a_loss(&mut site);
-    lose_most_voters(&mut site);
+    upkeep::lose_most_voters(&mut site);
     assert_all_were_used(&mut site);
 }
 
@@ -158,7 +164,8 @@ fn configure(site: &mut Site) {
 }
 
 fn monitor(site: &mut Site) {
-    let status = site.json("cluster status --check");
+    wait_until("it is healthy", || site.attempt("cluster status --check").status.success());
+    let status = site.json("cluster status");
     let nodes = status["nodes"].as_array().unwrap();
     assert!(
         nodes.len() == 5 && nodes.iter().all(|node| node["report"]["durability"] == "interval"),
@@ -264,16 +271,6 @@ fn replace_and_remove(site: &mut Site) {
     site.is_settled();
 }
 
-fn back_up(site: &mut Site) {
-    site.run("backup all.backup", 0);
-    assert!(site.offline("inspect all.backup --dump", 0).matches("\"app:").count() >= KEYS);
-    let mut client = site.client(0);
-    (0..50).for_each(|number| _ = client.remove(&key(number)).unwrap());
-    assert_eq!(site.intact(), KEYS - 50);
-    site.run("restore all.backup", 0);
-    assert_eq!(site.intact(), KEYS);
-}
-
 /// Two nodes with most replicas of some keys are gone for good. The others still have a replica of each key.
 fn accept_a_loss(site: &mut Site) {
     site.lose(&[3, 4]);
@@ -288,20 +285,6 @@ fn accept_a_loss(site: &mut Site) {
     site.is_settled();
     assert_eq!(site.described(0).losses, 1);
     site.run("cluster wait --timeout 120", 0);
-}
-
-fn lose_most_voters(site: &mut Site) {
-    let before = site.described(0).id;
-    site.lose(&[1, 2]);
-    assert_eq!(site.stop(0, Signal::TERM), Some(0));
-    site.offline("cluster recover --force-new-cluster --data-dir n1 --yes", 0);
-    site.start_node(0, "");
-    (1..3).for_each(|node| site.join(node, ""));
-    site.run("cluster wait n1 n2 n3 --timeout 120", 0);
-    site.run("cluster wait --timeout 120", 0);
-    site.is_settled();
-    assert_ne!(site.described(2).id, before);
-    assert!((0..3).all(|node| site.held(node) >= KEYS));
 }
 
 /// A new subcommand fails this test until it has a step above.

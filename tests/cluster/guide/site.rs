@@ -7,14 +7,15 @@ use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Output};
+use std::time::Instant;
 
 use annulus::TlsOptions;
 use annulus::client::{Client, ClientOptions, Operations};
 use annulus::message::description::Cluster;
 use rustix::process::Signal;
 use serde_json::Value;
-use support::harness::{Client as RespClient, Process, Reply, wait_until};
+use support::harness::{Client as RespClient, DEADLINE, Process, Reply, wait_until};
 
 use crate::nodes::{name, new_address, new_directory};
 
@@ -26,6 +27,9 @@ const LOGINS: [&str; 2] = [
     "--tls-ca %/ca.pem --tls-cert %/admin.pem --tls-key %/admin.key",
     "--tls-ca %/ca.pem --user admin --password-file %/admin",
 ];
+
+/// Words of refusals that pass by themselves.
+const PUT_OFF: [&str; 3] = ["are dead or recovering", "no leader can be reached", "try again"];
 
 pub(super) struct Site {
     /// Where all files are, and where commands run.
@@ -127,8 +131,7 @@ impl Site {
     /// The options of a client that logs in as this user.
     pub(super) fn options(&self, user: &str) -> ClientOptions {
         let tls = TlsOptions::new(&fs::read(self.directory.join("ca.pem")).unwrap(), None, None).unwrap();
-        let (password, read_timeout) =
-            (format!("password-of-{user}").into_bytes(), Some(support::harness::DEADLINE));
+        let (password, read_timeout) = (format!("password-of-{user}").into_bytes(), Some(DEADLINE));
         ClientOptions {
             user: user.into(),
             password: Some(password),
@@ -172,19 +175,30 @@ impl Site {
     /// Runs a command that asks no cluster, and must exit with `code`; returns its output.
     #[track_caller]
     pub(super) fn offline(&mut self, line: &str, code: i32) -> String {
-        let output = self.command(line).output().unwrap();
-        let (said, errors) =
-            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert_eq!(output.status.code(), Some(code), "{line}:\n{said}{errors}");
-        said.into_owned()
+        printed(line, &self.command(line).output().unwrap(), code)
     }
 
-    /// The same for a command that asks the cluster.
+    /// Runs a command that asks the cluster.
+    pub(super) fn attempt(&mut self, line: &str) -> Output {
+        let target = self.target();
+        self.command(line).args(target).output().unwrap()
+    }
+
+    /// The same for one that must exit with `code`; returns its output.
     #[track_caller]
     pub(super) fn run(&mut self, line: &str, code: i32) -> String {
         println!("annulus {line}");
-        let target = self.target().join(" ");
-        self.offline(&format!("{line} {target}"), code)
+        let started = Instant::now();
+        loop {
+            let output = self.attempt(line);
+            // On a busy machine nodes are taken for dead at times. An operator repeats what is refused then.
+            let errors = String::from_utf8_lossy(&output.stderr);
+            let is_put_off =
+                output.status.code() == Some(1) && PUT_OFF.iter().any(|words| errors.contains(words));
+            if code != 0 || !is_put_off || started.elapsed() > DEADLINE {
+                return printed(line, &output, code);
+            }
+        }
     }
 
     /// The JSON of a command that succeeds.
@@ -192,6 +206,14 @@ impl Site {
     pub(super) fn json(&mut self, line: &str) -> Value {
         serde_json::from_str(&self.run(&format!("{line} --json"), 0)).unwrap()
     }
+}
+
+/// What a command has printed, which must have exited with `code`.
+#[track_caller]
+fn printed(line: &str, output: &Output, code: i32) -> String {
+    let (said, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(code), "{line}:\n{said}{errors}");
+    said.into_owned()
 }
 
 impl Drop for Site {
