@@ -273,6 +273,17 @@ fn latency_stats(text: &mut String, _engine: &Engine, merged: &Recorder) {
 
 /// The latencies of the stages for each operation and level.
 fn level_stats(text: &mut String, _engine: &Engine, merged: &Recorder) {
+    // The requests of a standalone node have no level, and no other stage.
+    for (number, operation) in merged.operations().iter().enumerate().filter(|(_, it)| it.disk.count() > 0) {
+        let [p50, p99, p999] =
+            [0.5, 0.99, 0.999].map(|share| operation.disk.at_quantile_ns(share) as f64 / 1000.0);
+        let (name, calls) = (operation_name(number), operation.count);
+        let _ = write!(
+            text,
+            "levelstat_{name}_none:calls={calls},disk_p50_usec={p50:.3},disk_p99_usec={p99:.3},\
+             disk_p99.9_usec={p999:.3}\r\n"
+        );
+    }
     for (number, level, stages) in merged.stages.iter() {
         let (name, level, calls) = (operation_name(number), level.name(), stages.of(Stage::Flush).count());
         let _ = write!(text, "levelstat_{name}_{level}:calls={calls}");

@@ -112,6 +112,9 @@ fn add_latencies(samples: &mut Samples, merged: &Recorder) {
         for (level, latencies) in operation.latencies_by_level() {
             add(number, level.map_or("", |level| level.name()), "total", latencies.into());
         }
+        if operation.disk.count() > 0 {
+            add(number, "", Stage::Disk.name(), (&operation.disk).into());
+        }
     }
     for (number, level, stages) in merged.stages.iter() {
         for stage in Stage::ALL.into_iter().filter(|stage| stages.of(*stage).count() > 0) {
