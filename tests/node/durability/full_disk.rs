@@ -55,3 +55,25 @@ fn removals_a_restart_and_a_flush_work_when_another_program_has_taken_the_last_b
     assert_eq!(client.call(&["FLUSHALL"]), Reply::ok());
     wait_until("values are stored again", || client.call(&["SET", "new", "1"]) == Reply::ok());
 }
+
+#[test]
+fn a_flush_works_when_removals_have_used_up_the_reserve() {
+    let Some(disk) = SmallDisk::mount(440) else { return };
+    let (process, mut client) = start(&disk);
+    let (value, long_key) = ("v".repeat(1 << 20), "k".repeat(60_000));
+    // No snapshot of these fits into the reserve, and the removals of the others are longer than it.
+    (0..48).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), Reply::ok()));
+    (0..600).for_each(|key| assert_eq!(client.call(&["SET", &format!("{key}{long_key}"), "1"]), Reply::ok()));
+    disk.fill();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut remover = Client::connect(process.address);
+            let removes =
+                |key: &u32| remover.call(&["DEL", &format!("{key}{long_key}")]) == Reply::Integer(1);
+            assert!((0..600).take_while(removes).count() > 500);
+        });
+        wait_until("a removal waits", || client.info("disk_free_bytes") == 0);
+        assert_eq!(client.call(&["FLUSHALL"]), Reply::ok());
+    });
+    wait_until("the space is free", || client.info("disk_free_bytes") > 80 << 20);
+}
