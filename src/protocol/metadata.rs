@@ -2,7 +2,10 @@
 //! sequence number, and the content in Postcard format.
 //!
 //! Invariant: truncated, damaged and foreign bytes are detected; each error says what to do, and none panics. Bytes
-//! after the content are ignored: they may be left from a longer version.
+//! after the content are ignored: they may be left from a longer version. Content in an earlier layout is converted
+//! when it is read, and the next write stores it in the present one.
+
+mod version_4;
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -28,8 +31,8 @@ pub enum MetadataError {
     /// This program does not speak the version of the protocol between nodes that the cluster used.
     #[error(
         "the cluster used version {0} of the protocol between nodes, and this program speaks {oldest} to {newest}: \
-         start the release that wrote it, or the next one",
-        oldest = ProtocolVersions::OWN.oldest, newest = ProtocolVersions::OWN.newest
+         {advice}",
+        oldest = ProtocolVersions::OWN.oldest, newest = ProtocolVersions::OWN.newest, advice = advice_for(*.0)
     )]
     Version(u32),
     /// The checksum is wrong.
@@ -38,6 +41,15 @@ pub enum MetadataError {
          anew, with --join and --replace"
     )]
     Damaged,
+}
+
+/// What to do with metadata of a version that this program does not read.
+fn advice_for(version: u32) -> &'static str {
+    if version < u32::from(ProtocolVersions::OWN.oldest) {
+        "that release saved no values, so form a new cluster with an empty --data-dir on every node"
+    } else {
+        "start the release that wrote it, or a later one"
+    }
 }
 
 /// Encodes `metadata` with the sequence number of this write.
@@ -86,18 +98,21 @@ pub fn decode_metadata(bytes: &[u8]) -> Result<(Metadata, u64), MetadataError> {
     let short = |at: usize| u32::from_le_bytes(*header[at..].first_chunk().expect("the header is longer"));
     let long = |at: usize| u64::from_le_bytes(*header[at..].first_chunk().expect("the header is longer"));
     let version = short(8);
-    if !u8::try_from(version).is_ok_and(|version| ProtocolVersions::OWN.contain(version)) {
+    let is_spoken = u8::try_from(version).is_ok_and(|version| ProtocolVersions::OWN.contain(version));
+    if !is_spoken && version != version_4::VERSION {
         return Err(MetadataError::Version(version));
     }
     let content = rest.get(..short(12) as usize).ok_or(MetadataError::Damaged)?;
     if long(16) != xxh3_64(&bytes[SUMMED_FROM..METADATA_HEADER_BYTES + content.len()]) {
         return Err(MetadataError::Damaged);
     }
-    let metadata: Metadata = postcard::from_bytes(content).map_err(|_| MetadataError::Damaged)?;
-    if u32::from(protocol_of(&metadata.persistent_state)) != version {
-        return Err(MetadataError::Damaged);
-    }
-    Ok((metadata, long(24)))
+    let metadata = if is_spoken {
+        let has_version = |found: &Metadata| u32::from(protocol_of(&found.persistent_state)) == version;
+        postcard::from_bytes(content).ok().filter(has_version)
+    } else {
+        version_4::decode(content)
+    };
+    Ok((metadata.ok_or(MetadataError::Damaged)?, long(24)))
 }
 
 #[cfg(test)]
