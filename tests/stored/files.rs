@@ -1,0 +1,128 @@
+//! Today's program opens the files of each sample, and has all that `make` put into them.
+
+use std::fs;
+
+use annulus::message::topology::ProtocolVersions;
+use support::harness::{Client, Process, Reply, wait_until};
+
+use crate::sample::{NODES, Sample, metadata, samples};
+
+/// What the program that wrote a sample could store. Each includes the ones before it.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Stores {
+    Settings,
+    Users,
+    Values,
+}
+
+fn assert_keys(node: &Process) {
+    let mut client = Client::connect(node.address);
+    let keys: [(&[u8], &[u8], i64); 5] = [
+        (b"plain", b"second", -1),
+        (b"expiring", b"value", 4_102_444_800_000),
+        (b"\x00\xff\r\n", b"\x80\x00", -1),
+        (b"empty", b"", -1),
+        (b"later", b"value", -1),
+    ];
+    for (key, value, expiry) in keys {
+        assert_eq!(client.call(&[b"GET", key]), Reply::bulk(value), "{}", key.escape_ascii());
+        assert_eq!(client.call(&[b"PEXPIRETIME", key]), Reply::Integer(expiry), "{}", key.escape_ascii());
+    }
+    assert_eq!(client.call(&["GET", "removed"]), Reply::Null);
+}
+
+fn assert_user(node: &Process) {
+    let mut client = Client::connect(node.address);
+    assert_eq!(client.call(&["AUTH", "reader", "sample-password"]), Reply::ok());
+    assert_eq!(client.call(&["GET", "absent"]), Reply::Null);
+    assert!(client.call(&["SET", "absent", "value"]).error().starts_with("NOPERM"));
+    assert!(client.call(&["AUTH", "reader", "other"]).error().starts_with("WRONGPASS"));
+}
+
+fn assert_contents(node: &Process, stores: Stores) {
+    if stores >= Stores::Users {
+        assert_user(node);
+    }
+    if stores >= Stores::Values {
+        assert_keys(node);
+    }
+}
+
+fn standalone_node_opens(sample: &Sample, stores: Stores) {
+    let node = sample.start(&["--config", "annulus.toml"]);
+    let mut client = Client::connect(node.address);
+    wait_until("it has loaded", || client.call(&["GET", "absent"]) == Reply::Null);
+    for (name, value) in [("maxmemory", "268435456"), ("maxclients", "500"), ("timeout", "300")] {
+        let expected = Reply::List(vec![Reply::bulk(name), Reply::bulk(value)]);
+        assert_eq!(client.call(&["CONFIG", "GET", name]), expected);
+    }
+    assert_contents(&node, stores);
+}
+
+fn cluster_opens(sample: &Sample, stores: Stores) {
+    let nodes = NODES.map(|node| sample.start_member(node));
+    sample.assert_same_cluster(&nodes);
+    for node in &nodes {
+        assert_contents(node, stores);
+        let mut client = Client::connect(node.address);
+        wait_until("it uses the newest protocol", || {
+            client.info("protocol") == u64::from(ProtocolVersions::OWN.newest)
+        });
+        if stores == Stores::Values {
+            // Otherwise the other replicas would hide that a node has not read its files.
+            assert_eq!((client.info("recovery_cells"), client.info("losses")), (0, 0));
+        }
+    }
+}
+
+fn backups_are_restored(sample: &Sample) {
+    let incremental = fs::read_dir(sample.directory.join("incremental")).unwrap().next().unwrap().unwrap();
+    for backup in ["whole.backup", incremental.path().to_str().unwrap()] {
+        let node = sample.start(&[]);
+        sample.run(&["restore", backup, "--target", &node.address.to_string()]);
+        assert_keys(&node);
+    }
+}
+
+fn opens(name: &str, version: u8, stores: Stores) {
+    let sample = Sample::copy(name);
+    let stored = fs::read(sample.directory.join("n1/metadata")).unwrap();
+    assert_eq!(stored[8], version, "the version in the header");
+    standalone_node_opens(&sample, stores);
+    cluster_opens(&sample, stores);
+    if stores == Stores::Values {
+        backups_are_restored(&sample);
+    }
+}
+
+#[test]
+fn the_files_of_7779d1dd_open() {
+    opens("7779d1dd", 4, Stores::Settings);
+}
+
+#[test]
+fn the_files_of_f2b99e03_open() {
+    opens("f2b99e03", 12, Stores::Users);
+}
+
+#[test]
+fn the_files_of_6f197314_open() {
+    opens("6f197314", 13, Stores::Values);
+}
+
+#[test]
+fn the_files_of_protocol_14_open() {
+    opens("protocol-14", 14, Stores::Values);
+}
+
+#[test]
+fn every_version_that_this_program_speaks_has_a_sample() {
+    let version =
+        |sample: fs::DirEntry| metadata(&sample.path(), 1).persistent_state.latest_topology().protocol;
+    let converted = |sample: &fs::DirEntry| sample.file_name() == "7779d1dd";
+    let samples = fs::read_dir(samples()).unwrap().map(Result::unwrap);
+    let versions: Vec<u8> = samples.filter(|sample| !converted(sample)).map(version).collect();
+    for spoken in ProtocolVersions::OWN.oldest..=ProtocolVersions::OWN.newest {
+        assert!(versions.contains(&spoken), "add a sample of version {spoken} with tests/stored/make");
+    }
+}

@@ -1,0 +1,12 @@
+//! What earlier programs have stored or offered, checked against today's program.
+//!
+//! Each folder in `samples` belongs to one earlier program, and never changes. `make` has let that program write the
+//! files, and `names.rs` has asked it for `names.txt`. `docs/reference/stability.md` has the promises that this keeps.
+
+// The functions that tests share are tests too, which the lint cannot know.
+#![allow(clippy::unwrap_used)]
+
+mod files;
+mod names;
+mod sample;
+mod version_4;
