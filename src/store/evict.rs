@@ -1,17 +1,16 @@
 //! Cache mode: makes room for a write at the memory limit by removing other keys, those written longest ago first.
 //!
 //! Invariant: keys are removed only after enough of them were found, so a write that is refused removes none. A write
-//! at the limit frees what it lacks, and the node's periodic work frees what exceeds a lowered limit. Keys are chosen by
-//! their versions, among a few cells next to each other: approximately the oldest ones go. Reads change no version, so
-//! this is no LRU. Without cache mode nothing here runs. A replica only chooses keys, which its node then removes from
-//! all replicas.
+//! at the limit frees what it lacks, and the node's periodic work frees what exceeds a lowered limit. Keys are chosen
+//! by their versions, among a few cells next to each other: approximately the oldest ones go. Reads change no version,
+//! so this is no LRU. Without cache mode nothing here runs. A replica only chooses keys, which its node then removes
+//! from all replicas.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use crate::cluster::replica::Source;
 use crate::config::Eviction;
 use crate::config::store::{LUMP_BYTES, SAMPLED_SLOTS_MAX};
-use crate::store::Store;
 use crate::store::cell::Cell;
 use crate::store::memory::{Exchange, Memory, OutOfMemory};
 use crate::store::table::Table;
@@ -129,7 +128,7 @@ impl Evictor {
 
     /// Frees what a write of `bytes` lacks, and a little for the next ones; returns how much. If that is not possible,
     /// nothing is removed.
-    fn free_for(&self, table: &Table, memory: &Memory, bytes: i64) -> Result<i64, OutOfMemory> {
+    pub(super) fn free_for(&self, table: &Table, memory: &Memory, bytes: i64) -> Result<i64, OutOfMemory> {
         // Above a lowered limit, a write frees only its own size, so that no single client waits for the rest.
         let lacking = bytes - memory.free_bytes().clamp(0, bytes.max(0));
         let fits = memory.bytes_max().is_some_and(|max| bytes.unsigned_abs() <= max / WRITE_SHARE_MAX as u64);
@@ -156,7 +155,7 @@ impl Evictor {
     }
 
     /// Removes the oldest of a few cells; returns the freed bytes, or `None` if no shard has a suitable cell.
-    fn evict_one(&self, table: &Table, memory: &Memory) -> Option<i64> {
+    pub(super) fn evict_one(&self, table: &Table, memory: &Memory) -> Option<i64> {
         let volatile = self.policy() == Eviction::Volatile;
         let among =
             |slots| self.sample(table, volatile, |shard, from, fit| table.evict(shard, from, slots, fit));
@@ -196,29 +195,5 @@ impl Evictor {
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
-    }
-}
-
-impl Store {
-    /// In cache mode, makes room for several cells that are about to be stored under the locks of their shards, in which
-    /// no keys can be removed any more. `bytes` is their size, and `are_stored` says whether they still are to be stored.
-    ///
-    /// # Errors
-    /// [`OutOfMemory`] if no room can be made; then nothing was removed.
-    pub fn make_room(&self, bytes: usize, are_stored: impl FnOnce() -> bool) -> Result<(), OutOfMemory> {
-        let bytes = bytes as i64;
-        if self.evictor.policy() == Eviction::Never || bytes <= self.memory.free_bytes() || !are_stored() {
-            return Ok(());
-        }
-        self.journal().check_space()?;
-        self.evictor.free_for(&self.table, &self.memory, bytes).map(drop)
-    }
-
-    /// In cache mode, removes a key if more memory is in use than the limit allows; returns whether it has. Only a
-    /// standalone node may call this.
-    pub fn evict_excess(&self) -> bool {
-        self.evictor.policy() != Eviction::Never
-            && self.memory.bytes_max().is_some_and(|max| self.used_bytes() > max)
-            && self.evictor.evict_one(&self.table, &self.memory).is_some()
     }
 }

@@ -1,6 +1,7 @@
-//! Cache mode of a replica: says how near it is to its limits, and chooses the keys that its node evicts.
+//! Cache mode apart from single writes: how near the store is to its limits, and which keys go.
 //!
-//! Invariant: nothing is removed here.
+//! Invariant: a replica only chooses the keys that its node evicts from all replicas. Only a standalone node removes
+//! them here.
 
 use crate::config::Eviction;
 use crate::config::anti_entropy::CROWDED_SHARE;
@@ -11,6 +12,7 @@ use crate::config::cache::{
 use crate::config::store::SAMPLED_CELLS;
 use crate::store::Store;
 use crate::store::evict::{Pressure, Victim, WRITE_SHARE_MAX};
+use crate::store::memory::OutOfMemory;
 use crate::types::KeyHash;
 
 impl Store {
@@ -68,5 +70,28 @@ impl Store {
             (seen == SAMPLED_CELLS).then_some(())
         });
         oldest
+    }
+
+    /// In cache mode, makes room for several cells that are about to be stored under the locks of their shards, in
+    /// which no keys can be removed any more. `bytes` is their size, and `are_stored` says whether they still are to be
+    /// stored.
+    ///
+    /// # Errors
+    /// [`OutOfMemory`] if no room can be made; then nothing was removed.
+    pub fn make_room(&self, bytes: usize, are_stored: impl FnOnce() -> bool) -> Result<(), OutOfMemory> {
+        let bytes = bytes as i64;
+        if self.evictor.policy() == Eviction::Never || bytes <= self.memory.free_bytes() || !are_stored() {
+            return Ok(());
+        }
+        self.journal().check_space()?;
+        self.evictor.free_for(&self.table, &self.memory, bytes).map(drop)
+    }
+
+    /// In cache mode, removes a key if more memory is in use than the limit allows; returns whether it has. Only a
+    /// standalone node may call this.
+    pub fn evict_excess(&self) -> bool {
+        self.evictor.policy() != Eviction::Never
+            && self.memory.bytes_max().is_some_and(|max| self.used_bytes() > max)
+            && self.evictor.evict_one(&self.table, &self.memory).is_some()
     }
 }

@@ -13,8 +13,8 @@ use crate::canned::{Canned, OUTPUT_HIGH_WATER_BYTES};
 
 /// Bytes asked of a socket at once. A read that gives fewer has emptied it.
 const READ_BYTES: usize = 64 * 1024;
-/// Room before a read for the start of a request that an earlier read ended in. A longer start stays with its connection
-/// and is not copied for each turn.
+/// Room before a read for the start of a request that an earlier read ended in. A longer start stays with its
+/// connection and is not copied for each turn.
 const COPIED_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Longer requests are refused.
 const PARTIAL_BYTES_MAX: usize = VALUE_BYTES_MAX + COPIED_BYTES_MAX;

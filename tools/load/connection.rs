@@ -18,8 +18,8 @@ use crate::socket::Socket;
 
 /// Maximum number of bytes per read.
 const READ_BYTES_MAX: usize = 256 * 1024;
-/// An incomplete reply of up to this length is copied in front of the next read. A longer one stays where it is, and the
-/// next read is appended: copying it for each read would take a time quadratic in its length.
+/// An incomplete reply of up to this length is copied in front of the next read. A longer one stays where it is, and
+/// the next read is appended: copying it for each read would take a time quadratic in its length.
 const COPIED_BYTES_MAX: usize = 64 * 1024;
 /// In every protocol, a value is surrounded by a line with the key and a few numbers.
 const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + 64 * 1024;

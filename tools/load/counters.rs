@@ -105,7 +105,7 @@ pub(crate) struct Counters {
     /// By server, then by operation.
     replies: Vec<Replies>,
     /// Requests that were never sent, and so have neither a server nor an operation.
-    unsent: Option<Replies>,
+    unsent: Option<Box<Replies>>,
     /// Latency from sending a request, in an open loop.
     pub(crate) service_ns: Option<Histogram<u64>>,
     /// Number of scheduled requests, number of those sent late or not at all, and the longest delay.
@@ -187,7 +187,7 @@ impl Counters {
         self.due += owed;
         self.sent_late += owed;
         self.late_max = self.late_max.max(now - due.start);
-        let unsent = self.unsent.get_or_insert_with(Replies::none);
+        let unsent = self.unsent.get_or_insert_with(|| Replies::none().into());
         unsent.unanswered += owed;
         let ages = owed.min(UNSENT_AGES_MAX);
         for age in 0..ages {
@@ -207,7 +207,7 @@ impl Counters {
             add(own, others);
         }
         if let Some(others) = &other.unsent {
-            self.unsent.get_or_insert_with(Replies::none).add(others);
+            self.unsent.get_or_insert_with(|| Replies::none().into()).add(others);
         }
         self.due += other.due;
         self.sent_late += other.sent_late;
@@ -228,7 +228,7 @@ impl Counters {
 
     /// The sum of all replies.
     pub(crate) fn all(&self) -> Replies {
-        sum(self.replies.iter().chain(&self.unsent))
+        sum(self.replies.iter().chain(self.unsent.as_deref()))
     }
 
     /// Replies to the operation at position `place`.

@@ -4,11 +4,11 @@
 //! [`keys`], [`values`], [`weighted`] and [`command`] generate requests, [`dialect`] encodes them, and
 //! [`Sending`](annulus_tools::Sending), [`schedule`] and [`plan`] decide when to send them. [`greeting`] opens
 //! connections, [`connection`] tracks their requests, and [`reconnect`] replaces lost ones. A [`worker`] is a thread
-//! with a share of the connections, pinned to one of the [`cores`]. [`pool`] runs a [`stage`] on all workers, [`mod@run`]
-//! defines the stages, [`search`] chooses rates, and [`stop`] handles signals. [`counters`] counts, [`collect`],
-//! [`timeline`] and [`summary`] combine the counters, [`process`] reads CPU times, [`watch`] shows the progress, and
-//! [`environment`] records the circumstances. [`report`](annulus_tools::report) and [`table`] format the result;
-//! [`comparison`] and [`page`] compare several.
+//! with a share of the connections, pinned to one of the [`cores`]. [`pool`] runs a [`stage`] on all workers,
+//! [`mod@run`] defines the stages, [`search`] chooses rates, and [`stop`] handles signals. [`counters`] counts,
+//! [`collect`], [`timeline`] and [`summary`] combine the counters, [`process`] reads CPU times, [`watch`] shows the
+//! progress, and [`environment`] records the circumstances. [`report`](annulus_tools::report) and [`table`] format the
+//! result; [`comparison`] and [`page`] compare several.
 //!
 //! Invariant: each error is one line on standard error and a non-zero exit code; earlier results are printed
 //! nevertheless.

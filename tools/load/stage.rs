@@ -82,8 +82,8 @@ impl Measurement {
 
     /// Notes a reply at `now`, and returns whether it is too late to count toward the rate.
     ///
-    /// A server that keeps up, but is 100 ms away, answers the last requests 100 ms after the end. Only replies that come
-    /// later than its shortest latency explains are a backlog.
+    /// A server that keeps up, but is 100 ms away, answers the last requests 100 ms after the end. Only replies that
+    /// come later than its shortest latency explains are a backlog.
     #[inline]
     pub(crate) fn is_overdue(&mut self, due: Instant, now: Instant) -> bool {
         if let Some(until) = self.until {

@@ -25,8 +25,8 @@ pub(crate) enum Lengths {
 /// The text is not a valid length.
 #[derive(Debug, PartialEq, Eq, Error)]
 #[error(
-    "expected bytes up to {VALUE_BYTES_MAX} as in 64 or 1MiB, a range as in 16..1024, or lengths with their weights as in \
-     64:80,1024:15,65536:5"
+    "expected bytes up to {VALUE_BYTES_MAX} as in 64 or 1MiB, a range as in 16..1024, or lengths with their \
+     weights as in 64:80,1024:15,65536:5"
 )]
 pub(crate) struct NoLengths;
 

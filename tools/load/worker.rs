@@ -1,9 +1,9 @@
 //! A worker: a thread whose event loop drives a share of the connections.
 //!
 //! Invariant: a stage counts the requests that are due during its measurement, after the warm-up: each with the latency
-//! of its reply, however late that comes, or with its age when it is given up. In a closed loop a request is due when it
-//! is sent, which hides requests delayed by a stall. In an open loop it is due at its scheduled time. A lost connection
-//! ends the stage, or is left out until it is replaced; earlier counters are kept.
+//! of its reply, however late that comes, or with its age when it is given up. In a closed loop a request is due when
+//! it is sent, which hides requests delayed by a stall. In an open loop it is due at its scheduled time. A lost
+//! connection ends the stage, or is left out until it is replaced; earlier counters are kept.
 
 use std::io;
 use std::sync::PoisonError;
@@ -124,8 +124,8 @@ impl<'a, D: Dialect> Worker<'a, D> {
         Ok(())
     }
 
-    /// Runs a stage, waits for the replies that are outstanding at its end, and reports its counters, and the reason if it
-    /// fails.
+    /// Runs a stage, waits for the replies that are outstanding at its end, and reports its counters, and the reason if
+    /// it fails.
     pub(crate) fn run(
         &mut self,
         stage: &Stage<'_>,

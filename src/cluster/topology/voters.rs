@@ -1,8 +1,8 @@
 //! Chooses the voters of the topology log, on the leader.
 //!
 //! Invariant: there are 1, 3 or 5 voters, and their number changes in one step. A dead voter is replaced once there is
-//! a live learner with an up-to-date log, not before. Live voters stay voters unless that spreads the voters less evenly
-//! over the zones than a learner would. Every node is a learner before it votes.
+//! a live learner with an up-to-date log, not before. Live voters stay voters unless that spreads the voters less
+//! evenly over the zones than a learner would. Every node is a learner before it votes.
 
 use std::collections::BTreeMap;
 

@@ -272,7 +272,7 @@ impl Applicant<'_> {
                 return Ok(SeedAnswer::Waits(theirs.process_id, rank_in(&addresses).unwrap_or(address)));
             }
             Purpose::Welcome => {
-                self.callers.heard().note_member(Member { address, expects_node_here: false })
+                self.callers.heard().note_member(Member { address, expects_node_here: false });
             }
             Purpose::Refused(reason) => return Err(io::Error::other(reason)),
             _ => return Err(io::Error::other("it is no node")),

@@ -78,9 +78,9 @@ impl Removal {
 
     /// Handles the handshake of an inbound control link, with the addresses of the sender's cluster.
     ///
-    /// A founder that has lost its directory while the other nodes were down cannot know of them, and creates a cluster.
-    /// It gives way when they return, unless its cluster has opened with other members meanwhile: a forgotten node of an
-    /// old cluster must not end one that operators have built on purpose.
+    /// A founder that has lost its directory while the other nodes were down cannot know of them, and creates a
+    /// cluster. It gives way when they return, unless its cluster has opened with other members meanwhile: a forgotten
+    /// node of an old cluster must not end one that operators have built on purpose.
     pub(super) fn handle_caller(&mut self, core: &Core, theirs: &Handshake, addresses: &[NodeAddress]) {
         let topology = core.log.topology();
         let gives_way = !topology.open || topology.next_node <= NodeNumber(2);

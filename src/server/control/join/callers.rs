@@ -24,20 +24,16 @@ use crate::types::{NodeNumber, ProcessId, Timestamp};
 
 /// A member of a cluster that has opened a control link.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::server::control) struct Member {
+pub(crate) struct Member {
     /// Its peer address.
-    pub(in crate::server::control) address: SocketAddr,
+    pub(crate) address: SocketAddr,
     /// Whether its cluster has a node at the address of this process.
-    pub(in crate::server::control) expects_node_here: bool,
+    pub(crate) expects_node_here: bool,
 }
 
 impl Member {
     /// The member that has sent this handshake, with these addresses of its cluster, to the process at `own`.
-    pub(in crate::server::control) fn calling(
-        theirs: &Handshake,
-        addresses: &[NodeAddress],
-        own: SocketAddr,
-    ) -> Option<Self> {
+    pub(crate) fn calling(theirs: &Handshake, addresses: &[NodeAddress], own: SocketAddr) -> Option<Self> {
         let &(_, address) = addresses.iter().find(|(node, _)| *node == theirs.node)?;
         let expects_node_here = addresses.iter().any(|&(node, at)| node != theirs.node && at == own);
         (theirs.purpose == Purpose::Control).then_some(Self { address, expects_node_here })

@@ -19,7 +19,7 @@ pub(super) fn stands_for(name: &Endpoint, resolved: IpAddr, real: IpAddr) -> boo
 
 /// The address to advertise for `name`, which has resolved to `resolved`. If the node listens on all addresses, the
 /// real one is that from which this machine reaches one of `others`.
-pub(in crate::server::control) fn advertised(
+pub(crate) fn advertised(
     name: &Endpoint,
     resolved: SocketAddr,
     listening: IpAddr,

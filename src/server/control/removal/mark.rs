@@ -20,7 +20,7 @@ const BYTES_MAX: u64 = 256;
 
 /// Why a node has no place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::server::control) enum Reason {
+pub(crate) enum Reason {
     /// It has handed its keys over.
     Left,
     /// Its cluster does not have it any more.
@@ -31,7 +31,7 @@ pub(in crate::server::control) enum Reason {
 
 impl Reason {
     /// Says what has happened to the node with this name and directory, and what to do.
-    pub(in crate::server::control) fn explain(self, name: &Name, directory: &Path) -> String {
+    pub(crate) fn explain(self, name: &Name, directory: &Path) -> String {
         let (mark, directory) = (directory.join(FILE), directory.display());
         let anew = format!("disable its service, or empty {directory} to let it join as a new node");
         match self {
@@ -70,7 +70,7 @@ pub(super) fn write(directory: &Path, metadata: &Metadata, reason: Reason) -> io
 
 /// Why the node of this metadata has ended for good, if it has. Without a readable file the node starts, and learns the
 /// reason from the other nodes again.
-pub(in crate::server::control) fn read(directory: &Path, metadata: &Metadata) -> Option<Reason> {
+pub(crate) fn read(directory: &Path, metadata: &Metadata) -> Option<Reason> {
     let line = io::read_to_string(open_private(&directory.join(FILE), false).ok()?.take(BYTES_MAX)).ok()?;
     match line.strip_prefix(&subject(metadata))?.strip_suffix('\n')? {
         "left" => Some(Reason::Left),
