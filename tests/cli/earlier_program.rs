@@ -9,7 +9,7 @@ use annulus::client::{
     Answers, Batch, Client, ClusterClient, Conditional, Entry, Error, Operations, Options, Pipeline,
     Placement, Scan,
 };
-use annulus::message::description::Cluster;
+use annulus::message::description::{Cluster, Movement, Node, Settings};
 use annulus::message::{Condition, ExpiryChange, Outcome, Refusal, Reply, Request, Stats};
 use annulus::protocol::{Field, Limits};
 use annulus::types::{Level, NodeNumber, Version, WallTime};
@@ -29,7 +29,8 @@ pub(crate) fn run(target: &str) -> Result<(), Error> {
     assert!(keys.flatten().any(|key| key == b"key"));
 
     let cluster: Cluster = client.cluster()?.expect("it is a cluster");
-    let (nodes, settings) = (&cluster.nodes, &cluster.settings);
+    let (nodes, settings, _): (&[Node], &Settings, Option<Movement>) =
+        (&cluster.nodes, &cluster.settings, None);
     let placement = Placement::of(&cluster).expect("it is open");
     let replicas: &[NodeNumber] = placement.ring.preference_list(placement.token(b"key"));
     assert_eq!((nodes.len(), replicas.len()), (3, settings.replication_factor.into()));
