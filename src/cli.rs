@@ -241,7 +241,7 @@ impl ConfigCommand {
                 configuration.check_machine(*running);
                 report(&configuration.problems, *json)
             }
-            Self::Default { json } => output::print(*json, &Options::defaults(), file::default_text),
+            Self::Default { json } => output::print(*json, &file::default_json(), file::default_text),
         }
     }
 }

@@ -99,6 +99,20 @@ pub(super) fn default_text() -> String {
     text
 }
 
+/// The defaults as JSON. It includes the switches that are off and the lists that are empty, which a file leaves out.
+pub(super) fn default_json() -> serde_json::Value {
+    let json = |options| serde_json::to_value(options).expect("options are a table of plain values");
+    let (example, mut defaults) = (json(Options::example()), json(Options::defaults()));
+    for (name, value) in example.as_object().into_iter().flatten() {
+        if defaults[name].is_null() && value.is_boolean() {
+            defaults[name] = false.into();
+        } else if defaults[name].is_null() && value.is_array() {
+            defaults[name] = serde_json::json!([]);
+        }
+    }
+    defaults
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;
