@@ -5,6 +5,8 @@
 //! guesses addresses, which are never dereferenced. This file does not know expiry, conditions or memory limits.
 #![allow(unsafe_code)]
 
+mod sampling;
+
 use std::hash::{BuildHasherDefault, Hasher};
 use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +15,7 @@ use dashmap::{DashMap, RwLock, RwLockWriteGuard, SharedValue};
 use hashbrown::raw::{Bucket, RawTable};
 
 use crate::cell_size::SLOT_BYTES;
-use crate::config::store::{SAMPLED_CELLS, SAMPLED_SLOTS_MAX, SHRINK_BUCKETS_MIN};
+use crate::config::store::{SAMPLED_CELLS, SHRINK_BUCKETS_MIN};
 use crate::store::cell::Cell;
 use crate::store::entry::Entry;
 use crate::store::journal::Journal;
@@ -282,24 +284,6 @@ impl Table {
         (swept, false)
     }
 
-    /// Bytes of the cells of a shard that `fit`, counted from a slot on until there are `enough`; 0 if it is locked.
-    pub(super) fn evictable_bytes(
-        &self,
-        index: usize,
-        from: usize,
-        fit: fn(&Cell) -> bool,
-        enough: i64,
-    ) -> i64 {
-        let Some(shard) = self.lock(index).try_read() else { return 0 };
-        let (mut cells, mut bytes) = (sample(&shard, from, usize::MAX, fit), 0);
-        while bytes < enough
-            && let Some((_, cell)) = cells.next()
-        {
-            bytes += signed(cell.charged_bytes());
-        }
-        bytes
-    }
-
     /// Removes the cell with the lowest version among the first few that `fit` in `slots` slots of a shard. Returns it
     /// with the change in the table's size; `None` if none fits, or the shard is locked, perhaps by the caller.
     pub(super) fn evict(
@@ -321,20 +305,6 @@ impl Table {
             self.journal.record_dropped(hash, cell.key(), cell.version().stamp);
         }
         Some((cell, self.shrink_if_sparse(index, &mut shard)))
-    }
-
-    /// Passes the next `count` cells that `fit`, from a slot of a shard on, to `visit` under the shared lock.
-    pub(super) fn sample(
-        &self,
-        index: usize,
-        from: usize,
-        fit: fn(&Cell) -> bool,
-        count: usize,
-        mut visit: impl FnMut(&Cell),
-    ) {
-        sample(&self.lock(index).read(), from, SAMPLED_SLOTS_MAX, fit)
-            .take(count)
-            .for_each(|(_, cell)| visit(cell));
     }
 
     /// Detaches all cells without visiting them; the caller drops them after the locks are released.

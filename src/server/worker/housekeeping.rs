@@ -1,5 +1,5 @@
-//! Periodic work: removes expired cells and what exceeds the limit of a cache, closes connections at their timeouts, and
-//! logs warnings.
+//! Periodic work: removes expired cells and what exceeds the limit of a cache, closes connections at their timeouts,
+//! and logs warnings.
 //!
 //! Invariant: each round handles a bounded number of slots and connections; a timeout is noticed within about a second.
 
