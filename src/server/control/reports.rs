@@ -153,6 +153,8 @@ impl Reports {
         let (node, topology) = (core.metadata.number, core.log.topology());
         if let Some(present) = topology.nodes.get(&node)
             && self.kept_since != topology.epoch
+            // Reports are dropped when an epoch is published, so this one waits for that.
+            && core.cluster.adopted() >= topology.epoch
             && is_to_report_kept(core)
         {
             self.kept_since = topology.epoch;
