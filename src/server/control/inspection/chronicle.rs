@@ -11,14 +11,15 @@ use crate::server::shared::cluster::ClusterSnapshot;
 use crate::server::shared::description::describe;
 use crate::server::shared::events::audit::AuditedChange;
 use crate::server::shared::events::history::Tone;
-use crate::types::Timestamp;
+use crate::types::{NodeNumber, Timestamp};
 
 /// What was last seen.
 #[derive(Default)]
 pub(super) struct Chronicle {
     seen: Option<(Arc<ClusterSnapshot>, Cluster)>,
-    /// The highest count of losses so far. Those of the first topology happened before this process started.
-    losses: Option<u32>,
+    /// The highest count of losses so far, and the first number of a node that has not been seen to join. A process
+    /// applies the entries that it has on disk again, but they are no news.
+    known: Option<(u32, NodeNumber)>,
     disk_was_full: bool,
 }
 
@@ -40,12 +41,17 @@ impl Chronicle {
             return;
         }
         let (cluster, wall) = (describe(&core.cluster, now), core.clock.wall());
+        let (losses, next_node) = self.known.get_or_insert_with(|| {
+            let stored = core.metadata.persistent_state.latest_topology();
+            (stored.losses, stored.next_node)
+        });
         if let Some((before, described)) = &self.seen {
-            audit_members(&before.topology, &snapshot.topology);
+            audit_members(&before.topology, &snapshot.topology, *next_node);
+            *next_node = snapshot.topology.next_node.max(*next_node);
             core.cluster.events.history().compare(wall, described, &cluster);
         }
-        if cluster.losses > *self.losses.get_or_insert(cluster.losses) {
-            self.losses = Some(cluster.losses);
+        if cluster.losses > *losses {
+            *losses = cluster.losses;
             let mut history = core.cluster.events.history();
             history.loss_at = Some(now);
             history.add(wall, Tone::Bad, "Acknowledged writes may be lost.");
@@ -54,10 +60,10 @@ impl Chronicle {
     }
 }
 
-/// Logs the nodes that have joined, or replaced another. No client requests that: the process itself does, from its
-/// peer address.
-fn audit_members(before: &Topology, after: &Topology) {
-    for (_, node) in after.nodes.range(before.next_node..) {
+/// Logs the nodes from the number `first` on, which have joined or replaced another. No client requests that: the
+/// process itself does, from its peer address.
+fn audit_members(before: &Topology, after: &Topology, first: NodeNumber) {
+    for (_, node) in after.nodes.range(first..) {
         let verb = if before.node_named(&node.name).is_some() { "replace" } else { "join" };
         let (user, what) = (format!("node {}", node.name), format!("{verb} {}", node.name));
         AuditedChange { category: "cluster", user, client: Some(node.peer_address), what }.ended(Ok(()));
