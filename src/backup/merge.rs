@@ -160,7 +160,7 @@ impl Merge {
         };
         match self.cells.entry(key.into()) {
             Entry::Vacant(entry) => {
-                _ = entry.insert(NewestCell { rank: cell.rank(), value: value(), is_doubtful })
+                _ = entry.insert(NewestCell { rank: cell.rank(), value: value(), is_doubtful });
             }
             Entry::Occupied(entry) => {
                 let newest = entry.into_mut();

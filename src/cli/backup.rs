@@ -162,7 +162,7 @@ impl Backup {
         remarks: &str,
     ) -> Result<(), CliError> {
         let file = if let Destination::New(path) = destination { path } else { &self.file }.to_string_lossy();
-        let users = description.users.as_ref().map(|users| users.len());
+        let users = description.users.as_ref().map(std::collections::BTreeMap::len);
         let value = json!({
             "keys": keys,
             "bytes": bytes,

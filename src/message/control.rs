@@ -171,6 +171,7 @@ pub enum CopyState {
 
 /// The outcome of a request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "a message holds it in a box")]
 pub enum ChangeResponse {
     /// The command is applied, in this topology.
     Done(Topology),

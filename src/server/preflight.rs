@@ -2,7 +2,6 @@
 //!
 //! Invariant: nothing is changed, and no other node is asked.
 
-use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use super::control::{self, MetadataFileError, read_metadata};
@@ -28,7 +27,7 @@ pub(crate) fn check_directory(config: &Config, is_running: bool) -> Result<Findi
     let users = UserFile::in_directory(directory);
     let mut found = None;
     if let Some(cluster) = &config.cluster {
-        if !is_running && is_in_use(directory) {
+        if !is_running && control::is_in_use(directory) {
             return Err(BeginError::File(MetadataFileError::InUse(directory.display().to_string())).into());
         }
         found = read_metadata(directory).map_err(BeginError::File)?;
@@ -56,10 +55,4 @@ pub(crate) fn check_directory(config: &Config, is_running: bool) -> Result<Findi
         Some(error) => return Err(error.into()),
     };
     Ok(Findings { has_metadata: known.is_some(), damage })
-}
-
-/// Whether a node of a cluster runs in the directory.
-fn is_in_use(directory: &Path) -> bool {
-    let lock = File::open(directory.join("lock"));
-    lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }

@@ -158,7 +158,7 @@ fn no_change_of_the_ring_starts_without_room_for_its_keys() {
     assert!(exits(&cluster, 0, "remove n4", 1).contains("no room"));
     let set = |name, value| {
         (0..3).for_each(|node| {
-            assert_eq!(cluster.resp(node).call(&["CONFIG", "SET", name, value]), Reply::ok())
+            assert_eq!(cluster.resp(node).call(&["CONFIG", "SET", name, value]), Reply::ok());
         });
     };
     set("remove-dead-after", "1");

@@ -83,7 +83,7 @@ impl Operator {
                 }
                 // A refusal says more than a node that is down.
                 Err(error) if is_given && first_error.as_ref().is_none_or(may_pass) => {
-                    first_error = Some(error)
+                    first_error = Some(error);
                 }
                 Err(_) => {}
             }

@@ -211,7 +211,7 @@ impl Survey {
         let cluster = &self.cluster;
         let mut problems = Vec::new();
         let mut add = |kind, summary: &str, nodes| {
-            problems.push(HealthProblem { kind, summary: summary.into(), nodes })
+            problems.push(HealthProblem { kind, summary: summary.into(), nodes });
         };
         let without_quorum = self.without_quorum();
         if !cluster.open {

@@ -120,7 +120,7 @@ impl Topology {
             }
             TopologyChange::KeepsValues { .. } if self.has(command) => {}
             TopologyChange::KeepsValues { node, .. } => {
-                self.lineages.entry(*node).or_default().keeps_values = true
+                self.lineages.entry(*node).or_default().keeps_values = true;
             }
             TopologyChange::BoundStreamed { .. } if self.has(command) => {}
             TopologyChange::BoundStreamed { node, until, .. } => {

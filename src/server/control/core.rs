@@ -181,7 +181,7 @@ impl Core {
         };
         match (std::mem::replace(&mut self.has_space, has_space), has_space) {
             (true, false) => {
-                tracing::error!("the disk has no space for the metadata: this node takes no writes")
+                tracing::error!("the disk has no space for the metadata: this node takes no writes");
             }
             (false, true) => tracing::info!("the disk has space for the metadata again"),
             _ => {}

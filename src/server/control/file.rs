@@ -181,13 +181,13 @@ fn newest(directory: &Path, files: [Option<&File>; 2]) -> Result<Option<Newest>,
         file.take(READ_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
         match (decode_metadata(&bytes), &mut newest) {
             (Err(source), _) => {
-                _ = wrong.get_or_insert(MetadataFileError::Content { path: path_of(copy), source })
+                _ = wrong.get_or_insert(MetadataFileError::Content { path: path_of(copy), source });
             }
             (Ok((_, sequence)), Some(other)) if sequence <= other.sequence => {
                 other.is_alone = sequence < other.sequence;
             }
             (Ok((metadata, sequence)), _) => {
-                newest = Some(Newest { metadata, sequence, bytes, copy, is_alone: true })
+                newest = Some(Newest { metadata, sequence, bytes, copy, is_alone: true });
             }
         }
     }

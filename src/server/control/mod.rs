@@ -56,7 +56,7 @@ use crate::server::shared::messages::{ToControl, Whole};
 use crate::types::Timestamp;
 
 pub use file::MetadataFileError;
-pub(crate) use file::read_metadata;
+pub(crate) use file::{is_in_use, read_metadata};
 pub use start::BeginError;
 pub(crate) use start::{Beginning, begin, check};
 pub use survivor::{NewClusterError, force_new_cluster};

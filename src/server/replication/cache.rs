@@ -235,7 +235,7 @@ impl Cache {
             match store.victim(pressure.needs_expiring, is_evicted, &mut self.sampled_shards) {
                 Some(victim) => return Some(self.evict(now, victim)),
                 None if self.evictions.is_empty() => {
-                    (self.pressure, self.exhausted_until) = (None, now.after(PAUSE))
+                    (self.pressure, self.exhausted_until) = (None, now.after(PAUSE));
                 }
                 // The last keys are being evicted, and writes wait for that.
                 None => self.sampled_shards = SHARDS_PER_TURN_MAX,

@@ -188,7 +188,8 @@ fn a_key_of_an_outdated_node_counts_as_removed_only_if_an_up_to_date_replica_lac
         version: Version { stamp: Stamp(stamp), writer: WriterId(1) },
         content: Content::Value { value, expires_at: None },
     };
-    let changes: [(fn(&mut Topology), bool); 4] = [
+    type Change = fn(&mut Topology);
+    let changes: [(Change, bool); 4] = [
         (|_| {}, false),
         (|later| later.nodes.get_mut(&NodeNumber(1)).unwrap().state = NodeState::Revoked, true),
         (|later| later.nodes.get_mut(&NodeNumber(1)).unwrap().incarnation.0 += 10, true),
