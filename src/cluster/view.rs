@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::cluster::anti_entropy::ComparedCells;
+use crate::cluster::anti_entropy::answer::ComparedCells;
 use crate::cluster::replica::Cells;
 use crate::cluster::ring::{Ring, lacks, pairs};
 use crate::message::peer::{ReplicaRequest, ReplicaTask};

@@ -2,8 +2,6 @@
 //!
 //! Invariant: nothing is changed, and no other node is asked.
 
-use std::path::Path;
-
 use super::control::{self, MetadataFileError, read_metadata};
 use super::user_file::UserFile;
 use super::{BeginError, StartError, ValuesError, data_dir, disk, read_values};

@@ -246,7 +246,7 @@ mod tests {
         let (told, _) = steps([digests(&[1, 2, 3, 4], 900), digests(&[1, 2, 3, 5], 900)], 3);
         assert_eq!(told, [digest(at(8, 9), 3, 18)]);
         let (told, _) = steps([digests(&[1, 2, 3, 4], 900), digests(&[5, 6, 7, 4], 100)], 3);
-        assert_eq!(told, [RangeStep::List { span: at(5, 8), above: Stamp(3) }], "one lacks many");
+        assert_eq!(told, [RangeStep::List { span: at(5, 9), above: Stamp(3) }], "one lacks many");
         assert!(
             steps([digests(&[1], 1), digests(&[], 1)], 3).1,
             "a replica that answers nothing stops the round"

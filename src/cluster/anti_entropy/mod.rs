@@ -13,7 +13,7 @@
 //! ```
 //! A replica that recovers or receives keys has no floor for them: the next round compares all their cells.
 
-mod answer;
+pub(crate) mod answer;
 mod blame;
 mod compared;
 mod parts;

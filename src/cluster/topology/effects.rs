@@ -2,7 +2,7 @@
 //!
 //! Invariant: effects are carried out in the order in which they were requested. This file has only types.
 
-use super::RejectReason;
+use super::plausible::RejectReason;
 use crate::cluster::seeded_bug::SeededBug;
 use crate::message::consensus::{Message, PersistentState, Term};
 use crate::message::topology::Denial;

@@ -11,8 +11,9 @@ use std::collections::BTreeMap;
 
 use raft::{CAMPAIGN_TRANSFER, INVALID_ID, Raft, StateRole};
 
+use super::convert;
 use super::log::Log;
-use super::{RejectReason, convert};
+use super::plausible::RejectReason;
 use crate::cluster::invariant::first_violation;
 use crate::cluster::rate_limit::RateLimit;
 use crate::config::topology::{TERM_RAISE_INTERVAL, TERM_RAISES_MAX, TRANSFER_INTERVAL};

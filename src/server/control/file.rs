@@ -2,11 +2,12 @@
 //!
 //! Invariant: one process uses the directory. If one copy is damaged, the other has the last state, or the one before
 //! if no message depended on the last. A copy gets its name when it is complete, so an empty file is damaged, and not
-//! that of a new node. The copies are overwritten in place, one after the other, which needs no update of the directory,
-//! so it does not wait for the file system's journal. It needs no free space either, unless the file system insists on
-//! copying on write: then it is taken from the node's reserve. A write that has found no space may be repeated. After
-//! any other error the content of the disk is unknown, and the node stops. After a failed fsync, later ones may report
-//! success without the data: Rebello et al., "Can Applications Recover from fsync Failures?" (2020).
+//! that of a new node. The copies are overwritten in place, one after the other, which needs no update of the
+//! directory, so it does not wait for the file system's journal. It needs no free space either, unless the file system
+//! insists on copying on write: then it is taken from the node's reserve. A write that has found no space may be
+//! repeated. After any other error the content of the disk is unknown, and the node stops. After a failed fsync,
+//! later ones may report success without the data: Rebello et al., "Can Applications Recover from fsync Failures?"
+//! (2020).
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, Read, Seek, Write};

@@ -11,6 +11,7 @@
 //! ```
 
 mod absences;
+mod admission;
 mod asking;
 mod clock_bound;
 mod clocks;
@@ -43,12 +44,11 @@ use std::time::Duration;
 use mio::event::Event;
 use mio::{Events, Poll, Token};
 
-use crate::cluster::kept_values::KeptValues;
 use crate::cluster::membership::Input;
 use crate::cluster::topology::ChangeStatus;
-use crate::config::control::{ASK_PAUSE, HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL, WAITING_LOGGED_MIN};
+use crate::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
 use crate::message::control::{ChangeResponse, ControlMessage};
-use crate::message::topology::{JoinRequest, NodeState, TopologyChange};
+use crate::message::topology::{NodeState, TopologyChange};
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
@@ -62,6 +62,7 @@ pub(crate) use start::{Beginning, begin, check};
 pub use survivor::{NewClusterError, force_new_cluster};
 
 use absences::Absences;
+use admission::Admission;
 use asking::Wanted;
 use clock_bound::ClockBound;
 use clocks::Clocks;
@@ -79,7 +80,6 @@ use seeds::{SEEDS, Seeds};
 use survivor::Stopped;
 use tidy::Tidiness;
 use transfers::Transfers;
-use waiting::WaitLog;
 pub(crate) use waiting::{Ports, while_loading};
 
 pub(crate) const WAKER: Token = Token(0);
@@ -93,12 +93,7 @@ pub(crate) struct Control {
     publisher: Publisher,
     /// Changes of the topology that clients or this node request.
     wanted: Wanted,
-    join_request: JoinRequest,
-    /// When this process asks again to be added to the log, and the id of that request.
-    join_at: Timestamp,
-    join_id: Option<u32>,
-    /// The reason for waiting meanwhile.
-    wait_log: WaitLog,
+    admission: Admission,
     joining_processes: JoiningProcesses,
     seeds: Seeds,
     clocks: Clocks,
@@ -140,10 +135,7 @@ impl Control {
             reach,
             publisher: Publisher::default(),
             wanted: Wanted::default(),
-            join_request,
-            join_at: Timestamp::default(),
-            join_id: None,
-            wait_log: WaitLog::new(clock.now(), WAITING_LOGGED_MIN),
+            admission: Admission::new(join_request, clock.now()),
             joining_processes: JoiningProcesses::new(clock.now()),
             seeds: Seeds::new(join),
             clocks: Clocks::default(),
@@ -196,7 +188,13 @@ impl Control {
             self.next_tick_at = now.after(TICK_INTERVAL);
             self.clocks.attend(&mut self.core, now)?;
             self.inspection.attend(&mut self.core, now);
-            self.join(now)?;
+            self.admission.attend(
+                &mut self.core,
+                &mut self.clock_bound,
+                &self.stopped,
+                &mut self.wanted,
+                now,
+            )?;
             self.flushing.attend(&self.core, &mut self.wanted, now);
             self.wanted.retry(&mut self.core, now)?;
             self.clock_bound.raise(&mut self.core, now)?;
@@ -384,10 +382,10 @@ impl Control {
         // inbound one.
         let from_link = matches!(source, Source::Link(_));
         let from_leader = matches!(source, Source::Link(node) if core.log.leadership().leader == Some(node));
-        let joins = self.join_id == Some(id);
+        let joins = self.admission.id == Some(id);
         match response {
             ChangeResponse::Denied(denial) if joins && from_leader && denial.is_retryable() => {
-                self.wait_log.note(now, &denial.to_string());
+                self.admission.wait_log.note(now, &denial.to_string());
             }
             // Only the denial of this node's own request may end it. Clients' requests were checked before they were
             // sent.
@@ -463,51 +461,6 @@ impl Control {
         let Core { lines, cluster, shared, .. } = &mut self.core;
         // The buffers of workers take precedence.
         lines.send(now, cluster, shared.mailboxes.len());
-    }
-
-    /// Asks the leader to add this process to the log, until it is there.
-    fn join(&mut self, now: Timestamp) -> io::Result<()> {
-        let core = &mut self.core;
-        if core.admitted || now < self.join_at {
-            return Ok(());
-        }
-        self.join_at = now.after(ASK_PAUSE);
-        if !Clocks::are_known(core, now, &self.stopped.0) {
-            self.wait_log.note(now, &core.lines.unreached());
-            return Ok(());
-        }
-        core.time.set();
-        core.knows_time = true;
-        core.read_clocks();
-        self.clock_bound.judge(core).map_err(io::Error::other)?;
-        let saving = &core.shared.saving;
-        // Files that were set back lose their mark first. If this process ended just after it has joined, the next one
-        // could not tell them from files that only lack their last writes.
-        if saving.kept() == KeptValues::Nothing && !saving.mark(KeptValues::Nothing) {
-            return Ok(());
-        }
-        self.join_request.keeps_data = matches!(saving.kept(), KeptValues::All(_));
-        if self.join_request.keeps_data && !self.clock_bound.is_fence_past(core, now) {
-            return Ok(());
-        }
-        let command = TopologyChange::Join(self.join_request.clone());
-        match core.act(|log, out| log.ask(now, &command, out))? {
-            ChangeStatus::Done => {
-                core.admitted = true;
-                core.changed = true;
-            }
-            ChangeStatus::NotLeader(Some(leader)) => {
-                let id = *self.join_id.get_or_insert_with(|| self.wanted.next_id());
-                let _ =
-                    core.lines.send_to(leader, &ControlMessage::Request { id, command: Box::new(command) });
-            }
-            ChangeStatus::Denied(denial) => return Err(io::Error::other(denial)),
-            ChangeStatus::NotLeader(None) => {
-                self.wait_log.note(now, &format!("no leader is known; {}", core.lines.unreached()));
-            }
-            ChangeStatus::InProgress => {}
-        }
-        Ok(())
     }
 
     /// Before it stops, transfers leadership to another node if this one is the leader; returns `true` when it may

@@ -1,8 +1,8 @@
 //! Replies that wait until the changes that they depend on are saved.
 //!
 //! Invariant: a reply leaves the node only when everything is saved that its request has changed or seen. Until then
-//! its connection executes nothing further, and the wait is part of the latency of its requests. Without a commit log no
-//! reply waits.
+//! its connection executes nothing further, and the wait is part of the latency of its requests. Without a commit log
+//! no reply waits.
 
 use std::collections::VecDeque;
 use std::ops::Range;
