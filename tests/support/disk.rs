@@ -52,6 +52,9 @@ struct Content {
     dirty: BTreeSet<usize>,
     /// A byte whose sector cannot be read.
     unreadable: Option<usize>,
+    /// Whether a sync has failed, and its sectors are still cached. Only file systems that overwrite in place keep
+    /// them, and those need no space to write them again.
+    caches_failed: bool,
 }
 
 #[derive(Default)]
@@ -181,7 +184,7 @@ impl SimulatedDisk {
                     put_sector(&mut content.durable, index, sector(freed, index));
                 }
             }
-            content.cached = content.durable.clone();
+            (content.cached, content.caches_failed) = (content.durable.clone(), false);
         }
     }
 
@@ -293,7 +296,11 @@ impl DiskFile for SimulatedFile {
 
     fn write(&mut self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
         let bytes = parts.concat();
-        let lives = self.disk.operate().and_then(|()| self.disk.need_space());
+        let content = self.content.borrow();
+        let is_in_place = content.caches_failed && offset as usize + bytes.len() <= content.cached.len();
+        drop(content);
+        let lives =
+            self.disk.operate().and_then(|()| if is_in_place { Ok(()) } else { self.disk.need_space() });
         // The process may end in the middle of a write, or the space.
         let length = if lives.is_ok() { bytes.len() } else { bytes.len() / 2 };
         let misdirected =
@@ -327,6 +334,7 @@ impl DiskFile for SimulatedFile {
         let mut content = self.content.borrow_mut();
         let dirty = std::mem::take(&mut content.dirty);
         if std::mem::take(&mut state.fails_sync) {
+            content.caches_failed = true;
             return Err(io::Error::other("the disk has failed"));
         }
         if state.flaw == Flaw::SyncDoesNothing {
