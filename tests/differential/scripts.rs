@@ -88,7 +88,7 @@ const CONVERSATIONS: &[&str] = &[
     "CONFIG SET timeout 5 databases 1; CONFIG GET timeout",
     "CONFIG SET maxclients 0",
     "CONFIG SET maxclients 4294967296",
-    "CONFIG SET maxmemory 1.5gb",
+    "CONFIG SET maxmemory 1.5.gb",
     "CONFIG SET loglevel loud",
     "CONFIG SET loglevel warning; CONFIG GET loglevel; CONFIG SET loglevel notice; CONFIG GET loglevel",
     "CONFIG SET slowlog-max-len -1",
