@@ -7,11 +7,7 @@ use support::harness::{DEADLINE, Process, Reply, wait_until};
 
 use crate::moves::{assert_full, fill};
 use crate::nodes::Cluster;
-
-/// A number from the environment, for long runs.
-fn setting(name: &str, default: usize) -> usize {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
-}
+use crate::rolling::number_in;
 
 fn stop(cluster: &mut Cluster, node: usize) {
     cluster.nodes[node].signal(Signal::TERM);
@@ -20,9 +16,9 @@ fn stop(cluster: &mut Cluster, node: usize) {
 
 #[test]
 fn nothing_is_lost_if_each_node_is_restarted_when_the_last_one_has_said_that_it_is_ready() {
-    let (mut cluster, keys) = (Cluster::start(3), setting("KEYS", 2_000));
+    let (mut cluster, keys) = (Cluster::start(3), number_in("ROLLING_KEYS", 2_000));
     fill(&mut cluster.resp(0), keys, 100);
-    for restart in 0..setting("RESTARTS", 3) {
+    for restart in 0..3 * number_in("ROLLING_RESTARTS", 1) {
         let (node, path) = (restart % 3, cluster.directory.join(format!("notify-{restart}")));
         let socket = UnixDatagram::bind(&path).unwrap();
         socket.set_read_timeout(Some(3 * DEADLINE)).unwrap();

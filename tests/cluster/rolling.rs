@@ -104,7 +104,7 @@ fn a_rolling_restart_fails_nobody_who_tries_twice() {
 }
 
 /// The number in an environment variable, or `default`.
-fn number_in(variable: &str, default: usize) -> usize {
+pub(crate) fn number_in(variable: &str, default: usize) -> usize {
     std::env::var(variable).map_or(default, |number| number.parse().expect("it is a number"))
 }
 
