@@ -1,5 +1,5 @@
-//! Requests and replies of the native protocol, as types. Messages between nodes are in [`peer`], and the data that
-//! nodes agree on is in [`topology`] and [`consensus`].
+//! Requests and replies of the native protocol, as types. Messages between nodes are in `peer`, and the data that
+//! nodes agree on is in `topology` and `consensus`.
 //!
 //! Invariant: an [`Outcome`] is either done, refused (nothing was applied anywhere) or unknown (it may take effect).
 //! All types borrow from the received bytes; lists stay encoded and are iterated in place. [`crate::protocol`] encodes

@@ -1,9 +1,9 @@
 //! Encodes and decodes all messages; no sockets. `docs/reference/protocol.md` specifies the format.
 //!
 //! Invariant: received bytes never cause a panic, and lengths that they declare never cause an allocation. Decoding
-//! borrows from its input. [`frame`] splits a stream into messages, [`preamble`] opens a client's connection and
-//! [`handshake`] a link between nodes, [`chunk`] splits long messages, [`client`] encodes requests and responses,
-//! [`peer`] messages between nodes, and `codec` contains the primitives. None of it interprets messages.
+//! borrows from its input. `frame` splits a stream into messages, `preamble` opens a client's connection and
+//! `handshake` a link between nodes, `chunk` splits long messages, `client` encodes requests and responses,
+//! `peer` messages between nodes, and `codec` contains the primitives. None of it interprets messages.
 
 #[cfg(feature = "internals")]
 pub mod acknowledgement;
