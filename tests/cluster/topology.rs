@@ -279,14 +279,15 @@ fn nodes_that_joined_and_died_keep_no_other_from_coming_back() {
 fn settings_that_differ_between_nodes_are_told_with_the_status() {
     let mut cluster = Cluster::start(2);
     cluster.add(2, &["--connections-max", "100"]);
-    wait_until("all know each other", || cluster.described(0, 2).get("liveness") == "alive");
-    let status = || {
+    let mut response = String::new();
+    // A node is alive for the gossip before it answers the request for its report.
+    wait_until("the status has the settings of the new node", || {
         let target = cluster.nodes[0].address.to_string();
         let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
         let output = command.args(["cluster", "status", "--target", &target]).output().unwrap();
-        String::from_utf8(output.stdout).unwrap()
-    };
-    let response = status();
+        response = String::from_utf8(output.stdout).unwrap();
+        response.contains("connections-max differs")
+    });
     let line = response.lines().find(|line| line.starts_with("connections-max differs")).expect("it is told");
     assert!(
         line.contains("n1 ") && line.ends_with("n3 100") && !response.contains("workers differs"),
