@@ -143,3 +143,5 @@ pub const FLUSH_PAUSE: Duration = Duration::from_millis(1);
 
 /// The time in use is slewed by one part in this many.
 pub const SLEW_SHARE: u64 = 10;
+/// A node slews its time back at half that rate while another node uses a time that is ahead by more than this.
+pub const SLEW_LEAD_MAX: Duration = Duration::from_millis(250);

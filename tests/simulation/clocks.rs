@@ -123,13 +123,16 @@ const CORRECTED: Bias = Bias {
     busy: false,
 };
 
+/// A seed in which all nodes slew back for over a minute, and one of them begins further ahead than the drift allows.
+const ONE_NODE_STAYS_AHEAD: u64 = 5_642_859_289_106_582_944;
+
 #[test]
 fn histories_hold_while_clocks_step_together() {
     if let Some(seed) = number_in_environment("CLOCKS_SEED") {
         let shown = run_leaning(CORRECTED, seed, true, &Invariant::ALL);
         return assert!(shown.broken.is_none(), "{:?}", shown.broken);
     }
-    let (seeds, count) = hold("CLOCKS", fixed_and_fresh(150), |seed| {
+    let (seeds, count) = hold("CLOCKS", fixed_and_fresh(150).chain([ONE_NODE_STAYS_AHEAD]), |seed| {
         let run = run_leaning(CORRECTED, seed, false, &Invariant::ALL);
         (run.count, run.broken.map(|(invariant, why)| format!("{invariant:?}: {why}")))
     });

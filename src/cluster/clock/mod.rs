@@ -14,7 +14,9 @@ mod slewed;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::control::{CLOCK_BOUND_AHEAD, CLOCK_KNOWN_MAX, CLOCK_STEP_REST, PERSISTED_AHEAD_MAX};
+use crate::config::control::{
+    CLOCK_BOUND_AHEAD, CLOCK_KNOWN_MAX, CLOCK_STEP_REST, PERSISTED_AHEAD_MAX, SLEW_LEAD_MAX, SLEW_SHARE,
+};
 use crate::message::control::ClockReadings;
 use crate::types::{NodeNumber, Stamp, Timestamp, WallTime};
 
@@ -106,8 +108,13 @@ impl ClusterClock {
     /// Returns the time in use at `now`, when the machine's clock says `machine`.
     pub fn show(&mut self, now: Timestamp, machine: WallTime) -> WallTime {
         (self.machine_ms, self.bound_ms) = (ahead_ms(machine, now), ahead_ms(self.bound, now));
-        let ahead_ms = self.target_ms() - self.machine_ms;
-        self.slewed.show(now, WallTime(machine.0.saturating_add_signed(ahead_ms)))
+        let (target_ms, used_ms) = (self.target_ms(), self.used_ms());
+        // If all nodes went back at the same rate, one that is ahead of the others would stay so until they arrive,
+        // which can take hours, and they would refuse its versions meanwhile.
+        let waits = target_ms < used_ms
+            && self.others_in_use().any(|other_ms| other_ms - used_ms > milliseconds(SLEW_LEAD_MAX));
+        let target = WallTime(machine.0.saturating_add_signed(target_ms - self.machine_ms));
+        self.slewed.show(now, target, if waits { 2 * SLEW_SHARE } else { SLEW_SHARE })
     }
 
     /// How far the time in use is ahead of monotonic time, in nanoseconds, without the steps of this process.

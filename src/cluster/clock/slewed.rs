@@ -1,9 +1,8 @@
 //! A clock that follows a target without jumping.
 //!
-//! Invariant: it never goes back, and runs at most a tenth faster or slower than monotonic time, unless it is told to
+//! Invariant: it never goes back, and differs from monotonic time by at most the given share, unless it is told to
 //! step. It reads no clock: both times are arguments. It begins at the target.
 
-use crate::config::control::SLEW_SHARE;
 use crate::types::{Timestamp, WallTime};
 
 pub(super) const NANOS_PER_MS: u64 = 1_000_000;
@@ -16,14 +15,14 @@ pub(super) struct SlewedClock {
 }
 
 impl SlewedClock {
-    /// Returns the wall time at `now`, while the clock approaches `target`.
-    pub(super) fn show(&mut self, now: Timestamp, target: WallTime) -> WallTime {
+    /// Returns the wall time at `now`, while the clock approaches `target` by one part in `share` of the elapsed time.
+    pub(super) fn show(&mut self, now: Timestamp, target: WallTime, share: u64) -> WallTime {
         let target_ns = target.0.saturating_mul(NANOS_PER_MS);
         let steered_ns = match self.steered {
             None => target_ns,
             Some((before_ns, at)) => {
                 let elapsed_ns = now.nanos_since(at);
-                let slew_ns = elapsed_ns / SLEW_SHARE;
+                let slew_ns = elapsed_ns / share;
                 let on_ns = before_ns.saturating_add(elapsed_ns);
                 // The target has a resolution of a millisecond: within one, it is reached.
                 if on_ns > target_ns.saturating_add(NANOS_PER_MS) {
@@ -56,6 +55,7 @@ impl SlewedClock {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::control::SLEW_SHARE;
 
     const START_MS: u64 = 1_700_000_000_000;
 
@@ -73,7 +73,7 @@ mod tests {
         let mut clock = SlewedClock::default();
         for ms in 0..10_000 {
             let target = WallTime(START_MS + ms);
-            let shown = clock.show(at(ms), target);
+            let shown = clock.show(at(ms), target, SLEW_SHARE);
             assert!(shown.0.abs_diff(target.0) <= 1, "{ms}: {shown:?}");
         }
     }
@@ -82,10 +82,10 @@ mod tests {
     fn a_jump_is_slewed_in_either_direction_and_time_never_goes_back() {
         for jump_ms in [-5_000_i64, 5_000] {
             let mut clock = SlewedClock::default();
-            let mut before = clock.show(at(0), WallTime(START_MS));
+            let mut before = clock.show(at(0), WallTime(START_MS), SLEW_SHARE);
             for ms in 1..=60_000 {
                 let target = WallTime((START_MS + ms).saturating_add_signed(jump_ms));
-                let shown = clock.show(at(ms), target);
+                let shown = clock.show(at(ms), target, SLEW_SHARE);
                 assert!(shown >= before && shown.0 - before.0 <= 2, "{before:?} {shown:?}");
                 if ms == 1_000 {
                     assert!(distance_ms(&clock, target) > 4_800, "not there yet");

@@ -222,3 +222,15 @@ fn a_node_that_restarts_beside_one_wrong_clock_takes_the_right_time_or_waits() {
         }
     }
 }
+
+#[test]
+fn a_node_that_is_ahead_rejoins_the_others_while_all_go_back() {
+    let mut world = World::new(&[HOUR_MS; 3]);
+    world.clocks[0].slewed.step(1_000);
+    world.machines_ahead_ms.fill(0);
+    world.resume(20);
+    let [first, second, third] = [0, 1, 2].map(|node| world.ahead_ms(node));
+    assert!(first - second < 300 && second == third, "{first}, {second}, {third}");
+    world.resume(100);
+    assert!(third - world.ahead_ms(2) > 9_500, "then they go back at the full rate");
+}
