@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::config::background::{
-    ACTIVE_FOR, GROWTH, LATE_SHARE_MAX, REST_MAX, SHARE_MIN, SNAPSHOT_SHARE_MAX, WINDOW,
+    ACTIVE_FOR, GROWTH, HURRIED_SHARE, LATE_SHARE_MAX, REST_MAX, SHARE_MIN, SNAPSHOT_SHARE_MAX, WINDOW,
 };
 use crate::types::{NodeNumber, Timestamp};
 
@@ -137,6 +137,9 @@ pub struct Background {
     /// The share of a thread's time that background work may use, from [`SHARE_MIN`] to 1.
     share: f64,
     quiet: bool,
+    /// Whether recoveries and rebalances get at least [`HURRIED_SHARE`], because new keys would be refused if they took
+    /// long.
+    pub is_hurried: bool,
     window_end: Timestamp,
     /// The turns of this window, and of the last one that had any.
     turns: ClientTurns,
@@ -152,6 +155,7 @@ impl Background {
             threads: threads.max(1),
             share: 1.0,
             quiet: true,
+            is_hurried: false,
             window_end: Timestamp::default(),
             turns: ClientTurns::default(),
             last: ClientTurns::default(),
@@ -183,8 +187,12 @@ impl Background {
         let others = self.jobs.iter().filter(|(other, progress)| **other != job && progress.is_active(now));
         // Fewer jobs than threads do not compete for the share.
         let crowd = ((others.count() + 1) as f64 / self.threads as f64).max(1.0);
-        let share_max = if job == Job::Snapshot && !self.quiet { SNAPSHOT_SHARE_MAX } else { 1.0 };
-        let rest_ns = worked_ns as f64 * crowd * (1.0 / self.share.min(share_max) - 1.0);
+        let share = match job {
+            Job::Snapshot if !self.quiet => self.share.min(SNAPSHOT_SHARE_MAX),
+            Job::Receive | Job::Deliver(_) if self.is_hurried => self.share.max(HURRIED_SHARE),
+            _ => self.share,
+        };
+        let rest_ns = worked_ns as f64 * crowd * (1.0 / share - 1.0);
         let rest = Duration::from_nanos(rest_ns as u64).min(REST_MAX);
         let progress = self.jobs.entry(job).or_default();
         // Pieces that overlap, because they came from several sources, rest one after another.
@@ -316,6 +324,16 @@ mod tests {
         background.spent_without_rest(Job::Snapshot, now, MS);
         assert_eq!(background.next(Job::Snapshot, now), now);
         assert_eq!(background.spent(Job::Receive, now, MS), now);
+    }
+
+    #[test]
+    fn a_transfer_gets_half_of_the_time_while_dead_cells_wait_for_it() {
+        for job in [Job::Receive, Job::Deliver(NodeNumber(2))] {
+            let (mut background, mut now) = (Background::new(1), Timestamp(1));
+            after(&mut background, &mut now, 20, 1000);
+            background.is_hurried = true;
+            assert_eq!(background.spent(job, now, MS).nanos_since(now), MS);
+        }
     }
 
     #[test]

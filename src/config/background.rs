@@ -11,9 +11,10 @@ pub const OBJECTIVE_DEFAULT: Duration = Duration::from_millis(2);
 pub const OBJECTIVE_MS_BOUNDS: RangeInclusive<u32> = 1..=10_000;
 /// Share of turns that may keep clients waiting longer.
 pub const LATE_SHARE_MAX: f64 = 0.01;
-/// Background work always gets this share of a thread's time, so that it ends: 1 GiB of cells is received in about a
-/// minute.
+/// Background work always gets this share of a thread's time, so that it ends.
 pub const SHARE_MIN: f64 = 0.03125;
+/// Recoveries and rebalances get at least this share while dead cells are crowded: none is dropped until they end.
+pub const HURRIED_SHARE: f64 = 0.5;
 /// A snapshot gets no more than this while clients are served. Its thread takes a core from them, or from the
 /// commit log, without making any turn of a worker longer.
 pub const SNAPSHOT_SHARE_MAX: f64 = 0.125;

@@ -112,6 +112,8 @@ pub const ABSENCE_RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 /// A recovery or rebalance that has not advanced for this long may be ended if dead cells need room.
 pub const TRANSFER_STALL_MAX: Duration = Duration::from_secs(2);
+/// So may one that advances, once it has taken this long. A short one spends some seconds on the wait for its clock.
+pub const TRANSFER_PATIENCE: Duration = Duration::from_secs(8);
 
 /// Interval at which a node that starts looks whether it is ready.
 pub const READY_PAUSE: Duration = Duration::from_millis(10);

@@ -182,7 +182,7 @@ fn a_refused_frame_leaves_the_clock_bound_where_it_is() {
 }
 
 /// Stops the first node, and puts another clock bound on its disk.
-fn stop_and_set_clock_bound(cluster: &mut Cluster, bound: WallTime) {
+pub(crate) fn stop_and_set_clock_bound(cluster: &mut Cluster, bound: WallTime) {
     cluster.nodes[0].signal(Signal::TERM);
     cluster.nodes[0].exit();
     let path = metadata_path(cluster, 0);

@@ -1,8 +1,11 @@
 //! Whatever keeps anti-entropy rounds from finishing, a majority that is well goes on taking new keys.
 
+use std::time::Duration;
+
 use rustix::process::Signal;
 use support::harness::{Client, Reply, wait_until};
 
+use crate::machine_clocks::{now, stop_and_set_clock_bound};
 use crate::memory::come_and_go;
 use crate::moves::{assert_full, fill, kill_and_wait};
 use crate::nodes::Cluster;
@@ -50,6 +53,18 @@ fn two_dead_replicas_of_five_are_left_out() {
     wait_until("they have recovered", || (0..2).all(|node| cluster.state(node) == "active"));
     assert_eq!(cluster.resp(2).info("losses"), 0);
     assert_full(&mut cluster.resp(0), 100, 10);
+}
+
+#[test]
+fn a_recovery_that_advances_and_takes_long_is_put_off() {
+    let mut cluster = Cluster::start_with_options(3, &OPTIONS);
+    // The recovery cannot end before the node's clock has passed this bound, which is after the test's deadline.
+    stop_and_set_clock_bound(&mut cluster, now().after(Duration::from_secs(110)));
+    cluster.restart(0);
+    cluster.logs(0, &["joins quorums in "]);
+    outlast_the_limit(&mut cluster.resp(1));
+    assert!(cluster.resp(1).info("nodes_revoked") > 0);
+    assert_eq!(cluster.resp(1).info("losses"), 0);
 }
 
 #[test]

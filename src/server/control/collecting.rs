@@ -1,8 +1,8 @@
 //! Keeps the collection of dead cells going: when they near their limit, whatever stands in the way of anti-entropy
 //! rounds is taken out of the way, so that new keys are not refused while a majority is well.
 //!
-//! Invariant: nothing is revoked or cancelled unless a node lacks room, and no recovery or rebalance is while it
-//! advances. The topology log decides whether the other replicas can do without a node.
+//! Invariant: nothing is revoked or cancelled unless a node lacks room, and a recovery or rebalance first gets some
+//! seconds at a higher speed. The topology log decides whether the other replicas can do without a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
@@ -73,6 +73,7 @@ impl Collecting {
             is_full,
             ..self.own_needs(&core.shared.store, now)
         };
+        core.shared.background.set_hurried(needs.is_crowded || is_recent(self.crowded_at, now));
         let (own, topology) = (core.metadata.number, core.log.topology());
         let is_unreached = |node: &NodeNumber| *node != own && !core.cluster.reaches(*node);
         self.unreached.retain(|node, _| topology.nodes.contains_key(node) && is_unreached(node));
@@ -82,9 +83,9 @@ impl Collecting {
             .filter(|node| is_unreached(node))
             .for_each(|node| _ = self.unreached.entry(*node).or_insert(now));
         if needs != Needs::default() && topology.protocol >= ProtocolVersions::V14 {
-            // Any node may have to know that a rebalance advances.
+            // In a rebalance, nodes that are no partners yet depend on each other.
             let all = || topology.nodes.keys().copied().filter(|node| *node != own).collect();
-            for node in if needs.advances { all() } else { topology.partners(own) } {
+            for node in if topology.rebalance.is_some() { all() } else { topology.partners(own) } {
                 core.lines.send_to(node, &ControlMessage::Needs(needs));
             }
         }
@@ -123,11 +124,11 @@ impl Collecting {
     ) {
         let (own, topology) = (core.metadata.number, core.log.topology());
         if let Some((rebalance, command)) = topology.rebalance.as_ref().zip(topology.cancellation()) {
-            let stands = rebalance.pending.iter().all(|node| transfers.has_stalled(*node, now));
-            if is_needy && (stands || topology.paused) {
+            let is_overdue = rebalance.pending.iter().all(|node| transfers.is_overdue(*node, now));
+            if is_needy && (is_overdue || topology.paused) {
                 tracing::warn!(
-                    "dead cells are near their limit, and cannot be dropped while a rebalance is paused or waits: \
-                     asked to cancel it; start the change again when it can end"
+                    "dead cells are near their limit, and cannot be dropped during a rebalance: asked to cancel it; \
+                     start the change again when it can end, or with a higher --dead-max"
                 );
                 wanted.add_own(now, command);
             }
@@ -148,12 +149,16 @@ impl Collecting {
                 hindering.extend((now >= since.after(PATIENCE)).then_some(*node));
             }
             let is_stuck =
-                |node| state(&node) == Some(NodeState::Recovering) && transfers.has_stalled(node, now);
+                |node| state(&node) == Some(NodeState::Recovering) && transfers.is_overdue(node, now);
             hindering.extend(self.full_at.keys().filter(|node| **node == own || partners.contains(node)));
             hindering.extend(partners.into_iter().filter(|node| dead.contains(node) || is_stuck(*node)));
         }
         let Some((node, command)) = topology.revocation(&hindering, &dead) else { return };
-        let reason = if dead.contains(&node) { "is dead" } else { "cannot compare or receive its cells" };
+        let reason = match state(&node) {
+            _ if dead.contains(&node) => "is dead",
+            Some(NodeState::Recovering) => "takes longer to recover than --dead-max allows for",
+            _ => "cannot compare or receive its cells",
+        };
         tracing::warn!(
             node = topology.nodes[&node].name.text(),
             "dead cells are near their limit, and cannot be dropped while a node {reason}: asked to give up its data"

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use crate::config::Durability;
-use crate::config::control::{RETURN_WAIT, STOP_STALL_MAX, STOP_WAIT_MAX, TRANSFER_STALL_MAX};
+use crate::config::control::{
+    RETURN_WAIT, STOP_STALL_MAX, STOP_WAIT_MAX, TRANSFER_PATIENCE, TRANSFER_STALL_MAX,
+};
 use crate::message::topology::NodeState;
 use crate::server::control::core::Core;
 use crate::server::shared::events::ClusterEvent;
@@ -16,6 +18,7 @@ use crate::types::{Incarnation, NodeNumber, ProcessId, Timestamp};
 struct Transfer {
     /// What it had received then, in thousandths, and what it was at that time.
     seen: (Option<u16>, Incarnation, NodeState),
+    began_at: Timestamp,
     advanced_at: Timestamp,
 }
 
@@ -52,8 +55,11 @@ impl Transfers {
         for (number, node) in &topology.nodes {
             if node.state == NodeState::Recovering || is_pending(number) {
                 let seen = (received.get(number).copied(), node.incarnation, node.state);
-                let same = before.remove(number).filter(|transfer| transfer.seen == seen);
-                self.all.insert(*number, same.unwrap_or(Transfer { seen, advanced_at: now }));
+                let same = before.remove(number).filter(|it| (it.seen.1, it.seen.2) == (seen.1, seen.2));
+                let began_at = same.as_ref().map_or(now, |transfer| transfer.began_at);
+                let advanced_at =
+                    same.filter(|it| it.seen == seen).map_or(now, |transfer| transfer.advanced_at);
+                self.all.insert(*number, Transfer { seen, began_at, advanced_at });
             }
         }
         self.greeted.retain(|node, _| topology.nodes.contains_key(node));
@@ -67,9 +73,14 @@ impl Transfers {
         works && self.all.contains_key(&own)
     }
 
-    /// Whether a node should receive data, and has not for some seconds.
-    pub(super) fn has_stalled(&self, node: NodeNumber, now: Timestamp) -> bool {
-        self.all.get(&node).is_some_and(|transfer| now >= transfer.advanced_at.after(TRANSFER_STALL_MAX))
+    /// Whether a node should receive data, and has not for some seconds or has not finished for some more.
+    pub(super) fn is_overdue(&self, node: NodeNumber, now: Timestamp) -> bool {
+        self.all.get(&node).is_some_and(|transfer| {
+            now >= transfer
+                .advanced_at
+                .after(TRANSFER_STALL_MAX)
+                .min(transfer.began_at.after(TRANSFER_PATIENCE))
+        })
     }
 
     /// Stops the node if it was told to, and no recovery needs it any more.

@@ -44,6 +44,11 @@ impl BackgroundBudget {
         self.machine().spent_without_rest(job, now, worked_ns);
     }
 
+    /// Says whether the collection of dead cells is urgent, which waits for recoveries and rebalances.
+    pub(crate) fn set_hurried(&self, is_hurried: bool) {
+        self.machine().is_hurried = is_hurried;
+    }
+
     /// Adds the turns of a worker since its last report; returns the objective in nanoseconds, and whether there is
     /// background work.
     pub(crate) fn served(&self, now: Timestamp, turns: ClientTurns) -> (u64, bool) {
