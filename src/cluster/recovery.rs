@@ -25,6 +25,7 @@ use crate::cluster::ring::Ring;
 use crate::cluster::view::RoutingView;
 use crate::config::streaming::TURNS_PER_TIMEOUT;
 use crate::message::peer::{Fetch, OperationId};
+use crate::message::topology::ProtocolVersions;
 use crate::types::{Epoch, NodeNumber, Timestamp, Token, WallTime};
 
 /// The progress of a source.
@@ -143,13 +144,13 @@ impl Recovery {
                 source.next.filter(|_| now >= source.due_at(self.page_timeout)).map(|from| (from, node)),
             );
         }
-        if view.is_upgraded {
+        if view.protocol >= ProtocolVersions::V13 {
             due.sort_unstable();
         }
         for (from, node) in due {
             let Some(source) = self.sources.get_mut(&node).filter(|_| now >= self.turn_at) else { break };
             // The others do not wait for a source that has left a request unanswered.
-            if view.is_upgraded && source.asked.is_none() {
+            if view.protocol >= ProtocolVersions::V13 && source.asked.is_none() {
                 self.turn_at = now.after(self.page_timeout / TURNS_PER_TIMEOUT);
             }
             self.rounds = self.rounds.wrapping_add(1);
@@ -363,7 +364,7 @@ mod tests {
     #[test]
     fn sources_take_turns_and_a_silent_one_delays_the_others_once() {
         let (mut view, mut recovery) = (view(3, &[1]), Recovery::new(Duration::from_nanos(100)));
-        view.is_upgraded = true;
+        view.protocol = ProtocolVersions::V13;
         let mut asked_at = |now, next: Option<u64>| {
             let asked = ask(&mut recovery, now, &view);
             if let (Some((node, fetch)), Some(next)) = (asked.last(), next) {

@@ -181,6 +181,8 @@ pub enum SeededBug {
     RevocationForgotten,
     /// A round does not blame the replica that refuses its repairs.
     FullReplicaNotBlamed,
+    /// A round copies a cell that only a minority holds, past the promises of its receiver.
+    MinorityCopied,
     /// The topology log forgets the earlier processes of a node that recovers.
     CompactedWhileRecovering,
     /// After a loss of power, a node does not take what other recovering replicas have saved.

@@ -9,6 +9,7 @@ use crate::cluster::anti_entropy::answer::ComparedCells;
 use crate::cluster::replica::Cells;
 use crate::cluster::ring::{Ring, lacks, pairs};
 use crate::message::peer::{ReplicaRequest, ReplicaTask};
+use crate::message::topology::ProtocolVersions;
 use crate::types::{Epoch, NodeNumber, Token, Version, WallTime};
 
 /// The cluster as one node sees it.
@@ -24,8 +25,8 @@ pub struct RoutingView {
     pub next_ring: Option<Arc<Ring>>,
     /// The rebalance in which the local node has yet to receive keys.
     pub receiving: Option<Epoch>,
-    /// Whether all nodes speak version 13: pages leave out what their receiver holds, and requests may be durable.
-    pub is_upgraded: bool,
+    /// The version of the protocol that all nodes use.
+    pub protocol: u8,
     /// The local node.
     pub own: NodeNumber,
     /// One bit per node number: whether the node is reachable.
@@ -66,7 +67,7 @@ impl RoutingView {
             epoch,
             ring,
             flushed: Epoch(0),
-            is_upgraded: false,
+            protocol: ProtocolVersions::OWN.oldest,
             next_ring: None,
             receiving: None,
             own,
@@ -168,7 +169,7 @@ impl RoutingView {
     #[must_use]
     pub fn sends(&self, source: NodeNumber, receiver: NodeNumber, token: Token) -> bool {
         let (old, new) = (self.ring.preference_list(token), self.next_list(token));
-        let is_kept = !self.is_upgraded && old.contains(&receiver);
+        let is_kept = self.protocol < ProtocolVersions::V13 && old.contains(&receiver);
         old.contains(&source) && (is_kept || self.lacks(receiver, old, new))
     }
 

@@ -35,6 +35,10 @@ pub const LISTED_CELLS_MAX: u32 = 64;
 pub const LISTED_IF_ONE_IN: u32 = 32;
 /// Neighbouring slices with at least so many cells are listed in one step.
 pub const JOINED_CELLS_MIN: u32 = 8;
+/// Size of the cells that are copied in one message, approximately.
+pub const COPY_BYTES: usize = 256 << 10;
+/// Longer values are repaired key by key, because more of them are then in transit than one message holds.
+pub const COPIED_VALUE_BYTES_MAX: usize = COPY_BYTES / REPAIRS_MAX;
 /// Keys that are repaired at the same time.
 pub const REPAIRS_MAX: usize = 64;
 /// Keys that wait for their repair before further ones are looked for, approximately.

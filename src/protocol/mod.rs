@@ -61,6 +61,10 @@ pub(crate) mod preamble;
 #[cfg(feature = "node")]
 mod proposal;
 #[cfg(feature = "internals")]
+pub mod range_copy;
+#[cfg(all(feature = "node", not(feature = "internals")))]
+pub(crate) mod range_copy;
+#[cfg(feature = "internals")]
 pub mod record;
 #[cfg(all(feature = "node", not(feature = "internals")))]
 pub(crate) mod record;

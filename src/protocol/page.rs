@@ -252,7 +252,8 @@ pub(super) fn inventory_cells<'a>(
     Ok(cells)
 }
 
-fn cells<'a>(reader: Reader<'a>, limits: &FrameLimits) -> Result<EncodedCells<'a>, Malformed> {
+/// Decodes cells with their values.
+pub(super) fn cells<'a>(reader: Reader<'a>, limits: &FrameLimits) -> Result<EncodedCells<'a>, Malformed> {
     let cells = reader.rest();
     let mut walk = Reader::new(cells);
     while !walk.is_empty() {

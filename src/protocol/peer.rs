@@ -13,6 +13,7 @@ use super::frame::{Frame, begin_frame, finish_frame};
 use super::page::{self, Listing, Page, RangeDigests, RangeInventory};
 use super::proposal;
 pub use super::proposal::{encode_last_acceptance, encode_proposal};
+use super::range_copy::{self, CopyStep, RangeCopy};
 use super::{Fault, Field, FrameLimits, ProtocolError};
 use crate::message::peer::{
     Cell, Content, Fetch, LastAcceptance, List, OperationId, Proposal, RangeRequest, ReplicaRequest,
@@ -43,6 +44,8 @@ pub enum PeerMessage<'a> {
     RangeDigests(RangeDigests<'a>),
     /// The answer to the request for a list.
     RangeInventory(RangeInventory<'a>),
+    /// Cells that a round copies from one replica to another.
+    RangeCopy(RangeCopy<'a>),
     /// A replica's response to a coordinator.
     ReplicaResponse(ReplicaResponse<'a>),
     /// Several responses in one frame.
@@ -201,6 +204,9 @@ fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, M
             }))
         }
         kind if page::KINDS.contains(&kind) => page::decode(kind, detail, operation, reader, limits),
+        kind if let Some(step) = CopyStep::of_kind(kind) => {
+            range_copy::decode((step, detail), operation, reader, limits).map(PeerMessage::RangeCopy)
+        }
         kind::APPLIED if detail <= 1 && !reader.is_empty() => {
             let acknowledgement = Acknowledgement::decode(detail == 1, operation, reader)?;
             Ok(PeerMessage::Acknowledgement(acknowledgement))
@@ -465,6 +471,7 @@ mod tests {
                 inventory.cells.iter().for_each(|(key, cell)| writer.push_key(key, &cell));
                 writer.finish_listing(inventory.next.map_or(0, |next| next.0));
             }
+            PeerMessage::RangeCopy(copy) => copy.head.encode(copy.cells.iter(), &mut out),
             PeerMessage::List(list) => encode_list(list, &mut out),
             PeerMessage::Listing(listing) => {
                 let mut writer = page::PageWriter::begin_listing(listing.operation, listing.keys, &mut out);

@@ -126,6 +126,10 @@ impl ComparedCells for Store {
         }
         None
     }
+
+    fn store_copy(&self, key: &[u8], cell: PeerCell<'_>) -> bool {
+        self.merge_chosen(self.hash(key), key, cell)
+    }
 }
 
 impl Store {

@@ -236,6 +236,15 @@ impl Store {
         Ok(())
     }
 
+    /// Stores a `cell` that a majority holds if it ranks above the present one, whatever was promised; returns whether
+    /// it has. A copy that arrives after its key was removed and collected is below the floor.
+    pub(super) fn merge_chosen(&self, hash: KeyHash, key: &[u8], cell: PeerCell<'_>) -> bool {
+        let entry = self.table.entry(hash, key);
+        entry.cell().is_none_or(|present| rank(present) < cell.rank())
+            && self.too_old(hash, &cell, Source::Repair).is_none()
+            && self.put(entry, key, cell, Source::Repair, WallTime::default(), || ()).is_ok()
+    }
+
     /// Replaces the present cell by `cell`. If there is enough space, calls `sure` under the same lock. Returns
     /// whether a live value was replaced.
     fn put<G: DerefMut<Target = Shard>>(

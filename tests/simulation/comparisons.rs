@@ -8,7 +8,9 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus::cluster::anti_entropy::{AntiEntropy, ComparedCells, RoundOrder, RoundSink, answer};
+use annulus::cluster::anti_entropy::{
+    AntiEntropy, ComparedCells, RoundOrder, RoundSink, answer, answer_copy,
+};
 use annulus::cluster::coordinator::{Action, Ask, ClientTag};
 use annulus::cluster::replica::{Cells, Merged, Replica, ReplicaRole, Source};
 use annulus::cluster::ring::{Member, Ring};
@@ -17,6 +19,7 @@ use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, CollectionFloor, Content, RangeRequest, RangeStep, SliceDigest};
 use annulus::protocol::page::encode_range_request;
 use annulus::protocol::peer::PeerMessage;
+use annulus::protocol::range_copy::{CopyStep, RangeCopy};
 use annulus::store::{Store, Sweeper};
 use annulus::types::{
     Epoch, Level, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId, Zone,
@@ -44,7 +47,7 @@ const PAUSE_NS: u64 = 100 * MS;
 
 /// Orders of a machine, which may have an injected bug.
 #[derive(Default)]
-struct Orders(Vec<RoundOrder>);
+pub(crate) struct Orders(pub(crate) Vec<RoundOrder>);
 
 impl RoundSink for Orders {
     fn seeded_bug() -> SeededBug {
@@ -99,6 +102,10 @@ impl World {
                     let to = self.index_of(to).expect("it is in the topology");
                     self.send_request(number, 0, to, &bytes, Some(REPEATED_WITHIN_NS));
                 }
+                RoundOrder::Copy(to, frame) => {
+                    let to = self.index_of(to).expect("it is in the topology");
+                    self.send_request(number, 0, to, &frame, Some(REPEATED_WITHIN_NS));
+                }
                 RoundOrder::Repair(round, key) => {
                     let node = &mut self.nodes[number];
                     let client = ClientTag(((FIRST_COMPARER + number) as u64) << 32 | u64::from(round));
@@ -134,6 +141,14 @@ impl World {
                 format!("node {number} raises its floor to {:?}", request.floor)
             });
         }
+        self.send_answer(number, origin, &bytes);
+    }
+
+    /// A replica carries out a step of a copy.
+    pub(crate) fn take_copy(&mut self, number: usize, worker: usize, origin: Origin, copy: &RangeCopy<'_>) {
+        let (node, mut bytes) = (&self.nodes[number], Vec::new());
+        answer_copy(copy, &node.workers[worker].replica, floor_at(node, node.wall), &node.store, &mut bytes);
+        self.count.cell_copies += u64::from(copy.head.step == CopyStep::Store);
         self.send_answer(number, origin, &bytes);
     }
 
@@ -195,7 +210,7 @@ fn first_step() -> Option<RangeStep> {
     }
     orders.0.iter().find_map(|order| match order {
         RoundOrder::Ask(_, request) => Some(request.step),
-        RoundOrder::Repair(..) => None,
+        RoundOrder::Copy(..) | RoundOrder::Repair(..) => None,
     })
 }
 
@@ -225,7 +240,7 @@ fn store_with((at_ms, content): (u64, Content<'_>)) -> Store {
     store
 }
 
-fn active_replica(epoch: Epoch) -> Replica {
+pub(crate) fn active_replica(epoch: Epoch) -> Replica {
     let clock_bound = WallTime(u64::MAX);
     Replica { epoch, role: ReplicaRole::Active, drift_max: Duration::ZERO, clock_bound, suspended_ms: 0 }
 }
@@ -293,6 +308,7 @@ fn named_beside_a_full_replica() -> Vec<u16> {
         rounds.resume(Timestamp(step * 10 * MS), &view, floor, Duration::from_secs(1), &mut orders);
         for order in orders.0 {
             match order {
+                RoundOrder::Copy(..) => unreachable!("the oldest protocol has no copies"),
                 RoundOrder::Repair(number, _) => rounds.repaired(number, false),
                 RoundOrder::Ask(to, request) => {
                     let (store, mut bytes) = (&stores[usize::from(to.0) - 1], Vec::new());

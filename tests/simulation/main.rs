@@ -19,6 +19,7 @@ mod clocks;
 mod combined;
 mod comparisons;
 mod contention;
+mod copies;
 mod disks;
 mod fault_injection;
 mod faults;

@@ -7,6 +7,7 @@ use annulus::cluster::recovery::MergedPage;
 use annulus::cluster::replica::Source;
 use annulus::cluster::seeded_bug::SeededBug;
 use annulus::message::peer::{Fetch, ReplicaRefusal, ReplicaResponse, ReplicaResult as Said};
+use annulus::message::topology::ProtocolVersions;
 use annulus::protocol::page::{HeldSpans, Page, PageWriter, encode_fetch};
 use annulus::protocol::peer::encode_answer;
 use annulus::types::{NodeNumber, Timestamp, WallTime};
@@ -28,7 +29,11 @@ impl World {
     pub(crate) fn fetch(&mut self, number: usize, source: NodeNumber, fetch: &Fetch) {
         let (store, view, mut bytes) = (&self.nodes[number].store, self.nodes[number].view(), Vec::new());
         let held = || store.held_spans(fetch.from, |token| view.sends(source, view.own, token));
-        encode_fetch(fetch, view.is_upgraded.then(held).unwrap_or_default(), &mut bytes);
+        encode_fetch(
+            fetch,
+            (view.protocol >= ProtocolVersions::V13).then(held).unwrap_or_default(),
+            &mut bytes,
+        );
         // The request does not wait for the disk.
         store.journal().take_awaited();
         let source = self.index_of(source).expect("it is in the topology");

@@ -10,7 +10,7 @@ use crate::{bias_of, run_leaning};
 
 /// The list of bugs, and the tests that find them.
 const BUGS: &str = include_str!("../../src/cluster/seeded_bug.rs");
-const HUNTS: [&str; 18] = [
+const HUNTS: [&str; 19] = [
     include_str!("late_flush.rs"),
     include_str!("rejoining.rs"),
     include_str!("seeded_bugs.rs"),
@@ -20,6 +20,7 @@ const HUNTS: [&str; 18] = [
     include_str!("reads.rs"),
     include_str!("combined.rs"),
     include_str!("comparisons.rs"),
+    include_str!("copies.rs"),
     include_str!("rounds.rs"),
     include_str!("votes.rs"),
     include_str!("interrupted.rs"),

@@ -342,7 +342,7 @@ impl World {
         coordinator.set_times(Duration::from_millis(u64::from(timeout_ms)), replica.drift_max);
         *entered = true;
         (view.epoch, view.flushed) = (epoch, topology.flush.epoch);
-        (view.is_upgraded, view.receiving) = (self.bias.is_upgraded, topology.receiving(node.number));
+        (view.protocol, view.receiving) = (self.bias.protocol(), topology.receiving(node.number));
         let moved = view.next_ring.is_some() && topology.rebalance.is_none();
         (view.ring, view.next_ring) = self.rings.of(topology);
         replica.epoch = epoch;

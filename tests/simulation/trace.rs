@@ -46,7 +46,7 @@ pub(crate) struct Count {
     /// Restarts from a snapshot.
     pub(crate) snapshots: u64,
     /// Old copies of disks that were put back.
-    pub(crate) copies: u64,
+    pub(crate) cell_copies: u64,
     /// Saved groups that a loss of power has taken.
     pub(crate) groups_lost: usize,
     /// Replaced nodes.
@@ -85,6 +85,8 @@ pub(crate) struct Count {
     /// Raised collection floors, keys that anti-entropy rounds repaired, and dead cells that were dropped.
     pub(crate) floors: u64,
     pub(crate) repaired: u64,
+    /// Messages with cells that a round has copied to a replica.
+    pub(crate) copies: u64,
     pub(crate) collected: u64,
     /// Nodes that did not answer a worker, and pairs of live nodes that did not reach each other, as nodes learned.
     pub(crate) stood_still: u64,
@@ -136,6 +138,7 @@ impl Total for Count {
         self.freed += other.freed;
         self.floors += other.floors;
         self.repaired += other.repaired;
+        self.cell_copies += other.cell_copies;
         self.collected += other.collected;
         self.flushes += other.flushes;
         self.batches += other.batches;
@@ -155,7 +158,7 @@ impl Total for Count {
 
 impl Count {
     /// Counters that must not be 0 after many seeds, except those of faults and results.
-    pub(crate) fn figures(&self) -> [(u64, &'static str); 45] {
+    pub(crate) fn figures(&self) -> [(u64, &'static str); 46] {
         [
             (self.traffic.messages, "packets"),
             (self.traffic.lost, "lost"),
@@ -180,6 +183,7 @@ impl Count {
             (self.groups, "saved groups"),
             (self.groups_lost as u64, "saved groups lost with the power"),
             (self.copies, "old copies put back"),
+            (self.cell_copies, "messages that copy cells"),
             (self.replaced, "nodes replaced"),
             (self.torn, "disks stopped in the midst of a write"),
             (self.revoked, "dead nodes given up"),

@@ -11,6 +11,7 @@ use annulus::message::peer::{
 };
 use annulus::protocol::acknowledgement::AnswerWriter;
 use annulus::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat};
+use annulus::protocol::range_copy::CopyStep;
 use annulus::protocol::{FrameLimits, ProtocolError};
 use annulus::types::{Timestamp, Version};
 
@@ -80,7 +81,10 @@ impl World {
                 self.handle_listing(to, from, answer.operation, None);
             }
             PeerMessage::RangeRequest(request) => self.take_range_request(to, worker, origin, &request),
-            PeerMessage::RangeDigests(_) | PeerMessage::RangeInventory(_) => {
+            PeerMessage::RangeCopy(copy) if copy.head.step != CopyStep::Response => {
+                self.take_copy(to, worker, origin, &copy);
+            }
+            PeerMessage::RangeDigests(_) | PeerMessage::RangeInventory(_) | PeerMessage::RangeCopy(_) => {
                 self.take_comparison(to, from, &message);
             }
             PeerMessage::ReplicaResponse(answer) if matches!(answer.operation, OperationId::Page { .. }) => {

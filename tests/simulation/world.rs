@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use annulus::cluster::topology::TopologyLog;
 use annulus::history::{History, Invocation};
 use annulus::message::consensus::{Change, LogEntry};
+use annulus::message::topology::ProtocolVersions;
 use annulus::types::{Level, NodeNumber, Timestamp, Version};
 
 use crate::agenda::{Agenda, Doer, Event};
@@ -102,6 +103,17 @@ pub(crate) struct Bias {
     pub(crate) confirms_flushes: bool,
     /// Whether there are no faults except those of the test.
     pub(crate) calm: bool,
+}
+
+impl Bias {
+    /// The version of the protocol that the nodes use for their data.
+    pub(crate) const fn protocol(self) -> u8 {
+        match (self.is_upgraded, self.revokes_live) {
+            (false, _) => ProtocolVersions::OWN.oldest,
+            (true, false) => ProtocolVersions::V13,
+            (true, true) => ProtocolVersions::V14,
+        }
+    }
 }
 
 /// Duration of the phase with faults.

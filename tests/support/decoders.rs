@@ -178,6 +178,9 @@ pub fn peer_message(bytes: &[u8]) {
             inventory.cells.iter().for_each(|(key, cell)| writer.push_key(key, &cell));
             writer.finish_listing(inventory.next.map_or(0, |next| next.0));
         }),
+        Ok(PeerMessage::RangeCopy(copy)) => {
+            is_canonical(frame, |out| copy.head.encode(copy.cells.iter(), out))
+        }
         Ok(PeerMessage::Fetch(fetch, held)) => {
             is_canonical(frame, |out| encode_fetch(&fetch, held.iter(), out))
         }

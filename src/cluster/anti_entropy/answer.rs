@@ -2,14 +2,15 @@
 //!
 //! Invariant: a request of another epoch, or with a floor that is too recent by this replica's clock, changes nothing.
 
-use crate::cluster::replica::Replica;
-use crate::config::anti_entropy::{CELLS_PER_STEP, INVENTORY_BYTES};
+use crate::cluster::replica::{Cells, Replica};
+use crate::config::anti_entropy::{CELLS_PER_STEP, COPIED_VALUE_BYTES_MAX, COPY_BYTES, INVENTORY_BYTES};
 use crate::message::peer::{
     Cell, CollectionFloor, RangeRequest, RangeStep, ReplicaRefusal, ReplicaResponse, ReplicaResult,
     SliceDigest,
 };
 use crate::protocol::page::{begin_inventory, encode_digests};
 use crate::protocol::peer::encode_answer;
+use crate::protocol::range_copy::{CopyHead, CopyStep, RangeCopy};
 use crate::types::{Stamp, Token, TokenSpan};
 
 /// The cells of a replica, as rounds compare them.
@@ -47,6 +48,10 @@ pub trait ComparedCells {
         cells_max: usize,
         visit: impl FnMut(&[u8], Cell<'_>) -> bool,
     ) -> Option<Token>;
+
+    /// Stores a cell that a majority holds, whatever was promised, unless the present one or the collection floor is at
+    /// least as new or memory is lacking. Returns whether it has.
+    fn store_copy(&self, key: &[u8], cell: Cell<'_>) -> bool;
 }
 
 /// Carries out a step, and appends the answer to `out`. `old` is the latest floor that this replica allows: all
@@ -92,4 +97,34 @@ pub fn answer(
             encode_digests(operation, floor.stamp, &[], out);
         }
     }
+}
+
+/// The same for a step of a copy.
+pub fn answer_copy(
+    RangeCopy { head, cells: named }: &RangeCopy<'_>,
+    replica: &Replica,
+    old: CollectionFloor,
+    cells: &(impl ComparedCells + Cells),
+    out: &mut Vec<u8>,
+) {
+    let CopyHead { step, operation, epoch, floor } = *head;
+    let refusal = replica.refuses(epoch, None).or((floor > old.stamp).then_some(ReplicaRefusal::Drift));
+    if let Some(refusal) = refusal {
+        return encode_answer(&ReplicaResponse { operation, result: ReplicaResult::Refused(refusal) }, out);
+    }
+    if step == CopyStep::Store {
+        let stored = named.iter().filter(|(key, cell)| cells.store_copy(key, *cell)).count();
+        return encode_digests(operation, floor, &[SliceDigest { cells: stored as u32, sum: 0 }], out);
+    }
+    CopyHead { step: CopyStep::Response, ..*head }.encode_with(out, |response| {
+        for (key, wanted) in named.iter() {
+            let fits = |cell: &Cell<'_>| {
+                cell.rank() == wanted.rank() && cell.value().len() <= COPIED_VALUE_BYTES_MAX
+            };
+            cells.inspect(key, |cell| cell.filter(fits).iter().for_each(|cell| response.push(key, cell)));
+            if response.bytes() >= COPY_BYTES {
+                break;
+            }
+        }
+    });
 }

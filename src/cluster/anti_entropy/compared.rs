@@ -8,18 +8,22 @@ use std::collections::BTreeMap;
 
 use crate::cluster::anti_entropy::RoundSink;
 use crate::cluster::anti_entropy::answer::ComparedCells;
+use crate::cluster::anti_entropy::copying::{self, Copying, Returned, Route};
 use crate::cluster::anti_entropy::pass::PartWork;
 use crate::cluster::anti_entropy::status::{ReplicaSet, share_of};
 use crate::cluster::seeded_bug::SeededBug;
+use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::{
     DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, JOINED_CELLS_MIN, LISTED_CELLS_MAX, LISTED_IF_ONE_IN,
 };
 use crate::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
-use crate::protocol::page::{RangeDigests, RangeInventory};
+use crate::message::topology::ProtocolVersions;
+use crate::protocol::page::{EncodedCells, RangeDigests, RangeInventory};
+use crate::protocol::range_copy::CopyStep;
 use crate::types::{NodeNumber, Stamp, Token, TokenSpan};
 
 /// The answer of a replica.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Heard {
     /// The lowest collection floor in the span.
     lowest: Stamp,
@@ -29,6 +33,7 @@ pub(super) struct Heard {
     cells: Vec<(Token, Box<[u8]>, Summary)>,
     /// Length of the digests or the list.
     bytes: usize,
+    returned: Returned,
 }
 
 impl Heard {
@@ -36,9 +41,8 @@ impl Heard {
         Self {
             lowest: digests.lowest,
             digests: digests.iter().collect(),
-            next: None,
-            cells: Vec::new(),
             bytes: digests.bytes(),
+            ..Self::default()
         }
     }
 
@@ -47,12 +51,27 @@ impl Heard {
         let cells = inventory.cells.iter().map(cell).collect();
         Self {
             lowest: inventory.lowest,
-            digests: Vec::new(),
             next: inventory.next,
             cells,
             bytes: inventory.cells.bytes(),
+            ..Self::default()
         }
     }
+
+    pub(super) fn returned(cells: EncodedCells<'_>) -> Self {
+        Self { returned: Returned::of(cells), ..Self::default() }
+    }
+}
+
+/// Uses the answer to a step of the present copy; returns the number of cells that it has repaired.
+pub(super) fn conclude_copy(step: CopyStep, heard: Heard, work: &mut PartWork) -> u64 {
+    let Some(copying) = work.copies.last_mut() else { return 0 };
+    match step {
+        CopyStep::Request | CopyStep::Response => copying.note_returned(heard.returned, &mut work.keys),
+        CopyStep::Store => copying.note_stored(),
+    }
+    work.copies.pop_if(|copying| copying.is_done());
+    heard.digests.first().map_or(0, |stored| stored.cells.into())
 }
 
 /// Records what the answers to a step show about their set of replicas.
@@ -73,13 +92,15 @@ pub(super) fn note(step: RangeStep, heard: &[(NodeNumber, Heard)], set: &mut Rep
 pub(super) fn conclude<S: RoundSink>(
     step: RangeStep,
     heard: Vec<(NodeNumber, Heard)>,
-    until: Stamp,
+    (until, view): (Stamp, &RoutingView),
     work: &mut PartWork,
 ) {
     let (nodes, heard): (Vec<NodeNumber>, Vec<Heard>) = heard.into_iter().unzip();
     match step {
         RangeStep::Digest { span, above, bits } => compare_digests(span, above, bits, &heard, work),
-        RangeStep::List { span, above } => compare_cells::<S>(span, above, (&nodes, heard), until, work),
+        RangeStep::List { span, above } => {
+            compare_cells::<S>(span, above, (&nodes, heard), (until, view), work);
+        }
         RangeStep::Fence | RangeStep::Raise { .. } => {}
     }
 }
@@ -136,7 +157,7 @@ fn compare_cells<S: RoundSink>(
     span: TokenSpan,
     above: Stamp,
     (nodes, heard): (&[NodeNumber], Vec<Heard>),
-    until: Stamp,
+    (until, view): (Stamp, &RoutingView),
     work: &mut PartWork,
 ) {
     let (next, mut listed) = (heard.iter().filter_map(|heard| heard.next).min(), span);
@@ -157,18 +178,26 @@ fn compare_cells<S: RoundSink>(
             }
         }
     }
-    let before = work.keys.len();
+    // What still differs after a copy is repaired key by key, which tells why it fails.
+    let may_copy = view.protocol >= ProtocolVersions::V14 && work.tries == 0;
+    let (before, mut copies) = (work.keys.len(), BTreeMap::<Route, Vec<_>>::new());
     for (key, cells) in keys.into_iter().filter(|(_, cells)| differs::<S>(cells, &lowest, until)) {
         let ranks = || cells.iter().map(|cell| cell.map(|cell| cell.rank));
         let newest = ranks().max().flatten();
         for (node, _) in nodes.iter().zip(ranks()).filter(|(_, rank)| *rank < newest) {
             *work.lacking.entry(*node).or_default() += 1;
         }
-        work.keys.push(key);
+        match copying::routes::<S>(nodes, &cells, until, view).filter(|_| may_copy) {
+            Some((cell, routes)) => {
+                routes.for_each(|route| copies.entry(route).or_default().push((key.clone(), cell)));
+            }
+            None => work.keys.push(key),
+        }
     }
-    if work.keys.len() > before {
+    if work.keys.len() > before || !copies.is_empty() {
         work.again.push(RangeStep::List { span: listed, above });
     }
+    work.copies.extend(copies.into_iter().map(|(route, named)| Copying::new(route, named)));
 }
 
 /// Whether a key must be repaired: `cells` has what each replica holds of it, and `lowest` their floors.
@@ -225,7 +254,7 @@ mod tests {
 
     fn digests(sums: &[u64], cells: u32) -> Heard {
         let digests = sums.iter().map(|sum| SliceDigest { cells, sum: *sum }).collect();
-        Heard { lowest: Stamp(3), digests, next: None, cells: Vec::new(), bytes: 0 }
+        Heard { lowest: Stamp(3), digests, ..Heard::default() }
     }
 
     #[test]

@@ -4,8 +4,9 @@
 //! majority is and the others are revoked. Its floor is older than any running operation, by the clock of each replica,
 //! and all active replicas refuse clients' versions up to it before the first digest. The floor rises only after all of
 //! them had the same cells up to it. So what is dropped below it is dead or absent on every replica that counts, and no
-//! older value can return: a revoked replica drops all its cells before it counts again. Keys that differ are repaired
-//! by reads of all active replicas, which promises bind like any other read.
+//! older value can return: a revoked replica drops all its cells before it counts again. Cells that a majority holds are
+//! copied in bulk. Other keys that differ are repaired by reads of all active replicas, which promises bind like any
+//! other read.
 //!
 //! ```text
 //!          fence ─► digest ─► same on all replicas ────────────────────► raise the floor ─► next part
@@ -16,6 +17,7 @@
 pub(crate) mod answer;
 mod blame;
 mod compared;
+mod copying;
 mod parts;
 mod pass;
 mod status;
@@ -31,7 +33,7 @@ use crate::message::peer::{CollectionFloor, OperationId, RangeRequest};
 use crate::protocol::peer::PeerMessage;
 use crate::types::{Epoch, NodeNumber, Stamp, Timestamp};
 
-pub use answer::{ComparedCells, answer};
+pub use answer::{ComparedCells, answer, answer_copy};
 pub use status::{ReplicaSet, ReplicaSets};
 
 use blame::Blame;
@@ -44,6 +46,8 @@ use pass::{Pass, id_of};
 pub enum RoundOrder {
     /// Send a step to a replica, perhaps the local one.
     Ask(NodeNumber, RangeRequest),
+    /// Send this frame, a step of a copy, likewise.
+    Copy(NodeNumber, Vec<u8>),
     /// Read a key from all replicas that are not revoked, which repairs it, and report the outcome with this number.
     Repair(u32, Box<[u8]>),
 }
@@ -256,6 +260,7 @@ impl AntiEntropy {
             PeerMessage::RangeInventory(inventory) => {
                 (inventory.operation, Some(Heard::inventory(inventory, cells)))
             }
+            PeerMessage::RangeCopy(copy) => (copy.head.operation, Some(Heard::returned(copy.cells))),
             PeerMessage::ReplicaResponse(refused) => (refused.operation, None),
             _ => return,
         };

@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::blame::Blame;
 use super::compared::{self, Heard, conclude};
+use super::copying::Copying;
 use super::parts::RingPart;
 use super::{ReplicaSets, RoundCounts, RoundOrder, RoundSink};
 use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::{DIGEST_BITS, KEYS_MAX, REPAIRS_MAX, STEP_TIMEOUT, TRIES_MAX};
 use crate::message::peer::{CollectionFloor, OperationId, RangeRequest, RangeStep};
+use crate::protocol::range_copy::{CopyHead, CopyStep};
 use crate::types::{Epoch, NodeNumber, Stamp, Timestamp};
 
 /// A comparison of all parts.
@@ -36,6 +38,8 @@ pub(super) struct PartWork {
     pub(super) steps: Vec<RangeStep>,
     /// Whether the first digests were requested.
     pub(super) begun: bool,
+    /// Cells that are copied before the next step, the present ones last.
+    pub(super) copies: Vec<Copying>,
     /// Keys that differ and wait for their repair.
     pub(super) keys: Vec<Box<[u8]>>,
     pub(super) repairing: usize,
@@ -52,12 +56,19 @@ pub(super) struct PartWork {
     pub(super) raised: bool,
 }
 
+/// What replicas are asked to do.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    Range(RangeStep),
+    Copy(CopyStep),
+}
+
 /// A step that replicas carry out.
 #[derive(Debug)]
 pub(super) struct Awaited {
     pub(super) round: u32,
     pub(super) since: Timestamp,
-    pub(super) step: RangeStep,
+    pub(super) step: Step,
     pub(super) missing: Vec<NodeNumber>,
     pub(super) heard: Vec<(NodeNumber, Heard)>,
 }
@@ -100,18 +111,24 @@ impl Pass {
             let is_culprit = |node: &&NodeNumber| late || !view.is_reachable(**node);
             self.work.culprits.extend(awaited.missing.iter().filter(is_culprit));
             self.work.failed |= !awaited.missing.is_empty();
-            let Awaited { step, heard, .. } = self.awaited.take().expect("it was there");
+            let Awaited { step, mut heard, .. } = self.awaited.take().expect("it was there");
             match step {
                 _ if self.work.failed => {}
-                RangeStep::Fence => self.fenced.extend(heard.iter().map(|(node, _)| *node)),
-                RangeStep::Raise { .. } => {
+                Step::Copy(step) => {
+                    let (_, heard) = heard.pop().expect("the one replica that was asked has answered");
+                    let repaired = compared::conclude_copy(step, heard, &mut self.work);
+                    set.repaired += repaired;
+                    counts.repaired += repaired;
+                }
+                Step::Range(RangeStep::Fence) => self.fenced.extend(heard.iter().map(|(node, _)| *node)),
+                Step::Range(RangeStep::Raise { .. }) => {
                     self.work.raised = true;
                     set.note_agreed(now, part.span);
                     blame.note_agreed(part);
                 }
-                RangeStep::Digest { .. } | RangeStep::List { .. } => {
+                Step::Range(step @ (RangeStep::Digest { .. } | RangeStep::List { .. })) => {
                     compared::note(step, &heard, set);
-                    conclude::<S>(step, heard, self.floor.stamp, &mut self.work);
+                    conclude::<S>(step, heard, (self.floor.stamp, view), &mut self.work);
                 }
             }
         }
@@ -140,15 +157,12 @@ impl Pass {
     }
 
     /// The next step of the present part, and the replicas that must carry it out. `None`: repair keys.
-    pub(super) fn next_step<S: RoundSink>(
-        &mut self,
-        part: &RingPart,
-    ) -> Option<(RangeStep, Vec<NodeNumber>)> {
+    pub(super) fn next_step<S: RoundSink>(&mut self, part: &RingPart) -> Option<(Step, Vec<NodeNumber>)> {
         let RingPart { span, members } = part;
         let unfenced: Vec<NodeNumber> =
             members.iter().copied().filter(|node| !self.fenced.contains(node)).collect();
         if !unfenced.is_empty() && S::seeded_bug() != SeededBug::ComparedBeforeFenced {
-            return Some((RangeStep::Fence, unfenced));
+            return Some((Step::Range(RangeStep::Fence), unfenced));
         }
         let work = &mut self.work;
         if !work.begun {
@@ -159,24 +173,27 @@ impl Pass {
                 work.steps.push(RangeStep::Digest { span: *span, above, bits: DIGEST_BITS });
             }
         }
+        if let Some((step, node)) = work.copies.last().map(Copying::next_step) {
+            return Some((Step::Copy(step), vec![node]));
+        }
         if work.keys.len() >= KEYS_MAX || work.steps.is_empty() && !work.keys.is_empty() {
             return None;
         }
         if let Some(step) = work.steps.pop() {
-            return Some((step, members.clone()));
+            return Some((Step::Range(step), members.clone()));
         }
         if !work.again.is_empty() {
             work.tries += 1;
             work.failed = work.tries > TRIES_MAX;
             work.steps = std::mem::take(&mut work.again);
-            return work.steps.pop().map(|step| (step, members.clone()));
+            return work.steps.pop().map(|step| (Step::Range(step), members.clone()));
         }
-        Some((RangeStep::Raise { span: *span }, members.clone()))
+        Some((Step::Range(RangeStep::Raise { span: *span }), members.clone()))
     }
 
     pub(super) fn ask(
         &mut self,
-        (step, nodes): (RangeStep, Vec<NodeNumber>),
+        (step, nodes): (Step, Vec<NodeNumber>),
         (since, round): (Timestamp, u32),
         (epoch, own): (Epoch, NodeNumber),
         out: &mut impl RoundSink,
@@ -184,8 +201,17 @@ impl Pass {
         // The local replica is asked last, because its answer may arrive at once.
         for node in nodes.iter().filter(|node| **node != own).chain(nodes.iter().filter(|node| **node == own))
         {
-            let request = RangeRequest { operation: id_of(*node, round), epoch, floor: self.floor, step };
-            out.put(RoundOrder::Ask(*node, request));
+            let (operation, floor) = (id_of(*node, round), self.floor);
+            out.put(match step {
+                Step::Range(step) => RoundOrder::Ask(*node, RangeRequest { operation, epoch, floor, step }),
+                Step::Copy(step) => {
+                    let copying = self.work.copies.last().expect("the step is of this copy");
+                    RoundOrder::Copy(
+                        *node,
+                        copying.frame(CopyHead { step, operation, epoch, floor: floor.stamp }),
+                    )
+                }
+            });
         }
         self.awaited = Some(Awaited { round, since, step, missing: nodes, heard: Vec::new() });
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::cluster::replica::ReplicaRole;
 use crate::cluster::ring::Ring;
-use crate::message::topology::{Loss, NodeState, ProtocolVersions, Topology};
+use crate::message::topology::{Loss, NodeState, Topology};
 use crate::server::control::core::Core;
 use crate::server::shared::cluster::ClusterSnapshot;
 use crate::server::shared::messages::ToWorker;
@@ -87,7 +87,7 @@ impl Publisher {
             ring,
             next_ring,
             receiving: topology.receiving(own),
-            is_upgraded: topology.protocol >= ProtocolVersions::V13,
+            protocol: topology.protocol,
             paused: topology.paused,
             incarnation: node.map(|node| node.incarnation),
             role: match node.map(|node| node.state) {

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use mio::event::Event;
 
-use crate::cluster::anti_entropy::answer;
+use crate::cluster::anti_entropy::{answer, answer_copy};
 use crate::cluster::forwarding::OwnedProposal;
 use crate::cluster::link::{Long, Outgoing, PostponedReads, ReceivedMessage};
 use crate::cluster::replica::{Cells, Replica};
@@ -29,6 +29,7 @@ use crate::protocol::handshake::{
     HANDSHAKE_BYTES, Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
 };
 use crate::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat};
+use crate::protocol::range_copy::CopyStep;
 use crate::protocol::{Field, ProtocolError};
 use crate::server::net::link::{LinkError, Wire};
 use crate::server::net::stream::Stream;
@@ -397,6 +398,9 @@ fn serve(
         PeerMessage::RangeRequest(request) => {
             answers.add_frame(output, |out| answer(request, replica, host.old, store, out));
         }
+        PeerMessage::RangeCopy(copy) if copy.head.step != CopyStep::Response => {
+            answers.add_frame(output, |out| answer_copy(copy, replica, host.old, store, out));
+        }
         PeerMessage::Heartbeat(Heartbeat::Call) => encode_heartbeat(Heartbeat::Response, output.short()),
         PeerMessage::ReplicaResponse(ReplicaResponse {
             operation: operation @ OperationId::Proposal { .. },
@@ -411,6 +415,7 @@ fn serve(
         | PeerMessage::Listing(_)
         | PeerMessage::RangeDigests(_)
         | PeerMessage::RangeInventory(_)
+        | PeerMessage::RangeCopy(_)
         | PeerMessage::Heartbeat(Heartbeat::Response) => return Err(LinkError::Misplaced),
     }
     Ok(())

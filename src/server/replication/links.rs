@@ -18,6 +18,7 @@ use crate::operation::budget::Budget;
 use crate::protocol::FrameLimits;
 use crate::protocol::handshake::{Handshake, LinkRefusal, encode_handshake};
 use crate::protocol::peer::{Heartbeat, PEER_OVERHEAD_BYTES_MAX, PeerMessage, decode_peer};
+use crate::protocol::range_copy::CopyStep;
 use crate::server::machine::clock::Clock;
 use crate::server::net::link::{LINKS, Link, LinkError, LinkEvent};
 use crate::server::replication::operations::Operations;
@@ -85,6 +86,9 @@ impl Listeners<'_> {
             })) => {
                 self.rounds.handle(node, &message, self.store);
             }
+            message @ PeerMessage::RangeCopy(copy) if copy.head.step == CopyStep::Response => {
+                self.rounds.handle(node, &message, self.store);
+            }
             PeerMessage::ReplicaResponse(answer) => coordinator.answer(node, &answer, outbox),
             PeerMessage::Acknowledgement(many) => {
                 many.answers().for_each(|answer| coordinator.answer(node, &answer, outbox));
@@ -110,6 +114,7 @@ impl Listeners<'_> {
             | PeerMessage::Fetch(..)
             | PeerMessage::List(_)
             | PeerMessage::RangeRequest(_)
+            | PeerMessage::RangeCopy(_)
             | PeerMessage::Proposal(_)
             | PeerMessage::Heartbeat(Heartbeat::Call) => return Err(LinkError::Misplaced),
         }

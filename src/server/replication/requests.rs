@@ -107,7 +107,7 @@ impl Dispatcher<'_, '_> {
     pub(super) fn check_durable(&self, durable: bool) -> Result<(), CommandError> {
         match durable {
             false => Ok(()),
-            true if self.operations.view.is_upgraded => self.engine.check_durable(),
+            true if self.operations.view.protocol >= ProtocolVersions::V13 => self.engine.check_durable(),
             true => Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V13))),
         }
     }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::anti_entropy::{AntiEntropy, RoundOrder, answer};
+use crate::cluster::anti_entropy::{AntiEntropy, RoundOrder, answer, answer_copy};
 use crate::cluster::background::Job;
 use crate::cluster::coordinator::Action;
 use crate::cluster::expiry::ExpiryGrace;
@@ -170,27 +170,12 @@ impl Rounds {
             return 0;
         }
         for order in orders {
-            match order {
-                RoundOrder::Ask(node, request) if node == own => {
-                    let mut bytes = Vec::new();
-                    store.journal().take_awaited();
-                    answer(&request, replica, old, store, &mut bytes);
-                    if let Some(group) = store.journal().take_awaited() {
-                        self.unsaved.push_back((group, bytes));
-                    } else if let Some((message, _)) = next_message(&bytes, &operations.limits) {
-                        machine.handle(own, &message, store);
-                    }
-                }
-                RoundOrder::Ask(node, request) => {
-                    let staged = &mut operations.outbox.staged[usize::from(node.0)];
-                    encode_range_request(&request, staged.urgent());
-                }
-                RoundOrder::Repair(number, key) => {
-                    let waiting =
-                        Waiting::Own { operation: OwnOperation::Repair { round: number }, begun: now };
-                    let repair = KeyOperation::Write(Action::Repair);
-                    operations.begin(None, waiting, &key, store.hash(&key), Level::All, &repair);
-                }
+            store.journal().take_awaited();
+            let own_answer = carry_out(order, now, old, context, operations);
+            let Some((message, _)) = next_message(&own_answer, &operations.limits) else { continue };
+            match store.journal().take_awaited() {
+                Some(group) => self.unsaved.push_back((group, own_answer)),
+                None => machine.handle(own, &message, store),
             }
         }
         let (ended, job) = (clock.now(), Job::AntiEntropy);
@@ -202,4 +187,38 @@ impl Rounds {
         }
         worked_ns
     }
+}
+
+/// Carries out an order of the rounds. Returns the answer of the local replica, which is empty if it was not asked.
+fn carry_out(
+    order: RoundOrder,
+    now: Timestamp,
+    old: CollectionFloor,
+    &RoundContext { replica, shared, .. }: &RoundContext<'_>,
+    operations: &mut Operations,
+) -> Vec<u8> {
+    let (store, own, mut own_answer) = (&shared.store, operations.view.own, Vec::new());
+    match order {
+        RoundOrder::Ask(node, request) if node == own => {
+            answer(&request, replica, old, store, &mut own_answer);
+        }
+        RoundOrder::Copy(node, frame) if node == own => {
+            if let Some((PeerMessage::RangeCopy(copy), _)) = next_message(&frame, &operations.limits) {
+                answer_copy(&copy, replica, old, store, &mut own_answer);
+            }
+        }
+        RoundOrder::Copy(node, frame) => {
+            operations.outbox.staged[usize::from(node.0)].urgent().extend_from_slice(&frame);
+        }
+        RoundOrder::Ask(node, request) => {
+            let staged = &mut operations.outbox.staged[usize::from(node.0)];
+            encode_range_request(&request, staged.urgent());
+        }
+        RoundOrder::Repair(number, key) => {
+            let waiting = Waiting::Own { operation: OwnOperation::Repair { round: number }, begun: now };
+            let repair = KeyOperation::Write(Action::Repair);
+            operations.begin(None, waiting, &key, store.hash(&key), Level::All, &repair);
+        }
+    }
+    own_answer
 }

@@ -12,6 +12,7 @@ use crate::cluster::replica::ReplicaRole;
 use crate::config::CLOCK_AHEAD_MAX;
 use crate::config::control::WAIT_LOG_INTERVAL;
 use crate::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
+use crate::message::topology::ProtocolVersions;
 use crate::protocol::page::{Page, encode_fetch};
 use crate::server::machine::clock::Clock;
 use crate::server::net::link::LimitedLog;
@@ -298,7 +299,7 @@ impl Recoveries {
         let Operations { outbox, view, .. } = operations;
         recovering.machine.resume(now, view, |node, fetch| {
             let held = || store.held_spans(fetch.from, |token| view.sends(node, view.own, token));
-            let held = view.is_upgraded.then(held).unwrap_or_default();
+            let held = (view.protocol >= ProtocolVersions::V13).then(held).unwrap_or_default();
             cluster.events.add(ClusterEvent::ByteMoved, size_of_val(held.as_slice()));
             encode_fetch(&fetch, held, outbox.staged[usize::from(node.0)].urgent());
         });
