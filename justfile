@@ -24,11 +24,11 @@ tidy:
 clients *ARGUMENTS:
     tests/clients/run {{ARGUMENTS}}
 
-# Simulate fresh seeds, and record the result
+# Simulate fresh seeds, and print the result
 seeds COUNT="10000":
     .ci/deep seeds {{COUNT}}
 
-# Inject faults into real processes, and record the result
+# Inject faults into real processes, and print the result
 faults RUNS="10":
     .ci/deep faults {{RUNS}}
 
