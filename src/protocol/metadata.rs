@@ -5,7 +5,7 @@
 //! after the content are ignored: they may be left from a longer version. Content in an earlier layout is converted
 //! when it is read, and the next write stores it in the present one.
 
-mod version_4;
+mod earlier;
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -99,7 +99,7 @@ pub fn decode_metadata(bytes: &[u8]) -> Result<(Metadata, u64), MetadataError> {
     let long = |at: usize| u64::from_le_bytes(*header[at..].first_chunk().expect("the header is longer"));
     let version = short(8);
     let is_spoken = u8::try_from(version).is_ok_and(|version| ProtocolVersions::OWN.contain(version));
-    if !is_spoken && version != version_4::VERSION {
+    if !is_spoken && version != earlier::VERSION {
         return Err(MetadataError::Version(version));
     }
     let content = rest.get(..short(12) as usize).ok_or(MetadataError::Damaged)?;
@@ -110,7 +110,7 @@ pub fn decode_metadata(bytes: &[u8]) -> Result<(Metadata, u64), MetadataError> {
         let has_version = |found: &Metadata| u32::from(protocol_of(&found.persistent_state)) == version;
         postcard::from_bytes(content).ok().filter(has_version)
     } else {
-        version_4::decode(content)
+        earlier::decode(content)
     };
     Ok((metadata.ok_or(MetadataError::Damaged)?, long(24)))
 }

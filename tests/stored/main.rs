@@ -6,7 +6,7 @@
 // The functions that tests share are tests too, which the lint cannot know.
 #![allow(clippy::unwrap_used)]
 
+mod converted;
 mod files;
 mod names;
 mod sample;
-mod version_4;
