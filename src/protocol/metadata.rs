@@ -28,7 +28,8 @@ pub enum MetadataError {
     /// The magic number is wrong.
     #[error("it is not a metadata file of annulus")]
     Foreign,
-    /// This program does not speak the version of the protocol between nodes that the cluster used.
+    /// This program does not speak the version of the protocol between nodes that the cluster used, and cannot convert
+    /// the content.
     #[error(
         "the cluster used version {0} of the protocol between nodes, and this program speaks {oldest} to {newest}: \
          {advice}",
@@ -99,7 +100,7 @@ pub fn decode_metadata(bytes: &[u8]) -> Result<(Metadata, u64), MetadataError> {
     let long = |at: usize| u64::from_le_bytes(*header[at..].first_chunk().expect("the header is longer"));
     let version = short(8);
     let is_spoken = u8::try_from(version).is_ok_and(|version| ProtocolVersions::OWN.contain(version));
-    if !is_spoken && version != earlier::VERSION {
+    if !is_spoken && !earlier::knows(version) {
         return Err(MetadataError::Version(version));
     }
     let content = rest.get(..short(12) as usize).ok_or(MetadataError::Damaged)?;
@@ -108,11 +109,11 @@ pub fn decode_metadata(bytes: &[u8]) -> Result<(Metadata, u64), MetadataError> {
     }
     let metadata = if is_spoken {
         let has_version = |found: &Metadata| u32::from(protocol_of(&found.persistent_state)) == version;
-        postcard::from_bytes(content).ok().filter(has_version)
+        postcard::from_bytes(content).ok().filter(has_version).ok_or(MetadataError::Damaged)?
     } else {
-        earlier::decode(content)
+        earlier::decode(content, version)?
     };
-    Ok((metadata.ok_or(MetadataError::Damaged)?, long(24)))
+    Ok((metadata, long(24)))
 }
 
 #[cfg(test)]
