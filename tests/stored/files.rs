@@ -5,7 +5,7 @@ use std::fs;
 use annulus::message::topology::ProtocolVersions;
 use support::harness::{Client, Process, Reply, wait_until};
 
-use crate::sample::{NODES, Sample, metadata, samples};
+use crate::sample::{CONVERTED, NODES, Sample, metadata, samples};
 
 /// What the program that wrote a sample could store. Each includes the ones before it.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
@@ -101,6 +101,11 @@ fn the_files_of_7779d1dd_open() {
 }
 
 #[test]
+fn the_files_of_32e6c36c_open() {
+    opens("32e6c36c", 5, Stores::Settings);
+}
+
+#[test]
 fn the_files_of_f2b99e03_open() {
     opens("f2b99e03", 12, Stores::Users);
 }
@@ -119,7 +124,7 @@ fn the_files_of_protocol_14_open() {
 fn every_version_that_this_program_speaks_has_a_sample() {
     let version =
         |sample: fs::DirEntry| metadata(&sample.path(), 1).persistent_state.latest_topology().protocol;
-    let converted = |sample: &fs::DirEntry| sample.file_name() == "7779d1dd";
+    let converted = |sample: &fs::DirEntry| CONVERTED.iter().any(|name| sample.file_name() == *name);
     let samples = fs::read_dir(samples()).unwrap().map(Result::unwrap);
     let versions: Vec<u8> = samples.filter(|sample| !converted(sample)).map(version).collect();
     for spoken in ProtocolVersions::OWN.oldest..=ProtocolVersions::OWN.newest {

@@ -8,5 +8,6 @@
 
 mod converted;
 mod files;
+mod layouts;
 mod names;
 mod sample;

@@ -15,6 +15,9 @@ use support::harness::{Client, Process, Reply, program, wait_until};
 /// The nodes of the cluster in each sample.
 pub(crate) const NODES: [usize; 4] = [1, 2, 3, 4];
 
+/// The samples whose metadata is converted: version 4, and version 5 of release 0.2.0.
+pub(crate) const CONVERTED: [&str; 2] = ["7779d1dd", "32e6c36c"];
+
 pub(crate) struct Sample {
     pub(crate) directory: PathBuf,
     _lock: File,
