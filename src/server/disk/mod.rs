@@ -170,7 +170,11 @@ pub(crate) fn open(
         Some(_) => disk.kept_values(loaded.has_ended).map_err(failed)?,
         None => KeptValues::Nothing,
     };
-    note_member(&disk, shared, kept, remedies).map_err(failed)?;
+    if !note_member(&disk, shared, kept, remedies).map_err(failed)? {
+        disk.void().and_then(|()| disk.validate()).map_err(failed)?;
+        drop((disk, store.clear()));
+        return open(directory, shared, remedies, clock);
+    }
     disk.resume().map_err(failed)?;
     // From now on it depends on the setting of this process what a loss of power costs. What is missing stays missing,
     // however this process ends.
@@ -184,24 +188,42 @@ pub(crate) fn open(
     Ok(Some(Opened { disk, log, snapshot: loaded.snapshot, kept, group: loaded.group }))
 }
 
-/// Prepares for the recovery of a cluster's node, which may drop the values that it has loaded.
-fn note_member(disk: &Directory, shared: &Shared, kept: KeptValues, remedies: Remedies) -> io::Result<()> {
-    let Some(cluster) = &shared.cluster else { return Ok(()) };
+/// Whether a node's directory has files of values.
+pub(crate) fn has_values(directory: &Path) -> bool {
+    let path = directory.join(VALUES);
+    !Directory::is_void(&path) && names_in(&path).is_ok_and(|names| !names.is_empty())
+}
+
+/// Prepares for the recovery of a cluster's node, which may drop the values that it has loaded. Returns `false` if it
+/// must drop them now.
+fn note_member(disk: &Directory, shared: &Shared, kept: KeptValues, remedies: Remedies) -> io::Result<bool> {
+    let Some(cluster) = &shared.cluster else { return Ok(true) };
     if disk.is_salvaged()? {
         let doubt = Doubt { is_damaged: true, accepts_loss: remedies.accepts_loss, ..Doubt::default() };
         shared.saving.set_doubt(doubt);
     }
     // Values without a mark are those of an unfinished recovery, which other nodes have too, or of a standalone node.
-    let own = cluster.snapshot().topology.nodes.get(&cluster.own.node).map(|node| node.process_id);
-    let is_new = own == Some(cluster.own.process_id);
-    if kept == KeptValues::Nothing && (is_new || !remedies.has_replicas) && shared.store.live_len() > 0 {
-        let aside = disk.keep_aside(aside::OUTDATED)?;
+    let topology = &cluster.snapshot().topology;
+    let is_new =
+        topology.nodes.get(&cluster.own.node).is_some_and(|node| node.process_id == cluster.own.process_id);
+    if kept != KeptValues::Nothing || !is_new && remedies.has_replicas || shared.store.live_len() == 0 {
+        return Ok(true);
+    }
+    // The nodes with which a cluster opens count as complete at once. If one of them brought keys, a majority of empty
+    // replicas would answer that these do not exist.
+    let is_foreign = !topology.open || is_new && topology.nodes.len() > 1;
+    let (path, aside) = (disk.path().display(), disk.keep_aside(aside::OUTDATED)?);
+    let aside = aside.display();
+    if is_foreign {
         tracing::warn!(
-            "{} has values that this node may drop, because it has not saved them for this cluster: the files stay in \
-             {}, until you remove it",
-            disk.path().display(),
-            aside.display()
+            "{path} has values that are not of this cluster: the node starts without them, and `annulus restore \
+             {aside}` writes them to the cluster"
+        );
+    } else {
+        tracing::warn!(
+            "{path} has values that this node may drop, because it has not saved them for this cluster: the files stay \
+             in {aside}, until you remove it"
         );
     }
-    Ok(())
+    Ok(!is_foreign)
 }
