@@ -180,6 +180,9 @@ impl Replication {
         operations.outbox.set_value_bytes_max(cluster_view.value_bytes_max);
         let PublishedView { epoch, role, drift_max, receiving, paused, .. } = *cluster_view;
         self.clock_stepped_ms = cluster_view.clock_stepped_ms;
+        if epoch != self.replica.epoch {
+            self.rounds.note_return(now);
+        }
         self.replica = Replica { epoch, role, drift_max, ..self.replica };
         self.grace.adopt(now, drift_max, cluster_view.operation_timeout);
         let mut changes = LinkEvents::new();
@@ -479,7 +482,9 @@ impl Replication {
             self.operations.view.set_reachable(node, up);
             self.cluster.note_link(node, up);
             self.operations.adopt_view();
-            if !up {
+            if up {
+                self.rounds.note_return(self.operations.turn_at);
+            } else {
                 self.rounds.link_lost(node);
                 self.recoveries.link_lost(node);
                 self.operations.link_lost(node);

@@ -13,7 +13,7 @@ use crate::cluster::coordinator::Action;
 use crate::cluster::expiry::ExpiryGrace;
 use crate::cluster::replica::Replica;
 use crate::cluster::view::RoutingView;
-use crate::config::anti_entropy::{CROWDED_INTERVAL, DESCRIPTION_INTERVAL, PART_BITS};
+use crate::config::anti_entropy::{CROWDED_INTERVAL, DESCRIPTION_INTERVAL, PART_BITS, SOON};
 use crate::message::peer::CollectionFloor;
 use crate::protocol::page::encode_range_request;
 use crate::protocol::peer::PeerMessage;
@@ -57,6 +57,8 @@ pub(super) struct Rounds {
     machine: Option<AntiEntropy>,
     /// Clients come first until then.
     rests_until: Timestamp,
+    /// When a node was last linked to, or an epoch adopted, until a comparison has covered that time.
+    returned_at: Option<Timestamp>,
     /// When their description for operators was renewed.
     described_at: Timestamp,
     /// The answers of the local replica that wait until a group of changes is saved.
@@ -69,6 +71,7 @@ impl Rounds {
         Self {
             machine,
             rests_until: Timestamp::default(),
+            returned_at: None,
             described_at: Timestamp::default(),
             unsaved: VecDeque::new(),
         }
@@ -114,6 +117,11 @@ impl Rounds {
         !self.unsaved.is_empty()
     }
 
+    /// Records that a replica may have missed writes until now.
+    pub(super) const fn note_return(&mut self, now: Timestamp) {
+        self.returned_at = Some(now);
+    }
+
     /// Handles a broken link.
     pub(super) fn link_lost(&mut self, node: NodeNumber) {
         self.machine.iter_mut().for_each(|machine| machine.lost(node));
@@ -152,6 +160,16 @@ impl Rounds {
             if is_crowded { CROWDED_INTERVAL } else { context.shared.settings.anti_entropy_interval() };
         // The interval may have become shorter.
         machine.begin_by(operations.turn_at.after(interval));
+        // A comparison leaves out the last seconds, so the one that begins when a replica returns misses its last writes.
+        let (turn_at, lag) =
+            (operations.turn_at, context.grace.at(operations.turn_at) + context.replica.drift_max);
+        if self
+            .returned_at
+            .take_if(|at| turn_at >= at.after(lag + SOON) && machine.share().is_none())
+            .is_some()
+        {
+            machine.begin_by(turn_at);
+        }
         if machine.is_idle(operations.turn_at, &operations.view) {
             return 0;
         }
