@@ -3,13 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use mio::net::TcpListener;
-
 use super::control::waiting::ClientPorts;
 use super::http::HttpPort;
 use super::net::listener;
 use super::start_error::StartError;
 use crate::config::{ClientTls, Config};
+use crate::server::machine::sockets::TcpListener;
 
 /// Opens `count` listeners on the address of an option; returns them with their actual address.
 pub(super) fn listen(
@@ -41,6 +40,7 @@ pub(super) fn listen_for_http(
     clients: &ClientPorts,
 ) -> Result<Option<HttpPort>, StartError> {
     let Some(http) = &config.http else { return Ok(None) };
-    let listener = listen("--http-listen", http.listen, 1)?.0.remove(0);
-    Ok(Some(HttpPort::open(listener.into(), http, Arc::clone(&clients.status))?))
+    let failed = |source| StartError::Listen { option: "--http-listen", address: http.listen, source };
+    let listener = listener::bind_first(http.listen).map_err(failed)?;
+    Ok(Some(HttpPort::open(listener, http, Arc::clone(&clients.status))?))
 }

@@ -36,11 +36,8 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use mio::net::TcpListener;
-use mio::{Poll, Waker};
 use tokio::sync::Notify;
 
 use crate::cluster::topology::Leadership;
@@ -53,6 +50,8 @@ use crate::protocol::handshake::{Handshake, Purpose};
 use crate::store::Store;
 use crate::tls::CurrentIdentity;
 use crate::types::{ProcessId, Timestamp, WriterId};
+use machine::sockets::{Poll, TcpListener, Waker};
+use machine::threads::{self, JoinHandle};
 
 pub(crate) use control::read_metadata;
 use control::waiting::ClientPorts;
@@ -68,6 +67,8 @@ use listeners::{listen, listen_for_clients, listen_for_http};
 use machine::clock::Clock;
 pub use machine::log_level::{log_level, set_log_level};
 pub use machine::process::raise_open_files_for;
+#[cfg(feature = "simulation")]
+pub use machine::simulated;
 use machine::{huge_pages, purge};
 use net::link::LinkBuffers;
 pub(crate) use net::listener::try_address;
@@ -233,7 +234,7 @@ impl RunningNode {
         run: impl FnOnce() -> io::Result<()> + Send + 'static,
     ) -> io::Result<JoinHandle<io::Result<()>>> {
         let last = StopOnDrop(self.stopper());
-        std::thread::Builder::new().name(name.into()).spawn(move || {
+        threads::spawn(name, move || {
             let _last = last;
             run()
         })

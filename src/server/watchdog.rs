@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::metrics::COLLECTION_PAUSE;
+use crate::server::machine::threads;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::collection::{Wanted, collect};
@@ -23,7 +24,7 @@ pub(super) fn begin(
     report: impl Fn() + Send + 'static,
 ) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    std::thread::Builder::new().name("watchdog".into()).spawn(move || {
+    threads::spawn("watchdog", move || {
         runtime.block_on(async {
             loop {
                 let workers_turn = collect(&shared.mailboxes, Wanted::default()).await.is_some();

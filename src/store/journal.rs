@@ -27,6 +27,12 @@ use crate::store::memory::{OutOfMemory, own_domain};
 use crate::store::sharing::{is_long, shared_or_copied};
 use crate::types::{KeyHash, Stamp};
 
+/// Exchanges the state that a thread keeps between calls, for a simulator that runs several threads on one.
+#[cfg(feature = "simulation")]
+pub fn swap_thread_state(state: u64) -> u64 {
+    AWAITED.replace(state)
+}
+
 thread_local! {
     /// The latest unsaved group that the operations of this thread depend on, or 0.
     static AWAITED: ThreadCell<u64> = const { ThreadCell::new(0) };

@@ -39,6 +39,8 @@ use bytes::Bytes;
 pub use allocator::Allocator;
 pub use cell::SharedCell;
 pub use evict::{Evictor, Pressure, Victim};
+#[cfg(feature = "simulation")]
+pub use journal::swap_thread_state;
 pub use journal::{Journal, Records};
 pub use load::Loader;
 pub use locked_shards::LockedShards;

@@ -20,7 +20,9 @@ use crate::cluster::topology::PersistentStateError;
 use crate::config::durability::RESERVE_BYTES_LEAST;
 use crate::message::consensus::Metadata;
 use crate::protocol::metadata::{MetadataError, decode_metadata, encode_metadata};
-use crate::server::machine::files::{DIRECTORY_MODE, VALUES, create_directory, open_if_there, open_private};
+use crate::server::machine::files::{
+    DIRECTORY_MODE, VALUES, before_write, create_directory, open_if_there, open_private, sync_data, sync_path,
+};
 use crate::server::machine::reserve::{RESERVE, Reserve};
 
 /// The names of the copies, in the order in which they are written.
@@ -242,7 +244,7 @@ impl Place {
         fs::rename(unfinished, self.directory.join(self.name))?;
         self.file = None;
         // The directory must be on disk too, because it has the name of the file.
-        File::open(&self.directory)?.sync_all()?;
+        sync_path(&self.directory)?;
         self.file = Some(file);
         Ok(())
     }
@@ -292,9 +294,10 @@ fn make_private(directory: &Path) -> io::Result<()> {
 
 /// Overwrites the beginning of a file, and waits until it is on disk.
 fn overwrite(file: &mut File, bytes: &[u8]) -> io::Result<()> {
+    before_write(file, 0, bytes.len())?;
     file.rewind()?;
     file.write_all(bytes)?;
-    file.sync_data()
+    sync_data(file)
 }
 
 #[cfg(test)]

@@ -4,8 +4,7 @@
 
 use std::cmp::Reverse;
 
-use mio::event::Event;
-use mio::{Interest, Registry, Token};
+use mio::{Interest, Token};
 use slab::Slab;
 
 use crate::cluster::link::ReceivedMessage;
@@ -15,6 +14,7 @@ use crate::message::control::ControlMessage;
 use crate::protocol::FrameLimits;
 use crate::protocol::control::decode_control;
 use crate::protocol::handshake::{Handshake, Purpose, encode_extended};
+use crate::server::machine::sockets::{Event, Registry};
 use crate::server::net::link::{LimitedLog, LinkError, Wire};
 use crate::server::net::stream::Stream;
 use crate::server::shared::cluster::ClusterHandle;

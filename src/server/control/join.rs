@@ -11,10 +11,9 @@ mod own_name;
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
 use crate::config::ClusterConfig;
@@ -30,6 +29,8 @@ use crate::protocol::handshake::{Handshake, Purpose};
 use crate::server::control::seeds::resolve;
 use crate::server::control::waiting::{Ports, WaitLog};
 use crate::server::machine::clock::{Clock, pause};
+use crate::server::machine::sockets::{BlockingStream, block_for};
+use crate::server::machine::threads;
 use crate::server::net::stream::{Blocking, connect_blocking, explain};
 use crate::types::{ClusterId, NodeNumber, ProcessId};
 
@@ -121,11 +122,11 @@ pub(crate) fn join(
             pause(ANSWER_PAUSE);
         }
     };
-    thread::scope(|scope| {
-        // Otherwise two processes that ask each other would both wait for an answer. Clients have a thread of their
-        // own, so that slow ones do not make this process look absent.
-        scope.spawn(|| repeat(&|| callers.answer(clock.now())));
-        scope.spawn(|| repeat(&|| ports.answer_clients(&waits_for)));
+    // Otherwise two processes that ask each other would both wait for an answer. Clients have a thread of their own, so
+    // that slow ones do not make this process look absent.
+    let answer_nodes = || repeat(&|| callers.answer(clock.now()));
+    let answer_clients = || repeat(&|| ports.answer_clients(&waits_for));
+    threads::beside(&[&answer_nodes, &answer_clients], || {
         let applicant = Applicant { config, join_request, listening, callers, competes: false };
         let result = applicant.ask_until_admitted(clock, &waits_for);
         joined.store(true, Ordering::Relaxed);
@@ -243,9 +244,8 @@ impl Applicant<'_> {
     }
 
     fn ask(&self, address: SocketAddr) -> io::Result<SeedAnswer> {
-        let socket = TcpStream::connect_timeout(&address, JOIN_TIMEOUT)?;
-        socket.set_read_timeout(Some(JOIN_TIMEOUT))?;
-        socket.set_write_timeout(Some(JOIN_TIMEOUT))?;
+        let socket = BlockingStream::connect_timeout(&address, JOIN_TIMEOUT)?;
+        block_for(&socket, JOIN_TIMEOUT)?;
         let stream = connect_blocking(socket, self.config.identity.as_ref());
         match stream.and_then(|mut stream| self.ask_on(&mut *stream, address)) {
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {

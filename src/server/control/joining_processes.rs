@@ -7,8 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use mio::event::Event;
-use mio::{Registry, Token};
+use mio::Token;
 use slab::Slab;
 
 use crate::cluster::membership::Liveness;
@@ -22,6 +21,7 @@ use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, encode_handsha
 use crate::server::control::clock_bound::judge_report;
 use crate::server::control::core::Core;
 use crate::server::control::lines::Source;
+use crate::server::machine::sockets::{Event, Registry};
 use crate::server::net::link::{Link, LinkEvent};
 use crate::tls::Principal;
 use crate::types::{NodeNumber, ProcessId, Timestamp, WallTime};

@@ -5,8 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use mio::event::Event;
-use mio::{Registry, Token};
+use mio::Token;
 
 use crate::cluster::link::{ReceivedMessage, Staged};
 use crate::config::wire::CONTROL_BYTES_MAX;
@@ -16,6 +15,7 @@ use crate::protocol::addresses::{NodeAddress, encode_address};
 use crate::protocol::control::{decode_control, encode_control};
 use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, encode_extended};
 use crate::server::control::inbound_links::InboundLinks;
+use crate::server::machine::sockets::{Event, Registry};
 use crate::server::net::link::{Link, LinkError, LinkEvent, Wire};
 use crate::server::shared::cluster::ClusterHandle;
 use crate::tls::Principal;

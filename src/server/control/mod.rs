@@ -41,8 +41,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mio::event::Event;
-use mio::{Events, Poll, Token};
+use mio::Token;
 
 use crate::cluster::membership::Input;
 use crate::cluster::topology::ChangeStatus;
@@ -50,6 +49,7 @@ use crate::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
 use crate::message::control::{ChangeResponse, ControlMessage};
 use crate::message::topology::{NodeState, TopologyChange};
 use crate::server::machine::clock::Clock;
+use crate::server::machine::sockets::{Event, Events, Poll};
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::{ToControl, Whole};

@@ -7,14 +7,14 @@
 
 use std::cell::Cell;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::thread::{self, JoinHandle};
 
-use mio::event::Event;
-use mio::{Registry, Token};
+use mio::Token;
 
 use crate::config::control::{SEED_INTERVAL, SEEDS_MAX};
 use crate::protocol::handshake::{Handshake, Purpose, encode_extended};
 use crate::server::control::core::Core;
+use crate::server::machine::sockets::{Event, Registry};
+use crate::server::machine::threads::{self, JoinHandle};
 use crate::server::net::link::{Link, LinkEvent};
 use crate::tls::Principal;
 use crate::types::Timestamp;
@@ -79,7 +79,7 @@ impl Seeds {
             let names = self.names.clone();
             let addresses = move || names.iter().flat_map(|name| resolve(name)).collect();
             // If no thread can be started now, the next attempt may succeed.
-            self.lookup = thread::Builder::new().name("names".into()).spawn(addresses).ok();
+            self.lookup = threads::spawn("names", addresses).ok();
         }
     }
 }

@@ -6,8 +6,6 @@
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 
-use mio::Poll;
-
 use super::file::{MetadataFile, MetadataFileError};
 use super::join::{advertised, join, listen_for_members};
 use super::removal::{Removal, mark};

@@ -4,18 +4,18 @@
 //! for waiting, with or without TLS, on a bounded number of threads, so that a silent one keeps no other waiting.
 
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use mio::net::TcpListener;
 use rustls::StreamOwned;
 
-use crate::config::control::{PROBE_TIMEOUT, PROBES_AT_ONCE, WAITING_LOG_INTERVAL};
+use crate::config::control::{PROBES_AT_ONCE, WAITING_LOG_INTERVAL};
 use crate::config::durability::LOADING_ANSWER_INTERVAL;
 use crate::config::process::{EARLY_CLIENT_TIMEOUT, EARLY_CLIENTS_MAX};
+use crate::server::machine::sockets::{BlockingStream, TcpListener, block_for};
+use crate::server::machine::threads;
 use crate::tls::Identity;
 use crate::types::Timestamp;
 
@@ -59,7 +59,7 @@ impl ClientPorts {
                 let (counted, identity) = (Arc::clone(&self.answering), identity.cloned());
                 let line = format!("-LOADING this node is {}\r\n", status.replace(['\r', '\n'], " "));
                 // A client whose answer fails, or gets no thread, sees its connection closed.
-                let _ = std::thread::Builder::new().name("early client".into()).spawn(move || {
+                let _ = threads::spawn("early client", move || {
                     let _counted = counted;
                     answer(socket.into(), identity.as_ref(), &line)
                 });
@@ -82,22 +82,14 @@ pub(crate) fn while_loading<R>(clients: &ClientPorts, percent: &AtomicU64, load:
 }
 
 /// Accepts some connections.
-pub(super) fn callers(listener: &TcpListener) -> impl Iterator<Item = TcpStream> {
+pub(super) fn callers(listener: &TcpListener) -> impl Iterator<Item = BlockingStream> {
     std::iter::from_fn(|| listener.accept().ok()).take(PROBES_AT_ONCE).map(|(stream, _)| stream.into())
 }
 
-pub(super) fn begin(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(PROBE_TIMEOUT))?;
-    stream.set_write_timeout(Some(PROBE_TIMEOUT))
-}
-
 /// Answers the first bytes of a client with one line.
-fn answer(socket: TcpStream, identity: Option<&Identity>, line: &str) -> io::Result<()> {
-    socket.set_nonblocking(false)?;
-    socket.set_read_timeout(Some(EARLY_CLIENT_TIMEOUT))?;
-    socket.set_write_timeout(Some(EARLY_CLIENT_TIMEOUT))?;
-    let Some(identity) = identity else { return reply(&mut &socket, line) };
+fn answer(mut socket: BlockingStream, identity: Option<&Identity>, line: &str) -> io::Result<()> {
+    block_for(&socket, EARLY_CLIENT_TIMEOUT)?;
+    let Some(identity) = identity else { return reply(&mut socket, line) };
     let mut stream = StreamOwned::new(identity.serve_blocking().map_err(io::Error::other)?, socket);
     reply(&mut stream, line)?;
     stream.conn.send_close_notify();
@@ -136,10 +128,12 @@ impl WaitLog {
 
 #[test]
 fn clients_are_told_how_much_is_loaded() {
-    let listener = TcpListener::bind(([127, 0, 0, 1], 0).into()).expect("a port is free");
-    let mut client = TcpStream::connect(listener.local_addr().expect("it is bound")).expect("it listens");
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let mut client =
+        std::net::TcpStream::connect(listener.local_addr().expect("it is bound")).expect("it listens");
     client.write_all(b"PING\r\n").expect("it is connected");
-    let ports = ClientPorts { plain: vec![listener], ..ClientPorts::default() };
+    listener.set_nonblocking(true).expect("it is open");
+    let ports = ClientPorts { plain: vec![TcpListener::from_std(listener)], ..ClientPorts::default() };
     let reply =
         while_loading(&ports, &AtomicU64::new(42), || io::read_to_string(client).expect("it is answered"));
     assert_eq!(reply, "-LOADING this node is loading its values: 42%\r\n");

@@ -3,14 +3,14 @@
 //! Invariant: the files are linked elsewhere before they are removed, and what was kept for the operator is never
 //! replaced. A process that ends in between leaves the originals, and the next one continues with the same directory.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::durability::Disk;
 use crate::server::disk::files::{Directory, PREVIOUS, names_in};
-use crate::server::machine::files::{VALUES, create_directory};
+use crate::server::machine::files::{VALUES, create_directory, sync_path};
 
 /// The directories in that of a node for files that are damaged, and for intact ones that it does not use any more.
 pub(super) const DAMAGED: &str = "damaged";
@@ -72,8 +72,8 @@ fn link_all(from: &Path, to: &Path) -> io::Result<()> {
         let (from, to) = (from.join(&name), to.join(&name));
         // Some file systems have no links.
         if !to.exists() && fs::hard_link(&from, &to).is_err() {
-            fs::copy(&from, &to).and_then(|_| File::open(&to)?.sync_all())?;
+            fs::copy(&from, &to).and_then(|_| sync_path(&to))?;
         }
     }
-    File::open(to)?.sync_all()
+    sync_path(to)
 }

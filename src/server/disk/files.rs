@@ -12,7 +12,9 @@ use std::time::UNIX_EPOCH;
 use crate::cluster::kept_values::{KeptValues, Owners};
 use crate::config::Durability;
 use crate::durability::{Disk, DiskFile, is_full};
-use crate::server::machine::files::{check_format, create_directory, open_if_there, open_private};
+use crate::server::machine::files::{
+    before_write, boot_id, check_format, create_directory, open_if_there, open_private, sync_data, sync_path,
+};
 use crate::server::machine::reserve::{Reserve, free_bytes};
 use crate::types::ProcessId;
 
@@ -49,9 +51,6 @@ const IDENTITY: usize = 2;
 /// What stands in place of the setting if the last writes are missing.
 const MOST: &str = "most";
 
-/// A file with the id of the system's start.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-
 /// Maximum number of parts that the system writes in one call.
 const PARTS_MAX: usize = 1024;
 
@@ -74,7 +73,7 @@ impl Directory {
         create_directory(path)?;
         // A process may have ended between the creation of the directory and the sync of its name.
         let data_dir = path.parent().unwrap_or(path);
-        File::open(data_dir)?.sync_all()?;
+        sync_path(data_dir)?;
         let lock = open_private(&path.join(LOCK), true)?;
         match lock.try_lock() {
             Ok(()) => {
@@ -92,7 +91,7 @@ impl Directory {
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
-        File::open(&self.path)?.sync_all()
+        sync_path(&self.path)
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -232,7 +231,7 @@ impl Directory {
             let mut file = open_private(&self.path.join(UNFINISHED_MARK), true)?;
             file.set_len(0)?;
             DiskFile::write(&mut file, 0, &[text.as_bytes()])?;
-            file.sync_data()?;
+            sync_data(&file)?;
             self.rename(UNFINISHED_MARK, MARK)
         })
     }
@@ -266,7 +265,7 @@ impl Directory {
     /// Marks a copied directory as the original, with the last values of its node.
     pub(super) fn adopt(&self) -> io::Result<()> {
         for name in self.names()? {
-            self.open_to_read(&name)?.sync_all()?;
+            sync_path(&self.path.join(name))?;
         }
         let mark = read_mark(&self.path, MARK)?.ok_or(io::ErrorKind::NotFound)?;
         let mut words: Vec<&str> = mark.split_whitespace().collect();
@@ -295,11 +294,6 @@ pub(super) fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     let names = names.collect::<io::Result<Vec<_>>>()?;
     let others = [LOCK, MARK, UNFINISHED_MARK, VOID, PAUSED, PREVIOUS];
     Ok(names.into_iter().flatten().filter(|name| !others.contains(&name.as_str())).collect())
-}
-
-/// The id of this start of the system; empty if it has none.
-fn boot_id() -> String {
-    fs::read_to_string(BOOT_ID).unwrap_or_default().trim().into()
 }
 
 /// The name of the mark until it is complete.
@@ -343,6 +337,7 @@ impl DiskFile for File {
     }
 
     fn write(&mut self, mut offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        before_write(self, offset, parts.iter().map(|part| part.len()).sum())?;
         for parts in parts.chunks(PARTS_MAX) {
             let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
             let mut rest = &mut slices[..];
@@ -380,7 +375,7 @@ impl DiskFile for File {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.sync_data()
+        sync_data(self)
     }
 }
 

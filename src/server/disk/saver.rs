@@ -6,7 +6,6 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::cluster::kept_values::KeptValues;
@@ -24,6 +23,7 @@ use crate::server::disk::files::Directory;
 use crate::server::disk::pace::Pace;
 use crate::server::disk::space::Space;
 use crate::server::machine::clock::{Clock, pause};
+use crate::server::machine::threads::{self, JoinHandle};
 use crate::server::shared::Shared;
 use crate::store::Records;
 use crate::types::Timestamp;
@@ -126,7 +126,7 @@ impl Saver {
             if !self.save()? && !self.shared.saving.ends() {
                 // A worker may have asked for something that was saved already.
                 self.shared.saving.answer(&self.shared.mailboxes);
-                std::thread::park_timeout(IDLE);
+                threads::park_timeout(IDLE);
             }
             self.shared.saving.set_sleeps(false);
         };
@@ -262,7 +262,7 @@ impl Saver {
         }
         if self.syncing.is_none() && self.log.is_dirty() && now >= self.synced_at.after(SYNC_INTERVAL) {
             let (mut file, group) = self.log.begin_sync()?;
-            let thread = std::thread::Builder::new().name("sync".into()).spawn(move || file.sync())?;
+            let thread = threads::spawn("sync", move || file.sync())?;
             self.syncing = Some(Syncing { thread, group, begun: now });
             self.synced_at = now;
         }
@@ -445,7 +445,7 @@ impl Saver {
             disk.forget_cached();
             scrub(&disk, open, || pace.rest(log_bytes_max))
         };
-        self.scrub = Some(std::thread::Builder::new().name("scrub".into()).spawn(check)?);
+        self.scrub = Some(threads::spawn("scrub", check)?);
         Ok(())
     }
 
@@ -480,7 +480,7 @@ impl Saver {
                 return Ok(None);
             }
         };
-        let thread = std::thread::Builder::new().name("snapshot".into()).spawn(write)?;
+        let thread = threads::spawn("snapshot", write)?;
         self.snapshot = Some(Writing { thread, replaces_bytes, begun: self.clock.now() });
         Ok(())
     }

@@ -25,6 +25,7 @@ use crate::server::disk::files::Directory;
 use crate::server::disk::saver::Saver;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::files::VALUES;
+use crate::server::machine::threads;
 use crate::server::shared::Shared;
 use crate::store::Records;
 use crate::types::Timestamp;
@@ -39,7 +40,7 @@ pub(crate) fn save_while_wanted(
     data_dir: &Path,
     mut opened: Option<Opened>,
 ) -> io::Result<()> {
-    shared.saving.begin(std::thread::current());
+    shared.saving.begin(threads::current());
     let failed = |error| {
         tracing::error!("cannot save values, so this node stops: {error}");
         io::Error::other(format!("cannot save values: {error}"))
@@ -121,7 +122,7 @@ fn wait_until_wanted(shared: &Shared, clock: Clock, path: &Path, has_loaded: boo
             try_at = clock.now().after(SNAPSHOT_RETRY_PAUSE);
         }
         if !saving.ends() {
-            std::thread::park_timeout(IDLE);
+            threads::park_timeout(IDLE);
         }
     }
     None

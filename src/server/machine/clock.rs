@@ -6,6 +6,7 @@
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use super::simulate;
 use crate::types::{Timestamp, WallTime};
 
 /// The clocks of a process.
@@ -17,25 +18,38 @@ pub(crate) struct Clock {
 impl Clock {
     /// Starts the clock: monotonic time counts from here.
     pub(crate) fn start() -> Self {
-        Self { origin: Instant::now() }
+        Self { origin: instant() }
     }
 
     /// Monotonic time since the start.
     #[inline]
     pub(crate) fn now(&self) -> Timestamp {
-        Timestamp(u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        Timestamp(u64::try_from(instant().duration_since(self.origin).as_nanos()).unwrap_or(u64::MAX))
     }
 
     /// Wall-clock time; a clock set before 1970 reads as 1970.
     #[inline]
     pub(crate) fn wall(&self) -> WallTime {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since_epoch = system_time().duration_since(UNIX_EPOCH).unwrap_or_default();
         WallTime(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
+#[inline]
+fn instant() -> Instant {
+    simulate!(kernel => kernel.now());
+    Instant::now()
+}
+
+#[inline]
+fn system_time() -> SystemTime {
+    simulate!(kernel => kernel.wall());
+    SystemTime::now()
+}
+
 /// Sleeps. Only for a thread that has nothing else to do.
 pub(crate) fn pause(duration: std::time::Duration) {
+    simulate!(kernel => kernel.sleep(duration));
     // A joining process waits before it asks again.
     std::thread::sleep(duration);
 }

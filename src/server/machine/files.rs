@@ -7,6 +7,8 @@ use std::path::Path;
 
 use rustix::fs::OFlags;
 
+use super::simulate;
+
 /// Only the node's user has access to the files and the directory.
 pub(crate) const FILE_MODE: u32 = 0o600;
 pub(crate) const DIRECTORY_MODE: u32 = 0o700;
@@ -26,7 +28,33 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {}
         created => created?,
     }
-    File::open(parent)?.sync_all()
+    sync_path(parent)
+}
+
+/// Waits until a file, or the names in a directory, are on disk.
+pub(crate) fn sync_path(path: &Path) -> io::Result<()> {
+    let file = File::open(path)?;
+    simulate!(kernel => kernel.sync(&file));
+    file.sync_all()
+}
+
+/// Waits until what was written to a file is on disk.
+pub(crate) fn sync_data(file: &File) -> io::Result<()> {
+    simulate!(kernel => kernel.sync(file));
+    file.sync_data()
+}
+
+/// Announces a write, which a simulated disk may refuse now or lose later.
+#[cfg_attr(not(feature = "simulation"), expect(unused_variables))]
+pub(crate) fn before_write(file: &File, offset: u64, length: usize) -> io::Result<()> {
+    simulate!(kernel => kernel.before_write(file, offset, length));
+    Ok(())
+}
+
+/// The id of this start of the system; empty if it has none.
+pub(crate) fn boot_id() -> String {
+    simulate!(kernel => kernel.boot_id());
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().into()
 }
 
 /// Opens a file to which only the node's user has access; `make` creates it. Symbolic links are refused.

@@ -27,6 +27,7 @@ pub(crate) fn allowed_bytes() -> Option<u64> {
 /// Resident memory of this process in bytes.
 #[must_use]
 pub(crate) fn resident_bytes() -> Option<u64> {
+    super::simulate!(_ => None);
     let mut text = [0; 128];
     let read = File::open("/proc/self/statm").ok()?.read(&mut text).ok()?;
     let pages = str::from_utf8(&text[..read]).ok()?.split_whitespace().nth(1)?;

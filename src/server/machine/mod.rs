@@ -1,4 +1,4 @@
-//! The computer: its clocks and memory, the limit of open files, and the log level.
+//! The computer: its clocks, sockets, threads, files and memory, the limit of open files, and the log level.
 
 pub(crate) mod clock;
 pub(crate) mod files;
@@ -7,6 +7,21 @@ pub(crate) mod memory;
 pub(crate) mod process;
 pub(crate) mod purge;
 pub(crate) mod reserve;
+#[cfg(feature = "simulation")]
+pub mod simulated;
+pub(crate) mod sockets;
+pub(crate) mod threads;
+
+/// Returns the value of an expression from the calling function, if the simulator stands in for the system.
+macro_rules! simulate {
+    ($kernel:pat => $result:expr) => {
+        #[cfg(feature = "simulation")]
+        if let Some($kernel) = $crate::server::machine::simulated::kernel() {
+            return $result;
+        }
+    };
+}
+pub(crate) use simulate;
 
 /// The log level of the process, which can be changed while it runs.
 pub(crate) mod log_level {

@@ -78,6 +78,7 @@ pub(crate) struct CpuQueue {
 impl CpuQueue {
     /// The time since the last call for which the thread was ready and did not run, in nanoseconds; 0 for the first.
     pub(crate) fn waited_ns(&mut self) -> u64 {
+        super::simulate!(_ => 0);
         let file = self.schedstat.get_or_insert_with(|| File::open("/proc/thread-self/schedstat").ok());
         let mut text = [0; 80];
         let read = file.as_ref().and_then(|file| file.read_at(&mut text, 0).ok()).unwrap_or(0);

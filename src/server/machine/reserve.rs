@@ -17,6 +17,7 @@ pub(crate) const RESERVE: &str = "reserve";
 
 /// Space that is free for this process on the disk of `path`, in bytes.
 pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
+    super::simulate!(kernel => Ok(kernel.free_bytes()));
     let system = statvfs(path)?;
     Ok(system.f_bavail.saturating_mul(system.f_frsize))
 }
@@ -43,6 +44,7 @@ impl Reserve {
             && self.0.parent().is_some_and(has_room)
             && let Ok(file) = open_private(&self.0, true)
         {
+            super::simulate!(_ => _ = file.set_len(bytes));
             let _ = fallocate(file, FallocateFlags::empty(), 0, bytes);
         }
     }

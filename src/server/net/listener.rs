@@ -6,10 +6,13 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use mio::net::TcpListener;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 
 use crate::config::process::{CLIENT_KEEPALIVE_AFTER, CLIENT_KEEPALIVE_PROBES};
+use crate::server::machine::simulate;
+#[cfg(feature = "simulation")]
+use crate::server::machine::sockets::Open;
+use crate::server::machine::sockets::TcpListener;
 
 /// Length of the kernel's queue of connections for each worker.
 const BACKLOG: i32 = 1024;
@@ -19,14 +22,25 @@ const BACKLOG: i32 = 1024;
 /// # Errors
 /// An error of the operating system; probably the address is in use.
 pub(crate) fn bind(address: SocketAddr, count: usize) -> io::Result<(Vec<TcpListener>, SocketAddr)> {
-    try_address(address)?;
-    let first = listening_socket(address, true)?;
+    simulate!(kernel => {
+        Ok(((0..count).map(|_| TcpListener::Simulated(Open(kernel.listen(address)))).collect(), address))
+    });
+    let first = bind_first(address)?;
     let bound = first.local_addr()?;
-    let mut listeners = vec![first];
+    let mut listeners = vec![TcpListener::from_std(first)];
     for _ in 1..count {
-        listeners.push(listening_socket(bound, true)?);
+        listeners.push(TcpListener::from_std(listening_socket(bound, true)?));
     }
     Ok((listeners, bound))
+}
+
+/// Binds the first listener to `address`.
+///
+/// # Errors
+/// As [`bind`].
+pub(crate) fn bind_first(address: SocketAddr) -> io::Result<std::net::TcpListener> {
+    try_address(address)?;
+    listening_socket(address, true)
 }
 
 /// Checks that the address can be listened on. The socket lacks `SO_REUSEPORT`: another process on this port must cause
@@ -38,7 +52,7 @@ pub(crate) fn try_address(address: SocketAddr) -> io::Result<()> {
     listening_socket(address, false).map(drop)
 }
 
-fn listening_socket(address: SocketAddr, share: bool) -> io::Result<TcpListener> {
+fn listening_socket(address: SocketAddr, share: bool) -> io::Result<std::net::TcpListener> {
     let is_any = address.ip() == Ipv6Addr::UNSPECIFIED;
     let socket = match Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP)) {
         Err(error) if is_any && error.raw_os_error() == Some(libc::EAFNOSUPPORT) => {
@@ -62,5 +76,5 @@ fn listening_socket(address: SocketAddr, share: bool) -> io::Result<TcpListener>
     if share {
         socket.listen(BACKLOG)?;
     }
-    Ok(TcpListener::from_std(socket.into()))
+    Ok(socket.into())
 }

@@ -6,10 +6,9 @@ use std::io::{self, IoSlice, Write};
 use std::net::Shutdown;
 use std::os::fd::AsRawFd;
 
-use mio::net::TcpStream;
-use rustix::buffer::spare_capacity;
 use rustls::StreamOwned;
 
+use crate::server::machine::sockets::{BlockingStream, TcpStream, receive_into};
 pub(crate) use crate::server::net::tls::explain;
 use crate::server::net::tls::{Tls, explained};
 use crate::tls::{Identity, Principal, client_names};
@@ -111,7 +110,7 @@ impl Stream {
     /// An I/O error, or the other end could not be authenticated.
     pub(crate) fn receive(&mut self, buffer: &mut Vec<u8>) -> io::Result<Read> {
         match &mut self.tls {
-            None => read(&self.socket, buffer),
+            None => read(&mut self.socket, buffer),
             Some(tls) => tls.receive(&mut self.socket, buffer),
         }
     }
@@ -140,9 +139,9 @@ impl Stream {
 }
 
 /// Reads into uninitialised memory: clearing it first would cost more than most reads.
-pub(super) fn read(socket: &TcpStream, buffer: &mut Vec<u8>) -> io::Result<Read> {
+pub(super) fn read(socket: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<Read> {
     let room = buffer.capacity() - buffer.len();
-    let bytes = rustix::io::read(socket, spare_capacity(buffer))?;
+    let bytes = receive_into(socket, buffer)?;
     Ok(Read { bytes, is_full: bytes == room })
 }
 
@@ -179,7 +178,7 @@ impl<S: io::Read + Write> Blocking for S {}
 /// # Errors
 /// The operating system has no random numbers.
 pub(crate) fn connect_blocking(
-    socket: std::net::TcpStream,
+    socket: BlockingStream,
     identity: Option<&Identity>,
 ) -> io::Result<Box<dyn Blocking>> {
     let Some(identity) = identity else { return Ok(Box::new(socket)) };
@@ -191,7 +190,7 @@ pub(crate) fn connect_blocking(
 /// # Errors
 /// The operating system has no random numbers.
 pub(crate) fn accept_blocking(
-    socket: std::net::TcpStream,
+    socket: BlockingStream,
     identity: Option<&Identity>,
 ) -> io::Result<Box<dyn Blocking>> {
     let Some(identity) = identity else { return Ok(Box::new(socket)) };

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam::queue::ArrayQueue;
 
+use crate::server::machine::sockets::Waker;
+
 /// The types of the parts.
 pub trait Parts {
     /// Where messages wait.
@@ -64,7 +66,7 @@ pub struct Production;
 impl Parts for Production {
     type Queue<M> = ArrayQueue<M>;
     type Flag = AtomicBool;
-    type Waker = mio::Waker;
+    type Waker = Waker;
 }
 
 impl<M> Queue<M> for ArrayQueue<M> {
@@ -105,7 +107,7 @@ impl Flag for AtomicBool {
     }
 }
 
-impl Wake for mio::Waker {
+impl Wake for Waker {
     fn wake(&self) -> io::Result<()> {
         Self::wake(self)
     }

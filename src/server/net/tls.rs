@@ -6,7 +6,6 @@
 use std::io::{self, ErrorKind, IoSlice, Write};
 use std::mem;
 
-use mio::net::TcpStream;
 use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
 use rustls::pki_types::CertificateDer;
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
@@ -15,6 +14,7 @@ use rustls::unbuffered::{
 };
 
 use crate::config::link::{READ_BYTES, TLS_UNSENT_BYTES_HIGH};
+use crate::server::machine::sockets::TcpStream;
 use crate::server::net::stream::{Read, read};
 use crate::tls::{Identity, Principal, reason};
 

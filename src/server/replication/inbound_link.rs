@@ -7,7 +7,6 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use mio::event::Event;
 
 use crate::cluster::anti_entropy::{answer, answer_copy};
 use crate::cluster::forwarding::OwnedProposal;
@@ -31,6 +30,7 @@ use crate::protocol::handshake::{
 use crate::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat};
 use crate::protocol::range_copy::CopyStep;
 use crate::protocol::{Field, ProtocolError};
+use crate::server::machine::sockets::Event;
 use crate::server::net::link::{LinkError, Wire};
 use crate::server::net::stream::Stream;
 use crate::server::replication::lookahead::Lookahead;

@@ -8,9 +8,7 @@ use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::io;
 
-use mio::event::Event;
-use mio::net::TcpListener;
-use mio::{Interest, Registry, Token};
+use mio::{Interest, Token};
 use slab::Slab;
 
 use crate::cluster::forwarding::OwnedProposal;
@@ -19,6 +17,7 @@ use crate::message::peer::ReplicaResponse;
 use crate::operation::budget::Budget;
 use crate::protocol::handshake::LinkRefusal;
 use crate::server::machine::process::spares_files;
+use crate::server::machine::sockets::{Event, Registry, TcpListener};
 use crate::server::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
 use crate::server::net::stream::Stream;
 use crate::server::replication::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Welcome};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use mio::{Registry, Token};
+use mio::Token;
 
 use crate::cluster::coordinator::Effects;
 use crate::cluster::link::{ReceivedMessage, Staged};
@@ -20,6 +20,7 @@ use crate::protocol::handshake::{Handshake, LinkRefusal, encode_handshake};
 use crate::protocol::peer::{Heartbeat, PEER_OVERHEAD_BYTES_MAX, PeerMessage, decode_peer};
 use crate::protocol::range_copy::CopyStep;
 use crate::server::machine::clock::Clock;
+use crate::server::machine::sockets::Registry;
 use crate::server::net::link::{LINKS, Link, LinkError, LinkEvent};
 use crate::server::replication::operations::Operations;
 use crate::server::replication::rounds::Rounds;

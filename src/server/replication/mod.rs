@@ -43,9 +43,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use mio::event::Event;
-use mio::net::TcpListener;
-use mio::{Registry, Token};
+use mio::Token;
 
 use crate::cluster::background::OtherWork;
 use crate::cluster::coordinator::{Coordinator, Share};
@@ -63,6 +61,7 @@ use crate::protocol::FrameLimits;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::clock::Clock;
+use crate::server::machine::sockets::{Event, Registry, TcpListener};
 use crate::server::net::link::{INBOUND, LINKS, Link, LinkEvent, PEER_LISTENER};
 use crate::server::session::Presence;
 use crate::server::shared::Shared;

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use crate::config::purge;
+use crate::server::machine::threads;
 use crate::store::Garbage;
 
 /// The steps of a node.
@@ -33,7 +34,7 @@ impl Freeing {
         while garbage.free_some(cells, bytes) {
             let step = self.step();
             for _ in 0..purge::STEP_PAUSES_MAX {
-                std::thread::park_timeout(purge::STEP_PAUSE);
+                threads::park_timeout(purge::STEP_PAUSE);
                 if self.is_followed(step) || stopping.load(Ordering::Relaxed) {
                     break;
                 }

@@ -4,13 +4,12 @@
 
 use std::sync::Arc;
 
-use mio::net::TcpStream;
-
 use crate::cluster::forwarding::Forwarded;
 use crate::command::CommandError;
 use crate::message::topology::TopologyChange;
 use crate::protocol::addresses::NodeAddress;
 use crate::protocol::handshake::Handshake;
+use crate::server::machine::sockets::TcpStream;
 use crate::server::net::stream::Stream;
 use crate::server::session::password::Account;
 use crate::server::shared::collection::{ClusterSearch, Collection};

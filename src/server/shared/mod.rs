@@ -26,6 +26,7 @@ use crate::config::Limits;
 use crate::config::work::FREED_AT_ONCE_MAX;
 use crate::message::description::Cluster;
 use crate::message::topology::UserTable;
+use crate::server::machine::threads;
 use crate::server::net::link::LinkBuffers;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::session::password::{NodePassword, WrongPasswords};
@@ -90,7 +91,7 @@ impl Shared {
         }
         let shared = Arc::clone(self);
         let free = move || shared.freeing.free(garbage, &shared.stopping);
-        if let Err(error) = std::thread::Builder::new().name("free".into()).spawn(free) {
+        if let Err(error) = threads::spawn("free", free) {
             tracing::warn!(%error, "no thread to free memory in: freed in the event loop");
         }
     }

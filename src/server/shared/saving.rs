@@ -5,11 +5,11 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
-use std::thread::Thread;
 
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
 use crate::config::durability::SCRUB_INTERVAL_SECONDS_DEFAULT;
+use crate::server::machine::threads::Thread;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::shared::messages::ToWorker;
 use crate::types::WallTime;

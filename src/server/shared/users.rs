@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use crossbeam::utils::CachePadded;
@@ -19,6 +19,7 @@ use crate::config::users::{LOG_ENTRIES_MAX, LOG_GROUPED_FOR, WAITING_MAX};
 use crate::message::RequestId;
 use crate::message::topology::{StoredUser, UserTable};
 use crate::protocol::resp::RespVersion;
+use crate::server::machine::threads::{self, Thread};
 use crate::server::net::link::LimitedLog;
 use crate::server::session::password::{Account, PasswordKey, source};
 use crate::server::shared::messages::Requester;
@@ -229,8 +230,8 @@ pub(crate) struct UserRegistry {
     pub(crate) are_stored: bool,
     pub(crate) key: PasswordKey,
     tasks: Mutex<Tasks>,
-    /// Wakes the thread that hashes passwords.
-    task_added: Condvar,
+    /// The thread that hashes passwords.
+    thread: OnceLock<Thread>,
     records: Mutex<Records>,
 }
 
@@ -242,7 +243,7 @@ impl UserRegistry {
             are_stored,
             key: PasswordKey::new(),
             tasks: Mutex::default(),
-            task_added: Condvar::new(),
+            thread: OnceLock::new(),
             records: Mutex::default(),
         }
     }
@@ -282,17 +283,18 @@ impl UserRegistry {
             }
         };
         drop(tasks);
-        self.task_added.notify_one();
+        self.thread.get().into_iter().for_each(Thread::unpark);
         is_added
     }
 
     /// Waits for the next task, but no longer than `timeout`.
     pub(crate) fn next_task(&self, timeout: Duration) -> Option<UserTask> {
-        let tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_none =
-            |tasks: &mut Tasks| !tasks.is_stopped && tasks.changes.is_empty() && tasks.logins.is_empty();
-        let waited = self.task_added.wait_timeout_while(tasks, timeout, has_none);
-        waited.unwrap_or_else(PoisonError::into_inner).0.next()
+        self.thread.get_or_init(threads::current);
+        let next = || self.tasks.lock().unwrap_or_else(PoisonError::into_inner).next();
+        next().or_else(|| {
+            threads::park_timeout(timeout);
+            next()
+        })
     }
 
     /// Records a refusal for ACL LOG, and logs it. Equal ones in a short time are one entry. `client` describes the

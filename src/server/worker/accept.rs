@@ -9,13 +9,13 @@ use std::io::{ErrorKind, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 
-use mio::net::{TcpListener, TcpStream};
-use mio::{Interest, Registry, Token};
+use mio::{Interest, Token};
 
 use crate::config::LOOPBACK_CONNECTIONS;
 use crate::config::turn::ACCEPTED_MAX;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::process::spares_files_and_links;
+use crate::server::machine::sockets::{Registry, TcpListener, TcpStream};
 use crate::server::net::stream::Stream;
 use crate::server::session::{Protocol, Session};
 use crate::server::shared::messages::{PortKind, ToWorker};

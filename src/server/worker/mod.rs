@@ -27,12 +27,11 @@ use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mio::event::Event;
-use mio::net::TcpListener;
-use mio::{Events, Poll, Token};
+use mio::Token;
 
 use crate::config::turn;
 use crate::server::execute::engine::Engine;
+use crate::server::machine::sockets::{Event, Events, Poll, TcpListener};
 use crate::server::replication::Replication;
 use crate::server::shared::messages::{PortKind, ToWorker};
 use crate::types::Timestamp;

@@ -10,6 +10,7 @@ use crate::cluster::forwarding::Forwarded;
 use crate::command::counted::{is_write, operation_name};
 use crate::metrics::{Recorder, Timing};
 use crate::server::execute::engine::Engine;
+use crate::server::machine::sockets::{Event, Registry};
 use crate::server::net::link::LINKS;
 use crate::server::replication::{Finished, Owner, PartReply, Replication, ReplyTo};
 use crate::server::shared::published_view::PublishedView;
@@ -18,8 +19,6 @@ use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
 use crate::store::Store;
 use crate::types::{Level, Timestamp};
-use mio::Registry;
-use mio::event::Event;
 
 /// The replication state of a worker; `None` on a standalone node.
 pub(super) struct Peers(Option<Box<Replication>>);

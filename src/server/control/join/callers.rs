@@ -6,18 +6,17 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use mio::net::TcpListener;
-
-use crate::config::control::JOINING_SILENCE_MAX;
+use crate::config::control::{JOINING_SILENCE_MAX, PROBE_TIMEOUT};
 use crate::config::topology::NODES_MAX;
 use crate::protocol::addresses::{NodeAddress, decode_addresses, encode_address};
 use crate::protocol::handshake::{
     HANDSHAKE_BYTES, Handshake, Purpose, decode_handshake, encode_extended, extension_bytes,
 };
-use crate::server::control::waiting::{begin, callers};
+use crate::server::control::waiting::callers;
+use crate::server::machine::sockets::{BlockingStream, TcpListener, block_for};
 use crate::server::net::stream::{Blocking, accept_blocking};
 use crate::tls::Identity;
 use crate::types::{NodeNumber, ProcessId, Timestamp};
@@ -89,8 +88,8 @@ impl Callers<'_> {
         }
     }
 
-    fn introduce(&self, socket: TcpStream, now: Timestamp) -> io::Result<()> {
-        begin(&socket)?;
+    fn introduce(&self, socket: BlockingStream, now: Timestamp) -> io::Result<()> {
+        block_for(&socket, PROBE_TIMEOUT)?;
         let stream = &mut *accept_blocking(socket, self.identity)?;
         let (theirs, addresses) = read_handshake(stream)?;
         if let Some(member) = Member::calling(&theirs, &addresses, self.own) {

@@ -4,14 +4,13 @@
 //! that was replaced may write it into a path that its replacement uses already. It is one line of text: the version of
 //! its format, the cluster, the node's number, and the reason.
 
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 
 use crate::message::consensus::Metadata;
 use crate::message::topology::Name;
-use crate::server::machine::files::open_private;
+use crate::server::machine::files::{open_private, sync_data, sync_path};
 
 const FILE: &str = "ended";
 const FORMAT: u8 = 1;
@@ -64,8 +63,8 @@ pub(super) fn write(directory: &Path, metadata: &Metadata, reason: Reason) -> io
     let mut file = open_private(&directory.join(FILE), true)?;
     file.set_len(0)?;
     file.write_all(format!("{}{reason}\n", subject(metadata)).as_bytes())?;
-    file.sync_all()?;
-    File::open(directory)?.sync_all()
+    sync_data(&file)?;
+    sync_path(directory)
 }
 
 /// Why the node of this metadata has ended for good, if it has. Without a readable file the node starts, and learns the

@@ -13,15 +13,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use mio::event::Event;
-use mio::net::TcpStream;
-use mio::{Interest, Registry, Token};
+use mio::{Interest, Token};
 
 use crate::cluster::link::{LinkLiveness, Retry, Staged};
 use crate::config::link::{HANDSHAKE_TIMEOUT, SILENCE_MAX};
 use crate::protocol::addresses::{NodeAddress, decode_addresses};
 use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake};
 use crate::protocol::peer::{Heartbeat, encode_heartbeat};
+use crate::server::machine::sockets::{Event, Registry, TcpStream};
 use crate::server::net::stream::Stream;
 use crate::tls::{CurrentIdentity, Principal};
 use crate::types::{NodeNumber, ProcessId, Timestamp};

@@ -6,8 +6,6 @@
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 
-use mio::event::Event;
-use mio::net::TcpStream;
 use socket2::{SockRef, TcpKeepalive};
 
 use crate::cluster::link::{Incoming, Outgoing, ReceivedMessage, Taken};
@@ -17,6 +15,7 @@ use crate::config::link::{
 use crate::message::peer::OperationId;
 use crate::protocol::handshake::HANDSHAKE_BYTES;
 use crate::protocol::{FrameLimits, ProtocolError};
+use crate::server::machine::sockets::{Event, TcpStream, real};
 use crate::server::net::stream::{Read, Stream};
 use crate::tls::Principal;
 use crate::types::Timestamp;
@@ -41,10 +40,11 @@ impl Wire {
         // These options detect a machine that has vanished: keepalive on an idle link, the timeout for unacknowledged
         // data on others. If the kernel refuses them, the link works without.
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_INTERVAL);
-        let socket = SockRef::from(&*stream.socket());
-        let _ = socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_RETRIES));
-        #[cfg(target_os = "linux")]
-        let _ = socket.set_tcp_user_timeout(Some(UNCONFIRMED_MAX));
+        if let Some(socket) = real(stream.socket()).map(SockRef::from) {
+            let _ = socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_RETRIES));
+            #[cfg(target_os = "linux")]
+            let _ = socket.set_tcp_user_timeout(Some(UNCONFIRMED_MAX));
+        }
         let (incoming, outgoing) = (Incoming::default(), Outgoing::default());
         let peer = stream.socket().peer_addr().ok();
         Self { stream, peer, incoming, outgoing, has_room: false, readable: false, read_closed: false }

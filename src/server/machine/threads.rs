@@ -1,0 +1,39 @@
+//! The threads of a node. Every wait for another thread goes through this file, so that the simulator can run all of
+//! them on one.
+
+use std::thread;
+#[cfg(not(feature = "simulation"))]
+pub(crate) use std::thread::{JoinHandle, Thread, current};
+use std::time::Duration;
+
+use super::simulate;
+#[cfg(feature = "simulation")]
+pub(crate) use super::simulated::threads::{JoinHandle, Thread, current, spawn};
+
+/// Starts a thread with a name.
+#[cfg(not(feature = "simulation"))]
+pub(crate) fn spawn<T: Send + 'static>(
+    name: &str,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> std::io::Result<JoinHandle<T>> {
+    thread::Builder::new().name(name.into()).spawn(run)
+}
+
+/// Waits until the calling thread is unparked, for at most `timeout`.
+pub(crate) fn park_timeout(timeout: Duration) {
+    simulate!(kernel => kernel.park(timeout));
+    thread::park_timeout(timeout);
+}
+
+/// Runs `main`, and each of `helpers` on a thread of its own. Returns when all have ended.
+pub(crate) fn beside<R>(helpers: &[&(dyn Fn() + Sync)], main: impl FnOnce() -> R) -> R {
+    simulate!(kernel => {
+        let (mut main, mut result) = (Some(main), None);
+        kernel.beside(helpers, &mut || result = main.take().map(|main| main()));
+        result.expect("the kernel calls it")
+    });
+    thread::scope(|scope| {
+        helpers.iter().for_each(|helper| _ = scope.spawn(helper));
+        main()
+    })
+}
