@@ -81,6 +81,10 @@ mod operation;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod protocol;
 #[cfg(feature = "internals")]
+pub mod seeded_bug;
+#[cfg(all(feature = "node", not(feature = "internals")))]
+mod seeded_bug;
+#[cfg(feature = "internals")]
 pub mod server;
 #[cfg(all(feature = "node", not(feature = "internals")))]
 mod server;

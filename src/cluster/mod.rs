@@ -20,7 +20,6 @@ pub mod recovery;
 pub mod replica;
 pub mod ring;
 pub mod scan;
-pub mod seeded_bug;
 pub mod survey;
 pub mod tombstone_pace;
 pub mod topology;

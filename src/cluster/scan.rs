@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use crate::cluster::coordinator::Effects;
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::ring::Ring;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
 use crate::message::peer::{Kind, Rank};
+use crate::seeded_bug::SeededBug;
 use crate::types::{Epoch, NodeNumber, Token, WallTime};
 
 /// Number of low bits of a token that a cursor omits, so that it fits into 53 bits and is exact in clients that use

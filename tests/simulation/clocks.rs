@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::message::control::ClockReadings;
 use annulus::message::topology::{NodeState, TopologyChange};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{NodeNumber, Timestamp};
 
 use crate::agenda::Event;

@@ -3,8 +3,8 @@
 //! Invariant: without an injected bug, each scenario has a correct result. Rounds with single changes are in `rounds`.
 
 use annulus::cluster::replica::Cells;
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::message::peer::Cell;
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{Timestamp, WallTime};
 
 use crate::seeded::with_bug;

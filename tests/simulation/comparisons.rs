@@ -14,12 +14,12 @@ use annulus::cluster::anti_entropy::{
 use annulus::cluster::coordinator::{Action, Ask, ClientTag};
 use annulus::cluster::replica::{Cells, Merged, Replica, ReplicaRole, Source};
 use annulus::cluster::ring::{Member, Ring};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, CollectionFloor, Content, RangeRequest, RangeStep, SliceDigest};
 use annulus::protocol::page::encode_range_request;
 use annulus::protocol::peer::PeerMessage;
 use annulus::protocol::range_copy::{CopyStep, RangeCopy};
+use annulus::seeded_bug::SeededBug;
 use annulus::store::{Store, Sweeper};
 use annulus::types::{
     Epoch, Level, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId, Zone,

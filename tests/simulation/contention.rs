@@ -12,7 +12,6 @@ use annulus::cluster::coordinator::{
 };
 use annulus::cluster::replica::{Replica, ReplicaRole};
 use annulus::cluster::ring::{Member, Ring};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
 use annulus::config::{CoordinatorConfig, ShardCount, StoreConfig};
 use annulus::history::Invocation;
@@ -22,6 +21,7 @@ use annulus::message::peer::{OperationId, Proposal, Proposed, ReplicaRequest, Re
 use annulus::protocol::FrameLimits;
 use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{PeerMessage, decode_peer, encode_answer, encode_replica_request};
+use annulus::seeded_bug::SeededBug;
 use annulus::store::Store;
 use annulus::types::{Epoch, NodeNumber, Timestamp, WallTime, WriterId, Zone};
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 use annulus::cluster::anti_entropy::{AntiEntropy, ComparedCells, RoundOrder, answer, answer_copy};
 use annulus::cluster::replica::{Cells, Source};
 use annulus::cluster::ring::{Member, Ring};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, CollectionFloor, Content};
 use annulus::message::topology::ProtocolVersions;
 use annulus::protocol::peer::PeerMessage;
+use annulus::seeded_bug::SeededBug;
 use annulus::store::Store;
 use annulus::types::{
     Epoch, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId, Zone,

@@ -9,7 +9,7 @@ use std::array;
 use std::collections::VecDeque;
 
 use annulus::cluster::kept_values::{KeptValues, Owners};
-use annulus::cluster::seeded_bug::SeededBug;
+use annulus::seeded_bug::SeededBug;
 use annulus::store::{Records, Store};
 use annulus::types::ProcessId;
 use support::disk::SimulatedDisk;

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use annulus::cluster::replica::{Replica, ReplicaRole};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::topology::TopologyLog;
 use annulus::message::topology::{Setting, TopologyChange};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{Timestamp, WriterId};
 
 use crate::agenda::Event;

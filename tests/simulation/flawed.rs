@@ -3,8 +3,8 @@
 //! Invariant: without a bug, it behaves like the store.
 
 use annulus::cluster::replica::{Accepted, Cells, Full, Merged, Source, Superseded};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::message::peer::{Cell, Room, Splice, Supersession};
+use annulus::seeded_bug::SeededBug;
 use annulus::store::Store;
 use annulus::types::{Stamp, Version, WallTime};
 

@@ -2,9 +2,9 @@
 //!
 //! Invariant: in the history, a flush removes every key once, at some time between its start and its reply.
 
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::history::{Answer, ClientId, Invocation, InvocationId};
 use annulus::message::topology::TopologyChange;
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{Incarnation, Level, Timestamp};
 
 use crate::agenda::Event;

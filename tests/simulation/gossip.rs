@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use annulus::cluster::membership::{GossipEffect, Input, Liveness, Membership};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::config::MembershipConfig;
 use annulus::config::gossip::REACH_INTERVAL;
 use annulus::message::gossip::Peer;
 use annulus::protocol::gossip::GossipCodec;
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{NodeNumber, Timestamp};
 
 use crate::agenda::Event;

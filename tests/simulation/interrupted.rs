@@ -3,9 +3,9 @@
 //! Invariant: a step is a committed entry of the topology log. There are no other faults. Whatever the step, the change
 //! ends, nothing is lost that nobody has given up, and all replicas are equal.
 
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::history::Invocation;
 use annulus::message::topology::{NodeState, RingMembers, TopologyChange};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{Level, NodeNumber};
 
 use crate::agenda::Event;

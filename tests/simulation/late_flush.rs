@@ -1,8 +1,8 @@
 //! A leader gets a flush while its followers are paused, and they continue long after the client has given up.
 
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::topology::{RaftEffect, TopologyLog};
 use annulus::message::topology::TopologyChange;
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{NodeNumber, Timestamp};
 
 use crate::seeded::with_bug;

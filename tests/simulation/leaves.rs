@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
 use annulus::message::topology::TopologyChange;
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{Level, WallTime};
 
 use crate::seeded::with_bug;

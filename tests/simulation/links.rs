@@ -14,11 +14,11 @@ use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
 
 use annulus::cluster::link::{Incoming, Long, Outgoing, Staged};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::protocol::FrameLimits;
 use annulus::protocol::chunk::operation_of;
 use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{PeerMessage, decode_peer};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::Timestamp;
 use bytes::Bytes;
 

@@ -8,7 +8,6 @@ use annulus::cluster::kept_values::KeptValues;
 use annulus::cluster::membership::connectivity::{Apart, Connectivity};
 use annulus::cluster::recovery::Recovery;
 use annulus::cluster::replica::ReplicaRole;
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::topology::TopologyLog;
 use annulus::cluster::view::RoutingView;
 use annulus::config::{ShardCount, StoreConfig};
@@ -19,6 +18,7 @@ use annulus::message::peer::{OperationId, ReplicaResponse};
 use annulus::protocol::peer::{
     encode_answer, encode_last_acceptance, encode_proposal, encode_replica_request,
 };
+use annulus::seeded_bug::SeededBug;
 use annulus::store::{Store, Sweeper};
 use annulus::types::{Epoch, NodeNumber, Timestamp, Version, WallTime};
 

@@ -5,11 +5,11 @@
 use annulus::cluster::background::{ClientTurns, Job};
 use annulus::cluster::recovery::MergedPage;
 use annulus::cluster::replica::Source;
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::message::peer::{Fetch, ReplicaRefusal, ReplicaResponse, ReplicaResult as Said};
 use annulus::message::topology::ProtocolVersions;
 use annulus::protocol::page::{HeldSpans, Page, PageWriter, encode_fetch};
 use annulus::protocol::peer::encode_answer;
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{NodeNumber, Timestamp, WallTime};
 
 use crate::links::Origin;

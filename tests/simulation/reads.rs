@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use annulus::cluster::coordinator::{Action, Coordinator, Share};
 use annulus::cluster::replica::Cells;
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, Content};
 use annulus::message::topology::{RingMembers, TopologyChange};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
 use crate::seeded::with_bug;

@@ -2,11 +2,11 @@
 //! they join, and just after a revoked one has asked to recover.
 
 use annulus::cluster::kept_values::{KeptValues, Owners};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::topology::{RaftEffect, TopologyLog};
 use annulus::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
 use annulus::message::consensus::{Change, LogEntry};
 use annulus::message::topology::{ProtocolVersions, TopologyChange};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{NodeNumber, Timestamp, WallTime};
 
 use crate::seeded::with_bug;

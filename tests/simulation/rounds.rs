@@ -4,9 +4,9 @@
 //! Invariant: without an injected bug, each scenario has a correct result. Plain writes and reads are not covered.
 
 use annulus::cluster::replica::Cells;
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, Content};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
 use crate::seeded::with_bug;

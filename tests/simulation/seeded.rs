@@ -4,7 +4,7 @@
 
 use std::cell::Cell;
 
-use annulus::cluster::seeded_bug::SeededBug;
+use annulus::seeded_bug::SeededBug;
 
 thread_local! {
     static BUG: Cell<SeededBug> = const { Cell::new(SeededBug::None) };

@@ -1,6 +1,6 @@
 //! Known bugs, injected on purpose. Each must be found by exactly the invariants that are meant to find it.
 
-use annulus::cluster::seeded_bug::SeededBug;
+use annulus::seeded_bug::SeededBug;
 
 use crate::faults::Kind;
 use crate::invariants::Invariant::{self, *};
@@ -9,7 +9,7 @@ use crate::world::Bias;
 use crate::{bias_of, run_leaning};
 
 /// The list of bugs, and the tests that find them.
-const BUGS: &str = include_str!("../../src/cluster/seeded_bug.rs");
+const BUGS: &str = include_str!("../../src/seeded_bug.rs");
 const HUNTS: [&str; 19] = [
     include_str!("late_flush.rs"),
     include_str!("rejoining.rs"),

@@ -3,11 +3,11 @@
 //! Invariant: afterwards, all replicas hold the same value, whatever they held before.
 
 use annulus::cluster::replica::Cells;
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::message::peer::{
     Cell, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
 };
 use annulus::protocol::peer::PeerMessage;
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{NodeNumber, Timestamp};
 
 use crate::links::next_message;

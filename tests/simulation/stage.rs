@@ -13,7 +13,6 @@ use annulus::cluster::coordinator::{
 };
 use annulus::cluster::replica::{Cells, Replica, ReplicaRole, Source};
 use annulus::cluster::ring::{Member, Ring};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
 use annulus::config::{CoordinatorConfig, ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
@@ -27,6 +26,7 @@ use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{
     PeerMessage, decode_peer, encode_answer, encode_proposal, encode_replica_request,
 };
+use annulus::seeded_bug::SeededBug;
 use annulus::store::{Store, Sweeper};
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Token, Version, WallTime, WriterId, Zone};
 

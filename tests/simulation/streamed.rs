@@ -15,7 +15,6 @@ use annulus::cluster::coordinator::{
 };
 use annulus::cluster::replica::{Cells, Replica, ReplicaRole, Source};
 use annulus::cluster::ring::{Member, Ring};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
 use annulus::config::{CoordinatorConfig, ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
@@ -24,6 +23,7 @@ use annulus::message::peer::{Cell, Content, ReplicaResponse, ReplicaResult};
 use annulus::protocol::FrameLimits;
 use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{PeerMessage, decode_peer, encode_answer, encode_replica_request};
+use annulus::seeded_bug::SeededBug;
 use annulus::store::Store;
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId, Zone};
 

@@ -3,8 +3,8 @@
 //! Invariant: values are freed much sooner after their expiry than in production, and clocks may differ by more than is
 //! allowed. Correctness depends on the order of versions, not on time.
 
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::message::peer::{Cell, Content};
+use annulus::seeded_bug::SeededBug;
 use annulus::store::{Store, Sweeper};
 use annulus::types::WallTime;
 

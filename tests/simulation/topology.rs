@@ -11,7 +11,6 @@ use std::time::Duration;
 use annulus::cluster::recovery::Recovery;
 use annulus::cluster::replica::ReplicaRole;
 use annulus::cluster::ring::Ring;
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::topology::{ChangeStatus, RaftEffect, RaftEffects, TopologyLog};
 use annulus::message::consensus::{PersistentState, Snapshot, VoterSet};
 use annulus::message::control::ControlMessage;
@@ -21,6 +20,7 @@ use annulus::message::topology::{
 use annulus::protocol::FrameLimits;
 use annulus::protocol::control::{decode_control, encode_control};
 use annulus::protocol::frame::{Split, split_frame};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{ClusterId, Durability, Epoch, NodeNumber, ProcessId, Timestamp, WriterId};
 
 use crate::agenda::Event;

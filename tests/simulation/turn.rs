@@ -4,7 +4,6 @@
 //! request.
 
 use annulus::cluster::coordinator::ClientTag;
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::history::Key;
 use annulus::message::peer::{
     OperationId, Proposal, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult,
@@ -13,6 +12,7 @@ use annulus::protocol::acknowledgement::AnswerWriter;
 use annulus::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat};
 use annulus::protocol::range_copy::CopyStep;
 use annulus::protocol::{FrameLimits, ProtocolError};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{Timestamp, Version};
 
 use crate::agenda::Event;

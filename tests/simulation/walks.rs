@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use annulus::cluster::scan::{PageInProgress, ScanEntry, ScanPart};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::history::{Answer as Told, Invocation, KeyHistory, ObservedOutcome, Operation};
 use annulus::message::peer::{Cell, List, OperationId, ReplicaResponse, ReplicaResult};
 use annulus::protocol::page::{Listing, PageWriter, encode_list};
 use annulus::protocol::peer::encode_answer;
+use annulus::seeded_bug::SeededBug;
 use annulus::types::Level;
 
 use crate::agenda::Event;

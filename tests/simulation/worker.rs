@@ -11,7 +11,6 @@ use annulus::cluster::coordinator::{ClientTag, Coordinator, Share};
 use annulus::cluster::forwarding::{Forwarded, Forwarding};
 use annulus::cluster::replica::{Replica, ReplicaRole};
 use annulus::cluster::ring::Ring;
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
 use annulus::config::CoordinatorConfig;
 use annulus::hybrid_clock::HybridClock;
@@ -20,6 +19,7 @@ use annulus::message::peer::{
     OperationId, Proposal, ProposalOutcome as Outcome, ReplicaResponse, ReplicaResult,
 };
 use annulus::protocol::peer::{PeerMessage, encode_answer};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, NodeNumber, Timestamp, WallTime, WriterId};
 
 use crate::agenda::Event;

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use annulus::cluster::coordinator::Action;
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, Content};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, Level, Stamp, Timestamp, Version, WallTime, WriterId};
 
 use crate::seeded::with_bug;

@@ -8,7 +8,8 @@ use crate::Violation;
 use crate::source::{Source, is_word, line_of, word_offsets};
 
 /// Who may import whom. A new module gets a row here, with as little in it as will do.
-const LAYERS: [(&str, &[&str]); 18] = [
+const LAYERS: [(&str, &[&str]); 19] = [
+    (SEEDED_BUG, &[]),
     ("types", &[]),
     ("tls", &[]),
     ("cell_size", &[]),
@@ -47,11 +48,15 @@ const SERVER_LAYERS: [(&str, &[&str]); 11] = [
     ("worker", &["machine", "net", "session", "shared", "execute", "admin", "replication"]),
 ];
 
+/// The module that imports nothing and that every layer may import, because any rule can have a seeded bug.
+const SEEDED_BUG: &str = "seeded_bug";
+
 /// Modules that put everything together, and so may import everything.
 const ASSEMBLERS: [&str; 4] = ["server", "cli", "main", "lib"];
 
 /// Modules that decide or compute, and so never see a socket or a clock.
-const DECIDERS: [&str; 13] = [
+const DECIDERS: [&str; 14] = [
+    SEEDED_BUG,
     "types",
     "cell_size",
     "config",
@@ -208,7 +213,7 @@ pub(crate) fn forbidden_imports(path: &str, source: &Source) -> Vec<Violation> {
     let is_own = |name: &str| name == module || (module == "tools" && name == "self");
     names_under(&source.code, root)
         .into_iter()
-        .filter(|(_, name)| !is_own(name) && !allowed.contains(&name.as_str()))
+        .filter(|(_, name)| !is_own(name) && name != SEEDED_BUG && !allowed.contains(&name.as_str()))
         .map(|(line, name)| {
             let list = if allowed.is_empty() { "nothing".to_owned() } else { allowed.join(", ") };
             let what = format!(
@@ -310,7 +315,8 @@ mod tests {
             let root = if tool { "annulus" } else { "crate" };
             for other in &modules {
                 let caught = !imports(&path, &format!("use {root}::{other}::Thing;")).is_empty();
-                assert_eq!(caught, module != *other && !allowed.contains(other), "{module} imports {other}");
+                let is_allowed = module == *other || *other == SEEDED_BUG || allowed.contains(other);
+                assert_eq!(caught, !is_allowed, "{module} imports {other}");
             }
         }
     }

@@ -11,7 +11,6 @@ use crate::cluster::anti_entropy::answer::ComparedCells;
 use crate::cluster::anti_entropy::copying::{self, Copying, Returned, Route};
 use crate::cluster::anti_entropy::pass::PartWork;
 use crate::cluster::anti_entropy::status::{ReplicaSet, share_of};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::{
     DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, JOINED_CELLS_MIN, LISTED_CELLS_MAX, LISTED_IF_ONE_IN,
@@ -20,6 +19,7 @@ use crate::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
 use crate::message::topology::ProtocolVersions;
 use crate::protocol::page::{EncodedCells, RangeDigests, RangeInventory};
 use crate::protocol::range_copy::CopyStep;
+use crate::seeded_bug::SeededBug;
 use crate::types::{NodeNumber, Stamp, Token, TokenSpan};
 
 /// The answer of a replica.

@@ -6,12 +6,12 @@
 //! promises, refuses every old version in their place, and would need a round of consensus for each key that it missed.
 
 use crate::cluster::anti_entropy::RoundSink;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::COPY_BYTES;
 use crate::message::peer::{Kind, Summary};
 use crate::protocol::page::EncodedCells;
 use crate::protocol::range_copy::{CopyHead, CopyStep};
+use crate::seeded_bug::SeededBug;
 use crate::types::{NodeNumber, Stamp};
 
 /// A key, and the summary of its cell.

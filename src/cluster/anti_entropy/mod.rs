@@ -26,11 +26,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::{SOON, STEP_TIMEOUT};
 use crate::message::peer::{CollectionFloor, OperationId, RangeRequest};
 use crate::protocol::peer::PeerMessage;
+use crate::seeded_bug::SeededBug;
 use crate::types::{Epoch, NodeNumber, Stamp, Timestamp};
 
 pub use answer::{ComparedCells, answer, answer_copy};

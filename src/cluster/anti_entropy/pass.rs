@@ -10,11 +10,11 @@ use super::compared::{self, Heard, conclude};
 use super::copying::Copying;
 use super::parts::RingPart;
 use super::{ReplicaSets, RoundCounts, RoundOrder, RoundSink};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::{DIGEST_BITS, KEYS_MAX, REPAIRS_MAX, STEP_TIMEOUT, TRIES_MAX};
 use crate::message::peer::{CollectionFloor, OperationId, RangeRequest, RangeStep};
 use crate::protocol::range_copy::{CopyHead, CopyStep};
+use crate::seeded_bug::SeededBug;
 use crate::types::{Epoch, NodeNumber, Stamp, Timestamp};
 
 /// A comparison of all parts.

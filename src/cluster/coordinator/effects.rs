@@ -7,7 +7,6 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::cluster::coordinator::ask::ClientTag;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::Reply;
 use crate::message::failure::Failure;
@@ -15,6 +14,7 @@ use crate::message::peer::{
     Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Rank, ReplicaRequest,
     ReplicaResponse, ReplicaResult, Summary,
 };
+use crate::seeded_bug::SeededBug;
 use crate::types::{NodeNumber, Version, WallTime};
 
 /// An effect that the coordinator requests.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use crate::cluster::coordinator::counts::Counts;
 use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
 use crate::config::CoordinatorConfig;
 use crate::hybrid_clock::HybridClock;
+use crate::seeded_bug::SeededBug;
 use crate::types::{Timestamp, WallTime};
 
 /// State shared by all operations of a worker.

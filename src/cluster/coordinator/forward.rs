@@ -10,7 +10,6 @@ use crate::cluster::coordinator::proposer::{Traces, Wanted};
 use crate::cluster::coordinator::read;
 use crate::cluster::coordinator::read::{Confirmed, Read};
 use crate::cluster::invariant::first_violation;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::coordinator::EXTENSIONS_MAX;
 use crate::message::Reply;
 use crate::message::failure::{Cause, Doubt, Failure};
@@ -18,6 +17,7 @@ use crate::message::peer::{
     Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
     ReplicaResponse, ReplicaResult, ReplicaTask,
 };
+use crate::seeded_bug::SeededBug;
 use crate::types::{Epoch, NodeNumber, Stamp, Version};
 
 #[derive(Default)]

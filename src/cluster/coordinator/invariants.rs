@@ -2,9 +2,9 @@
 
 use super::{Common, Coordinator, Effects};
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
 use crate::config::REPLICAS_MAX;
+use crate::seeded_bug::SeededBug;
 
 impl Coordinator {
     #[inline]

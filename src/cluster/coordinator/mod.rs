@@ -41,13 +41,13 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
 use crate::config::CoordinatorConfig;
 use crate::config::link::UNANSWERED_TENTHS;
 use crate::hybrid_clock::HybridClock;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{LastAcceptance, OperationId, ReplicaRefusal, ReplicaResponse, ReplicaResult};
+use crate::seeded_bug::SeededBug;
 use crate::types::{KeyHash, Level, NodeNumber, Timestamp, WallTime, WriterId};
 
 pub use ask::{Action, Ask, ClientTag};

@@ -16,9 +16,9 @@ use crate::cluster::coordinator::replicas::{Replicas, Set};
 use crate::cluster::coordinator::value::long;
 use crate::cluster::coordinator::write::Write;
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::link::{EXTENSION_MAX, LONG_VALUE_BYTES_MIN};
 use crate::message::peer::{Kind, LastAcceptance, OperationId, Proposed, ReplicaResult};
+use crate::seeded_bug::SeededBug;
 use crate::types::{KeyHash, Level, NodeNumber, Timestamp};
 
 /// Why an operation has ended here.

@@ -11,11 +11,11 @@ use crate::cluster::coordinator::newest::Newest;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::coordinator::write_back::WriteBack;
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::link::BULKY_VALUE_BYTES_MIN;
 use crate::message::Reply;
 use crate::message::failure::Cause;
 use crate::message::peer::{Cell, Content, Kind, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
+use crate::seeded_bug::SeededBug;
 use crate::types::{Level, Version};
 
 pub(super) struct Read {

@@ -3,9 +3,9 @@
 //! Invariant: a set has one bit for each place in the preference list, so it is copied like a number.
 
 use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
 use crate::config::coordinator::PLACES_MAX;
+use crate::seeded_bug::SeededBug;
 use crate::types::{Level, NodeNumber, Token, Version};
 
 /// The nodes that hold a key, the preferred one first. During a rebalance, its future owners follow.

@@ -16,11 +16,11 @@ use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::proposer::Traces;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::CRAMPED_FOR;
 use crate::message::Reply;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{Cell, Kind, Proposed, ReplicaRefusal, ReplicaResult, ReplicaTask, Supersession};
+use crate::seeded_bug::SeededBug;
 use crate::types::{Level, Stamp, Version};
 
 pub(super) struct Write {

@@ -12,9 +12,9 @@ use crate::cluster::coordinator::read;
 use crate::cluster::coordinator::read::Read;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::message::failure::Cause;
 use crate::message::peer::{ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
+use crate::seeded_bug::SeededBug;
 
 pub(super) struct WriteBack {
     newest: Summary,

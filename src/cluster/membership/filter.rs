@@ -8,9 +8,9 @@ use std::borrow::Cow;
 
 use foca::{Codec, Identity, Member, Message, State};
 
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::gossip::{MESSAGE_BYTES_MAX, RENEWAL_JUMP_MAX};
 use crate::message::gossip::Peer;
+use crate::seeded_bug::SeededBug;
 use crate::types::NodeNumber;
 
 /// The bytes are not a valid message.

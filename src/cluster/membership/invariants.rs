@@ -4,8 +4,8 @@ use foca::Codec;
 
 use super::{GossipEffects, Liveness, Membership};
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::message::gossip::Peer;
+use crate::seeded_bug::SeededBug;
 
 impl<C> Membership<C>
 where

@@ -30,13 +30,13 @@ use std::collections::BTreeMap;
 use foca::{Codec, Foca, Header, Member, Message, NoCustomBroadcast, State, Timer};
 
 use crate::cluster::rate_limit::RateLimit;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::MembershipConfig;
 use crate::config::gossip::{
     HELPERS, MESSAGE_BYTES_MAX, RENEWAL_INTERVAL, RENEWAL_JUMP_BY_OTHERS_MAX, RENEWAL_JUMP_MAX, RENEWALS_MAX,
     SOUGHT_MAX, TRANSMISSIONS_MAX,
 };
 use crate::message::gossip::Peer;
+use crate::seeded_bug::SeededBug;
 use crate::types::{Incarnation, NodeNumber, Timestamp};
 
 use filter::{Filter, Mention};

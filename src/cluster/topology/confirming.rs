@@ -7,10 +7,10 @@
 //! arrived, and only while the request is still being repeated.
 
 use super::{ChangeStatus, RaftEffects, TopologyLog, convert};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::control::{REQUEST_STANDS_FOR, WANTED_MAX};
 use crate::message::consensus::{Change, Index, Term};
 use crate::message::topology::TopologyChange;
+use crate::seeded_bug::SeededBug;
 use crate::types::Timestamp;
 
 /// A flush that waits for an empty entry.

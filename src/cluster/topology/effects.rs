@@ -3,9 +3,9 @@
 //! Invariant: effects are carried out in the order in which they were requested. This file has only types.
 
 use super::plausible::RejectReason;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::message::consensus::{Message, PersistentState, Term};
 use crate::message::topology::Denial;
+use crate::seeded_bug::SeededBug;
 use crate::types::{NodeNumber, Timestamp};
 
 /// The present leader.

@@ -2,7 +2,7 @@
 
 use super::{Leadership, RaftEffects, TopologyLog};
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::cluster::seeded_bug::SeededBug;
+use crate::seeded_bug::SeededBug;
 use crate::types::Epoch;
 
 /// The state before the call.

@@ -6,10 +6,10 @@
 use raft::{GetEntriesContext, RaftState, Storage, StorageError, eraftpb};
 
 use super::convert;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
 use crate::message::consensus::{Index, PersistentState, Snapshot, Term, VoterSet};
 use crate::message::topology::{Denial, JoinRequest, NodeState, ProtocolVersions, Topology, TopologyChange};
+use crate::seeded_bug::SeededBug;
 use crate::types::NodeNumber;
 
 /// The log of one node.

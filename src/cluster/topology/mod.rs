@@ -31,7 +31,6 @@ use raft::eraftpb;
 use raft::{INVALID_ID, ProgressState, RawNode, SnapshotStatus, StateRole};
 
 use crate::cluster::rate_limit::RateLimit;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::topology::{
     ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, INFLIGHT_MAX, LATE_TICKS_MAX, MESSAGE_BYTES_MAX,
     PROPOSAL_INTERVAL, PROPOSALS_MAX, SNAPSHOT_INTERVAL, SNAPSHOTS_MAX, TERM_JUMP_MAX, TICK,
@@ -39,6 +38,7 @@ use crate::config::topology::{
 };
 use crate::message::consensus::{Change, Message, MessageKind, PersistentState, Term, VoterSet};
 use crate::message::topology::{Denial, Topology, TopologyChange};
+use crate::seeded_bug::SeededBug;
 use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
 
 pub use effects::{ChangeStatus, Leadership, RaftEffect, RaftEffects};

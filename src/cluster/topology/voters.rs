@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 
 use super::{RaftEffects, TopologyLog, convert};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::topology::VOTERS_MAX;
 use crate::message::consensus::{Role, VoterSet};
 use crate::message::topology::Node;
+use crate::seeded_bug::SeededBug;
 use crate::types::{NodeNumber, Zone};
 
 impl TopologyLog {

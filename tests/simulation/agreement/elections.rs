@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use annulus::cluster::seeded_bug::SeededBug;
+use annulus::seeded_bug::SeededBug;
 
 use crate::agreement::world::{MS, World};
 use crate::seeded::with_bug;

@@ -5,10 +5,10 @@
 
 use std::num::NonZeroU64;
 
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::topology::{RaftEffect, RaftEffects, TopologyLog};
 use annulus::message::consensus::PersistentState;
 use annulus::message::topology::{JoinRequest, Name, ProtocolVersions, Topology};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{ClusterId, NodeNumber, ProcessId, Timestamp};
 
 use crate::seeded::seeded_bug;

@@ -1,6 +1,6 @@
 //! Known bugs, injected on purpose. Each must be found by exactly the invariants that are meant to find it.
 
-use annulus::cluster::seeded_bug::SeededBug;
+use annulus::seeded_bug::SeededBug;
 
 use crate::agreement::invariants::Invariant::{
     self, ALeaderWithoutAZone, EpochsAgree, NothingAgreedIsLost, OneLeaderATerm, UniqueIncarnations,

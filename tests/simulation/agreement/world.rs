@@ -7,7 +7,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::fmt::Display;
 
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::cluster::topology::{RaftEffect, TopologyLog};
 use annulus::message::consensus::VoterSet;
 use annulus::message::control::ControlMessage;
@@ -15,6 +14,7 @@ use annulus::message::topology::TopologyChange;
 use annulus::protocol::FrameLimits;
 use annulus::protocol::control::{decode_control, encode_control};
 use annulus::protocol::frame::{Split, split_frame};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{NodeNumber, Timestamp};
 use xxhash_rust::xxh3::Xxh3;
 

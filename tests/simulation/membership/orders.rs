@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use annulus::cluster::membership::{GossipEffect, GossipEffects, Input, Liveness, Membership};
-use annulus::cluster::seeded_bug::SeededBug;
 use annulus::config::MembershipConfig;
 use annulus::config::gossip::{RENEWAL_JUMP_BY_OTHERS_MAX, RENEWAL_JUMP_MAX, RENEWALS_MAX};
 use annulus::message::gossip::Peer;
 use annulus::protocol::gossip::{GossipCodec, MEMBER_BYTES};
+use annulus::seeded_bug::SeededBug;
 use annulus::types::{Incarnation, NodeNumber, Timestamp};
 use foca::{Codec, Header, Member, Message, State};
 

@@ -3,8 +3,8 @@
 use super::Proposers;
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::config::CoordinatorConfig;
+use crate::seeded_bug::SeededBug;
 
 impl Proposers {
     #[inline]

@@ -13,11 +13,11 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::ring::{gains, lacks, pairs, share};
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::topology::RaftEffects;
 use crate::config::REPLICAS_MAX;
 use crate::config::topology::VIRTUAL_NODES_MAX;
 use crate::message::topology::{Denial, Node, NodeState, Rebalance, RingMembers, Topology, TopologyChange};
+use crate::seeded_bug::SeededBug;
 use crate::types::{Epoch, Incarnation, NodeNumber, Stamp, WallTime};
 
 /// Any cell may have been streamed.

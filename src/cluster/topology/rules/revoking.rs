@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::topology::RaftEffects;
 use crate::message::topology::{Denial, NodeState, ProtocolVersions, Topology, TopologyChange};
+use crate::seeded_bug::SeededBug;
 use crate::types::NodeNumber;
 
 impl Topology {

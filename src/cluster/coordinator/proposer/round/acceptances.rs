@@ -11,10 +11,10 @@ use super::{Proposer, Replies};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::message::peer::{
     Kind, LastAcceptance, OperationId, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Splice, Supersession,
 };
+use crate::seeded_bug::SeededBug;
 
 /// The state of the last acceptance.
 #[derive(Default)]

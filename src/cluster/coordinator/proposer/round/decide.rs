@@ -11,12 +11,12 @@ use crate::cell_size::cell_bytes;
 use crate::cluster::coordinator::effects::{CellAction, ChangeInput, Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::cluster::view::RoutingView;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::Reply;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{Cell, Kind, Rank, Room, Summary};
+use crate::seeded_bug::SeededBug;
 
 impl Proposer {
     /// Decides the new cell after a majority has promised the ballot. If it `promises_next`, the promise came with the

@@ -9,7 +9,7 @@ use crate::cluster::coordinator::ask::ClientTag;
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::cluster::seeded_bug::SeededBug;
+use crate::seeded_bug::SeededBug;
 #[cfg(test)]
 use crate::types::Timestamp;
 

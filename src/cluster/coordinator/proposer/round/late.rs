@@ -8,8 +8,8 @@ use super::{Phase, Proposer};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
-use crate::cluster::seeded_bug::SeededBug;
 use crate::message::peer::{Promise, ReplicaRefusal, ReplicaResult, ReplicaTask};
+use crate::seeded_bug::SeededBug;
 
 impl Proposer {
     /// Sends the accepted cell to the replicas that were not asked; those that hold it promise the next ballot too.
