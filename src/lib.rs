@@ -80,9 +80,9 @@ pub mod operation;
 mod operation;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod protocol;
-#[cfg(feature = "internals")]
+#[cfg(feature = "simulation")]
 pub mod seeded_bug;
-#[cfg(all(feature = "node", not(feature = "internals")))]
+#[cfg(all(feature = "node", not(feature = "simulation")))]
 mod seeded_bug;
 #[cfg(feature = "internals")]
 pub mod server;

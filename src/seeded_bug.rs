@@ -1,9 +1,75 @@
-//! Seeded bugs, switched on one at a time, that the simulator must find.
+//! Seeded bugs: mistakes that a hurried change could make, which the simulator switches on one at a time and must find.
 //!
-//! Invariant: a type that only the simulator has selects the bug. For every other type it is the constant
-//! [`SeededBug::None`], so no binary contains the code of any bug. Each is a mistake that a hurried change could make.
+//! Invariant: a bug is a `seeded_bug!` statement beside the rule that it breaks, and the code is correct without that
+//! statement. Without the feature `simulation` the statement expands to nothing, so no release contains any bug.
+
+#[cfg(feature = "simulation")]
+use std::cell::Cell;
+
+/// Breaks a rule while the named bug is switched on.
+///
+/// - `seeded_bug!(Name => expression)` evaluates the expression, which may return.
+/// - `seeded_bug!(Name => let name = value)` shadows a variable, so that no variable is `mut` only for a bug.
+#[cfg(feature = "simulation")]
+#[macro_export]
+macro_rules! seeded_bug {
+    ($bug:ident => let $name:ident = $value:expr) => {
+        let $name = if $crate::seeded_bug::SeededBug::$bug.is_on() { $value } else { $name };
+    };
+    ($bug:ident => $action:expr) => {
+        if $crate::seeded_bug::SeededBug::$bug.is_on() {
+            $action;
+        }
+    };
+}
+
+#[cfg(not(feature = "simulation"))]
+macro_rules! seeded_bug {
+    ($bug:ident => $($action:tt)+) => {};
+}
+
+#[cfg(feature = "simulation")]
+pub use seeded_bug;
+#[cfg(not(feature = "simulation"))]
+pub(crate) use seeded_bug;
+
+#[cfg(feature = "simulation")]
+thread_local! {
+    static SWITCHED_ON: Cell<SeededBug> = const { Cell::new(SeededBug::None) };
+}
+
+/// Calls `run` with `bug` switched on for this thread, and switches the bug off when `run` returns or panics.
+#[cfg(feature = "simulation")]
+pub fn with_bug<R>(bug: SeededBug, run: impl FnOnce() -> R) -> R {
+    struct Restore(SeededBug);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            SWITCHED_ON.set(self.0);
+        }
+    }
+    let _restore = Restore(SWITCHED_ON.replace(bug));
+    run()
+}
+
+/// Whether any bug is switched on for this thread.
+#[cfg(feature = "simulation")]
+#[must_use]
+pub fn is_any_on() -> bool {
+    !SeededBug::None.is_on()
+}
+
+#[cfg(feature = "simulation")]
+impl SeededBug {
+    /// Whether this bug is switched on for this thread.
+    #[inline]
+    #[must_use]
+    pub fn is_on(self) -> bool {
+        SWITCHED_ON.get() == self
+    }
+}
 
 /// The seeded bugs.
+#[cfg(feature = "simulation")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SeededBug {
     /// Nothing.
@@ -119,7 +185,7 @@ pub enum SeededBug {
     NewOwnersSuffice,
     /// A pending node is complete when one of the present owners has delivered everything.
     ReceivedFromOne,
-    /// A pending node reports completion without waiting for its clock.
+    /// A pending node reports completion without waiting for any of the present owners.
     BarrierSkipped,
     /// A read reports a value as expired without writing expiry marks.
     MarkSkipped,
@@ -145,7 +211,7 @@ pub enum SeededBug {
     FloorWithoutComparison,
     /// A node that receives keys keeps old cells of theirs, such as those of a cancelled rebalance.
     LeftoversKept,
-    /// It answers with them until it has dropped them.
+    /// A node that receives keys answers with old cells of theirs until it has dropped them.
     LeftoversShown,
     /// A page of a scan is complete when one node has answered.
     ScanOfOneNode,

@@ -11,6 +11,7 @@ use slab::Slab;
 
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::message::peer::{Kind, OperationId, Proposal, ProposalOutcome, Proposed, ReplicaResult};
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, Stamp, Timestamp, Version, WORKERS_MAX};
 
 /// A message from one worker to another.
@@ -43,6 +44,7 @@ impl ForwardedProposal {
     /// Returns the proposal with its remaining time; `None` if its deadline has passed.
     #[must_use]
     pub fn at(&self, now: Timestamp) -> Option<Proposal<'_>> {
+        seeded_bug!(ForwardedTooLate => let now = self.sent_at);
         let proposal = self.proposal.lend();
         let waited_ms = u16::try_from(now.nanos_since(self.sent_at) / 1_000_000).ok();
         let remaining_ms = waited_ms.and_then(|waited_ms| proposal.remaining_ms.checked_sub(waited_ms));
@@ -131,6 +133,7 @@ impl<W: Copy> Forwarding<W> {
             let Some((to, message)) = self.unsent.pop_front() else { return };
             let sent = if full.contains(&to) { Err(message) } else { send(to, message) };
             if let Err(message) = sent {
+                seeded_bug!(FullMailboxForgets => continue);
                 full.push(to);
                 self.unsent.push_back((to, message));
             }

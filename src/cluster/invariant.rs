@@ -21,11 +21,15 @@ macro_rules! first_violation {
 
 pub(super) use first_violation;
 
-/// Panics if a rule is violated.
+/// Panics if a rule is violated, unless a seeded bug is on: the simulator must find that by its effect on clients.
 #[inline]
 #[track_caller]
 pub(super) fn assert_invariants(broken: Option<&'static str>) {
     if let Some(rule) = broken {
+        #[cfg(feature = "simulation")]
+        if crate::seeded_bug::is_any_on() {
+            return;
+        }
         end(rule);
     }
 }

@@ -8,6 +8,7 @@
 
 use crate::message::control::LogPosition;
 use crate::message::topology::{NodeState, Predecessor};
+use crate::seeded_bug::seeded_bug;
 use crate::types::ProcessId;
 
 /// Number of processes that are remembered as having loaded the values.
@@ -71,6 +72,7 @@ impl KeptValues {
     /// Whether the node had other values when its last process ended.
     #[must_use]
     pub fn are_of_another_time(self, predecessors: &[Predecessor]) -> bool {
+        seeded_bug!(OldCopyTrusted => return false);
         matches!(self, Self::All(owners) if !owners.go_on(predecessors))
     }
 
@@ -84,6 +86,7 @@ impl KeptValues {
     /// Whether a process that recovers keeps the values.
     #[must_use]
     pub fn outlast(self, predecessors: &[Predecessor]) -> bool {
+        seeded_bug!(SavedValuesDropped => return false);
         let (Self::Most(owners) | Self::All(owners)) = self else { return false };
         for (place, &(state, process)) in predecessors.iter().enumerate() {
             match state {

@@ -26,6 +26,7 @@ use crate::cluster::view::RoutingView;
 use crate::config::streaming::TURNS_PER_TIMEOUT;
 use crate::message::peer::{Fetch, OperationId};
 use crate::message::topology::ProtocolVersions;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Timestamp, Token, WallTime};
 
 /// The progress of a source.
@@ -124,7 +125,7 @@ impl Recovery {
             self.sources
                 .retain(|&node, source| has_delivered(source) || source.is_intact == view.in_quorum(node));
         }
-        if self.closed && !self.is_recovered(view) {
+        if self.closed && !self.have_enough_delivered(view) {
             // Other nodes have completed their recovery, and this one lacks data of theirs: its report is void.
             self.closed = false;
         }
@@ -258,9 +259,14 @@ impl Recovery {
     /// call of [`resume`](Self::resume).
     #[must_use]
     pub fn is_recovered(&self, view: &RoutingView) -> bool {
-        if self.others.0 != view.epoch {
-            return false;
-        }
+        seeded_bug!(RecoveredFromOne => if view.receiving.is_none() && self.finished() > 0 { return true });
+        seeded_bug!(ReceivedFromOne => if view.receiving.is_some() && self.finished() > 0 { return true });
+        seeded_bug!(BarrierSkipped => if view.receiving.is_some() { return true });
+        self.others.0 == view.epoch && self.have_enough_delivered(view)
+    }
+
+    /// Whether enough sources have delivered all their cells. The sources must be those of the epoch of `view`.
+    fn have_enough_delivered(&self, view: &RoutingView) -> bool {
         let done = |node: &&NodeNumber| self.sources.get(node).is_some_and(|source| source.next.is_none());
         if !self.salvaged.iter().all(|node| done(&node)) {
             return false;
@@ -294,6 +300,7 @@ fn others(view: &RoutingView) -> Vec<NodeNumber> {
 
 /// The other recovering replicas of those ranges of a recovering node that have too few intact ones.
 fn salvaged(view: &RoutingView) -> Vec<NodeNumber> {
+    seeded_bug!(SavedElsewhereIgnored => return Vec::new());
     if view.in_quorum(view.own) {
         return Vec::new();
     }

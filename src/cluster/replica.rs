@@ -13,6 +13,7 @@ use crate::message::peer::{
     Cell, Content, Promise, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
     Room, Splice, Supersession,
 };
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, Version, WallTime};
 
 /// The cells of a replica.
@@ -206,6 +207,7 @@ impl Replica {
             return reply(ReplicaResponse { operation, result: ReplicaResult::Refused(refusal) });
         }
         let reply = |response: ReplicaResponse<'_>| {
+            seeded_bug!(DurableBeforeSynced => return reply(response));
             if request.durable {
                 cells.sync();
             }
@@ -277,6 +279,7 @@ impl Replica {
     /// then the keys may have other owners, whose writes no list of an earlier epoch shows.
     #[must_use]
     pub fn refuses_list(&self, epoch: Epoch, latest: Epoch) -> Option<ReplicaRefusal> {
+        seeded_bug!(OldEpochListed => let latest = epoch);
         self.refuses(epoch, None).or((latest > epoch).then_some(ReplicaRefusal::Epoch(latest)))
     }
 
@@ -288,10 +291,12 @@ impl Replica {
     }
 
     fn mistimed(&self, epoch: Epoch, remaining_ms: Option<u16>) -> Option<ReplicaRefusal> {
+        seeded_bug!(EpochIgnored => let epoch = self.epoch);
         if epoch != self.epoch || self.role == ReplicaRole::Flushing {
             return Some(ReplicaRefusal::Epoch(self.epoch));
         }
         let overdue = remaining_ms.is_some_and(|remaining_ms| u64::from(remaining_ms) < self.suspended_ms);
+        seeded_bug!(DeadlineIgnored => let overdue = false);
         overdue.then_some(ReplicaRefusal::Overdue)
     }
 

@@ -11,12 +11,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::coordinator::Effects;
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::ring::Ring;
 use crate::cluster::view::RoutingView;
 use crate::message::peer::{Kind, Rank};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Token, WallTime};
 
 /// Number of low bits of a token that a cursor omits, so that it fits into 53 bits and is exact in clients that use
@@ -122,31 +121,26 @@ impl PageInProgress {
 
     /// Returns the page when every expected node has answered; with `accept_majority`, as soon as a majority of the
     /// owners of each arc has. `None`: wait.
-    pub fn conclude<O: Effects>(
+    pub fn conclude(
         &mut self,
         view: &RoutingView,
         accept_majority: bool,
         now: WallTime,
     ) -> Option<Result<ClusterPage, TooFew>> {
-        // The seeded bug is always `None` outside the simulator.
-        let accept_majority =
-            accept_majority || (O::seeded_bug() == SeededBug::ScanOfOneNode && !self.parts.is_empty());
+        seeded_bug!(ScanOfOneNode => let accept_majority = accept_majority || !self.parts.is_empty());
         let all = self.expected.iter().all(|node| self.parts.contains_key(node));
         if !all && !accept_majority {
             return None;
         }
-        let ends = self.parts.values().map(|part| if part.next == 0 { u64::MAX } else { part.next });
-        let end = match O::seeded_bug() {
-            SeededBug::ScanToTheLast => ends.max(),
-            _ => ends.min(),
-        };
-        let end = end.unwrap_or(u64::MAX);
-        if !self.is_covered(view, end) && O::seeded_bug() != SeededBug::ScanOfOneNode {
+        let end_of = |part: &ScanPart| if part.next == 0 { u64::MAX } else { part.next };
+        let end = self.parts.values().map(end_of).min().unwrap_or(u64::MAX);
+        seeded_bug!(ScanToTheLast => let end = self.parts.values().map(end_of).max().unwrap_or(u64::MAX));
+        let is_covered = self.is_covered(view, end);
+        seeded_bug!(ScanOfOneNode => let is_covered = true);
+        if !is_covered {
             return all.then_some(Err(TooFew));
         }
-        if O::seeded_bug() == SeededBug::None {
-            assert_invariants(self.first_violation(view, end));
-        }
+        assert_invariants(self.first_violation(view, end));
         let total = self.total(view);
         let mut newest: BTreeMap<Place, (Rank, Kind)> = BTreeMap::new();
         for entry in std::mem::take(&mut self.parts).into_values().flat_map(|part| part.entries) {
@@ -215,20 +209,10 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::cluster::coordinator::Effect;
     use crate::cluster::ring::Member;
     use crate::types::{Stamp, Version, WriterId, Zone};
 
     const NOW: WallTime = WallTime(1_000);
-
-    /// Scans request no effects.
-    struct Nothing;
-
-    impl Effects for Nothing {
-        fn emit(&mut self, effect: Effect<'_>) {
-            unreachable!("{effect:?}");
-        }
-    }
 
     fn view(nodes: u16) -> RoutingView {
         let members: Vec<Member> = (1..=nodes)
@@ -251,12 +235,9 @@ mod tests {
         let mut scan = PageInProgress::begin(&view, 0);
         assert_eq!(scan.expected().len(), 6);
         (1..=3).for_each(|node| scan.add(NodeNumber(node), part(0, &[])));
-        assert!(
-            scan.conclude::<Nothing>(&view, true, NOW).is_none(),
-            "others may serve without them already"
-        );
+        assert!(scan.conclude(&view, true, NOW).is_none(), "others may serve without them already");
         (4..=6).for_each(|node| scan.add(NodeNumber(node), part(0, &[])));
-        assert!(scan.conclude::<Nothing>(&view, true, NOW).unwrap().is_ok());
+        assert!(scan.conclude(&view, true, NOW).unwrap().is_ok());
     }
 
     fn entry(place: u64, stamp: u64, kind: Kind) -> ScanEntry {
@@ -287,7 +268,7 @@ mod tests {
         scan.add(NodeNumber(2), part(0, &[(5, 2, Kind::Tombstone), (7, 2, Kind::Tombstone)]));
         let late = Kind::Value { expires_at: Some(WallTime(999)) };
         scan.add(NodeNumber(3), part(0, &[(9, 2, late), (11, 1, VALUE), (13, 1, Kind::Tombstone)]));
-        let page = scan.conclude::<Nothing>(&view, false, NOW).unwrap().unwrap();
+        let page = scan.conclude(&view, false, NOW).unwrap().unwrap();
         assert_eq!((page.next, names(&page)), (0, vec!["key 7".to_owned(), "key 11".to_owned()]));
         assert_eq!(page.total, 3, "8 cells on 3 nodes, each with the whole ring: 3 keys");
     }
@@ -298,8 +279,8 @@ mod tests {
         let mut scan = PageInProgress::begin(&view, 0);
         scan.add(NodeNumber(1), part(8, &[(5, 1, VALUE), (7, 1, VALUE)]));
         scan.add(NodeNumber(2), part(6, &[(5, 1, VALUE)]));
-        assert!(scan.conclude::<Nothing>(&view, false, NOW).is_none(), "the third has not answered");
-        let page = scan.conclude::<Nothing>(&view, true, NOW).unwrap().unwrap();
+        assert!(scan.conclude(&view, false, NOW).is_none(), "the third has not answered");
+        let page = scan.conclude(&view, true, NOW).unwrap().unwrap();
         assert_eq!((page.next, names(&page)), (6, vec!["key 5".to_owned()]));
     }
 
@@ -310,7 +291,7 @@ mod tests {
         for (node, next) in [(1, 5), (2, 8), (3, 9)] {
             scan.add(NodeNumber(node), part(next, &[(6, 1, VALUE)]));
         }
-        let page = scan.conclude::<Nothing>(&view, false, NOW).unwrap().unwrap();
+        let page = scan.conclude(&view, false, NOW).unwrap().unwrap();
         assert_eq!((page.next, names(&page)), (8, vec!["key 6".to_owned()]), "two of three suffice");
     }
 
@@ -343,16 +324,16 @@ mod tests {
         let mut view = view(3);
         let mut scan = PageInProgress::begin(&view, 0);
         scan.add(NodeNumber(2), part(0, &[(5, 1, VALUE)]));
-        assert!(scan.conclude::<Nothing>(&view, true, NOW).is_none(), "the others may still answer");
+        assert!(scan.conclude(&view, true, NOW).is_none(), "the others may still answer");
         scan.exclude(NodeNumber(1));
         scan.exclude(NodeNumber(3));
-        assert_eq!(scan.conclude::<Nothing>(&view, true, NOW), Some(Err(TooFew)));
+        assert_eq!(scan.conclude(&view, true, NOW), Some(Err(TooFew)));
         let mut scan = PageInProgress::begin(&view, 0);
         scan.add(NodeNumber(2), part(0, &[]));
         scan.exclude(NodeNumber(2));
         scan.add(NodeNumber(1), part(0, &[]));
         assert!(
-            scan.conclude::<Nothing>(&view, false, NOW).is_none(),
+            scan.conclude(&view, false, NOW).is_none(),
             "the third has not answered, though two of two have"
         );
         view.set_recovering([NodeNumber(2)]);
@@ -367,16 +348,13 @@ mod tests {
             scan.add(NodeNumber(node), part(0, &[]));
         }
         assert!(
-            scan.conclude::<Nothing>(&view, true, NOW).unwrap().is_ok(),
+            scan.conclude(&view, true, NOW).unwrap().is_ok(),
             "one of five missing is one of three at most"
         );
         let mut scan = PageInProgress::begin(&view, 0);
         for node in [1, 2, 3] {
             scan.add(NodeNumber(node), part(0, &[]));
         }
-        assert!(
-            scan.conclude::<Nothing>(&view, true, NOW).is_none(),
-            "two of five missing are two of three somewhere"
-        );
+        assert!(scan.conclude(&view, true, NOW).is_none(), "two of five missing are two of three somewhere");
     }
 }

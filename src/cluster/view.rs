@@ -10,6 +10,7 @@ use crate::cluster::replica::Cells;
 use crate::cluster::ring::{Ring, lacks, pairs};
 use crate::message::peer::{ReplicaRequest, ReplicaTask};
 use crate::message::topology::ProtocolVersions;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Token, Version, WallTime};
 
 /// The cluster as one node sees it.
@@ -155,6 +156,7 @@ impl RoutingView {
         cleaned: Epoch,
         cells: &(impl Cells + ComparedCells),
     ) -> bool {
+        seeded_bug!(LeftoversShown => return false);
         self.receiving.is_some_and(|since| since > cleaned)
             && matches!(
                 request.task,

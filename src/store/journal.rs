@@ -23,6 +23,7 @@ use crate::config::durability::{KEY_BUCKETS, UNSAVED_BYTES_MAX};
 use crate::config::store::DOMAINS;
 use crate::message::peer::Cell;
 use crate::protocol::record::Record;
+use crate::seeded_bug::seeded_bug;
 use crate::store::memory::{OutOfMemory, own_domain};
 use crate::store::sharing::{is_long, shared_or_copied};
 use crate::types::{KeyHash, Stamp};
@@ -323,6 +324,7 @@ impl Journal {
     /// Whether a group that was taken must be synced before it counts as saved.
     #[must_use]
     pub fn is_relied_on(&self, group: u64) -> bool {
+        seeded_bug!(ComparedBeforeSynced => return false);
         group <= self.synced_until.load(Ordering::Relaxed)
     }
 

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use crate::message::peer::Supersession;
+use crate::seeded_bug::seeded_bug;
 use crate::store::table::prefetch;
 use crate::types::{KeyHash, Stamp, Version};
 
@@ -71,6 +72,7 @@ impl Promises {
 
     /// Refuses all versions up to `fence` from now on, for all keys.
     pub(super) fn raise_fence(&self, fence: Stamp) {
+        seeded_bug!(FenceNotRaised => return);
         self.fence.fetch_max(fence.0, Ordering::Relaxed);
         self.any.store(true, Ordering::Relaxed);
     }
@@ -98,6 +100,7 @@ impl Promises {
             let slot = bucket.slot_of(hash).unwrap_or_else(|| {
                 let lowest = (0..BUCKET).min_by_key(|&slot| bucket.ballots[slot]);
                 let slot = lowest.expect("a bucket has slots");
+                seeded_bug!(EvictedPromiseForgotten => return slot);
                 bucket.lower_bound = bucket.lower_bound.max(bucket.ballots[slot]);
                 slot
             });

@@ -10,6 +10,7 @@ use crate::cell_size::cell_bytes;
 use crate::cluster::replica::{Accepted, Cells, Full, Merged, Source, Superseded};
 use crate::config::PROMISE_HOLDS_OFF_MS;
 use crate::message::peer::{Cell as PeerCell, Content, Rank, Room, Splice, Supersession};
+use crate::seeded_bug::seeded_bug;
 use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::entry::Entry;
 use crate::store::memory::{Exchange, OutOfMemory};
@@ -64,6 +65,7 @@ impl Cells for Store {
         // Near a limit the next ballot is not promised, so that the next change asks for memory first.
         let next = next.filter(|_| self.memory.is_ample());
         let promise = || {
+            seeded_bug!(AcceptedPromiseForgotten => self.promises.promise(hash, Version::default()));
             if let Some(next) = next {
                 self.promises.promise(hash, next);
             }
@@ -81,6 +83,8 @@ impl Cells for Store {
         if let Some(settled) = self.accepted(&entry, hash, splice.version, None) {
             return Ok(settled);
         }
+        seeded_bug!(OtherBaseSpliced => let splice =
+            &Splice { base: entry.cell().map_or(splice.base, Cell::version), ..*splice });
         // Changes the value in place, if its length stays the same.
         let (offset, part) = (splice.offset as usize, splice.part);
         if let Some(cell) = entry.cell_mut()
@@ -130,6 +134,7 @@ impl Store {
             // accepted here.
             let promises_next = next.is_some_and(|next| bounds.promised == Some(next));
             let others = Bounds { promised: bounds.promised.filter(|_| !promises_next), ..bounds };
+            seeded_bug!(HeldIsAccepted => let others = Bounds::default());
             return Some(match others.above(version) {
                 None => Accepted::Stored { promises_next },
                 Some((by, _)) => Accepted::Superseded(Superseded { by, what: Supersession::Held }),
@@ -171,10 +176,16 @@ impl Store {
         let above = bounds.above(cell.version);
         if present >= cell.rank() && entry.cell().is_some() {
             if present == cell.rank() {
+                seeded_bug!(HeldIsWritten => let above = above.filter(|_| from != Source::Client));
+                seeded_bug!(HeldIsRepaired => let above = above.filter(|_| from != Source::Repair));
                 let held = |(by, _)| Merged::Bound(Superseded { by, what: Supersession::Held });
                 return Ok(above.map_or(Merged::Stored { existed: false }, held));
             }
             let newer = superseded(Some(present.version), &bounds, cell.version);
+            seeded_bug!(BoundCountsAsOvertaken => let newer = match newer {
+                Some(newer) if !present.version.is_ballot() => Some(Superseded { what: Supersession::Plain, ..newer }),
+                newer => newer,
+            });
             return Ok(Merged::Newer(newer.expect("a newer version is there")));
         }
         if let Some((by, what)) = above {
@@ -199,6 +210,7 @@ impl Store {
     /// The fence of anti-entropy rounds, if it forbids this version to clients and proposers.
     #[inline]
     fn fence_above(&self, version: Version) -> Option<Superseded> {
+        seeded_bug!(RoundFenceIgnored => return None);
         let fence = self.floors.fence();
         let by = Version::last_of(fence);
         (version.stamp <= fence).then_some(Superseded { by, what: Supersession::Fence })
@@ -229,6 +241,7 @@ impl Store {
         cell: PeerCell<'_>,
         now: WallTime,
     ) -> Result<(), OutOfMemory> {
+        seeded_bug!(PromisesBindStreams => return self.merge(hash, key, cell, Source::Repair, now).map(drop));
         let entry = self.table.entry(hash, key);
         if entry.cell().is_none_or(|present| rank(present) < cell.rank()) {
             self.put(entry, key, cell, Source::Repair, now, || ())?;

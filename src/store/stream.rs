@@ -8,6 +8,7 @@ use crate::config::recovery::PAGE_BYTES;
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, PAGE_CELLS_MAX};
 use crate::message::peer::{Cell as PeerCell, HeldSpan};
+use crate::seeded_bug::seeded_bug;
 use crate::store::Store;
 use crate::store::cell::Cell;
 use crate::store::compare::hash_of;
@@ -97,6 +98,7 @@ impl Store {
             });
             last = if compared < filled.last { compared } else { last };
         }
+        seeded_bug!(HeldNotCompared => let digests = held.iter().map(|span| span.digest).collect());
         let is_held = |place: usize| {
             held.get(place).is_some_and(|span| span.digest != 0 && span.digest == digests[place])
         };

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use crate::config::store::FREED_AT_ONCE_MAX;
+use crate::seeded_bug::seeded_bug;
 use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::memory::Memory;
 use crate::store::table::Taken;
@@ -112,8 +113,11 @@ impl Store {
     /// returns their number. The hollow cells that remain keep version and expiry time, so they replace older values of
     /// other replicas as the values did.
     pub fn free_expired(&self, sweeper: &mut Sweeper, before: WallTime, slots_max: usize) -> u64 {
+        seeded_bug!(ExpiredForgotten => return self.sweep(sweeper, before, slots_max));
         let hollow = |cell: &Cell| {
             let expires_at = cell.expires_at().filter(|at| *at <= before)?;
+            seeded_bug!(ExpiredMarkedByOneClock =>
+                return Some(Cell::dead(cell.version(), DeadCellKind::Expired, cell.key())));
             Some(Cell::dead(cell.version(), DeadCellKind::Hollow { expires_at }, cell.key()))
         };
         self.sweep_shards(sweeper, slots_max, |shard| {

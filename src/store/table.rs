@@ -16,6 +16,7 @@ use hashbrown::raw::{Bucket, RawTable};
 
 use crate::cell_size::SLOT_BYTES;
 use crate::config::store::{SAMPLED_CELLS, SHRINK_BUCKETS_MIN};
+use crate::seeded_bug::seeded_bug;
 use crate::store::cell::Cell;
 use crate::store::entry::Entry;
 use crate::store::journal::Journal;
@@ -134,6 +135,7 @@ impl Table {
     pub(super) fn read<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<&Cell>) -> R) -> R {
         let shard = self.lock(self.shard_of(hash.token())).read();
         self.journal.note_seen(hash);
+        seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
         read(shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell))
     }
 

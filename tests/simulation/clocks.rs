@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use annulus::message::control::ClockReadings;
 use annulus::message::topology::{NodeState, TopologyChange};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp};
 
 use crate::agenda::Event;
@@ -16,7 +16,6 @@ use crate::faults::Kind;
 use crate::invariants::Invariant;
 use crate::node::Node;
 use crate::run_leaning;
-use crate::seeded::{seeded_bug, with_bug};
 use crate::seeds::{fixed_and_fresh, hold, number_in_environment};
 use crate::world::{Bias, MS, WARM_UP_NS, World};
 
@@ -77,9 +76,7 @@ impl World {
         let node = &mut self.nodes[number];
         node.clock.show(now, node.machine(self.now_ns));
         if !node.workers[0].entered {
-            if seeded_bug() != SeededBug::StartsByItsMachine {
-                node.clock.set();
-            }
+            node.clock.set();
             return;
         }
         node.clock.catch_up(DRIFT_MAX);

@@ -4,10 +4,9 @@
 
 use annulus::cluster::replica::Cells;
 use annulus::message::peer::Cell;
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Timestamp, WallTime};
 
-use crate::seeded::with_bug;
 use crate::stage::{KEY, Stage, WALL, cell, change, coordinator, replicas, view};
 
 /// Changes arrive while the first of them waits for promises. Returns the results after one more round trip, and the

@@ -3,14 +3,11 @@
 //! Invariant: floors are as old as in production, by the clock of each node. So that enough operations are older, runs
 //! with rounds have a longer phase with faults and shorter timeouts.
 
-use std::borrow::Cow;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus::cluster::anti_entropy::{
-    AntiEntropy, ComparedCells, RoundOrder, RoundSink, answer, answer_copy,
-};
+use annulus::cluster::anti_entropy::{AntiEntropy, ComparedCells, RoundOrder, answer, answer_copy};
 use annulus::cluster::coordinator::{Action, Ask, ClientTag};
 use annulus::cluster::replica::{Cells, Merged, Replica, ReplicaRole, Source};
 use annulus::cluster::ring::{Member, Ring};
@@ -19,7 +16,7 @@ use annulus::message::peer::{Cell, CollectionFloor, Content, RangeRequest, Range
 use annulus::protocol::page::encode_range_request;
 use annulus::protocol::peer::PeerMessage;
 use annulus::protocol::range_copy::{CopyStep, RangeCopy};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, seeded_bug, with_bug};
 use annulus::store::{Store, Sweeper};
 use annulus::types::{
     Epoch, Level, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId, Zone,
@@ -29,7 +26,6 @@ use crate::agenda::Event;
 use crate::links::{Origin, next_message};
 use crate::network::REPEATED_WITHIN_NS;
 use crate::node::{Node, OperationResult};
-use crate::seeded::{seeded_bug, with_bug};
 use crate::topology::revoked;
 use crate::world::{MS, World};
 
@@ -44,20 +40,6 @@ pub(crate) const TIMEOUT_MS: u32 = 300;
 
 /// Maximum pause between two comparisons.
 const PAUSE_NS: u64 = 100 * MS;
-
-/// Orders of a machine, which may have an injected bug.
-#[derive(Default)]
-pub(crate) struct Orders(pub(crate) Vec<RoundOrder>);
-
-impl RoundSink for Orders {
-    fn seeded_bug() -> SeededBug {
-        seeded_bug()
-    }
-
-    fn put(&mut self, order: RoundOrder) {
-        self.0.push(order);
-    }
-}
 
 /// The latest floor that a node accepts at `wall`.
 fn floor_at(node: &Node, wall: WallTime) -> CollectionFloor {
@@ -88,13 +70,17 @@ impl World {
         let drift_ms = node.workers[0].replica.drift_max.as_millis() as u64;
         let next = floor_at(node, WallTime(wall.0.saturating_sub(drift_ms)));
         let pause = Duration::from_nanos(if self.healing { 20 * PAUSE_NS } else { PAUSE_NS });
-        let mut orders = Orders::default();
-        let mut view = Cow::Borrowed(&node.workers[0].view);
-        if seeded_bug() == SeededBug::RevokedCounted && view.epoch == node.log.topology().epoch {
-            view.to_mut().set_revoked(revoked(node.log.topology()));
-        }
-        node.rounds.resume(now, &view, next, pause, &mut orders);
-        for order in orders.0 {
+        let mut orders = Vec::new();
+        let view = &node.workers[0].view;
+        seeded_bug!(RevokedCounted => let view = &{
+            let mut view = view.clone();
+            if view.epoch == node.log.topology().epoch {
+                view.set_revoked(revoked(node.log.topology()));
+            }
+            view
+        });
+        node.rounds.resume(now, view, next, pause, &mut orders);
+        for order in orders {
             match order {
                 RoundOrder::Ask(to, request) => {
                     let mut bytes = Vec::new();
@@ -185,9 +171,7 @@ fn write_after_the_digests() -> [bool; 3] {
         all.windows(2).all(|pair| pair[0] == pair[1])
     };
     let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
-    if seeded_bug() != SeededBug::RoundFenceIgnored {
-        stores.iter().for_each(|store| store.fence_clients(floor.stamp));
-    }
+    stores.iter().for_each(|store| store.fence_clients(floor.stamp));
     assert!(digests(Stamp(0), floor.stamp));
     let version = Version { stamp: Stamp::at(WallTime(900)), writer: WriterId(1) };
     let cell = Cell { version, content: Content::Value { value: b"late", expires_at: None } };
@@ -204,11 +188,11 @@ fn first_step() -> Option<RangeStep> {
     let ring = Ring::new(&[1, 2, 3].map(NodeNumber).map(member), NonZeroUsize::new(3).expect("not zero"), 7);
     let view = RoutingView::new(Epoch(1), Arc::new(ring), NodeNumber(1), [2, 3].map(NodeNumber));
     let floor = CollectionFloor { stamp: Stamp(9), expired: WallTime(0) };
-    let (mut rounds, mut orders) = (AntiEntropy::new(PART_BITS), Orders::default());
+    let (mut rounds, mut orders) = (AntiEntropy::new(PART_BITS), Vec::new());
     for second in 1..9 {
         rounds.resume(Timestamp(second * 1000 * MS), &view, floor, Duration::from_secs(1), &mut orders);
     }
-    orders.0.iter().find_map(|order| match order {
+    orders.iter().find_map(|order| match order {
         RoundOrder::Ask(_, request) => Some(request.step),
         RoundOrder::Copy(..) | RoundOrder::Repair(..) => None,
     })
@@ -258,9 +242,9 @@ fn repairs_first(cells: [(u64, Content<'_>); 3], mut replaced: Option<Store>) ->
     let covers = |span: TokenSpan| (span.first..=span.last).contains(&token);
     let mut rounds = AntiEntropy::new(PART_BITS);
     for step in 1..10_000 {
-        let (mut orders, mut is_compared) = (Orders::default(), false);
+        let (mut orders, mut is_compared) = (Vec::new(), false);
         rounds.resume(Timestamp(step * 10 * MS), &view, floor, Duration::from_secs(1), &mut orders);
-        for order in orders.0 {
+        for order in orders {
             let RoundOrder::Ask(to, request) = order else { return true };
             if matches!(request.step, RangeStep::Raise { span } if covers(span)) {
                 return false;
@@ -304,9 +288,9 @@ fn named_beside_a_full_replica() -> Vec<u16> {
     let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
     let mut rounds = AntiEntropy::new(PART_BITS);
     for step in 1..1_000 {
-        let mut orders = Orders::default();
+        let mut orders = Vec::new();
         rounds.resume(Timestamp(step * 10 * MS), &view, floor, Duration::from_secs(1), &mut orders);
-        for order in orders.0 {
+        for order in orders {
             match order {
                 RoundOrder::Copy(..) => unreachable!("the oldest protocol has no copies"),
                 RoundOrder::Repair(number, _) => rounds.repaired(number, false),

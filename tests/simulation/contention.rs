@@ -21,12 +21,11 @@ use annulus::message::peer::{OperationId, Proposal, Proposed, ReplicaRequest, Re
 use annulus::protocol::FrameLimits;
 use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{PeerMessage, decode_peer, encode_answer, encode_replica_request};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
 use annulus::types::{Epoch, NodeNumber, Timestamp, WallTime, WriterId, Zone};
 
 use crate::changes::{self, Changed};
-use crate::seeded::with_bug;
 use crate::world::{Bias, MS, World};
 
 const REPLICAS: u16 = 3;

@@ -11,16 +11,15 @@ use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, CollectionFloor, Content};
 use annulus::message::topology::ProtocolVersions;
 use annulus::protocol::peer::PeerMessage;
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
 use annulus::types::{
     Epoch, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId, Zone,
 };
 
-use crate::comparisons::{Orders, PART_BITS, active_replica};
+use crate::comparisons::{PART_BITS, active_replica};
 use crate::links::next_message;
 use crate::node::new_store;
-use crate::seeded::with_bug;
 use crate::world::MS;
 
 const NODES: [NodeNumber; 3] = [NodeNumber(1), NodeNumber(2), NodeNumber(3)];
@@ -58,12 +57,12 @@ fn compare(stores: &[Store; 3], change: impl FnOnce(&mut RoutingView)) -> (usize
     change(&mut view);
     let (mut rounds, replica, mut singles) = (AntiEntropy::new(PART_BITS), active_replica(view.epoch), 0);
     for step in 1.. {
-        let mut orders = Orders::default();
+        let mut orders = Vec::new();
         rounds.resume(Timestamp(step * MS), &view, FLOOR, Duration::from_secs(60), &mut orders);
         if rounds.share().is_none() {
             break;
         }
-        for order in orders.0 {
+        for order in orders {
             let (store, mut bytes) = (|to: NodeNumber| &stores[usize::from(to.0) - 1], Vec::new());
             let to = match order {
                 RoundOrder::Repair(number, _) => {

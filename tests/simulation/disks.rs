@@ -9,7 +9,7 @@ use std::array;
 use std::collections::VecDeque;
 
 use annulus::cluster::kept_values::{KeptValues, Owners};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::seeded_bug;
 use annulus::store::{Records, Store};
 use annulus::types::ProcessId;
 use support::disk::SimulatedDisk;
@@ -19,7 +19,6 @@ use crate::faults::{Fault, Kind};
 use crate::files::Files;
 use crate::links::Origin;
 use crate::node::Node;
-use crate::seeded::seeded_bug;
 use crate::world::{Bias, MS, WARM_UP_NS, World};
 
 /// The commit log of a node, and the answers that wait for it.
@@ -105,9 +104,8 @@ impl NodeDisk {
 
     /// The power fails, and the last writes may not have been on disk.
     pub(crate) fn doubt(&mut self) {
-        if let (KeptValues::All(owners), Some(_)) = (self.kept, self.synced)
-            && seeded_bug() != SeededBug::LostTailTrusted
-        {
+        seeded_bug!(LostTailTrusted => return);
+        if let (KeptValues::All(owners), Some(_)) = (self.kept, self.synced) {
             self.kept = KeptValues::Most(owners);
         }
     }
@@ -132,10 +130,8 @@ impl Node {
     /// Whether everything that it has stored survives a loss of power; if not, that is asked for.
     pub(crate) fn is_synced(&self) -> bool {
         let (journal, synced) = (self.store.journal(), self.disk.as_ref().and_then(|disk| disk.synced));
-        if synced.is_some_and(|synced| (synced as u64) < journal.last())
-            && journal.is_saved()
-            && seeded_bug() != SeededBug::ReportedBeforeSynced
-        {
+        if synced.is_some_and(|synced| (synced as u64) < journal.last()) && journal.is_saved() {
+            seeded_bug!(ReportedBeforeSynced => return true);
             journal.note_all_relied_on();
             journal.take_awaited();
         }
@@ -146,8 +142,7 @@ impl Node {
     pub(crate) fn keep_values(&mut self) -> bool {
         if !std::mem::replace(&mut self.knows_values, true) {
             let predecessors = self.log.topology().predecessors(self.number);
-            self.keeps_values =
-                self.kept.outlast(predecessors) && seeded_bug() != SeededBug::SavedValuesDropped;
+            self.keeps_values = self.kept.outlast(predecessors);
             let kept = if self.keeps_values {
                 KeptValues::Most(Owners::joined(process(self.process_id)))
             } else {
@@ -184,9 +179,7 @@ impl World {
         let node = &mut self.nodes[number];
         let Some(disk) = &mut node.disk else { return false };
         let Some(group) = node.store.journal().take_awaited() else { return false };
-        if seeded_bug() == SeededBug::AnsweredBeforeSaved {
-            return false;
-        }
+        seeded_bug!(AnsweredBeforeSaved => return false);
         disk.waiting.push_back((group, origin, bytes.to_vec()));
         self.write_soon(number);
         true
@@ -215,8 +208,7 @@ impl World {
         let mut records = array::from_fn(|_| Records::default());
         if let Some(group) = node.store.journal().take(&mut records) {
             disk.groups += 1;
-            let relied_on =
-                node.store.journal().is_relied_on(group) && seeded_bug() != SeededBug::ComparedBeforeSynced;
+            let relied_on = node.store.journal().is_relied_on(group);
             if relied_on || self.disks.u8(..SAVED_BEFORE_SYNC) == 0 && !self.syncs_rarely {
                 disk.synced = disk.synced.map(|_| disk.groups);
             }

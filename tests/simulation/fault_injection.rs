@@ -8,14 +8,13 @@ use std::sync::Arc;
 use annulus::cluster::replica::{Replica, ReplicaRole};
 use annulus::cluster::topology::TopologyLog;
 use annulus::message::topology::{Setting, TopologyChange};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::seeded_bug;
 use annulus::types::{Timestamp, WriterId};
 
 use crate::agenda::Event;
 use crate::clients::CLIENTS;
 use crate::faults::{Fault, Kind};
 use crate::node::{Node, OperationResult};
-use crate::seeded::seeded_bug;
 use crate::worker::Worker;
 use crate::world::{MS, World};
 
@@ -263,7 +262,7 @@ impl World {
         let before = before.map(|node| (node.state, node.process_id));
         let Some(disk) = &mut self.nodes[number].disk else { return false };
         self.count.copies += u64::from(disk.put_back(&mut self.disks));
-        disk.kept.are_of_another_time(before.as_slice()) && seeded_bug() != SeededBug::OldCopyTrusted
+        disk.kept.are_of_another_time(before.as_slice())
     }
 
     pub(crate) fn restart(&mut self, number: usize, stood_still: bool) {
@@ -285,7 +284,7 @@ impl World {
             self.count.groups_lost += disk.map_or(0, |disk| disk.lose_tail(&mut self.disks));
         }
         self.nodes[number].restart(run, seed, Timestamp(self.now_ns), loses_disk);
-        if seeded_bug() == SeededBug::ClockReused {
+        seeded_bug!(ClockReused => {
             // It does not wait for another writer number, although it believes that it has lost its data.
             let node = &mut self.nodes[number];
             for (worker, (view, replica)) in node.workers.iter_mut().zip(former) {
@@ -296,7 +295,7 @@ impl World {
                 worker.coordinator.adopt(Arc::new(view.clone()), &mut self.sink);
                 worker.view = view;
             }
-        }
+        });
         let kept = self.nodes[number].keeps_data;
         let disk = self.nodes[number].disk.as_ref();
         self.count.snapshots += u64::from(disk.is_some_and(|disk| disk.files.has_loaded_snapshot));

@@ -4,13 +4,11 @@
 
 use annulus::history::{Answer, ClientId, Invocation, InvocationId};
 use annulus::message::topology::TopologyChange;
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{Incarnation, Level, Timestamp};
 
 use crate::agenda::Event;
 use crate::clients::Clients;
 use crate::node::Node;
-use crate::seeded::seeded_bug;
 use crate::service::name_of;
 use crate::world::{MS, World};
 
@@ -86,8 +84,7 @@ impl World {
             return None;
         }
         // Any node may be taken for dead.
-        let is_flushed =
-            asked.log.topology().is_flushed(|_| true) || seeded_bug() == SeededBug::FlushAnsweredEarly;
+        let is_flushed = asked.log.topology().is_flushed(|_| true);
         if !self.retry(running.node, &running.command) || !is_flushed {
             return Some(running);
         }

@@ -13,14 +13,11 @@ use annulus::config::MembershipConfig;
 use annulus::config::gossip::REACH_INTERVAL;
 use annulus::message::gossip::Peer;
 use annulus::protocol::gossip::GossipCodec;
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{NodeNumber, Timestamp};
 
 use crate::agenda::Event;
-use crate::membership::Orders;
 use crate::network::REPEATED_WITHIN_NS;
 use crate::reconnects::PACE;
-use crate::seeded::seeded_bug;
 use crate::world::{MS, World};
 
 /// About a fifth of production's times, because faults are shorter.
@@ -90,13 +87,13 @@ impl World {
     fn gossip(
         &mut self,
         number: usize,
-        act: impl FnOnce(&mut Membership<GossipCodec>, Timestamp, &mut Orders),
+        act: impl FnOnce(&mut Membership<GossipCodec>, Timestamp, &mut Vec<GossipEffect>),
     ) {
         let Some(machine) = &mut self.nodes[number].gossip.machine else { return };
-        let mut orders = Orders::default();
+        let mut orders = Vec::new();
         act(machine, Timestamp(self.now_ns), &mut orders);
         let (next, restarts) = (machine.next_timeout(), self.nodes[number].restarts);
-        for order in orders.0 {
+        for order in orders {
             match order {
                 GossipEffect::Send { to, bytes } => self.send_gossip(number, to, &bytes),
                 GossipEffect::Changed { node, liveness } => self.note_liveness(number, node, liveness),
@@ -172,7 +169,7 @@ impl World {
     fn adopt_apart(&mut self, number: usize) {
         let node = &self.nodes[number];
         let apart = node.connectivity.apart(|other| node.log.topology().nodes.contains_key(&other));
-        if apart == node.apart || seeded_bug() == SeededBug::PartitionIgnored {
+        if apart == node.apart {
             return;
         }
         self.trace.note(self.now_ns, &[16, number as u64, apart.len() as u64], || {

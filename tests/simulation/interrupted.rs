@@ -5,7 +5,7 @@
 
 use annulus::history::Invocation;
 use annulus::message::topology::{NodeState, RingMembers, TopologyChange};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Level, NodeNumber};
 
 use crate::agenda::Event;
@@ -13,7 +13,6 @@ use crate::clients::{Clients, PlannedOperation};
 use crate::faults::{Fault, Kind};
 use crate::invariants::Invariant::{self, *};
 use crate::judge;
-use crate::seeded::with_bug;
 use crate::world::{Bias, COLLECTED_NS, MS, WARM_UP_NS, World, draw_shape};
 
 /// How long an operator waits for a change.

@@ -2,17 +2,16 @@
 
 use annulus::cluster::topology::{RaftEffect, TopologyLog};
 use annulus::message::topology::TopologyChange;
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp};
 
-use crate::seeded::with_bug;
-use crate::topology::{LogOrders, founded};
+use crate::topology::founded;
 use crate::world::MS;
 
 /// Three voters, and the messages that are on their way.
 struct Voters {
     logs: Vec<TopologyLog>,
-    sent: LogOrders,
+    sent: Vec<RaftEffect>,
     now: Timestamp,
 }
 
@@ -21,8 +20,8 @@ impl Voters {
     fn run(&mut self, ms: u64) {
         for _ in 0..ms / 10 {
             self.now.0 += 10 * MS;
-            while !self.sent.0.is_empty() {
-                for order in std::mem::take(&mut self.sent.0) {
+            while !self.sent.is_empty() {
+                for order in std::mem::take(&mut self.sent) {
                     let RaftEffect::Send(message) = order else { continue };
                     self.logs[usize::from(message.to.0) - 1].handle(self.now, &message, &mut self.sent);
                 }
@@ -36,8 +35,7 @@ impl Voters {
 fn takes_effect(paused_ms: u64) -> bool {
     let disk = founded(3, 3, 3, 3, 1000);
     let log = |node| TopologyLog::new(&disk, NodeNumber(node), node.into(), Timestamp(0));
-    let mut voters =
-        Voters { logs: (1..=3).map(log).collect(), sent: LogOrders::default(), now: Timestamp(0) };
+    let mut voters = Voters { logs: (1..=3).map(log).collect(), sent: Vec::new(), now: Timestamp(0) };
     voters.run(3_000);
     let (node, requested_at) = (NodeNumber(1), voters.now);
     let incarnation = disk.snapshot.topology.nodes[&node].incarnation;

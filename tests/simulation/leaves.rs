@@ -7,12 +7,11 @@ use std::sync::Arc;
 
 use annulus::cluster::view::RoutingView;
 use annulus::message::topology::TopologyChange;
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Level, WallTime};
 
-use crate::seeded::with_bug;
 use crate::stage::{FAR, KEY, Stage, WALL, begin, cell, coordinator, put, store};
-use crate::topology::{LogOrders, founded};
+use crate::topology::founded;
 
 /// A replica leaves, and another node has received the key when a write reaches two nodes: the present owners, if the
 /// leaving one `leaves` in the end, or the future owners, if that is cancelled. Returns the results of the write and of
@@ -27,7 +26,7 @@ fn a_write_while_a_node_leaves(leaves: bool) -> Vec<String> {
     next.owners.remove(&goes);
     let epoch = topology.epoch;
     let mut apply = |command: &TopologyChange| {
-        topology.apply_under::<LogOrders>(command).expect("it is possible");
+        topology.apply(command).expect("it is possible");
         topology.clone()
     };
     let moving = apply(&TopologyChange::Rebalance { epoch, next });

@@ -18,14 +18,12 @@ use annulus::protocol::FrameLimits;
 use annulus::protocol::chunk::operation_of;
 use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{PeerMessage, decode_peer};
-use annulus::seeded_bug::SeededBug;
 use annulus::types::Timestamp;
 use bytes::Bytes;
 
 use crate::agenda::Event;
 use crate::network::{Network, REPEATED_WITHIN_NS, Traffic};
 use crate::reconnects::Knowledge;
-use crate::seeded::seeded_bug;
 use crate::world::{MS, World};
 
 /// Maximum number of messages in a run: a hundred times the usual number.
@@ -409,8 +407,7 @@ impl World {
         let (target, node) = (self.nodes[other].number, &mut self.nodes[number]);
         let own = &mut node.workers[worker];
         let silent = stands_still && own.view.is_reachable(target);
-        let ignored = seeded_bug() == SeededBug::PartitionIgnored;
-        if !node.up || node.paused > 0 || ignored || silent == own.view.is_silent(target) {
+        if !node.up || node.paused > 0 || silent == own.view.is_silent(target) {
             return;
         }
         own.view.set_silent(target, silent);

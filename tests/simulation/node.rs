@@ -18,7 +18,7 @@ use annulus::message::peer::{OperationId, ReplicaResponse};
 use annulus::protocol::peer::{
     encode_answer, encode_last_acceptance, encode_proposal, encode_replica_request,
 };
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::seeded_bug;
 use annulus::store::{Store, Sweeper};
 use annulus::types::{Epoch, NodeNumber, Timestamp, Version, WallTime};
 
@@ -28,7 +28,6 @@ use crate::clocks::AGREED_FOR;
 use crate::comparisons::PART_BITS;
 use crate::disks::NodeDisk;
 use crate::gossip::Gossip;
-use crate::seeded::seeded_bug;
 use crate::worker::{REQUESTED, Requester, Worker};
 
 /// The hash seed of all stores and rings.
@@ -79,10 +78,6 @@ pub(crate) struct Sent {
 }
 
 impl Effects for Sink {
-    fn seeded_bug() -> SeededBug {
-        seeded_bug()
-    }
-
     fn decide(&mut self, input: &ChangeInput<'_>, decision: &mut Evaluated) -> CellAction {
         changes::decide(input, decision)
     }
@@ -320,9 +315,7 @@ impl Node {
             self.get_disk(false, seed);
         } else if let Some(disk) = &mut self.disk {
             disk.load(&self.store, process_id);
-            if seeded_bug() == SeededBug::ExpiredDroppedAtLoad {
-                self.store.sweep(&mut Sweeper::new(0, 1), self.wall, usize::MAX);
-            }
+            seeded_bug!(ExpiredDroppedAtLoad => self.store.sweep(&mut Sweeper::new(0, 1), self.wall, usize::MAX));
         }
         self.clock = ClusterClock::new(AGREED_FOR);
         self.workers.iter_mut().for_each(|worker| worker.restart(seed));

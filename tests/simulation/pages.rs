@@ -4,16 +4,14 @@
 
 use annulus::cluster::background::{ClientTurns, Job};
 use annulus::cluster::recovery::MergedPage;
-use annulus::cluster::replica::Source;
 use annulus::message::peer::{Fetch, ReplicaRefusal, ReplicaResponse, ReplicaResult as Said};
 use annulus::message::topology::ProtocolVersions;
 use annulus::protocol::page::{HeldSpans, Page, PageWriter, encode_fetch};
 use annulus::protocol::peer::encode_answer;
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::seeded_bug;
 use annulus::types::{NodeNumber, Timestamp, WallTime};
 
 use crate::links::Origin;
-use crate::seeded::seeded_bug;
 use crate::world::{MS, World};
 
 /// Size of a page; small, so that recovery needs several.
@@ -52,7 +50,8 @@ impl World {
         let (node, wants) = (&self.nodes[number], self.nodes[origin.node].number);
         let mut bytes = Vec::new();
         // Otherwise, writes that a worker accepts later in an earlier epoch would be missing.
-        let early = node.adopted() < fetch.epoch && seeded_bug() != SeededBug::HandedOverTooEarly;
+        let early = node.adopted() < fetch.epoch;
+        seeded_bug!(HandedOverTooEarly => let early = false);
         let own = &node.workers[worker];
         let early = (early || own.view.is_revoked(wants)).then_some(ReplicaRefusal::NotServing);
         if let Some(refusal) = own.replica.refuses_page(fetch.epoch).or(early) {
@@ -61,10 +60,7 @@ impl World {
         } else {
             let mut page = PageWriter::begin(fetch.operation, &mut bytes);
             let held: Vec<_> = held.iter().collect();
-            let has_some =
-                |token| held.iter().find(|span| span.last >= token).is_some_and(|span| span.digest != 0);
-            let is_skipped = |token| seeded_bug() == SeededBug::HeldNotCompared && has_some(token);
-            let wanted = |token| own.view.sends(node.number, wants, token) && !is_skipped(token);
+            let wanted = |token| own.view.sends(node.number, wants, token);
             let next = node.store.stream_missing(fetch.from, &held, wanted, |key, cell| {
                 page.push(key, &cell);
                 page.bytes() < PAGE_BYTES
@@ -85,13 +81,7 @@ impl World {
             return;
         }
         let now = WallTime(0);
-        let take = |(key, cell)| {
-            let hash = node.store.hash(key);
-            if seeded_bug() == SeededBug::PromisesBindStreams {
-                return node.store.merge(hash, key, cell, Source::Repair, now).is_ok();
-            }
-            node.store.merge_streamed(hash, key, cell, now).is_ok()
-        };
+        let take = |(key, cell)| node.store.merge_streamed(node.store.hash(key), key, cell, now).is_ok();
         if page.cells.iter().all(take) {
             let Page { operation, next, .. } = *page;
             let latest = latest.max(page.latest);

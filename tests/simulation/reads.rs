@@ -11,15 +11,14 @@ use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, Content};
 use annulus::message::topology::{RingMembers, TopologyChange};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
-use crate::seeded::with_bug;
 use crate::stage::{
     FAR, KEY, Sink, Stage, WALL, begin, cell, change, coordinator, increment, put, replicas, ring, store,
     version, view,
 };
-use crate::topology::{LogOrders, founded};
+use crate::topology::founded;
 
 /// Two of three replicas hold the newest value; the first sends its version and then does not respond. Returns the
 /// result of a get or a change.
@@ -54,8 +53,8 @@ fn a_value_is_asked_of_another_holder_when_the_first_is_silent() {
 
 /// A value expires after an increment of it was promised, and all replicas free it. Returns the results of a read and
 /// of the increment.
-fn an_increment_of_a_value_that_expires(bug: SeededBug) -> Vec<String> {
-    let mut stage = Stage { bug, ..Stage::new(3) };
+fn an_increment_of_a_value_that_expires() -> Vec<String> {
+    let mut stage = Stage::new(3);
     let [n0, n1, n2] = replicas();
     let content = Content::Value { value: b"5", expires_at: Some(WallTime(WALL.0 + 20)) };
     stage.put(&[n0, n1, n2], KEY, Cell { version: version(400), content });
@@ -66,7 +65,7 @@ fn an_increment_of_a_value_that_expires(bug: SeededBug) -> Vec<String> {
     println!("it expires");
     stage.wall = WallTime(WALL.0 + 70);
     for node in [n0, n1, n2] {
-        stage.free_expired(node, KEY);
+        stage.free_expired(node);
     }
     let read = stage.read(view(n0, &[n1]), KEY, 70);
     println!("the acceptances arrive");
@@ -76,17 +75,17 @@ fn an_increment_of_a_value_that_expires(bug: SeededBug) -> Vec<String> {
 
 #[test]
 fn a_value_does_not_expire_by_the_clocks_of_replicas() {
-    assert_eq!(an_increment_of_a_value_that_expires(SeededBug::None), ["absent", "unknown"]);
+    assert_eq!(an_increment_of_a_value_that_expires(), ["absent", "unknown"]);
     let returns = ["absent", "told 6"];
     let bug = SeededBug::ExpiredMarkedByOneClock;
-    assert_eq!(an_increment_of_a_value_that_expires(bug), returns, "the seeded bug is found");
+    assert_eq!(with_bug(bug, an_increment_of_a_value_that_expires), returns, "the seeded bug is found");
 }
 
 /// Five nodes hold the key. A write is applied at one of them; an increment, promised by three others, is accepted at
 /// one. A sixth node replaces a fifth, and receives the write. A read finds the write and repairs the new node without
 /// having read from it. Returns the results of this and another read.
-fn a_repair_of_what_was_streamed(bug: SeededBug) -> Vec<String> {
-    let mut stage = Stage { bug, ..Stage::new(6) };
+fn a_repair_of_what_was_streamed() -> Vec<String> {
+    let mut stage = Stage::new(6);
     let (old, new, joining) = (ring(5, 5), ring(6, 5), NodeNumber(6));
     let lists = |key: &str| {
         let token = store().hash(key.as_bytes()).token();
@@ -137,9 +136,13 @@ fn a_repair_of_what_was_streamed(bug: SeededBug) -> Vec<String> {
 
 #[test]
 fn a_repair_does_not_count_where_the_cell_was_streamed() {
-    assert_eq!(a_repair_of_what_was_streamed(SeededBug::None), ["reads 100", "reads 100"]);
+    assert_eq!(a_repair_of_what_was_streamed(), ["reads 100", "reads 100"]);
     let lost = ["reads 100", "reads 1"];
-    assert_eq!(a_repair_of_what_was_streamed(SeededBug::HeldIsRepaired), lost, "the seeded bug is found");
+    assert_eq!(
+        with_bug(SeededBug::HeldIsRepaired, a_repair_of_what_was_streamed),
+        lost,
+        "the seeded bug is found"
+    );
 }
 
 /// While keys move to a fourth replica, a write is applied at n0 and streamed to n1, which has promised an increment
@@ -150,7 +153,7 @@ fn reads_after_a_movement_was_called_off() -> Vec<String> {
     let next = RingMembers { replicas_per_key: 4, ..topology.members() };
     let epoch = topology.epoch;
     let mut apply = |command: &TopologyChange| {
-        topology.apply_under::<LogOrders>(command).expect("it is possible");
+        topology.apply(command).expect("it is possible");
         topology.clone()
     };
     let moving = apply(&TopologyChange::Rebalance { epoch, next });

@@ -6,11 +6,10 @@ use annulus::cluster::topology::{RaftEffect, TopologyLog};
 use annulus::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
 use annulus::message::consensus::{Change, LogEntry};
 use annulus::message::topology::{ProtocolVersions, TopologyChange};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp, WallTime};
 
-use crate::seeded::with_bug;
-use crate::topology::{LogOrders, founded, join_request};
+use crate::topology::{founded, join_request};
 use crate::world::MS;
 
 /// Whether the fourth process of the only voter keeps the values of its first, if the log of a cluster with this
@@ -25,7 +24,7 @@ fn keeps_values(protocol: u8, entries: usize) -> bool {
     let values = KeptValues::Most(Owners::joined(disk.snapshot.topology.nodes[&own].process_id));
     let mut keeps = false;
     for process in 101..=103 {
-        let (mut log, mut orders) = (TopologyLog::new(&disk, own, 1, Timestamp(0)), LogOrders::default());
+        let (mut log, mut orders) = (TopologyLog::new(&disk, own, 1, Timestamp(0)), Vec::new());
         let mut request = join_request(0, process, Some(own));
         request.protocol = speaks;
         for now in (1..20).map(|step| Timestamp(step * 50 * MS)) {
@@ -34,7 +33,7 @@ fn keeps_values(protocol: u8, entries: usize) -> bool {
         }
         assert_eq!(log.topology().nodes[&own].process_id, request.process_id, "it has joined");
         keeps = values.outlast(log.topology().predecessors(own));
-        for order in orders.0 {
+        for order in orders {
             if let RaftEffect::Persist(state) = order {
                 let bytes = postcard::to_stdvec(&state).expect("it can be written");
                 disk = postcard::from_bytes(&bytes).expect("it was written");
@@ -64,12 +63,10 @@ fn keeps_revoked_values() -> bool {
     let (incarnation, process) = (topology.nodes[&node].incarnation, topology.nodes[&node].process_id);
     let (epoch, mut request) = (topology.epoch, join_request(2, 101, Some(node)));
     request.keeps_data = true;
-    topology
-        .apply_under::<LogOrders>(&TopologyChange::LeaveOut { node, epoch })
-        .expect("the others are active");
+    topology.apply(&TopologyChange::LeaveOut { node, epoch }).expect("the others are active");
     let recover = TopologyChange::Recover { node, incarnation, epoch: topology.epoch };
     for command in [recover, TopologyChange::Join(request)] {
-        topology.apply_under::<LogOrders>(&command).expect("it is possible");
+        topology.apply(&command).expect("it is possible");
     }
     KeptValues::All(Owners::joined(process)).outlast(topology.predecessors(node))
 }

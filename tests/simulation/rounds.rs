@@ -6,10 +6,9 @@
 use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, Content};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
-use crate::seeded::with_bug;
 use crate::stage::{
     KEY, Stage, WALL, cell, change, coordinator, increment, moving_key, replicas, ring, store, version, view,
 };
@@ -227,11 +226,10 @@ fn a_number_that_was_streamed_is_settled_before_it_is_told() {
 /// n1 promises a ballot of a clock that is ahead, and then so many others that its table evicts it. An increment with a
 /// slower clock is applied at n0 and n1, and then n2 accepts the first ballot. Returns the result of the increment and
 /// of a read.
-fn a_promise_that_is_evicted(bug: SeededBug) -> Vec<String> {
-    let mut stage = Stage { bug, ..Stage::new(3) };
+fn a_promise_that_is_evicted() -> Vec<String> {
+    let mut stage = Stage::new(3);
     let [n0, n1, n2] = replicas();
-    // The table has room for eight promises.
-    stage.forget_promises(n1);
+    stage.limit_promises(n1, 8);
     stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
     println!("an addition of 10 is promised by n1 and n2");
     let (mut first, mut first_told) = coordinator(view(n2, &[n1, n2]), 2, 100);
@@ -241,9 +239,6 @@ fn a_promise_that_is_evicted(bug: SeededBug) -> Vec<String> {
     let ballot = Version { stamp, writer: WriterId::new(9, 0).expect("few") };
     for other in 0..8_u8 {
         assert!(Cells::prepare(stage.store(n1), &[other], ballot, |found| found.is_ok()));
-    }
-    if bug == SeededBug::EvictedPromiseForgotten {
-        stage.forget_promises(n1);
     }
     println!("an increment at n0 and n1");
     let (mut second, mut told) = coordinator(view(n0, &[n0, n1]), 3, 0);
@@ -258,15 +253,19 @@ fn a_promise_that_is_evicted(bug: SeededBug) -> Vec<String> {
 
 #[test]
 fn a_promise_that_a_full_table_forgot_still_binds() {
-    assert_eq!(a_promise_that_is_evicted(SeededBug::None), ["told 1", "reads 1"]);
+    assert_eq!(a_promise_that_is_evicted(), ["told 1", "reads 1"]);
     let lost = ["told 1", "reads 10"];
-    assert_eq!(a_promise_that_is_evicted(SeededBug::EvictedPromiseForgotten), lost, "10 was made of 0");
+    assert_eq!(
+        with_bug(SeededBug::EvictedPromiseForgotten, a_promise_that_is_evicted),
+        lost,
+        "10 was made of 0"
+    );
 }
 
 /// A node replaces another. A proposer that is still in the old epoch has its increment accepted, after promises of two
 /// old owners; another proposer uses two new ones. Returns both results.
-fn acceptances_of_an_old_epoch(bug: SeededBug) -> [Vec<String>; 2] {
-    let mut stage = Stage { bug, ..Stage::new(4) };
+fn acceptances_of_an_old_epoch() -> [Vec<String>; 2] {
+    let mut stage = Stage::new(4);
     let (old, new, comes) = (ring(3, 3), ring(4, 3), NodeNumber(4));
     let key = moving_key(&new, comes);
     let key = key.as_bytes();
@@ -299,9 +298,13 @@ fn acceptances_of_an_old_epoch(bug: SeededBug) -> [Vec<String>; 2] {
 
 #[test]
 fn a_replica_accepts_nothing_of_another_epoch() {
-    assert_eq!(acceptances_of_an_old_epoch(SeededBug::None), [["unknown"], ["told 1"]]);
+    assert_eq!(acceptances_of_an_old_epoch(), [["unknown"], ["told 1"]]);
     let same = [["told 1"], ["told 1"]];
-    assert_eq!(acceptances_of_an_old_epoch(SeededBug::EpochIgnored), same, "the seeded bug is found");
+    assert_eq!(
+        with_bug(SeededBug::EpochIgnored, acceptances_of_an_old_epoch),
+        same,
+        "the seeded bug is found"
+    );
 }
 
 /// A value expires before it is stored, and its client gets a version. Returns how many replicas hold that version.

@@ -1,10 +1,9 @@
 //! Known bugs, injected on purpose. Each must be found by exactly the invariants that are meant to find it.
 
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 
 use crate::faults::Kind;
 use crate::invariants::Invariant::{self, *};
-use crate::seeded::with_bug;
 use crate::world::Bias;
 use crate::{bias_of, run_leaning};
 

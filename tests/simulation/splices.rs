@@ -7,11 +7,10 @@ use annulus::message::peer::{
     Cell, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
 };
 use annulus::protocol::peer::PeerMessage;
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp};
 
 use crate::links::next_message;
-use crate::seeded::with_bug;
 use crate::stage::{KEY, Sink, Stage, cell, change, coordinator, replicas, view};
 
 const LONG_BYTES: usize = 1 << 20;

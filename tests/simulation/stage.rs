@@ -26,13 +26,8 @@ use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{
     PeerMessage, decode_peer, encode_answer, encode_proposal, encode_replica_request,
 };
-use annulus::seeded_bug::SeededBug;
 use annulus::store::{Store, Sweeper};
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Token, Version, WallTime, WriterId, Zone};
-
-use crate::flawed::{self, Flawed};
-use crate::seeded::seeded_bug;
-use crate::sweeps::mark_expired;
 
 pub(crate) const WALL: WallTime = WallTime(1_700_000_000_000);
 
@@ -60,10 +55,6 @@ pub(crate) struct Sink {
 }
 
 impl Effects for Sink {
-    fn seeded_bug() -> SeededBug {
-        seeded_bug()
-    }
-
     fn is_in_transfer(&self, _: NodeNumber, _: OperationId) -> bool {
         self.moving
     }
@@ -187,18 +178,11 @@ pub(crate) struct Stage {
     pub(crate) stores: Vec<Store>,
     pub(crate) epoch: Epoch,
     pub(crate) wall: WallTime,
-    /// The injected bug of replicas.
-    pub(crate) bug: SeededBug,
 }
 
 impl Stage {
     pub(crate) fn new(nodes: usize) -> Self {
-        Self {
-            stores: (0..=nodes).map(|_| store()).collect(),
-            epoch: Epoch(1),
-            wall: WALL,
-            bug: SeededBug::None,
-        }
+        Self { stores: (0..=nodes).map(|_| store()).collect(), epoch: Epoch(1), wall: WALL }
     }
 
     pub(crate) fn store(&self, node: NodeNumber) -> &Store {
@@ -240,7 +224,7 @@ impl Stage {
         };
         let mut answer = Vec::new();
         let replica = Replica {
-            epoch: if self.bug == SeededBug::EpochIgnored { request.epoch } else { self.epoch },
+            epoch: self.epoch,
             role: ReplicaRole::Active,
             drift_max: Duration::from_millis(500),
             clock_bound: WallTime(u64::MAX),
@@ -253,8 +237,7 @@ impl Stage {
             ReplicaTask::Prepare { ballot, .. } => format!("Prepare {ballot}"),
             other => format!("{other:?}"),
         };
-        let cells = Flawed { store: self.store(node), bug: self.bug };
-        replica.serve(&request, &cells, self.wall, |said| encode_answer(&said, &mut answer));
+        replica.serve(&request, self.store(node), self.wall, |said| encode_answer(&said, &mut answer));
         println!("   node {} {what}: {:?}", node.0, decode_answer(&answer).result);
         answer
     }
@@ -312,22 +295,18 @@ impl Stage {
 
     /// Applies the recovery fence to a node that has received its data.
     pub(crate) fn raise_fence(&self, node: NodeNumber, until: WallTime) {
-        flawed::raise_fence(self.store(node), until, self.bug);
+        self.store(node).raise_fence(Stamp::last_of(until));
     }
 
-    /// A replica evicts all its promises, including one that matters.
-    pub(crate) fn forget_promises(&mut self, node: NodeNumber) {
+    /// Gives a replica an empty table with room for this many promises.
+    pub(crate) fn limit_promises(&mut self, node: NodeNumber, promises_max: usize) {
         let place = &mut self.stores[usize::from(node.0)];
-        *place = std::mem::replace(place, store()).with_promises_max(8);
+        *place = std::mem::replace(place, store()).with_promises_max(promises_max);
     }
 
-    /// A replica frees the key's value, which has expired by its clock.
-    pub(crate) fn free_expired(&self, node: NodeNumber, key: &[u8]) {
-        let store = self.store(node);
-        let freed = match self.bug {
-            SeededBug::ExpiredMarkedByOneClock => mark_expired(store, [key], self.wall),
-            _ => store.free_expired(&mut Sweeper::new(0, 1), self.wall, usize::MAX),
-        };
+    /// A replica frees its only value, which has expired by its clock.
+    pub(crate) fn free_expired(&self, node: NodeNumber) {
+        let freed = self.store(node).free_expired(&mut Sweeper::new(0, 1), self.wall, usize::MAX);
         assert_eq!(freed, 1);
     }
 }

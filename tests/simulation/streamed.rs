@@ -23,11 +23,9 @@ use annulus::message::peer::{Cell, Content, ReplicaResponse, ReplicaResult};
 use annulus::protocol::FrameLimits;
 use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{PeerMessage, decode_peer, encode_answer, encode_replica_request};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId, Zone};
-
-use crate::seeded::{seeded_bug, with_bug};
 
 const KEY: &[u8] = b"key";
 const WALL: WallTime = WallTime(1_700_000_000_000);
@@ -39,10 +37,6 @@ struct Sink {
 }
 
 impl Effects for Sink {
-    fn seeded_bug() -> SeededBug {
-        seeded_bug()
-    }
-
     fn emit(&mut self, effect: Effect<'_>) {
         match effect {
             Effect::Send { to, request, .. } => {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use annulus::cluster::recovery::Recovery;
 use annulus::cluster::replica::ReplicaRole;
 use annulus::cluster::ring::Ring;
-use annulus::cluster::topology::{ChangeStatus, RaftEffect, RaftEffects, TopologyLog};
+use annulus::cluster::topology::{ChangeStatus, RaftEffect, TopologyLog};
 use annulus::message::consensus::{PersistentState, Snapshot, VoterSet};
 use annulus::message::control::ControlMessage;
 use annulus::message::topology::{
@@ -20,15 +20,13 @@ use annulus::message::topology::{
 use annulus::protocol::FrameLimits;
 use annulus::protocol::control::{decode_control, encode_control};
 use annulus::protocol::frame::{Split, split_frame};
-use annulus::seeded_bug::SeededBug;
-use annulus::types::{ClusterId, Durability, Epoch, NodeNumber, ProcessId, Timestamp, WriterId};
+use annulus::seeded_bug::seeded_bug;
+use annulus::types::{ClusterId, Durability, Epoch, NodeNumber, ProcessId, Stamp, Timestamp, WriterId};
 
 use crate::agenda::Event;
 use crate::disks::NodeDisk;
-use crate::flawed::raise_fence;
 use crate::network::REPEATED_WITHIN_NS;
 use crate::node::HASH_SEED;
-use crate::seeded::seeded_bug;
 use crate::worker::Worker;
 use crate::world::{MS, World};
 
@@ -44,20 +42,6 @@ impl Rings {
     fn of(&mut self, topology: &Topology) -> (Arc<Ring>, Option<Arc<Ring>>) {
         let both = || (Arc::new(topology.ring()), topology.next_ring().map(Arc::new));
         self.0.entry(topology.epoch).or_insert_with(both).clone()
-    }
-}
-
-/// Collects the effects of a log until the call has returned.
-#[derive(Default)]
-pub(crate) struct LogOrders(pub(crate) Vec<RaftEffect>);
-
-impl RaftEffects for LogOrders {
-    fn seeded_bug() -> SeededBug {
-        seeded_bug()
-    }
-
-    fn put(&mut self, output: RaftEffect) {
-        self.0.push(output);
     }
 }
 
@@ -144,14 +128,14 @@ impl World {
     pub(crate) fn consult<R>(
         &mut self,
         number: usize,
-        act: impl FnOnce(&mut TopologyLog, Timestamp, &mut LogOrders) -> R,
+        act: impl FnOnce(&mut TopologyLog, Timestamp, &mut Vec<RaftEffect>) -> R,
     ) -> R {
         // If the node ends before the state is written, the state is not committed.
         let could_end = self.nodes[number].ends_writing && self.can_lose(number);
-        let mut orders = LogOrders::default();
+        let mut orders = Vec::new();
         let result = act(&mut self.nodes[number].log, Timestamp(self.now_ns), &mut orders);
         let mut changed = false;
-        for order in orders.0 {
+        for order in orders {
             match order {
                 RaftEffect::Persist(persistent_state) => {
                     assert_eq!(persistent_state.fault(), None, "a restart goes on from it");
@@ -321,8 +305,8 @@ impl World {
         let Some(own) = own else { return };
         let Worker { coordinator, view, replica, entered, .. } = &mut node.workers[worker];
         view.set_streamed(topology.streamed());
-        let flushes =
-            topology.flush.pending.contains(&node.number) && seeded_bug() != SeededBug::ServedBeforeFlushed;
+        let flushes = topology.flush.pending.contains(&node.number);
+        seeded_bug!(ServedBeforeFlushed => let flushes = false);
         if view.epoch == topology.epoch && *entered && flushes == (replica.role == ReplicaRole::Flushing) {
             coordinator.adopt(Arc::new(view.clone()), &mut self.sink);
             return self.carry_out(number, worker);
@@ -332,11 +316,9 @@ impl World {
             format!("worker {worker} of node {number} adopts {}", described(topology))
         });
         self.count.epochs += 1;
-        let incarnation = match seeded_bug() {
-            SeededBug::ClockReused => u32::from(node.number.0),
-            _ => own.incarnation.0,
-        };
-        let index = if seeded_bug() == SeededBug::WorkersShareAWriter { 0 } else { worker as u32 };
+        let (incarnation, index) = (own.incarnation.0, worker as u32);
+        seeded_bug!(ClockReused => let incarnation = u32::from(node.number.0));
+        seeded_bug!(WorkersShareAWriter => let index = 0);
         coordinator.become_writer(WriterId::new(incarnation, index).expect("few are started"));
         let timeout_ms = topology.settings.operation_timeout_ms;
         coordinator.set_times(Duration::from_millis(u64::from(timeout_ms)), replica.drift_max);
@@ -346,22 +328,23 @@ impl World {
         let moved = view.next_ring.is_some() && topology.rebalance.is_none();
         (view.ring, view.next_ring) = self.rings.of(topology);
         replica.epoch = epoch;
-        let counts = seeded_bug() == SeededBug::RecoveringCounted;
-        let recovers = |node: &&NodeNumber| topology.nodes[*node].state == NodeState::Recovering && !counts;
+        let recovers = |node: &&NodeNumber| topology.nodes[*node].state == NodeState::Recovering;
         let recovering: Vec<NodeNumber> = topology.nodes.keys().filter(recovers).copied().collect();
+        seeded_bug!(RecoveringCounted => let recovering = Vec::new());
         let own_recovers = recovering.contains(&node.number);
         view.set_recovering(recovering);
-        let counts = seeded_bug() == SeededBug::RevokedCounted;
-        view.set_revoked(revoked(topology).filter(|_| !counts));
-        replica.role = match own.state {
+        view.set_revoked(revoked(topology));
+        seeded_bug!(RevokedCounted => view.set_revoked([]));
+        let state = own.state;
+        seeded_bug!(RevokedCounted => let state = if state == NodeState::Revoked { NodeState::Active } else { state });
+        replica.role = match state {
             _ if flushes => ReplicaRole::Flushing,
-            NodeState::Revoked if counts => ReplicaRole::Active,
             NodeState::Unassigned | NodeState::Revoked => ReplicaRole::Absent,
             _ if own_recovers => ReplicaRole::Recovering,
             _ => ReplicaRole::Active,
         };
         if own.state == NodeState::Active && node.fence.0 > 0 {
-            raise_fence(&node.store, node.fence, seeded_bug());
+            node.store.raise_fence(Stamp::last_of(node.fence));
         }
         if own.state == NodeState::Active {
             (node.knows_values, node.keeps_values) = (true, false);
@@ -404,14 +387,14 @@ impl World {
         node.receiving = receiving;
         if (own_recovers || receiving.is_some()) && node.recovery.is_none() {
             node.store.forget_floors();
-            if seeded_bug() != SeededBug::LeftoversKept {
-                let (ring, number) = (Arc::clone(&node.view().ring), node.number);
-                let keeps =
-                    |token| (!own_recovers || keeps_values) && ring.preference_list(token).contains(&number);
-                node.store.drop_unowned(0, usize::MAX / 2, keeps);
-            }
+            let (ring, number) = (Arc::clone(&node.view().ring), node.number);
+            let keeps = |token| {
+                seeded_bug!(LeftoversKept => return true);
+                (!own_recovers || keeps_values) && ring.preference_list(token).contains(&number)
+            };
+            node.store.drop_unowned(0, usize::MAX / 2, keeps);
             node.cleaned = receiving.unwrap_or(node.cleaned);
-            let salvages = node.disk.is_some() && seeded_bug() != SeededBug::SavedElsewhereIgnored;
+            let salvages = node.disk.is_some();
             node.recovery = Some(Recovery::new(Duration::from_millis(100)).salvaging(salvages));
         }
         let restarts = node.restarts;
@@ -448,20 +431,14 @@ impl World {
         let Some(mut recovery) = node.recovery.take() else { return };
         let mut asked = Vec::new();
         recovery.resume(now, &node.workers[0].view, |to, fetch| asked.push((to, fetch)));
-        let one = match seeded_bug() {
-            SeededBug::RecoveredFromOne => node.receiving.is_none() && recovery.finished() > 0,
-            SeededBug::ReceivedFromOne => node.receiving.is_some() && recovery.finished() > 0,
-            SeededBug::BarrierSkipped => node.receiving.is_some(),
-            _ => false,
-        };
-        let (whole, restarts) = (one || recovery.is_recovered(&node.workers[0].view), node.restarts);
+        let (whole, restarts) = (recovery.is_recovered(&node.workers[0].view), node.restarts);
         let fence = node.fence.max(recovery.latest());
         // What was received must survive a loss of power, too.
         let early = node.wall <= fence || whole && recovery.is_open() && !node.is_synced();
         if whole && !early {
             // It is also bound by the promises of its sources, from the time before it becomes active.
             node.fence = fence;
-            raise_fence(&node.store, fence, seeded_bug());
+            node.store.raise_fence(Stamp::last_of(fence));
         }
         let again_ns = match recovery.next_timeout() {
             _ if whole && early => self.now_ns + 10 * MS,

@@ -12,16 +12,13 @@ use annulus::protocol::acknowledgement::AnswerWriter;
 use annulus::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat};
 use annulus::protocol::range_copy::CopyStep;
 use annulus::protocol::{FrameLimits, ProtocolError};
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{Timestamp, Version};
 
 use crate::agenda::Event;
 use crate::batches::FIRST_BATCHER;
 use crate::comparisons::FIRST_COMPARER;
-use crate::flawed::Flawed;
 use crate::links::{Origin, Packet, next_message};
 use crate::node::{OperationResult, Sent};
-use crate::seeded::seeded_bug;
 use crate::worker::Worker;
 use crate::worker::{Destination, Requester};
 use crate::world::{MS, World};
@@ -140,24 +137,16 @@ impl World {
         let version = request.task.version();
         node.wanted = version.map_or(node.wanted, |version| node.wanted.max(version.stamp.wall()));
         let (clock_bound, wall, mut applied) = (node.clock_bound, node.wall, false);
-        let Worker { replica, view, .. } = &mut node.workers[worker];
+        let Worker { replica, view, .. } = &node.workers[worker];
         // Without collections no leftover is harmful.
-        let guards = self.bias.compares && seeded_bug() != SeededBug::LeftoversShown;
-        if guards && view.may_show_leftover(request, node.cleaned, &node.store) {
+        if self.bias.compares && view.may_show_leftover(request, node.cleaned, &node.store) {
             let result = ReplicaResult::Refused(ReplicaRefusal::Epoch(replica.epoch));
             return reply(&ReplicaResponse { operation: request.operation, result });
         }
-        if seeded_bug() == SeededBug::DeadlineIgnored {
-            replica.suspended_ms = 0;
-        }
-        let cells = Flawed { store: &node.store, bug: seeded_bug() };
-        replica.serve(request, &cells, wall, |said| {
+        replica.serve(request, &node.store, wall, |said| {
             applied = matches!(said.result, ReplicaResult::Applied { .. } | ReplicaResult::Accepted { .. });
             reply(&said);
         });
-        if seeded_bug() == SeededBug::UnsavedCellTold && version.is_none() {
-            node.store.journal().take_awaited();
-        }
         if applied && version.is_some_and(|version| version.stamp.wall() > clock_bound) {
             self.beyond_clock_bound
                 .get_or_insert(format!("node {number} stored {version:?} beyond {clock_bound:?}"));
@@ -178,10 +167,7 @@ impl World {
         proposal: &Proposal<'_>,
     ) {
         let requester = Requester { destination: Destination::Link(origin), operation: proposal.operation };
-        let replica = &mut self.nodes[to].workers[worker].replica;
-        if seeded_bug() == SeededBug::DeadlineIgnored {
-            replica.suspended_ms = 0;
-        }
+        let replica = &self.nodes[to].workers[worker].replica;
         if let Some(refusal) = replica.refuses(proposal.epoch, Some(proposal.remaining_ms)) {
             return self.reply_to_requester(to, worker, requester, &ReplicaResult::Refused(refusal));
         }

@@ -10,15 +10,12 @@ use annulus::history::{Answer as Told, Invocation, KeyHistory, ObservedOutcome, 
 use annulus::message::peer::{Cell, List, OperationId, ReplicaResponse, ReplicaResult};
 use annulus::protocol::page::{Listing, PageWriter, encode_list};
 use annulus::protocol::peer::encode_answer;
-use annulus::seeded_bug::SeededBug;
 use annulus::types::Level;
 
 use crate::agenda::Event;
 use crate::clients::Clients;
 use crate::links::Origin;
 use crate::network::REPEATED_WITHIN_NS;
-use crate::node::Sink;
-use crate::seeded::seeded_bug;
 use crate::service::name_of;
 use crate::world::{MS, World};
 
@@ -123,7 +120,6 @@ impl World {
         let own = &node.workers[worker];
         let mut bytes = Vec::new();
         let latest = node.workers.iter().map(|worker| worker.replica.epoch).max().expect("there is a worker");
-        let latest = if seeded_bug() == SeededBug::OldEpochListed { list.epoch } else { latest };
         if let Some(refusal) = own.replica.refuses_list(list.epoch, latest) {
             let result = ReplicaResult::Refused(refusal);
             encode_answer(&ReplicaResponse { operation: list.operation, result }, &mut bytes);
@@ -179,7 +175,7 @@ impl World {
         if walk.is_outdated(node.view()) {
             return;
         }
-        match walk.conclude::<Sink>(node.view(), impatient, node.wall) {
+        match walk.conclude(node.view(), impatient, node.wall) {
             None => {}
             // It retries through any node.
             Some(Err(_)) => state.walk = None,

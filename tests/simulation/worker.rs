@@ -19,14 +19,12 @@ use annulus::message::peer::{
     OperationId, Proposal, ProposalOutcome as Outcome, ReplicaResponse, ReplicaResult,
 };
 use annulus::protocol::peer::{PeerMessage, encode_answer};
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{Epoch, NodeNumber, Timestamp, WallTime, WriterId};
 
 use crate::agenda::Event;
 use crate::changes;
 use crate::links::{Origin, next_message};
 use crate::node::OperationResult;
-use crate::seeded::seeded_bug;
 use crate::world::{MS, World};
 
 /// Capacity of a mailbox; small, so that it is sometimes full.
@@ -169,8 +167,7 @@ impl World {
         let (mut mail, mut sent) = (node.workers.iter().map(|it| it.mail).collect::<Vec<_>>(), Vec::new());
         node.workers[worker].forwarding.send(|to, message| {
             if mail[to] >= MAILBOX_MESSAGES {
-                // With this bug, messages that do not fit are treated as sent.
-                return if seeded_bug() == SeededBug::FullMailboxForgets { Ok(()) } else { Err(message) };
+                return Err(message);
             }
             mail[to] += 1;
             sent.push((to, message));
@@ -207,11 +204,8 @@ impl World {
             Forwarded::Proposal(forwarded) => {
                 let destination = Destination::Worker { worker: forwarded.from, ticket: forwarded.ticket };
                 let requester = Requester { destination, operation: forwarded.operation() };
-                // With this bug, the receiver ignores the time that the message spent in the mailbox.
-                let late = seeded_bug() == SeededBug::ForwardedTooLate;
-                let now = if late { Timestamp(0) } else { Timestamp(self.now_ns) };
                 let had_ms = forwarded.at(Timestamp(0)).map_or(0, |sent| u64::from(sent.remaining_ms));
-                match forwarded.at(now) {
+                match forwarded.at(Timestamp(self.now_ns)) {
                     Some(proposal) => {
                         let waited_ms = (self.now_ns - sent_ns) / MS;
                         if waited_ms > had_ms {

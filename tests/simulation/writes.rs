@@ -6,10 +6,9 @@ use std::sync::Arc;
 use annulus::cluster::coordinator::Action;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, Content};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, Stamp, Timestamp, Version, WallTime, WriterId};
 
-use crate::seeded::with_bug;
 use crate::stage::{FAR, KEY, Stage, WALL, begin, cell, coordinator, increment, put, replicas, ring, view};
 
 /// A proposer's clock is behind that of a writer, whose write meets its promise and is forwarded to it. A late copy of
@@ -52,8 +51,8 @@ fn a_write_that_is_proposed_below_its_own_copies() {
 
 /// The second version of a write is applied at n0, and its copy for n1 is late. Meanwhile n1 accepts a higher ballot,
 /// and then applies a later write. Returns the results of the first write and of a read.
-fn a_write_below_a_ballot_and_a_later_write(bug: SeededBug) -> Vec<String> {
-    let mut stage = Stage { bug, ..Stage::new(3) };
+fn a_write_below_a_ballot_and_a_later_write() -> Vec<String> {
+    let stage = Stage::new(3);
     let [n0, n1, n2] = replicas();
     let all = [n0, n1, n2];
     let stamp = Stamp::at(WallTime(WALL.0 + 20));
@@ -69,9 +68,6 @@ fn a_write_below_a_ballot_and_a_later_write(bug: SeededBug) -> Vec<String> {
     let (mut proposer, mut told) = coordinator(view(n2, &[n1, n2]), 3, 50);
     increment(&mut proposer, &mut told, stage.store(n0), KEY);
     stage.deliver(&mut proposer, &mut told, &[n1, n2, n1]);
-    if bug == SeededBug::AcceptedPromiseForgotten {
-        stage.forget_promises(n1);
-    }
     println!("a put of 7, of a later clock, is applied at n1");
     let (mut later, mut later_sink) = coordinator(view(FAR, &all), 4, 100);
     begin((&mut later, &mut later_sink), KEY, Level::Quorum, put(b"7"));
@@ -93,10 +89,10 @@ fn a_write_below_a_ballot_and_a_later_write(bug: SeededBug) -> Vec<String> {
 #[test]
 fn a_write_does_not_count_where_a_ballot_above_it_was_accepted() {
     let right = ["written", "reads 100"];
-    assert_eq!(a_write_below_a_ballot_and_a_later_write(SeededBug::None), right);
+    assert_eq!(a_write_below_a_ballot_and_a_later_write(), right);
     for bug in [SeededBug::BoundCountsAsOvertaken, SeededBug::AcceptedPromiseForgotten] {
         let lost = ["written", "reads 1"];
-        assert_eq!(a_write_below_a_ballot_and_a_later_write(bug), lost, "{bug:?} is found");
+        assert_eq!(with_bug(bug, a_write_below_a_ballot_and_a_later_write), lost, "{bug:?} is found");
     }
 }
 

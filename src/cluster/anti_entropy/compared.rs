@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::anti_entropy::RoundSink;
 use crate::cluster::anti_entropy::answer::ComparedCells;
 use crate::cluster::anti_entropy::copying::{self, Copying, Returned, Route};
 use crate::cluster::anti_entropy::pass::PartWork;
@@ -19,7 +18,7 @@ use crate::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
 use crate::message::topology::ProtocolVersions;
 use crate::protocol::page::{EncodedCells, RangeDigests, RangeInventory};
 use crate::protocol::range_copy::CopyStep;
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{NodeNumber, Stamp, Token, TokenSpan};
 
 /// The answer of a replica.
@@ -89,7 +88,7 @@ pub(super) fn note(step: RangeStep, heard: &[(NodeNumber, Heard)], set: &mut Rep
 }
 
 /// Uses the answers of all replicas to a digest or list.
-pub(super) fn conclude<S: RoundSink>(
+pub(super) fn conclude(
     step: RangeStep,
     heard: Vec<(NodeNumber, Heard)>,
     (until, view): (Stamp, &RoutingView),
@@ -99,7 +98,7 @@ pub(super) fn conclude<S: RoundSink>(
     match step {
         RangeStep::Digest { span, above, bits } => compare_digests(span, above, bits, &heard, work),
         RangeStep::List { span, above } => {
-            compare_cells::<S>(span, above, (&nodes, heard), (until, view), work);
+            compare_cells(span, above, (&nodes, heard), (until, view), work);
         }
         RangeStep::Fence | RangeStep::Raise { .. } => {}
     }
@@ -153,7 +152,7 @@ fn compare_digests(span: TokenSpan, above: Stamp, bits: u8, heard: &[Heard], wor
     }
 }
 
-fn compare_cells<S: RoundSink>(
+fn compare_cells(
     span: TokenSpan,
     above: Stamp,
     (nodes, heard): (&[NodeNumber], Vec<Heard>),
@@ -181,13 +180,13 @@ fn compare_cells<S: RoundSink>(
     // What still differs after a copy is repaired key by key, which tells why it fails.
     let may_copy = view.protocol >= ProtocolVersions::V14 && work.tries == 0;
     let (before, mut copies) = (work.keys.len(), BTreeMap::<Route, Vec<_>>::new());
-    for (key, cells) in keys.into_iter().filter(|(_, cells)| differs::<S>(cells, &lowest, until)) {
+    for (key, cells) in keys.into_iter().filter(|(_, cells)| differs(cells, &lowest, until)) {
         let ranks = || cells.iter().map(|cell| cell.map(|cell| cell.rank));
         let newest = ranks().max().flatten();
         for (node, _) in nodes.iter().zip(ranks()).filter(|(_, rank)| *rank < newest) {
             *work.lacking.entry(*node).or_default() += 1;
         }
-        match copying::routes::<S>(nodes, &cells, until, view).filter(|_| may_copy) {
+        match copying::routes(nodes, &cells, until, view).filter(|_| may_copy) {
             Some((cell, routes)) => {
                 routes.for_each(|route| copies.entry(route).or_default().push((key.clone(), cell)));
             }
@@ -201,7 +200,7 @@ fn compare_cells<S: RoundSink>(
 }
 
 /// Whether a key must be repaired: `cells` has what each replica holds of it, and `lowest` their floors.
-fn differs<S: RoundSink>(cells: &[Option<Summary>], lowest: &[Stamp], until: Stamp) -> bool {
+fn differs(cells: &[Option<Summary>], lowest: &[Stamp], until: Stamp) -> bool {
     let is_newer = |cell: &Summary| cell.rank.version.stamp > until;
     let old = || cells.iter().zip(lowest).filter(|(cell, _)| !cell.as_ref().is_some_and(is_newer));
     let Some(newest) = old().filter_map(|(cell, _)| *cell).map(|cell| cell.rank).max() else { return false };
@@ -209,7 +208,8 @@ fn differs<S: RoundSink>(cells: &[Option<Summary>], lowest: &[Stamp], until: Sta
     let dead = old().filter_map(|(cell, _)| cell.as_ref()).any(|cell| cell.rank == newest && is_dead(cell));
     let has_newer = cells.iter().flatten().any(is_newer);
     let forgets = old().filter_map(|(cell, _)| cell.as_ref()).any(is_dead);
-    if has_newer && (!forgets || S::seeded_bug() == SeededBug::NewerHidesOlder) {
+    seeded_bug!(NewerHidesOlder => let forgets = false);
+    if has_newer && !forgets {
         // The next round sees the newer cell.
         return false;
     }

@@ -5,13 +5,12 @@
 //! Its receiver therefore stores it whatever it has promised. That matters after a restart: the node has forgotten its
 //! promises, refuses every old version in their place, and would need a round of consensus for each key that it missed.
 
-use crate::cluster::anti_entropy::RoundSink;
 use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::COPY_BYTES;
 use crate::message::peer::{Kind, Summary};
 use crate::protocol::page::EncodedCells;
 use crate::protocol::range_copy::{CopyHead, CopyStep};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{NodeNumber, Stamp};
 
 /// A key, and the summary of its cell.
@@ -26,7 +25,7 @@ pub(super) struct Route {
 
 /// Returns the newest of the `cells` that the replicas `nodes` have listed for a key, and its routes, if it may be
 /// copied in a round with this floor.
-pub(super) fn routes<S: RoundSink>(
+pub(super) fn routes(
     nodes: &[NodeNumber],
     cells: &[Option<Summary>],
     floor: Stamp,
@@ -43,10 +42,12 @@ pub(super) fn routes<S: RoundSink>(
         nodes.iter().zip(cells).filter(move |(_, cell)| has_it(cell) == holds).map(|(node, _)| *node)
     };
     let counts = |node: &NodeNumber| {
-        view.counts_toward_quorum(*node, version) || S::seeded_bug() == SeededBug::StreamedCounted
+        seeded_bug!(StreamedCounted => return true);
+        view.counts_toward_quorum(*node, version)
     };
     let is_majority = those(true).filter(counts).count() > view.ring.replicas() / 2;
-    if !is_majority && S::seeded_bug() != SeededBug::MinorityCopied {
+    seeded_bug!(MinorityCopied => let is_majority = true);
+    if !is_majority {
         return None;
     }
     let holder = those(true).min_by_key(|node| *node != view.own)?;

@@ -30,7 +30,7 @@ use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::{SOON, STEP_TIMEOUT};
 use crate::message::peer::{CollectionFloor, OperationId, RangeRequest};
 use crate::protocol::peer::PeerMessage;
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Stamp, Timestamp};
 
 pub use answer::{ComparedCells, answer, answer_copy};
@@ -167,15 +167,15 @@ impl AntiEntropy {
 
     /// Continues with the next step. `old` is the latest floor that the local clock allows, and `interval` the pause
     /// between two comparisons that find no difference.
-    pub fn resume<S: RoundSink>(
+    pub fn resume(
         &mut self,
         now: Timestamp,
         view: &RoutingView,
         old: CollectionFloor,
         interval: Duration,
-        out: &mut S,
+        out: &mut Vec<RoundOrder>,
     ) {
-        self.adopt::<S>(now, view);
+        self.adopt(now, view);
         let is_possible = view.next_ring.is_none() && !self.parts.is_empty() && old.stamp > Stamp::default();
         if !is_possible && self.pass.is_none() {
             self.next_at = self.next_at.max(now.after(SOON));
@@ -192,7 +192,7 @@ impl AntiEntropy {
             self.sets = status::renewed(&self.sets, &self.parts);
         }
         while self.pass.as_mut().is_some_and(|pass| {
-            pass.conclude_step::<S>(now, view, &self.parts, &mut self.counts, &mut self.sets, &mut self.blame)
+            pass.conclude_step(now, view, &self.parts, &mut self.counts, &mut self.sets, &mut self.blame)
         }) {
             let Some(pass) = &mut self.pass else { return };
             let Some(part) = self.parts.get(pass.place) else {
@@ -215,7 +215,7 @@ impl AntiEntropy {
                 continue;
             }
             if pass.work.repairing == 0
-                && let Some((step, nodes)) = pass.next_step::<S>(part)
+                && let Some((step, nodes)) = pass.next_step(part)
             {
                 self.rounds = self.rounds.wrapping_add(1);
                 pass.ask((step, nodes), (now, self.rounds), (self.epoch, view.own), out);
@@ -229,10 +229,8 @@ impl AntiEntropy {
     }
 
     /// Starts over in a new epoch, or early if a missing replica is back.
-    fn adopt<S: RoundSink>(&mut self, now: Timestamp, view: &RoutingView) {
-        if S::seeded_bug() == SeededBug::RoundOutlivesEpoch && self.pass.is_some() {
-            self.epoch = view.epoch;
-        }
+    fn adopt(&mut self, now: Timestamp, view: &RoutingView) {
+        seeded_bug!(RoundOutlivesEpoch => if self.pass.is_some() { self.epoch = view.epoch });
         if self.epoch != view.epoch {
             self.epoch = view.epoch;
             self.parts = driven_parts(view, self.part_bits);
@@ -304,24 +302,6 @@ impl AntiEntropy {
                 "nothing is compared during repairs"
             ),
         ])
-    }
-}
-
-/// The receiver of orders.
-pub trait RoundSink {
-    /// The seeded bug that is switched on; always `None` outside the simulator's tests.
-    #[inline]
-    fn seeded_bug() -> SeededBug {
-        SeededBug::None
-    }
-
-    /// Stores an order.
-    fn put(&mut self, order: RoundOrder);
-}
-
-impl RoundSink for Vec<RoundOrder> {
-    fn put(&mut self, order: RoundOrder) {
-        self.push(order);
     }
 }
 

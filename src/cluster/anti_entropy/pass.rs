@@ -9,12 +9,12 @@ use super::blame::Blame;
 use super::compared::{self, Heard, conclude};
 use super::copying::Copying;
 use super::parts::RingPart;
-use super::{ReplicaSets, RoundCounts, RoundOrder, RoundSink};
+use super::{ReplicaSets, RoundCounts, RoundOrder};
 use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::{DIGEST_BITS, KEYS_MAX, REPAIRS_MAX, STEP_TIMEOUT, TRIES_MAX};
 use crate::message::peer::{CollectionFloor, OperationId, RangeRequest, RangeStep};
 use crate::protocol::range_copy::{CopyHead, CopyStep};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Stamp, Timestamp};
 
 /// A comparison of all parts.
@@ -86,7 +86,7 @@ impl Pass {
     }
 
     /// Uses the answers to the present step. Returns `false` if some are missing, or repairs are in progress.
-    pub(super) fn conclude_step<S: RoundSink>(
+    pub(super) fn conclude_step(
         &mut self,
         now: Timestamp,
         view: &RoutingView,
@@ -100,10 +100,9 @@ impl Pass {
         set.repaired += std::mem::take(&mut self.work.repaired);
         if let Some(awaited) = &mut self.awaited {
             let late = now >= awaited.since.after(STEP_TIMEOUT);
-            let most = awaited.missing.len() == 1 && awaited.heard.len() > 1;
-            if S::seeded_bug() == SeededBug::ComparedWithoutOne && most {
+            seeded_bug!(ComparedWithoutOne => if awaited.missing.len() == 1 && awaited.heard.len() > 1 {
                 awaited.missing.clear();
-            }
+            });
             let lost = awaited.missing.iter().any(|node| !view.is_reachable(*node));
             if !awaited.missing.is_empty() && !late && !lost && !self.work.failed {
                 return false;
@@ -128,7 +127,7 @@ impl Pass {
                 }
                 Step::Range(step @ (RangeStep::Digest { .. } | RangeStep::List { .. })) => {
                     compared::note(step, &heard, set);
-                    conclude::<S>(step, heard, (self.floor.stamp, view), &mut self.work);
+                    conclude(step, heard, (self.floor.stamp, view), &mut self.work);
                 }
             }
         }
@@ -139,7 +138,7 @@ impl Pass {
             return self.work.repairing < REPAIRS_MAX && !self.work.keys.is_empty();
         }
         if self.work.failed {
-            blame.note_failed(now, part, view.own, &self.work.take_culprits::<S>());
+            blame.note_failed(now, part, view.own, &self.work.take_culprits());
         }
         if self.work.failed || self.work.raised {
             blame.note_lacking(now, &self.work.lacking);
@@ -157,11 +156,12 @@ impl Pass {
     }
 
     /// The next step of the present part, and the replicas that must carry it out. `None`: repair keys.
-    pub(super) fn next_step<S: RoundSink>(&mut self, part: &RingPart) -> Option<(Step, Vec<NodeNumber>)> {
+    pub(super) fn next_step(&mut self, part: &RingPart) -> Option<(Step, Vec<NodeNumber>)> {
         let RingPart { span, members } = part;
         let unfenced: Vec<NodeNumber> =
             members.iter().copied().filter(|node| !self.fenced.contains(node)).collect();
-        if !unfenced.is_empty() && S::seeded_bug() != SeededBug::ComparedBeforeFenced {
+        seeded_bug!(ComparedBeforeFenced => let unfenced = Vec::new());
+        if !unfenced.is_empty() {
             return Some((Step::Range(RangeStep::Fence), unfenced));
         }
         let work = &mut self.work;
@@ -169,9 +169,8 @@ impl Pass {
             work.begun = true;
             // The highest possible: the replicas answer with their own floors.
             let above = Stamp(u64::MAX);
-            if S::seeded_bug() != SeededBug::FloorWithoutComparison {
-                work.steps.push(RangeStep::Digest { span: *span, above, bits: DIGEST_BITS });
-            }
+            work.steps.push(RangeStep::Digest { span: *span, above, bits: DIGEST_BITS });
+            seeded_bug!(FloorWithoutComparison => work.steps.pop());
         }
         if let Some((step, node)) = work.copies.last().map(Copying::next_step) {
             return Some((Step::Copy(step), vec![node]));
@@ -196,13 +195,13 @@ impl Pass {
         (step, nodes): (Step, Vec<NodeNumber>),
         (since, round): (Timestamp, u32),
         (epoch, own): (Epoch, NodeNumber),
-        out: &mut impl RoundSink,
+        out: &mut Vec<RoundOrder>,
     ) {
         // The local replica is asked last, because its answer may arrive at once.
         for node in nodes.iter().filter(|node| **node != own).chain(nodes.iter().filter(|node| **node == own))
         {
             let (operation, floor) = (id_of(*node, round), self.floor);
-            out.put(match step {
+            out.push(match step {
                 Step::Range(step) => RoundOrder::Ask(*node, RangeRequest { operation, epoch, floor, step }),
                 Step::Copy(step) => {
                     let copying = self.work.copies.last().expect("the step is of this copy");
@@ -217,13 +216,13 @@ impl Pass {
     }
 
     /// Orders repairs, as many as are possible at the same time. Returns whether any is in progress.
-    pub(super) fn order_repairs(&mut self, number: u32, out: &mut impl RoundSink) -> bool {
+    pub(super) fn order_repairs(&mut self, number: u32, out: &mut Vec<RoundOrder>) -> bool {
         let work = &mut self.work;
         while work.repairing < REPAIRS_MAX
             && let Some(key) = work.keys.pop()
         {
             work.repairing += 1;
-            out.put(RoundOrder::Repair(number, key));
+            out.push(RoundOrder::Repair(number, key));
         }
         work.repairing > 0
     }
@@ -232,8 +231,9 @@ impl Pass {
 impl PartWork {
     /// The replicas because of which the part has failed. If all have answered, repairs have failed or not helped: that
     /// is put down to the replica that lacks most, whose memory or disk may be full.
-    fn take_culprits<S: RoundSink>(&mut self) -> BTreeSet<NodeNumber> {
-        if self.culprits.is_empty() && S::seeded_bug() != SeededBug::FullReplicaNotBlamed {
+    fn take_culprits(&mut self) -> BTreeSet<NodeNumber> {
+        seeded_bug!(FullReplicaNotBlamed => return std::mem::take(&mut self.culprits));
+        if self.culprits.is_empty() {
             self.culprits.extend(self.lacking.iter().max_by_key(|(_, keys)| **keys).map(|(node, _)| *node));
         }
         std::mem::take(&mut self.culprits)

@@ -18,6 +18,7 @@ use crate::config::control::{
     CLOCK_BOUND_AHEAD, CLOCK_KNOWN_MAX, CLOCK_STEP_REST, PERSISTED_AHEAD_MAX, SLEW_LEAD_MAX, SLEW_SHARE,
 };
 use crate::message::control::ClockReadings;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{NodeNumber, Stamp, Timestamp, WallTime};
 
 use slewed::{NANOS_PER_MS, SlewedClock};
@@ -167,6 +168,7 @@ impl ClusterClock {
 
     /// Sets the time of a node that does not serve yet: to the time that other nodes use, or to the machines' median.
     pub fn set(&mut self) {
+        seeded_bug!(StartsByItsMachine => return);
         // No thread uses the time yet, so this is its start and does not count as a step.
         self.slewed.step(self.first_ms() - self.used_ms());
     }

@@ -104,7 +104,7 @@ impl OperationContext {
             level: Level::Quorum,
             durable: false,
             replicas,
-            quorum: replicas.quorum::<Unordered>(Level::Quorum),
+            quorum: replicas.quorum(Level::Quorum),
             round: 0,
             pending: none,
             parked: none,
@@ -116,17 +116,6 @@ impl OperationContext {
             long: None,
             extended_ms: None,
         }
-    }
-}
-
-/// Receives effects in tests that produce none.
-#[cfg(test)]
-pub(super) struct Unordered;
-
-#[cfg(test)]
-impl Effects for Unordered {
-    fn emit(&mut self, effect: Effect<'_>) {
-        unreachable!("{effect:?}");
     }
 }
 

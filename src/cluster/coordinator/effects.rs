@@ -14,7 +14,6 @@ use crate::message::peer::{
     Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Rank, ReplicaRequest,
     ReplicaResponse, ReplicaResult, Summary,
 };
-use crate::seeded_bug::SeededBug;
 use crate::types::{NodeNumber, Version, WallTime};
 
 /// An effect that the coordinator requests.
@@ -110,12 +109,6 @@ impl<'a> Effect<'a> {
 
 /// The receiver of a coordinator's effects.
 pub trait Effects {
-    /// The seeded bug that is switched on; always `None` outside the simulator's tests.
-    #[inline]
-    fn seeded_bug() -> SeededBug {
-        SeededBug::None
-    }
-
     /// Carries out an effect, or stores what is needed to do so later.
     fn emit(&mut self, effect: Effect<'_>);
 

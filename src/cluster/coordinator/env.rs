@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use crate::cluster::coordinator::counts::Counts;
-use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::view::RoutingView;
 use crate::config::CoordinatorConfig;
 use crate::hybrid_clock::HybridClock;
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Timestamp, WallTime};
 
 /// State shared by all operations of a worker.
@@ -107,17 +106,16 @@ impl Common {
     }
 }
 
-impl<O: Effects> Env<'_, O> {
+impl<O> Env<'_, O> {
     /// Whether a version of this time is beyond the persisted clock bound, so that the operation must wait.
     #[inline]
     pub(super) fn is_early(&mut self, time: WallTime) -> bool {
-        let early = time > self.clock_bound && O::seeded_bug() != SeededBug::ClockBoundIgnored;
+        seeded_bug!(ClockBoundIgnored => return false);
+        let early = time > self.clock_bound;
         *self.awaits_clock_bound |= early;
         early
     }
-}
 
-impl<O> Env<'_, O> {
     pub(super) fn next_round(&mut self) -> u32 {
         *self.rounds = self.rounds.wrapping_add(1);
         *self.rounds

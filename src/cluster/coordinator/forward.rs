@@ -17,7 +17,7 @@ use crate::message::peer::{
     Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
     ReplicaResponse, ReplicaResult, ReplicaTask,
 };
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Stamp, Version};
 
 #[derive(Default)]
@@ -252,7 +252,9 @@ impl Forward {
         if self.done {
             return self.ended(context, env);
         }
-        if self.proposed_kind != ProposedKind::Confirm && O::seeded_bug() != SeededBug::ChangesRepeated {
+        let may_repeat = self.proposed_kind == ProposedKind::Confirm;
+        seeded_bug!(ChangesRepeated => let may_repeat = true);
+        if !may_repeat {
             return self.unknown(context, env);
         }
         self.asked = None;

@@ -1,17 +1,14 @@
 //! Invariants of all operations of a worker, checked when one begins and when time passes.
 
-use super::{Common, Coordinator, Effects};
+use super::{Common, Coordinator};
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::view::RoutingView;
 use crate::config::REPLICAS_MAX;
-use crate::seeded_bug::SeededBug;
 
 impl Coordinator {
     #[inline]
-    pub(super) fn check_invariants<O: Effects>(&self) {
-        if O::seeded_bug() == SeededBug::None {
-            assert_invariants(self.first_violation());
-        }
+    pub(super) fn check_invariants(&self) {
+        assert_invariants(self.first_violation());
     }
 
     /// Returns the first invariant that is violated.
@@ -28,14 +25,11 @@ impl Coordinator {
     }
 
     /// Panics unless `view` can follow the present one.
-    pub(super) fn check_next_view<O: Effects>(&self, view: &RoutingView) {
-        let violation = first_violation!([
+    pub(super) fn check_next_view(&self, view: &RoutingView) {
+        assert_invariants(first_violation!([
             (view.epoch >= self.common.view.epoch, "the epoch never falls"),
             (view.own == self.common.view.own, "a view belongs to this node"),
-        ]);
-        if O::seeded_bug() == SeededBug::None {
-            assert_invariants(violation);
-        }
+        ]));
     }
 }
 

@@ -47,7 +47,7 @@ use crate::config::link::UNANSWERED_TENTHS;
 use crate::hybrid_clock::HybridClock;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{LastAcceptance, OperationId, ReplicaRefusal, ReplicaResponse, ReplicaResult};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{KeyHash, Level, NodeNumber, Timestamp, WallTime, WriterId};
 
 pub use ask::{Action, Ask, ClientTag};
@@ -197,7 +197,7 @@ impl Coordinator {
         let own = replicas
             .place_of(self.common.view.own)
             .filter(|&own| replicas.reachable(&self.common.view).contains(own));
-        let several = || replicas.quorum::<fn(Effect<'_>)>(Level::One).takes_several();
+        let several = || replicas.quorum(Level::One).takes_several();
         own.is_some() && !several()
     }
 
@@ -240,7 +240,7 @@ impl Coordinator {
             Some(Cause::NotAChange)
         } else if self.common.view.ring.replicas() == 0 {
             Some(Cause::NotOpen)
-        } else if !replicas.quorum::<O>(ask.level).is_met(replicas.reachable(&self.common.view)) {
+        } else if !replicas.quorum(ask.level).is_met(replicas.reachable(&self.common.view)) {
             Some(Cause::TooFewReachable)
         } else {
             None
@@ -262,7 +262,7 @@ impl Coordinator {
             let timer = (now.after(hedge_after), slot as u32, operation.generation);
             self.timers.push(timer);
         }
-        self.check_invariants::<O>();
+        self.check_invariants();
     }
 
     /// Handles a replica's answer.
@@ -284,7 +284,8 @@ impl Coordinator {
         };
         let Some(operation) = self.operations.get(slot) else { return };
         let current = operation.round == round;
-        if !current && O::seeded_bug() != SeededBug::OldRoundsCounted {
+        seeded_bug!(OldRoundsCounted => let current = true);
+        if !current {
             return;
         }
         if let ReplicaResult::Superseded { by, .. } = answer.result {
@@ -319,6 +320,7 @@ impl Coordinator {
     /// Stops waiting for a silent node to propose changes. They have no known outcome, because it may still propose
     /// them.
     pub fn node_silent(&mut self, node: NodeNumber, out: &mut impl Effects) {
+        seeded_bug!(PartitionIgnored => return);
         for slot in self.slots() {
             self.with(slot, out, |operation, env| operation.node_silent(node, env));
         }
@@ -332,11 +334,13 @@ impl Coordinator {
 
     /// Adopts a new view. If the epoch has changed, every operation in progress starts over.
     pub fn adopt<O: Effects>(&mut self, view: Arc<RoutingView>, out: &mut O) {
-        self.check_next_view::<O>(&view);
+        self.check_next_view(&view);
         // A node that was unreachable may have missed writes.
         self.repair_sampler = ReadRepairSampler::default();
         let same_epoch = view.epoch == self.common.view.epoch;
-        if view.flushed != self.common.view.flushed && O::seeded_bug() != SeededBug::WritesOutliveFlush {
+        let was_flushed = view.flushed != self.common.view.flushed;
+        seeded_bug!(WritesOutliveFlush => let was_flushed = false);
+        if was_flushed {
             for slot in self.slots() {
                 self.with(slot, out, Operation::end_before_flush);
             }
@@ -374,7 +378,7 @@ impl Coordinator {
         if self.proposers.next_timeout().is_some_and(|at| at <= now) {
             self.with_proposers(out, Proposers::handle_timeout);
         }
-        self.check_invariants::<O>();
+        self.check_invariants();
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) must be called next.
@@ -403,7 +407,7 @@ impl Coordinator {
         let mut env = common.env(slot as u32, proposes, remaining_ms, out);
         let progress = act(operation, &mut env);
         if progress.is_ok() {
-            operation.check_invariants::<O>(common.config.retries_max);
+            operation.check_invariants(common.config.retries_max);
         }
         if let Err(ended) = progress {
             let operation = self.operations.remove(slot);

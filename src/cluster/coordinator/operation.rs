@@ -18,7 +18,6 @@ use crate::cluster::coordinator::write::Write;
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::config::link::{EXTENSION_MAX, LONG_VALUE_BYTES_MIN};
 use crate::message::peer::{Kind, LastAcceptance, OperationId, Proposed, ReplicaResult};
-use crate::seeded_bug::SeededBug;
 use crate::types::{KeyHash, Level, NodeNumber, Timestamp};
 
 /// Why an operation has ended here.
@@ -76,7 +75,7 @@ impl Operation {
             level: ask.level,
             durable: ask.durable,
             replicas,
-            quorum: replicas.quorum::<O>(ask.level),
+            quorum: replicas.quorum(ask.level),
             round: 0,
             pending: Set::default(),
             parked: Set::default(),
@@ -172,10 +171,8 @@ impl Operation {
 
     /// Checks the invariants. Called whenever the operation has acted and continues.
     #[inline]
-    pub(super) fn check_invariants<O: Effects>(&self, retries_max: u8) {
-        if O::seeded_bug() == SeededBug::None {
-            assert_invariants(self.first_violation(retries_max));
-        }
+    pub(super) fn check_invariants(&self, retries_max: u8) {
+        assert_invariants(self.first_violation(retries_max));
     }
 
     /// Returns the first invariant that is violated.
@@ -207,9 +204,9 @@ impl Operation {
     pub(super) fn start_over<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Progress {
         let context = &mut self.context;
         context.replicas = Replicas::of(env.view, context.hash.token());
-        context.quorum = context.replicas.quorum::<O>(context.level);
+        context.quorum = context.replicas.quorum(context.level);
         match &mut self.state {
-            State::Write(write) => write.forget::<O>(context),
+            State::Write(write) => write.forget(context),
             State::Read(_) | State::WriteBack(_) => {
                 context.forget_value();
                 self.state = State::Read(Read::new(false));
@@ -352,7 +349,6 @@ impl Operation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::coordinator::context::Unordered;
     use crate::types::{Stamp, Timestamp};
 
     /// An operation that has asked the first of three replicas.
@@ -366,7 +362,7 @@ mod tests {
     fn each_operation_invariant_is_checked() {
         let told = |change: fn(&mut Operation)| {
             let mut operation = under_way(State::Write(Write::new(Kind::Tombstone)));
-            operation.check_invariants::<Unordered>(3);
+            operation.check_invariants(3);
             change(&mut operation);
             operation.first_violation(3).unwrap_or("nothing")
         };

@@ -15,7 +15,7 @@ use crate::config::link::BULKY_VALUE_BYTES_MIN;
 use crate::message::Reply;
 use crate::message::failure::Cause;
 use crate::message::peer::{Cell, Content, Kind, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Level, Version};
 
 pub(super) struct Read {
@@ -161,9 +161,7 @@ impl Read {
         context: &mut OperationContext,
         env: &mut Env<'_, O>,
     ) -> Step {
-        if O::seeded_bug() == SeededBug::None {
-            assert_invariants(self.first_violation(context));
-        }
+        assert_invariants(self.first_violation(context));
         let quorum = context.quorum;
         let mut expected = self.answered.union(context.pending).union(context.parked);
         if !quorum.is_met(expected) {
@@ -177,8 +175,9 @@ impl Read {
                 return self.refused(context, env);
             }
         }
-        let early = O::seeded_bug() == SeededBug::ReadsOne && !self.answered.is_empty();
-        if !quorum.is_met(self.answered) && !early {
+        let has_quorum = quorum.is_met(self.answered);
+        seeded_bug!(ReadsOne => let has_quorum = has_quorum || !self.answered.is_empty());
+        if !has_quorum {
             return Step::Wait;
         }
         let Some(newest) = self.newest.cell else { return self.finish(None, context, env) };
@@ -200,9 +199,7 @@ impl Read {
             return Step::Wait;
         }
         let expired = newest.kind.is_unmarked(wall);
-        if expired && O::seeded_bug() == SeededBug::MarkSkipped {
-            return self.finish(Some(newest), context, env);
-        }
+        seeded_bug!(MarkSkipped => if expired { return self.finish(Some(newest), context, env) });
         // At level `one` there is no consensus, and this node's clock alone decides about expiry.
         let agreement = context.level() == Level::Linearizable;
         if expired && agreement {
@@ -217,7 +214,7 @@ impl Read {
         }
         let holders = self.newest.holders;
         let several = quorum.takes_several();
-        let counting = context.replicas.counting::<O>(holders, newest.rank.version, env.view);
+        let counting = context.replicas.counting(holders, newest.rank.version, env.view);
         let is_confirmed = || match self.confirmed {
             Confirmed::Nothing => false,
             Confirmed::Absence => !newest.kind.is_live(wall),
@@ -226,7 +223,8 @@ impl Read {
         if several && counting != holders && !quorum.is_met(counting) && !is_confirmed() {
             return self.find_more(impatient, context, env);
         }
-        if !quorum.is_met(holders) && O::seeded_bug() != SeededBug::WriteBackSkipped {
+        if !quorum.is_met(holders) {
+            seeded_bug!(WriteBackSkipped => return self.finish(Some(newest), context, env));
             env.counts.reads_divergent += 1;
             if agreement {
                 return Step::Agree;

@@ -2,10 +2,9 @@
 //!
 //! Invariant: a set has one bit for each place in the preference list, so it is copied like a number.
 
-use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::view::RoutingView;
 use crate::config::coordinator::PLACES_MAX;
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Level, NodeNumber, Token, Version};
 
 /// The nodes that hold a key, the preferred one first. During a rebalance, its future owners follow.
@@ -137,17 +136,17 @@ impl Replicas {
     /// The quorum of `level`. During a rebalance it needs enough of both sets. If there are no replicas, it cannot be
     /// met.
     #[inline]
-    pub(super) fn quorum<O: Effects>(&self, level: Level) -> Quorum {
+    pub(super) fn quorum(&self, level: Level) -> Quorum {
         let enough = |count: u8| match level {
             Level::One => 1,
             Level::Quorum | Level::Linearizable => count / 2 + 1,
             Level::All => count.max(1),
         };
         let next = self.next.len() as u8;
-        let enough_next =
-            if next == 0 || O::seeded_bug() == SeededBug::OldOwnersSuffice { 0 } else { enough(next) };
-        let only_next = next > 0 && O::seeded_bug() == SeededBug::NewOwnersSuffice;
-        let enough_now = if only_next { 0 } else { enough(self.holding) };
+        let enough_next = if next == 0 { 0 } else { enough(next) };
+        seeded_bug!(OldOwnersSuffice => let enough_next = 0);
+        let enough_now = enough(self.holding);
+        seeded_bug!(NewOwnersSuffice => let enough_now = if next > 0 { 0 } else { enough_now });
         Quorum {
             holding: (Set::first(usize::from(self.holding)), enough_now),
             next: (self.next, enough_next),
@@ -176,6 +175,7 @@ impl Replicas {
     pub(super) fn proposer(&self, view: &RoutingView) -> Option<NodeNumber> {
         let owners = &self.nodes[..usize::from(self.holding)];
         let mut able = owners.iter().copied().filter(|&node| view.is_reachable(node) && view.in_quorum(node));
+        seeded_bug!(PartitionIgnored => return able.next());
         if view.is_connected() {
             return able.next();
         }
@@ -185,8 +185,9 @@ impl Replicas {
     /// The replicas among `holders` whose cell of this version counts toward a quorum: they accepted it themselves, it
     /// was not streamed to them.
     #[inline]
-    pub(super) fn counting<O: Effects>(&self, holders: Set, version: Version, view: &RoutingView) -> Set {
-        if !view.has_streamed() || O::seeded_bug() == SeededBug::StreamedCounted {
+    pub(super) fn counting(&self, holders: Set, version: Version, view: &RoutingView) -> Set {
+        seeded_bug!(StreamedCounted => return holders);
+        if !view.has_streamed() {
             return holders;
         }
         self.those(|node| view.counts_toward_quorum(node, version)).common(holders)

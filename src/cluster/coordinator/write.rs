@@ -20,7 +20,7 @@ use crate::config::CRAMPED_FOR;
 use crate::message::Reply;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{Cell, Kind, Proposed, ReplicaRefusal, ReplicaResult, ReplicaTask, Supersession};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Level, Stamp, Version};
 
 pub(super) struct Write {
@@ -68,8 +68,10 @@ impl Write {
     }
 
     /// Prepares for a new attempt. Replicas that have not answered may have applied the write.
-    pub(super) fn forget<O: Effects>(&mut self, context: &OperationContext) {
-        self.touched |= !context.pending.is_empty() && O::seeded_bug() != SeededBug::PendingForgotten;
+    pub(super) fn forget(&mut self, context: &OperationContext) {
+        let is_under_way = !context.pending.is_empty();
+        seeded_bug!(PendingForgotten => let is_under_way = false);
+        self.touched |= is_under_way;
         // Answers of one epoch do not count in another.
         self.learned = false;
     }
@@ -125,6 +127,10 @@ impl Write {
         context: &mut OperationContext,
         env: &mut Env<'_, O>,
     ) -> Step {
+        seeded_bug!(OldEpochAccepted => if let ReplicaResult::Refused(ReplicaRefusal::Epoch(_)) = result {
+            self.applied.insert(place);
+            return self.judge(false, context, env);
+        });
         match *result {
             ReplicaResult::Applied { existed } => {
                 self.applied.insert(place);
@@ -138,12 +144,7 @@ impl Write {
                     self.write_to_recovering(context, env);
                 }
             }
-            ReplicaResult::Superseded { by, what } => self.note_superseded::<O>(place, by, what),
-            ReplicaResult::Refused(ReplicaRefusal::Epoch(_))
-                if O::seeded_bug() == SeededBug::OldEpochAccepted =>
-            {
-                self.applied.insert(place);
-            }
+            ReplicaResult::Superseded { by, what } => self.note_superseded(place, by, what),
             ReplicaResult::Refused(refusal) if refusal.passes() => context.parked.insert(place),
             ReplicaResult::Refused(refusal) => self.refusal = Some(refusal),
             ReplicaResult::Cell(_)
@@ -171,31 +172,33 @@ impl Write {
             }
             NoAnswer::Late => {
                 // One copy may be refused and another one applied later.
-                if O::seeded_bug() != SeededBug::CopiesForgotten {
-                    self.touched |= !context.pending.is_empty();
-                }
+                let is_under_way = !context.pending.is_empty();
+                seeded_bug!(CopiesForgotten => let is_under_way = false);
+                self.touched |= is_under_way;
                 context.spare = Set::default();
                 for place in context.pending.union(context.parked).iter() {
                     self.send(place, context, env);
                 }
                 self.judge(true, context, env)
             }
-            NoAnswer::Expired if O::seeded_bug() == SeededBug::UnknownReportedAsRefused => {
-                self.refused(context, env)
+            NoAnswer::Expired if self.may_be_applied(context) => {
+                seeded_bug!(UnknownReportedAsRefused => return self.refused(context, env));
+                self.unknown(context, env)
             }
-            NoAnswer::Expired if self.may_be_applied(context) => self.unknown(context, env),
             NoAnswer::Expired => self.refused(context, env),
         }
     }
 
-    fn note_superseded<O: Effects>(&mut self, place: usize, by: Version, what: Supersession) {
+    fn note_superseded(&mut self, place: usize, by: Version, what: Supersession) {
         self.highest = self.highest.max(by.stamp);
         // The replica already holds this very version.
         self.touched |= what == Supersession::Held;
         let ballot = !matches!(what, Supersession::Plain | Supersession::Fence);
-        let counts =
-            what == Supersession::Plain || ballot && O::seeded_bug() == SeededBug::BallotCountsAsOvertaken;
-        if counts && (self.learned || O::seeded_bug() == SeededBug::OvertakenInTheFirstRound) {
+        let counts = what == Supersession::Plain;
+        seeded_bug!(BallotCountsAsOvertaken => let counts = counts || ballot);
+        let is_overtaken = counts && self.learned;
+        seeded_bug!(OvertakenInTheFirstRound => let is_overtaken = counts);
+        if is_overtaken {
             self.overtaken.insert(place);
         } else {
             self.superseded.insert(place);
@@ -212,9 +215,7 @@ impl Write {
     ) -> Step {
         // The write waits for the clock bound and has no version yet: answers belong to the previous round.
         let Some(version) = self.version else { return Step::Wait };
-        if O::seeded_bug() == SeededBug::None {
-            assert_invariants(self.first_violation(context, env.config.retries_max));
-        }
+        assert_invariants(self.first_violation(context, env.config.retries_max));
         let quorum = context.quorum;
         let counted = self.applied.union(self.overtaken);
         if quorum.is_met(counted) {

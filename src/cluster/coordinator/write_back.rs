@@ -14,7 +14,7 @@ use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::message::failure::Cause;
 use crate::message::peer::{ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 
 pub(super) struct WriteBack {
     newest: Summary,
@@ -44,21 +44,21 @@ impl WriteBack {
         context: &mut OperationContext,
         env: &mut Env<'_, O>,
     ) -> Step {
+        seeded_bug!(NewerCountsAsRepaired => if let ReplicaResult::Superseded { .. } = result {
+            self.holders.insert(place);
+            return self.judge(context, env);
+        });
+        seeded_bug!(PromisedCountsAsRepaired => if let ReplicaResult::Refused(ReplicaRefusal::Promised) = result {
+            self.holders.insert(place);
+            return self.judge(context, env);
+        });
         match *result {
             ReplicaResult::Applied { .. } => self.holders.insert(place),
-            ReplicaResult::Superseded { .. } if O::seeded_bug() == SeededBug::NewerCountsAsRepaired => {
-                self.holders.insert(place);
-            }
             // The cell that was read has been replaced. If it never reached a majority, it never will.
             ReplicaResult::Superseded { .. } if context.read_again(env) => {
                 return Step::Become(State::Read(Read::new(false)));
             }
             ReplicaResult::Refused(refusal) if refusal.passes() => context.parked.insert(place),
-            ReplicaResult::Refused(ReplicaRefusal::Promised)
-                if O::seeded_bug() == SeededBug::PromisedCountsAsRepaired =>
-            {
-                self.holders.insert(place);
-            }
             // A promise is in the way, perhaps for a ballot that will replace this cell. Only another round can tell.
             ReplicaResult::Superseded { .. } | ReplicaResult::Refused(ReplicaRefusal::Promised) => {
                 return Step::Agree;
@@ -108,9 +108,7 @@ impl WriteBack {
     }
 
     fn judge<O: Effects>(&mut self, context: &mut OperationContext, env: &mut Env<'_, O>) -> Step {
-        if O::seeded_bug() == SeededBug::None {
-            assert_invariants(self.first_violation(context));
-        }
+        assert_invariants(self.first_violation(context));
         let quorum = context.quorum;
         if quorum.is_met(self.holders) {
             read::reply(Some(self.newest), context, env);

@@ -10,7 +10,7 @@ use foca::{Codec, Identity, Member, Message, State};
 
 use crate::config::gossip::{MESSAGE_BYTES_MAX, RENEWAL_JUMP_MAX};
 use crate::message::gossip::Peer;
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::NodeNumber;
 
 /// The bytes are not a valid message.
@@ -21,7 +21,6 @@ pub(super) struct Filter {
     pub(super) from: NodeNumber,
     /// The identity of this node.
     pub(super) own: Peer,
-    pub(super) seeded_bug: SeededBug,
 }
 
 /// A node that a message mentions.
@@ -43,7 +42,8 @@ impl Filter {
         let same_life = |peer: &Peer| (peer.node, peer.incarnation) == (self.own.node, self.own.incarnation);
         let beyond = header.dst.renewal.saturating_sub(self.own.renewal);
         let later = same_life(&header.dst) && (1..=RENEWAL_JUMP_MAX).contains(&beyond);
-        let considered = header.src.node == self.from && self.seeded_bug != SeededBug::RenewalSkipped;
+        let considered = header.src.node == self.from;
+        seeded_bug!(RenewalSkipped => return None);
         header.dst.renew().filter(|_| later && considered)
     }
 
@@ -57,7 +57,6 @@ impl Filter {
         if bytes.len() > MESSAGE_BYTES_MAX.get() {
             return Err(NoGossip);
         }
-        let believes_all = self.seeded_bug == SeededBug::StrangersBelieved;
         let mut rest = bytes;
         let header = codec.decode_header(&mut rest).map_err(|_| NoGossip)?;
         let about = match header.message {
@@ -76,17 +75,17 @@ impl Filter {
             None => return Err(NoGossip),
         };
         let known = header.src.node == self.from
-            && (believes_all || may_be(Mention::Sender(&header.src)))
-            && about.is_none_or(|one| one == self.own || believes_all || may_be(Mention::Other(&one)));
+            && may_be(Mention::Sender(&header.src))
+            && about.is_none_or(|one| one == self.own || may_be(Mention::Other(&one)));
         for _ in 0..told {
             let before = rest;
             let member = codec.decode_member(&mut rest).map_err(|_| NoGossip)?;
             let heeds = known
                 && if member.id().node == self.own.node {
                     // Earlier identities of this node are void, and later ones come only from the topology.
-                    *member.id() == self.own && (!renews(&member) || self.heeds_own_death(&mut may_be))
+                    *member.id() == self.own && (!renews(&member) || may_be(Mention::OwnDeath))
                 } else {
-                    believes_all || may_be(Mention::Other(member.id()))
+                    may_be(Mention::Other(member.id()))
                 };
             if heeds {
                 considered += 1;
@@ -96,7 +95,7 @@ impl Filter {
         if !rest.is_empty() {
             return Err(NoGossip);
         }
-        let deaf = known && header.message == Message::TurnUndead && !self.heeds_own_death(&mut may_be);
+        let deaf = known && header.message == Message::TurnUndead && !may_be(Mention::OwnDeath);
         if !known || deaf {
             return Ok(None);
         }
@@ -104,10 +103,6 @@ impl Filter {
             return Ok(Some(Cow::Borrowed(bytes)));
         }
         Ok(Some(Cow::Owned([head, &considered.to_be_bytes(), &kept].concat())))
-    }
-
-    fn heeds_own_death(&self, may_be: &mut impl FnMut(Mention<'_>) -> bool) -> bool {
-        self.seeded_bug != SeededBug::RenewalSkipped && may_be(Mention::OwnDeath)
     }
 }
 

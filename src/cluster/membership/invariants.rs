@@ -2,19 +2,16 @@
 
 use foca::Codec;
 
-use super::{GossipEffects, Liveness, Membership};
+use super::{Liveness, Membership};
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::message::gossip::Peer;
-use crate::seeded_bug::SeededBug;
 
 impl<C> Membership<C>
 where
     C: Codec<Peer, Error: std::error::Error> + Clone,
 {
-    pub(super) fn check_invariants<O: GossipEffects>(&self) {
-        if O::seeded_bug() == SeededBug::None {
-            assert_invariants(self.first_violation());
-        }
+    pub(super) fn check_invariants(&self) {
+        assert_invariants(self.first_violation());
     }
 
     /// Returns the first invariant that is violated.

@@ -36,7 +36,7 @@ use crate::config::gossip::{
     SOUGHT_MAX, TRANSMISSIONS_MAX,
 };
 use crate::message::gossip::Peer;
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Incarnation, NodeNumber, Timestamp};
 
 use filter::{Filter, Mention};
@@ -96,24 +96,6 @@ pub enum Liveness {
     Suspected,
     /// It was suspected for the suspicion time.
     Dead,
-}
-
-/// The receiver of effects.
-pub trait GossipEffects {
-    /// The seeded bug that is switched on; always `None` outside the simulator's tests.
-    #[inline]
-    fn seeded_bug() -> SeededBug {
-        SeededBug::None
-    }
-
-    /// Stores an effect.
-    fn put(&mut self, output: GossipEffect);
-}
-
-impl GossipEffects for Vec<GossipEffect> {
-    fn put(&mut self, output: GossipEffect) {
-        self.push(output);
-    }
 }
 
 /// A node of the topology.
@@ -223,11 +205,11 @@ where
     }
 
     /// Handles an event.
-    pub fn handle<O: GossipEffects>(&mut self, now: Timestamp, input: Input<'_>, out: &mut O) {
+    pub fn handle(&mut self, now: Timestamp, input: Input<'_>, out: &mut Vec<GossipEffect>) {
         if self.left {
             return;
         }
-        self.notice_sleep::<O>(now);
+        self.notice_sleep(now);
         match input {
             Input::Members(peers) => self.adopt(now, peers, out),
             Input::Message { from, bytes } => self.receive(now, from, bytes, out),
@@ -247,11 +229,11 @@ where
     }
 
     /// Handles the timers that are due.
-    pub fn handle_timeout<O: GossipEffects>(&mut self, now: Timestamp, out: &mut O) {
+    pub fn handle_timeout(&mut self, now: Timestamp, out: &mut Vec<GossipEffect>) {
         if self.left {
             return;
         }
-        self.notice_sleep::<O>(now);
+        self.notice_sleep(now);
         while let Some(due) = self.schedule.take(now) {
             match due {
                 Due::Tick => self.tick(now, out),
@@ -265,13 +247,13 @@ where
     }
 
     /// Calls the library, passes on its effects, and records the members that it finds silent.
-    fn run<O: GossipEffects>(
+    fn run(
         &mut self,
         now: Timestamp,
-        out: &mut O,
+        out: &mut Vec<GossipEffect>,
         call: impl FnOnce(
             &mut Foca<Peer, C, Random, NoCustomBroadcast>,
-            &mut FocaRuntime<'_, O>,
+            &mut FocaRuntime<'_>,
         ) -> Result<(), foca::Error>,
     ) {
         let mut runtime = FocaRuntime { now, schedule: &mut self.schedule, accused: Vec::new(), out };
@@ -301,7 +283,7 @@ where
     }
 
     /// Adopts the nodes of the topology.
-    fn adopt<O: GossipEffects>(&mut self, now: Timestamp, peers: &[Peer], out: &mut O) {
+    fn adopt(&mut self, now: Timestamp, peers: &[Peer], out: &mut Vec<GossipEffect>) {
         let gone: Vec<NodeNumber> = self
             .present
             .keys()
@@ -335,14 +317,14 @@ where
         }
     }
 
-    fn receive<O: GossipEffects>(&mut self, now: Timestamp, from: NodeNumber, bytes: &[u8], out: &mut O) {
-        let mut filter = Filter { from, own: self.identity(), seeded_bug: O::seeded_bug() };
+    fn receive(&mut self, now: Timestamp, from: NodeNumber, bytes: &[u8], out: &mut Vec<GossipEffect>) {
+        let mut filter = Filter { from, own: self.identity() };
         if let Some(next) = filter.beyond_addressee(&mut self.codec, bytes)
             && self.present.contains_key(&from)
             && self.own_renewals.admit(now)
         {
             self.run(now, out, |foca, runtime| foca.change_identity(next, runtime));
-            out.put(GossipEffect::Renewed(next));
+            out.push(GossipEffect::Renewed(next));
             filter.own = next;
         }
         let Self { foca, codec, present, own_renewals, .. } = self;
@@ -352,10 +334,14 @@ where
         };
         let may_be = |mention: Mention<'_>| {
             let (peer, by_itself) = match mention {
-                Mention::OwnDeath => return own_renewals.admit(now),
+                Mention::OwnDeath => {
+                    seeded_bug!(RenewalSkipped => return false);
+                    return own_renewals.admit(now);
+                }
                 Mention::Sender(peer) => (peer, true),
                 Mention::Other(peer) => (peer, false),
             };
+            seeded_bug!(StrangersBelieved => return true);
             let Some(present) = present.get_mut(&peer.node) else { return false };
             let known = renewal_of(peer.node);
             let renewed = peer.renewal.saturating_sub(known);
@@ -367,12 +353,12 @@ where
         match filter.sift(codec, bytes, may_be) {
             Ok(Some(bytes)) => self.run(now, out, |foca, runtime| foca.handle_data(&bytes, runtime)),
             Ok(None) => {}
-            Err(filter::NoGossip) => out.put(GossipEffect::CloseLink(from)),
+            Err(filter::NoGossip) => out.push(GossipEffect::CloseLink(from)),
         }
     }
 
     /// A broken link is a reason to suspect the node at once, and to probe it.
-    fn lose<O: GossipEffects>(&mut self, now: Timestamp, node: NodeNumber, out: &mut O) {
+    fn lose(&mut self, now: Timestamp, node: NodeNumber, out: &mut Vec<GossipEffect>) {
         let Some(member) = self.member(node).filter(|member| member.state() != State::Down) else { return };
         let suspected = Member::new(*member.id(), member.incarnation(), State::Suspect);
         self.accuse(now, *member.id(), member.incarnation());
@@ -381,7 +367,7 @@ where
     }
 
     /// The regular work besides probing: spreading updates, asking suspected nodes, and probing dead ones.
-    fn tick<O: GossipEffects>(&mut self, now: Timestamp, out: &mut O) {
+    fn tick(&mut self, now: Timestamp, out: &mut Vec<GossipEffect>) {
         self.schedule.put(now.after(self.settings.probe_period), Due::Tick);
         self.local_health.recover(now);
         if self.foca.updates_backlog() > 0 {
@@ -394,9 +380,7 @@ where
         for member in &suspected {
             self.ask(now, member, out);
         }
-        if O::seeded_bug() == SeededBug::DeadNotSought {
-            return;
-        }
+        seeded_bug!(DeadNotSought => return);
         let mut dead: Vec<Peer> = self
             .foca
             .iter_membership_state()
@@ -413,7 +397,7 @@ where
     }
 
     /// Probes a member and, which the library does only at first, tells it that it is suspected, so that it answers.
-    fn ask<O: GossipEffects>(&mut self, now: Timestamp, member: &Member<Peer>, out: &mut O) {
+    fn ask(&mut self, now: Timestamp, member: &Member<Peer>, out: &mut Vec<GossipEffect>) {
         let dst = *member.id();
         self.run(now, out, |foca, runtime| foca.announce(dst, runtime));
         if member.state() == State::Suspect {
@@ -424,15 +408,13 @@ where
             bytes.extend_from_slice(&1_u16.to_be_bytes());
             let written = written.and_then(|()| self.codec.encode_member(member, &mut bytes));
             written.expect("a vector has room for what the codec writes");
-            out.put(GossipEffect::Send { to: dst.node, bytes });
+            out.push(GossipEffect::Send { to: dst.node, bytes });
         }
     }
 
     /// Declares nodes dead that this node has suspected for the suspicion time without a refutation.
-    fn judge<O: GossipEffects>(&mut self, now: Timestamp, out: &mut O) {
-        if O::seeded_bug() == SeededBug::VerdictSkipped {
-            self.suspicions.clear();
-        }
+    fn judge(&mut self, now: Timestamp, out: &mut Vec<GossipEffect>) {
+        seeded_bug!(VerdictSkipped => self.suspicions.clear());
         // Each declaration leaves fewer suspected nodes, which can shorten the suspicion time of the others.
         while let Some(&suspicion) = self.suspicions.values().find(|one| self.verdict_at(one) <= now) {
             self.suspicions.remove(&suspicion.of.node);
@@ -448,10 +430,11 @@ where
     }
 
     /// Detects that this process was suspended: answers that it waited for may already have arrived.
-    fn notice_sleep<O: GossipEffects>(&mut self, now: Timestamp) {
+    fn notice_sleep(&mut self, now: Timestamp) {
         // Suspicions are not considered: they can become due in the past when the suspicion time shrinks.
         let Some(due) = self.schedule.first() else { return };
-        if now <= due.after(self.settings.late_max) || O::seeded_bug() == SeededBug::SleepNotDoubted {
+        seeded_bug!(SleepNotDoubted => return);
+        if now <= due.after(self.settings.late_max) {
             return;
         }
         self.schedule.delay(now.nanos_since(due));
@@ -462,7 +445,7 @@ where
     }
 
     /// Updates the library and reports changes of liveness.
-    fn settle<O: GossipEffects>(&mut self, now: Timestamp, out: &mut O) {
+    fn settle(&mut self, now: Timestamp, out: &mut Vec<GossipEffect>) {
         // After a renewal the library waits for a message before it probes again. If all nodes did so, none would
         // probe.
         self.run(now, out, |foca, runtime| foca.apply_many(std::iter::empty(), false, runtime));
@@ -488,8 +471,8 @@ where
             }
         }
         changed.sort_by_key(|&(node, _)| node);
-        changed.into_iter().for_each(|(node, liveness)| out.put(GossipEffect::Changed { node, liveness }));
-        self.check_invariants::<O>();
+        changed.into_iter().for_each(|(node, liveness)| out.push(GossipEffect::Changed { node, liveness }));
+        self.check_invariants();
     }
 
     fn member(&self, node: NodeNumber) -> Option<Member<Peer>> {

@@ -8,29 +8,29 @@ use std::convert::Infallible;
 use foca::{Notification, Runtime, Timer};
 use rand_core::TryRng;
 
+use super::GossipEffect;
 use super::schedule::{Due, Schedule};
-use super::{GossipEffect, GossipEffects};
 use crate::message::gossip::Peer;
 use crate::types::Timestamp;
 
 /// Receives the effects during a call of the library.
-pub(super) struct FocaRuntime<'a, O> {
+pub(super) struct FocaRuntime<'a> {
     pub(super) now: Timestamp,
     pub(super) schedule: &'a mut Schedule,
     /// The members that the library finds silent, with their refutation numbers.
     pub(super) accused: Vec<(Peer, u16)>,
-    pub(super) out: &'a mut O,
+    pub(super) out: &'a mut Vec<GossipEffect>,
 }
 
-impl<O: GossipEffects> Runtime<Peer> for FocaRuntime<'_, O> {
+impl Runtime<Peer> for FocaRuntime<'_> {
     fn notify(&mut self, notification: Notification<'_, Peer>) {
         if let Notification::Rejoin(&peer) = notification {
-            self.out.put(GossipEffect::Renewed(peer));
+            self.out.push(GossipEffect::Renewed(peer));
         }
     }
 
     fn send_to(&mut self, to: Peer, data: &[u8]) {
-        self.out.put(GossipEffect::Send { to: to.node, bytes: data.to_vec() });
+        self.out.push(GossipEffect::Send { to: to.node, bytes: data.to_vec() });
     }
 
     fn submit_after(&mut self, event: Timer<Peer>, after: std::time::Duration) {

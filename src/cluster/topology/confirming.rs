@@ -6,11 +6,11 @@
 //! Invariant: a flush is proposed only when an empty entry has been committed that was appended after the request
 //! arrived, and only while the request is still being repeated.
 
-use super::{ChangeStatus, RaftEffects, TopologyLog, convert};
+use super::{ChangeStatus, RaftEffect, TopologyLog, convert};
 use crate::config::control::{REQUEST_STANDS_FOR, WANTED_MAX};
 use crate::message::consensus::{Change, Index, Term};
 use crate::message::topology::TopologyChange;
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::Timestamp;
 
 /// A flush that waits for an empty entry.
@@ -24,17 +24,18 @@ pub(super) struct Unconfirmed {
 
 impl TopologyLog {
     /// Requests a command like [`ask`](Self::ask), for a node that gives up after some time.
-    pub fn ask_in_time<O: RaftEffects>(
+    pub fn ask_in_time(
         &mut self,
         now: Timestamp,
         command: &TopologyChange,
-        out: &mut O,
+        out: &mut Vec<RaftEffect>,
     ) -> ChangeStatus {
         let topology = self.topology();
         let is_new_flush = matches!(command, TopologyChange::Flush { .. })
             && !topology.has(command)
             && topology.judge(command).is_ok();
-        if !is_new_flush || !self.leads() || O::seeded_bug() == SeededBug::FlushNotConfirmed {
+        seeded_bug!(FlushNotConfirmed => return self.ask(now, command, out));
+        if !is_new_flush || !self.leads() {
             return self.ask(now, command, out);
         }
         let until = now.after(REQUEST_STANDS_FOR);

@@ -5,7 +5,6 @@
 use super::plausible::RejectReason;
 use crate::message::consensus::{Message, PersistentState, Term};
 use crate::message::topology::Denial;
-use crate::seeded_bug::SeededBug;
 use crate::types::{NodeNumber, Timestamp};
 
 /// The present leader.
@@ -37,24 +36,6 @@ pub enum RaftEffect {
         /// The reason.
         reason: RejectReason,
     },
-}
-
-/// The receiver of effects.
-pub trait RaftEffects {
-    /// The seeded bug that is switched on; always `None` outside the simulator's tests.
-    #[inline]
-    fn seeded_bug() -> SeededBug {
-        SeededBug::None
-    }
-
-    /// Stores an effect.
-    fn put(&mut self, output: RaftEffect);
-}
-
-impl RaftEffects for Vec<RaftEffect> {
-    fn put(&mut self, output: RaftEffect) {
-        self.push(output);
-    }
 }
 
 /// The outcome of a command.

@@ -1,8 +1,7 @@
 //! Invariants of a node's topology log, checked after every call.
 
-use super::{Leadership, RaftEffects, TopologyLog};
+use super::{Leadership, TopologyLog};
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::seeded_bug::SeededBug;
 use crate::types::Epoch;
 
 /// The state before the call.
@@ -14,10 +13,8 @@ pub(super) struct Before {
 }
 
 impl TopologyLog {
-    pub(super) fn check_invariants<O: RaftEffects>(&self, before: &Before) {
-        if O::seeded_bug() == SeededBug::None {
-            assert_invariants(self.first_violation(before));
-        }
+    pub(super) fn check_invariants(&self, before: &Before) {
+        assert_invariants(self.first_violation(before));
     }
 
     /// Returns the first invariant that is violated.

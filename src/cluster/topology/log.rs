@@ -9,7 +9,7 @@ use super::convert;
 use crate::config::topology::{ENTRIES_MAX, ENTRIES_WHILE_RECOVERING_MAX};
 use crate::message::consensus::{Index, PersistentState, Snapshot, Term, VoterSet};
 use crate::message::topology::{Denial, JoinRequest, NodeState, ProtocolVersions, Topology, TopologyChange};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::NodeNumber;
 
 /// The log of one node.
@@ -76,12 +76,11 @@ impl Log {
     /// Drops applied entries if there are many, and if a restart can continue from the applied state. Before
     /// version 14 a snapshot has no lineages, so a node that recovers needs the entries for longer: they show whether
     /// it may keep the values that it has saved.
-    pub(super) fn compact(&mut self, bug: SeededBug) {
+    pub(super) fn compact(&mut self) {
         let topology = &self.applied.topology;
         let recovers = topology.nodes.values().any(|node| node.state == NodeState::Recovering);
-        let waits = recovers
-            && topology.protocol < ProtocolVersions::V14
-            && bug != SeededBug::CompactedWhileRecovering;
+        let waits = recovers && topology.protocol < ProtocolVersions::V14;
+        seeded_bug!(CompactedWhileRecovering => let waits = false);
         let is_long = self.entries.len() > if waits { ENTRIES_WHILE_RECOVERING_MAX } else { ENTRIES_MAX };
         if is_long && self.applied.fault().is_none() {
             let applied = (self.applied.index - self.snapshot.index) as usize;

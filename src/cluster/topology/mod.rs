@@ -38,10 +38,10 @@ use crate::config::topology::{
 };
 use crate::message::consensus::{Change, Message, MessageKind, PersistentState, Term, VoterSet};
 use crate::message::topology::{Denial, Topology, TopologyChange};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
 
-pub use effects::{ChangeStatus, Leadership, RaftEffect, RaftEffects};
+pub use effects::{ChangeStatus, Leadership, RaftEffect};
 pub use plausible::RejectReason;
 pub use validate::PersistentStateError;
 
@@ -171,20 +171,20 @@ impl TopologyLog {
     }
 
     /// Handles a message of another node.
-    pub fn handle<O: RaftEffects>(&mut self, now: Timestamp, message: &Message, out: &mut O) {
+    pub fn handle(&mut self, now: Timestamp, message: &Message, out: &mut Vec<RaftEffect>) {
         self.election_grace.note(now, self.due);
-        self.count_time_before::<O>(now);
+        self.count_time_before(now);
         let judged = plausible::judge(message, &self.raft, self.own);
         if let Err(reason) = judged.and_then(|()| self.term_limit.admit(now, message, &self.raft.raft)) {
             if reason == RejectReason::Ahead {
-                out.put(RaftEffect::Send(Box::new(self.lacks(message))));
+                out.push(RaftEffect::Send(Box::new(self.lacks(message))));
             }
-            return out.put(RaftEffect::Rejected { from: message.from, reason });
+            return out.push(RaftEffect::Rejected { from: message.from, reason });
         }
         self.resend_lost(message);
         let further = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index);
         if further > self.raft.raft.raft_log.last_index() && !self.snapshots.admit(now) {
-            return out.put(RaftEffect::Rejected { from: message.from, reason: RejectReason::Snapshot });
+            return out.push(RaftEffect::Rejected { from: message.from, reason: RejectReason::Snapshot });
         }
         if message.term > self.raft.raft.term.saturating_add(TERM_JUMP_MAX) {
             // The term is too far ahead for one message: this node advances part of the way for now.
@@ -203,7 +203,7 @@ impl TopologyLog {
     }
 
     /// Records that a node is alive or dead. Nodes are alive until reported dead.
-    pub fn set_alive<O: RaftEffects>(&mut self, now: Timestamp, node: NodeNumber, alive: bool, out: &mut O) {
+    pub fn set_alive(&mut self, now: Timestamp, node: NodeNumber, alive: bool, out: &mut Vec<RaftEffect>) {
         let changed = if alive { self.dead.remove(&node) } else { self.dead.insert(node) };
         if changed && !alive {
             self.raft.report_unreachable(convert::id(node));
@@ -212,11 +212,11 @@ impl TopologyLog {
     }
 
     /// Requests a command. Repeated requests have no further effect.
-    pub fn ask<O: RaftEffects>(
+    pub fn ask(
         &mut self,
         now: Timestamp,
         command: &TopologyChange,
-        out: &mut O,
+        out: &mut Vec<RaftEffect>,
     ) -> ChangeStatus {
         let topology = self.topology();
         if topology.is_behind(command) {
@@ -276,7 +276,7 @@ impl TopologyLog {
     }
 
     /// If this node is the leader, transfers leadership to another voter. Called before it stops.
-    pub fn hand_over<O: RaftEffects>(&mut self, now: Timestamp, out: &mut O) {
+    pub fn hand_over(&mut self, now: Timestamp, out: &mut Vec<RaftEffect>) {
         let heir = self.voter_set().voters.iter().find(|&&it| it != self.own && !self.dead.contains(&it));
         if self.leads()
             && let Some(&heir) = heir
@@ -296,7 +296,7 @@ impl TopologyLog {
     ///
     /// If the call comes much later than requested, this process was suspended, and messages of the leader may be
     /// waiting. The delay therefore does not count toward an election.
-    pub fn handle_timeout<O: RaftEffects>(&mut self, now: Timestamp, out: &mut O) {
+    pub fn handle_timeout(&mut self, now: Timestamp, out: &mut Vec<RaftEffect>) {
         let tick_ns = TICK.as_nanos() as u64;
         self.election_grace.note(now, self.due);
         let counts_until = self.due.0.saturating_add(LATE_TICKS_MAX * tick_ns).min(now.0);
@@ -304,7 +304,7 @@ impl TopologyLog {
         let late = counts_until < now.0;
         self.counted = if late { now } else { Timestamp(self.counted.0 + ticks * tick_ns) };
         for _ in 0..ticks {
-            self.tick::<O>();
+            self.tick();
             self.draw();
         }
         if self.leads() && now >= self.snapshots_again {
@@ -316,20 +316,22 @@ impl TopologyLog {
 
     /// Counts the ticks before a message that arrived at `now`, except the last one before a timeout: the message may
     /// make the timeout unnecessary.
-    fn count_time_before<O: RaftEffects>(&mut self, now: Timestamp) {
+    fn count_time_before(&mut self, now: Timestamp) {
         let elapsed = now.nanos_since(self.counted) / TICK.as_nanos() as u64;
         let ticks = elapsed.min(u64::from(self.ticks_to_wait() - 1));
         for _ in 0..ticks {
-            self.tick::<O>();
+            self.tick();
         }
         self.counted = if elapsed > ticks { now } else { self.counted.after(TICK * ticks as u32) };
     }
 
     /// Counts one tick.
-    fn tick<O: RaftEffects>(&mut self) {
-        if O::seeded_bug() != SeededBug::LateAndImpatient {
-            self.election_grace.hold(&mut self.raft.raft);
-        }
+    fn tick(&mut self) {
+        seeded_bug!(LateAndImpatient => {
+            self.raft.tick();
+            return;
+        });
+        self.election_grace.hold(&mut self.raft.raft);
         self.raft.tick();
     }
 
@@ -353,11 +355,11 @@ impl TopologyLog {
     }
 
     /// Carries out what the library has ready, and corrects the set of voters.
-    fn resume<O: RaftEffects>(&mut self, now: Timestamp, out: &mut O) {
+    fn resume(&mut self, now: Timestamp, out: &mut Vec<RaftEffect>) {
         let (applied, epoch) = (self.applied(), self.topology().epoch);
         let before = Before { applied, epoch, leadership: self.leadership };
         self.carry_out(out);
-        let has_proposed = self.keep_voters::<O>() | self.keep_moving() | self.pass_on(now);
+        let has_proposed = self.keep_voters() | self.keep_moving() | self.pass_on(now);
         if has_proposed | self.raise_protocol() | self.propose_confirmed(now) {
             self.carry_out(out);
         }
@@ -365,11 +367,11 @@ impl TopologyLog {
         let term = self.raft.raft.term;
         if (leader, term) != (self.leadership.leader, self.leadership.term) {
             self.leadership = Leadership { leader, term, since: now };
-            out.put(RaftEffect::Elected(self.leadership));
+            out.push(RaftEffect::Elected(self.leadership));
         }
-        self.check_invariants::<O>(&before);
+        self.check_invariants(&before);
         if (self.applied(), self.topology().epoch) != (applied, epoch) {
-            out.put(RaftEffect::Changed);
+            out.push(RaftEffect::Changed);
         }
         self.due = self.counted.after(TICK * self.ticks_to_wait());
     }
@@ -385,7 +387,7 @@ impl TopologyLog {
         ticks.max(1) as u32
     }
 
-    fn carry_out<O: RaftEffects>(&mut self, out: &mut O) {
+    fn carry_out(&mut self, out: &mut Vec<RaftEffect>) {
         while self.raft.has_ready() {
             let voter_set = self.voter_set().clone();
             let mut ready = self.raft.ready();
@@ -397,35 +399,35 @@ impl TopologyLog {
             if let Some(state) = ready.hs() {
                 log.set_hard_state(state);
             }
-            let mut persistent_state = ready.must_sync().then(|| Box::new(log.persistent_state()));
-            if O::seeded_bug() == SeededBug::VoteForgotten {
-                persistent_state.iter_mut().for_each(|it| it.vote = None);
-            }
-            if O::seeded_bug() != SeededBug::AnsweredBeforePersisted {
-                persistent_state.take().into_iter().for_each(|it| out.put(RaftEffect::Persist(it)));
-            }
+            let persistent_state = ready.must_sync().then(|| Box::new(log.persistent_state()));
+            seeded_bug!(VoteForgotten => let persistent_state =
+                persistent_state.map(|state| Box::new(PersistentState { vote: None, ..*state })));
+            seeded_bug!(AnsweredBeforePersisted => {
+                self.send(&ready.take_messages(), out);
+                self.send(&ready.take_persisted_messages(), out);
+            });
+            out.extend(persistent_state.map(RaftEffect::Persist));
             self.send(&ready.take_messages(), out);
             self.send(&ready.take_persisted_messages(), out);
-            persistent_state.into_iter().for_each(|it| out.put(RaftEffect::Persist(it)));
             let committed = ready.take_committed_entries();
-            self.apply::<O>(&committed);
+            self.apply(&committed);
             let mut light = self.raft.advance(ready);
             if let Some(commit) = light.commit_index() {
                 self.raft.mut_store().set_commit(commit);
             }
             self.send(&light.take_messages(), out);
-            self.apply::<O>(light.committed_entries());
+            self.apply(light.committed_entries());
             self.raft.advance_apply();
             let log = self.raft.mut_store();
-            log.compact(O::seeded_bug());
+            log.compact();
             if log.applied.voter_set != voter_set {
                 // A restarted node that did not know of the new voters could wait for ones that are gone for good.
-                out.put(RaftEffect::Persist(Box::new(log.persistent_state())));
+                out.push(RaftEffect::Persist(Box::new(log.persistent_state())));
             }
         }
     }
 
-    fn apply<O: RaftEffects>(&mut self, entries: &[eraftpb::Entry]) {
+    fn apply(&mut self, entries: &[eraftpb::Entry]) {
         for entry in entries {
             let change = convert::from_own_entry(entry).change;
             let voter_set = match &change {
@@ -441,7 +443,7 @@ impl TopologyLog {
                 applied.voter_set = convert::from_conf_state(&state);
             } else if let Change::Topology(command) = change {
                 // A denied command was checked against an older state when it was proposed, and has no effect.
-                let done = applied.topology.apply_under::<O>(&command).is_ok();
+                let done = applied.topology.apply(&command).is_ok();
                 if let (true, TopologyChange::StepClocks { to, .. }) = (done, command) {
                     self.clocks_at_least = to;
                 }
@@ -456,10 +458,10 @@ impl TopologyLog {
         node == self.own || answers && !self.dead.contains(&node)
     }
 
-    fn send<O: RaftEffects>(&mut self, messages: &[eraftpb::Message], out: &mut O) {
+    fn send(&mut self, messages: &[eraftpb::Message], out: &mut Vec<RaftEffect>) {
         for mut message in messages.iter().filter_map(convert::from_message) {
             self.term_limit.stamp(&mut message, &mut self.random);
-            out.put(RaftEffect::Send(Box::new(message)));
+            out.push(RaftEffect::Send(Box::new(message)));
         }
     }
 }

@@ -15,7 +15,6 @@ mod zones;
 
 use crate::cluster::ring::{Member, Ring};
 use crate::cluster::topology::validate::is_time_of_a_stamp;
-use crate::cluster::topology::{RaftEffect, RaftEffects};
 use crate::config::REPLICAS_MAX;
 use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use crate::message::topology::{
@@ -78,17 +77,9 @@ impl Topology {
     /// # Errors
     /// [`Denial`]; nothing was changed.
     pub fn apply(&mut self, command: &TopologyChange) -> Result<(), Denial> {
-        self.apply_under::<Vec<RaftEffect>>(command)
-    }
-
-    /// The same, with the seeded bug of `O`.
-    ///
-    /// # Errors
-    /// [`Denial`]; nothing was changed.
-    pub fn apply_under<O: RaftEffects>(&mut self, command: &TopologyChange) -> Result<(), Denial> {
         self.judge(command)?;
         match command {
-            TopologyChange::Join(join_request) => self.join::<O>(join_request),
+            TopologyChange::Join(join_request) => self.join(join_request),
             TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => {
                 self.settings = with_setting(&self.settings, *setting);
                 if let Setting::ReplicationFactor(_) = setting {
@@ -98,25 +89,25 @@ impl Topology {
             TopologyChange::Recovered { .. } | TopologyChange::CancelRebalance { .. }
                 if self.has(command) => {}
             TopologyChange::Recovered { node, latest, complete, .. } => {
-                self.recovered::<O>(*node, *latest, *complete);
+                self.recovered(*node, *latest, *complete);
             }
             TopologyChange::Remove { node } => _ = self.nodes.remove(node),
             TopologyChange::Rebalance { next, .. } if self.moves_to(next) => {}
-            TopologyChange::Rebalance { next, .. } => self.begin_move::<O>(next),
+            TopologyChange::Rebalance { next, .. } => self.begin_move(next),
             TopologyChange::ChangeZone { .. } if self.has(command) => {}
             TopologyChange::ChangeZone { node, zone, .. } => {
                 self.zone(zone);
-                self.begin_move::<O>(&self.members_with_zone(*node, zone));
+                self.begin_move(&self.members_with_zone(*node, zone));
             }
             TopologyChange::Transferred { node, latest, .. } => self.transferred(*node, *latest),
             TopologyChange::CancelRebalance { keeps_out, .. } => {
-                self.call_off::<O>(if *keeps_out { NodeState::Cancelled } else { NodeState::Unassigned });
+                self.call_off(if *keeps_out { NodeState::Cancelled } else { NodeState::Unassigned });
             }
             TopologyChange::PauseRebalances(paused) => self.pause(*paused),
             TopologyChange::UseProtocol(version) => self.protocol = self.protocol.max(*version),
-            TopologyChange::Revoke { nodes } => self.revoke::<O>(nodes),
+            TopologyChange::Revoke { nodes } => self.revoke(nodes),
             TopologyChange::RevokeReplica { node, .. } | TopologyChange::LeaveOut { node, .. } => {
-                self.revoke::<O>(&[*node].into());
+                self.revoke(&[*node].into());
             }
             TopologyChange::KeepsValues { .. } if self.has(command) => {}
             TopologyChange::KeepsValues { node, .. } => {
@@ -136,7 +127,7 @@ impl Topology {
             }
             TopologyChange::Flushed { node, .. } => _ = self.flush.pending.remove(node),
             TopologyChange::Recover { .. } if self.has(command) => {}
-            TopologyChange::Recover { node, .. } => self.begin_recovery::<O>(*node),
+            TopologyChange::Recover { node, .. } => self.begin_recovery(*node),
         }
         self.lineages.retain(|node, _| self.nodes.contains_key(node));
         Ok(())
@@ -314,7 +305,7 @@ impl Topology {
         self.nodes.iter().find(|(_, node)| node.name == *name).map(|(&number, node)| (number, node))
     }
 
-    fn join<O: RaftEffects>(&mut self, join_request: &JoinRequest) {
+    fn join(&mut self, join_request: &JoinRequest) {
         let holder = self.node_named(&join_request.name).map(|(number, node)| (number, node.clone()));
         if holder.as_ref().is_some_and(|(_, node)| node.process_id == join_request.process_id) {
             return;
@@ -346,7 +337,7 @@ impl Topology {
             Some((number, ref before)) => {
                 let keeps = join_request.previous_number.is_some() && join_request.keeps_data;
                 if before.state == NodeState::Joining {
-                    self.call_off::<O>(NodeState::Unassigned);
+                    self.call_off(NodeState::Unassigned);
                 }
                 node.streamed_until = if keeps { before.streamed_until } else { WallTime(0) };
                 (node.token_owner, node.zone, node.virtual_nodes) =
@@ -377,7 +368,7 @@ impl Topology {
         }
         self.nodes.insert(number, node);
         if lost {
-            self.lose_data::<O>(holder.map(|(number, _)| number), number);
+            self.lose_data(holder.map(|(number, _)| number), number);
         }
         self.open_if_due();
     }
@@ -401,7 +392,7 @@ impl Topology {
     }
 
     /// Lets a recovered node count toward quorums again.
-    fn recovered<O: RaftEffects>(&mut self, node: NodeNumber, latest: WallTime, complete: bool) {
+    fn recovered(&mut self, node: NodeNumber, latest: WallTime, complete: bool) {
         if !complete {
             self.count_loss(node);
         }
@@ -411,7 +402,7 @@ impl Topology {
             node.streamed_until = latest;
         }
         self.close_loss();
-        self.await_if_lacking::<O>(node);
+        self.await_if_lacking(node);
     }
 
     /// Counts a loss if a node becomes active although acknowledged writes may be missing. Further nodes that become

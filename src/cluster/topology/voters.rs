@@ -6,16 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{RaftEffects, TopologyLog, convert};
+use super::{TopologyLog, convert};
 use crate::config::topology::VOTERS_MAX;
 use crate::message::consensus::{Role, VoterSet};
 use crate::message::topology::Node;
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{NodeNumber, Zone};
 
 impl TopologyLog {
     /// As the leader, proposes changes of the voters. Returns whether it has proposed anything.
-    pub(super) fn keep_voters<O: RaftEffects>(&mut self) -> bool {
+    pub(super) fn keep_voters(&mut self) -> bool {
         if !self.leads() || self.raft.raft.has_pending_conf() || !self.voter_set().voters_outgoing.is_empty()
         {
             return false;
@@ -29,7 +29,8 @@ impl TopologyLog {
                 progress.is_some_and(|progress| progress.matched + 1 >= committed && progress.recent_active);
             let alive = node == self.own || !self.dead.contains(&node);
             let leaves = ends && self.topology().is_leaving(node);
-            let zone = if O::seeded_bug() == SeededBug::VotersIgnoreZones { Zone(0) } else { present.zone };
+            let zone = present.zone;
+            seeded_bug!(VotersIgnoreZones => let zone = Zone(0));
             (node, VoterHealth { alive, caught_up, leaves, zone })
         };
         let changes = changes(self.topology().nodes.iter().map(health), self.voter_set(), self.own);

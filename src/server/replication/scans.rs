@@ -16,7 +16,6 @@ use crate::operation::budget::Budget;
 use crate::protocol::page::{self, encode_list};
 use crate::protocol::peer::PeerMessage;
 use crate::server::replication::operations::Operations;
-use crate::server::replication::outbox::Outbox;
 use crate::server::replication::reply_to::{KeptReply, ReplyTo};
 use crate::server::replication::serve::next_message;
 use crate::server::replication::serve_pages::list;
@@ -276,7 +275,7 @@ impl ClusterScans {
         let accept_majority = now > task.asked.after(TICK_INTERVAL);
         let overdue =
             now.nanos_since(task.since) > u64::from(operations.coordinator.timeout_ms()) * 1_000_000;
-        match task.page_in_progress.conclude::<Outbox>(&operations.view, accept_majority, wall) {
+        match task.page_in_progress.conclude(&operations.view, accept_majority, wall) {
             Some(Ok(page)) => self.take_page(operations, shared, slot, &page, now),
             None if !overdue => {}
             Some(Err(TooFew)) if accept_majority && !overdue => {

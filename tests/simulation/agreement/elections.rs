@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 
 use crate::agreement::world::{MS, World};
-use crate::seeded::with_bug;
 
 /// Seeds per set of failed voters.
 const SEEDS: u64 = 100;

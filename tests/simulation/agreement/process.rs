@@ -5,27 +5,10 @@
 
 use std::num::NonZeroU64;
 
-use annulus::cluster::topology::{RaftEffect, RaftEffects, TopologyLog};
+use annulus::cluster::topology::TopologyLog;
 use annulus::message::consensus::PersistentState;
 use annulus::message::topology::{JoinRequest, Name, ProtocolVersions, Topology};
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{ClusterId, NodeNumber, ProcessId, Timestamp};
-
-use crate::seeded::seeded_bug;
-
-/// Collects effects until the call has returned.
-#[derive(Default)]
-pub(crate) struct Orders(pub(crate) Vec<RaftEffect>);
-
-impl RaftEffects for Orders {
-    fn seeded_bug() -> SeededBug {
-        seeded_bug()
-    }
-
-    fn put(&mut self, output: RaftEffect) {
-        self.0.push(output);
-    }
-}
 
 /// A process that runs or has ended.
 pub(crate) struct Process {

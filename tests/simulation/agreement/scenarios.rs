@@ -52,7 +52,7 @@ fn a_flood_of_commands_does_not_keep_a_leader_from_being_heard() {
             for ms in 1..5_000 {
                 machine.ask(now, &TopologyChange::Set(Setting::DriftMaxMs(ms)), out);
             }
-            out.0.iter().filter(|order| matches!(order, RaftEffect::Persist(_))).count()
+            out.iter().filter(|order| matches!(order, RaftEffect::Persist(_))).count()
         })
     };
     let at_once = written(&mut world);

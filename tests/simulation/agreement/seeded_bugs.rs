@@ -1,12 +1,11 @@
 //! Known bugs, injected on purpose. Each must be found by exactly the invariants that are meant to find it.
 
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 
 use crate::agreement::invariants::Invariant::{
     self, ALeaderWithoutAZone, EpochsAgree, NothingAgreedIsLost, OneLeaderATerm, UniqueIncarnations,
 };
 use crate::agreement::run;
-use crate::seeded::with_bug;
 
 /// Maximum number of seeds for finding a bug.
 const SEEDS_MAX: u64 = 10_000;

@@ -14,7 +14,7 @@ use annulus::message::topology::TopologyChange;
 use annulus::protocol::FrameLimits;
 use annulus::protocol::control::{decode_control, encode_control};
 use annulus::protocol::frame::{Split, split_frame};
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::is_any_on;
 use annulus::types::{NodeNumber, Timestamp};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -22,10 +22,9 @@ use crate::agreement::fault_injection::{Fault, Kind, plan};
 use crate::agreement::invariants::{
     Agreed, ELECTION_NS_MAX, Given, Invariant, can_elect, has_leader, lost_agreement,
 };
-use crate::agreement::process::{Orders, Process};
+use crate::agreement::process::Process;
 use crate::invariants::Leaders;
 use crate::network::{Network, REPEATED_WITHIN_NS, Traffic};
-use crate::seeded::seeded_bug;
 use crate::seeds::Total;
 
 pub(crate) const MS: u64 = 1_000_000;
@@ -151,7 +150,7 @@ impl World {
         let zones = ZONES[random.usize(..ZONES.len())][random.usize(..3)];
         let processes = zones.len();
         // With an injected bug, conditions favour finding it.
-        let turbulent = random.bool() || seeded_bug() != SeededBug::None;
+        let turbulent = random.bool() || is_any_on();
         let faults = plan(&mut random, processes, turbulent, FAULTS_FROM_NS, FAULTS_UNTIL_NS);
         let mut world = Self::zoned(zones, random, prints);
         for (fault, &Fault { begins_ns, ends_ns, .. }) in faults.iter().enumerate() {
@@ -349,18 +348,18 @@ impl World {
     pub(crate) fn act<R: Default>(
         &mut self,
         place: usize,
-        act: impl FnOnce(&mut TopologyLog, Timestamp, &mut Orders) -> R,
+        act: impl FnOnce(&mut TopologyLog, Timestamp, &mut Vec<RaftEffect>) -> R,
     ) -> R {
         let now = self.now();
-        let mut orders = Orders::default();
+        let mut orders = Vec::new();
         let Some(machine) = &mut self.processes[place].machine else { return R::default() };
         let result = act(machine, now, &mut orders);
         let ends = self.crash_midway == Some(place)
             || self.upheaval
-                && orders.0.iter().any(|order| matches!(order, RaftEffect::Persist(_)))
+                && orders.iter().any(|order| matches!(order, RaftEffect::Persist(_)))
                 && self.random.bool();
-        let crash_at = (ends && !orders.0.is_empty()).then(|| self.random.usize(..=orders.0.len()));
-        for order in orders.0.drain(..crash_at.unwrap_or(orders.0.len())) {
+        let crash_at = (ends && !orders.is_empty()).then(|| self.random.usize(..=orders.len()));
+        for order in orders.drain(..crash_at.unwrap_or(orders.len())) {
             self.carry_out(place, order);
         }
         if crash_at.is_some() {

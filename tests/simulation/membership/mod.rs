@@ -17,7 +17,6 @@ use crate::network::Traffic;
 use crate::seeds::{Total, fixed_and_fresh, hold, many, number_in_environment};
 use fault_injection::Kind;
 use invariants::Invariant;
-pub(crate) use orders::Orders;
 use world::World;
 
 /// Number of fixed seeds; the same number of random seeds is run in addition.

@@ -2,32 +2,15 @@
 
 use std::time::Duration;
 
-use annulus::cluster::membership::{GossipEffect, GossipEffects, Input, Liveness, Membership};
+use annulus::cluster::membership::{GossipEffect, Input, Liveness, Membership};
 use annulus::config::MembershipConfig;
 use annulus::config::gossip::{RENEWAL_JUMP_BY_OTHERS_MAX, RENEWAL_JUMP_MAX, RENEWALS_MAX};
 use annulus::message::gossip::Peer;
 use annulus::protocol::gossip::{GossipCodec, MEMBER_BYTES};
-use annulus::seeded_bug::SeededBug;
 use annulus::types::{Incarnation, NodeNumber, Timestamp};
 use foca::{Codec, Header, Member, Message, State};
 
-use crate::seeded::seeded_bug;
-
 type Machine = Membership<GossipCodec>;
-
-/// Collects effects until the call has returned.
-#[derive(Default)]
-pub(crate) struct Orders(pub(crate) Vec<GossipEffect>);
-
-impl GossipEffects for Orders {
-    fn seeded_bug() -> SeededBug {
-        seeded_bug()
-    }
-
-    fn put(&mut self, output: GossipEffect) {
-        self.0.push(output);
-    }
-}
 
 /// An effect, with its message decoded.
 #[derive(Clone, PartialEq, Debug)]

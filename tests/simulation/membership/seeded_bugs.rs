@@ -1,13 +1,12 @@
 //! Known bugs, injected on purpose. Each must be found by exactly the invariants that are meant to find it.
 
-use annulus::seeded_bug::SeededBug;
+use annulus::seeded_bug::{SeededBug, with_bug};
 
 use crate::membership::invariants::Invariant::{
     self, CalmSuspectsNobody, EveryoneIsAliveOnceHealed, FalselyDeadReturn, OnlyThePresentAreSpokenTo,
     SleepersJudgeNobody, TheCrashedAreDead,
 };
 use crate::membership::run;
-use crate::seeded::with_bug;
 
 /// Maximum number of seeds for finding a bug.
 const SEEDS_MAX: u64 = 1_000;

@@ -21,7 +21,6 @@ use crate::membership::invariants::{
     calm_suspects_nobody, everyone_is_alive_once_healed, falsely_dead_return, only_the_present_are_spoken_to,
     sleepers_judge_nobody, the_crashed_are_dead,
 };
-use crate::membership::orders::Orders;
 use crate::network::{Network, REPEATED_WITHIN_NS};
 
 /// When the last fault ends.
@@ -380,14 +379,18 @@ impl World {
         }
     }
 
-    fn drive(&mut self, node: usize, act: impl FnOnce(&mut Membership<GossipCodec>, Timestamp, &mut Orders)) {
+    fn drive(
+        &mut self,
+        node: usize,
+        act: impl FnOnce(&mut Membership<GossipCodec>, Timestamp, &mut Vec<GossipEffect>),
+    ) {
         let Some(machine) = &mut self.nodes[node].machine else { return };
-        let mut orders = Orders::default();
+        let mut orders = Vec::new();
         act(machine, Timestamp(self.now_ns), &mut orders);
         let (backlog, nodes) = (machine.backlog(), self.nodes.len());
         self.count.backlog = self.count.backlog.max(backlog);
         self.break_if(Invariant::BacklogsAreBounded, backlogs_are_bounded(node, nodes, backlog));
-        for output in orders.0 {
+        for output in orders {
             match output {
                 GossipEffect::Send { to, bytes } => self.send(node, usize::from(to.0), &bytes),
                 GossipEffect::Changed { node: of, liveness } => self.changed(node, of.0, liveness),

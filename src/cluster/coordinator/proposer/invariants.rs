@@ -1,17 +1,13 @@
 //! Invariants of a worker's proposers, checked whenever one has acted.
 
 use super::Proposers;
-use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::config::CoordinatorConfig;
-use crate::seeded_bug::SeededBug;
 
 impl Proposers {
     #[inline]
-    pub(super) fn check_invariants<O: Effects>(&self, acted: u32, config: &CoordinatorConfig) {
-        if O::seeded_bug() == SeededBug::None {
-            assert_invariants(self.first_violation(acted, config));
-        }
+    pub(super) fn check_invariants(&self, acted: u32, config: &CoordinatorConfig) {
+        assert_invariants(self.first_violation(acted, config));
     }
 
     /// Returns the first invariant that is violated after the proposer in slot `acted` has acted or was removed.
@@ -40,14 +36,14 @@ impl Proposers {
 mod tests {
     use super::super::round::Proposer;
     use super::*;
-    use crate::cluster::coordinator::context::{OperationContext, Unordered};
+    use crate::cluster::coordinator::context::OperationContext;
     use crate::types::KeyHash;
 
     #[test]
     fn each_invariant_of_the_proposers_is_checked() {
         let config =
             CoordinatorConfig { proposers_max: 2, operations_max: 3, ..CoordinatorConfig::default() };
-        let proposer = || Proposer::new::<Unordered>(OperationContext::of_three().replicas);
+        let proposer = || Proposer::new(OperationContext::of_three().replicas);
         let told = |change: &dyn Fn(&mut Proposers)| {
             let mut proposers = Proposers::default();
             let slot = proposers.proposers.insert(proposer()) as u32;

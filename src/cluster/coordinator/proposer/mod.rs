@@ -170,10 +170,10 @@ impl Proposers {
             let replicas = Replicas::of(env.view, wanted.hash.token());
             let is_full = self.proposers.len() >= env.config.proposers_max;
             let vacated = if is_full { self.vacate(env.config) } else { None };
-            let slot = vacated.unwrap_or_else(|| self.proposers.insert(Proposer::new::<O>(replicas)) as u32);
+            let slot = vacated.unwrap_or_else(|| self.proposers.insert(Proposer::new(replicas)) as u32);
             let proposer = &mut self.proposers[slot as usize];
             let bytes_max = env.config.spare_bytes_max;
-            proposer.become_that_of::<O>(wanted.key, wanted.hash, replicas, bytes_max);
+            proposer.become_that_of(wanted.key, wanted.hash, replicas, bytes_max);
             if let Some(promised_ballot) = self.promised_ballots.take(wanted.hash) {
                 proposer.remember(promised_ballot, env);
             }
@@ -276,7 +276,7 @@ impl Proposers {
             self.idle.push_back((slot, proposer.busy()));
             self.forget(env.config);
         }
-        self.check_invariants::<O>(slot, env.config);
+        self.check_invariants(slot, env.config);
         Some(result)
     }
 

@@ -33,7 +33,7 @@ use crate::cluster::coordinator::replicas::{Quorum, Replicas, Set};
 use crate::cluster::coordinator::value::Value;
 use crate::config::coordinator::{HEDGES_MAX, PROMISED_BALLOT_AGE_MAX, ROUNDS_AT_ONCE};
 use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaResponse, ReplicaTask, Summary};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
 use acceptances::Acceptances;
 use promises::Promises;
@@ -136,13 +136,13 @@ pub(super) struct Proposer {
 
 impl Proposer {
     /// Returns a proposer without a key.
-    pub(super) fn new<O: Effects>(replicas: Replicas) -> Self {
+    pub(super) fn new(replicas: Replicas) -> Self {
         Self {
             key: Vec::new(),
             hash: KeyHash(0),
             epoch: Epoch::default(),
             replicas,
-            quorum: replicas.quorum::<O>(Level::Linearizable),
+            quorum: replicas.quorum(Level::Linearizable),
             queue: VecDeque::new(),
             queue_bytes: 0,
             durable: 0,
@@ -165,17 +165,11 @@ impl Proposer {
     }
 
     /// Takes on another key. It must be idle; only its buffers are kept.
-    pub(super) fn become_that_of<O: Effects>(
-        &mut self,
-        key: &[u8],
-        hash: KeyHash,
-        replicas: Replicas,
-        bytes_max: usize,
-    ) {
+    pub(super) fn become_that_of(&mut self, key: &[u8], hash: KeyHash, replicas: Replicas, bytes_max: usize) {
         self.key.clear();
         self.key.extend_from_slice(key);
         (self.hash, self.replicas) = (hash, replicas);
-        self.quorum = replicas.quorum::<O>(Level::Linearizable);
+        self.quorum = replicas.quorum(Level::Linearizable);
         (self.epoch, self.highest, self.failures) = (Epoch::default(), Stamp::default(), 0);
         (self.busy, self.listed, self.competes_until) = (0, 0, Timestamp::default());
         (self.round, self.next) = (Round::default(), Next::default());
@@ -266,10 +260,11 @@ impl Proposer {
             self.highest = self.highest.max(above);
             let reachable = self.replicas.reachable(env.view);
             self.next.given = self.next.given.common(reachable);
+            let is_above = self.next.ballot.is_some_and(|next| next.stamp > above);
+            seeded_bug!(BallotBelowTheCopies => let is_above = true);
             let promised = front.is_some_and(|front| front.proposed.changes())
                 && self.quorum.is_met(self.next.given)
-                && (self.next.ballot.is_some_and(|next| next.stamp > above)
-                    || O::seeded_bug() == SeededBug::BallotBelowTheCopies);
+                && is_above;
             match self.next.ballot.take() {
                 Some(ballot) if promised && env.now < self.next.until => {
                     env.counts.rounds_fast_path += 1;
@@ -297,8 +292,8 @@ impl Proposer {
         self.round.parked.remove(place);
         self.round.pending.insert(place);
         let operation = OperationId::Proposal { slot: env.slot, round: self.round.number };
-        let (remaining_ms, durable) =
-            (env.remaining_ms, self.durable > 0 && O::seeded_bug() != SeededBug::AcceptedBeforeSynced);
+        let (remaining_ms, durable) = (env.remaining_ms, self.durable > 0);
+        seeded_bug!(AcceptedBeforeSynced => let durable = false);
         let request =
             ReplicaRequest { operation, epoch: self.epoch, remaining_ms, key: &self.key, task, durable };
         let to = self.replicas.node(place);
@@ -409,7 +404,7 @@ impl Proposer {
     fn move_to_epoch<O: Effects>(&mut self, env: &Env<'_, O>) {
         self.epoch = env.view.epoch;
         self.replicas = Replicas::of(env.view, self.hash.token());
-        self.quorum = self.replicas.quorum::<O>(Level::Linearizable);
+        self.quorum = self.replicas.quorum(Level::Linearizable);
         self.forget_promises();
     }
 }

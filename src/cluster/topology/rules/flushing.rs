@@ -9,6 +9,7 @@
 //! ```
 
 use crate::message::topology::{NodeState, Topology};
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Incarnation, NodeNumber, Timestamp};
 
 impl Topology {
@@ -24,6 +25,7 @@ impl Topology {
     /// quorum of an earlier epoch, which would still read old values and acknowledge writes that are then removed.
     #[must_use]
     pub fn is_flushed(&self, is_away: impl Fn(&NodeNumber) -> bool) -> bool {
+        seeded_bug!(FlushAnsweredEarly => return true);
         // A revoked node counts too: it may run, and not know it.
         let is_pending = |node: &&NodeNumber| self.flush.pending.contains(node);
         // So does one that was replaced, until its successor has recovered from a later epoch of the others.

@@ -13,11 +13,10 @@
 use std::collections::BTreeSet;
 
 use crate::cluster::ring::{gains, lacks, pairs, share};
-use crate::cluster::topology::RaftEffects;
 use crate::config::REPLICAS_MAX;
 use crate::config::topology::VIRTUAL_NODES_MAX;
 use crate::message::topology::{Denial, Node, NodeState, Rebalance, RingMembers, Topology, TopologyChange};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, Incarnation, NodeNumber, Stamp, WallTime};
 
 /// Any cell may have been streamed.
@@ -77,7 +76,7 @@ impl Topology {
         self.rebalance.as_ref().map_or(self.members() == *next, |rebalance| *rebalance.next == *next)
     }
 
-    pub(super) fn begin_move<O: RaftEffects>(&mut self, next: &RingMembers) {
+    pub(super) fn begin_move(&mut self, next: &RingMembers) {
         self.epoch.0 += 1;
         for (number, node) in &mut self.nodes {
             if node.state.is_idle() && next.owners.contains_key(number) {
@@ -85,23 +84,22 @@ impl Topology {
             }
         }
         let (old, new) = (self.ring(), self.ring_of(next));
-        let lacking = gains(&old, &new).into_iter().filter(|node| self.is_awaited::<O>(*node)).collect();
+        let lacking = gains(&old, &new);
+        seeded_bug!(RecoveringIgnored => let lacking =
+            lacking.into_iter().filter(|node| self.nodes[node].state != NodeState::Recovering).collect());
         self.rebalance =
             Some(Rebalance { since: self.epoch, next: Box::new(next.clone()), pending: lacking });
         self.end_move_if_due();
     }
 
     /// Makes a node pending again if it lacks data of the present rebalance.
-    pub(super) fn await_if_lacking<O: RaftEffects>(&mut self, node: NodeNumber) {
+    pub(super) fn await_if_lacking(&mut self, node: NodeNumber) {
         let Some(new) = self.next_ring() else { return };
-        let lacks = gains(&self.ring(), &new).contains(&node) && self.is_awaited::<O>(node);
+        let lacks = gains(&self.ring(), &new).contains(&node);
+        seeded_bug!(RecoveringIgnored => let lacks = lacks && self.nodes[&node].state != NodeState::Recovering);
         if let Some(rebalance) = self.rebalance.as_mut().filter(|_| lacks) {
             rebalance.pending.insert(node);
         }
-    }
-
-    fn is_awaited<O: RaftEffects>(&self, node: NodeNumber) -> bool {
-        O::seeded_bug() != SeededBug::RecoveringIgnored || self.nodes[&node].state != NodeState::Recovering
     }
 
     /// The epoch of the rebalance for which a node still has to receive data. A node that has lost its data first gets
@@ -321,17 +319,15 @@ impl Topology {
     }
 
     /// Cancels the rebalance. Its joining nodes become `joining`.
-    pub(super) fn call_off<O: RaftEffects>(&mut self, joining: NodeState) {
+    pub(super) fn call_off(&mut self, joining: NodeState) {
         let Some(rebalance) = self.rebalance.take() else { return };
         self.epoch.0 += 1;
         for (number, node) in &mut self.nodes {
             match node.state {
                 NodeState::Joining => node.state = joining,
                 // It keeps its keys, and the cells that were streamed to it.
-                NodeState::Active
-                    if rebalance.pending.contains(number)
-                        && O::seeded_bug() != SeededBug::CalledOffVouched =>
-                {
+                NodeState::Active if rebalance.pending.contains(number) => {
+                    seeded_bug!(CalledOffVouched => continue);
                     node.streamed_until = UNBOUNDED;
                 }
                 _ => {}
@@ -353,7 +349,7 @@ impl Topology {
 
     /// A node has restarted without its data, perhaps with another number. It has lost what the rebalance had brought
     /// it too, so it becomes pending again.
-    pub(super) fn lose_data<O: RaftEffects>(&mut self, before: Option<NodeNumber>, now: NodeNumber) {
+    pub(super) fn lose_data(&mut self, before: Option<NodeNumber>, now: NodeNumber) {
         let Some(rebalance) = &mut self.rebalance else { return };
         before.iter().for_each(|before| _ = rebalance.pending.remove(before));
         if let Some(virtual_nodes) = before.and_then(|before| rebalance.next.owners.remove(&before)) {
@@ -363,7 +359,7 @@ impl Topology {
         {
             *node = now;
         }
-        self.await_if_lacking::<O>(now);
+        self.await_if_lacking(now);
         self.end_move_if_due();
     }
 

@@ -5,29 +5,26 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::topology::RaftEffects;
 use crate::message::topology::{Denial, NodeState, ProtocolVersions, Topology, TopologyChange};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 use crate::types::NodeNumber;
 
 impl Topology {
     /// Gives up the data of these nodes. They are left out until they ask to recover.
-    pub(super) fn revoke<O: RaftEffects>(&mut self, nodes: &BTreeSet<NodeNumber>) {
+    pub(super) fn revoke(&mut self, nodes: &BTreeSet<NodeNumber>) {
         for number in nodes {
             let Some(node) = self.nodes.get_mut(number) else { continue };
             match node.state {
                 NodeState::Active | NodeState::Recovering => {
                     node.state = NodeState::Revoked;
                     self.epoch.0 += 1;
-                    if O::seeded_bug() == SeededBug::RecoveringIgnored
-                        && let Some(rebalance) = &mut self.rebalance
-                    {
+                    seeded_bug!(RecoveringIgnored => if let Some(rebalance) = &mut self.rebalance {
                         rebalance.pending.remove(number);
-                    }
+                    });
                     // Its data is given up, including what it received in the rebalance.
-                    self.await_if_lacking::<O>(*number);
+                    self.await_if_lacking(*number);
                 }
-                NodeState::Joining => self.call_off::<O>(NodeState::Unassigned),
+                NodeState::Joining => self.call_off(NodeState::Unassigned),
                 NodeState::Unassigned | NodeState::Cancelled | NodeState::Revoked => {}
             }
         }
@@ -41,11 +38,14 @@ impl Topology {
     }
 
     /// Lets a revoked node recover.
-    pub(super) fn begin_recovery<O: RaftEffects>(&mut self, node: NodeNumber) {
+    pub(super) fn begin_recovery(&mut self, node: NodeNumber) {
+        seeded_bug!(RevocationForgotten => {
+            self.nodes.entry(node).and_modify(|node| node.state = NodeState::Recovering);
+            self.epoch.0 += 1;
+            return;
+        });
         // The process may end before it has dropped its values, and its successor must not take them for valid ones.
-        if O::seeded_bug() != SeededBug::RevocationForgotten {
-            self.note_predecessor(node);
-        }
+        self.note_predecessor(node);
         self.nodes.entry(node).and_modify(|node| node.state = NodeState::Recovering);
         self.epoch.0 += 1;
     }

@@ -14,7 +14,7 @@ use crate::cluster::coordinator::replicas::Set;
 use crate::message::peer::{
     Kind, LastAcceptance, OperationId, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Splice, Supersession,
 };
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 
 /// The state of the last acceptance.
 #[derive(Default)]
@@ -60,11 +60,9 @@ impl Proposer {
         for place in if others.is_empty() { self.promises.given } else { others }.iter() {
             self.send_accept(place, env);
         }
-        if O::seeded_bug() == SeededBug::RepliedBeforeTheOthers
-            && let Some(last) = self.acceptances.tells
-        {
+        seeded_bug!(RepliedBeforeTheOthers => if let Some(last) = self.acceptances.tells {
             self.send_accept(last, env);
-        }
+        });
     }
 
     /// The replica of the forwarding node, if it and the local one make a majority and this is the only change of the
@@ -170,9 +168,10 @@ impl Proposer {
                 self.highest = self.highest.max(by.stamp);
                 // A replica that holds the version below a promise proves nothing, but it has not refused the version
                 // for good.
-                if what != Supersession::Held || O::seeded_bug() == SeededBug::HeldCountsAsRefused {
+                if what != Supersession::Held {
                     self.acceptances.never.insert(place);
                 }
+                seeded_bug!(HeldCountsAsRefused => self.acceptances.never.insert(place));
             }
             // A second refusal means that it answers a repeated message, or is faulty: the whole value was already
             // sent.
@@ -198,7 +197,7 @@ impl Proposer {
     }
 
     pub(super) fn judge_acceptances<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        self.check_invariants::<O>();
+        self.check_invariants();
         if !self.quorum.is_met(self.acceptances.given) {
             let awaited = self.round.pending.union(self.round.parked);
             let last = self.acceptances.held_back.map_or(Set::default(), |last| Set::default().with(last));
@@ -206,11 +205,12 @@ impl Proposer {
                 return;
             }
             let others = self.acceptances.asked.without(self.acceptances.never);
-            let one =
-                O::seeded_bug() == SeededBug::RefusalOfOneSuffices && !self.acceptances.never.is_empty();
             // After a repeated message, a replica that refuses the second copy may have accepted the first.
-            let first = self.round.hedges == 0 || O::seeded_bug() == SeededBug::LaterCopyCountsAsFirst;
-            if one || (first && others.is_empty()) {
+            let first = self.round.hedges == 0;
+            seeded_bug!(LaterCopyCountsAsFirst => let first = true);
+            let is_refused = first && others.is_empty();
+            seeded_bug!(RefusalOfOneSuffices => let is_refused = is_refused || !self.acceptances.never.is_empty());
+            if is_refused {
                 // No replica has accepted it or ever will, so it does not count as an attempt.
                 self.attempts.pop();
             } else if first && others.without(self.round.pending).is_empty() {

@@ -16,7 +16,7 @@ use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::Reply;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{Cell, Kind, Rank, Room, Summary};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 
 impl Proposer {
     /// Decides the new cell after a majority has promised the ballot. If it `promises_next`, the promise came with the
@@ -29,9 +29,10 @@ impl Proposer {
     fn decide_on<O: Effects>(&mut self, most: usize, promises_next: bool, env: &mut Env<'_, O>) {
         let Some(front) = self.queue.front() else { return };
         let top = self.base.map(|base| base.rank.version);
-        if let Some(first) = self.attempts.first()
+        let first_attempt = self.attempts.first();
+        seeded_bug!(LostRoundsForgotten => let first_attempt = None);
+        if let Some(first) = first_attempt
             && front.proposed.changes()
-            && O::seeded_bug() != SeededBug::LostRoundsForgotten
         {
             if let Some(own) = self.attempts.iter().find(|attempt| Some(attempt.version) == top) {
                 let replies = own.replies.clone();
@@ -39,9 +40,9 @@ impl Proposer {
             }
             // The ballot may have been promised long before the change, and what was accepted under it, a removal, may
             // have been collected since.
-            let collected = top.is_none()
-                && first.version.stamp.wall().after(env.config.timeout) <= env.clock.wall()
-                && O::seeded_bug() != SeededBug::CollectedAttemptRepeated;
+            let collected =
+                top.is_none() && first.version.stamp.wall().after(env.config.timeout) <= env.clock.wall();
+            seeded_bug!(CollectedAttemptRepeated => let collected = false);
             if collected || top.is_some_and(|top| top > first.version) {
                 return self.give_up(env);
             }
@@ -49,7 +50,7 @@ impl Proposer {
         let wall = env.clock.wall();
         let live = self.base.filter(|base| base.kind.is_live(wall));
         let expired = self.base.is_some_and(|base| base.kind.is_unmarked(wall));
-        let expired = expired && O::seeded_bug() != SeededBug::ExpiryByTwoClocks;
+        seeded_bug!(ExpiryByTwoClocks => let expired = false);
         // The reader has found replicas that differ, so all that promise get the same cell.
         let settles = !front.proposed.changes() && self.base.is_some();
         let is_change = matches!(front.proposed, Owned::Change(_));
@@ -67,22 +68,19 @@ impl Proposer {
         };
         // A replica may have accepted an earlier attempt, which a later round would find unless this ballot is above
         // it.
-        let attempted = !self.attempts.is_empty() && O::seeded_bug() != SeededBug::AttemptLeftBehind;
+        let attempted = !self.attempts.is_empty();
+        seeded_bug!(AttemptLeftBehind => let attempted = false);
         // A version that a client has received must be the key's, even if the value expired before it was stored.
         // Otherwise a later round could find a lower version and report it as newer.
-        let told =
-            is_change && self.evaluated.must_store_version && O::seeded_bug() != SeededBug::SeenVersionReused;
+        let told = is_change && self.evaluated.must_store_version;
+        seeded_bug!(SeenVersionReused => let told = false);
+        let is_recalled = self.round.recalled.is_some();
+        seeded_bug!(RecalledWordSuffices => let is_recalled = false);
         match decided {
             CellAction::Keep if promises_next => self.prepare(env),
             // The other replicas have not reported their cells.
-            CellAction::Keep
-                if self.round.recalled.is_some() && O::seeded_bug() != SeededBug::RecalledWordSuffices =>
-            {
-                self.prepare(env);
-            }
-            CellAction::Keep
-                if !expired && !settles && !attempted && !told && self.is_settled::<O>(env.view) =>
-            {
+            CellAction::Keep if is_recalled => self.prepare(env),
+            CellAction::Keep if !expired && !settles && !attempted && !told && self.is_settled(env.view) => {
                 let (ballot, promised) = (self.round.ballot, self.with_ample_room());
                 self.reply(&replies, env);
                 // The promised ballot can be used for the next change.
@@ -125,8 +123,10 @@ impl Proposer {
         let mut must_store_version = false;
         for (place, change) in self.queue.iter().take(most).enumerate() {
             let Owned::Change(change) = &change.proposed else { break };
-            let current = match all {
-                CellAction::Store(kind) if O::seeded_bug() != SeededBug::ChangesOfOneBase => {
+            let so_far = all;
+            seeded_bug!(ChangesOfOneBase => let so_far = CellAction::Keep);
+            let current = match so_far {
+                CellAction::Store(kind) => {
                     kind.is_live(wall).then(|| Cell { version, content: kind.with(&made) })
                 }
                 _ => {
@@ -205,13 +205,13 @@ impl Proposer {
     }
 
     /// Whether a majority is known to hold the present cell.
-    fn is_settled<O: Effects>(&self, view: &RoutingView) -> bool {
+    fn is_settled(&self, view: &RoutingView) -> bool {
         let Some(base) = self.base else { return true };
         let holders = self.promises.newest.holders;
-        let counting = self.replicas.counting::<O>(holders, base.rank.version, view);
+        let counting = self.replicas.counting(holders, base.rank.version, view);
+        seeded_bug!(StreamedCountsAsConfirmed => let counting = holders);
+        seeded_bug!(ConfirmationSkipped => return true);
         self.quorum.is_met(counting)
-            || O::seeded_bug() == SeededBug::StreamedCountsAsConfirmed && self.quorum.is_met(holders)
-            || O::seeded_bug() == SeededBug::ConfirmationSkipped
     }
 
     /// Asks the replicas that promised to accept the new cell, or the present one, under the ballot.
@@ -232,9 +232,7 @@ impl Proposer {
         let decided_on = self.base.map(|base| base.rank);
         self.acceptances = Acceptances { decided_on, changed, ..Acceptances::default() };
         self.base = Some(Summary { rank, kind });
-        if O::seeded_bug() == SeededBug::LastRoundRemembered {
-            self.attempts.clear();
-        }
+        seeded_bug!(LastRoundRemembered => self.attempts.clear());
         self.attempts.push(Attempt { version: self.round.ballot, replies });
         let stale = self.round.recalled.map(|(own, _)| own);
         self.new_round(env);

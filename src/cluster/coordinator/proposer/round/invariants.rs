@@ -6,18 +6,14 @@ use super::acceptances::Acceptances;
 use super::{Phase, Proposer, Round};
 #[cfg(test)]
 use crate::cluster::coordinator::ask::ClientTag;
-use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::seeded_bug::SeededBug;
 #[cfg(test)]
 use crate::types::Timestamp;
 
 impl Proposer {
-    pub(super) fn check_invariants<O: Effects>(&self) {
-        if O::seeded_bug() == SeededBug::None {
-            assert_invariants(self.first_violation());
-        }
+    pub(super) fn check_invariants(&self) {
+        assert_invariants(self.first_violation());
     }
 
     /// Returns the first invariant that is violated.
@@ -77,7 +73,7 @@ impl Proposer {
 mod tests {
     use super::super::{Attempt, Replies};
     use super::*;
-    use crate::cluster::coordinator::context::{OperationContext, Unordered};
+    use crate::cluster::coordinator::context::OperationContext;
     use crate::message::peer::{Kind, Rank, Summary};
     use crate::types::{Stamp, Version, WriterId};
 
@@ -92,7 +88,7 @@ mod tests {
     #[test]
     fn each_round_invariant_is_checked() {
         let told = |change: fn(&mut Proposer)| {
-            let mut proposer = Proposer::new::<Unordered>(OperationContext::of_three().replicas);
+            let mut proposer = Proposer::new(OperationContext::of_three().replicas);
             (proposer.phase, proposer.round.ballot, proposer.base) = (Phase::Accepting, ballot(7), holds(7));
             (proposer.promises.given, proposer.acceptances.asked) = (Set::first(3), Set::first(2));
             proposer.round.pending.insert(1);

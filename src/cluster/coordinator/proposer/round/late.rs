@@ -9,7 +9,7 @@ use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::message::peer::{Promise, ReplicaRefusal, ReplicaResult, ReplicaTask};
-use crate::seeded_bug::SeededBug;
+use crate::seeded_bug::seeded_bug;
 
 impl Proposer {
     /// Sends the accepted cell to the replicas that were not asked; those that hold it promise the next ballot too.
@@ -65,10 +65,8 @@ impl Proposer {
                 | ReplicaRefusal::NotPromised
                 | ReplicaRefusal::OutOfMemory
                 | ReplicaRefusal::Drift,
-            ) if self.phase == Phase::Idle
-                && !self.acceptances.lacking.contains(place)
-                && O::seeded_bug() != SeededBug::RefusedSpliceForgotten =>
-            {
+            ) if self.phase == Phase::Idle && !self.acceptances.lacking.contains(place) => {
+                seeded_bug!(RefusedSpliceForgotten => return);
                 self.acceptances.lacking.insert(place);
                 self.repair(place, env);
                 false

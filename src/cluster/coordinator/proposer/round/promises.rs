@@ -127,7 +127,7 @@ impl Proposer {
     }
 
     pub(super) fn judge_promises<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        self.check_invariants::<O>();
+        self.check_invariants();
         if !self.quorum.is_met(self.promises.given) {
             if !self.quorum.is_met(self.promises.given.union(self.round.pending).union(self.round.parked)) {
                 self.lose(env);
