@@ -222,7 +222,6 @@ fn differs(cells: &[Option<Summary>], lowest: &[Stamp], until: Stamp) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::anti_entropy::RoundOrder;
     use crate::message::peer::Rank;
     use crate::types::{Version, WriterId};
 
@@ -235,9 +234,8 @@ mod tests {
 
     #[test]
     fn replicas_agree_if_all_have_the_newest_or_have_collected_it() {
-        let told = |cells: [Option<Summary>; 3], lowest: [u64; 3]| {
-            differs::<Vec<RoundOrder>>(&cells, &lowest.map(Stamp), Stamp(50))
-        };
+        let told =
+            |cells: [Option<Summary>; 3], lowest: [u64; 3]| differs(&cells, &lowest.map(Stamp), Stamp(50));
         let (value, removed) = (cell(9, VALUE), cell(9, Kind::Tombstone));
         assert!(!told([value, value, value], [0; 3]));
         assert!(told([value, value, None], [0, 0, 9]), "a value is not collected");
