@@ -6,7 +6,7 @@
 use super::cell::{cell, content, content_of, put_summary, summary};
 use super::codec::{Malformed, Reader, version_bytes};
 use super::frame::{begin_frame, finish_frame};
-use super::peer::{kind, put_head};
+use super::head::{kind, put_head};
 use super::{Fault, Field, FrameLimits};
 use crate::message::Refusal;
 use crate::message::peer::{

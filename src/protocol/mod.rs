@@ -42,6 +42,8 @@ pub(crate) mod gossip;
 pub mod handshake;
 #[cfg(all(feature = "node", not(feature = "internals")))]
 pub(crate) mod handshake;
+#[cfg(feature = "node")]
+mod head;
 #[cfg(feature = "internals")]
 pub mod metadata;
 #[cfg(all(feature = "node", not(feature = "internals")))]

@@ -10,6 +10,7 @@ pub use super::answer::encode_answer;
 use super::cell::{cell, content, content_of, put_summary, summary};
 use super::codec::{Malformed, Reader, version_bytes, wire_length};
 use super::frame::{Frame, begin_frame, finish_frame};
+use super::head::{kind, put_head};
 use super::page::{self, Listing, Page, RangeDigests, RangeInventory};
 use super::proposal;
 pub use super::proposal::{encode_last_acceptance, encode_proposal};
@@ -61,31 +62,6 @@ pub enum Heartbeat {
     Call,
     /// From the node that sends responses.
     Response,
-}
-
-/// Message kinds: requests from 1, responses from 16. Those for many keys are in [`page`].
-pub(super) mod kind {
-    pub(in crate::protocol) const READ: u8 = 1;
-    pub(in crate::protocol) const READ_VERSION: u8 = 2;
-    pub(in crate::protocol) const WRITE: u8 = 3;
-    pub(in crate::protocol) const REPAIR: u8 = 4;
-    pub(in crate::protocol) const HEARTBEAT_CALL: u8 = 5;
-    pub(in crate::protocol) const PREPARE: u8 = 6;
-    pub(in crate::protocol) const ACCEPT: u8 = 7;
-    pub(in crate::protocol) const PROPOSE: u8 = 8;
-    pub(in crate::protocol) const SPLICE: u8 = 11;
-    /// Added to the kind of a durable request about one key. Since version 13.
-    pub(in crate::protocol) const DURABLE: u8 = 128;
-    pub(in crate::protocol) const CELL: u8 = 16;
-    pub(in crate::protocol) const SUMMARY: u8 = 17;
-    pub(in crate::protocol) const APPLIED: u8 = 18;
-    pub(in crate::protocol) const SUPERSEDED: u8 = 19;
-    pub(in crate::protocol) const REFUSED: u8 = 20;
-    pub(in crate::protocol) const HEARTBEAT_RESPONSE: u8 = 21;
-    pub(in crate::protocol) const ACCEPTED: u8 = 22;
-    pub(in crate::protocol) const TOLD: u8 = 23;
-    pub(in crate::protocol) const PROMISED: u8 = 26;
-    pub(in crate::protocol) const LAST_ACCEPTANCE: u8 = 27;
 }
 
 /// Maximum length of a message without its length field, key and value.
@@ -272,15 +248,6 @@ fn key_bytes(reader: &mut Reader<'_>, limits: &FrameLimits) -> Result<u32, Malfo
         return Err(Malformed::new(Field::Key, Fault::TooLarge));
     }
     Ok(bytes)
-}
-
-/// Appends the header; `remaining_ms` is 0 except in requests.
-pub(super) fn put_head(kind: u8, detail: u8, remaining_ms: u16, operation: OperationId, out: &mut Vec<u8>) {
-    let [low, high] = remaining_ms.to_le_bytes();
-    out.extend_from_slice(&[kind, detail, low, high]);
-    let (place, round) = operation.as_numbers();
-    out.extend_from_slice(&place.to_le_bytes());
-    out.extend_from_slice(&round.to_le_bytes());
 }
 
 #[cfg(test)]

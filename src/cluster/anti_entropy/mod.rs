@@ -4,9 +4,9 @@
 //! majority is and the others are revoked. Its floor is older than any running operation, by the clock of each replica,
 //! and all active replicas refuse clients' versions up to it before the first digest. The floor rises only after all of
 //! them had the same cells up to it. So what is dropped below it is dead or absent on every replica that counts, and no
-//! older value can return: a revoked replica drops all its cells before it counts again. Cells that a majority holds are
-//! copied in bulk. Other keys that differ are repaired by reads of all active replicas, which promises bind like any
-//! other read.
+//! older value can return: a revoked replica drops all its cells before it counts again. Cells that a majority holds
+//! are copied in bulk. Other keys that differ are repaired by reads of all active replicas, which promises bind like
+//! any other read.
 //!
 //! ```text
 //!          fence ─► digest ─► same on all replicas ────────────────────► raise the floor ─► next part
