@@ -104,7 +104,6 @@ impl NodeDisk {
 
     /// The power fails, and the last writes may not have been on disk.
     pub(crate) fn doubt(&mut self) {
-        seeded_bug!(LostTailTrusted => return);
         if let (KeptValues::All(owners), Some(_)) = (self.kept, self.synced) {
             self.kept = KeptValues::Most(owners);
         }
@@ -179,7 +178,6 @@ impl World {
         let node = &mut self.nodes[number];
         let Some(disk) = &mut node.disk else { return false };
         let Some(group) = node.store.journal().take_awaited() else { return false };
-        seeded_bug!(AnsweredBeforeSaved => return false);
         disk.waiting.push_back((group, origin, bytes.to_vec()));
         self.write_soon(number);
         true

@@ -32,6 +32,7 @@ mod late_flush;
 mod leaves;
 mod links;
 mod losses;
+mod machines;
 mod membership;
 mod mixed;
 mod network;

@@ -9,7 +9,9 @@ use crate::{bias_of, run_leaning};
 
 /// The list of bugs, and the tests that find them.
 const BUGS: &str = include_str!("../../src/seeded_bug.rs");
-const HUNTS: [&str; 19] = [
+const HUNTS: [&str; 21] = [
+    include_str!("machines/scenarios/collection.rs"),
+    include_str!("machines/scenarios/losses.rs"),
     include_str!("late_flush.rs"),
     include_str!("rejoining.rs"),
     include_str!("seeded_bugs.rs"),
@@ -104,9 +106,6 @@ const FLEETING: Bias = Bias { three: true, fleeting_of_ten: Some(9), extended: t
 
 /// Settings in which replicas compare their cells, with many removals, additions and restarts.
 const ROUNDS: Bias = Bias { compares: true, extended: true, whole: true, ..NOTHING };
-
-/// The same while the replication factor changes, so that nodes get keys that they had before.
-const ROUNDS_AND_MOVES: Bias = Bias { surely: Some(Kind::OtherFactor), ..ROUNDS };
 
 /// The same while a node is revoked that returns with its data.
 const ROUNDS_AND_REVOCATIONS: Bias = Bias { three: true, surely: Some(Kind::Revocation), ..ROUNDS };
@@ -285,11 +284,6 @@ fn a_change_that_is_asked_of_another_node_again() {
 }
 
 #[test]
-fn a_node_without_its_data_that_counts() {
-    is_found_where(SeededBug::RecoveringCounted, Bias::default(), 4, &VALUES);
-}
-
-#[test]
 fn a_recovery_from_one_source() {
     is_found_by(SeededBug::RecoveredFromOne, &VALUES);
 }
@@ -302,11 +296,6 @@ fn old_owners_that_suffice_while_keys_move() {
 #[test]
 fn a_movement_that_brings_what_one_has() {
     is_found_where(SeededBug::ReceivedFromOne, MOVES, 53_700, &VALUES);
-}
-
-#[test]
-fn an_answer_before_its_change_is_on_disk() {
-    is_found_where(SeededBug::AnsweredBeforeSaved, DISKS, 0, &VALUES);
 }
 
 #[test]
@@ -341,11 +330,6 @@ fn what_only_another_recovering_replica_has_saved() {
         seed,
         &VALUES,
     );
-}
-
-#[test]
-fn a_lost_tail_that_is_trusted() {
-    is_found_where(SeededBug::LostTailTrusted, DISKS, 0, &VALUES);
 }
 
 #[test]
@@ -456,8 +440,7 @@ fn a_revoked_node_that_stays_in_quorum() {
 }
 
 #[test]
-fn old_cells_that_a_node_keeps_of_keys_that_it_receives() {
-    is_found_where(SeededBug::LeftoversKept, ROUNDS_AND_MOVES, 515, &COLLECTED);
+fn old_cells_that_a_node_shows_of_keys_that_it_receives() {
     let (seed, finders) = (300_000_032_922, [&COLLECTED[..], &[WalksSeeWhatIsThere]].concat());
     is_found_where(SeededBug::LeftoversShown, bias_of(seed, true), seed, &finders);
 }

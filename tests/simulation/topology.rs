@@ -330,7 +330,6 @@ impl World {
         replica.epoch = epoch;
         let recovers = |node: &&NodeNumber| topology.nodes[*node].state == NodeState::Recovering;
         let recovering: Vec<NodeNumber> = topology.nodes.keys().filter(recovers).copied().collect();
-        seeded_bug!(RecoveringCounted => let recovering = Vec::new());
         let own_recovers = recovering.contains(&node.number);
         view.set_recovering(recovering);
         view.set_revoked(revoked(topology));
@@ -388,10 +387,8 @@ impl World {
         if (own_recovers || receiving.is_some()) && node.recovery.is_none() {
             node.store.forget_floors();
             let (ring, number) = (Arc::clone(&node.view().ring), node.number);
-            let keeps = |token| {
-                seeded_bug!(LeftoversKept => return true);
-                (!own_recovers || keeps_values) && ring.preference_list(token).contains(&number)
-            };
+            let keeps =
+                |token| (!own_recovers || keeps_values) && ring.preference_list(token).contains(&number);
             node.store.drop_unowned(0, usize::MAX / 2, keeps);
             node.cleaned = receiving.unwrap_or(node.cleaned);
             let salvages = node.disk.is_some();

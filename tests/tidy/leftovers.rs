@@ -16,7 +16,7 @@ const FORBIDDEN_IN_COMMENTS: [&str; 2] = ["FIXME", "XXX"];
 const NEED_A_REASON: [&str; 2] = ["#[ignore", "thread::sleep"];
 
 /// Files that may hold `unsafe`. Each block in them has its `SAFETY:` comment, which clippy demands.
-const UNSAFE_FILES: [&str; 8] = [
+const UNSAFE_FILES: [&str; 9] = [
     "src/store/allocator.rs",
     "src/store/cell.rs",
     "src/store/cell/in_place.rs",
@@ -25,6 +25,7 @@ const UNSAFE_FILES: [&str; 8] = [
     "src/store/table.rs",
     "src/server/machine/huge_pages.rs",
     "src/server/machine/purge.rs",
+    "tests/simulation/machines/system/threads.rs",
 ];
 
 /// A file of `tests/` or `tools/` with this name may hold `unsafe`: to count allocations is to be an allocator.

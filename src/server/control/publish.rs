@@ -12,6 +12,7 @@ use std::time::Duration;
 use crate::cluster::replica::ReplicaRole;
 use crate::cluster::ring::Ring;
 use crate::message::topology::{Loss, NodeState, Topology};
+use crate::seeded_bug::seeded_bug;
 use crate::server::control::core::Core;
 use crate::server::shared::cluster::ClusterSnapshot;
 use crate::server::shared::messages::ToWorker;
@@ -79,7 +80,10 @@ impl Publisher {
             let nodes = topology.nodes.iter().filter(|(_, node)| node.state == state);
             nodes.map(|(&number, _)| number).collect()
         };
-        let counts = node.is_some_and(|node| node.state == NodeState::Active);
+        let (state, recovering) = (node.map(|node| node.state), those_in(NodeState::Recovering));
+        seeded_bug!(RecoveringCounted => let state = state.map(|it| if it.owns() { NodeState::Active } else { it }));
+        seeded_bug!(RecoveringCounted => let recovering = Vec::new());
+        let counts = state == Some(NodeState::Active);
         let milliseconds = |ms: u32| Duration::from_millis(u64::from(ms));
         let cluster_view = PublishedView {
             epoch: topology.epoch,
@@ -90,7 +94,7 @@ impl Publisher {
             protocol: topology.protocol,
             paused: topology.paused,
             incarnation: node.map(|node| node.incarnation),
-            role: match node.map(|node| node.state) {
+            role: match state {
                 Some(_) if serves && topology.flush.pending.contains(&own) => ReplicaRole::Flushing,
                 Some(NodeState::Active | NodeState::Joining) if serves => ReplicaRole::Active,
                 Some(NodeState::Recovering) if serves => ReplicaRole::Recovering,
@@ -98,7 +102,7 @@ impl Publisher {
             },
             addresses,
             dead: core.dead(),
-            recovering: those_in(NodeState::Recovering),
+            recovering,
             revoked: those_in(NodeState::Revoked),
             streamed: topology.streamed().collect(),
             apart: core.apart.clone(),

@@ -12,6 +12,7 @@ use std::time::UNIX_EPOCH;
 use crate::cluster::kept_values::{KeptValues, Owners};
 use crate::config::Durability;
 use crate::durability::{Disk, DiskFile, is_full};
+use crate::seeded_bug::seeded_bug;
 use crate::server::machine::files::{
     before_write, boot_id, check_format, create_directory, open_if_there, open_private, sync_data, sync_path,
 };
@@ -246,6 +247,7 @@ impl Directory {
         let owners = Owners { joined: process(), loaded: std::array::from_fn(|_| process()) };
         let same_boot = || !boot_id().is_empty() && mark.ends_with(&boot_id());
         let is_whole = setting != MOST && (has_ended || setting == Durability::Always.name() || same_boot());
+        seeded_bug!(LostTailTrusted => let is_whole = true);
         Ok(if is_whole { KeptValues::All(owners) } else { KeptValues::Most(owners) })
     }
 

@@ -30,6 +30,7 @@ use crate::protocol::handshake::{
 use crate::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat};
 use crate::protocol::range_copy::CopyStep;
 use crate::protocol::{Field, ProtocolError};
+use crate::seeded_bug::seeded_bug;
 use crate::server::machine::sockets::Event;
 use crate::server::net::link::{LinkError, Wire};
 use crate::server::net::stream::Stream;
@@ -306,6 +307,7 @@ impl Answers<'_> {
     fn add(&mut self, answer: &ReplicaResponse<'_>, output: &mut Outgoing) {
         self.replica_requests.served += 1;
         self.replica_requests.refused += u64::from(matches!(answer.result, ReplicaResult::Refused(_)));
+        seeded_bug!(AnsweredBeforeSaved => self.journal.take_awaited());
         match self.journal.take_awaited() {
             Some(group) => self.unsaved.add(group, answer),
             None => write_answer(answer, &mut self.writer, output.short())

@@ -292,11 +292,10 @@ impl Links {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-    use mio::net::TcpStream;
-
     use super::*;
     use crate::cluster::link::Long;
+    use crate::server::machine::sockets::TcpStream;
+    use bytes::Bytes;
 
     #[test]
     fn values_that_wait_to_be_sent_are_held_and_one_that_waits_twice_is_known() {

@@ -14,6 +14,7 @@ use crate::config::control::WAIT_LOG_INTERVAL;
 use crate::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
 use crate::message::topology::ProtocolVersions;
 use crate::protocol::page::{Page, encode_fetch};
+use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
 use crate::server::net::link::LimitedLog;
 use crate::server::replication::Replication;
@@ -284,6 +285,7 @@ impl Recoveries {
             // The keys may have been removed since, and the removals forgotten.
             let view = &operations.view;
             let keeps_values = view.in_quorum(view.own) || cluster.keeps_values.load(Ordering::SeqCst);
+            seeded_bug!(LeftoversKept => let keeps_values = true);
             let is_used = |token| recovering.doubted.as_ref().is_none_or(|doubted| doubted.keeps(token));
             let owns = |token| view.ring.preference_list(token).contains(&view.own);
             let keeps = |token| keeps_values && owns(token) && is_used(token);

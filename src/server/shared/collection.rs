@@ -243,9 +243,10 @@ pub(crate) fn copy_of(store: &Store, key: &[u8]) -> Option<KeyCopy> {
 
 #[cfg(test)]
 mod tests {
-    use mio::{Poll, Token, Waker};
+    use mio::Token;
 
     use super::*;
+    use crate::server::machine::sockets::{Poll, Waker};
 
     #[test]
     fn a_worker_that_does_not_turn_is_noticed() {

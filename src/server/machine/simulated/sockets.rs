@@ -245,7 +245,7 @@ impl Poll {
         match (self, socket) {
             (Self::Real(poll), Socket::Real(socket)) => return poll.registry().register(socket, token, of),
             (Self::Simulated(poll), Socket::Simulated(socket)) => {
-                issuer().register(socket.0, Some((*poll, token)))
+                issuer().register(socket.0, Some((*poll, token)));
             }
             _ => unreachable!("a node is real or simulated as a whole"),
         }

@@ -1,0 +1,274 @@
+//! A cluster of whole nodes on simulated machines, and what an operator can do with it and see of it.
+//!
+//! Invariant: a node is started by [`RunningNode::start`], and is known only through its ports and its directory.
+
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use annulus::config::{
+    self, ClusterConfig, Config, CoordinatorConfig, Durability, Eviction, Limits, ShardCount, StoreConfig,
+    WorkerCount,
+};
+use annulus::message::description::Cluster as Description;
+use annulus::message::topology::UserTable;
+use annulus::message::{Outcome, Reply, Request};
+use annulus::server::simulated::Kernel;
+use annulus::server::{RunningNode, Stopper};
+use annulus::types::Level;
+use support::harness;
+
+use super::connection::Connection;
+use super::system::{MachineId, OUTSIDE, System, address_of};
+
+pub(crate) const CLIENT_PORT: u16 = 7400;
+const PEER_PORT: u16 = 7500;
+
+/// Why a run has failed.
+pub(crate) type Verdict<T = ()> = Result<T, String>;
+
+/// What the nodes of a cluster are started with.
+#[derive(Clone, Debug)]
+pub(crate) struct Layout {
+    /// The zone of each machine, and how many of the machines have a node from the beginning.
+    pub(crate) zones: [u8; OUTSIDE],
+    pub(crate) nodes: usize,
+    pub(crate) workers: usize,
+    pub(crate) durability: Durability,
+    pub(crate) memory_bytes_max: Option<u64>,
+    pub(crate) dead_bytes_max: Option<u64>,
+    pub(crate) eviction: Eviction,
+}
+
+impl Default for Layout {
+    fn default() -> Self {
+        Self {
+            zones: [0; OUTSIDE],
+            nodes: 3,
+            workers: 1,
+            durability: Durability::None,
+            memory_bytes_max: None,
+            dead_bytes_max: None,
+            eviction: Eviction::Never,
+        }
+    }
+}
+
+/// The process of a machine.
+#[derive(Default)]
+enum Process {
+    #[default]
+    Absent,
+    Starting,
+    Running(Stopper),
+    /// It has ended by itself, perhaps with an error.
+    Ended(Option<String>),
+}
+
+/// A cluster. Its directories are removed when it is dropped.
+pub(crate) struct Cluster {
+    pub(crate) system: Rc<System>,
+    pub(crate) layout: Layout,
+    /// The process of each machine that has had one.
+    processes: Rc<RefCell<Vec<Process>>>,
+    root: PathBuf,
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        (0..OUTSIDE).for_each(|machine| self.system.kill(machine));
+        let _ = std::fs::remove_dir_all(&self.root);
+    }
+}
+
+impl Cluster {
+    /// Starts the nodes, and returns when they serve.
+    pub(crate) fn form(system: Rc<System>, layout: Layout) -> Verdict<Rc<Self>> {
+        static CLUSTERS: AtomicU64 = AtomicU64::new(0);
+        let name =
+            format!("annulus-simulated-{}-{}", std::process::id(), CLUSTERS.fetch_add(1, Ordering::Relaxed));
+        let memory = Path::new("/dev/shm");
+        let root = if memory.is_dir() { memory.into() } else { std::env::temp_dir() }.join(name);
+        let cluster = Rc::new(Self { system, layout, processes: Rc::default(), root });
+        (0..cluster.layout.nodes).for_each(|node| cluster.start(node));
+        cluster.wait_until_healthy().map(|()| cluster)
+    }
+
+    /// The number of machines that have had a node.
+    pub(crate) fn len(&self) -> usize {
+        self.processes.borrow().len()
+    }
+
+    pub(crate) fn directory(&self, node: MachineId) -> PathBuf {
+        self.root.join(node.to_string())
+    }
+
+    /// Switches a machine on, and starts its node.
+    pub(crate) fn start(&self, node: MachineId) {
+        self.start_with(node, |_| ());
+    }
+
+    /// The same with other settings than the layout has.
+    pub(crate) fn start_with(&self, node: MachineId, change: impl FnOnce(&mut Config)) {
+        self.system.kill(node);
+        self.system.state.borrow_mut().machines[node].is_off = false;
+        let count = self.len().max(node + 1);
+        self.processes.borrow_mut().resize_with(count, Process::default);
+        let (mut config, processes) = (self.config(node), Rc::clone(&self.processes));
+        change(&mut config);
+        let set = move |process| drop(std::mem::replace(&mut processes.borrow_mut()[node], process));
+        set(Process::Starting);
+        self.system.start(node, move || {
+            let result = RunningNode::start(&config).map_err(|error| error.to_string()).and_then(|running| {
+                set(Process::Running(running.stopper()));
+                running.wait().map_err(|error| error.to_string())
+            });
+            tracing::info!("the process has ended: {result:?}");
+            set(Process::Ended(result.err()));
+        });
+    }
+
+    /// Ends a node as `kill -9` does.
+    pub(crate) fn kill(&self, node: MachineId) {
+        self.system.kill(node);
+        self.processes.borrow_mut()[node] = Process::Absent;
+    }
+
+    pub(crate) fn cut_power(&self, node: MachineId) {
+        self.system.cut_power(node);
+        self.kill(node);
+    }
+
+    /// Ends a node as `SIGTERM` does, and waits until it is gone.
+    pub(crate) fn stop(&self, node: MachineId) -> Verdict {
+        match &self.processes.borrow()[node] {
+            Process::Running(stopper) => stopper.stop_when_free(),
+            Process::Absent | Process::Starting | Process::Ended(_) => return Ok(()),
+        }
+        self.wait_until("a node that was told to stop has ended", || self.ending(node).is_some())
+    }
+
+    /// How the process of a node has ended by itself, if it has.
+    pub(crate) fn ending(&self, node: MachineId) -> Option<Verdict> {
+        let Process::Ended(error) = &self.processes.borrow()[node] else { return None };
+        Some(error.clone().map_or(Ok(()), Err))
+    }
+
+    pub(crate) fn sleep_ms(&self, ms: u64) {
+        self.system.sleep(Duration::from_millis(ms));
+    }
+
+    /// Waits until `holds`, for at most two simulated minutes.
+    pub(crate) fn wait_until(&self, what: &str, mut holds: impl FnMut() -> bool) -> Verdict {
+        let until = self.system.elapsed() + Duration::from_secs(120);
+        while !holds() {
+            if self.system.elapsed() > until {
+                let endings: Vec<_> = (0..self.len()).map(|node| self.ending(node)).collect();
+                return Err(format!("waited in vain until {what}; ended: {endings:?}"));
+            }
+            self.sleep_ms(250);
+        }
+        Ok(())
+    }
+
+    /// Whether every node says that all are active, alive and linked, and that no keys move.
+    pub(crate) fn is_healthy(&self) -> bool {
+        let is_healthy = |cluster: Description| {
+            let is_well = |node: &&annulus::ClusterNode| {
+                node.state == "active"
+                    && node.is_alive()
+                    && (node.links > 0 || node.name == cluster.reported_by)
+            };
+            cluster.nodes.iter().filter(is_well).count() == self.len()
+                && cluster.leader.is_some()
+                && cluster.rebalance.is_none()
+        };
+        (0..self.len()).all(|node| {
+            let reply = self.call(node, &["AT", "ALL", "EXISTS", "probe"]);
+            reply == Some(harness::Reply::Integer(0)) && self.describe(node).is_some_and(is_healthy)
+        })
+    }
+
+    pub(crate) fn wait_until_healthy(&self) -> Verdict {
+        self.wait_until("the cluster is healthy", || self.is_healthy())
+    }
+
+    /// What a node says about the cluster.
+    pub(crate) fn describe(&self, node: MachineId) -> Option<Description> {
+        let read = |outcome: Outcome<'_>| match outcome {
+            Outcome::Done(Reply::Cluster { json }) => serde_json::from_str(json).ok(),
+            _ => None,
+        };
+        Connection::native(&self.system, node).ok()?.ask(Level::One, Request::Cluster, read).ok()?
+    }
+
+    /// The state of `node`, by what `witness` says.
+    pub(crate) fn state(&self, witness: MachineId, node: MachineId) -> Option<String> {
+        let found = self.describe(witness)?.nodes.into_iter().find(|other| other.name == name(node));
+        found.map(|node| node.state)
+    }
+
+    /// Sends a RESP command on a connection of its own.
+    pub(crate) fn call(&self, node: MachineId, command: &[&str]) -> Option<harness::Reply> {
+        Connection::resp(&self.system, node).ok()?.call(command).ok()
+    }
+
+    /// Repeats a RESP command until its reply is no error.
+    pub(crate) fn served(&self, node: MachineId, command: &[&str]) -> Verdict<harness::Reply> {
+        let mut reply = None;
+        self.wait_until(&format!("{:.40?} is served", &command[..2]), || {
+            reply = self.call(node, command).filter(|reply| !matches!(reply, harness::Reply::Error(_)));
+            reply.is_some()
+        })?;
+        Ok(reply.expect("it was served"))
+    }
+
+    /// A number in the `INFO` of a node. Other sections tell of the real process, and differ from run to run.
+    pub(crate) fn info(&self, node: MachineId, field: &str) -> Option<u64> {
+        let harness::Reply::Bulk(text) = self.call(node, &["INFO", "keyspace", "stats"])? else {
+            return None;
+        };
+        let text = String::from_utf8(text).ok()?;
+        text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok())
+    }
+
+    fn config(&self, node: MachineId) -> Config {
+        let Layout { zones, nodes, workers, durability, memory_bytes_max, dead_bytes_max, eviction } =
+            self.layout;
+        let cluster = ClusterConfig {
+            name: name(node).parse().expect("it is a name"),
+            data_dir: self.directory(node),
+            peer_listen: address_of(node, PEER_PORT),
+            peer_advertise: None,
+            advertise: None,
+            join: (0..3).map(|seed| address_of(seed, PEER_PORT).to_string()).collect(),
+            forms_cluster: node < nodes,
+            replace: false,
+            lower_clock_bound: false,
+            identity: None,
+            zone: format!("zone{}", zones[node]).parse().expect("it is a name"),
+            virtual_nodes: 4,
+            settings: config::settings(3, Some(nodes as u16)),
+            users: UserTable::default(),
+            chosen: Vec::new(),
+            coordinator: CoordinatorConfig::default(),
+        };
+        let shards = ShardCount::new(4).expect("it is a power of two");
+        Config {
+            listen: address_of(node, CLIENT_PORT),
+            workers: WorkerCount::new(workers).expect("they are few"),
+            store: StoreConfig { shards, hash_seed: 7, memory_bytes_max, dead_bytes_max, eviction },
+            limits: Limits { anti_entropy_interval: Duration::from_secs(3), ..Limits::default() },
+            durability,
+            cluster: Some(cluster),
+            ..Config::default()
+        }
+    }
+}
+
+/// The name of the node on a machine.
+pub(crate) fn name(node: MachineId) -> String {
+    format!("n{node}")
+}

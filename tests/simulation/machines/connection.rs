@@ -1,0 +1,131 @@
+//! A client's connection to a simulated node, in either protocol.
+//!
+//! Invariant: a call that fails leaves the outcome of its request unknown, and the connection unusable.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::rc::Rc;
+use std::time::Duration;
+
+use annulus::message::{Envelope, Outcome, Request, RequestId};
+use annulus::protocol::FrameLimits;
+use annulus::protocol::client::{decode_response, encode_request};
+use annulus::protocol::frame::{Split, split_frame};
+use annulus::protocol::preamble::{MAGIC, PREAMBLE_BYTES, PROTOCOL_VERSION};
+use annulus::server::simulated::{Handle, Kernel};
+use annulus::types::Level;
+use support::harness::{Reply, request};
+
+use super::cluster::CLIENT_PORT;
+use super::system::{MachineId, System, address_of};
+
+/// How long a client waits for a reply.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// A connection.
+pub(crate) struct Connection {
+    system: Rc<System>,
+    socket: Handle,
+    received: Vec<u8>,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.system.close(self.socket);
+    }
+}
+
+impl Connection {
+    /// Connects for RESP.
+    pub(crate) fn resp(system: &Rc<System>, node: MachineId) -> io::Result<Self> {
+        let socket = system.connect(address_of(node, CLIENT_PORT));
+        system.set_timeout(socket, Duration::from_millis(500));
+        let connection = Self { system: Rc::clone(system), socket, received: Vec::new() };
+        system.write(socket, &[])?;
+        system.set_timeout(socket, PATIENCE);
+        Ok(connection)
+    }
+
+    /// Connects for the native protocol.
+    pub(crate) fn native(system: &Rc<System>, node: MachineId) -> io::Result<Self> {
+        let mut connection = Self::resp(system, node)?;
+        connection.send(&[&MAGIC[..], &[PROTOCOL_VERSION, 0, 0, 0]].concat())?;
+        let greeting = connection.take(PREAMBLE_BYTES)?;
+        if greeting.starts_with(&MAGIC) {
+            Ok(connection)
+        } else {
+            Err(io::Error::other("it does not serve yet"))
+        }
+    }
+
+    /// Sends a native request, and passes its outcome to `read`.
+    pub(crate) fn ask<R>(
+        &mut self,
+        level: Level,
+        request: Request<'_>,
+        read: impl FnOnce(Outcome<'_>) -> R,
+    ) -> io::Result<R> {
+        let mut bytes = Vec::new();
+        encode_request(
+            &Envelope { id: RequestId(1), level: Some(level), durable: false, request },
+            &mut bytes,
+        );
+        self.send(&bytes)?;
+        loop {
+            let split = split_frame(&self.received, &FrameLimits::default());
+            if let Split::Frame(frame) = split.expect("a node sends valid frames") {
+                let result = read(decode_response(frame).expect("a node sends valid responses").1);
+                self.received.clear();
+                return Ok(result);
+            }
+            self.receive()?;
+        }
+    }
+
+    /// Sends a RESP command, and returns its reply.
+    pub(crate) fn call(&mut self, command: &[&str]) -> io::Result<Reply> {
+        self.send(&request(command))?;
+        self.reply()
+    }
+
+    fn reply(&mut self) -> io::Result<Reply> {
+        let line = loop {
+            match self.received.windows(2).position(|pair| pair == b"\r\n") {
+                Some(end) => break self.take(end + 2)?,
+                None => self.receive()?,
+            }
+        };
+        let text = String::from_utf8_lossy(&line[1..line.len() - 2]).into_owned();
+        Ok(match (line[0], text.parse::<i64>()) {
+            (b'+', _) => Reply::Simple(text),
+            (b'-', _) => Reply::Error(text),
+            (b':', Ok(number)) => Reply::Integer(number),
+            (b'$', Ok(-1)) => Reply::Null,
+            (b'$', Ok(length)) => Reply::Bulk(self.take(length as usize + 2)?[..length as usize].to_vec()),
+            _ => panic!("{line:?} is no reply"),
+        })
+    }
+
+    fn send(&self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            bytes = &bytes[self.system.write(self.socket, &[IoSlice::new(bytes)])?..];
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, count: usize) -> io::Result<Vec<u8>> {
+        while self.received.len() < count {
+            self.receive()?;
+        }
+        Ok(self.received.drain(..count).collect())
+    }
+
+    fn receive(&mut self) -> io::Result<()> {
+        match self
+            .system
+            .read(self.socket, usize::MAX, &mut |bytes| self.received.extend_from_slice(bytes))?
+        {
+            0 => Err(ErrorKind::UnexpectedEof.into()),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Replicas that stand in the way of the collection of tombstones, and are revoked for that.
+
+use std::rc::Rc;
+
+use annulus::config::Durability;
+use annulus::seeded_bug::SeededBug;
+use support::harness::Reply;
+
+use super::{Scenario, ensure};
+use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::faults::set_cut;
+
+const DEAD_BYTES_MAX: u64 = 64 << 10;
+
+fn layout() -> Layout {
+    Layout { durability: Durability::Always, dead_bytes_max: Some(DEAD_BYTES_MAX), ..Layout::default() }
+}
+
+/// Makes and removes keys through the first node, until their tombstones would have taken twice the limit.
+fn outlast_the_limit(cluster: &Cluster) -> Verdict {
+    for number in 0..2 * DEAD_BYTES_MAX / 2_000 {
+        let key = format!("{number:<2000}");
+        cluster
+            .served(0, &["SET", &key, "v"])
+            .map_err(|_| "new keys are refused although a majority is well")?;
+        cluster.served(0, &["DEL", &key])?;
+    }
+    Ok(())
+}
+
+/// The last node misses a removal, is revoked, and is killed as soon as it has asked to recover.
+fn kill_a_revoked_node(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.served(0, &["AT", "ALL", "SET", "removed", "v"])?;
+    let is_cut = |from, to| (from == 2) != (to == 2);
+    set_cut(cluster, true, is_cut);
+    cluster.served(0, &["DEL", "removed"])?;
+    outlast_the_limit(cluster)?;
+    cluster.wait_until("the removal is forgotten", || {
+        (0..2).all(|node| cluster.info(node, "cells") == Some(0))
+    })?;
+    ensure(cluster.state(0, 2).is_some_and(|state| state == "revoked"), "the node is not revoked")?;
+    // The node then needs some time to learn what it has asked for, and to remove the mark of its values.
+    cluster.system.state.borrow_mut().machines[2].lag_max = std::time::Duration::from_millis(20);
+    set_cut(cluster, false, is_cut);
+    let until = cluster.system.elapsed().as_secs() + 30;
+    while cluster.state(0, 2).is_none_or(|state| state == "revoked") {
+        ensure(cluster.system.elapsed().as_secs() < until, "the node does not ask to recover")?;
+        cluster.sleep_ms(2);
+    }
+    cluster.start(2);
+    cluster.wait_until_healthy()?;
+    ensure(cluster.served(0, &["AT", "ALL", "GET", "removed"])? == Reply::Null, "a removed key has come back")
+}
+
+#[test]
+fn a_revoked_node_that_is_killed_while_it_begins_to_recover_keeps_no_values() {
+    let scenario = Scenario(layout(), kill_a_revoked_node);
+    scenario.holds();
+    scenario.finds(SeededBug::RevocationForgotten, "a removed key has come back");
+    scenario.finds(SeededBug::LeftoversKept, "a removed key has come back");
+}
+
+/// The last node has less memory than the others have filled, so that every repair fails on it.
+fn fill_one_replica(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.stop(2)?;
+    cluster.start_with(2, |config| config.store.memory_bytes_max = Some(64 << 10));
+    cluster.wait_until_healthy()?;
+    for key in 0..100 {
+        cluster.served(0, &["SET", &format!("kept:{key}"), &"v".repeat(3_000)])?;
+    }
+    outlast_the_limit(cluster)
+}
+
+#[test]
+fn a_replica_that_is_alive_but_full_stops_no_new_keys() {
+    let scenario = Scenario(layout(), fill_one_replica);
+    scenario.holds();
+    scenario.finds(SeededBug::FullReplicaNotBlamed, "new keys are refused");
+}

@@ -1,0 +1,172 @@
+//! Clusters of random layouts under random faults, with clients whose histories are judged.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use annulus::config::{Durability, Eviction};
+use annulus::server::simulated::Kernel;
+use support::harness::Reply;
+
+use crate::cpu_seconds;
+use crate::machines::clients::Clients;
+use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::faults::{Fault, Faults};
+use crate::machines::simulate;
+use crate::machines::system::OUTSIDE;
+use crate::seeds::{Total, fixed_and_fresh, hold, many, number_in_environment};
+
+/// The number of faults in a run, and the time in which they begin.
+const FAULTS: usize = 6;
+const FAULTS_MS: u64 = 8_000;
+
+/// What has happened in some runs.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+struct Count {
+    /// Operations that were done, refused, and of unknown outcome.
+    outcomes: [u64; 3],
+    faults: [u64; Fault::ALL.len()],
+    undecided: u64,
+    /// Writes that a loss of power has undone, values that were evicted, and values that did not fit.
+    lost_writes: u64,
+    evicted: u64,
+    too_large: u64,
+    simulated_s: u64,
+    digest: u64,
+}
+
+impl Total for Count {
+    fn add(&mut self, other: &Self) {
+        let pairs =
+            self.outcomes.iter_mut().zip(other.outcomes).chain(self.faults.iter_mut().zip(other.faults));
+        pairs.for_each(|(sum, more)| *sum += more);
+        self.undecided += other.undecided;
+        self.lost_writes += other.lost_writes;
+        self.evicted += other.evicted;
+        self.too_large += other.too_large;
+        self.simulated_s += other.simulated_s;
+    }
+}
+
+fn random_layout() -> Layout {
+    let zones = [1, 1, 3][fastrand::usize(..3)];
+    let is_small = fastrand::u8(..3) == 0;
+    Layout {
+        zones: std::array::from_fn(|node| node as u8 % zones),
+        nodes: [3, 3, 3, 4, 5][fastrand::usize(..5)],
+        workers: [1, 1, 2][fastrand::usize(..3)],
+        durability: [Durability::None, Durability::Interval, Durability::Always][fastrand::usize(..3)],
+        memory_bytes_max: is_small.then_some(256 << 10),
+        dead_bytes_max: None,
+        eviction: if is_small && fastrand::bool() { Eviction::Volatile } else { Eviction::Never },
+    }
+}
+
+/// Writes more than small nodes hold. The values expire, so that a cache evicts these and no keys that are judged.
+fn overfill(cluster: &Cluster, count: &RefCell<Count>) {
+    let value = "v".repeat(6_000);
+    for key in 0..80 {
+        let node = fastrand::usize(..cluster.len());
+        let reply = cluster.call(node, &["SET", &format!("filler:{key}"), &value, "PX", "3000"]);
+        count.borrow_mut().too_large +=
+            u64::from(matches!(reply, Some(Reply::Error(text)) if text.starts_with("OOM")));
+        cluster.sleep_ms(20);
+    }
+    let evicted = (0..cluster.len()).filter_map(|node| cluster.info(node, "evicted_keys")).sum();
+    count.borrow_mut().evicted = evicted;
+}
+
+fn suffer(cluster: &Rc<Cluster>) -> Verdict<Count> {
+    let (clients, faults) = (Clients::start(cluster), Rc::new(Faults::default()));
+    let (count, verdict) = (Rc::new(RefCell::new(Count::default())), Rc::new(RefCell::new(Ok(()))));
+    let mut threads = Vec::new();
+    for place in 0..FAULTS + usize::from(cluster.layout.memory_bytes_max.is_some()) {
+        let (own, faults, count, verdict) =
+            (Rc::clone(cluster), Rc::clone(&faults), Rc::clone(&count), Rc::clone(&verdict));
+        threads.push(cluster.system.start(OUTSIDE, move || {
+            // Every run has a node that is killed or loses power.
+            let kind =
+                if place == 0 { 2 * fastrand::usize(..2) } else { fastrand::usize(..Fault::ALL.len()) };
+            own.sleep_ms(fastrand::u64(..FAULTS_MS));
+            if place == FAULTS {
+                return overfill(&own, &count);
+            }
+            match faults.inject(&own, Fault::ALL[kind]) {
+                Ok(has_happened) => count.borrow_mut().faults[kind] += u64::from(has_happened),
+                Err(why) => *verdict.borrow_mut() = Err(why),
+            }
+        }));
+    }
+    threads.into_iter().for_each(|thread| cluster.system.join(thread));
+    verdict.replace(Ok(()))?;
+    tracing::info!("all faults have ended");
+    cluster.wait_until_healthy()?;
+    clients.stop();
+    let losses = cluster.describe(0).ok_or("a healthy node does not answer")?.losses;
+    if losses > 0 {
+        return Err("a loss of data was declared although only one node at a time has lost its own".into());
+    }
+    let undecided = clients.judge()?;
+    let state = cluster.system.state.borrow();
+    Ok(Count {
+        outcomes: clients.outcomes.get(),
+        undecided,
+        lost_writes: state.machines.iter().map(|machine| machine.disk.lost_writes).sum(),
+        simulated_s: cluster.system.elapsed().as_secs(),
+        digest: state.network.digest,
+        ..count.take()
+    })
+}
+
+fn run(seed: u64, is_shown: bool) -> Verdict<Count> {
+    simulate(seed, is_shown, random_layout, suffer)
+}
+
+/// Runs seeds, prints what has happened, and fails if something never has.
+fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
+    let started = cpu_seconds();
+    let (seeds, count) = hold("MACHINES", seeds, |seed| match run(seed, false) {
+        Ok(count) => (count, None),
+        Err(why) => (Count::default(), Some(why)),
+    });
+    let Count {
+        outcomes: [done, refused, unknown],
+        faults,
+        undecided,
+        lost_writes,
+        evicted,
+        too_large,
+        simulated_s,
+        ..
+    } = count;
+    println!(
+        "{seeds} seeds of whole nodes, {simulated_s} simulated seconds: {done} operations done, {refused} refused, \
+         {unknown} unknown; {undecided} histories too long to judge; {lost_writes} writes lost with the power, \
+         {evicted} values evicted, {too_large} refused for memory: {:.1} seeds a core-second",
+        seeds as f64 / (cpu_seconds() - started)
+    );
+    println!("faults: {:?}", Fault::ALL.iter().zip(faults).collect::<Vec<_>>());
+    assert!(
+        faults.iter().chain(&[refused, unknown, evicted, too_large]).all(|count| *count > 0),
+        "{count:?}"
+    );
+    assert!(
+        done > 3 * (refused + unknown) && done > 300 * seeds && undecided <= 1 + seeds / 100,
+        "{count:?}"
+    );
+}
+
+#[test]
+fn whole_nodes_keep_their_promises_under_random_faults() {
+    match number_in_environment("MACHINES_SEED") {
+        Some(seed) => println!("{:?}", run(seed, true).unwrap_or_else(|why| panic!("{why}"))),
+        None => many("MACHINES").map_or_else(|| run_and_tell(fixed_and_fresh(60)), run_and_tell),
+    }
+}
+
+#[test]
+fn a_seed_of_whole_nodes_is_the_same_run_each_time() {
+    let runs = |seeds: std::ops::Range<u64>| seeds.map(|seed| run(seed, false)).collect::<Vec<_>>();
+    let first = runs(0..4);
+    assert_eq!(std::thread::spawn(move || runs(0..4)).join().expect("it does not panic"), first);
+    assert_ne!(first[0], first[1]);
+}

@@ -1,0 +1,81 @@
+//! Nodes that start with values that the other replicas lack, or without some that they have.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use annulus::config::{self, Config, Durability};
+use support::harness::Reply;
+
+use super::{Scenario, ensure};
+use crate::machines::cluster::{Cluster, Layout, Verdict};
+
+const KEYS: u64 = 40;
+
+fn durable(nodes: usize) -> Layout {
+    Layout { nodes, durability: Durability::Always, ..Layout::default() }
+}
+
+fn fill(cluster: &Cluster, node: usize) -> Verdict {
+    (0..KEYS).try_for_each(|key| cluster.served(node, &["SET", &format!("key:{key}"), "v"]).map(drop))
+}
+
+/// Leaves only the comparisons that something prompts.
+fn compare_seldom(config: &mut Config) {
+    config.limits.anti_entropy_interval = Duration::from_secs(3_600);
+}
+
+/// Fills the first node as a standalone one, and then forms a cluster of three with it. The node `has_seeds`, or
+/// founds the cluster by itself. Returns the number of keys that each node then has.
+fn convert(cluster: &Cluster, has_seeds: bool) -> Verdict<Vec<Option<u64>>> {
+    cluster.start_with(0, |config| config.data_dir = config.cluster.take().map(|member| member.data_dir));
+    fill(cluster, 0)?;
+    cluster.stop(0)?;
+    for node in 0..3 {
+        cluster.start_with(node, |config| {
+            let member = config.cluster.as_mut().expect("it is a member");
+            (member.settings, member.forms_cluster) = (config::settings(3, None), has_seeds);
+            member.join.retain(|_| has_seeds || node > 0);
+            // No round repairs what the start has left out.
+            member.settings.operation_timeout_ms = 60_000;
+        });
+    }
+    cluster.wait_until_healthy()?;
+    Ok((0..3).map(|node| cluster.info(node, "cells")).collect())
+}
+
+#[test]
+fn the_keys_of_a_standalone_node_that_founds_a_cluster_are_on_every_replica_that_counts() {
+    Scenario(durable(0), |cluster| {
+        ensure(convert(cluster, false)? == [Some(KEYS); 3], "a replica lacks keys")
+    })
+    .holds();
+}
+
+#[test]
+fn a_standalone_node_that_joins_others_brings_no_keys_and_keeps_its_files() {
+    let join = |cluster: &Rc<Cluster>| {
+        ensure(convert(cluster, true)? == [Some(0); 3], "one replica has keys that the others lack")?;
+        ensure(cluster.directory(0).join("outdated/values").is_dir(), "the files are gone")
+    };
+    Scenario(durable(0), join).holds();
+}
+
+/// A node misses writes until the moment in which it returns.
+fn return_briefly(cluster: &Cluster, away: usize) -> Verdict {
+    (0..3).for_each(|node| cluster.start_with(node, compare_seldom));
+    cluster.wait_until_healthy()?;
+    cluster.sleep_ms(15_000);
+    cluster.kill(away);
+    fill(cluster, 1)?;
+    cluster.start_with(away, compare_seldom);
+    cluster.sleep_ms(10_000);
+    ensure(cluster.info(away, "cells") == Some(KEYS), "the node still lacks writes")?;
+    ensure(cluster.served(away, &["AT", "ONE", "GET", "key:0"])? == Reply::bulk("v"), "it has another value")
+}
+
+#[test]
+fn a_node_that_returns_gets_even_the_last_writes_that_it_missed_within_seconds() {
+    // The first node drives the rounds.
+    Scenario(durable(3), |cluster| return_briefly(cluster, 0)).holds();
+    Scenario(durable(3), |cluster| return_briefly(cluster, 2)).holds();
+}
