@@ -16,6 +16,9 @@ use super::options::{Options, input};
 /// Maximum number of syntax errors that are reported. A file with more is no configuration file.
 const ERRORS_MAX: usize = 50;
 
+/// Options that had another name: the present name, and the former one.
+const FORMER_NAMES: [(&str, &str); 1] = [("confirm-stopped", "i-have-stopped")];
+
 /// Reads the options in a file, without parsing their values; with what is no TOML, and values that no option has.
 pub(super) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
     let file = path.display().to_string();
@@ -41,6 +44,8 @@ pub(super) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
     let mut given = Vec::new();
     for (key, value) in table.get_ref() {
         let (name, offset) = (key.get_ref().to_string(), key.span().start);
+        let renamed = FORMER_NAMES.iter().find(|(_, former)| *former == name);
+        let name = renamed.map_or(name, |(present, _)| (*present).to_owned());
         // What is read from a line that is no TOML means nothing.
         if problems.iter().any(|problem| problem.place == Some(place(offset))) {
             continue;
@@ -109,6 +114,9 @@ pub(super) fn default_json() -> serde_json::Value {
         } else if defaults[name].is_null() && value.is_array() {
             defaults[name] = serde_json::json!([]);
         }
+    }
+    for (present, former) in FORMER_NAMES {
+        defaults[former] = defaults[present].clone();
     }
     defaults
 }
