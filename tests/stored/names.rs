@@ -101,6 +101,13 @@ impl Survey {
         !error.contains("unexpected argument") && !error.contains("unrecognized subcommand")
     }
 
+    /// Whether the program takes a key in its configuration file. It may be an alias that `config default` leaves out.
+    fn reads(&self, setting: &str) -> bool {
+        fs::write(self.directory.join("setting.toml"), format!("{setting} = \"n1\"\n")).unwrap();
+        let report: Value = serde_json::from_str(&self.print("config check setting.toml --json")).unwrap();
+        !report.to_string().contains("unknown option")
+    }
+
     /// Starts a node, with those of the `optional` flags that the program has.
     fn start(&self, options: &str, optional: &[(&str, &str)]) -> Process {
         let mut command = Process::command_of(&self.program, &options.split_whitespace().collect::<Vec<_>>());
@@ -224,15 +231,21 @@ impl Survey {
     }
 
     fn has(&self, name: &str) -> bool {
-        self.names.contains(name) || name.strip_prefix("usage ").is_some_and(|usage| self.accepts(usage))
+        self.names.contains(name)
+            || name.strip_prefix("usage ").is_some_and(|usage| self.accepts(usage))
+            || name.strip_prefix("setting ").is_some_and(|setting| self.reads(setting))
     }
 }
 
 #[test]
 fn every_name_of_an_earlier_program_is_still_there() {
     let survey = Survey::of(std::env::var_os("NAMES_OF").map_or_else(|| program("annulus"), PathBuf::from));
-    for unknown in ["usage node --no-such-flag", "usage cluster no-such-command", "info member no_such_field"]
-    {
+    for unknown in [
+        "usage node --no-such-flag",
+        "usage cluster no-such-command",
+        "setting no-such-setting",
+        "info member no_such_field",
+    ] {
         assert!(!survey.has(unknown), "{unknown}");
     }
     let mut missing = Vec::new();

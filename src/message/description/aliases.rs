@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Cluster, ClusterNode};
+use super::{Cluster, ClusterNode, LossDescription};
 
 #[derive(Serialize)]
 struct ClusterWithAliases<'c> {
@@ -14,6 +14,7 @@ struct ClusterWithAliases<'c> {
     told_by: &'c str,
     copies: u8,
     movement: Option<Movement<'c>>,
+    last_loss: Option<&'c LossDescription>,
 }
 
 /// The former form of a rebalance.
@@ -38,8 +39,14 @@ impl Serialize for Cluster {
             copies: rebalance.replicas,
             awaited: &rebalance.pending,
         });
-        ClusterWithAliases { present: self, told_by: &self.reported_by, copies: self.replicas, movement }
-            .serialize(serializer)
+        ClusterWithAliases {
+            present: self,
+            told_by: &self.reported_by,
+            copies: self.replicas,
+            movement,
+            last_loss: self.greatest_loss.as_ref(),
+        }
+        .serialize(serializer)
     }
 }
 

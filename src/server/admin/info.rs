@@ -79,13 +79,14 @@ pub(crate) fn info(engine: &Engine, merged: &Recorder, sections: &[String]) -> S
 }
 
 /// Fields that had another name, which INFO and the native `Stats` have too.
-const FORMER_NAMES: [(&str, &str); 8] = [
+const FORMER_NAMES: [(&str, &str); 9] = [
     ("pending_nodes", "movement_awaits"),
     ("operations_under_way", "worker_operations_under_way"),
     ("falsely_declared_dead", "renewals"),
     ("reads_confirmed", "reads_agreed"),
     ("operations_hedged", "hurried"),
     ("rounds_fast_path", "rounds_ridden"),
+    ("changes_combined", "changes_joined"),
     ("replica_requests", "inquiries"),
     ("replica_requests_refused", "inquiries_refused"),
 ];

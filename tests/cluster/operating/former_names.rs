@@ -17,11 +17,12 @@ const OF_NODE: &str =
     "name number seat zone virtual_nodes state liveness votes incarnation peers clients links";
 
 /// Counters of INFO and of the native `Stats`: the former name, and the present one.
-const COUNTERS: [(&str, &str); 6] = [
+const COUNTERS: [(&str, &str); 7] = [
     ("renewals", "falsely_declared_dead"),
     ("reads_agreed", "reads_confirmed"),
     ("hurried", "operations_hedged"),
     ("rounds_ridden", "rounds_fast_path"),
+    ("changes_joined", "changes_combined"),
     ("inquiries", "replica_requests"),
     ("inquiries_refused", "replica_requests_refused"),
 ];
