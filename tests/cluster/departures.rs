@@ -159,7 +159,7 @@ fn nodes_with_most_replicas_of_some_keys_are_removed_by_the_commands_that_the_re
     wait_until("all know it", || (0..3).all(|node| dead(node, 3) && dead(node, 4)));
     let remove = ["remove", "n4", "n5"];
     let (done, said) = operate(&cluster, 0, &remove);
-    assert!(!done && said.contains("annulus cluster remove n4 n5`"), "{said}");
+    assert!(!done && !said.contains("annulus cluster remove"), "it advises what it has refused: {said}");
     assert!(said.contains("annulus cluster recover --accept-loss --confirm-stopped n4 n5`"), "{said}");
     let (done, said) = operate(&cluster, 0, &["recover", "--accept-loss", "--confirm-stopped", "n4", "n5"]);
     assert!(done, "{said}");

@@ -279,6 +279,12 @@ impl World {
                     | Denial::HolderAlive(_)
                     | Denial::IsNeeded(_),
                 ) => break,
+                // Too many are dead for their removal.
+                ChangeStatus::Denied(Denial::OutOfBounds(why))
+                    if why.contains("most replicas of some keys") =>
+                {
+                    break;
+                }
                 // The node has left, and does not know it yet.
                 ChangeStatus::Denied(Denial::StaleIncarnation(_))
                     if matches!(command, TopologyChange::Flush { .. }) =>

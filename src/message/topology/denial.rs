@@ -35,7 +35,7 @@ pub enum Denial {
     /// All node numbers have been used.
     #[error("all node numbers of the cluster were used: create a new cluster")]
     NumbersSpent,
-    /// A setting is out of bounds.
+    /// A setting is out of bounds, or the text gives another reason. Nodes of every release can read this variant.
     #[error("{0}")]
     OutOfBounds(String),
     /// The report is from an earlier incarnation.
@@ -62,10 +62,9 @@ pub enum Denial {
     /// Keys cannot move while nodes that are needed for it are dead or recovering.
     #[error(
         "nothing was changed, because these nodes are dead or recovering: {nodes}. The rebalance could not end before \
-         they are back, and {}.{}% of the keys would be unavailable meanwhile. Start or replace them first. If they \
-         are gone for good, `annulus cluster remove {nodes}` removes them; if that is refused, most replicas of some \
-         keys are gone, and `annulus cluster recover --accept-loss --confirm-stopped {nodes}` has to give up what \
-         only they have first. A replication factor can also be set with --force (FORCE in CONFIG SET)",
+         they are back, and a further {}.{}% of the keys would be unavailable meanwhile. Start or replace them first. \
+         If they are gone for good, `annulus cluster remove {nodes}` removes them together. A replication factor can \
+         also be set with --force (FORCE in CONFIG SET)",
         .permille / 10, .permille % 10
     )]
     NodesMissing {

@@ -151,9 +151,20 @@ impl Topology {
         // If dead ones are to be removed, this is possible only together with the others.
         let removed = self.members().owners.into_keys();
         let removed = removed.filter(|node| dead.contains(node) && !next.owners.contains_key(node));
-        let nodes: BTreeSet<NodeNumber> = missing.into_iter().chain(removed).collect();
+        let mut nodes: BTreeSet<NodeNumber> = removed.collect();
+        let removes_all_missing = missing.iter().all(|node| nodes.contains(node));
+        nodes.extend(missing);
         let names = nodes.iter().filter_map(|node| Some(self.nodes.get(node)?.name.text()));
         let nodes = names.collect::<Vec<_>>().join(" ");
+        if removes_all_missing {
+            // `NodesMissing` would advise this very removal.
+            return Some(Denial::OutOfBounds(format!(
+                "nothing was changed, because most replicas of some keys are dead or recovering: {nodes}. These keys \
+                 are unavailable, and the other nodes may lack their last writes. Start these nodes again. If they \
+                 are gone for good, give up what only they have with `annulus cluster recover --accept-loss \
+                 --confirm-stopped {nodes}`, and then repeat the removal"
+            )));
+        }
         Some(Denial::NodesMissing { nodes, permille: (share * 1000.0).round() as u16 })
     }
 

@@ -144,6 +144,7 @@ fn most_replicas_of_a_key_are_removed_only_when_the_loss_of_what_they_had_was_ac
     };
     let said = denial(&topology, &["d", "e"]).expect("one source is not enough");
     assert!(said.contains("recover --accept-loss --confirm-stopped d e`"), "{said}");
+    assert!(!said.contains("cluster remove") && !said.contains('%'), "{said}");
     topology.apply(&TopologyChange::Revoke { nodes: dead.clone() }).unwrap();
     let said = denial(&topology, &["d"]).expect("e would get more keys");
     assert!(said.contains("cluster remove d e`"), "{said}");
