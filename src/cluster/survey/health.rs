@@ -53,8 +53,21 @@ const fn warning(problem: &'static str, advice: &'static str) -> ProblemKind {
 }
 
 const NOT_OPEN: ProblemKind = critical("not_open", "Start them with --join; then clients are served.");
-const NO_QUORUM: ProblemKind =
-    critical("no_quorum", "Most of their replicas are missing: start these nodes.");
+const NO_QUORUM: ProblemKind = critical(
+    "no_quorum",
+    "Most of their replicas are missing: start these nodes. If they are gone for good, see `annulus cluster recover \
+     --help`.",
+);
+const NO_QUORUM_WITHOUT_SOURCES: ProblemKind = ProblemKind {
+    advice: "Recovering replicas may be waiting for the data of nodes that do not answer: start those nodes. If they \
+             are gone for good, `annulus cluster recover --accept-loss` gives up what only they have.",
+    ..NO_QUORUM
+};
+const NO_QUORUM_WHILE_RECOVERING: ProblemKind = ProblemKind {
+    advice: "They are served again when their replicas have recovered. If a node stays recovering and logs that its \
+             files are damaged, restart it with --accept-loss.",
+    ..NO_QUORUM
+};
 const NO_LEADER: ProblemKind =
     critical("no_leader", "Nodes cannot join or return until most voters reach each other.");
 const DEAD: ProblemKind =
@@ -218,7 +231,11 @@ impl Survey {
             add(NOT_OPEN, "The cluster waits for more nodes", Vec::new());
         } else if without_quorum > 0.0 {
             let missing = self.names(|node| node.owns() && !self.serves(node));
-            add(NO_QUORUM, &format!("{} of all keys cannot be written", percent(without_quorum)), missing);
+            add(
+                self.lack_of_quorum(),
+                &format!("{} of all keys cannot be written", percent(without_quorum)),
+                missing,
+            );
         }
         if cluster.leader.is_none() {
             add(NO_LEADER, "The cluster has no leader", Vec::new());
@@ -236,6 +253,18 @@ impl Survey {
         problems.extend(self.missing_nodes());
         problems.extend(problems_of_nodes(&self.reports));
         Health::of(problems)
+    }
+
+    /// The problem of keys without a quorum, with the advice that fits the states of their owners.
+    fn lack_of_quorum(&self) -> ProblemKind {
+        let has_owner = |states: &[&str]| {
+            self.cluster.nodes.iter().any(|node| node.owns() && states.contains(&self.state_of(node)))
+        };
+        match (has_owner(&["recovering", "revoked"]), has_owner(&[UNREACHABLE])) {
+            (false, _) => NO_QUORUM,
+            (true, true) => NO_QUORUM_WITHOUT_SOURCES,
+            (true, false) => NO_QUORUM_WHILE_RECOVERING,
+        }
     }
 
     /// The nodes that do not serve, or do not serve all others, by the reason.

@@ -68,6 +68,19 @@ fn no_node_may_stop_while_another_of_its_keys_is_missing_in_any_way() {
 }
 
 #[test]
+fn the_advice_for_keys_without_a_quorum_fits_the_states_of_their_replicas() {
+    let advice = |survey: &Survey| survey.health().problems[0].kind.advice;
+    let mut survey = survey(3, 3);
+    survey.cluster.nodes[..2].iter_mut().for_each(|node| node.state = "recovering".into());
+    assert!(advice(&survey).contains("restart it with --accept-loss"), "{}", advice(&survey));
+    survey.reports.remove("n3");
+    assert!(advice(&survey).contains("cluster recover --accept-loss"), "{}", advice(&survey));
+    survey.reports.remove("n2");
+    survey.cluster.nodes[0].state = "active".into();
+    assert!(advice(&survey).contains("are missing: start these nodes"), "{}", advice(&survey));
+}
+
+#[test]
 fn a_node_that_has_missed_many_writes_is_waited_for() {
     let mut survey = survey(3, 3);
     for (cells, found) in [(5, &[][..]), (50_000, &["node_behind"])] {

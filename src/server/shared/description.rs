@@ -99,14 +99,19 @@ pub(crate) fn describe_rounds(
     let owned = view.ring.arcs().filter(|(_, list)| list.contains(&view.own));
     let owned_share = owned.map(|(arc, _)| (arc.end() - arc.start()) as f64).sum::<f64>() / u64::MAX as f64;
     let dead_cells = store.len().saturating_sub(store.live_len()) as f64;
+    // An unreachable replica comes first, because those that recover may be waiting for it too.
+    let awaited = |members: &[NodeNumber]| {
+        let unreachable = members.iter().find(|&&node| !view.is_reachable(node));
+        unreachable.or_else(|| members.iter().find(|&&node| !view.in_quorum(node))).copied()
+    };
     let describe = |(members, set): (&Vec<NodeNumber>, &ReplicaSet)| ReplicaSetDescription {
         nodes: members.iter().filter_map(name).collect(),
         agreed_seconds_ago: set.agreed_at.map(|at| now.nanos_since(at) / 1_000_000_000),
         repaired: set.repaired,
         compared_bytes: set.compared_bytes,
         dead_cells: (dead_cells * set.share / owned_share).round() as u64,
-        waits_for: match members.iter().find(|&&node| !view.is_reachable(node) || !view.in_quorum(node)) {
-            Some(away) => name(away),
+        waits_for: match awaited(members) {
+            Some(away) => name(&away),
             None if view.next_ring.is_some() => Some("(rebalance)".into()),
             None => set.is_postponed.then(|| "(retry)".into()),
         },
