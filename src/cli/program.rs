@@ -22,7 +22,9 @@ use crate::config::process::{RENEWAL_INTERVAL, other_descriptors};
 use crate::config::{Config, HugePages};
 use crate::message::topology::Denial;
 use crate::server::machine::clock::pause;
-use crate::server::{BeginError, RunningNode, StartError, Stopper, raise_open_files_for, set_log_level};
+use crate::server::{
+    BeginError, OldValues, RunningNode, StartError, Stopper, raise_open_files_for, set_log_level,
+};
 
 /// Runs the program with the arguments of this process.
 #[must_use]
@@ -79,12 +81,14 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Whether a node has ended because its configuration is wrong. The cluster may say so only when the node runs.
+/// Whether a node has ended for a reason that only an operator can remove. Some are found only when the node runs.
 fn is_permanent(error: &(dyn Error + 'static)) -> bool {
     let of_thread = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
     error.downcast_ref().is_some_and(StartError::is_permanent)
         || of_thread.is_some_and(|error| {
-            error.is::<Denial>() || error.downcast_ref().is_some_and(BeginError::is_permanent)
+            error.is::<Denial>()
+                || error.is::<OldValues>()
+                || error.downcast_ref().is_some_and(BeginError::is_permanent)
         })
 }
 

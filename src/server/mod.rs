@@ -87,6 +87,7 @@ use shared::messages::{PortKind, ToControl, ToWorker};
 use shared::saving::Saving;
 use shared::settings::NodeSettings;
 use shared::users::{UserRegistry, UserTask};
+pub(crate) use start_error::OldValues;
 pub use start_error::StartError;
 use user_file::UserFile;
 pub use user_file::UserFileError;

@@ -3,9 +3,11 @@
 use std::io;
 use std::net::SocketAddr;
 
-use super::control::{BeginError, MetadataFileError};
+use super::control::BeginError;
 use super::disk::ValuesError;
+use super::machine::files;
 use super::user_file::UserFileError;
+use crate::durability::LoadError;
 
 /// A hint for the errors of [`StartError`].
 fn in_use(error: &io::Error) -> &'static str {
@@ -38,27 +40,35 @@ pub enum StartError {
     #[error("cannot start a worker: {0}")]
     Worker(#[from] io::Error),
 }
+
 impl StartError {
-    /// Whether the configuration is wrong, so that every start with it fails. An address or a directory that another
-    /// process holds, and an address that the machine does not have yet, may be free at the next attempt.
+    /// Whether every start fails until an operator changes the configuration or the files. An address or a directory
+    /// that another process holds, and an address that the machine does not have yet, may be free at the next attempt.
     #[must_use]
     pub fn is_permanent(&self) -> bool {
-        use io::ErrorKind::{
-            AlreadyExists, InvalidInput, NotADirectory, PermissionDenied, ReadOnlyFilesystem,
-        };
+        use io::ErrorKind::{InvalidInput, PermissionDenied};
         match self {
             Self::Cluster(error) => error.is_permanent(),
             Self::Listen { source, .. } => matches!(source.kind(), PermissionDenied | InvalidInput),
-            Self::Users(
-                UserFileError::Io { source, .. }
-                | UserFileError::Metadata(MetadataFileError::Directory { source, .. }),
-            )
-            | Self::Values(ValuesError::Directory { source, .. }) => {
-                matches!(source.kind(), PermissionDenied | NotADirectory | ReadOnlyFilesystem | AlreadyExists)
-            }
-            Self::Users(UserFileError::Metadata(_)) => false,
-            Self::Users(_) | Self::Values(ValuesError::Unused(_)) => true,
-            Self::Values(_) | Self::Worker(_) => false,
+            Self::Users(UserFileError::Io { source, .. })
+            | Self::Values(
+                ValuesError::Directory { source, .. }
+                | ValuesError::Load {
+                    source: LoadError::Io(source) | LoadError::Unusable { source, .. }, ..
+                },
+            ) => files::is_permanent(source),
+            Self::Users(UserFileError::Metadata(error)) => error.is_permanent(),
+            Self::Values(ValuesError::InUse(_)) | Self::Worker(_) => false,
+            Self::Users(_) | Self::Values(_) => true,
         }
     }
 }
+
+/// The node has joined with an old copy of its files, so its last ones must be adopted too. No restart helps.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the values in --data-dir are an old copy: this node has acknowledged other writes since. Remove the directory \
+     `values`, so that it gets its data from the other nodes, or put its last files back and run `annulus inspect \
+     --adopt`"
+)]
+pub(crate) struct OldValues;

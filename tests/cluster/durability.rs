@@ -241,7 +241,7 @@ fn old_copies_of_a_nodes_files_are_refused_in_words() {
             copy(from, &directory);
             let mut ends = cluster.command(2, 0, &[]).stdout(Stdio::null()).spawn().expect("it starts");
             wait_until("it ends", || ends.try_wait().expect("it is our child").is_some());
-            assert_eq!(ends.wait().expect("it has ended").code(), Some(1));
+            assert_eq!(ends.wait().expect("it has ended").code(), Some(2));
             assert!(
                 cluster.log(2).lines().last().is_some_and(|line| line.contains(why)),
                 "{}",

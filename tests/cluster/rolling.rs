@@ -280,7 +280,7 @@ fn a_directory_that_takes_no_metadata_is_found_out_before_the_cluster_is_asked()
     let in_the_way = |directory: &PathBuf| std::fs::create_dir(directory.join("metadata.new")).unwrap();
     let mut joining = Joining::start("no-room", (seed.local_addr().unwrap(), closed()), &[], in_the_way);
     joining.logs("cannot write the metadata");
-    assert_eq!(joining.child.wait().unwrap().code(), Some(1));
+    assert_eq!(joining.child.wait().unwrap().code(), Some(2));
     assert!(seed.accept().is_err(), "it asked all the same");
 }
 

@@ -189,7 +189,7 @@ fn metadata_are_one_nodes_and_one_processes() {
         std::fs::write(&path, &bytes).unwrap();
     }
     let (code, said) = fails(&cluster, "n1", "n1", &[]);
-    assert!(code == Some(1) && said.contains("it is damaged"), "{said}");
+    assert!(code == Some(2) && said.contains("it is damaged"), "{said}");
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn a_node_that_was_replaced_while_it_was_paused_ends() {
     kill(paused, Signal::CONT);
     clients.iter_mut().for_each(|client| assert!(client.rest().is_empty()));
     cluster.logs(2, &["ERROR", "no place in its cluster any more"]);
-    assert_eq!(cluster.nodes[2].exit().0, Some(1));
+    assert_eq!(cluster.nodes[2].exit().0, Some(2));
 }
 
 #[test]

@@ -21,7 +21,8 @@ use crate::config::durability::RESERVE_BYTES_LEAST;
 use crate::message::consensus::Metadata;
 use crate::protocol::metadata::{MetadataError, decode_metadata, encode_metadata};
 use crate::server::machine::files::{
-    DIRECTORY_MODE, VALUES, before_write, create_directory, open_if_there, open_private, sync_data, sync_path,
+    DIRECTORY_MODE, VALUES, before_write, create_directory, is_permanent, open_if_there, open_private,
+    sync_data, sync_path,
 };
 use crate::server::machine::reserve::{RESERVE, Reserve};
 
@@ -97,6 +98,17 @@ pub enum MetadataFileError {
         /// The fault.
         source: PersistentStateError,
     },
+}
+
+impl MetadataFileError {
+    /// Whether the error recurs until an operator acts.
+    pub(crate) fn is_permanent(&self) -> bool {
+        match self {
+            Self::Directory { source, .. } => is_permanent(source),
+            Self::InUse(_) => false,
+            Self::Content { .. } | Self::Impossible { .. } => true,
+        }
+    }
 }
 
 impl MetadataFile {

@@ -48,6 +48,7 @@ use crate::cluster::topology::ChangeStatus;
 use crate::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
 use crate::message::control::{ChangeResponse, ControlMessage};
 use crate::message::topology::{NodeState, TopologyChange};
+use crate::server::OldValues;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::sockets::{Event, Events, Poll};
 use crate::server::shared::Shared;
@@ -110,11 +111,6 @@ pub(crate) struct Control {
     next_tick_at: Timestamp,
     stop_at: Option<Timestamp>,
 }
-
-/// What to do with an old copy of a node's files. It has joined with them, so its last ones must be adopted too.
-const OLD_VALUES: &str = "the values in --data-dir are an old copy: this node has acknowledged other writes since. \
-                          Remove the directory `values`, so that it gets its data from the other nodes, or put its \
-                          last files back and run `annulus inspect --adopt`";
 
 impl Control {
     pub(crate) fn new(
@@ -448,7 +444,7 @@ impl Control {
         self.reports.recovers = core.admitted && state == Some(NodeState::Revoked);
         if let Some(state) = state.filter(|_| core.admitted) {
             if self.reports.has_old_values(core) {
-                return Err(io::Error::other(OLD_VALUES));
+                return Err(io::Error::other(OldValues));
             }
             self.reports.note_state(core, state);
             core.shared.saving.set_of_cluster(topology.settings.durability);

@@ -68,8 +68,7 @@ impl Removal {
                 tracing::info!("{explained}");
                 Ok(())
             }
-            // The loss of a serving node is a failure; a start that cannot succeed must not be repeated.
-            Reason::Removed if self.served => Err(io::Error::other(explained)),
+            // No later start can succeed, so none must be tried.
             Reason::Removed | Reason::SecondCluster(_) => {
                 Err(io::Error::other(BeginError::NoPlace(explained)))
             }

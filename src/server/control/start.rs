@@ -18,6 +18,7 @@ use crate::message::topology::{
     Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange, UserTable,
 };
 use crate::server::disk::has_values;
+use crate::server::machine::files;
 use crate::server::machine::sockets::Poll;
 use crate::types::{ClusterId, Durability, NodeNumber, ProcessId, WallTime};
 
@@ -83,15 +84,13 @@ impl BeginError {
     /// Whether every start with the same options and directory fails in the same way.
     #[must_use]
     pub fn is_permanent(&self) -> bool {
-        use io::ErrorKind::{AlreadyExists, NotADirectory, PermissionDenied, ReadOnlyFilesystem};
         match self {
             Self::OtherNode { .. } | Self::NoPlace(_) | Self::Denied(_) => true,
             // The standard library gives the errors of the resolver no kinds.
             Self::Advertised { source, .. } => !source.to_string().contains("Temporary failure"),
-            Self::File(MetadataFileError::Directory { source, .. }) | Self::Write { source, .. } => {
-                matches!(source.kind(), PermissionDenied | NotADirectory | ReadOnlyFilesystem | AlreadyExists)
-            }
-            Self::File(_) | Self::Poll(_) => false,
+            Self::File(error) => error.is_permanent(),
+            Self::Write { source, .. } => files::is_permanent(source),
+            Self::Poll(_) => false,
         }
     }
 }

@@ -63,7 +63,9 @@ pub(crate) fn open_private(path: &Path, make: bool) -> io::Result<File> {
     options.read(true).write(true).create(make).truncate(false).mode(FILE_MODE);
     // Opening a named pipe must not block; it is refused below.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
-    let wrong = |why: &str| io::Error::other(format!("{} {why}: remove it", path.display()));
+    let wrong = |why: &str| {
+        io::Error::new(io::ErrorKind::InvalidData, format!("{} {why}: remove it", path.display()))
+    };
     let opened = options.custom_flags(flags.bits() as i32).open(path);
     let file = opened.map_err(|error| match fs::symlink_metadata(path) {
         Ok(found) if found.is_symlink() => wrong("is a symbolic link, which is not followed"),
@@ -85,11 +87,30 @@ pub(crate) fn open_if_there(path: &Path) -> io::Result<Option<File>> {
     let opened = OpenOptions::new().read(true).custom_flags(OFlags::NONBLOCK.bits() as i32).open(path);
     match opened {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Ok(file) if !file.metadata()?.is_file() => {
-            Err(io::Error::other(format!("{} is no regular file: remove it", path.display())))
-        }
+        Ok(file) if !file.metadata()?.is_file() => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{} is no regular file: remove it", path.display()),
+        )),
         opened => opened.map(Some),
     }
+}
+
+/// Whether an error of a file recurs until an operator acts. A full or failing disk may work at the next attempt.
+pub(crate) fn is_permanent(error: &io::Error) -> bool {
+    use io::ErrorKind::{
+        AlreadyExists, InvalidData, IsADirectory, NotADirectory, PermissionDenied, ReadOnlyFilesystem,
+        Unsupported,
+    };
+    matches!(
+        error.kind(),
+        AlreadyExists
+            | InvalidData
+            | IsADirectory
+            | NotADirectory
+            | PermissionDenied
+            | ReadOnlyFilesystem
+            | Unsupported
+    )
 }
 
 /// Refuses a text file of a format above `newest`. The word `format=N` in `words` names the format; files that were

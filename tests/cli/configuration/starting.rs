@@ -61,7 +61,7 @@ fn the_check_reads_saved_values_as_the_start_does() {
     assert_eq!(bench.run("LC_ALL=C sed -i s/first/worst/ $(grep -rl first data/values)").0, 0);
     let (code, told) = bench.check(durable);
     assert!(code == 2 && told.contains("damaged"), "{told}");
-    assert_ne!(bench.begin(durable).ends(), 0);
+    assert_eq!(bench.begin(durable).ends(), 2);
     let (code, told) = bench.check(&format!("{durable} --accept-loss"));
     assert!(code == 0 && told.contains("damaged"), "{told}");
     bench.start(&format!("{durable} --accept-loss")).stop();
