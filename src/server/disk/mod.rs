@@ -72,8 +72,10 @@ pub enum ValuesError {
     Copied(PathBuf),
     /// The values would be outdated when they are loaded the next time.
     #[error(
-        "{0} has values that were saved with --durability, and this node would neither load nor save them: give it \
-         --durability again, or remove the directory"
+        "{0} has saved values, and this node would neither load nor save them: it has no --durability, and CONFIG SET \
+         lasts only until a node stops. To keep them, start it with --durability always or interval. To do without \
+         them, move {0} away: a standalone node then starts empty, and a node of a cluster recovers from the other \
+         replicas, so check first that `annulus cluster status` shows them as active"
     )]
     Unused(PathBuf),
 }
