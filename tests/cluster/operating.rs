@@ -126,6 +126,8 @@ fn the_status_the_console_and_the_metrics_have_one_verdict() {
     let events = ask(&cluster, 0, "/events")["events"].to_string();
     assert!(events.contains("Rebalances were paused.") && events.contains("n3 is dead."), "{events}");
     agree(&cluster, 1, Some("node_dead"));
+    // No dead node is waited for.
+    exits(&cluster, 0, "settings durability interval --wait", 0);
     kill_and_wait(&mut cluster, 1, 0);
     let said = agree(&cluster, 2, Some("no_quorum"));
     assert!(said.contains("100% of all keys cannot be written") && !said.contains("open"), "{said}");

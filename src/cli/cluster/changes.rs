@@ -3,6 +3,7 @@
 //! Invariant: a node decides; this only words it. With `--wait`, success means that the ring is as requested and that
 //! every node that answers has adopted it, not merely that no keys move any more.
 
+use std::cell::Cell;
 use std::fmt::Write;
 use std::process::ExitCode;
 
@@ -148,40 +149,55 @@ pub(super) fn setting(
     operator.change(if force { &words } else { &words[..4] })?;
     let durability = Durability::named(value.as_bytes()).filter(|_| setting == "durability");
     let factor = value.parse::<u8>().ok().filter(|_| setting == "replication-factor");
+    let dead = Cell::new(Vec::new());
     if waiting.wait {
         complete(&mut operator, &waiting.target, |survey| {
             let cluster = &survey.cluster;
             match (factor, durability) {
                 (Some(factor), _) if cluster.settings.replication_factor != factor => Err(cancelled()),
                 (Some(factor), _) if cluster.replicas != factor => Ok(survey.moving().into_iter().collect()),
-                (_, Some(durability)) => Ok(not_yet_durable(survey, durability)),
+                (_, Some(durability)) => {
+                    let (awaited, skipped) = not_yet_durable(survey, durability);
+                    dead.set(skipped);
+                    Ok(awaited
+                        .iter()
+                        .map(|name| format!("{name} has not confirmed the durability"))
+                        .collect())
+                }
                 _ => Ok(Vec::new()),
             }
         })?;
     }
     let size = value.parse::<Size<0, { u64::MAX }>>().ok().filter(|_| setting == "value-max");
     let shown = size.map_or_else(|| value.to_owned(), |size| size.to_string());
+    let dead = dead.into_inner();
     let note = match durability {
         Some(_) if !waiting.wait => {
-            "; `annulus cluster status` shows for each node whether it holds there yet"
+            "; `annulus cluster status` shows for each node whether it holds there yet".into()
         }
-        _ => "",
+        Some(_) if !dead.is_empty() => format!("; dead nodes adopt it when they return: {}", dead.join(", ")),
+        _ => String::new(),
     };
     print(waiting.target.json, &json!({ "setting": setting, "value": value }), || {
         format!("{setting} is {shown}{note}")
     })
 }
 
-/// The nodes on which the cluster's durability does not hold yet.
-fn not_yet_durable(survey: &Survey, durability: Durability) -> Vec<String> {
+/// The nodes on which the cluster's durability does not hold yet: those to wait for, and the dead ones. A dead node
+/// acknowledges no writes, and learns the setting when it joins again.
+fn not_yet_durable(survey: &Survey, durability: Durability) -> (Vec<String>, Vec<String>) {
     let holds = |name: &String| {
         let report = survey.reports.get(name);
         report.is_some_and(|report| {
             report.durability == report.durability_wanted && report.durability >= durability
         })
     };
-    let names = survey.cluster.nodes.iter().map(|node| &node.name).filter(|name| !holds(name));
-    names.map(|name| format!("{name} has not confirmed the durability")).collect()
+    let (mut awaited, mut dead) = (Vec::new(), Vec::new());
+    for node in survey.cluster.nodes.iter().filter(|node| !holds(&node.name)) {
+        let is_dead = node.liveness == "dead" && !survey.reports.contains_key(&node.name);
+        if is_dead { &mut dead } else { &mut awaited }.push(node.name.clone());
+    }
+    (awaited, dead)
 }
 
 /// Gives up the data of dead nodes.
@@ -283,7 +299,7 @@ fn words(plan: &RingPlan, bytes: f64, rooms: &[NodeRoom], factor: u8) -> String 
         );
     }
     let unavailable = plan.unavailable * 100.0;
-    text + &format!("{unavailable:.1}% of the keys would be unavailable meanwhile")
+    text + &format!("a further {unavailable:.1}% of the keys would be unavailable meanwhile")
 }
 
 #[cfg(test)]
