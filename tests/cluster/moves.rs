@@ -347,8 +347,8 @@ fn the_last_of_three_makes_a_new_cluster_which_others_join_anew_and_old_ones_do_
     cluster.serves_again(2);
     let mut client = cluster.resp(2);
     assert_eq!(client.call(&["GET", "key:1"]), Reply::Null);
-    // The data of the others, and its own.
-    assert_eq!((client.info("losses"), client.info("greatest_loss_permille")), (2, 1000));
+    // The data of the others and its own were lost in one event.
+    assert_eq!((client.info("losses"), client.info("greatest_loss_permille")), (1, 1000));
     assert_eq!((client.info("nodes"), timeout(&cluster, 2)), (1, 700));
     assert_ne!(id(&cluster, 2), before);
 

@@ -91,10 +91,10 @@ impl PersistentState {
 
 impl Metadata {
     /// The metadata with which this node continues as the only member of the new cluster `cluster`; `None` if the old
-    /// cluster had not admitted it. Settings, users and the clock bound stay. The node has no data, so it starts as a
-    /// recovering one without sources, and counts a loss.
+    /// cluster had not admitted it. Settings, users and the clock bound stay. A node without saved values starts as a
+    /// recovering one without sources, and counts the loss then; for one that `may_have_values` it is counted here.
     #[must_use]
-    pub fn alone_in(&self, cluster: ClusterId) -> Option<Self> {
+    pub fn alone_in(&self, cluster: ClusterId, may_have_values: bool) -> Option<Self> {
         let PersistentState { term, snapshot, entries, .. } = &self.persistent_state;
         let mut topology = self.persistent_state.latest_topology();
         topology.nodes.retain(|number, _| *number == self.number);
@@ -103,7 +103,8 @@ impl Metadata {
         topology.replicas_per_key = topology.settings.replication_factor;
         topology.paused = false;
         // What only the others had is gone, even if this node has its values on disk.
-        topology.losses += u32::from(self.persistent_state.latest_topology().nodes.len() > 1);
+        topology.losses +=
+            u32::from(may_have_values && self.persistent_state.latest_topology().nodes.len() > 1);
         topology.forces_factor = false;
         topology.epoch.0 += u64::from(SURVIVOR_SKIPS);
         topology.next_incarnation.0 += SURVIVOR_SKIPS;
@@ -155,7 +156,7 @@ mod tests {
         let persistent_state = PersistentState { term: 4, vote: None, commit: 9, snapshot, entries };
         let (name, number, clock_bound) = ("n3".parse().expect("a name"), NodeNumber(3), WallTime(5));
         let before = Metadata { name, number, clock_bound, persistent_state };
-        let alone = before.alone_in(ClusterId(99)).expect("it is a member");
+        let alone = before.alone_in(ClusterId(99), true).expect("it is a member");
         let PersistentState { snapshot, entries, commit, vote, .. } = &alone.persistent_state;
         assert_eq!((alone.fault(), entries.len(), *commit, *vote), (None, 0, 10, Some(number)));
         assert_eq!((alone.clock_bound, &snapshot.voter_set.voters[..]), (clock_bound, &[number][..]));
@@ -164,6 +165,6 @@ mod tests {
         assert_eq!(topology.nodes.keys().copied().collect::<Vec<_>>(), [number]);
         assert!(topology.open && topology.clone().apply(&join("n1", 9)).is_ok(), "the name is free again");
         let stranger = Metadata { number: NodeNumber(9), ..before };
-        assert_eq!(stranger.alone_in(ClusterId(99)), None);
+        assert_eq!(stranger.alone_in(ClusterId(99), true), None);
     }
 }

@@ -17,6 +17,7 @@ use crate::message::topology::TopologyChange;
 use crate::server::control::core::Core;
 use crate::server::control::file::{MetadataFile, MetadataFileError};
 use crate::server::control::joining_processes::JoiningProcesses;
+use crate::server::machine::files::VALUES;
 use crate::types::{ClusterId, NodeNumber, Timestamp};
 
 /// Why a node was not made a new cluster. Nothing was changed, unless it could not be written.
@@ -55,7 +56,7 @@ pub fn force_new_cluster(
     }
     let (mut file, found) = MetadataFile::open(directory)?;
     let before = found.ok_or_else(nothing)?;
-    let alone = before.alone_in(cluster);
+    let alone = before.alone_in(cluster, directory.join(VALUES).exists());
     let alone = alone.ok_or_else(|| NewClusterError::NotAMember(before.name.to_string()))?;
     confirm(&before).map_err(NewClusterError::NotConfirmed)?;
     file.write(&alone).map_err(NewClusterError::Write)?;
