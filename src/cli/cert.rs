@@ -79,6 +79,13 @@ impl CertOptions {
     fn write(&self, name: &str, certificate: &str, key: &str) -> Result<ExitCode, CliError> {
         let path = |ending: &str| self.directory.join(format!("{name}.{ending}"));
         let (certificate_path, key_path) = (path("pem"), path("key"));
+        // Both are checked first, so that no new key is left beside an old certificate.
+        if let Some(existing) = [&key_path, &certificate_path].into_iter().find(|path| path.exists()) {
+            return Err(CliError::NotDone(format!(
+                "{} exists, and no file is overwritten: move {name}.pem and {name}.key away to make new ones",
+                existing.display()
+            )));
+        }
         fs::create_dir_all(&self.directory)?;
         write_new(&key_path, key, 0o600)?;
         write_new(&certificate_path, certificate, 0o644)?;

@@ -242,6 +242,8 @@ fn certificates_are_written_once_and_a_node_takes_them() {
     let key = std::fs::read(path("ca.key")).unwrap();
     assert_eq!(cert(&["init"]).status.code(), Some(1));
     assert_eq!(std::fs::read(path("ca.key")).unwrap(), key);
+    let renewal = cert(&["node", "n1"]);
+    assert!(String::from_utf8_lossy(&renewal.stderr).contains("move n1.pem and n1.key away"), "{renewal:?}");
     assert_eq!(cert(&["node", "a..b"]).status.code(), Some(2), "it is no host name");
     let options = format!(
         "id = 'n1'\npeer-listen = '10.0.0.1:7500'\ntls-listen = '127.0.0.1:0'\ntls-cert = '{}'\ntls-key = '{}'\n",

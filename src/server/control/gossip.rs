@@ -124,7 +124,15 @@ impl Reach {
     fn publish(&self, core: &mut Core) {
         let apart = self.connectivity.apart(|node| core.log.topology().nodes.contains_key(&node));
         if apart != core.apart {
-            tracing::info!(pairs = ?apart, "live nodes that do not reach each other");
+            let nodes = &core.log.topology().nodes;
+            let name = |node: &NodeNumber| nodes.get(node).map_or("", |node| node.name.text());
+            let pairs = apart.iter().map(|(first, second)| format!("{} and {}", name(first), name(second)));
+            if apart.is_empty() {
+                tracing::info!("all live nodes reach each other again");
+            } else {
+                let pairs = pairs.collect::<Vec<_>>().join(", ");
+                tracing::info!(%pairs, "live nodes that do not reach each other");
+            }
             core.apart = apart;
             core.changed = true;
         }
