@@ -89,7 +89,7 @@ pub struct StoreConfig {
     pub memory_bytes_max: Option<u64>,
     /// Maximum memory of dead cells, in addition to that; by default that divided by [`DEAD_SHARE_DEFAULT`].
     pub dead_bytes_max: Option<u64>,
-    /// Which keys may be removed at the memory limit; only on standalone nodes.
+    /// Which keys may be removed at the memory limit.
     pub eviction: Eviction,
 }
 

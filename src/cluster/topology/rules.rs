@@ -310,8 +310,8 @@ impl Topology {
         if holder.as_ref().is_some_and(|(_, node)| node.process_id == join_request.process_id) {
             return;
         }
-        // A converted entry must lead to the same state as a converted snapshot that includes it. Version 4 listed the
-        // zone of every process, and had no lineages.
+        // A converted entry must lead to the same state as a converted snapshot that includes it. The conversion of
+        // versions 4 to 7 lists the zone of every process, and makes no lineages.
         let is_converted = join_request.protocol == ProtocolVersions::CONVERTED;
         let zone = match &holder {
             Some((_, before)) if !is_converted => before.zone,

@@ -26,7 +26,7 @@ impl ProtocolVersions {
     /// reports on the health of nodes.
     pub const V14: u8 = 14;
 
-    /// Marks a process that metadata of version 4 names. That process has ended, and its values are gone with it.
+    /// Marks a process that metadata of versions 4 to 7 names. That process has ended, and its values are gone with it.
     pub const CONVERTED: Self = Self { oldest: 4, newest: Self::V14 };
 
     /// Whether the program speaks this version.
