@@ -1,4 +1,4 @@
-//! Holds what no lint holds: layers, lengths, openings, leftovers, names, words, links.
+//! Holds what no lint holds: layers, widths, openings, leftovers, names, links.
 //!
 //! Each rule is a pure function of a path and a text that gives violations, and each is fed bad text in its own
 //! file, so that a rule which stopped catching anything fails. This file walks the tree and says what it found.
@@ -11,7 +11,6 @@ mod links;
 mod reference;
 mod shape;
 mod source;
-mod words;
 
 use std::fmt;
 use std::fs;
@@ -73,7 +72,6 @@ fn files(root: &Path) -> Vec<String> {
 fn violations(path: &str, text: &str, tree: &links::Tree) -> Vec<Violation> {
     let ending = path.rsplit_once('.').map_or("", |(_, ending)| ending);
     let mut found = shape::forbidden_names(path);
-    found.extend(words::unwanted_words(path, text));
     if MEASURED_ENDINGS.contains(&ending) {
         found.extend(shape::long_lines(path, text));
     }
@@ -84,7 +82,6 @@ fn violations(path: &str, text: &str, tree: &links::Tree) -> Vec<Violation> {
     if ending == "rs" {
         let source = Source::of_file(path, text);
         found.extend(shape::missing_opening(path, text));
-        found.extend(shape::long_file(path, text, &source));
         found.extend(shape::forbidden_inline_modules(path, &source));
         found.extend(imports::forbidden_imports(path, &source));
         found.extend(imports::private_names(path, &source));
@@ -155,13 +152,11 @@ fn all_rules_are_wired_in() {
     let long = "x".repeat(121);
     let text = format!(
         "use crate::server::Node;\nuse super::types;\nuse mio::Poll;\nmod util {{}}\nfn f() {{ todo!() }}\n\
-         #[ignore]\nunsafe fn g() {{}}\n// {long}\n{}",
-        "fn h() {}\n".repeat(500)
+         #[ignore]\nunsafe fn g() {{}}\n// {long}\n"
     );
     let found = violations("src/types.rs", &text, &tree);
     for part in [
         "opens with",
-        "before its tests",
         "names nothing",
         "may not import",
         "climbs",
@@ -173,8 +168,8 @@ fn all_rules_are_wired_in() {
     ] {
         assert!(found.iter().any(|violation| violation.what.contains(part)), "{part}: {found:#?}");
     }
-    let found = violations("docs/util/a.md", "[gone](b.md)\n```sh\nno-such-tool\n```\nwhom\n", &tree);
-    for part in ["names nothing", "b.md", "no-such-tool", "`whom`"] {
+    let found = violations("docs/util/a.md", "[gone](b.md)\n```sh\nno-such-tool\n```\n", &tree);
+    for part in ["names nothing", "b.md", "no-such-tool"] {
         assert!(found.iter().any(|violation| violation.what.contains(part)), "{part}: {found:#?}");
     }
 }

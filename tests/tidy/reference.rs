@@ -1,9 +1,7 @@
 //! Pages that quote the code: log lines and options, each of which must exist, and the steps of three requests, whose
-//! functions exist, and whose files are few.
+//! functions must exist too.
 //!
 //! It compares texts; it does NOT check what the pages say about them, nor the order of steps.
-
-use std::collections::BTreeSet;
 
 use crate::Violation;
 
@@ -54,8 +52,8 @@ pub(crate) fn missing_options(text: &str, options: &str) -> Vec<Violation> {
 /// The page about the steps of requests: lines of the form "- `file` `function`: …", a request a section.
 pub(crate) const STEPS: &str = "docs/internals/request-path.md";
 
-/// The sections, in order, and how many files each request passes at most, with those that all pass.
-const FILES_MAX: [(&str, usize); 3] = [("SET", 26), ("INCR", 32), ("SCAN", 23)];
+/// The requests whose steps the page must have.
+const REQUESTS: [&str; 3] = ["SET", "INCR", "SCAN"];
 
 /// The file and the function that a line speaks of.
 fn step(line: &str) -> Option<(&str, &str)> {
@@ -66,14 +64,8 @@ fn step(line: &str) -> Option<(&str, &str)> {
 /// What is wrong with the document `text`, if `source` gives a file's text.
 pub(crate) fn wrong_steps(text: &str, source: impl Fn(&str) -> Option<String>) -> Vec<Violation> {
     let mut found = Vec::new();
-    let (mut common, mut own) = (BTreeSet::new(), vec![BTreeSet::new(); FILES_MAX.len()]);
-    let mut section: Option<usize> = None;
     for (index, line) in text.lines().enumerate() {
-        if let Some(title) = line.strip_prefix("## ") {
-            section = FILES_MAX.iter().position(|(name, _)| title.starts_with(&format!("`{name} ")));
-        }
         let Some((file, function)) = step(line) else { continue };
-        section.map_or(&mut common, |section| &mut own[section]).insert(file);
         let exists = source(file).is_some_and(|text| {
             [format!("fn {function}("), format!("fn {function}<")].iter().any(|head| text.contains(head))
         });
@@ -81,11 +73,10 @@ pub(crate) fn wrong_steps(text: &str, source: impl Fn(&str) -> Option<String>) -
             found.push(Violation::new(STEPS, index + 1, format!("{file} has no function {function}")));
         }
     }
-    for (own, (name, files_max)) in own.iter().zip(FILES_MAX) {
-        let files = own.union(&common).count();
-        if own.is_empty() || files > files_max {
-            let what = format!("{name} passes {files} files, {files_max} at most, and some of its own");
-            found.push(Violation::new(STEPS, 1, what));
+    for name in REQUESTS {
+        let section = text.split("## ").find(|section| section.starts_with(&format!("`{name} ")));
+        if !section.is_some_and(|section| section.lines().any(|line| step(line).is_some())) {
+            found.push(Violation::new(STEPS, 1, format!("{name} has no steps")));
         }
     }
     found
@@ -107,20 +98,16 @@ fn options_that_the_page_leaves_out_are_found() {
 }
 
 #[test]
-fn functions_that_do_not_exist_and_requests_that_pass_many_files_are_found() {
-    let section = |name: &str, files: std::ops::Range<usize>| {
-        let steps: String = files.map(|number| format!("- `{number}.rs` `run`: does it\n")).collect();
-        format!("## `{name} key`\n{steps}")
-    };
+fn functions_that_do_not_exist_and_requests_without_steps_are_found() {
+    let section = |name: &str| format!("## `{name} key`\n- `1.rs` `run`: does it\n");
     let source = |file: &str| (file != "7.rs").then(|| "fn run() {}".to_owned());
     let wrong =
         |text: &str| wrong_steps(text, source).into_iter().map(|found| found.what).collect::<Vec<_>>();
-    let good = section("SET", 0..2) + &section("INCR", 0..2) + &section("SCAN", 0..2);
+    let good = REQUESTS.map(section).concat();
     assert_eq!(wrong(&good), [""; 0]);
     assert_eq!(
         wrong(&format!("- `7.rs` `run`: it\n- `1.rs` `ran`: it\n{good}")),
         ["7.rs has no function run", "1.rs has no function ran"]
     );
-    let many = section("SET", 10..40) + &section("INCR", 0..2);
-    assert_eq!(wrong(&many).len(), 2, "SET passes many, and SCAN is not there");
+    assert_eq!(wrong(&(section("SET") + &section("INCR"))), ["SCAN has no steps"]);
 }

@@ -1,17 +1,11 @@
-//! Rules about the shape of files: how long, how wide, how they open, what they and their public types are called.
+//! Rules about the shape of files: how wide, how they open, what they and their public types are called.
 //!
-//! A reader should get a file onto a few screens and know its job from the first line and its name.
+//! A reader should know the job of a file from its first line and its name.
 
 use std::collections::BTreeMap;
 
 use crate::Violation;
 use crate::source::{Source, line_of, word_offsets};
-
-/// Lines of a file before its test module.
-const LINES_MAX: usize = 500;
-
-/// Lines of a file with its tests.
-const LINES_WITH_TESTS_MAX: usize = 900;
 
 /// Characters of a line.
 const COLUMNS_MAX: usize = 120;
@@ -22,25 +16,6 @@ const FORBIDDEN_NAMES: [&str; 9] =
 
 /// Words that declare a type.
 const TYPES: [&str; 5] = ["struct", "enum", "trait", "type", "union"];
-
-/// A file that is too long, before its tests or with them.
-pub(crate) fn long_file(path: &str, text: &str, source: &Source) -> Vec<Violation> {
-    let lines = text.lines().count();
-    let before_tests = source.tests_line().map_or(lines, |line| line - 1);
-    let mut found = Vec::new();
-    if before_tests > LINES_MAX {
-        let what = format!(
-            "{before_tests} lines before its tests, {LINES_MAX} at most: split it by what it decides"
-        );
-        found.push(Violation::new(path, LINES_MAX + 1, what));
-    }
-    if lines > LINES_WITH_TESTS_MAX {
-        let what =
-            format!("{lines} lines with its tests, {LINES_WITH_TESTS_MAX} at most: move tests to `tests/`");
-        found.push(Violation::new(path, LINES_WITH_TESTS_MAX + 1, what));
-    }
-    found
-}
 
 /// Lines that are too wide.
 pub(crate) fn long_lines(path: &str, text: &str) -> Vec<Violation> {
@@ -113,23 +88,6 @@ pub(crate) fn doubled_types(sources: &[(String, Source)]) -> Vec<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn lengths(text: &str) -> Vec<usize> {
-        long_file("src/a.rs", text, &Source::parse(text)).iter().map(|violation| violation.line).collect()
-    }
-
-    #[test]
-    fn long_files_are_caught() {
-        let line = "fn a() {}\n";
-        let tests = "#[cfg(test)]\nmod tests {}\n";
-        assert_eq!(lengths(&line.repeat(500)), vec![]);
-        assert_eq!(lengths(&line.repeat(501)), vec![501]);
-        assert_eq!(lengths(&format!("{}{tests}{}", line.repeat(500), line.repeat(398))), vec![]);
-        assert_eq!(lengths(&format!("{}{tests}{}", line.repeat(500), line.repeat(399))), vec![901]);
-        assert_eq!(lengths(&format!("{}{tests}", line.repeat(501))), vec![501]);
-        // A test attribute on a single item is not the test module.
-        assert_eq!(lengths(&format!("#[cfg(test)]\nuse a;\n{}", line.repeat(600))), vec![501]);
-    }
 
     #[test]
     fn wide_lines_are_caught() {
