@@ -1,4 +1,4 @@
-//! All settings with their defaults and limits.
+//! The configuration of a node, and the constants of each subject.
 //!
 //! Invariant: a value of these types is valid. Code that builds one from text (`cli`) uses the constructors here, so
 //! nothing is validated later. Units are the last part of a name.
@@ -16,6 +16,7 @@ pub mod local;
 mod memory;
 pub mod metrics;
 pub mod process;
+pub(crate) mod settings;
 pub mod streaming;
 pub mod topology;
 pub mod turn;
@@ -29,11 +30,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::message::endpoint::Endpoint;
+use crate::message::settings::OPERATION_TIMEOUT_MS_MAX;
 use crate::message::topology::{Name, Setting, Settings, UserTable};
 use crate::tls::Identity;
 use crate::types::WORKERS_MAX;
 
-pub use coordinator::{CoordinatorConfig, PROMISE_HOLDS_OFF_MS, PROMISES_MAX, REPLICAS_MAX};
+pub use crate::message::settings::{
+    DRIFT_MAX_DEFAULT, REPLICAS_MAX, VALUE_BYTES_MAX_BOUND, VALUE_BYTES_MAX_DEFAULT,
+};
+pub use coordinator::{CoordinatorConfig, PROMISE_HOLDS_OFF_MS, PROMISES_MAX};
 pub use durability::Durability;
 pub use gossip::MembershipConfig;
 pub use memory::{
@@ -41,19 +46,11 @@ pub use memory::{
     MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX, StoreConfig,
     buffers, huge_pages, purge,
 };
+pub use settings::{BUFFERED_SHARE, KEY_BYTES_MAX, Limits};
 pub use values::{LogLevel, parse_duration, parse_size};
 
 /// Default address for clients.
 pub const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7400);
-
-/// Maximum length of a key, in bytes.
-pub const KEY_BYTES_MAX: usize = 64 << 10;
-
-/// Default maximum length of a value, in bytes.
-pub const VALUE_BYTES_MAX_DEFAULT: usize = 16 << 20;
-
-/// Highest maximum length of a value that can be configured, in bytes.
-pub const VALUE_BYTES_MAX_BOUND: usize = 512 << 20;
 
 /// Default number of shards of the store.
 pub const SHARDS_DEFAULT: usize = 4096;
@@ -61,38 +58,8 @@ pub const SHARDS_DEFAULT: usize = 4096;
 /// Maximum time of busy polling of an event loop, in microseconds.
 pub const SPIN_US_MAX: i64 = 1_000_000;
 
-/// Default maximum number of connections of a node.
-pub const CONNECTIONS_MAX_DEFAULT: usize = 10_000;
-
-/// Default time within which a new connection must send its first byte.
-pub const FIRST_BYTE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-
-/// Default time after which a connection is closed if no bytes move in the middle of a request or reply.
-pub const STALLED_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-
-/// Default maximum number of bytes in the buffers of all connections.
-pub const BUFFERED_BYTES_MAX_DEFAULT: usize = 1 << 30;
-
-/// That default is at most this fraction (1/8) of the memory that the process may use.
-pub const BUFFERED_SHARE: u64 = 8;
-
-/// Default maximum number of bytes in the buffers of all links with other nodes.
-pub const PEER_BUFFERED_BYTES_MAX_DEFAULT: usize = 256 << 20;
-
-/// Those buffers have room for at least this many messages of the maximum size.
-const PEER_MESSAGES_MIN: usize = 4;
-
-/// Default execution time from which a command is logged as slow.
-pub const SLOW_LOG_THRESHOLD_DEFAULT: Duration = Duration::from_millis(10);
-
-/// Default number of slow commands in the log of each worker.
-pub const SLOW_LOG_ENTRIES_DEFAULT: usize = 128;
-
 /// Maximum number of requests in one native batch.
 pub const BATCH_COUNT_MAX: u32 = 4096;
-
-/// Room in a request for names, numbers and framing, in addition to keys and values.
-const REQUEST_OVERHEAD_BYTES: usize = 64 << 10;
 
 /// Number of shards: a power of two from 2 to 2^16.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -144,84 +111,6 @@ impl Default for WorkerCount {
     }
 }
 
-/// Limits of a node.
-#[derive(Clone, Debug)]
-pub struct Limits {
-    /// Maximum number of connections. Further ones get an error and are closed.
-    pub connections_max: usize,
-    /// Maximum length of a key.
-    pub key_bytes_max: usize,
-    /// Maximum length of a value.
-    pub value_bytes_max: usize,
-    /// Maximum length of one request, and therefore of a connection's unread input.
-    pub request_bytes_max: usize,
-    /// Pending output above which the node stops reading from a connection.
-    pub output_bytes_high: usize,
-    /// Pending output above which a reply with many values is refused.
-    pub output_bytes_max: usize,
-    /// Maximum size of the input and output buffers of all connections. Each worker has an equal share.
-    pub buffered_bytes_max: usize,
-    /// Maximum size of the buffers of all links with other nodes. Above it, the link with the largest buffers is
-    /// closed.
-    pub peer_buffered_bytes_max: usize,
-    /// Time after which an idle connection is closed; `None` means never.
-    pub idle_timeout: Option<Duration>,
-    /// Time for which one turn of an event loop in a hundred may keep clients waiting, at most, before background work
-    /// is slowed down.
-    pub background_p99: Duration,
-    /// Time within which a connection must send its first byte.
-    pub first_byte_timeout: Duration,
-    /// Time after which a connection is closed if no bytes move while a request is incomplete or a reply is unread.
-    pub stalled_timeout: Duration,
-    /// Pause between two comparisons of the replicas of a cluster.
-    pub anti_entropy_interval: Duration,
-    /// Time after which a cluster removes a dead node; `None` means never.
-    pub remove_dead_after: Option<Duration>,
-}
-
-impl Limits {
-    /// The default limits for values of up to `value_bytes_max` bytes.
-    #[must_use]
-    pub fn for_values_of(value_bytes_max: usize) -> Self {
-        Self {
-            connections_max: CONNECTIONS_MAX_DEFAULT,
-            key_bytes_max: KEY_BYTES_MAX,
-            value_bytes_max,
-            request_bytes_max: 4 * value_bytes_max + KEY_BYTES_MAX + REQUEST_OVERHEAD_BYTES,
-            output_bytes_high: 1 << 20,
-            output_bytes_max: 16 * value_bytes_max + (16 << 20),
-            buffered_bytes_max: BUFFERED_BYTES_MAX_DEFAULT,
-            peer_buffered_bytes_max: PEER_BUFFERED_BYTES_MAX_DEFAULT
-                .max(PEER_MESSAGES_MIN * (value_bytes_max + 2 * KEY_BYTES_MAX + REQUEST_OVERHEAD_BYTES)),
-            idle_timeout: None,
-            background_p99: background::OBJECTIVE_DEFAULT,
-            first_byte_timeout: FIRST_BYTE_TIMEOUT_DEFAULT,
-            stalled_timeout: STALLED_TIMEOUT_DEFAULT,
-            anti_entropy_interval: anti_entropy::INTERVAL_DEFAULT,
-            remove_dead_after: None,
-        }
-    }
-}
-
-impl Limits {
-    /// The same limits for another maximum length of values.
-    #[must_use]
-    pub fn with_values_of(&self, value_bytes_max: usize) -> Self {
-        let others = Self::for_values_of(value_bytes_max);
-        let Self { request_bytes_max, output_bytes_max, .. } = others;
-        let longer = value_bytes_max > self.value_bytes_max;
-        let peer_least = if longer { others.peer_buffered_bytes_max } else { 0 };
-        let peer_buffered_bytes_max = self.peer_buffered_bytes_max.max(peer_least);
-        Self { value_bytes_max, request_bytes_max, output_bytes_max, peer_buffered_bytes_max, ..self.clone() }
-    }
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self::for_values_of(VALUE_BYTES_MAX_DEFAULT)
-    }
-}
-
 /// Maximum length of a password, in bytes.
 pub const PASSWORD_BYTES_MAX: usize = 512;
 
@@ -268,28 +157,18 @@ impl std::fmt::Debug for Password {
 /// Default address for other nodes.
 pub const PEER_LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7500);
 
-/// Default replication factor.
-pub const REPLICATION_FACTOR_DEFAULT: usize = 3;
-
 /// Default number of virtual nodes per node.
 pub const VIRTUAL_NODES_DEFAULT: u16 = 256;
-
-/// Default maximum difference by which a new version may be ahead of a replica's clock.
-pub const DRIFT_MAX_DEFAULT: Duration = Duration::from_millis(500);
 
 /// Versions and times from other nodes that are ahead of this node's clock by more than this are rejected as wrong. It
 /// exceeds the highest drift that can be configured.
 pub const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(300);
 
-/// Default timeout of an operation.
-pub const OPERATION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
-
 /// After `drift-max-ms` or `operation-timeout-ms` is lowered, the values of expired cells are kept by the old settings
 /// for this long. By then, all operations that began with those have ended, also on nodes that learned of the change
 /// late.
 pub const EXPIRY_SETTINGS_HELD: Duration = Duration::from_secs(120);
-const _: () =
-    assert!(EXPIRY_SETTINGS_HELD.as_millis() >= 2 * *topology::OPERATION_TIMEOUT_MS_BOUNDS.end() as u128);
+const _: () = assert!(EXPIRY_SETTINGS_HELD.as_millis() >= 2 * OPERATION_TIMEOUT_MS_MAX as u128);
 
 /// The zone of nodes for which none is configured.
 pub const ZONE_DEFAULT: &str = "default";
@@ -360,15 +239,7 @@ pub struct ClusterConfig {
 /// many as there are replicas.
 #[must_use]
 pub fn settings(replication_factor: u8, bootstrap_expect: Option<u16>) -> Settings {
-    let ms = |time: Duration| u32::try_from(time.as_millis()).expect("it is less");
-    Settings {
-        replication_factor,
-        bootstrap_expect: bootstrap_expect.unwrap_or(u16::from(replication_factor)),
-        drift_max_ms: ms(DRIFT_MAX_DEFAULT),
-        operation_timeout_ms: ms(OPERATION_TIMEOUT_DEFAULT),
-        value_bytes_max: VALUE_BYTES_MAX_DEFAULT as u32,
-        durability: Durability::None,
-    }
+    Settings { replication_factor, ..Settings::new(bootstrap_expect.unwrap_or(replication_factor.into())) }
 }
 
 /// The configuration of a node.

@@ -31,6 +31,7 @@ pub(crate) mod gossip;
 pub mod peer;
 #[cfg(all(feature = "node", not(feature = "internals")))]
 pub(crate) mod peer;
+pub(crate) mod settings;
 #[cfg(feature = "internals")]
 pub mod topology;
 #[cfg(all(feature = "node", not(feature = "internals")))]

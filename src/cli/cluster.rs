@@ -24,9 +24,10 @@ use serde_json::json;
 use super::output::CliError;
 use super::output::{EXIT_NO, print};
 use super::target::Target;
-use super::values::Size;
+use super::values::in_words;
 use crate::cluster::placement::Placement;
 use crate::message::description::{Cluster, ClusterNode};
+use crate::message::settings::{ARGUMENT_HELP, CLUSTER_ROWS, ClusterRow};
 
 use changes::RingOptions;
 use operator::Operator;
@@ -95,8 +96,8 @@ Examples:
   annulus cluster settings
   annulus cluster settings value-max 32MiB")]
     Settings {
-        /// The setting to change: replication-factor, durability, value-max, drift-max-ms or operation-timeout-ms.
-        #[arg(requires = "value")]
+        /// The setting to change.
+        #[arg(requires = "value", help = ARGUMENT_HELP)]
         setting: Option<String>,
         /// Its new value.
         value: Option<String>,
@@ -292,16 +293,10 @@ impl ClusterCommand {
 
 fn print_settings(target: &Target) -> Result<ExitCode, CliError> {
     let settings = describe(target)?.settings;
-    print(target.json, &settings, || {
-        format!(
-            "replication-factor {}\ndrift-max-ms {}\noperation-timeout-ms {}\nvalue-max {}\ndurability {}",
-            settings.replication_factor,
-            settings.drift_max_ms,
-            settings.operation_timeout_ms,
-            Size::<0, { u64::MAX }>::of(settings.value_bytes_max.into()),
-            settings.durability.name()
-        )
-    })
+    let line = |ClusterRow { row, get, .. }: &ClusterRow| {
+        format!("{} {}", row.name, in_words(get(&settings), row.unit))
+    };
+    print(target.json, &settings, || CLUSTER_ROWS.iter().map(line).collect::<Vec<_>>().join("\n"))
 }
 
 /// Takes nodes out of the cluster with the subcommand `verb`.

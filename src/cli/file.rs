@@ -6,7 +6,6 @@ use std::fmt::Write;
 use std::io;
 use std::path::Path;
 
-use clap::{Args, Command};
 use toml::Table;
 use toml::de::{DeTable, DeValue, Error};
 
@@ -90,7 +89,7 @@ fn as_argument(value: &DeValue<'_>) -> Option<String> {
 pub(super) fn default_text() -> String {
     let table = |options| Table::try_from(options).expect("options are a table of plain values");
     let (example, defaults) = (table(Options::example()), table(Options::defaults()));
-    let command = Options::augment_args(Command::new("annulus"));
+    let command = Options::command();
     let mut text = String::from(
         "# The options of an Annulus node. Environment variables and the command line take precedence.\n",
     );
@@ -139,7 +138,7 @@ mod tests {
     #[test]
     fn every_option_can_be_in_a_file_and_is_explained_there() {
         let text = default_text();
-        let command = Options::augment_args(Command::new("annulus"));
+        let command = Options::command();
         for argument in command.get_arguments() {
             let name = argument.get_long().unwrap();
             assert!(text.contains(&format!("\n#{name} = ")), "{name}");
@@ -153,7 +152,7 @@ mod tests {
     #[test]
     fn the_help_tells_the_true_defaults() {
         let example = Table::try_from(Options::example()).unwrap();
-        let command = Options::augment_args(Command::new("annulus"));
+        let command = Options::command();
         let mut told = 0;
         for argument in command.get_arguments() {
             let help = argument.get_help().unwrap().to_string();

@@ -1,4 +1,5 @@
-//! All options of a node, for the command line, the environment and the configuration file.
+//! All options of a node, for the command line, the environment and the configuration file: those that are declared
+//! here, and the rows of the tables in `config::settings` and `message::settings`.
 //!
 //! Invariant: the result is a valid [`Config`]. An error says what to do about it, and nothing is started.
 
@@ -11,40 +12,34 @@ pub(super) mod given;
 pub(super) mod input;
 pub(super) mod renewal;
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use clap::{Args, ValueEnum};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use serde::Serialize;
 
-use super::values::{Microseconds, Milliseconds, Named, Seconds, Shards, Size, Whole};
-use crate::config::anti_entropy;
-use crate::config::background::OBJECTIVE_MS_BOUNDS;
-use crate::config::topology::{DRIFT_MS_BOUNDS, NODES_MAX, OPERATION_TIMEOUT_MS_BOUNDS, VIRTUAL_NODES_MAX};
+use super::values::{self, Microseconds, Named, Shards, Size, Whole};
+use crate::config::settings::NODE_ROWS;
+use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use crate::config::{
     BUFFERED_SHARE, ClusterConfig, Config, CoordinatorConfig, DEAD_BYTES_MAX_LEAST, Durability, Eviction,
     HugePages, LISTEN_DEFAULT, Limits, LogLevel, MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT,
-    PEER_LISTEN_DEFAULT, REPLICAS_MAX, REPLICATION_FACTOR_DEFAULT, SPIN_US_MAX, ShardCount, StoreConfig,
-    VALUE_BYTES_MAX_BOUND, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT, settings,
+    PEER_LISTEN_DEFAULT, SPIN_US_MAX, ShardCount, StoreConfig, VALUE_BYTES_MAX_BOUND, VIRTUAL_NODES_DEFAULT,
+    WorkerCount, ZONE_DEFAULT,
 };
 use crate::message::endpoint::Endpoint;
+use crate::message::settings::CLUSTER_ROWS;
+use crate::message::settings::row::{SettingRow, Unit};
 use crate::message::topology::{Name, Setting, Settings, UserTable};
 use crate::server::machine::memory;
 use crate::tls::Identity;
 use crate::types::WORKERS_MAX;
 
 pub use error::OptionsError;
-
-type Millis = Milliseconds<
-    { *OPERATION_TIMEOUT_MS_BOUNDS.start() as i64 },
-    { *OPERATION_TIMEOUT_MS_BOUNDS.end() as i64 },
->;
-type Objective = Milliseconds<{ *OBJECTIVE_MS_BOUNDS.start() as i64 }, { *OBJECTIVE_MS_BOUNDS.end() as i64 }>;
-type Timeout = Seconds<0, { u32::MAX as i64 }>;
-type Memory = Size<0, { u64::MAX }>;
 
 /// The options of a node. `annulus config default` shows the defaults.
 #[derive(Args, Serialize, Clone, Default, Debug)]
@@ -84,41 +79,10 @@ pub struct Options {
     #[arg(long, value_name = "SIZE")]
     value_max: Option<Size<1, { VALUE_BYTES_MAX_BOUND as u64 }>>,
 
-    /// Maximum number of connections; further ones get an error and are closed [default: 10000].
-    #[arg(long, value_name = "COUNT")]
-    connections_max: Option<Whole<1, { u32::MAX as i64 }>>,
-
-    /// Seconds after which an idle connection is closed; 0 means never [default: 0].
-    #[arg(long, value_name = "SECONDS")]
-    idle_timeout: Option<Timeout>,
-
-    /// Seconds within which a new connection must send its first byte; 0 means no limit [default: 60].
-    #[arg(long, value_name = "SECONDS")]
-    first_byte_timeout: Option<Timeout>,
-
-    /// Seconds after which a connection is closed if no bytes move while a request is incomplete or a reply is unread;
-    /// 0 means no limit [default: 60].
-    #[arg(long, value_name = "SECONDS")]
-    stalled_timeout: Option<Timeout>,
-
-    /// Seconds between two comparisons of the replicas of a cluster, which repair cells and drop tombstones [default:
-    /// 60].
-    #[arg(long, value_name = "SECONDS")]
-    anti_entropy_interval: Option<Seconds<1, { anti_entropy::INTERVAL_SECONDS_MAX }>>,
-
-    /// Seconds after which a cluster removes a dead node, and the others receive its keys; 0 means never [default: 0].
-    #[arg(long, value_name = "SECONDS")]
-    remove_dead_after: Option<Timeout>,
-
     /// Maximum size of the input and output buffers of all connections; one that needs more is closed [default: an
     /// eighth of what the control group allows and the machine has, 1GiB at most].
     #[arg(long, value_name = "SIZE")]
-    buffered_max: Option<Memory>,
-
-    /// Milliseconds for which one turn of an event loop in a hundred may keep clients waiting before background work,
-    /// such as the recovery of a node, is slowed down [default: 2].
-    #[arg(long, value_name = "MILLISECONDS")]
-    background_p99: Option<Objective>,
+    buffered_max: Option<Size<0, { u64::MAX }>>,
 
     /// Number of shards of the store, a power of two [default: 4096].
     #[arg(long, value_name = "COUNT")]
@@ -221,24 +185,10 @@ pub struct Options {
     #[serde(skip_serializing_if = "is_false")]
     accept_loss: bool,
 
-    /// Replication factor; applies when a cluster is created [default: 3].
-    #[arg(long, value_name = "COUNT")]
-    replication_factor: Option<Whole<1, { REPLICAS_MAX as i64 }>>,
-
     /// Number of nodes with which a new cluster opens [default: as many as --replication-factor]. With fewer, each key
     /// has a replica on each node until more nodes have joined.
     #[arg(long, value_name = "COUNT")]
     bootstrap_expect: Option<Whole<1, { NODES_MAX as i64 }>>,
-
-    /// Milliseconds by which a new version may be ahead of a replica's clock; applies when a cluster is created
-    /// [default: 500].
-    #[arg(long, value_name = "MILLISECONDS")]
-    drift_max_ms:
-        Option<Milliseconds<{ *DRIFT_MS_BOUNDS.start() as i64 }, { *DRIFT_MS_BOUNDS.end() as i64 }>>,
-
-    /// Timeout of an operation in milliseconds; applies when a cluster is created [default: 1000].
-    #[arg(long, value_name = "MILLISECONDS")]
-    operation_timeout_ms: Option<Millis>,
 
     /// Failure domain of this node, such as a rack; replicas of a key are placed in different zones if possible
     /// [default: default].
@@ -262,6 +212,31 @@ pub struct Options {
     #[arg(long)]
     #[serde(skip_serializing_if = "is_false")]
     insecure: bool,
+
+    /// The rows of the tables that were given, by name.
+    #[arg(skip)]
+    #[serde(flatten)]
+    rows: BTreeMap<&'static str, i64>,
+}
+
+/// The rows of both tables that make a flag.
+fn flag_rows() -> impl Iterator<Item = &'static SettingRow> {
+    let rows = NODE_ROWS.iter().map(|it| &it.row).chain(CLUSTER_ROWS.iter().map(|it| &it.row));
+    rows.filter(|row| row.flag_before.is_some())
+}
+
+fn flag(row: &'static SettingRow) -> Arg {
+    let value_name = match row.unit {
+        Unit::Bytes => "size",
+        Unit::Names(_) => "name",
+        unit => unit.word().unwrap_or("count"),
+    };
+    let (help, default) = (row.help.trim().trim_end_matches('.'), values::in_words(row.default, row.unit));
+    Arg::new(row.name)
+        .long(row.name)
+        .value_name(value_name.to_uppercase())
+        .help(format!("{help} [default: {default}]"))
+        .value_parser(|text: &str| values::number(text, row.unit, &row.bounds))
 }
 
 /// Formats of log lines.
@@ -276,6 +251,25 @@ pub enum LogFormat {
 }
 
 impl Options {
+    /// A command that has the options of a node alone.
+    pub(super) fn command() -> Command {
+        let mut flags: Vec<Arg> = Self::augment_args(Command::new("")).get_arguments().cloned().collect();
+        for row in flag_rows() {
+            let place = flags.iter().position(|flag| flag.get_long() == row.flag_before);
+            flags.insert(place.expect("`flag_before` names an option"), flag(row));
+        }
+        let flags = flags.into_iter().enumerate().map(|(place, flag)| flag.display_order(place));
+        values::with_home_in_paths(
+            Command::new("annulus").no_binary_name(true).disable_help_flag(true).args(flags),
+        )
+    }
+
+    /// The options that [`Self::command`] has parsed.
+    fn of(matches: &ArgMatches) -> Self {
+        let rows = flag_rows().filter_map(|row| Some((row.name, *matches.get_one(row.name)?))).collect();
+        Self { rows, ..Self::from_arg_matches(matches).unwrap_or_else(|error| error.exit()) }
+    }
+
     /// The format of log lines.
     #[must_use]
     pub fn log_format(&self) -> LogFormat {
@@ -360,22 +354,13 @@ impl Options {
 
     fn limits(&self) -> Limits {
         let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-        // 0 means no limit.
-        let seconds = |seconds: Timeout| match seconds.get() {
-            0 => Duration::MAX,
-            seconds => Duration::from_secs(seconds),
-        };
         let mut limits =
             self.value_max.map_or_else(Limits::default, |size| Limits::for_values_of(bytes(size.bytes())));
-        limits.connections_max = self.connections_max.map_or(limits.connections_max, Whole::get);
-        limits.idle_timeout = self.idle_timeout.map(seconds).filter(|timeout| *timeout < Duration::MAX);
-        limits.first_byte_timeout = self.first_byte_timeout.map_or(limits.first_byte_timeout, seconds);
-        limits.stalled_timeout = self.stalled_timeout.map_or(limits.stalled_timeout, seconds);
-        limits.background_p99 = self.background_p99.map_or(limits.background_p99, Objective::duration);
-        limits.anti_entropy_interval =
-            self.anti_entropy_interval.map_or(limits.anti_entropy_interval, Seconds::duration);
-        let removed = self.remove_dead_after.map(Timeout::duration);
-        limits.remove_dead_after = removed.filter(|after| !after.is_zero());
+        for it in NODE_ROWS {
+            if let Some(number) = self.rows.get(it.row.name) {
+                (it.set_at_start)(&mut limits, *number);
+            }
+        }
         let allowed = memory::allowed_bytes().map_or(usize::MAX, |allowed| bytes(allowed / BUFFERED_SHARE));
         let buffered = limits.buffered_bytes_max.min(allowed).max(limits.request_bytes_max);
         limits.buffered_bytes_max = self.buffered_max.map_or(buffered, |size| bytes(size.bytes()));
@@ -386,14 +371,12 @@ impl Options {
     fn cluster(&self, identity: Option<Identity>) -> Result<Option<ClusterConfig>, OptionsError> {
         let Some(name) = &self.id else { return Ok(None) };
         let data_dir = self.data_dir.clone().or_else(|| state_directory(name));
-        let mut settings = settings(
-            self.replication_factor.map_or(REPLICATION_FACTOR_DEFAULT as u8, Whole::get),
-            self.bootstrap_expect.map(Whole::get),
-        );
-        settings.drift_max_ms = self.drift_max_ms.map_or(settings.drift_max_ms, Milliseconds::get);
-        settings.operation_timeout_ms =
-            self.operation_timeout_ms.map_or(settings.operation_timeout_ms, Milliseconds::get);
-        settings.value_bytes_max = u32::try_from(self.limits().value_bytes_max).unwrap_or(u32::MAX);
+        let given = CLUSTER_ROWS.iter().filter_map(|it| self.rows.get(it.row.name).copied().map(it.set));
+        let value_max = self.value_max.map(|size| Setting::ValueBytesMax(size.bytes() as u32));
+        let chosen: Vec<Setting> = given.chain(value_max).collect();
+        let mut settings = chosen.iter().fold(Settings::new(0), |settings, setting| settings.with(*setting));
+        settings.bootstrap_expect =
+            self.bootstrap_expect.map_or(settings.replication_factor.into(), Whole::get);
         settings.durability = self.durability.unwrap_or_default();
         Ok(Some(ClusterConfig {
             name: name.clone(),
@@ -408,7 +391,7 @@ impl Options {
             identity,
             zone: self.zone.clone().or_else(|| ZONE_DEFAULT.parse().ok()).expect("the default is a name"),
             virtual_nodes: self.virtual_nodes.map_or(VIRTUAL_NODES_DEFAULT, Whole::get),
-            chosen: self.chosen(&settings),
+            chosen,
             settings,
             users: UserTable::default(),
             coordinator: CoordinatorConfig::default(),
@@ -420,17 +403,6 @@ impl Options {
         // A list without any address stays invalid: the node would create a cluster instead of joining one.
         let has_any = self.join.iter().any(|name| !name.trim().is_empty());
         self.join.iter().map(|name| name.trim()).filter(move |name| !name.is_empty() || !has_any)
-    }
-
-    /// The cluster settings that were given explicitly.
-    fn chosen(&self, settings: &Settings) -> Vec<Setting> {
-        let given = [
-            (self.replication_factor.is_some(), Setting::ReplicationFactor(settings.replication_factor)),
-            (self.drift_max_ms.is_some(), Setting::DriftMaxMs(settings.drift_max_ms)),
-            (self.operation_timeout_ms.is_some(), Setting::OperationTimeoutMs(settings.operation_timeout_ms)),
-            (self.value_max.is_some(), Setting::ValueBytesMax(settings.value_bytes_max)),
-        ];
-        given.into_iter().filter_map(|(given, setting)| given.then_some(setting)).collect()
     }
 }
 
@@ -461,22 +433,13 @@ fn random_seed() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
     use crate::config::PASSWORD_BYTES_MAX;
 
-    #[derive(Parser)]
-    struct Alone {
-        #[command(flatten)]
-        options: Options,
-    }
-
     fn config(arguments: &[&str]) -> Result<Config, String> {
-        let parsed = Alone::try_parse_from([&["annulus"], arguments].concat());
-        let parsed = parsed.map_err(|error| error.to_string())?;
-        parsed
-            .options
+        let matches =
+            Options::command().try_get_matches_from(arguments).map_err(|error| error.to_string())?;
+        Options::of(&matches)
             .config()
             .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
     }

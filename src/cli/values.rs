@@ -5,6 +5,7 @@
 use std::any::TypeId;
 use std::ffi::OsStr;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use clap::{Arg, Command, ValueEnum};
 use serde::Serialize;
 
 use crate::config::{ShardCount, parse_duration, parse_size};
+use crate::message::settings::row::Unit;
 
 /// An invalid value.
 #[derive(Debug, thiserror::Error)]
@@ -26,9 +28,58 @@ pub(super) fn whole_number<T: FromStr>(text: &str) -> Result<T, &'static str> {
     text.parse().map_err(|_| "expected a whole number, without a unit")
 }
 
+/// Parses a number of `unit`.
+pub(super) fn number(text: &str, unit: Unit, bounds: &RangeInclusive<i64>) -> Result<i64, OutOfBounds> {
+    let (least, greatest) = (*bounds.start(), *bounds.end());
+    let (number, expected) = match unit {
+        Unit::Bytes => return size(text, least as u64, greatest as u64).map(u64::cast_signed),
+        Unit::Count => {
+            (text.trim().parse().ok(), format!("a whole number from {least} to {greatest}, without a unit"))
+        }
+        Unit::Time(unit_us) => {
+            let example = match unit_us {
+                1 => "200us",
+                1_000 => "500ms or 1.5s",
+                _ => "90s or 1h30m",
+            };
+            let range = format!("whole {} from {least} to {greatest}", unit.word().unwrap_or_default());
+            let units = parse_duration(text, Duration::from_micros(unit_us.unsigned_abs()));
+            let units = units.and_then(|units| units.try_into().ok());
+            (units, format!("{range}, as a number or with a unit, such as {example}"))
+        }
+        Unit::Names(names) => {
+            let index = names.iter().position(|name| name.eq_ignore_ascii_case(text.trim()));
+            (index.map(|index| index as i64), names.join(", "))
+        }
+    };
+    number.filter(|number| bounds.contains(number)).ok_or_else(|| OutOfBounds(format!("expected {expected}")))
+}
+
+/// A number of `unit` as people write it.
+pub(super) fn in_words(number: i64, unit: Unit) -> String {
+    if let Unit::Bytes = unit {
+        Size::<0, { u64::MAX }>(number as u64).to_string()
+    } else {
+        unit.text(number)
+    }
+}
+
+fn size(text: &str, least: u64, greatest: u64) -> Result<u64, OutOfBounds> {
+    Err(OutOfBounds(match parse_size(text) {
+        Some(bytes) if (least..=greatest).contains(&bytes) => return Ok(bytes),
+        Some(bytes) if bytes < least && least > 1 => {
+            format!("expected {} or more", ByteSize(least).display().iec())
+        }
+        Some(_) if greatest < u64::MAX => {
+            format!("expected a size up to {}", ByteSize(greatest).display().iec())
+        }
+        _ => "expected a number and a unit, such as 512MiB or 1.5GiB".into(),
+    }))
+}
+
 /// A whole number from `MIN` to `MAX`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(into = "i64")]
+#[serde(transparent)]
 pub struct Whole<const MIN: i64, const MAX: i64>(i64);
 
 impl<const MIN: i64, const MAX: i64> Whole<MIN, MAX> {
@@ -36,31 +87,13 @@ impl<const MIN: i64, const MAX: i64> Whole<MIN, MAX> {
     pub(crate) fn get<T: TryFrom<i64>>(self) -> T {
         T::try_from(self.0).unwrap_or_else(|_| unreachable!("{MIN} to {MAX} fit"))
     }
-
-    fn out_of_bounds() -> OutOfBounds {
-        OutOfBounds(format!("expected a whole number from {MIN} to {MAX}, without a unit"))
-    }
-}
-
-impl<const MIN: i64, const MAX: i64> TryFrom<i64> for Whole<MIN, MAX> {
-    type Error = OutOfBounds;
-
-    fn try_from(number: i64) -> Result<Self, OutOfBounds> {
-        if (MIN..=MAX).contains(&number) { Ok(Self(number)) } else { Err(Self::out_of_bounds()) }
-    }
-}
-
-impl<const MIN: i64, const MAX: i64> From<Whole<MIN, MAX>> for i64 {
-    fn from(number: Whole<MIN, MAX>) -> Self {
-        number.0
-    }
 }
 
 impl<const MIN: i64, const MAX: i64> FromStr for Whole<MIN, MAX> {
     type Err = OutOfBounds;
 
     fn from_str(text: &str) -> Result<Self, OutOfBounds> {
-        text.trim().parse::<i64>().map_err(|_| Self::out_of_bounds())?.try_into()
+        number(text, Unit::Count, &(MIN..=MAX)).map(Self)
     }
 }
 
@@ -87,33 +120,13 @@ impl<const UNIT_US: u64, const MIN: i64, const MAX: i64> Time<UNIT_US, MIN, MAX>
     pub fn duration(self) -> Duration {
         Duration::from_micros(self.get::<u64>().saturating_mul(UNIT_US))
     }
-
-    fn out_of_bounds() -> OutOfBounds {
-        let (unit, example) = match UNIT_US {
-            1 => ("microseconds", "200us"),
-            1_000 => ("milliseconds", "500ms or 1.5s"),
-            _ => ("seconds", "90s or 1h30m"),
-        };
-        OutOfBounds(format!(
-            "expected whole {unit} from {MIN} to {MAX}, as a number or with a unit, such as {example}"
-        ))
-    }
-}
-
-impl<const UNIT_US: u64, const MIN: i64, const MAX: i64> TryFrom<i64> for Time<UNIT_US, MIN, MAX> {
-    type Error = OutOfBounds;
-
-    fn try_from(units: i64) -> Result<Self, OutOfBounds> {
-        units.try_into().map(Self).map_err(|_| Self::out_of_bounds())
-    }
 }
 
 impl<const UNIT_US: u64, const MIN: i64, const MAX: i64> FromStr for Time<UNIT_US, MIN, MAX> {
     type Err = OutOfBounds;
 
     fn from_str(text: &str) -> Result<Self, OutOfBounds> {
-        let units = parse_duration(text, Duration::from_micros(UNIT_US));
-        units.and_then(|units| i64::try_from(units).ok()).ok_or_else(Self::out_of_bounds)?.try_into()
+        number(text, Unit::Time(UNIT_US.cast_signed()), &(MIN..=MAX)).map(Whole).map(Self)
     }
 }
 
@@ -160,15 +173,6 @@ fn expand_home(path: PathBuf) -> Result<PathBuf, &'static str> {
 #[serde(into = "i64")]
 pub struct Shards(pub(crate) ShardCount);
 
-impl TryFrom<i64> for Shards {
-    type Error = OutOfBounds;
-
-    fn try_from(number: i64) -> Result<Self, OutOfBounds> {
-        let count = usize::try_from(number).ok().and_then(ShardCount::new).map(Self);
-        count.ok_or_else(|| OutOfBounds("expected a power of two from 2 to 65536, such as 4096".into()))
-    }
-}
-
 impl From<Shards> for i64 {
     fn from(shards: Shards) -> Self {
         shards.0.get() as Self
@@ -179,7 +183,8 @@ impl FromStr for Shards {
     type Err = OutOfBounds;
 
     fn from_str(text: &str) -> Result<Self, OutOfBounds> {
-        text.trim().parse().unwrap_or(0).try_into()
+        let count = text.trim().parse().ok().and_then(ShardCount::new).map(Self);
+        count.ok_or_else(|| OutOfBounds("expected a power of two from 2 to 65536, such as 4096".into()))
     }
 }
 
@@ -210,16 +215,7 @@ impl<const MIN: u64, const MAX: u64> FromStr for Size<MIN, MAX> {
     type Err = OutOfBounds;
 
     fn from_str(text: &str) -> Result<Self, OutOfBounds> {
-        match parse_size(text) {
-            Some(bytes) if (MIN..=MAX).contains(&bytes) => Ok(Self(bytes)),
-            Some(bytes) if bytes < MIN && MIN > 1 => {
-                Err(OutOfBounds(format!("expected {} or more", ByteSize(MIN).display().iec())))
-            }
-            Some(_) if MAX < u64::MAX => {
-                Err(OutOfBounds(format!("expected a size up to {}", ByteSize(MAX).display().iec())))
-            }
-            _ => Err(OutOfBounds("expected a number and a unit, such as 512MiB or 1.5GiB".into())),
-        }
+        size(text, MIN, MAX).map(Self)
     }
 }
 

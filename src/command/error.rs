@@ -317,8 +317,8 @@ pub(crate) enum SettingError {
     TooFewFiles,
     #[error("argument(s) must be one of the following: always, everysec")]
     Sync,
-    #[error("argument(s) must be one of the following: none, interval, always")]
-    Durability,
+    #[error("argument(s) must be one of the following: {}", .0.join(", "))]
+    OneOf(&'static [&'static str]),
     #[error("argument must be 'yes' or 'no'")]
     NotYesOrNo,
     #[error("this node saves nothing: set durability, or start it with --durability")]

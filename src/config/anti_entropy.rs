@@ -4,10 +4,6 @@
 
 use std::time::Duration;
 
-/// Pause between two comparisons of all ranges, if the last one has found no difference.
-pub const INTERVAL_DEFAULT: Duration = Duration::from_secs(60);
-/// The longest pause that can be set, in seconds: a day.
-pub const INTERVAL_SECONDS_MAX: i64 = 24 * 60 * 60;
 /// Pause after a comparison that has found differences or could not be completed.
 pub const SOON: Duration = Duration::from_secs(2);
 /// A node is crowded if its dead cells take more than their limit divided by this.

@@ -1,15 +1,10 @@
 //! Limits of background work: how much time recoveries, rebalances, anti-entropy and sweeps may take from clients.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// Size of the pages that a source delivers while it has no clients, approximately.
 pub const QUIET_PAGE_BYTES: usize = 512 << 10;
-/// How long one turn in a hundred may keep clients waiting, at most, before background work is slowed down.
-pub const OBJECTIVE_DEFAULT: Duration = Duration::from_millis(2);
-/// The bounds of that time, in milliseconds.
-pub const OBJECTIVE_MS_BOUNDS: RangeInclusive<u32> = 1..=10_000;
-/// Share of turns that may keep clients waiting longer.
+/// Share of turns that may keep clients waiting longer than the setting `background-p99`.
 pub const LATE_SHARE_MAX: f64 = 0.01;
 /// Background work always gets this share of a thread's time, so that it ends.
 pub const SHARE_MIN: f64 = 0.03125;

@@ -4,9 +4,6 @@
 
 use std::time::Duration;
 
-/// Maximum replication factor.
-pub const REPLICAS_MAX: usize = 9;
-
 /// Settings of a coordinator.
 #[derive(Clone, Debug)]
 pub struct CoordinatorConfig {
@@ -102,7 +99,7 @@ pub const COMPARED_LESS: f64 = 0.99;
 pub const COMPARED_LEAST: f64 = 0.05;
 
 /// Maximum number of replicas of a key during a rebalance: the old and the new owners.
-pub const PLACES_MAX: usize = 2 * REPLICAS_MAX;
+pub const PLACES_MAX: usize = 2 * super::REPLICAS_MAX;
 
 /// Maximum lead of a version over this node's clock, as a multiple of the allowed drift: the replica that accepted it
 /// may be ahead by one, its writer by another, and this node may be behind.

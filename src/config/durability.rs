@@ -86,9 +86,6 @@ pub const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// The same if it has found no space, because removals may have made it shorter.
 pub const FULL_SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Pause between two checks of all saved files, in seconds: a week.
-pub const SCRUB_INTERVAL_SECONDS_DEFAULT: u64 = 7 * 24 * 60 * 60;
-
 /// Maximum number of threads that load values. Each looks at every key, so more would gain little.
 pub const LOADERS_MAX: usize = 8;
 

@@ -2,19 +2,12 @@
 //!
 //! Invariant: fixed, because nodes with different limits would reject each other's messages.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// Maximum number of nodes in a cluster.
 pub const NODES_MAX: u16 = 128;
 /// Maximum number of virtual nodes of one node.
 pub const VIRTUAL_NODES_MAX: u16 = 4096;
-/// Range of the setting that limits how far a new version may be ahead of a replica's clock, in milliseconds.
-pub const DRIFT_MS_BOUNDS: RangeInclusive<u32> = 1..=60_000;
-/// Range of the operation timeout, in milliseconds.
-pub const OPERATION_TIMEOUT_MS_BOUNDS: RangeInclusive<u32> = 10..=60_000;
-/// Range of the maximum length of a value, in bytes.
-pub const VALUE_BYTES_MAX_BOUNDS: RangeInclusive<u32> = 1..=crate::config::VALUE_BYTES_MAX_BOUND as u32;
 /// Maximum number of voters. The other nodes are learners.
 pub const VOTERS_MAX: usize = 5;
 

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::endpoint::Endpoint;
 
+pub use crate::message::settings::ClusterSettings;
 /// Deprecated: the earlier names of these types.
 pub use {ClusterNode as Node, ClusterSettings as Settings, RebalanceDescription as Movement};
 
@@ -95,22 +96,6 @@ pub struct LossDescription {
     pub epoch: u64,
     /// The share of the ring, in thousandths, of which no replica had kept its data.
     pub permille: u16,
-}
-
-/// Settings that all nodes share.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ClusterSettings {
-    /// Replicas of each key, if there are enough nodes.
-    pub replication_factor: u8,
-    /// How far ahead of a replica's clock a new version may be, in milliseconds.
-    pub drift_max_ms: u32,
-    /// The timeout of an operation, in milliseconds.
-    pub operation_timeout_ms: u32,
-    /// Maximum length of a value in bytes.
-    pub value_bytes_max: u32,
-    /// What writes survive on every node.
-    #[serde(default)]
-    pub durability: crate::types::Durability,
 }
 
 /// A rebalance: keys move to new owners.

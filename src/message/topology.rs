@@ -16,10 +16,9 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::message::endpoint::Endpoint;
-use crate::types::{
-    ClusterId, Durability, Epoch, Incarnation, NodeNumber, ProcessId, Timestamp, WallTime, Zone,
-};
+use crate::types::{ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Timestamp, WallTime, Zone};
 
+pub use crate::message::settings::{Setting, Settings};
 pub use denial::Denial;
 pub use lineage::{Lineage, PREDECESSORS_MAX, Predecessor};
 pub use protocol_versions::ProtocolVersions;
@@ -175,39 +174,6 @@ pub struct Rebalance {
     pub next: Box<RingMembers>,
     /// The nodes that still lack data.
     pub pending: BTreeSet<NodeNumber>,
-}
-
-/// The settings that all nodes share.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Settings {
-    /// Replicas of each key, if there are enough nodes.
-    pub replication_factor: u8,
-    /// Number of nodes at which the cluster opens, that is, begins to serve requests. Set when the cluster is created.
-    pub bootstrap_expect: u16,
-    /// How far ahead of a replica's clock a new version may be, in milliseconds.
-    pub drift_max_ms: u32,
-    /// The timeout of an operation, in milliseconds.
-    pub operation_timeout_ms: u32,
-    /// Maximum length of a value in bytes.
-    pub value_bytes_max: u32,
-    /// What writes survive on every node; a node may be stricter. Since version 13.
-    #[serde(skip)]
-    pub durability: Durability,
-}
-
-/// A setting that can be changed while the cluster runs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Setting {
-    /// See [`Settings::drift_max_ms`].
-    DriftMaxMs(u32),
-    /// See [`Settings::operation_timeout_ms`].
-    OperationTimeoutMs(u32),
-    /// See [`Settings::replication_factor`].
-    ReplicationFactor(u8),
-    /// See [`Settings::value_bytes_max`].
-    ValueBytesMax(u32),
-    /// See [`Settings::durability`].
-    Durability(Durability),
 }
 
 /// What the nodes of a cluster agree on.
@@ -457,12 +423,10 @@ pub enum TopologyChange {
 impl TopologyChange {
     /// The version of the protocol that a cluster must use before this may be sent or logged.
     #[must_use]
-    pub const fn protocol(&self) -> u8 {
+    pub fn protocol(&self) -> u8 {
         match self {
             Self::Flush { .. } | Self::Flushed { .. } | Self::ChangeZone { .. } => ProtocolVersions::V13,
-            Self::Set(Setting::Durability(_)) | Self::SetForced(Setting::Durability(_)) => {
-                ProtocolVersions::V13
-            }
+            Self::Set(setting) | Self::SetForced(setting) => setting.parts().0.since,
             Self::KeepsValues { .. } | Self::LeaveOut { .. } => ProtocolVersions::V14,
             _ => 0,
         }

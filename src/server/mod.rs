@@ -41,6 +41,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::cluster::topology::Leadership;
+use crate::config::settings::NodeSettings;
 use crate::config::{
     self, ClusterConfig, Config, CoordinatorConfig, HugePages, Limits, Password, StoreConfig, turn,
 };
@@ -85,7 +86,6 @@ use shared::cluster::{ClusterHandle, ClusterSnapshot};
 use shared::freeing::Freeing;
 use shared::messages::{PortKind, ToControl, ToWorker};
 use shared::saving::Saving;
-use shared::settings::NodeSettings;
 use shared::users::{UserRegistry, UserTask};
 pub(crate) use start_error::OldValues;
 pub use start_error::StartError;
@@ -130,7 +130,6 @@ impl RunningNode {
         let (file, users) = users(config, membership.as_ref())?;
         let background = cluster.as_ref().map(|cluster| Arc::clone(&cluster.background));
         let background = background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count)));
-        background.set_objective(limits.background_p99);
         let shared = Arc::new(Shared {
             store: Store::new(&StoreConfig {
                 hash_seed: hash_seed.unwrap_or(config.store.hash_seed),

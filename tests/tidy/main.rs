@@ -134,7 +134,7 @@ fn the_tree_is_tidy() {
     let in_src = paths.iter().filter(|path| path.starts_with("src/"));
     let code: Vec<String> = in_src.filter_map(|path| text(path)).collect();
     found.extend(reference::unknown_log_lines(&text(reference::LOG).unwrap_or_default(), &code));
-    let options = text(reference::OPTIONS).unwrap_or_default();
+    let options = reference::OPTIONS.map(|path| text(path).expect("a file of options exists")).concat();
     found.extend(reference::missing_options(&text(reference::CONFIG).unwrap_or_default(), &options));
     let report: Vec<String> = found.iter().map(ToString::to_string).collect();
     assert!(found.is_empty(), "{} untidy places:\n{}", found.len(), report.join("\n"));

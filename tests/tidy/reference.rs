@@ -8,9 +8,10 @@ use crate::Violation;
 /// The page about log lines; the first column of its tables quotes them.
 pub(crate) const LOG: &str = "docs/reference/log.md";
 
-/// The page about options, and the file that declares them.
+/// The page about options, and the files that declare them.
 pub(crate) const CONFIG: &str = "docs/reference/config.md";
-pub(crate) const OPTIONS: &str = "src/cli/options.rs";
+pub(crate) const OPTIONS: [&str; 3] =
+    ["src/cli/options.rs", "src/config/settings.rs", "src/message/settings.rs"];
 
 /// Log lines that the page `text` quotes and no file of `sources` has.
 pub(crate) fn unknown_log_lines(text: &str, sources: &[String]) -> Vec<Violation> {
@@ -37,12 +38,15 @@ pub(crate) fn unknown_log_lines(text: &str, sources: &[String]) -> Vec<Violation
     found
 }
 
-/// Options that the file `options` declares and the page `text` leaves out.
+/// Options that `options` declares, as fields or as rows of a table, and that the page `text` leaves out.
 pub(crate) fn missing_options(text: &str, options: &str) -> Vec<Violation> {
     let fields = options.split_once("pub struct Options {").map_or("", |(_, rest)| rest);
     let fields = fields.split_once("\n}").map_or(fields, |(fields, _)| fields);
+    let fields = fields.split_once("#[arg(skip)]").map_or(fields, |(fields, _)| fields);
     let names = fields.lines().filter_map(|line| line.strip_prefix("    ")?.split_once(": "));
+    let rows = options.split("name: \"").skip(1).filter(|row| row.contains("flag_before: Some"));
     names
+        .chain(rows.filter_map(|row| row.split_once('"')))
         .map(|(field, _)| format!("`--{}`", field.trim_start_matches("pub ").replace('_', "-")))
         .filter(|option| !option.contains(['/', '#', ' ']) && !text.contains(option.as_str()))
         .map(|option| Violation::new(CONFIG, 1, format!("{option} is missing: add it to the table")))
@@ -95,6 +99,9 @@ fn options_that_the_page_leaves_out_are_found() {
     let options = "pub struct Options {\n    /// Which: all.\n    log_format: Option<u8>,\n}\nx: y\n";
     assert_eq!(missing_options("| `--log-format` |", options), []);
     assert_eq!(missing_options("| `--log` |", options).len(), 1);
+    let rows = "name: \"a\", flag_before: None,\nname: \"b-c\", flag_before: Some(\"d\"),\n";
+    assert_eq!(missing_options("| `--b-c` |", rows), []);
+    assert_eq!(missing_options("| `--d` |", rows).len(), 1);
 }
 
 #[test]

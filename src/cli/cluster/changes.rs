@@ -21,14 +21,13 @@ use crate::cluster::survey::room::{NodeRoom, refusal};
 use crate::config::local::SILENCE_MAX;
 use crate::message::description::survey::Survey;
 use crate::message::description::{Cluster, RingPlan};
+use crate::message::settings::row::Unit;
+use crate::message::settings::{CLUSTER_ROWS, ClusterRow};
 use crate::message::topology::ProtocolVersions;
 use crate::types::Durability;
 
 /// Number of addresses that a new node is given to join through.
 const JOINED_MAX: usize = 3;
-
-const SETTINGS: [&str; 5] =
-    ["replication-factor", "drift-max-ms", "operation-timeout-ms", "value-max", "durability"];
 
 /// The options of a change of the ring.
 #[derive(Args, Debug)]
@@ -135,17 +134,16 @@ pub(super) fn setting(
     value: &str,
     force: bool,
 ) -> Result<ExitCode, CliError> {
-    if !SETTINGS.contains(&setting) {
-        let known = SETTINGS.join(", ");
+    let Some(ClusterRow { row, redis_name, .. }) = ClusterRow::named(setting) else {
+        let known = CLUSTER_ROWS.iter().map(|it| it.row.name).collect::<Vec<_>>().join(", ");
         return Err(CliError::Usage(format!("unknown setting {setting}: expected one of {known}")));
-    }
+    };
     let mut operator = waiting.operator()?;
     let before = operator.describe()?;
     if setting == "replication-factor" && before.protocol < ProtocolVersions::V14 && !force {
         check_room(&mut operator, &["REPLICAS", value])?;
     }
-    let name = format!("cluster-{setting}");
-    let words = ["CONFIG", "SET", &name, value, "FORCE"];
+    let words = ["CONFIG", "SET", redis_name, value, "FORCE"];
     operator.change(if force { &words } else { &words[..4] })?;
     let durability = Durability::named(value.as_bytes()).filter(|_| setting == "durability");
     let factor = value.parse::<u8>().ok().filter(|_| setting == "replication-factor");
@@ -168,7 +166,7 @@ pub(super) fn setting(
             }
         })?;
     }
-    let size = value.parse::<Size<0, { u64::MAX }>>().ok().filter(|_| setting == "value-max");
+    let size = value.parse::<Size<0, { u64::MAX }>>().ok().filter(|_| matches!(row.unit, Unit::Bytes));
     let shown = size.map_or_else(|| value.to_owned(), |size| size.to_string());
     let dead = dead.into_inner();
     let note = match durability {

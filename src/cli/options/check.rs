@@ -166,8 +166,7 @@ impl Options {
             Some(Found { option: OPTION, is_error, message: format!("{OPTION} {path}: {what}") })
         };
         // A node that needs no other node works all the same, and clients may trust another authority than it does.
-        let expected =
-            self.bootstrap_expect.map(Whole::get).or(self.replication_factor.map(Whole::get::<u16>));
+        let expected = self.bootstrap_expect.map(Whole::get).or(self.rows.get("replication-factor").copied());
         let needs_others = self.id.is_some() && (!self.join.is_empty() || expected != Some(1));
         let now = UnixTime::now();
         if let Err(fault) = identity.verify(now) {

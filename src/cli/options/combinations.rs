@@ -7,6 +7,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use super::{Options, OptionsError};
 use crate::config::{Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use crate::message::endpoint::Endpoint;
+use crate::message::settings::CLUSTER_ROWS;
 use crate::message::topology::Name;
 
 impl Options {
@@ -97,15 +98,13 @@ impl Options {
             (self.peer_listen.is_some(), "--peer-listen"),
             (self.peer_advertise.is_some(), "--peer-advertise"),
             (self.advertise.is_some(), "--advertise"),
-            (self.replication_factor.is_some(), "--replication-factor"),
             (self.bootstrap_expect.is_some(), "--bootstrap-expect"),
-            (self.drift_max_ms.is_some(), "--drift-max-ms"),
-            (self.operation_timeout_ms.is_some(), "--operation-timeout-ms"),
             (self.zone.is_some(), "--zone"),
             (self.dead_max.is_some(), "--dead-max"),
             (self.virtual_nodes.is_some(), "--virtual-nodes"),
         ];
-        given.into_iter().filter_map(|(given, option)| given.then_some(option))
+        let rows = CLUSTER_ROWS.iter().map(|it| (self.rows.contains_key(it.row.name), it.flag));
+        given.into_iter().chain(rows).filter_map(|(given, option)| given.then_some(option))
     }
 }
 

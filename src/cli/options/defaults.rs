@@ -1,21 +1,16 @@
 //! The default of each option, and an example for those without one, as `annulus config default` prints them.
 
-use std::time::Duration;
-
-use super::{LogFormat, Options};
+use super::{LogFormat, Options, flag_rows};
 use crate::cli::values::{Shards, Size};
-use crate::config::background::OBJECTIVE_DEFAULT;
 use crate::config::{
-    CONNECTIONS_MAX_DEFAULT, DEAD_SHARE_DEFAULT, DRIFT_MAX_DEFAULT, Durability, Eviction,
-    FIRST_BYTE_TIMEOUT_DEFAULT, HugePages, LISTEN_DEFAULT, LogLevel, OPERATION_TIMEOUT_DEFAULT,
-    PEER_LISTEN_DEFAULT, REPLICATION_FACTOR_DEFAULT, STALLED_TIMEOUT_DEFAULT, ShardCount,
-    VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT, anti_entropy,
+    DEAD_SHARE_DEFAULT, Durability, Eviction, HugePages, LISTEN_DEFAULT, LogLevel, PEER_LISTEN_DEFAULT,
+    ShardCount, VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
 };
+use crate::message::settings::Settings;
 
 impl Options {
     /// The options that have a default, with its value on this machine.
     pub(crate) fn defaults() -> Self {
-        let whole = |seconds: Duration| seconds.as_secs().cast_signed();
         let memory_max = Self::default().memory_bytes_max().ok().flatten();
         Self {
             listen: Some(LISTEN_DEFAULT),
@@ -25,28 +20,19 @@ impl Options {
             dead_max: memory_max.map(|bytes| Size::of(bytes / DEAD_SHARE_DEFAULT.unsigned_abs())),
             memory_policy: Some(Eviction::default()),
             value_max: Some(Size::of(VALUE_BYTES_MAX_DEFAULT as u64)),
-            connections_max: number(CONNECTIONS_MAX_DEFAULT as i64),
-            idle_timeout: number(0),
-            first_byte_timeout: number(whole(FIRST_BYTE_TIMEOUT_DEFAULT)),
-            stalled_timeout: number(whole(STALLED_TIMEOUT_DEFAULT)),
-            anti_entropy_interval: number(whole(anti_entropy::INTERVAL_DEFAULT)),
-            remove_dead_after: number(0),
             buffered_max: Some(Size::of(Self::default().limits().buffered_bytes_max as u64)),
-            background_p99: number(OBJECTIVE_DEFAULT.as_millis() as i64),
             shards: Some(Shards(ShardCount::default())),
             huge_pages: Some(HugePages::default()),
             peer_listen: Some(PEER_LISTEN_DEFAULT),
             peer_advertise: Some(PEER_LISTEN_DEFAULT.into()),
             advertise: Some(LISTEN_DEFAULT.into()),
             durability: Some(Durability::default()),
-            replication_factor: number(REPLICATION_FACTOR_DEFAULT as i64),
-            bootstrap_expect: number(REPLICATION_FACTOR_DEFAULT as i64),
-            drift_max_ms: number(DRIFT_MAX_DEFAULT.as_millis() as i64),
-            operation_timeout_ms: number(OPERATION_TIMEOUT_DEFAULT.as_millis() as i64),
+            bootstrap_expect: number(Settings::new(0).replication_factor.into()),
             zone: ZONE_DEFAULT.parse().ok(),
             virtual_nodes: number(i64::from(VIRTUAL_NODES_DEFAULT)),
             log_format: Some(LogFormat::default()),
             log_level: Some(LogLevel::default()),
+            rows: flag_rows().map(|row| (row.name, row.default)).collect(),
             ..Self::default()
         }
     }
@@ -77,6 +63,6 @@ impl Options {
     }
 }
 
-fn number<T: TryFrom<i64>>(number: i64) -> Option<T> {
-    number.try_into().ok()
+fn number<T: std::str::FromStr>(number: i64) -> Option<T> {
+    number.to_string().parse().ok()
 }

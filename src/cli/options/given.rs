@@ -15,7 +15,6 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 use super::Options;
 use super::check::Found;
-use crate::cli::values::with_home_in_paths;
 use crate::config::Config;
 
 /// The first part of the name of each environment variable.
@@ -101,13 +100,6 @@ impl TypedValueParser for AnyText {
     }
 }
 
-/// A command that has the options of a node alone.
-fn parser() -> Command {
-    with_home_in_paths(Options::augment_args(
-        Command::new("annulus").no_binary_name(true).disable_help_flag(true),
-    ))
-}
-
 /// The environment variable for an option.
 fn variable(option: &str) -> String {
     format!("{PREFIX}{}", option.to_uppercase().replace('-', "_"))
@@ -120,7 +112,7 @@ impl Args for ProcessOptions {
             let name = variable(argument.get_long().unwrap_or_default());
             argument.clone().value_parser(AnyText(values)).value_hint(hint).env(name).hide_env_values(true)
         };
-        command.args(parser().get_arguments().map(argument))
+        command.args(Options::command().get_arguments().map(argument))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -130,7 +122,7 @@ impl Args for ProcessOptions {
 
 impl FromArgMatches for ProcessOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let parser = parser();
+        let parser = Options::command();
         let given = parser.get_arguments().filter_map(|argument| {
             let (id, name) = (argument.get_id().as_str(), argument.get_long()?.to_owned());
             let place = match matches.value_source(id)? {
@@ -154,7 +146,7 @@ impl FromArgMatches for ProcessOptions {
 
 /// Parses options, of which later ones take precedence. Invalid ones are left out and reported.
 fn parse(given: &[Given]) -> (Options, Vec<Problem>) {
-    let parser = parser();
+    let parser = Options::command();
     let (mut arguments, mut problems) = (BTreeMap::new(), Vec::new());
     for option in given {
         match argument(&parser, option) {
@@ -167,8 +159,7 @@ fn parse(given: &[Given]) -> (Options, Vec<Problem>) {
         }
     }
     let matches = parser.get_matches_from(arguments.into_values().flatten());
-    let options = Options::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    (options, problems)
+    (Options::of(&matches), problems)
 }
 
 /// The argument of an option for `parser`, if it is valid; `None` for a flag that is off.
@@ -223,7 +214,7 @@ fn unknown(parser: &Command, name: &str, place: &Place) -> String {
 
 /// Warns of environment variables that look like options and are none.
 fn unknown_variables(names: impl Iterator<Item = OsString>) -> Vec<Problem> {
-    let parser = parser();
+    let parser = Options::command();
     let known = |option: &str| {
         ["config", "stop-at-eof"].contains(&option)
             || parser.get_arguments().any(|argument| argument.get_long() == Some(option))

@@ -9,14 +9,13 @@ mod lineage;
 mod moves;
 mod plan;
 mod revoking;
-mod settings;
 mod users;
 mod zones;
 
 use crate::cluster::ring::{Member, Ring};
 use crate::cluster::topology::validate::is_time_of_a_stamp;
-use crate::config::REPLICAS_MAX;
 use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
+use crate::message::settings::ClusterRow;
 use crate::message::topology::{
     Denial, JoinRequest, Loss, Name, Node, NodeState, ProtocolVersions, RingMembers, Setting, Settings,
     Topology, TopologyChange, UserChange, UserTable,
@@ -28,16 +27,13 @@ use std::num::NonZeroUsize;
 pub(crate) use plan::RingChange;
 pub(crate) use users::change_users;
 
-use settings::{judge_setting, with_setting};
 use users::judge_users;
 
-pub(super) fn judge_replicas(replicas: u8) -> Result<(), Denial> {
-    let text = || format!("the replication factor is 1 to {REPLICAS_MAX}");
-    if (1..=REPLICAS_MAX).contains(&usize::from(replicas)) {
-        Ok(())
-    } else {
-        Err(Denial::OutOfBounds(text()))
-    }
+pub(super) fn judge_setting(setting: Setting) -> Result<(), Denial> {
+    let (ClusterRow { row, subject, .. }, number) = setting.parts();
+    let unit = row.unit.word().map(|word| format!(" {word}")).unwrap_or_default();
+    let text = || format!("{subject} is {} to {}{unit}", row.bounds.start(), row.bounds.end());
+    if row.bounds.contains(&number) { Ok(()) } else { Err(Denial::OutOfBounds(text())) }
 }
 
 pub(super) fn judge_virtual_nodes(count: u16) -> Result<(), Denial> {
@@ -81,7 +77,7 @@ impl Topology {
         match command {
             TopologyChange::Join(join_request) => self.join(join_request),
             TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => {
-                self.settings = with_setting(&self.settings, *setting);
+                self.settings = self.settings.with(*setting);
                 if let Setting::ReplicationFactor(_) = setting {
                     self.forces_factor = matches!(command, TopologyChange::SetForced(_));
                 }
@@ -212,7 +208,7 @@ impl Topology {
                 self.settings.replication_factor == *replication_factor && self.forces_factor
             }
             TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => {
-                self.settings == with_setting(&self.settings, *setting)
+                self.settings == self.settings.with(*setting)
             }
             TopologyChange::BoundStreamed { node, .. } => !self.is_to_bound_streamed(*node),
             TopologyChange::Recovered { node, incarnation, .. } => {

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 
 use crate::config::REPLICAS_MAX;
 use crate::config::topology::{
-    COUNTER_MAX, DRIFT_MS_BOUNDS, EPOCHS_AN_ENTRY_MAX, INCARNATIONS_JUMP_MAX, NODES_MAX, NUMBERS_JUMP_MAX,
-    OPERATION_TIMEOUT_MS_BOUNDS, UNCOMMITTED_ENTRIES_MAX, USERS_BYTES_MAX, USERS_MAX, VIRTUAL_NODES_MAX,
-    VOTERS_MAX, ZONES_MAX,
+    COUNTER_MAX, EPOCHS_AN_ENTRY_MAX, INCARNATIONS_JUMP_MAX, NODES_MAX, NUMBERS_JUMP_MAX,
+    UNCOMMITTED_ENTRIES_MAX, USERS_BYTES_MAX, USERS_MAX, VIRTUAL_NODES_MAX, VOTERS_MAX, ZONES_MAX,
 };
 use crate::message::consensus::{Change, LogEntry, Metadata, PersistentState, Role, Snapshot, VoterSet};
+use crate::message::settings::CLUSTER_ROWS;
 use crate::message::topology::{
     Node, NodeState, PREDECESSORS_MAX, Rebalance, Topology, TopologyChange, UserTable,
 };
@@ -165,17 +165,11 @@ impl Topology {
         let of = |value: fn(&Node) -> u64| self.nodes.values().map(value).collect::<BTreeSet<_>>();
         let names: BTreeSet<_> = self.nodes.values().map(|node| &node.name).collect();
         let zones: BTreeSet<_> = self.zones.iter().collect();
-        let settings = &self.settings;
-        let replication_factor =
-            |replication_factor: u8| (1..=REPLICAS_MAX).contains(&usize::from(replication_factor));
+        let settings = self.settings.described();
         let checks = [
-            (
-                "settings",
-                replication_factor(settings.replication_factor) && replication_factor(self.replicas_per_key),
-            ),
-            ("settings", (1..=NODES_MAX).contains(&settings.bootstrap_expect)),
-            ("settings", DRIFT_MS_BOUNDS.contains(&settings.drift_max_ms)),
-            ("settings", OPERATION_TIMEOUT_MS_BOUNDS.contains(&settings.operation_timeout_ms)),
+            ("settings", CLUSTER_ROWS.iter().all(|it| it.row.bounds.contains(&(it.get)(&settings)))),
+            ("settings", (1..=REPLICAS_MAX).contains(&usize::from(self.replicas_per_key))),
+            ("settings", (1..=NODES_MAX).contains(&self.settings.bootstrap_expect)),
             ("numbers", self.nodes.len() <= usize::from(NODES_MAX) && self.next_node.0 > 0),
             ("numbers", self.nodes.keys().all(|node| node.0 > 0 && *node < self.next_node)),
             ("names", names.len() == self.nodes.len()),

@@ -2,15 +2,18 @@
 //!
 //! Invariant: a topology begins with the fields of version 12. Later fields follow only if its `protocol` has them, so
 //! the former release reads and writes the same bytes until the version is raised. When no release speaks version 12
-//! any more, only the order of the fields remains of this.
+//! any more, only the order of the fields remains of this. The settings that a version adds follow its other fields.
 
 use std::fmt;
 
 use serde::de::{Error, SeqAccess, Visitor};
+use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Flush, ProtocolVersions, Topology};
-use crate::types::{Durability, NodeNumber, Zone};
+use super::{ProtocolVersions, Settings, Topology};
+
+/// Postcard does not encode the length of a tuple, so this only has to be enough.
+const PARTS_MAX: usize = usize::MAX;
 
 /// The fields of version 12. The functions that `with` names are the derived ones, which skip the others.
 #[derive(Serialize)]
@@ -20,31 +23,44 @@ struct Written<'t>(#[serde(with = "Topology")] &'t Topology);
 #[derive(Deserialize)]
 struct Read(#[serde(with = "Topology")] Topology);
 
-/// The fields that version 13 adds.
-#[derive(Serialize, Deserialize)]
-struct Added {
-    flush: Box<Flush>,
-    other_zone: Option<(NodeNumber, Zone)>,
-    durability: Durability,
+/// The settings of version 12.
+impl Serialize for Settings {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { drift_max_ms, operation_timeout_ms, value_bytes_max, .. } = self;
+        (self.replication_factor, self.bootstrap_expect, drift_max_ms, operation_timeout_ms, value_bytes_max)
+            .serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Settings {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (replication_factor, bootstrap_expect, drift_max_ms, operation_timeout_ms, value_bytes_max) =
+            Deserialize::deserialize(deserializer)?;
+        let later = Self::new(bootstrap_expect);
+        Ok(Self { replication_factor, drift_max_ms, operation_timeout_ms, value_bytes_max, ..later })
+    }
 }
 
 impl Serialize for Topology {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.protocol < ProtocolVersions::V13 {
-            return (Written(self),).serialize(serializer);
-        }
         let other_zone = self.rebalance.as_ref().and_then(|rebalance| rebalance.next.other_zone);
-        let added = Added { flush: self.flush.clone(), other_zone, durability: self.settings.durability };
-        if self.protocol < ProtocolVersions::V14 {
-            return (Written(self), added).serialize(serializer);
+        let mut parts = serializer.serialize_tuple(PARTS_MAX)?;
+        parts.serialize_element(&Written(self))?;
+        for version in ProtocolVersions::V13..=self.protocol {
+            match version {
+                ProtocolVersions::V13 => parts.serialize_element(&(&self.flush, other_zone))?,
+                ProtocolVersions::V14 => parts.serialize_element(&self.lineages)?,
+                _ => {}
+            }
+            self.settings.write(version, &mut parts)?;
         }
-        (Written(self), added, &self.lineages).serialize(serializer)
+        parts.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Topology {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(3, Parts)
+        deserializer.deserialize_tuple(PARTS_MAX, Parts)
     }
 }
 
@@ -59,15 +75,20 @@ impl<'de> Visitor<'de> for Parts {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Topology, A::Error> {
-        let Read(mut topology) = parts.next_element()?.ok_or_else(|| Error::invalid_length(0, &self))?;
-        if topology.protocol >= ProtocolVersions::V13 {
-            let added: Added = parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?;
-            (topology.flush, topology.settings.durability) = (added.flush, added.durability);
-            topology.rebalance.iter_mut().for_each(|rebalance| rebalance.next.other_zone = added.other_zone);
+        let missing = || Error::custom("a part of the topology is missing");
+        let Read(mut topology) = parts.next_element()?.ok_or_else(missing)?;
+        let mut other_zone = None;
+        for version in ProtocolVersions::V13..=topology.protocol {
+            match version {
+                ProtocolVersions::V13 => {
+                    (topology.flush, other_zone) = parts.next_element()?.ok_or_else(missing)?;
+                }
+                ProtocolVersions::V14 => topology.lineages = parts.next_element()?.ok_or_else(missing)?,
+                _ => {}
+            }
+            topology.settings.read(version, &mut parts)?;
         }
-        if topology.protocol >= ProtocolVersions::V14 {
-            topology.lineages = parts.next_element()?.ok_or_else(|| Error::invalid_length(2, &self))?;
-        }
+        topology.rebalance.iter_mut().for_each(|rebalance| rebalance.next.other_zone = other_zone);
         Ok(topology)
     }
 }

@@ -21,7 +21,7 @@ use crate::message::topology::{
     JoinRequest, Name, Node, NodeState, ProtocolVersions, Setting, Settings, StoredUser, Topology,
     TopologyChange, UserRules, UserTable,
 };
-use crate::types::{Durability, Epoch, Incarnation, NodeNumber, WallTime};
+use crate::types::{Epoch, Incarnation, NodeNumber, WallTime};
 
 /// The maximum length of a value while it was an option of each node, which is not stored; this was its default.
 const VALUE_BYTES_MAX: u32 = 16 << 20;
@@ -134,7 +134,7 @@ impl Reader<'_> {
             drift_max_ms: self.take()?,
             operation_timeout_ms: self.take()?,
             value_bytes_max: if self.layout >= Layout::ValueMax { self.take()? } else { VALUE_BYTES_MAX },
-            durability: Durability::None,
+            ..Settings::new(0)
         };
         self.skip::<u8>()?; // The replicas of a key.
         self.skip_since::<bool>(Layout::ReportEpochs)?; // Whether the replication factor is forced.

@@ -4,21 +4,19 @@
 //! read-only. No file is written.
 
 use std::ops::RangeInclusive;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::command::error::{
     CommandError, SettingError, WrongWord, check_names, name_pattern, small_letters,
 };
 use crate::command::subcommand::Subcommands;
-use crate::config::anti_entropy;
-use crate::config::background::OBJECTIVE_MS_BOUNDS;
 use crate::config::process::other_descriptors;
-use crate::config::topology::{DRIFT_MS_BOUNDS, OPERATION_TIMEOUT_MS_BOUNDS, VALUE_BYTES_MAX_BOUNDS};
+use crate::config::settings::{NODE_HELP, NODE_ROWS, NodeRow, Nodes};
 use crate::config::{
-    DEAD_BYTES_MAX_LEAST, Durability, Eviction, LogLevel, MEMORY_BYTES_MAX_LEAST, REPLICAS_MAX,
-    parse_duration, parse_size,
+    DEAD_BYTES_MAX_LEAST, Durability, Eviction, LogLevel, MEMORY_BYTES_MAX_LEAST, parse_duration, parse_size,
 };
+use crate::message::settings::row::Unit;
+use crate::message::settings::{CLUSTER_HELP, CLUSTER_ROWS, DURABILITIES};
 use crate::message::topology::{Setting, TopologyChange};
 use crate::operation;
 use crate::operation::glob::Pattern;
@@ -32,22 +30,17 @@ use crate::server::machine::{memory, process};
 use crate::server::shared::collection::Forget;
 use crate::server::shared::saving::Saving;
 
-const HELP: &[&str] = &[
-    "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "GET <pattern> [<pattern> ...]",
-    "    Return parameters matching the patterns and their values.",
-    "SET <parameter> <value> [<parameter> <value> ...]",
-    "    Set maxmemory, maxclients, timeout, loglevel, slowlog-log-slower-than, slowlog-max-len, background-p99,",
-    "    durability, appendonly, appendfsync, maxmemory-policy; in a cluster also maxmemory-dead,",
-    "    anti-entropy-interval and remove-dead-after.",
-    "SET <cluster parameter> <value> [FORCE]",
-    "    Set cluster-drift-max-ms, cluster-operation-timeout-ms, cluster-replication-factor, cluster-durability or",
-    "    cluster-value-max for all nodes of the cluster. The answer tells the outcome. FORCE sets the replication",
-    "    factor though a node serves nothing.",
-    "RESETSTAT",
-    "    Count and time anew.",
-    "HELP",
-    "    Prints this help.",
+const HELP: &[&[&str]] = &[
+    &[
+        "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+        "GET <pattern> [<pattern> ...]",
+        "    Return parameters matching the patterns and their values.",
+        "SET <parameter> <value> [<parameter> <value> ...]",
+    ],
+    NODE_HELP,
+    &["SET <cluster parameter> <value> [FORCE]"],
+    CLUSTER_HELP,
+    &["RESETSTAT", "    Count and time anew.", "HELP", "    Prints this help."],
 ];
 
 #[derive(Clone, Copy)]
@@ -80,7 +73,7 @@ pub(super) fn config(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
         }
         Asked::Set => return Err(CommandError::Syntax),
         Asked::ForgetStatistics => context.ask(Query::Forget(Forget::Statistics)),
-        Asked::Help => context.help(HELP),
+        Asked::Help => context.help(&HELP.concat()),
         Asked::Rewrite => return Err(CommandError::NoConfigFile),
     }
     Ok(())
@@ -107,16 +100,9 @@ enum Change {
     MemoryMax(u64),
     Eviction(Eviction),
     DeadMax(u64),
-    ConnectionsMax(usize),
-    IdleTimeout(u64),
-    SlowThreshold(i64),
-    SlowEntries(usize),
     LogLevel(LogLevel),
-    BackgroundObjective(Duration),
-    AntiEntropyInterval(u64),
-    RemoveDeadAfter(u64),
-    ScrubInterval(u64),
     Durability(Durability),
+    Node(&'static NodeRow, i64),
     Cluster(Setting),
 }
 
@@ -158,21 +144,8 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
             Change::MemoryMax(bytes) => shared.store.set_memory_bytes_max(Some(bytes)),
             Change::Eviction(policy) => shared.store.evictor().set_policy(policy),
             Change::DeadMax(bytes) => shared.store.set_dead_bytes_max((bytes > 0).then_some(bytes)),
-            Change::ConnectionsMax(connections) => shared.settings.set_connections_max(connections),
-            Change::IdleTimeout(seconds) => shared.settings.set_idle_timeout(Duration::from_secs(seconds)),
-            Change::SlowThreshold(threshold_us) => shared.settings.set_slow_threshold_us(threshold_us),
-            Change::SlowEntries(entries) => shared.settings.set_slow_entries_max(entries),
             Change::LogLevel(level) => set_log_level(level),
-            Change::BackgroundObjective(objective) => shared.background.set_objective(objective),
-            Change::AntiEntropyInterval(seconds) => {
-                shared.settings.set_anti_entropy_interval(Duration::from_secs(seconds));
-            }
-            Change::RemoveDeadAfter(seconds) => {
-                shared.settings.set_remove_dead_after(Duration::from_secs(seconds));
-            }
-            Change::ScrubInterval(seconds) => {
-                shared.saving.scrub_interval_s.store(seconds, Ordering::Relaxed);
-            }
+            Change::Node(row, number) => (row.set)(&shared.settings, number),
             Change::Durability(durability) => {
                 shared.saving.set_own(durability);
                 if shared.store.journal().is_on() {
@@ -192,18 +165,23 @@ fn size(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok().and_then(parse_size)
 }
 
-/// Checks a parsed number.
-fn within(number: Option<i64>, bounds: RangeInclusive<i64>) -> Result<i64, SettingError> {
+/// Parses the value of a row of a table. A number without a unit is read as Redis reads it.
+fn number(value: &[u8], unit: Unit, bounds: &RangeInclusive<i64>) -> Result<i64, SettingError> {
+    let number = match unit {
+        Unit::Time(unit_us) if value.last().is_some_and(u8::is_ascii_alphabetic) => {
+            let unit = Duration::from_micros(unit_us.unsigned_abs());
+            std::str::from_utf8(value).ok().and_then(|text| parse_duration(text, unit)?.try_into().ok())
+        }
+        Unit::Count | Unit::Time(_) => operation::parse_integer(value),
+        Unit::Bytes => Some(size(value).ok_or(SettingError::NotASize)?.try_into().unwrap_or(i64::MAX)),
+        Unit::Names(names) => {
+            let index = names.iter().position(|name| value.eq_ignore_ascii_case(name.as_bytes()));
+            Some(index.ok_or(SettingError::OneOf(names))? as i64)
+        }
+    };
     let number = number.ok_or(SettingError::NotAnInteger)?;
     let (least, greatest) = (*bounds.start(), *bounds.end());
     if bounds.contains(&number) { Ok(number) } else { Err(SettingError::OutOfRange { least, greatest }) }
-}
-
-/// Parses a duration into a number of `unit`. A number alone is read as Redis reads it.
-fn time(value: &[u8], unit: Duration, bounds: RangeInclusive<i64>) -> Result<i64, SettingError> {
-    let with_unit = || parse_duration(std::str::from_utf8(value).ok()?, unit)?.try_into().ok();
-    let has_unit = value.last().is_some_and(u8::is_ascii_alphabetic);
-    within(if has_unit { with_unit() } else { operation::parse_integer(value) }, bounds)
 }
 
 /// Parses a limit of values.
@@ -238,7 +216,7 @@ fn durability(
     let set = |change: &Change| if let Change::Durability(set) = change { Some(*set) } else { None };
     let present = earlier.iter().rev().find_map(set).unwrap_or_else(|| saving.wanted());
     let wanted = match (name, &small_letters(value)[..]) {
-        ("durability", _) => Durability::named(value).ok_or(SettingError::Durability),
+        ("durability", _) => Durability::named(value).ok_or(SettingError::OneOf(DURABILITIES)),
         ("appendonly", "yes") => Ok(present.max(Durability::Interval)),
         ("appendonly", "no") => Ok(Durability::None),
         ("appendonly", _) => Err(SettingError::NotYesOrNo),
@@ -260,63 +238,27 @@ fn durability(
 impl Change {
     /// Parses a change, or returns what is wrong with it.
     fn read(name: &str, value: &[u8], other_descriptors: u64) -> Result<Self, SettingError> {
-        let number = |bounds| within(operation::parse_integer(value), bounds);
-        let count = |bounds| number(bounds).map(|number| usize::try_from(number).unwrap_or(usize::MAX));
-        let seconds = |bounds| time(value, Duration::from_secs(1), bounds).map(i64::unsigned_abs);
-        let milliseconds = |bounds: RangeInclusive<u32>| {
-            let bounds = i64::from(*bounds.start())..=i64::from(*bounds.end());
-            time(value, Duration::from_millis(1), bounds).map(|milliseconds| milliseconds as u32)
-        };
-        let of_cluster =
-            |setting: fn(u32) -> Setting, bounds| milliseconds(bounds).map(setting).map(Self::Cluster);
+        if let Some(it) = CLUSTER_ROWS.iter().find(|it| it.redis_name == name) {
+            return number(value, it.row.unit, &it.row.bounds).map(it.set).map(Self::Cluster);
+        }
+        if let Some(it) = NODE_ROWS.iter().find(|it| it.redis.is_some_and(|(known, _)| known == name)) {
+            // Redis accepts less than the flag does.
+            let bounds = if name == "timeout" { &(0..=i32::MAX.into()) } else { &it.row.bounds };
+            let number = number(value, it.row.unit, bounds)?;
+            let count = number as usize;
+            if name == "maxclients" && process::raise_open_files_for(count, other_descriptors) < count {
+                return Err(SettingError::TooFewFiles);
+            }
+            return Ok(Self::Node(it, number));
+        }
         match name {
             "maxmemory" => memory_max(value).map(Self::MemoryMax),
             "maxmemory-policy" => {
                 Eviction::named(&small_letters(value)).map(Self::Eviction).ok_or(SettingError::Eviction)
             }
             "maxmemory-dead" => dead_max(value).map(Self::DeadMax),
-            "maxclients" => match count(1..=i64::from(u32::MAX))? {
-                connections
-                    if process::raise_open_files_for(connections, other_descriptors) < connections =>
-                {
-                    Err(SettingError::TooFewFiles)
-                }
-                connections => Ok(Self::ConnectionsMax(connections)),
-            },
-            "timeout" => seconds(0..=i64::from(i32::MAX)).map(Self::IdleTimeout),
             "loglevel" => {
                 LogLevel::named(&small_letters(value)).map(Self::LogLevel).ok_or(SettingError::LogLevel)
-            }
-            "background-p99" => milliseconds(OBJECTIVE_MS_BOUNDS)
-                .map(|objective| Self::BackgroundObjective(Duration::from_millis(objective.into()))),
-            "anti-entropy-interval" => {
-                seconds(1..=anti_entropy::INTERVAL_SECONDS_MAX).map(Self::AntiEntropyInterval)
-            }
-            "remove-dead-after" => seconds(0..=i64::from(u32::MAX)).map(Self::RemoveDeadAfter),
-            "scrub-interval" => seconds(1..=i64::from(u32::MAX)).map(Self::ScrubInterval),
-            "slowlog-log-slower-than" => {
-                time(value, Duration::from_micros(1), -1..=i64::MAX).map(Self::SlowThreshold)
-            }
-            "slowlog-max-len" => count(0..=i64::MAX).map(Self::SlowEntries),
-            "cluster-drift-max-ms" => of_cluster(Setting::DriftMaxMs, DRIFT_MS_BOUNDS),
-            "cluster-operation-timeout-ms" => {
-                of_cluster(Setting::OperationTimeoutMs, OPERATION_TIMEOUT_MS_BOUNDS)
-            }
-            "cluster-durability" => Durability::named(value)
-                .map(Setting::Durability)
-                .map(Self::Cluster)
-                .ok_or(SettingError::Durability),
-            "cluster-value-max" => {
-                let bytes = size(value).ok_or(SettingError::NotASize)?;
-                let (least, greatest) = (*VALUE_BYTES_MAX_BOUNDS.start(), *VALUE_BYTES_MAX_BOUNDS.end());
-                let bytes = u32::try_from(bytes).ok().filter(|bytes| VALUE_BYTES_MAX_BOUNDS.contains(bytes));
-                let out_of_range =
-                    SettingError::OutOfRange { least: least.into(), greatest: greatest.into() };
-                Ok(Self::Cluster(Setting::ValueBytesMax(bytes.ok_or(out_of_range)?)))
-            }
-            "cluster-replication-factor" => {
-                let replication_factor = number(1..=REPLICAS_MAX as i64)? as u8;
-                Ok(Self::Cluster(Setting::ReplicationFactor(replication_factor)))
             }
             _ => Err(SettingError::Immutable),
         }
@@ -330,37 +272,34 @@ fn settings(engine: &Engine) -> Vec<(&'static str, String)> {
     let mut settings = vec![
         ("appendfsync", if durability == Durability::Always { "always" } else { "everysec" }.into()),
         ("appendonly", if durability == Durability::None { "no" } else { "yes" }.into()),
-        ("background-p99", shared.background.objective().as_millis().to_string()),
         ("bind", shared.address.ip().to_string()),
         ("databases", "1".into()),
         ("durability", durability.name().into()),
         ("io-threads", shared.mailboxes.len().to_string()),
         ("loglevel", log_level().redis_name().into()),
-        ("maxclients", shared.settings.connections_max().to_string()),
         ("maxmemory", shared.store.memory_bytes_max().unwrap_or(0).to_string()),
         ("maxmemory-policy", shared.store.evictor().policy().name().into()),
         ("port", shared.address.port().to_string()),
         ("proto-max-bulk-len", shared.settings.value_bytes_max().to_string()),
         ("save", String::new()),
-        ("slowlog-log-slower-than", shared.settings.slow_threshold_us().to_string()),
-        ("slowlog-max-len", shared.settings.slow_entries_max().to_string()),
-        ("timeout", shared.settings.idle_timeout().map_or(0, |timeout| timeout.as_secs()).to_string()),
     ];
+    let of_node = |wanted: Nodes| {
+        NODE_ROWS.iter().filter_map(move |it| {
+            let (name, _) = it.redis.filter(|(_, nodes)| *nodes == wanted)?;
+            Some((name, it.row.unit.text((it.get)(&shared.settings))))
+        })
+    };
+    settings.extend(of_node(Nodes::All));
+    settings.sort();
     if durability != Durability::None {
-        settings.push(("scrub-interval", shared.saving.scrub_interval_s.load(Ordering::Relaxed).to_string()));
+        settings.extend(of_node(Nodes::Durable));
     }
     if let Some(cluster) = &shared.cluster {
-        let told = &cluster.snapshot().topology.settings;
-        let interval = shared.settings.anti_entropy_interval();
-        settings.push(("anti-entropy-interval", interval.as_secs().to_string()));
-        let removed = shared.settings.remove_dead_after().map_or(0, |after| after.as_secs());
-        settings.push(("remove-dead-after", removed.to_string()));
+        settings.extend(of_node(Nodes::InCluster));
         settings.push(("maxmemory-dead", shared.store.dead_bytes_max().unwrap_or(0).to_string()));
-        settings.push(("cluster-drift-max-ms", told.drift_max_ms.to_string()));
-        settings.push(("cluster-durability", told.durability.name().into()));
-        settings.push(("cluster-operation-timeout-ms", told.operation_timeout_ms.to_string()));
-        settings.push(("cluster-replication-factor", told.replication_factor.to_string()));
-        settings.push(("cluster-value-max", told.value_bytes_max.to_string()));
+        let (agreed, first) = (cluster.snapshot().topology.settings.described(), settings.len());
+        settings.extend(CLUSTER_ROWS.iter().map(|it| (it.redis_name, it.row.unit.text((it.get)(&agreed)))));
+        settings[first..].sort();
     }
     settings
 }

@@ -310,7 +310,7 @@ fn cpu(text: &mut String, _engine: &Engine, _merged: &Recorder) {
 /// The budget for background work, and the jobs that use it.
 fn background(text: &mut String, engine: &Engine, _merged: &Recorder) {
     let (budget, now) = (&engine.shared.background, engine.now);
-    line(text, "background_p99_ms", budget.objective().as_millis());
+    line(text, "background_p99_ms", engine.shared.settings.background_p99().as_millis());
     budget.read(|background| {
         let ClientTurns { turns, late, .. } = background.last_turns();
         line(text, "background_share_permille", (background.share() * 1000.0) as u64);

@@ -14,6 +14,7 @@ use super::waiting::Ports;
 use crate::config::ClusterConfig;
 use crate::message::consensus::{Change, LogEntry, Metadata, PersistentState};
 use crate::message::endpoint::Endpoint;
+use crate::message::settings::ClusterRow;
 use crate::message::topology::{
     Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange, UserTable,
 };
@@ -268,16 +269,9 @@ fn never_opened(metadata: &Metadata) -> bool {
 /// Logs options that differ from the cluster's settings.
 fn warn_of_ignored(config: &ClusterConfig, cluster: &Settings) {
     for setting in &config.chosen {
-        let (name, chosen, holds) = match *setting {
-            Setting::ReplicationFactor(replication_factor) => {
-                ("replication-factor", replication_factor.into(), cluster.replication_factor.into())
-            }
-            Setting::DriftMaxMs(ms) => ("drift-max-ms", ms, cluster.drift_max_ms),
-            Setting::OperationTimeoutMs(ms) => ("operation-timeout-ms", ms, cluster.operation_timeout_ms),
-            Setting::ValueBytesMax(bytes) => ("value-max", bytes, cluster.value_bytes_max),
-            // The stricter one holds.
-            Setting::Durability(_) => continue,
-        };
+        let (ClusterRow { row, get, .. }, chosen) = setting.parts();
+        let (name, chosen, holds) =
+            (row.name, row.unit.text(chosen), row.unit.text(get(&cluster.described())));
         if chosen != holds {
             tracing::warn!(
                 "ignored --{name}: the cluster's value holds (this node's={chosen}, the cluster's={holds}); change it \

@@ -423,8 +423,7 @@ impl Saver {
             self.is_damaged = true;
             self.manifest.outdate();
         }
-        let is_due = now
-            >= self.scrubbed_at.after(Duration::from_secs(saving.scrub_interval_s.load(Ordering::Relaxed)));
+        let is_due = now >= self.scrubbed_at.after(self.shared.settings.scrub_interval());
         if !is_due
             || self.durability == Durability::None
             || self.is_damaged

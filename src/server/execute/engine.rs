@@ -130,7 +130,8 @@ impl Engine {
         } else {
             self.cpu_queue.pause();
         }
-        (self.objective_ns, self.shares_time) = self.shared.background.served(self.now, turns);
+        self.objective_ns = self.shared.settings.background_p99().as_nanos() as u64;
+        self.shares_time = self.shared.background.served(self.now, turns, self.objective_ns);
     }
 
     /// Records what this turn did besides serving the worker's clients.

@@ -10,8 +10,7 @@ use crate::cluster::membership::Liveness;
 use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::DESCRIBED_SETS_MAX;
 use crate::message::description::{
-    Cluster, ClusterNode, ClusterSettings, LossDescription, RebalanceDescription, ReplicaSetDescription,
-    RoundsDescription,
+    Cluster, ClusterNode, LossDescription, RebalanceDescription, ReplicaSetDescription, RoundsDescription,
 };
 use crate::server::shared::cluster::ClusterHandle;
 use crate::store::Store;
@@ -50,7 +49,6 @@ pub(crate) fn describe(cluster: &ClusterHandle, now: Timestamp) -> Cluster {
             .collect(),
         cancel_with: Some("annulus cluster cancel".into()),
     });
-    let told = &topology.settings;
     Cluster {
         id: format!("{:016x}", topology.cluster.0),
         hash_seed: topology.hash_seed.to_string(),
@@ -68,13 +66,7 @@ pub(crate) fn describe(cluster: &ClusterHandle, now: Timestamp) -> Cluster {
             .as_ref()
             .map(|loss| LossDescription { epoch: loss.epoch.0, permille: loss.permille }),
         replicas: topology.replicas_per_key,
-        settings: ClusterSettings {
-            replication_factor: told.replication_factor,
-            drift_max_ms: told.drift_max_ms,
-            operation_timeout_ms: told.operation_timeout_ms,
-            value_bytes_max: told.value_bytes_max,
-            durability: told.durability,
-        },
+        settings: topology.settings.described(),
         rebalance,
         paused: topology.paused,
         nodes: nodes.collect(),

@@ -12,7 +12,6 @@ pub(crate) mod key_samples;
 pub(crate) mod messages;
 pub(crate) mod published_view;
 pub(crate) mod saving;
-pub(crate) mod settings;
 pub(crate) mod slow_log;
 pub(crate) mod users;
 
@@ -23,6 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::Notify;
 
 use crate::config::Limits;
+use crate::config::settings::NodeSettings;
 use crate::config::work::FREED_AT_ONCE_MAX;
 use crate::message::description::Cluster;
 use crate::message::topology::UserTable;
@@ -39,7 +39,6 @@ use cluster::ClusterHandle;
 use freeing::Freeing;
 use messages::ToWorker;
 use saving::Saving;
-use settings::NodeSettings;
 use users::UserRegistry;
 
 /// The shared state.

@@ -8,7 +8,6 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
-use crate::config::durability::SCRUB_INTERVAL_SECONDS_DEFAULT;
 use crate::server::machine::threads::Thread;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::shared::messages::ToWorker;
@@ -85,8 +84,6 @@ pub(crate) struct Saving {
     snapshot_at_s: AtomicU64,
     /// Checks of all files that have found damage.
     pub(crate) scrubs_failed: AtomicU64,
-    /// Pause between two such checks, in seconds.
-    pub(crate) scrub_interval_s: AtomicU64,
     /// Free space on the disk in bytes.
     pub(crate) free_bytes: AtomicU64,
 }
@@ -100,7 +97,6 @@ impl Saving {
             has_directory,
             is_loading: AtomicBool::new(has_directory),
             waiting: (0..workers).map(|_| AtomicBool::new(false)).collect(),
-            scrub_interval_s: AtomicU64::new(SCRUB_INTERVAL_SECONDS_DEFAULT),
             ..Self::default()
         }
     }

@@ -8,7 +8,8 @@ use crate::cluster::survey::room::refusal;
 use crate::command::{CommandError, Dialect};
 use crate::message::description::RingPlan;
 use crate::message::description::survey::Survey;
-use crate::message::topology::{Denial, RingMembers, Setting, TopologyChange};
+use crate::message::settings::ClusterRow;
+use crate::message::topology::{Denial, RingMembers, TopologyChange};
 use crate::protocol::resp::{RespVersion, reply};
 use crate::server::execute::engine::Engine;
 use crate::server::shared::cluster::ClusterSnapshot;
@@ -177,13 +178,10 @@ fn answer_survey(
 fn in_words(snapshot: &ClusterSnapshot, command: &TopologyChange) -> String {
     let name = |node: &NodeNumber| name_of(snapshot, *node);
     match command {
-        TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => match setting {
-            Setting::DriftMaxMs(ms) => format!("settings drift-max-ms {ms}"),
-            Setting::OperationTimeoutMs(ms) => format!("settings operation-timeout-ms {ms}"),
-            Setting::ReplicationFactor(factor) => format!("settings replication-factor {factor}"),
-            Setting::ValueBytesMax(bytes) => format!("settings value-max {bytes}"),
-            Setting::Durability(durability) => format!("settings durability {}", durability.name()),
-        },
+        TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => {
+            let (ClusterRow { row, .. }, number) = setting.parts();
+            format!("settings {} {}", row.name, row.unit.text(number))
+        }
         TopologyChange::Remove { node } => departure(snapshot, *node),
         TopologyChange::Rebalance { next, .. } => ring_in_words(snapshot, next),
         TopologyChange::ChangeZone { node, zone, .. } => format!("zone {} {zone}", name(node)),

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::ring::{lacks, share};
-use crate::cluster::topology::rules::{judge_replicas, judge_virtual_nodes};
+use crate::cluster::topology::rules::{judge_setting, judge_virtual_nodes};
 use crate::message::description::RingPlan;
 use crate::message::topology::{Denial, Name, Node, RingMembers, Setting, Topology, TopologyChange};
 use crate::types::NodeNumber;
@@ -77,7 +77,7 @@ impl Topology {
                 return Ok(TopologyChange::ChangeZone { epoch: self.epoch, node, zone });
             }
             RingChange::Replicas(replicas) => {
-                judge_replicas(*replicas)?;
+                judge_setting(Setting::ReplicationFactor(*replicas))?;
                 next.replicas_per_key = *replicas;
             }
         }

@@ -3,8 +3,8 @@
 mod ring_changes;
 
 use super::*;
+use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::config::topology::USERS_BYTES_MAX;
-use crate::config::topology::VALUE_BYTES_MAX_BOUNDS;
 use crate::message::topology::UserRules;
 use crate::types::{ProcessId, Stamp};
 use std::collections::BTreeSet;
@@ -260,7 +260,7 @@ fn cancel(since: u64) -> TopologyChange {
 #[test]
 fn the_longest_value_is_set_within_its_bounds() {
     let mut topology = open();
-    for bytes in [0, 1 + *VALUE_BYTES_MAX_BOUNDS.end()] {
+    for bytes in [0, 1 + VALUE_BYTES_MAX_BOUND as u32] {
         assert!(topology.apply(&TopologyChange::Set(Setting::ValueBytesMax(bytes))).is_err());
     }
     let command = TopologyChange::Set(Setting::ValueBytesMax(1 << 20));

@@ -1,0 +1,187 @@
+//! The table of the settings that all nodes of a cluster share. A node's own settings are in `config::settings`.
+//!
+//! Invariant: flags, CONFIG, `annulus cluster settings`, the description of a cluster and the encoding of a topology
+//! follow from these rows, and a topology has no value outside their bounds.
+
+pub(crate) mod row;
+
+use serde::de::{Error, SeqAccess};
+use serde::ser::SerializeTuple;
+use serde::{Deserialize, Serialize};
+
+use crate::types::Durability;
+use row::{MILLISECONDS, Number, SettingRow, Unit};
+
+/// Maximum replication factor.
+pub const REPLICAS_MAX: usize = 9;
+/// Default maximum length of a value, in bytes.
+pub const VALUE_BYTES_MAX_DEFAULT: usize = 16 << 20;
+/// Highest maximum length of a value that can be configured, in bytes.
+pub const VALUE_BYTES_MAX_BOUND: usize = 512 << 20;
+/// Default maximum difference by which a new version may be ahead of a replica's clock.
+pub const DRIFT_MAX_DEFAULT: std::time::Duration = std::time::Duration::from_millis(500);
+/// Longest timeout of an operation that can be configured, in milliseconds.
+pub(crate) const OPERATION_TIMEOUT_MS_MAX: i64 = 60_000;
+/// The names of [`Durability::ALL`].
+pub(crate) const DURABILITIES: &[&str] = &["none", "interval", "always"];
+
+/// A row of the table.
+pub(crate) struct ClusterRow {
+    pub(crate) row: SettingRow,
+    /// The version of the protocol that adds the setting; 0 if all versions have it.
+    pub(crate) since: u8,
+    /// What the denial of a value calls the setting.
+    pub(crate) subject: &'static str,
+    pub(crate) flag: &'static str,
+    pub(crate) redis_name: &'static str,
+    pub(crate) get: fn(&ClusterSettings) -> i64,
+    pub(crate) set: fn(i64) -> Setting,
+}
+
+/// Declares the types that have a field for each row, and [`CLUSTER_ROWS`].
+macro_rules! cluster_settings {
+    ($($(#[$doc:meta])+ $field:ident: $type:ty, $variant:ident {
+        name: $name:literal, unit: $unit:expr, bounds: $bounds:expr, default: $default:expr,
+        since: $since:literal, subject: $subject:literal, flag_before: $before:expr, help: $help:literal,
+    })+) => {
+        /// The settings in a topology. `topology::layout` encodes them.
+        #[derive(Clone, PartialEq, Eq, Debug)]
+        pub struct Settings {
+            /// Number of nodes at which the cluster opens, that is, begins to serve requests. It never changes.
+            pub bootstrap_expect: u16,
+            $($(#[$doc])+ pub $field: $type,)+
+        }
+
+        /// Settings that all nodes share.
+        #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+        #[serde(default = "ClusterSettings::of_earlier_release")]
+        pub struct ClusterSettings {
+            $($(#[$doc])+ pub $field: $type,)+
+        }
+
+        pub(crate) const CLUSTER_ROWS: &[ClusterRow] = &[$(ClusterRow {
+            row: SettingRow {
+                name: $name, unit: $unit, bounds: $bounds, default: $default, flag_before: $before, help: $help,
+            },
+            since: $since,
+            subject: $subject,
+            flag: concat!("--", $name),
+            redis_name: concat!("cluster-", $name),
+            get: |settings| settings.$field.number($unit),
+            set: |number| Setting::$variant(Number::of(number, $unit)),
+        }),+];
+
+        impl Settings {
+            /// The defaults, for a cluster that opens with this number of nodes.
+            pub(crate) fn new(bootstrap_expect: u16) -> Self {
+                Self { bootstrap_expect, $($field: Number::of($default, $unit)),+ }
+            }
+
+            /// The settings after one of them was changed.
+            pub(crate) fn with(&self, setting: Setting) -> Self {
+                match setting {
+                    $(Setting::$variant($field) => Self { $field, ..*self },)+
+                }
+            }
+
+            /// The settings as clients see them.
+            pub(crate) const fn described(&self) -> ClusterSettings {
+                ClusterSettings { $($field: self.$field),+ }
+            }
+
+            /// Encodes the settings that this version of the protocol adds.
+            pub(super) fn write<S: SerializeTuple>(&self, version: u8, parts: &mut S) -> Result<(), S::Error> {
+                $(if version == $since {
+                    parts.serialize_element(&self.$field)?;
+                })+
+                Ok(())
+            }
+
+            /// Decodes the settings that this version of the protocol adds.
+            pub(super) fn read<'de, A: SeqAccess<'de>>(&mut self, version: u8, parts: &mut A) -> Result<(), A::Error> {
+                $(if version == $since {
+                    self.$field = parts.next_element()?.ok_or_else(|| Error::missing_field($name))?;
+                })+
+                Ok(())
+            }
+        }
+
+        impl Setting {
+            /// The row of the setting, and the new value.
+            pub(crate) fn parts(self) -> (&'static ClusterRow, i64) {
+                let (name, number) = match self {
+                    $(Self::$variant(value) => ($name, value.number($unit)),)+
+                };
+                (ClusterRow::named(name).expect("the name is that of a row"), number)
+            }
+        }
+    };
+}
+
+// `--value-max` and `--durability` are options of standalone nodes too, so their rows make no flags.
+cluster_settings! {
+    /// Replicas of each key, if there are enough nodes.
+    replication_factor: u8, ReplicationFactor {
+        name: "replication-factor", unit: Unit::Count, bounds: 1..=REPLICAS_MAX as i64, default: 3,
+        since: 0, subject: "the replication factor", flag_before: Some("bootstrap-expect"),
+        help: "Replication factor; applies when a cluster is created",
+    }
+    /// How far ahead of a replica's clock a new version may be, in milliseconds.
+    drift_max_ms: u32, DriftMaxMs {
+        name: "drift-max-ms", unit: MILLISECONDS, bounds: 1..=60_000, default: DRIFT_MAX_DEFAULT.as_millis() as i64,
+        since: 0, subject: "the drift allowed", flag_before: Some("zone"),
+        help: "Milliseconds by which a new version may be ahead of a replica's clock; applies when a cluster is \
+               created",
+    }
+    /// The timeout of an operation, in milliseconds.
+    operation_timeout_ms: u32, OperationTimeoutMs {
+        name: "operation-timeout-ms", unit: MILLISECONDS, bounds: 10..=OPERATION_TIMEOUT_MS_MAX, default: 1000,
+        since: 0, subject: "an operation's time", flag_before: Some("zone"),
+        help: "Timeout of an operation in milliseconds; applies when a cluster is created",
+    }
+    /// Maximum length of a value in bytes.
+    value_bytes_max: u32, ValueBytesMax {
+        name: "value-max", unit: Unit::Bytes, bounds: 1..=VALUE_BYTES_MAX_BOUND as i64,
+        default: VALUE_BYTES_MAX_DEFAULT as i64, since: 0, subject: "the longest value", flag_before: None, help: "",
+    }
+    /// What writes survive on every node; a node may be stricter.
+    durability: Durability, Durability {
+        name: "durability", unit: Unit::Names(DURABILITIES), bounds: 0..=2, default: 0,
+        since: 13, subject: "the durability", flag_before: None, help: "",
+    }
+}
+
+/// A new value for the row with this variant. The order of the variants is their encoding: a new one comes last.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the rows describe the variants")]
+pub enum Setting {
+    DriftMaxMs(u32),
+    OperationTimeoutMs(u32),
+    ReplicationFactor(u8),
+    ValueBytesMax(u32),
+    Durability(Durability),
+}
+
+/// What `annulus cluster settings --help` says about the rows.
+pub(crate) const ARGUMENT_HELP: &str =
+    "The setting to change: replication-factor, durability, value-max, drift-max-ms or operation-timeout-ms";
+
+/// What CONFIG HELP says about the rows.
+pub(crate) const CLUSTER_HELP: &[&str] = &[
+    "    Set cluster-drift-max-ms, cluster-operation-timeout-ms, cluster-replication-factor, cluster-durability or",
+    "    cluster-value-max for all nodes of the cluster. The answer tells the outcome. FORCE sets the replication",
+    "    factor though a node serves nothing.",
+];
+
+impl ClusterRow {
+    pub(crate) fn named(name: &str) -> Option<&'static Self> {
+        CLUSTER_ROWS.iter().find(|it| it.row.name == name)
+    }
+}
+
+impl ClusterSettings {
+    /// A setting that the description of an earlier release lacks has its default.
+    fn of_earlier_release() -> Self {
+        Settings::new(0).described()
+    }
+}
