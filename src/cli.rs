@@ -42,7 +42,7 @@ pub use options::{LogFormat, Options, OptionsError};
 pub use output::{CliError, wants_json};
 pub use program::main;
 pub use target::{Target, TargetAddress, TlsTarget};
-pub use values::{Milliseconds, OutOfBounds, Seconds, Shards, Size, Time, Whole};
+pub use values::{Milliseconds, OutOfBounds, Seconds, Size, Time, Whole};
 
 const EXAMPLES_AND_EXIT_CODES: &str = "\
 Examples:

@@ -6,9 +6,10 @@ use std::fmt::Write;
 use std::io;
 use std::path::Path;
 
-use toml::Table;
+use serde_json::{Value, json};
 use toml::de::{DeTable, DeValue, Error};
 
+use super::options::defaults::{defaults, examples};
 use super::options::given::{Given, Place, Problem};
 use super::options::{Options, input};
 
@@ -87,8 +88,7 @@ fn as_argument(value: &DeValue<'_>) -> Option<String> {
 
 /// A configuration file with each option commented out and explained.
 pub(super) fn default_text() -> String {
-    let table = |options| Table::try_from(options).expect("options are a table of plain values");
-    let (example, defaults) = (table(Options::example()), table(Options::defaults()));
+    let (defaults, examples) = (defaults(), examples());
     let command = Options::command();
     let mut text = String::from(
         "# The options of an Annulus node. Environment variables and the command line take precedence.\n",
@@ -96,23 +96,25 @@ pub(super) fn default_text() -> String {
     for argument in command.get_arguments() {
         let Some(name) = argument.get_long() else { continue };
         let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
-        let Some(value) = example.get(name) else { continue };
-        let note = if defaults.contains_key(name) { "" } else { "# No default; for example:\n" };
+        let (value, note) = match &defaults[name] {
+            Value::Null => (&examples[name], "# No default; for example:\n"),
+            default => (default, ""),
+        };
+        let Ok(value) = toml::Value::try_from(value) else { continue };
         let _ = write!(text, "\n# {help}\n{note}#{name} = {value}\n");
     }
     text
 }
 
 /// The defaults as JSON. It includes the switches that are off and the lists that are empty, which a file leaves out.
-pub(super) fn default_json() -> serde_json::Value {
-    let json = |options| serde_json::to_value(options).expect("options are a table of plain values");
-    let (example, mut defaults) = (json(Options::example()), json(Options::defaults()));
-    for (name, value) in example.as_object().into_iter().flatten() {
-        if defaults[name].is_null() && value.is_boolean() {
-            defaults[name] = false.into();
-        } else if defaults[name].is_null() && value.is_array() {
-            defaults[name] = serde_json::json!([]);
-        }
+pub(super) fn default_json() -> Value {
+    let mut defaults = defaults();
+    for (name, example) in examples().as_object().into_iter().flatten() {
+        defaults[name] = match example {
+            Value::Bool(_) => json!(false),
+            Value::Array(_) => json!([]),
+            _ => Value::Null,
+        };
     }
     for (present, former) in FORMER_NAMES {
         defaults[former] = defaults[present].clone();
@@ -145,20 +147,19 @@ mod tests {
         }
         let keys: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix('#')).collect();
         let keys: Vec<&str> = keys.into_iter().filter(|line| !line.starts_with(' ')).collect();
-        let options = configuration("default", &keys.join("\n")).options;
-        assert_eq!(Table::try_from(&options).unwrap(), Table::try_from(Options::example()).unwrap());
+        assert_eq!(configuration("default", &keys.join("\n")).problems, []);
     }
 
     #[test]
     fn the_help_tells_the_true_defaults() {
-        let example = Table::try_from(Options::example()).unwrap();
+        let defaults = defaults();
         let command = Options::command();
         let mut told = 0;
         for argument in command.get_arguments() {
             let help = argument.get_help().unwrap().to_string();
             let Some((_, default)) = help.split_once("[default: ") else { continue };
             let default = default.split(']').next().unwrap();
-            let value = example[argument.get_long().unwrap()].to_string();
+            let value = defaults[argument.get_long().unwrap()].to_string();
             if !default.contains(' ') && !default.contains('/') {
                 assert_eq!(value.trim_matches('"'), default, "{help}");
                 told += 1;

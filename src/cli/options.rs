@@ -5,7 +5,7 @@
 
 mod check;
 mod combinations;
-mod defaults;
+pub(super) mod defaults;
 mod error;
 pub(super) mod files;
 pub(super) mod given;
@@ -22,7 +22,7 @@ use bytesize::ByteSize;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use serde::Serialize;
 
-use super::values::{self, Microseconds, Named, Shards, Size, Whole};
+use super::values::{self, Microseconds, Named, Size, Whole};
 use crate::config::settings::NODE_ROWS;
 use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use crate::config::{
@@ -42,8 +42,7 @@ use crate::types::WORKERS_MAX;
 pub use error::OptionsError;
 
 /// The options of a node. `annulus config default` shows the defaults.
-#[derive(Args, Serialize, Clone, Default, Debug)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Args, Clone, Default, Debug)]
 pub struct Options {
     /// Address for clients; with port 0 the system chooses a port. Only loopback without a password [default:
     /// 127.0.0.1:7400].
@@ -85,8 +84,8 @@ pub struct Options {
     buffered_max: Option<Size<0, { u64::MAX }>>,
 
     /// Number of shards of the store, a power of two [default: 4096].
-    #[arg(long, value_name = "COUNT")]
-    shards: Option<Shards>,
+    #[arg(long, value_name = "COUNT", value_parser = parse_shards)]
+    shards: Option<ShardCount>,
 
     /// When to back memory with huge pages, which reduce CPU time per request; without a value, always [default:
     /// later].
@@ -139,13 +138,11 @@ pub struct Options {
     /// Addresses of cluster nodes (their --peer-listen) to join through, tried until one accepts this node. With
     /// --bootstrap-expect and the same list on every node, the nodes create a new cluster if none exists.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     join: Vec<String>,
 
     /// Replace the dead node with this name, whose metadata is lost. Data that only that node has is given up. Needs
     /// --confirm-stopped.
     #[arg(long)]
-    #[serde(skip_serializing_if = "is_false")]
     replace: bool,
 
     /// Name of the node to be replaced, as confirmation that its process has ended and will not be started again.
@@ -155,7 +152,6 @@ pub struct Options {
     /// Start although the persisted clock bound is minutes ahead of the cluster's time. Use it only if the clocks are
     /// right; promises of this node above that time are forgotten.
     #[arg(long)]
-    #[serde(skip_serializing_if = "is_false")]
     lower_clock_bound: bool,
 
     /// Address for other nodes. Beyond loopback it needs --cluster-secret-file or --tls-cert [default: 127.0.0.1:7500].
@@ -182,7 +178,6 @@ pub struct Options {
 
     /// Start although saved values are damaged or missing. Keys may then be lost or outdated, and removed ones be back.
     #[arg(long)]
-    #[serde(skip_serializing_if = "is_false")]
     accept_loss: bool,
 
     /// Number of nodes with which a new cluster opens [default: as many as --replication-factor]. With fewer, each key
@@ -210,12 +205,10 @@ pub struct Options {
     /// Listen on other addresses than loopback without a password: anyone who can reach the port can read and write all
     /// keys.
     #[arg(long)]
-    #[serde(skip_serializing_if = "is_false")]
     insecure: bool,
 
     /// The rows of the tables that were given, by name.
     #[arg(skip)]
-    #[serde(flatten)]
     rows: BTreeMap<&'static str, i64>,
 }
 
@@ -309,7 +302,7 @@ impl Options {
             workers: self.workers.and_then(|count| WorkerCount::new(count.get())).unwrap_or_default(),
             spin: self.spin.map_or(Duration::ZERO, Microseconds::duration),
             store: StoreConfig {
-                shards: self.shards.map_or_else(ShardCount::default, |shards| shards.0),
+                shards: self.shards.unwrap_or_default(),
                 memory_bytes_max,
                 dead_bytes_max: self.dead_bytes_max(),
                 eviction: self.memory_policy.unwrap_or_default(),
@@ -406,9 +399,9 @@ impl Options {
     }
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]
-fn is_false(flag: &bool) -> bool {
-    !flag
+fn parse_shards(text: &str) -> Result<ShardCount, &'static str> {
+    let count = text.trim().parse().ok().and_then(ShardCount::new);
+    count.ok_or("expected a power of two from 2 to 65536, such as 4096")
 }
 
 /// Parses an address to listen on or to advertise.

@@ -13,9 +13,8 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::builder::{PathBufValueParser, PossibleValue, StringValueParser, TypedValueParser};
 use clap::{Arg, Command, ValueEnum};
-use serde::Serialize;
 
-use crate::config::{ShardCount, parse_duration, parse_size};
+use crate::config::{parse_duration, parse_size};
 use crate::message::settings::row::Unit;
 
 /// An invalid value.
@@ -78,8 +77,7 @@ fn size(text: &str, least: u64, greatest: u64) -> Result<u64, OutOfBounds> {
 }
 
 /// A whole number from `MIN` to `MAX`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(transparent)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Whole<const MIN: i64, const MAX: i64>(i64);
 
 impl<const MIN: i64, const MAX: i64> Whole<MIN, MAX> {
@@ -98,8 +96,7 @@ impl<const MIN: i64, const MAX: i64> FromStr for Whole<MIN, MAX> {
 }
 
 /// A duration of `MIN` to `MAX` units of `UNIT_US` microseconds: a number of those, or a text such as `1h30m`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(transparent)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Time<const UNIT_US: u64, const MIN: i64, const MAX: i64>(Whole<MIN, MAX>);
 
 /// A duration of `MIN` to `MAX` seconds.
@@ -168,37 +165,11 @@ fn expand_home(path: PathBuf) -> Result<PathBuf, &'static str> {
     Ok(home.join(below))
 }
 
-/// A number of shards.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(into = "i64")]
-pub struct Shards(pub(crate) ShardCount);
-
-impl From<Shards> for i64 {
-    fn from(shards: Shards) -> Self {
-        shards.0.get() as Self
-    }
-}
-
-impl FromStr for Shards {
-    type Err = OutOfBounds;
-
-    fn from_str(text: &str) -> Result<Self, OutOfBounds> {
-        let count = text.trim().parse().ok().and_then(ShardCount::new).map(Self);
-        count.ok_or_else(|| OutOfBounds("expected a power of two from 2 to 65536, such as 4096".into()))
-    }
-}
-
 /// A size from `MIN` to `MAX` bytes: a number with a unit.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(into = "String")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Size<const MIN: u64, const MAX: u64>(u64);
 
 impl<const MIN: u64, const MAX: u64> Size<MIN, MAX> {
-    /// A size that is known to be within the range.
-    pub(crate) fn of(bytes: u64) -> Self {
-        Self(bytes.clamp(MIN, MAX))
-    }
-
     /// Parses a size that may also be 0, which stands for the default.
     pub(super) fn or_zero(text: &str) -> Result<Self, OutOfBounds> {
         if parse_size(text) == Some(0) { Ok(Self(0)) } else { text.parse() }
@@ -216,12 +187,6 @@ impl<const MIN: u64, const MAX: u64> FromStr for Size<MIN, MAX> {
 
     fn from_str(text: &str) -> Result<Self, OutOfBounds> {
         size(text, MIN, MAX).map(Self)
-    }
-}
-
-impl<const MIN: u64, const MAX: u64> From<Size<MIN, MAX>> for String {
-    fn from(size: Size<MIN, MAX>) -> Self {
-        size.to_string()
     }
 }
 

@@ -1,68 +1,68 @@
 //! The default of each option, and an example for those without one, as `annulus config default` prints them.
 
+use serde_json::{Value, json};
+
 use super::{LogFormat, Options, flag_rows};
-use crate::cli::values::{Shards, Size};
+use crate::cli::values::in_words;
 use crate::config::{
     DEAD_SHARE_DEFAULT, Durability, Eviction, HugePages, LISTEN_DEFAULT, LogLevel, PEER_LISTEN_DEFAULT,
-    ShardCount, VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
+    SHARDS_DEFAULT, VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
 };
 use crate::message::settings::Settings;
+use crate::message::settings::row::Unit;
 
-impl Options {
-    /// The options that have a default, with its value on this machine.
-    pub(crate) fn defaults() -> Self {
-        let memory_max = Self::default().memory_bytes_max().ok().flatten();
-        Self {
-            listen: Some(LISTEN_DEFAULT),
-            workers: number(WorkerCount::default().get() as i64),
-            spin: number(0),
-            memory_max: memory_max.map(Size::of),
-            dead_max: memory_max.map(|bytes| Size::of(bytes / DEAD_SHARE_DEFAULT.unsigned_abs())),
-            memory_policy: Some(Eviction::default()),
-            value_max: Some(Size::of(VALUE_BYTES_MAX_DEFAULT as u64)),
-            buffered_max: Some(Size::of(Self::default().limits().buffered_bytes_max as u64)),
-            shards: Some(Shards(ShardCount::default())),
-            huge_pages: Some(HugePages::default()),
-            peer_listen: Some(PEER_LISTEN_DEFAULT),
-            peer_advertise: Some(PEER_LISTEN_DEFAULT.into()),
-            advertise: Some(LISTEN_DEFAULT.into()),
-            durability: Some(Durability::default()),
-            bootstrap_expect: number(Settings::new(0).replication_factor.into()),
-            zone: ZONE_DEFAULT.parse().ok(),
-            virtual_nodes: number(i64::from(VIRTUAL_NODES_DEFAULT)),
-            log_format: Some(LogFormat::default()),
-            log_level: Some(LogLevel::default()),
-            rows: flag_rows().map(|row| (row.name, row.default)).collect(),
-            ..Self::default()
-        }
+/// The options that have a default, with its value on this machine.
+pub(crate) fn defaults() -> Value {
+    let size = |bytes: u64| in_words(bytes.cast_signed(), Unit::Bytes);
+    let memory_max = Options::default().memory_bytes_max().ok().flatten();
+    let mut defaults = json!({
+        "listen": LISTEN_DEFAULT,
+        "workers": WorkerCount::default().get(),
+        "spin": 0,
+        "memory-max": memory_max.map(size),
+        "dead-max": memory_max.map(|bytes| size(bytes / DEAD_SHARE_DEFAULT.unsigned_abs())),
+        "memory-policy": Eviction::default(),
+        "value-max": size(VALUE_BYTES_MAX_DEFAULT as u64),
+        "buffered-max": size(Options::default().limits().buffered_bytes_max as u64),
+        "shards": SHARDS_DEFAULT,
+        "huge-pages": HugePages::default(),
+        "peer-listen": PEER_LISTEN_DEFAULT,
+        "peer-advertise": PEER_LISTEN_DEFAULT,
+        "advertise": LISTEN_DEFAULT,
+        "durability": Durability::default(),
+        "bootstrap-expect": Settings::new(0).replication_factor,
+        "zone": ZONE_DEFAULT,
+        "virtual-nodes": VIRTUAL_NODES_DEFAULT,
+        "log-format": LogFormat::default(),
+        "log-level": LogLevel::default(),
+    });
+    for row in flag_rows() {
+        let is_number = matches!(row.unit, Unit::Count | Unit::Time(_));
+        defaults[row.name] =
+            if is_number { json!(row.default) } else { json!(in_words(row.default, row.unit)) };
     }
-
-    /// The same, with an example for each option without a default.
-    pub(crate) fn example() -> Self {
-        let name = |text: &str| text.parse().ok();
-        Self {
-            password_file: Some("/etc/annulus/password".into()),
-            cluster_secret_file: Some("/etc/annulus/cluster-secret".into()),
-            tls_cert: Some("/etc/annulus/n1.pem".into()),
-            http_listen: "127.0.0.1:7480".parse().ok(),
-            http_token_file: Some("/etc/annulus/http-token".into()),
-            tls_listen: "127.0.0.1:7443".parse().ok(),
-            tls_key: Some("/etc/annulus/n1.key".into()),
-            tls_ca: Some("/etc/annulus/ca.pem".into()),
-            tls_client_ca: Some("/etc/annulus/client-ca.pem".into()),
-            id: name("n1"),
-            join: vec!["127.0.0.1:7501".into(), "127.0.0.1:7502".into()],
-            replace: true,
-            confirm_stopped: name("n1"),
-            lower_clock_bound: true,
-            data_dir: Some("/var/lib/annulus".into()),
-            insecure: true,
-            accept_loss: true,
-            ..Self::defaults()
-        }
-    }
+    defaults
 }
 
-fn number<T: std::str::FromStr>(number: i64) -> Option<T> {
-    number.to_string().parse().ok()
+/// An example for each option without a default.
+pub(crate) fn examples() -> Value {
+    json!({
+        "password-file": "/etc/annulus/password",
+        "cluster-secret-file": "/etc/annulus/cluster-secret",
+        "tls-cert": "/etc/annulus/n1.pem",
+        "http-listen": "127.0.0.1:7480",
+        "http-token-file": "/etc/annulus/http-token",
+        "tls-listen": "127.0.0.1:7443",
+        "tls-key": "/etc/annulus/n1.key",
+        "tls-ca": "/etc/annulus/ca.pem",
+        "tls-client-ca": "/etc/annulus/client-ca.pem",
+        "id": "n1",
+        "join": ["127.0.0.1:7501", "127.0.0.1:7502"],
+        "replace": true,
+        "confirm-stopped": "n1",
+        "lower-clock-bound": true,
+        "data-dir": "/var/lib/annulus",
+        "insecure": true,
+        "accept-loss": true,
+    })
 }
