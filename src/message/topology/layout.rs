@@ -92,3 +92,21 @@ impl<'de> Visitor<'de> for Parts {
         Ok(topology)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::settings::CLUSTER_ROWS;
+    use crate::types::ClusterId;
+
+    /// A new row whose `since` is 0, or a version that this program does not speak, would be lost on the way.
+    #[test]
+    fn every_setting_is_encoded() {
+        for it in CLUSTER_ROWS {
+            let topology =
+                Topology::new(ClusterId(1), 1, Settings::new(1).with((it.set)(*it.row.bounds.end())));
+            let bytes = postcard::to_stdvec(&topology).unwrap();
+            assert_eq!(postcard::from_bytes(&bytes), Ok(topology), "{}", it.row.name);
+        }
+    }
+}

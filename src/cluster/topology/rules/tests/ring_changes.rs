@@ -1,6 +1,7 @@
 //! Changes of the ring that operators request: nodes leave, are removed, and get other weights.
 
 use super::*;
+use crate::config::REPLICAS_MAX;
 
 /// Starts a change that an operator requests while `dead` are dead.
 fn request(topology: &mut Topology, change: &RingChange, dead: &[u16]) -> Result<(), Denial> {
