@@ -8,10 +8,10 @@
 use std::hint::black_box;
 use std::time::Instant;
 
+use annulus::command::string;
 use annulus::config::StoreConfig;
 use annulus::hybrid_clock::HybridClock;
 use annulus::message::{Condition, ExpiryChange};
-use annulus::operation;
 use annulus::store::{LiveCell, Store};
 use annulus::types::{KeyHash, WallTime, WriterId};
 use hdrhistogram::Histogram;
@@ -42,7 +42,7 @@ fn put(store: &Store, clock: &mut HybridClock, number: u64) {
     }
     let done = store.update(store.hash(&key), &key, clock, |view| {
         let current = view.map(LiveCell::current);
-        let effect = operation::put(current, &VALUE, Condition::Always, ExpiryChange::Clear, NOW);
+        let effect = string::put(current, &VALUE, Condition::Always, ExpiryChange::Clear, NOW);
         (effect.expect("no condition"), ())
     });
     done.expect("no limit");

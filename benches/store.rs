@@ -8,10 +8,10 @@ use std::hint::black_box;
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
+use annulus::command::string;
 use annulus::config::{ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
 use annulus::message::{Condition, ExpiryChange};
-use annulus::operation;
 use annulus::store::{LiveCell, Store};
 use annulus::types::{KeyHash, WallTime, WriterId};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
@@ -98,7 +98,7 @@ fn put(store: &Store, clock: &mut HybridClock, key: &[u8]) {
     let hash = store.hash(key);
     let done = store.update(hash, key, clock, |view| {
         let current = view.map(LiveCell::current);
-        let effect = operation::put(current, &VALUE, Condition::Always, ExpiryChange::Clear, NOW);
+        let effect = string::put(current, &VALUE, Condition::Always, ExpiryChange::Clear, NOW);
         (effect.expect("no condition"), ())
     });
     done.expect("no limit");

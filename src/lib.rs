@@ -50,7 +50,9 @@ pub mod client;
 pub mod cluster;
 #[cfg(all(feature = "node", not(feature = "internals")))]
 mod cluster;
-#[cfg(feature = "node")]
+#[cfg(feature = "internals")]
+pub mod command;
+#[cfg(all(feature = "node", not(feature = "internals")))]
 mod command;
 #[cfg(feature = "internals")]
 pub mod config;
@@ -74,10 +76,6 @@ mod local;
 pub mod message;
 #[cfg(feature = "node")]
 mod metrics;
-#[cfg(feature = "internals")]
-pub mod operation;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-mod operation;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod protocol;
 #[cfg(feature = "simulation")]

@@ -8,9 +8,9 @@ use std::marker::PhantomData;
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::command::mutation::Rejection;
 use crate::command::reply::Reply;
 use crate::command::update::Update;
-use crate::operation::Rejection;
 use crate::types::Version;
 
 /// The bytes have no meaning in this version.

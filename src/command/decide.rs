@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use crate::cluster::coordinator::{CellAction, ChangeInput, Evaluated};
 use crate::command::codec::{ChangeReply, encode, encode_reply, replies, updates};
+use crate::command::mutation::{self, Current, Mutation, NewValue, Rejection};
 use crate::command::parse::Bounds;
 use crate::command::spec::{Subject, entry, find};
 use crate::command::{self, Command, CommandError, Computed, Dialect, Reply, Update};
@@ -20,7 +21,6 @@ use crate::config::KEY_BYTES_MAX;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Content, Kind};
-use crate::operation::{self, Current, Mutation, NewValue, Rejection};
 use crate::protocol::resp::RespVersion;
 use crate::protocol::resp::request::{self, Arguments, Parsed};
 use crate::types::{Version, WallTime};
@@ -254,7 +254,7 @@ fn apply(new: NewValue<'_>, value: &mut Vec<u8>) {
     let whole = match new {
         NewValue::Unchanged => return,
         NewValue::Appended(suffix) => return value.extend_from_slice(suffix),
-        NewValue::Spliced { offset, part } => return operation::splice(value, offset, part),
+        NewValue::Spliced { offset, part } => return mutation::splice(value, offset, part),
         NewValue::Held(whole) => whole,
         NewValue::Bytes(whole) => whole,
         NewValue::Integer(number) => {

@@ -2,6 +2,8 @@
 //!
 //! Invariant: arguments of clients are quoted only up to a limit. Nothing is written here.
 
+use crate::command::glob::Pattern;
+use crate::command::mutation::Rejection;
 use crate::command::users::error::{RuleError, UserError};
 use crate::config::work::{
     CLIENT_NAME_BYTES_MAX, NAME_PATTERN_BYTES_MAX, NAMES_MAX, QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX,
@@ -11,8 +13,6 @@ use crate::message::Refusal;
 use crate::message::failure::{Cause, Failure};
 use crate::message::topology::Denial;
 use crate::metrics::ErrorKind;
-use crate::operation::Rejection;
-use crate::operation::glob::Pattern;
 use crate::protocol::ProtocolError;
 use crate::types::Version;
 

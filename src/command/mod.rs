@@ -3,13 +3,16 @@
 //! Invariant: everything here is a function of its arguments, without access to sockets, the store, output buffers or
 //! clocks. A command is parsed once and evaluated on its key's value, and its reply is encoded once, where it is sent.
 
-pub(crate) mod bitop;
+pub mod budget;
 pub(crate) mod codec;
 pub(crate) mod counted;
 pub(crate) mod decide;
 pub(crate) mod error;
+pub mod glob;
+pub mod keyspace;
 pub(crate) mod level;
 pub(crate) mod multi_key;
+pub mod mutation;
 pub(crate) mod parse;
 mod per_key;
 pub(crate) mod policy;
@@ -17,8 +20,8 @@ mod read;
 mod render;
 mod reply;
 mod request;
-pub(crate) mod scan;
 pub(crate) mod spec;
+pub mod string;
 pub(crate) mod subcommand;
 pub(crate) mod unsupported;
 pub(crate) mod update;
@@ -27,12 +30,12 @@ pub(crate) mod users;
 use crate::protocol::resp::request::Arguments;
 
 pub(crate) use error::{CommandError, ScanEnd};
+pub(crate) use keyspace::scan::Scan;
 pub(crate) use multi_key::MultiKey;
 pub(crate) use per_key::PerKey;
 pub(crate) use read::Read;
 pub(crate) use render::{Dialect, begin_value, end_value, refuse, write, write_value};
 pub(crate) use reply::Reply;
-pub(crate) use scan::Scan;
 pub(crate) use update::{Computed, Update};
 
 /// A command about keys, from either protocol. Its arguments are valid, and its expiry times are absolute.

@@ -6,9 +6,9 @@
 use bytes::Bytes;
 
 use crate::command::error::CommandError;
+use crate::command::mutation::{Mutation, NewValue};
 use crate::command::reply::Reply;
-use crate::operation::bits::Combination;
-use crate::operation::{Mutation, NewValue};
+use crate::command::string::bits::Combination;
 use crate::protocol::resp::request::Arguments;
 use crate::types::{Version, WallTime};
 

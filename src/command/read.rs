@@ -4,11 +4,11 @@
 //! coordinators reply alike.
 
 use crate::cell_size::{SLOT_BYTES, cell_bytes};
+use crate::command::mutation::Current;
 use crate::command::reply::Reply;
-use crate::operation::{self, Current, bits};
+use crate::command::string;
+use crate::command::string::bits::{self, Unit};
 use crate::types::WallTime;
-
-pub(crate) use crate::operation::bits::Unit;
 
 /// Values up to this length are reported as `embstr`, longer ones as `raw`.
 const EMBEDDED_BYTES_MAX: usize = 44;
@@ -66,7 +66,7 @@ impl Read {
     fn evaluate_other<'c>(self, current: Option<Current<'c>>, now: WallTime) -> Reply<'c> {
         let value = current.map_or(&[][..], |current| current.value);
         match self {
-            Self::Range { start, end } => return Reply::Value(operation::range(value, start, end)),
+            Self::Range { start, end } => return Reply::Value(string::range(value, start, end)),
             Self::Length => return Reply::Integer(value.len() as i64),
             Self::Exists => return Reply::Integer(i64::from(current.is_some())),
             Self::Type => return Reply::Status(if current.is_some() { "string" } else { "none" }),
@@ -135,7 +135,7 @@ fn expiry(at: WallTime, now: WallTime, unit_ms: u32, remaining: bool) -> i64 {
 
 fn encoding(value: &[u8]) -> &'static str {
     match value.len() {
-        _ if operation::parse_integer(value).is_some() => "int",
+        _ if string::parse_integer(value).is_some() => "int",
         0..=EMBEDDED_BYTES_MAX => "embstr",
         _ => "raw",
     }

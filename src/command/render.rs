@@ -4,10 +4,10 @@
 //! the bytes that [`begin_value`] and [`end_value`] write.
 
 use crate::command::error::CommandError;
+use crate::command::mutation::Current;
 use crate::command::reply::Reply;
 use crate::message::{self, Outcome, Refusal, RequestId};
 use crate::metrics::ErrorKind;
-use crate::operation::Current;
 use crate::protocol::client::{
     encode_absent, encode_refused, encode_response, encode_value, encode_value_head, encode_written,
 };

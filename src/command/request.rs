@@ -1,6 +1,6 @@
 //! Converts requests of the native protocol into commands.
 
-use crate::command::scan::KeyFilter;
+use crate::command::keyspace::scan::KeyFilter;
 use crate::command::update::{ExpiryRule, SetReply};
 use crate::command::{Command, Read, Scan, Update};
 use crate::config::turn;

@@ -9,9 +9,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::command::codec::{whole, whole_or_none};
+use crate::command::keyspace;
+use crate::command::mutation::{Current, Mutation, Rejection};
 use crate::command::reply::Reply;
+use crate::command::string::{self, bits};
 use crate::message::{Condition, ExpiryChange};
-use crate::operation::{self, Current, Mutation, Rejection, bits};
 use crate::types::WallTime;
 
 /// A change of one key.
@@ -132,7 +134,7 @@ impl<'a> Update<'a> {
                 let is_equal = |value| current.is_some_and(|current| current.value == value);
                 let mutation = match equal_to {
                     Some(value) if !is_equal(value) => None,
-                    _ => operation::put(current, value, condition, expiry, now).ok(),
+                    _ => string::put(current, value, condition, expiry, now).ok(),
                 };
                 let reply = match reply {
                     SetReply::Status if mutation.is_some() => Reply::Done,
@@ -143,17 +145,17 @@ impl<'a> Update<'a> {
                 Ok((mutation.unwrap_or(Mutation::Keep), reply))
             }
             Self::Add { delta } => {
-                let (mutation, sum) = operation::increment(current, delta)?;
+                let (mutation, sum) = string::increment(current, delta)?;
                 Ok((mutation, Reply::Sum(sum)))
             }
             Self::Append { suffix } => {
-                let (mutation, length) = operation::append(current, suffix, value_bytes_max)?;
+                let (mutation, length) = string::append(current, suffix, value_bytes_max)?;
                 Ok((mutation, Reply::Length(length)))
             }
             Self::SetRange { offset, part } => {
                 let offset = usize::try_from(offset).map_err(|_| Rejection::ValueTooLarge)?;
                 let bytes = &mut computed.bytes;
-                let (mutation, length) = operation::set_range(current, offset, part, value_bytes_max, bytes)?;
+                let (mutation, length) = string::set_range(current, offset, part, value_bytes_max, bytes)?;
                 Ok((mutation, Reply::Length(length)))
             }
             Self::SetBit { offset, on } => {
@@ -163,19 +165,19 @@ impl<'a> Update<'a> {
             }
             Self::AddFloat { delta } => {
                 let text = &mut computed.text;
-                let mutation = operation::increment_float(current, delta, value_bytes_max, text)?;
+                let mutation = string::increment_float(current, delta, value_bytes_max, text)?;
                 Ok((mutation, Reply::Computed))
             }
             Self::Expire { expiry, rule } => {
                 let applies = current.filter(|current| rule.allows(current.expires_at, expiry));
-                Ok((operation::expire(applies, expiry, now), Reply::Expiring(applies.is_some())))
+                Ok((keyspace::expire(applies, expiry, now), Reply::Expiring(applies.is_some())))
             }
-            Self::GetAndExpire { expiry } => Ok((operation::expire(current, expiry, now), previous(current))),
+            Self::GetAndExpire { expiry } => Ok((keyspace::expire(current, expiry, now), previous(current))),
             Self::GetAndRemove => {
                 let mutation = if current.is_some() { Mutation::Remove } else { Mutation::Keep };
                 Ok((mutation, previous(current)))
             }
-            Self::Remove { condition } => Ok(match operation::remove(current, condition) {
+            Self::Remove { condition } => Ok(match keyspace::remove(current, condition) {
                 Ok(mutation) => (mutation, Reply::Removed(current.is_some())),
                 Err(_) => (Mutation::Keep, Reply::NotMet { current: current.map(|current| current.version) }),
             }),

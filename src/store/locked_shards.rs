@@ -3,7 +3,7 @@
 //! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them takes no
 //! other lock of the store.
 
-use crate::operation::Mutation;
+use crate::command::mutation::Mutation;
 use crate::store::table::Locked;
 use crate::store::{HybridClock, LiveCell, OutOfMemory, Store, Updated, live};
 use crate::types::{KeyHash, WallTime};

@@ -1,7 +1,7 @@
 //! The store: versioned cells in memory.
 //!
 //! Invariants: every cell has a version, and the versions of a key only rise. An operation locks one shard, once (or
-//! all shards of its keys, in order), and decides by a pure function (`operation`) while it holds the lock. No
+//! all shards of its keys, in order), and decides by a pure function (`command`) while it holds the lock. No
 //! operation raises the charged memory above the limit. `get` and `update` never see an expired value; `inspect`, for
 //! replicas, does. The store opens no socket, starts no thread and reads no clock: `now` is an argument.
 //!
@@ -51,10 +51,10 @@ pub use sweep::{Garbage, Sweeper};
 
 use crate::cell_size::cell_bytes;
 use crate::cluster::replica::Source;
+use crate::command::mutation::{Current, Mutation, NewValue, spliced};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::{Eviction, PROMISES_MAX, StoreConfig};
 use crate::hybrid_clock::HybridClock;
-use crate::operation::{Current, Mutation, NewValue, spliced};
 use crate::types::{KeyHash, Stamp, Version, WallTime};
 use cell::Cell;
 use entry::Entry;
@@ -121,7 +121,7 @@ impl<'a> LiveCell<'a> {
         self.0.with_shareable_value(|| shared_or_copied(part))
     }
 
-    /// The cell as an argument for `operation`.
+    /// The cell as an argument for a command.
     #[inline]
     #[must_use]
     pub fn current(self) -> Current<'a> {

@@ -14,10 +14,11 @@ mod threads;
 mod versions;
 
 use super::{OutOfMemory, Store, Updated};
+use crate::command::mutation::{Current, Mutation};
+use crate::command::{keyspace, string};
 use crate::config::{ShardCount, StoreConfig};
 use crate::hybrid_clock::HybridClock;
 use crate::message::{Condition, ExpiryChange};
-use crate::operation::{self, Current, Mutation};
 use crate::types::{Version, WallTime, WriterId};
 
 /// Values in these tests may be this long.
@@ -80,7 +81,7 @@ impl<'s> Writer<'s> {
         expiry: ExpiryChange,
     ) -> Result<Option<Version>, OutOfMemory> {
         let decided = |current: Option<Current<'_>>, now| {
-            (operation::put(current, value, Condition::Always, expiry, now).unwrap(), ())
+            (string::put(current, value, Condition::Always, expiry, now).unwrap(), ())
         };
         self.update(key, decided).map(|updated| updated.version)
     }
@@ -92,19 +93,19 @@ impl<'s> Writer<'s> {
 
     fn append(&mut self, key: &[u8], suffix: &[u8]) -> Result<usize, OutOfMemory> {
         let decided = |current: Option<Current<'_>>, _| {
-            operation::append(current, suffix, VALUE_BYTES_MAX).expect("bounded by the test")
+            string::append(current, suffix, VALUE_BYTES_MAX).expect("bounded by the test")
         };
         self.update(key, decided).map(|updated| updated.answer)
     }
 
     fn increment(&mut self, key: &[u8], delta: i64) -> Result<i64, OutOfMemory> {
-        let decided = |current: Option<Current<'_>>, _| operation::increment(current, delta).unwrap();
+        let decided = |current: Option<Current<'_>>, _| string::increment(current, delta).unwrap();
         self.update(key, decided).map(|updated| updated.answer)
     }
 
     fn remove(&mut self, key: &[u8]) -> bool {
         let decided = |current: Option<Current<'_>>, _| {
-            (operation::remove(current, Condition::Always).unwrap(), current.is_some())
+            (keyspace::remove(current, Condition::Always).unwrap(), current.is_some())
         };
         self.update(key, decided).expect("removing takes no memory").answer
     }

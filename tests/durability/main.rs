@@ -13,13 +13,13 @@ use std::array;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use annulus::command::mutation::{Mutation, NewValue};
 use annulus::config::{ShardCount, StoreConfig};
 use annulus::durability::{
     CommitLog, LoadError, Loaded, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, load,
     load_log, newest_snapshot, read_part,
 };
 use annulus::hybrid_clock::HybridClock;
-use annulus::operation::{Mutation, NewValue};
 use annulus::store::{Loader, Records, Store};
 use annulus::types::{Stamp, Token, WallTime, WriterId};
 use support::disk::{Flaw, SimulatedDisk, until_there_is_space};

@@ -4,11 +4,11 @@
 
 use annulus::backup::{Found, RdbReader};
 use annulus::cluster::membership::{Input, Membership};
+use annulus::command::{glob, string};
 use annulus::config::MembershipConfig;
 use annulus::message::gossip::Peer;
 use annulus::message::topology::ProtocolVersions;
 use annulus::message::{Envelope, Outcome, Reply, Request};
-use annulus::operation::{self, glob};
 use annulus::protocol::acknowledgement::AnswerWriter;
 use annulus::protocol::chunk::{Assembly, CHUNK_HEAD_BYTES, chunk_head, is_chunk};
 use annulus::protocol::client::{decode_request, decode_response, encode_request, encode_response};
@@ -318,25 +318,25 @@ pub fn glob_pattern(bytes: &[u8]) {
 
 /// Numbers that clients write.
 pub fn numbers(bytes: &[u8]) {
-    if let Some(number) = operation::parse_integer(bytes) {
+    if let Some(number) = string::parse_integer(bytes) {
         assert_eq!(number.to_string().as_bytes(), bytes, "there is one way to write a number");
     }
     if let Ok(text) = std::str::from_utf8(bytes)
         && let Ok(number) = text.parse::<i64>()
         && number.to_string() == text
     {
-        assert_eq!(operation::parse_integer(bytes), Some(number));
+        assert_eq!(string::parse_integer(bytes), Some(number));
     }
     let mut sum = String::new();
-    let added = operation::increment_float(None, bytes, 1 << 10, &mut sum).is_ok();
+    let added = string::increment_float(None, bytes, 1 << 10, &mut sum).is_ok();
     if added {
         // What was written is read as what it is: adding nothing changes nothing any more.
         let mut once = String::new();
-        assert!(operation::increment_float(None, sum.as_bytes(), 1 << 10, &mut once).is_ok(), "{sum}");
+        assert!(string::increment_float(None, sum.as_bytes(), 1 << 10, &mut once).is_ok(), "{sum}");
         assert_eq!(once, sum);
     }
     let (start, end) = (bytes.len() as i64 - 5, 3 - bytes.len() as i64);
-    assert!(operation::range(bytes, start, end).len() <= bytes.len());
+    assert!(string::range(bytes, start, end).len() <= bytes.len());
 }
 
 /// Snapshots of Redis and Valkey.

@@ -8,7 +8,7 @@ use crate::Violation;
 use crate::source::{Source, is_word, line_of, word_offsets};
 
 /// Who may import whom. A new module gets a row here, with as little in it as will do.
-const LAYERS: [(&str, &[&str]); 19] = [
+const LAYERS: [(&str, &[&str]); 18] = [
     (SEEDED_BUG, &[]),
     ("types", &[]),
     ("tls", &[]),
@@ -16,13 +16,9 @@ const LAYERS: [(&str, &[&str]); 19] = [
     ("config", &["types", "message", "tls"]),
     ("hybrid_clock", &["types"]),
     ("message", &["types"]),
-    ("operation", &["types", "message", "config"]),
     ("protocol", &["message", "types", "config"]),
-    ("command", &["cell_size", "cluster", "operation", "protocol", "message", "metrics", "types", "config"]),
-    (
-        "store",
-        &["cell_size", "operation", "message", "protocol", "hybrid_clock", "types", "config", "cluster"],
-    ),
+    ("command", &["cell_size", "cluster", "protocol", "message", "metrics", "types", "config"]),
+    ("store", &["cell_size", "command", "message", "protocol", "hybrid_clock", "types", "config", "cluster"]),
     ("durability", &["store", "protocol", "types", "config"]),
     ("metrics", &["types", "config"]),
     ("client", &["protocol", "message", "types", "config", "cluster", "tls"]),
@@ -55,14 +51,13 @@ const SEEDED_BUG: &str = "seeded_bug";
 const ASSEMBLERS: [&str; 4] = ["server", "cli", "main", "lib"];
 
 /// Modules that decide or compute, and so never see a socket or a clock.
-const DECIDERS: [&str; 14] = [
+const DECIDERS: [&str; 13] = [
     SEEDED_BUG,
     "types",
     "cell_size",
     "config",
     "hybrid_clock",
     "message",
-    "operation",
     "protocol",
     "command",
     "store",

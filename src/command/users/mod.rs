@@ -10,6 +10,7 @@ mod foreign;
 pub(crate) mod password;
 pub(crate) mod selector;
 
+use crate::command::budget::Budget;
 use crate::command::error::{CommandError, WrongWord};
 use crate::command::level::Leveled;
 use crate::command::spec::{CommandId, KeyAccess, Subject, entry, named};
@@ -19,7 +20,6 @@ use crate::command::users::selector::Selector;
 use crate::config::PASSWORD_BYTES_MAX;
 use crate::config::users::{CLEAR_PASSWORDS_MAX, PASSWORDS_MAX, SELECTORS_MAX};
 use crate::message::{Condition, Envelope, Request};
-use crate::operation::budget::Budget;
 use crate::protocol::FrameLimits;
 use crate::protocol::client::decode_request;
 use crate::protocol::frame::{Split, split_frame};

@@ -5,6 +5,8 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
+use crate::command::budget::Budget;
+use crate::command::glob::{Pattern, Search};
 use crate::command::spec::{CommandId, KeyAccess, entry, find, named};
 use crate::command::unsupported;
 use crate::command::users::categories::{Action, Actions, Categories, has_subcommands};
@@ -12,8 +14,6 @@ use crate::command::users::error::{Forbidden, RuleError};
 use crate::command::users::foreign::is_foreign;
 use crate::config::users::{PATTERNS_MAX, RULE_BYTES_MAX};
 use crate::config::work::STEPS_PER_PATTERN;
-use crate::operation::budget::Budget;
-use crate::operation::glob::{Pattern, Search};
 
 /// A pattern of keys, and what may be done with their values.
 #[derive(Clone, Debug)]

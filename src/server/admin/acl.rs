@@ -5,9 +5,11 @@
 
 use ring::rand::{SecureRandom, SystemRandom};
 
+use crate::command::budget::Budget;
 use crate::command::error::{CommandError, WrongWord, quoted};
 use crate::command::level::Leveled;
 use crate::command::spec::{Spec, Subject, entry, find};
+use crate::command::string;
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::command::users::categories::{Action, Categories, has_subcommands};
 use crate::command::users::error::{Forbidden, UserError};
@@ -16,8 +18,6 @@ use crate::command::users::{DEFAULT_USER, User};
 use crate::config::topology::USERS_BYTES_MAX;
 use crate::config::users::LOG_ENTRIES_MAX;
 use crate::config::work::STEPS_OF_PERMISSION;
-use crate::operation;
-use crate::operation::budget::Budget;
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
 use crate::server::execute::context::Context;
@@ -253,7 +253,7 @@ fn dry_run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
 fn password(out: &mut Vec<u8>, bits: Option<&[u8]>) -> Result<(), CommandError> {
     let bits = match bits {
         None => 256,
-        Some(text) => operation::parse_integer(text).ok_or(CommandError::NotAnInteger)?,
+        Some(text) => string::parse_integer(text).ok_or(CommandError::NotAnInteger)?,
     };
     if !(1..=4096).contains(&bits) {
         return Err(CommandError::User(UserError::PasswordBits));
@@ -273,7 +273,7 @@ fn log(context: &mut Context<'_>, argument: Option<&[u8]>) -> Result<(), Command
             reply::ok(context.out.bytes());
             return Ok(());
         }
-        Some(text) => operation::parse_integer(text).ok_or(CommandError::NotAnInteger)?,
+        Some(text) => string::parse_integer(text).ok_or(CommandError::NotAnInteger)?,
         None => 10,
     };
     let count = usize::try_from(count).unwrap_or(0).min(LOG_ENTRIES_MAX);

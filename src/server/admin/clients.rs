@@ -3,11 +3,11 @@
 use crate::command::error::{CommandError, WrongWord, capitals};
 use crate::command::level::level_named;
 use crate::command::parse::database;
+use crate::command::string;
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::command::users::DEFAULT_USER;
 use crate::config::work::CLIENT_NAME_BYTES_MAX;
 use crate::message::{Outcome, Reply};
-use crate::operation;
 use crate::protocol::client::encode_response;
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
@@ -111,7 +111,7 @@ pub(crate) fn answer_login(engine: &Engine, session: &mut Session, out: &mut Vec
 pub(super) fn hello(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let mut version = context.session.resp;
     if let Some(text) = arguments.get(1) {
-        version = match operation::parse_integer(text) {
+        version = match string::parse_integer(text) {
             Some(2) => RespVersion::Two,
             Some(3) => RespVersion::Three,
             Some(_) => return Err(CommandError::ProtocolVersion),
@@ -265,7 +265,7 @@ fn unblock(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
     if !arguments.get(3).is_none_or(known) {
         return Err(CommandError::UnblockReason);
     }
-    operation::parse_integer(&arguments[2]).ok_or(CommandError::NotAnInteger)?;
+    string::parse_integer(&arguments[2]).ok_or(CommandError::NotAnInteger)?;
     reply::integer(context.out.bytes(), 0);
     Ok(())
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 use crate::command::error::{
     CommandError, SettingError, WrongWord, check_names, name_pattern, small_letters,
 };
+use crate::command::glob::Pattern;
+use crate::command::string;
 use crate::command::subcommand::Subcommands;
 use crate::config::process::other_descriptors;
 use crate::config::settings::{NODE_HELP, NODE_ROWS, NodeRow, Nodes};
@@ -18,8 +20,6 @@ use crate::config::{
 use crate::message::settings::row::Unit;
 use crate::message::settings::{CLUSTER_HELP, CLUSTER_ROWS, DURABILITIES};
 use crate::message::topology::{Setting, TopologyChange};
-use crate::operation;
-use crate::operation::glob::Pattern;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
@@ -172,7 +172,7 @@ fn number(value: &[u8], unit: Unit, bounds: &RangeInclusive<i64>) -> Result<i64,
             let unit = Duration::from_micros(unit_us.unsigned_abs());
             std::str::from_utf8(value).ok().and_then(|text| parse_duration(text, unit)?.try_into().ok())
         }
-        Unit::Count | Unit::Time(_) => operation::parse_integer(value),
+        Unit::Count | Unit::Time(_) => string::parse_integer(value),
         Unit::Bytes => Some(size(value).ok_or(SettingError::NotASize)?.try_into().unwrap_or(i64::MAX)),
         Unit::Names(names) => {
             let index = names.iter().position(|name| value.eq_ignore_ascii_case(name.as_bytes()));

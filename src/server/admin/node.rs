@@ -3,9 +3,9 @@
 use crate::command::error::{CommandError, check_names};
 use crate::command::parse::integer;
 use crate::command::spec::find;
+use crate::command::string;
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::config::work::SLOW_ENTRIES_TOLD;
-use crate::operation;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
@@ -49,7 +49,7 @@ pub(super) fn time(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Res
 /// WAIT: replies at once with the number of replicas that have the connection's last write.
 pub(super) fn wait(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     integer(&arguments[1])?;
-    match operation::parse_integer(&arguments[2]) {
+    match string::parse_integer(&arguments[2]) {
         None => return Err(CommandError::Timeout),
         Some(timeout_ms) if timeout_ms < 0 => return Err(CommandError::NegativeTimeout),
         Some(_) => {}
@@ -135,7 +135,7 @@ const SLOWLOG: Subcommands<SlowLog> = Subcommands::new(
 pub(super) fn slowlog(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match SLOWLOG.choose(arguments)? {
         SlowLog::Get => {
-            let count = match arguments.get(2).map(operation::parse_integer) {
+            let count = match arguments.get(2).map(string::parse_integer) {
                 None => SLOW_ENTRIES_TOLD,
                 Some(Some(-1)) => usize::MAX,
                 Some(count) => {

@@ -1,9 +1,9 @@
 //! The state that commands use while they run.
 
+use crate::command::budget::Progress;
 use crate::command::counted::operation_name;
 use crate::command::spec::CommandId;
 use crate::command::{CommandError, Dialect, refuse};
-use crate::operation::budget::Progress;
 use crate::protocol::resp::reply;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::{LongCommand, Unfinished};

@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 
+use crate::command::budget::Progress;
 use crate::command::counted::operation_name;
 use crate::command::{CommandError, Dialect};
-use crate::operation::budget::Progress;
 use crate::protocol::resp::request::{Argument, Arguments};
 use crate::server::execute::engine::Engine;
 use crate::server::net::output::Output;

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cell_size::{INLINE_VALUE_BYTES_MAX, cell_bytes};
-use crate::command::bitop::Combining;
+use crate::command::budget::Progress;
 use crate::command::multi_key::{Cells, Held, put_if_none, transfer};
+use crate::command::mutation::Mutation;
+use crate::command::string::bitop::Combining;
 use crate::command::{self, CommandError, MultiKey, Reply};
 use crate::config::work;
 use crate::hybrid_clock::HybridClock;
-use crate::operation::Mutation;
-use crate::operation::budget::Progress;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Standalone;

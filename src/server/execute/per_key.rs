@@ -4,12 +4,12 @@
 //! with few keys runs at once, a long one in several turns. If it fails half way, the error says how many keys were
 //! done.
 
+use crate::command::budget::Progress;
+use crate::command::mutation::Mutation;
 use crate::command::{CommandError, Dialect, PerKey, Read};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::turn::KEYS_AHEAD;
 use crate::config::work;
-use crate::operation::Mutation;
-use crate::operation::budget::Progress;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Standalone;

@@ -3,8 +3,8 @@
 //! Invariant: [`Update`] computes the effect and the reply under the lock of the key's shard. If there is not enough
 //! memory for the effect, the caller removes the reply again.
 
+use crate::command::mutation::{Mutation, NewValue};
 use crate::command::{self, CommandError, Computed, Dialect, Reply, Update};
-use crate::operation::{Mutation, NewValue};
 use crate::protocol::resp::reply;
 use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;

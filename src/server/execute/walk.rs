@@ -3,10 +3,10 @@
 //! Invariant: a page of keys is copied from the store and matched without a lock; this continues in another turn if the
 //! budget is spent. A page of SCAN visits about as many keys as requested.
 
-use crate::command::scan::{Listing, Needs};
+use crate::command::budget::Progress;
+use crate::command::keyspace::scan::{Listing, Needs};
 use crate::command::{self, CommandError, Dialect, Reply, Scan};
 use crate::config::work::{self, DRAWN_FROM};
-use crate::operation::budget::Progress;
 use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::keys;

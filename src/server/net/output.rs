@@ -316,9 +316,9 @@ pub(crate) struct Mark {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::mutation::{Mutation, NewValue};
     use crate::config::StoreConfig;
     use crate::hybrid_clock::HybridClock;
-    use crate::operation::{Mutation, NewValue};
     use crate::store::Store;
     use crate::types::{WallTime, WriterId};
 

@@ -13,13 +13,13 @@ use crate::cluster::forwarding::OwnedProposal;
 use crate::cluster::link::{Long, Outgoing, PostponedReads, ReceivedMessage};
 use crate::cluster::replica::{Cells, Replica};
 use crate::cluster::view::RoutingView;
+use crate::command::budget::Budget;
 use crate::config::link::{BULKY_VALUE_BYTES_MIN, HANDSHAKE_TIMEOUT, LONG_VALUE_BYTES_MIN};
 use crate::config::work;
 use crate::message::peer::{
     CollectionFloor, Fetch, HeldSpan, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse,
     ReplicaResult, ReplicaTask,
 };
-use crate::operation::budget::Budget;
 use crate::protocol::FrameLimits;
 use crate::protocol::acknowledgement::AnswerWriter;
 use crate::protocol::addresses::{NodeAddress, decode_addresses};

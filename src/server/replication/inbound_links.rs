@@ -12,9 +12,9 @@ use mio::{Interest, Token};
 use slab::Slab;
 
 use crate::cluster::forwarding::OwnedProposal;
+use crate::command::budget::Budget;
 use crate::config::link::INBOUND_MAX;
 use crate::message::peer::ReplicaResponse;
-use crate::operation::budget::Budget;
 use crate::protocol::handshake::LinkRefusal;
 use crate::server::machine::process::spares_files;
 use crate::server::machine::sockets::{Event, Registry, TcpListener};

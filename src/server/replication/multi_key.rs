@@ -7,11 +7,11 @@ use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 
+use crate::command::budget::Budget;
 use crate::command::counted::operation_of;
 use crate::command::{Command, Dialect, PerKey};
 use crate::config::work;
 use crate::message::RequestBatch;
-use crate::operation::budget::Budget;
 use crate::protocol::FrameLimits;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::long_running::Words;

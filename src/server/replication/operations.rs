@@ -13,11 +13,11 @@ use crate::cluster::coordinator::{Action, Ask, ClientTag, Coordinator};
 use crate::cluster::forwarding::{Forwarded, Forwarding, OwnedProposal};
 use crate::cluster::replica::Replica;
 use crate::cluster::view::RoutingView;
+use crate::command::budget::Budget;
 use crate::message::Refusal;
 use crate::message::peer::{
     OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
 };
-use crate::operation::budget::Budget;
 use crate::protocol::FrameLimits;
 use crate::protocol::peer::PeerMessage;
 use crate::protocol::resp::request::Arguments;

@@ -8,8 +8,10 @@ use slab::Slab;
 
 use crate::cluster::coordinator::{CellAction, ChangeInput, ClientTag, Effect, Effects, Evaluated};
 use crate::cluster::link::{Long, Staged};
+use crate::command::budget::Budget;
 use crate::command::codec::{ChangeReply, Unknown, replies};
 use crate::command::decide::decide;
+use crate::command::mutation::Current;
 use crate::command::{CommandError, Dialect, Read, Reply};
 use crate::config::link::{LONG_VALUE_BYTES_MIN, OUTPUT_BYTES_MAX, OUTPUT_VALUES_MAX};
 use crate::config::work;
@@ -18,8 +20,6 @@ use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::{
     OperationId, Proposal, ProposalOutcome, ReplicaRequest, ReplicaResponse, ReplicaResult,
 };
-use crate::operation::Current;
-use crate::operation::budget::Budget;
 use crate::protocol::peer::{encode_answer, encode_last_acceptance, encode_proposal, encode_replica_request};
 use crate::server::replication::replica_requests::ReplicaRequests;
 use crate::server::replication::reply_to::{Finished, KeptReply, ReplyTo};

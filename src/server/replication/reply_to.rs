@@ -6,10 +6,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::command::scan::Listing;
+use crate::command::keyspace::scan::Listing;
+use crate::command::mutation::Current;
 use crate::command::{self, CommandError, Dialect, Read, Reply, begin_value, end_value, refuse, write_value};
 use crate::metrics::ErrorKind;
-use crate::operation::Current;
 use crate::server::execute::walk::write_keys;
 use crate::server::net::output::Output;
 use crate::store::is_long;

@@ -7,12 +7,12 @@
 use slab::Slab;
 
 use crate::cluster::scan::{CURSOR_SHIFT, ClusterPage, PageInProgress, ScanEntry, ScanPart, TooFew};
-use crate::command::scan::{Listing, Needs};
+use crate::command::budget::Budget;
+use crate::command::keyspace::scan::{Listing, Needs};
 use crate::command::{CommandError, Reply, Scan, ScanEnd};
 use crate::config::link::TICK_INTERVAL;
 use crate::config::work;
 use crate::message::peer::{List, OperationId};
-use crate::operation::budget::Budget;
 use crate::protocol::page::{self, encode_list};
 use crate::protocol::peer::PeerMessage;
 use crate::server::replication::operations::Operations;

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 
 use crate::command::error::{CommandError, WrongWord, capitals, check_names, small_letters};
-use crate::operation;
+use crate::command::string;
 use crate::protocol::resp::request::Arguments;
 use crate::server::session::Session;
 
@@ -102,7 +102,7 @@ impl ClientFilter {
 }
 
 fn id_of(text: &[u8]) -> Option<u64> {
-    operation::parse_integer(text).and_then(|id| u64::try_from(id).ok())
+    string::parse_integer(text).and_then(|id| u64::try_from(id).ok())
 }
 
 /// Whether `kind` is the type that all connections have.

@@ -5,6 +5,7 @@
 use std::mem;
 use std::ops::Range;
 
+use crate::command::budget::Budget;
 use crate::command::spec::Flags;
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::users::{forbidden_of_command, forbidden_of_frame};
@@ -13,7 +14,6 @@ use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
 use crate::config::work::{CHARGED_AT_ONCE, STEPS_OF_PERMISSION};
 use crate::metrics::ErrorKind;
-use crate::operation::budget::Budget;
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
 use crate::server::admin::unknown;

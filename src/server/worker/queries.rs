@@ -11,12 +11,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::command::budget::Budget;
 use crate::command::error::quoted;
 use crate::command::{CommandError, Dialect, refuse};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work;
 use crate::metrics::ErrorKind;
-use crate::operation::budget::Budget;
 use crate::protocol::resp::{RespVersion, reply};
 use crate::server::admin::{answer_login, client_line, info};
 use crate::server::execute::engine::Engine;

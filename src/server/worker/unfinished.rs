@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 
 use crate::command::CommandError;
+use crate::command::budget::{Budget, Progress};
 use crate::config::work;
-use crate::operation::budget::{Budget, Progress};
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::Unfinished;

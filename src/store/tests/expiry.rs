@@ -1,8 +1,8 @@
 //! Expired cells are never returned, and are swept in bounded steps.
 
 use super::{Writer, get, store};
+use crate::command::keyspace;
 use crate::message::ExpiryChange;
-use crate::operation;
 use crate::store::Sweeper;
 use crate::types::WallTime;
 
@@ -99,7 +99,7 @@ fn an_expiry_that_changes_is_counted_once() {
     writer.put(b"k", b"value").unwrap();
     for at in [Some(5), None, Some(7), Some(9), None, Some(3)] {
         let change = at.map_or(ExpiryChange::Clear, |at| ExpiryChange::At(WallTime(at)));
-        writer.update(b"k", |current, now| (operation::expire(current, change, now), ())).unwrap();
+        writer.update(b"k", |current, now| (keyspace::expire(current, change, now), ())).unwrap();
         assert_eq!(get(&store, b"k", WallTime(0)).unwrap().expires_at, at.map(WallTime));
         assert_eq!(get(&store, b"k", WallTime(0)).unwrap().value, b"value");
     }

@@ -1,7 +1,7 @@
 //! Operations on several keys: no reader sees half of a change, and there are no deadlocks.
 
 use super::{Writer, store};
-use crate::operation::{Mutation, NewValue};
+use crate::command::mutation::{Mutation, NewValue};
 use crate::store::{LockedShards, Store};
 use crate::types::{KeyHash, WallTime};
 

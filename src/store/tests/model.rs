@@ -10,8 +10,9 @@ use proptest::prelude::*;
 use proptest::test_runner::FileFailurePersistence;
 
 use super::{Entry, VALUE_BYTES_MAX, Writer, get, store};
+use crate::command::mutation::{Mutation, Rejection};
+use crate::command::{keyspace, string};
 use crate::message::{Condition, ExpiryChange};
-use crate::operation::{self, Mutation, Rejection};
 use crate::store::{OutOfMemory, Store, Sweeper};
 use crate::types::{Stamp, Version, WallTime, WriterId};
 
@@ -202,20 +203,16 @@ fn run(writer: &mut Writer<'_>, key: &[u8], step: &Step) -> Result<(Answer, Opti
         let done = |mutation| (mutation, Ok(None));
         match step {
             Step::Put(value, when, expiry) => {
-                operation::put(current, value, condition(when, present), *expiry, now).map_or_else(kept, done)
+                string::put(current, value, condition(when, present), *expiry, now).map_or_else(kept, done)
             }
-            Step::Remove(when) => {
-                operation::remove(current, condition(when, present)).map_or_else(kept, done)
-            }
-            Step::Increment(delta) => operation::increment(current, *delta)
+            Step::Remove(when) => keyspace::remove(current, condition(when, present)).map_or_else(kept, done),
+            Step::Increment(delta) => string::increment(current, *delta)
                 .map_or_else(kept, |(mutation, sum)| (mutation, Ok(Some(sum)))),
-            Step::Append(suffix) => operation::append(current, suffix, VALUE_BYTES_MAX)
+            Step::Append(suffix) => string::append(current, suffix, VALUE_BYTES_MAX)
                 .map_or_else(kept, |(mutation, bytes)| (mutation, Ok(Some(bytes as i64)))),
-            Step::SetRange(offset, part) => {
-                operation::set_range(current, *offset, part, VALUE_BYTES_MAX, made)
-                    .map_or_else(kept, |(mutation, bytes)| (mutation, Ok(Some(bytes as i64))))
-            }
-            Step::Expire(change) => done(operation::expire(current, *change, now)),
+            Step::SetRange(offset, part) => string::set_range(current, *offset, part, VALUE_BYTES_MAX, made)
+                .map_or_else(kept, |(mutation, bytes)| (mutation, Ok(Some(bytes as i64)))),
+            Step::Expire(change) => done(keyspace::expire(current, *change, now)),
             Step::Get | Step::Time(_) | Step::Sweep | Step::Clear => done(Mutation::Keep),
         }
     })?;

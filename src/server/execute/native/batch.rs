@@ -8,12 +8,12 @@ use std::mem;
 use bytes::Bytes;
 
 use super::{refuse_frame, run};
+use crate::command::budget::Progress;
 use crate::command::counted::operation_of;
 use crate::command::{CommandError, Dialect};
 use crate::config::turn::BATCH_KEYS_AHEAD;
 use crate::config::work;
 use crate::message::{Envelope, Request, RequestBatch, RequestId};
-use crate::operation::budget::Progress;
 use crate::protocol::FrameLimits;
 use crate::protocol::client::BatchWriter;
 use crate::server::execute::context::fail;

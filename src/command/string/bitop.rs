@@ -7,12 +7,12 @@
 
 use bytes::Bytes;
 
+use crate::command::budget::{Budget, Progress};
 use crate::command::error::CommandError;
 use crate::command::multi_key::Cells;
+use crate::command::mutation::{Mutation, NewValue};
+use crate::command::string::bits::{self, Combination};
 use crate::config::work::{self, COMBINED_AT_ONCE_BYTES};
-use crate::operation::bits::{self, Combination};
-use crate::operation::budget::{Budget, Progress};
-use crate::operation::{Mutation, NewValue};
 use crate::protocol::resp::request::Arguments;
 use crate::types::Version;
 

@@ -1,23 +1,30 @@
-//! Commands that change one key.
+//! Parses the commands about strings.
 
-use super::{Bounds, Parsed, bit_offset, integer, word};
-use crate::command::Command;
-use crate::command::error::{CommandError, WrongWord, capitals};
-use crate::command::update::{ExpiryRule, SetReply, Update};
+use crate::command::error::{CommandError, capitals};
+use crate::command::parse::{
+    Bounds, Parsed, bit_offset, each, integer, moment, multi_key, read, update, word,
+};
+use crate::command::string::bits::{Combination, Unit};
+use crate::command::update::SetReply;
+use crate::command::{MultiKey, PerKey, Read, Update};
 use crate::message::{Condition, ExpiryChange};
 use crate::protocol::resp::request::Arguments;
 use crate::types::WallTime;
 
-/// An update of the key in the first argument.
+/// GET key
 #[inline(always)]
-fn update<'a>(arguments: &Arguments<'a>, update: Update<'a>) -> Parsed<'a> {
-    Ok(Command::Update { key: word(arguments, 1), update })
+pub(crate) fn get<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    read(arguments, Read::Value)
 }
 
-/// Returns `base` plus `amount` units; `None` before 1970 or beyond 63 bits.
-fn moment(base: WallTime, amount: i64, unit_ms: i64) -> Option<WallTime> {
-    let at_ms = amount.checked_mul(unit_ms)?.checked_add(i64::try_from(base.0).ok()?)?;
-    u64::try_from(at_ms).ok().map(WallTime)
+/// GETRANGE key start end
+pub(crate) fn getrange<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    read(arguments, Read::Range { start: integer(&arguments[2])?, end: integer(&arguments[3])? })
+}
+
+/// STRLEN key
+pub(crate) fn strlen<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    read(arguments, Read::Length)
 }
 
 /// Parses an expiry option such as `EX 10`.
@@ -182,60 +189,78 @@ pub(crate) fn incrbyfloat<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'
     update(arguments, Update::AddFloat { delta: word(arguments, 2) })
 }
 
-/// EXPIRE key seconds [NX | XX | GT | LT]
-pub(crate) fn expire<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    expire_from(bounds.now, bounds.now, arguments, 1000)
+/// MGET key [key …]
+pub(crate) fn mget<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    each(PerKey::Get, arguments, bounds)
 }
 
-/// PEXPIRE key ms [NX | XX | GT | LT]
-pub(crate) fn pexpire<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    expire_from(bounds.now, bounds.now, arguments, 1)
+/// MSET key value [key value …]
+pub(crate) fn mset<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    each(PerKey::Put, arguments, bounds)
 }
 
-/// EXPIREAT key seconds [NX | XX | GT | LT]
-pub(crate) fn expireat<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    expire_from(WallTime(0), bounds.now, arguments, 1000)
+/// MSETNX key value [key value …]
+pub(crate) fn msetnx<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    if arguments.len().is_multiple_of(2) {
+        return Err(CommandError::Arity);
+    }
+    if arguments.iter_from(2, 2).any(|value| value.len() > bounds.value_bytes_max) {
+        return Err(CommandError::ValueTooLarge);
+    }
+    multi_key(MultiKey::PutIfNone, arguments.iter_from(1, 2), arguments, bounds)
 }
 
-/// PEXPIREAT key ms [NX | XX | GT | LT]
-pub(crate) fn pexpireat<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    expire_from(WallTime(0), bounds.now, arguments, 1)
+/// `BIT` or `BYTE`.
+fn unit(argument: Option<&[u8]>) -> Result<Unit, CommandError> {
+    match argument {
+        None => Ok(Unit::Byte),
+        Some(name) if name.eq_ignore_ascii_case(b"byte") => Ok(Unit::Byte),
+        Some(name) if name.eq_ignore_ascii_case(b"bit") => Ok(Unit::Bit),
+        Some(_) => Err(CommandError::Syntax),
+    }
 }
 
-fn expire_from<'a>(base: WallTime, now: WallTime, arguments: &Arguments<'a>, unit_ms: i64) -> Parsed<'a> {
-    let rule = expiry_rule(arguments)?;
-    let amount = integer(&arguments[2])?;
-    let at = match moment(base, amount, unit_ms) {
-        Some(at) => at,
-        // This would be before 1970: the key expires at once.
-        None if amount < 0 && amount.checked_mul(unit_ms).is_some() => WallTime(0),
-        None => return Err(CommandError::ExpireTime),
+/// GETBIT key offset
+pub(crate) fn getbit<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    read(arguments, Read::Bit { offset: bit_offset(&arguments[2], bounds.value_bytes_max)? })
+}
+
+/// BITCOUNT key [start end [BYTE | BIT]]
+pub(crate) fn bitcount<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    let (start, end) = match arguments.len() {
+        2 => (0, -1),
+        4 | 5 => (integer(&arguments[2])?, integer(&arguments[3])?),
+        _ => return Err(CommandError::Syntax),
     };
-    update(arguments, Update::Expire { expiry: ExpiryChange::until(at, now), rule })
+    read(arguments, Read::BitCount { start, end, unit: unit(arguments.get(4))? })
 }
 
-fn expiry_rule(arguments: &Arguments<'_>) -> Result<ExpiryRule, CommandError> {
-    let mut rule = ExpiryRule::default();
-    for option in arguments.iter_from(3, 1) {
-        match capitals(option).as_slice() {
-            b"NX" => rule.only_first = true,
-            b"XX" => rule.only_again = true,
-            b"GT" => rule.only_later = true,
-            b"LT" => rule.only_earlier = true,
-            _ => return Err(CommandError::word(WrongWord::ExpiryOption, option)),
+/// BITPOS key bit [start [end [BYTE | BIT]]]
+pub(crate) fn bitpos<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    let on = match integer(&arguments[2])? {
+        bit @ (0 | 1) => bit == 1,
+        _ => return Err(CommandError::BitArgument),
+    };
+    if arguments.len() > 6 {
+        return Err(CommandError::Syntax);
+    }
+    let start = arguments.get(3).map_or(Ok(0), integer)?;
+    let unit = unit(arguments.get(5))?;
+    let end = arguments.get(4).map(integer).transpose()?;
+    read(arguments, Read::BitPosition { on, start, end, unit })
+}
+
+/// BITOP operation destination source…
+pub(crate) fn bitop<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    let (combination, negated) = match capitals(&arguments[1]).as_slice() {
+        b"AND" => (Combination::And, false),
+        b"OR" => (Combination::Or, false),
+        b"XOR" => (Combination::ExclusiveOr, false),
+        b"NOT" if arguments.len() > 4 => {
+            return Err(CommandError::SeveralSources);
         }
-    }
-    if rule.only_first && (rule.only_again || rule.only_later || rule.only_earlier) {
-        return Err(CommandError::ExpiryOptions);
-    }
-    if rule.only_later && rule.only_earlier {
-        return Err(CommandError::ExpiryBounds);
-    }
-    Ok(rule)
-}
-
-/// PERSIST key
-pub(crate) fn persist<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
-    let rule = ExpiryRule { only_again: true, ..ExpiryRule::default() };
-    update(arguments, Update::Expire { expiry: ExpiryChange::Clear, rule })
+        b"NOT" => (Combination::Or, true),
+        _ => return Err(CommandError::Syntax),
+    };
+    multi_key(MultiKey::Combine { combination, negated }, arguments.iter_from(2, 1), arguments, bounds)
 }

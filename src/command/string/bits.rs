@@ -4,7 +4,8 @@
 
 use bytes::Bytes;
 
-use crate::operation::{Current, Mutation, Rejection, set_range};
+use crate::command::mutation::{Current, Mutation, Rejection};
+use crate::command::string::set_range;
 
 /// The unit of a range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -142,7 +143,7 @@ fn mask(offset: u64) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::operation::NewValue;
+    use crate::command::mutation::NewValue;
 
     /// The bits of a range.
     fn listed(value: &[u8], start: i64, end: i64, unit: Unit) -> Vec<(u64, bool)> {

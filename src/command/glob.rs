@@ -8,8 +8,8 @@
 //! Invariant: every byte that is compared is charged to a budget, and a search that has spent it continues later where
 //! it stopped.
 
+use crate::command::budget::Budget;
 use crate::config::work::CHARGED_AT_ONCE;
-use crate::operation::budget::Budget;
 
 /// Number of search states in a word.
 const WORD_BITS: usize = u64::BITS as usize;

@@ -1,135 +1,21 @@
-//! Read-modify-write operations as pure functions from the present value of a key to its new value.
+//! Commands about strings, also those that read a string as a number or as bits.
 //!
 //! Invariant: a function sees one key and the given time `now`, so a store, a proposer and a repeated evaluation
-//! compute the same. It does not store anything or issue versions: it describes the new value in parts, which the store
-//! assembles in one cell.
+//! compute the same.
 
+pub(crate) mod bitop;
 pub mod bits;
-pub mod budget;
 mod float;
-pub mod glob;
+pub(super) mod parse;
 
 pub use float::increment_float;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
+use crate::command::keyspace::{expiry, holds, store_unless_expired};
+use crate::command::mutation::{Current, Mutation, NewValue, Rejection, spliced};
 use crate::message::{Condition, ExpiryChange};
-use crate::types::{Version, WallTime};
-
-/// The live cell of a key.
-#[derive(Clone, Copy, Debug)]
-pub struct Current<'a> {
-    /// The version of the cell.
-    pub version: Version,
-    /// When it expires, if ever.
-    pub expires_at: Option<WallTime>,
-    /// Its value.
-    pub value: &'a [u8],
-}
-
-/// A new value, described in parts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum NewValue<'a> {
-    /// A copy of these bytes.
-    Bytes(&'a [u8]),
-    /// These bytes, shared instead of copied if they are long.
-    Held(&'a Bytes),
-    /// The present value followed by these bytes.
-    Appended(&'a [u8]),
-    /// The present value with `part` written at `offset`, and extended with zeros if it is shorter.
-    Spliced {
-        /// The offset in bytes.
-        offset: usize,
-        /// The new bytes.
-        part: &'a [u8],
-    },
-    /// The present value.
-    Unchanged,
-    /// This number in decimal.
-    Integer(i64),
-}
-
-impl NewValue<'_> {
-    /// The length of a new value that is made from the present one, which has `present_bytes` bytes; `None` for the
-    /// other variants.
-    #[must_use]
-    pub fn length_from(self, present_bytes: usize) -> Option<usize> {
-        match self {
-            Self::Appended(suffix) => Some(present_bytes + suffix.len()),
-            Self::Spliced { offset, part } => Some(present_bytes.max(offset + part.len())),
-            Self::Unchanged => Some(present_bytes),
-            Self::Bytes(_) | Self::Held(_) | Self::Integer(_) => None,
-        }
-    }
-}
-
-/// The effect on the key.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mutation<'a> {
-    /// Nothing changes; the version stays too.
-    Keep,
-    /// The key is removed.
-    Remove,
-    /// The key gets a new value in a new version.
-    Store {
-        /// The value.
-        value: NewValue<'a>,
-        /// When it expires, if ever.
-        expires_at: Option<WallTime>,
-    },
-}
-
-/// Why an operation was refused. Nothing was changed. The variants are part of the protocol between nodes: add new ones
-/// at the end.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Rejection {
-    /// The condition does not hold.
-    ConditionFailed,
-    /// The value is not a 64-bit signed decimal number.
-    NotAnInteger,
-    /// The result exceeds 64 bits.
-    Overflow,
-    /// The value would be longer than the limit.
-    ValueTooLarge,
-    /// The value or the increment is not a decimal number.
-    NotAFloat,
-    /// The sum is infinite or NaN.
-    NotFinite,
-    /// There is not enough memory for the new value.
-    OutOfMemory,
-    /// The node that evaluates the change runs another release of Annulus, which lacks this operation.
-    Unsupported,
-}
-
-/// Whether `condition` holds for the present cell.
-#[must_use]
-pub fn holds(condition: Condition, current: Option<Current<'_>>) -> bool {
-    match (condition, current) {
-        (Condition::Always, _) | (Condition::Absent, None) | (Condition::Present, Some(_)) => true,
-        (Condition::VersionIs(version), Some(current)) => current.version == version,
-        (Condition::Absent, Some(_)) | (Condition::Present | Condition::VersionIs(_), None) => false,
-    }
-}
-
-/// The new expiry time. Saturates at the end of time.
-#[must_use]
-pub fn expiry(change: ExpiryChange, before: Option<WallTime>, now: WallTime) -> Option<WallTime> {
-    match change {
-        ExpiryChange::Clear => None,
-        ExpiryChange::Keep => before,
-        ExpiryChange::At(at) => Some(at),
-        ExpiryChange::AfterMs(delay_ms) => Some(WallTime(now.0.saturating_add(delay_ms))),
-    }
-}
-
-/// If the key would expire at once, it is removed instead.
-fn store_unless_expired(value: NewValue<'_>, expires_at: Option<WallTime>, now: WallTime) -> Mutation<'_> {
-    match expires_at {
-        Some(at) if at <= now => Mutation::Remove,
-        _ => Mutation::Store { value, expires_at },
-    }
-}
+use crate::types::WallTime;
 
 /// Stores `value` if `condition` holds.
 ///
@@ -147,17 +33,6 @@ pub fn put<'v>(
     }
     let expires_at = expiry(change, current.and_then(|current| current.expires_at), now);
     Ok(store_unless_expired(NewValue::Bytes(value), expires_at, now))
-}
-
-/// Removes the key if `condition` holds.
-///
-/// # Errors
-/// [`Rejection::ConditionFailed`].
-pub fn remove(current: Option<Current<'_>>, condition: Condition) -> Result<Mutation<'static>, Rejection> {
-    if !holds(condition, current) {
-        return Err(Rejection::ConditionFailed);
-    }
-    Ok(if current.is_some() { Mutation::Remove } else { Mutation::Keep })
 }
 
 /// Adds `delta` to the number at the key; a missing key counts as 0. The expiry time stays.
@@ -226,35 +101,6 @@ pub fn set_range<'v>(
     Ok((Mutation::Store { value, expires_at }, before.max(end)))
 }
 
-/// Returns a copy of `before` with `part` written at `offset`, extended with zeros if needed.
-#[must_use]
-pub fn spliced(before: &[u8], offset: usize, part: &[u8]) -> Vec<u8> {
-    let mut value = Vec::with_capacity(before.len().max(offset + part.len()));
-    value.extend_from_slice(before);
-    splice(&mut value, offset, part);
-    value
-}
-
-/// Writes `part` at `offset`, and extends the value with zeros if needed.
-pub fn splice(value: &mut Vec<u8>, offset: usize, part: &[u8]) {
-    let end = offset + part.len();
-    if value.len() < end {
-        value.resize(end, 0);
-    }
-    value[offset..end].copy_from_slice(part);
-}
-
-/// Changes the expiry time of an existing key.
-#[must_use]
-pub fn expire(current: Option<Current<'_>>, change: ExpiryChange, now: WallTime) -> Mutation<'static> {
-    let Some(current) = current else { return Mutation::Keep };
-    let expires_at = expiry(change, current.expires_at, now);
-    if expires_at == current.expires_at {
-        return Mutation::Keep;
-    }
-    store_unless_expired(NewValue::Unchanged, expires_at, now)
-}
-
 /// The part of `value` from `start` to `end`, both inclusive; negative numbers count from the end.
 #[must_use]
 pub fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
@@ -296,6 +142,8 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::keyspace::expire;
+    use crate::types::Version;
 
     fn current(value: &[u8]) -> Option<Current<'_>> {
         Some(Current { version: Version::default(), expires_at: Some(WallTime(9)), value })

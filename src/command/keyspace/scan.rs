@@ -5,12 +5,12 @@
 //! of its store, a coordinator those of all nodes.
 
 use crate::command::Command;
+use crate::command::budget::{Budget, Progress};
 use crate::command::error::{CommandError, capitals};
+use crate::command::glob::{Pattern, Search};
 use crate::command::parse::{Bounds, Parsed, integer};
 use crate::command::render::Dialect;
 use crate::config::{KEY_BYTES_MAX, turn, work};
-use crate::operation::budget::{Budget, Progress};
-use crate::operation::glob::{Pattern, Search};
 use crate::protocol::client::{encode_page_head, encode_page_key};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;

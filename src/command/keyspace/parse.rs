@@ -1,0 +1,208 @@
+//! Parses the commands about given keys of any type.
+
+use crate::command::error::{CommandError, WrongWord, capitals};
+use crate::command::parse::{Bounds, Parsed, database, each, integer, moment, multi_key, read, update, word};
+use crate::command::subcommand::Subcommands;
+use crate::command::update::ExpiryRule;
+use crate::command::{Command, MultiKey, PerKey, Read, Update};
+use crate::message::ExpiryChange;
+use crate::protocol::resp::request::Arguments;
+use crate::types::WallTime;
+
+/// EXISTS key [key …], TOUCH key [key …]
+pub(crate) fn exists<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    each(PerKey::Count, arguments, bounds)
+}
+
+/// DEL key [key …], UNLINK key [key …]
+pub(crate) fn del<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    each(PerKey::Remove, arguments, bounds)
+}
+
+/// The first two arguments, for commands whose keys they are.
+fn two_keys<'a>(arguments: &Arguments<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    [word(arguments, 1), word(arguments, 2)].into_iter()
+}
+
+/// COPY source destination [DB number] [REPLACE]
+pub(crate) fn copy<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    let mut replace = false;
+    let mut index = 3;
+    while let Some(option) = arguments.get(index) {
+        match capitals(option).as_slice() {
+            b"REPLACE" => replace = true,
+            b"DB" => {
+                index += 1;
+                database(arguments.get(index).ok_or(CommandError::Syntax)?)?;
+            }
+            _ => return Err(CommandError::Syntax),
+        }
+        index += 1;
+    }
+    if arguments[1] == arguments[2] {
+        return Err(CommandError::SameKey);
+    }
+    multi_key(MultiKey::Copy { replace }, two_keys(arguments), arguments, bounds)
+}
+
+/// RENAME key newkey
+pub(crate) fn rename<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    multi_key(MultiKey::Move { replace: true }, two_keys(arguments), arguments, bounds)
+}
+
+/// RENAMENX key newkey
+pub(crate) fn renamenx<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    multi_key(MultiKey::Move { replace: false }, two_keys(arguments), arguments, bounds)
+}
+
+/// EXPIRE key seconds [NX | XX | GT | LT]
+pub(crate) fn expire<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    expire_from(bounds.now, bounds.now, arguments, 1000)
+}
+
+/// PEXPIRE key ms [NX | XX | GT | LT]
+pub(crate) fn pexpire<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    expire_from(bounds.now, bounds.now, arguments, 1)
+}
+
+/// EXPIREAT key seconds [NX | XX | GT | LT]
+pub(crate) fn expireat<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    expire_from(WallTime(0), bounds.now, arguments, 1000)
+}
+
+/// PEXPIREAT key ms [NX | XX | GT | LT]
+pub(crate) fn pexpireat<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    expire_from(WallTime(0), bounds.now, arguments, 1)
+}
+
+fn expire_from<'a>(base: WallTime, now: WallTime, arguments: &Arguments<'a>, unit_ms: i64) -> Parsed<'a> {
+    let rule = expiry_rule(arguments)?;
+    let amount = integer(&arguments[2])?;
+    let at = match moment(base, amount, unit_ms) {
+        Some(at) => at,
+        // This would be before 1970: the key expires at once.
+        None if amount < 0 && amount.checked_mul(unit_ms).is_some() => WallTime(0),
+        None => return Err(CommandError::ExpireTime),
+    };
+    update(arguments, Update::Expire { expiry: ExpiryChange::until(at, now), rule })
+}
+
+fn expiry_rule(arguments: &Arguments<'_>) -> Result<ExpiryRule, CommandError> {
+    let mut rule = ExpiryRule::default();
+    for option in arguments.iter_from(3, 1) {
+        match capitals(option).as_slice() {
+            b"NX" => rule.only_first = true,
+            b"XX" => rule.only_again = true,
+            b"GT" => rule.only_later = true,
+            b"LT" => rule.only_earlier = true,
+            _ => return Err(CommandError::word(WrongWord::ExpiryOption, option)),
+        }
+    }
+    if rule.only_first && (rule.only_again || rule.only_later || rule.only_earlier) {
+        return Err(CommandError::ExpiryOptions);
+    }
+    if rule.only_later && rule.only_earlier {
+        return Err(CommandError::ExpiryBounds);
+    }
+    Ok(rule)
+}
+
+/// PERSIST key
+pub(crate) fn persist<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    let rule = ExpiryRule { only_again: true, ..ExpiryRule::default() };
+    update(arguments, Update::Expire { expiry: ExpiryChange::Clear, rule })
+}
+
+/// TYPE key
+pub(crate) fn kind<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    read(arguments, Read::Type)
+}
+
+/// TTL key
+pub(crate) fn ttl<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    read(arguments, Read::Expiry { unit_ms: 1000, remaining: true })
+}
+
+/// PTTL key
+pub(crate) fn pttl<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    read(arguments, Read::Expiry { unit_ms: 1, remaining: true })
+}
+
+/// EXPIRETIME key
+pub(crate) fn expiretime<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    read(arguments, Read::Expiry { unit_ms: 1000, remaining: false })
+}
+
+/// PEXPIRETIME key
+pub(crate) fn pexpiretime<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    read(arguments, Read::Expiry { unit_ms: 1, remaining: false })
+}
+
+/// The subcommands of OBJECT and MEMORY.
+#[derive(Clone, Copy)]
+enum Asked {
+    Help,
+    Read(Read),
+    Usage,
+}
+
+const OBJECT: Subcommands<Asked> = Subcommands::new(
+    "object",
+    &[
+        ("encoding", 3..=3, Asked::Read(Read::Encoding)),
+        ("freq", 3..=3, Asked::Read(Read::Frequency)),
+        ("help", 2..=2, Asked::Help),
+        ("idletime", 3..=3, Asked::Read(Read::IdleTime)),
+        ("refcount", 3..=3, Asked::Read(Read::References)),
+    ],
+);
+
+const MEMORY: Subcommands<Asked> =
+    Subcommands::new("memory", &[("help", 2..=2, Asked::Help), ("usage", 3..=usize::MAX, Asked::Usage)]);
+
+/// OBJECT ENCODING | REFCOUNT | IDLETIME | FREQ key, OBJECT HELP
+pub(crate) fn object<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    match OBJECT.choose(arguments)? {
+        Asked::Read(read) => Ok(Command::Read { key: word(arguments, 2), read }),
+        Asked::Help | Asked::Usage => Ok(Command::Help(OBJECT_HELP)),
+    }
+}
+
+/// MEMORY USAGE key [SAMPLES count], MEMORY HELP
+pub(crate) fn memory<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    if let Asked::Help = MEMORY.choose(arguments)? {
+        return Ok(Command::Help(MEMORY_HELP));
+    }
+    match (arguments.get(3), arguments.get(4)) {
+        (None, _) => {}
+        (Some(option), Some(samples)) if option.eq_ignore_ascii_case(b"SAMPLES") => {
+            // The number of samples has no effect, because values are not nested.
+            if integer(samples)? < 0 || arguments.len() > 5 {
+                return Err(CommandError::Syntax);
+            }
+        }
+        _ => return Err(CommandError::Syntax),
+    }
+    let key = word(arguments, 2);
+    Ok(Command::Read { key, read: Read::MemoryUsage { key_bytes: key.len() as u32 } })
+}
+
+const OBJECT_HELP: &[&str] = &[
+    "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "ENCODING <key>",
+    "    Return how the value of <key> would be encoded: int, embstr or raw.",
+    "IDLETIME <key>",
+    "    Return the seconds since <key> was last written.",
+    "REFCOUNT <key>",
+    "    Return 1.",
+    "HELP",
+    "    Prints this help.",
+];
+
+const MEMORY_HELP: &[&str] = &[
+    "MEMORY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "USAGE <key> [SAMPLES <count>]",
+    "    Return the bytes that <key> takes, its value and its slot in the table included.",
+    "HELP",
+    "    Prints this help.",
+];

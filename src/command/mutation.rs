@@ -1,0 +1,112 @@
+//! The present value of a key, and what a command does to it. This is all that the store knows of commands.
+//!
+//! Invariant: a mutation stores nothing and issues no version. It describes the new value in parts, which the store
+//! assembles in one cell.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::types::{Version, WallTime};
+
+/// The live cell of a key.
+#[derive(Clone, Copy, Debug)]
+pub struct Current<'a> {
+    /// The version of the cell.
+    pub version: Version,
+    /// When it expires, if ever.
+    pub expires_at: Option<WallTime>,
+    /// Its value.
+    pub value: &'a [u8],
+}
+
+/// A new value, described in parts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NewValue<'a> {
+    /// A copy of these bytes.
+    Bytes(&'a [u8]),
+    /// These bytes, shared instead of copied if they are long.
+    Held(&'a Bytes),
+    /// The present value followed by these bytes.
+    Appended(&'a [u8]),
+    /// The present value with `part` written at `offset`, and extended with zeros if it is shorter.
+    Spliced {
+        /// The offset in bytes.
+        offset: usize,
+        /// The new bytes.
+        part: &'a [u8],
+    },
+    /// The present value.
+    Unchanged,
+    /// This number in decimal.
+    Integer(i64),
+}
+
+impl NewValue<'_> {
+    /// The length of a new value that is made from the present one, which has `present_bytes` bytes; `None` for the
+    /// other variants.
+    #[must_use]
+    pub fn length_from(self, present_bytes: usize) -> Option<usize> {
+        match self {
+            Self::Appended(suffix) => Some(present_bytes + suffix.len()),
+            Self::Spliced { offset, part } => Some(present_bytes.max(offset + part.len())),
+            Self::Unchanged => Some(present_bytes),
+            Self::Bytes(_) | Self::Held(_) | Self::Integer(_) => None,
+        }
+    }
+}
+
+/// The effect on the key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mutation<'a> {
+    /// Nothing changes; the version stays too.
+    Keep,
+    /// The key is removed.
+    Remove,
+    /// The key gets a new value in a new version.
+    Store {
+        /// The value.
+        value: NewValue<'a>,
+        /// When it expires, if ever.
+        expires_at: Option<WallTime>,
+    },
+}
+
+/// Why an operation was refused. Nothing was changed. The variants are part of the protocol between nodes: add new ones
+/// at the end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Rejection {
+    /// The condition does not hold.
+    ConditionFailed,
+    /// The value is not a 64-bit signed decimal number.
+    NotAnInteger,
+    /// The result exceeds 64 bits.
+    Overflow,
+    /// The value would be longer than the limit.
+    ValueTooLarge,
+    /// The value or the increment is not a decimal number.
+    NotAFloat,
+    /// The sum is infinite or NaN.
+    NotFinite,
+    /// There is not enough memory for the new value.
+    OutOfMemory,
+    /// The node that evaluates the change runs another release of Annulus, which lacks this operation.
+    Unsupported,
+}
+
+/// Returns a copy of `before` with `part` written at `offset`, extended with zeros if needed.
+#[must_use]
+pub fn spliced(before: &[u8], offset: usize, part: &[u8]) -> Vec<u8> {
+    let mut value = Vec::with_capacity(before.len().max(offset + part.len()));
+    value.extend_from_slice(before);
+    splice(&mut value, offset, part);
+    value
+}
+
+/// Writes `part` at `offset`, and extends the value with zeros if needed.
+pub fn splice(value: &mut Vec<u8>, offset: usize, part: &[u8]) {
+    let end = offset + part.len();
+    if value.len() < end {
+        value.resize(end, 0);
+    }
+    value[offset..end].copy_from_slice(part);
+}

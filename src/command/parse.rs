@@ -1,0 +1,130 @@
+//! What the parsers of RESP commands share. Each data type has its parsers in its own folder.
+//!
+//! Invariant: all arguments are checked before any key is accessed. The arity was checked before, so the arguments that
+//! it guarantees can be indexed. Relative expiry times are converted into absolute ones here, once.
+
+use crate::command::error::CommandError;
+use crate::command::string;
+use crate::command::{Command, MultiKey, PerKey, Read, Update};
+use crate::config::work::KEYS_LOCKED_MAX;
+use crate::protocol::resp::request::Arguments;
+use crate::types::WallTime;
+
+/// Limits and time for parsing.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    /// The time of the request, from which relative expiry times count.
+    pub(crate) now: WallTime,
+    /// Maximum length of a key.
+    pub(crate) key_bytes_max: usize,
+    /// Maximum length of a value.
+    pub(crate) value_bytes_max: usize,
+}
+
+/// The result of parsing.
+pub(crate) type Parsed<'a> = Result<Command<'a>, CommandError>;
+
+/// The parser of a command about keys.
+pub(crate) type Parser = for<'a> fn(&Arguments<'a>, &Bounds) -> Parsed<'a>;
+
+/// Checks the lengths of key and value of a command about one key.
+///
+/// # Errors
+/// Which of them is too long, and the limit.
+#[inline]
+pub(crate) fn check_sizes(command: &Command<'_>, bounds: &Bounds) -> Result<(), CommandError> {
+    let (key, value_bytes) = match command {
+        Command::Read { key, .. } => (key, 0),
+        Command::Update { key, update } => (key, update.added_bytes().unwrap_or(0)),
+        _ => return Ok(()),
+    };
+    if key.len() > bounds.key_bytes_max {
+        return Err(CommandError::KeyTooLarge(bounds.key_bytes_max));
+    }
+    if value_bytes > bounds.value_bytes_max { Err(CommandError::ValueTooLarge) } else { Ok(()) }
+}
+
+/// An argument that the arity guarantees.
+#[inline(always)]
+pub(super) fn word<'a>(arguments: &Arguments<'a>, at: usize) -> &'a [u8] {
+    arguments.get(at).expect("the arity says so")
+}
+
+/// Parses an integer.
+pub(crate) fn integer(argument: &[u8]) -> Result<i64, CommandError> {
+    string::parse_integer(argument).ok_or(CommandError::NotAnInteger)
+}
+
+/// Parses the offset of a bit within the longest value.
+pub(crate) fn bit_offset(argument: &[u8], value_bytes_max: usize) -> Result<u64, CommandError> {
+    let offset = string::parse_integer(argument).and_then(|offset| u64::try_from(offset).ok());
+    offset.filter(|&offset| offset < 8 * value_bytes_max as u64).ok_or(CommandError::BitOffset)
+}
+
+/// Refuses every database but 0.
+pub(crate) fn database(argument: &[u8]) -> Result<(), CommandError> {
+    match i32::try_from(integer(argument)?) {
+        Ok(0) => Ok(()),
+        Ok(_) => Err(CommandError::NoSuchDatabase),
+        Err(_) => Err(CommandError::DatabaseNumber),
+    }
+}
+
+/// A read of the key in the first argument.
+#[inline(always)]
+pub(super) fn read<'a>(arguments: &Arguments<'a>, read: Read) -> Parsed<'a> {
+    Ok(Command::Read { key: word(arguments, 1), read })
+}
+
+/// An update of the key in the first argument.
+#[inline(always)]
+pub(super) fn update<'a>(arguments: &Arguments<'a>, update: Update<'a>) -> Parsed<'a> {
+    Ok(Command::Update { key: word(arguments, 1), update })
+}
+
+/// The command that does the same with each of the keys in `arguments`.
+///
+/// # Errors
+/// A key has no value, or a key or value is too long.
+pub(super) fn each<'a>(each: PerKey, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    let Bounds { key_bytes_max, value_bytes_max, .. } = *bounds;
+    let step = each.step();
+    if !(arguments.len() - 1).is_multiple_of(step) {
+        return Err(CommandError::Arity);
+    }
+    if arguments.iter_from(1, step).any(|key| key.len() > key_bytes_max) {
+        return Err(CommandError::KeyTooLarge(key_bytes_max));
+    }
+    if each == PerKey::Put && arguments.iter_from(2, step).any(|value| value.len() > value_bytes_max) {
+        return Err(CommandError::ValueTooLarge);
+    }
+    let keys = (arguments.len() - 1) / step;
+    Ok(Command::PerKey { each, keys, arguments: *arguments })
+}
+
+/// The command that is atomic across these keys of its `arguments`.
+///
+/// # Errors
+/// A key is too long, or there are too many.
+pub(super) fn multi_key<'a>(
+    multi_key: MultiKey,
+    keys: impl Iterator<Item = &'a [u8]>,
+    arguments: &Arguments<'a>,
+    bounds: &Bounds,
+) -> Parsed<'a> {
+    for (before, key) in keys.enumerate() {
+        if before == KEYS_LOCKED_MAX {
+            return Err(CommandError::TooManyKeys(KEYS_LOCKED_MAX));
+        }
+        if key.len() > bounds.key_bytes_max {
+            return Err(CommandError::KeyTooLarge(bounds.key_bytes_max));
+        }
+    }
+    Ok(Command::MultiKey { multi_key, arguments: *arguments })
+}
+
+/// Returns `base` plus `amount` units; `None` before 1970 or beyond 63 bits.
+pub(super) fn moment(base: WallTime, amount: i64, unit_ms: i64) -> Option<WallTime> {
+    let at_ms = amount.checked_mul(unit_ms)?.checked_add(i64::try_from(base.0).ok()?)?;
+    u64::try_from(at_ms).ok().map(WallTime)
+}
