@@ -40,6 +40,10 @@ mod backup;
 #[cfg(feature = "node")]
 mod cell_size;
 #[cfg(feature = "internals")]
+pub mod cells;
+#[cfg(all(feature = "node", not(feature = "internals")))]
+mod cells;
+#[cfg(feature = "internals")]
 pub mod cli;
 #[cfg(all(feature = "cli", not(feature = "internals")))]
 mod cli;

@@ -46,6 +46,10 @@ pub struct TokenSpan {
     pub last: Token,
 }
 
+/// Number of low bits of a token that a cursor omits, so that it fits into 53 bits and is exact in clients that use
+/// doubles.
+pub(crate) const CURSOR_SHIFT: u32 = 11;
+
 impl Token {
     /// The hash that has this token.
     #[inline]

@@ -7,80 +7,15 @@
 
 use std::time::Duration;
 
+pub use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::config::CLOCK_AHEAD_MAX;
 use crate::message::peer::{
     Cell, Content, Promise, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
-    Room, Splice, Supersession,
+    Supersession,
 };
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, Version, WallTime};
-
-/// The cells of a replica.
-pub trait Cells {
-    /// Passes the key's cell to `read`, also if it has expired.
-    fn inspect<R>(&self, key: &[u8], read: impl FnOnce(Option<Cell<'_>>) -> R) -> R;
-
-    /// Stores `cell` if it ranks above the present one and no promise or fence forbids it.
-    ///
-    /// # Errors
-    /// [`Full`] if there is not enough memory; then nothing was changed.
-    fn merge(&self, key: &[u8], cell: Cell<'_>, from: Source, now: WallTime) -> Result<Merged, Full>;
-
-    /// Promises `ballot` for the key, and passes to `read` the present cell and the memory available for the next one.
-    /// If the present version is not below the ballot, or a higher one is promised, nothing changes and `read` gets
-    /// that version. The promise is valid until a higher ballot is promised, or until it is evicted and bounds all keys
-    /// of its bucket.
-    fn prepare<R>(
-        &self,
-        key: &[u8],
-        ballot: Version,
-        read: impl FnOnce(Result<(Option<Cell<'_>>, Room), Superseded>) -> R,
-    ) -> R;
-
-    /// Stores `cell` if its version is promised, or if it is already present with nothing above it but `next`; then
-    /// promises `next`. The promise of the version itself is kept, and binds plain writes that began earlier.
-    ///
-    /// # Errors
-    /// [`Full`] if there is not enough memory; then nothing was changed.
-    fn accept(
-        &self,
-        key: &[u8],
-        cell: Cell<'_>,
-        next: Option<Version>,
-        now: WallTime,
-    ) -> Result<Accepted, Full>;
-
-    /// Applies `splice` to the present cell, and stores the result like [`accept`](Self::accept).
-    ///
-    /// # Errors
-    /// [`Full`] if there is not enough memory; then nothing was changed.
-    fn splice(&self, key: &[u8], splice: &Splice<'_>, now: WallTime) -> Result<Accepted, Full>;
-
-    /// Whether they can survive a loss of power.
-    fn can_sync(&self) -> bool {
-        false
-    }
-
-    /// Has the next answer wait until everything that was stored survives a loss of power.
-    fn sync(&self) {}
-}
-
-/// The result of accepting a cell.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Accepted {
-    /// The cell is stored.
-    Stored {
-        /// Whether the next ballot is promised too.
-        promises_next: bool,
-    },
-    /// A higher version is present or promised.
-    Superseded(Superseded),
-    /// The version is not promised, or a higher one has replaced the promise.
-    NotPromised,
-    /// The base of the splice is not present.
-    OtherBase,
-}
 
 impl Accepted {
     /// Converts the result for a cell of `version` and the next ballot into an answer.
@@ -100,33 +35,6 @@ impl Accepted {
     }
 }
 
-/// Why a cell was not stored.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Superseded {
-    /// The highest version that is present or promised.
-    pub by: Version,
-    /// Its kind.
-    pub what: Supersession,
-}
-
-/// The origin of a cell.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Source {
-    /// A client's write.
-    Client,
-    /// Another replica that holds it.
-    Repair,
-}
-
-/// There is not enough memory for a cell.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Full {
-    /// The limit of values is reached.
-    Values,
-    /// The limit of dead cells is reached: no new key is created.
-    DeadCells,
-}
-
 impl Full {
     const fn result<'a>(self) -> ReplicaResult<'a> {
         ReplicaResult::Refused(match self {
@@ -134,20 +42,6 @@ impl Full {
             Self::DeadCells => ReplicaRefusal::DeadCells,
         })
     }
-}
-
-/// The result of merging a cell.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Merged {
-    /// The cell, or one of the same rank, is present.
-    Stored {
-        /// Whether it replaced a live value.
-        existed: bool,
-    },
-    /// A cell of a higher rank is present, and stays.
-    Newer(Superseded),
-    /// No newer cell is present, but a promise or a fence forbids the version.
-    Bound(Superseded),
 }
 
 /// The role of a replica.
@@ -335,7 +229,7 @@ impl Replica {
 mod tests {
     use super::*;
     use crate::cluster::invariant::violated;
-    use crate::message::peer::{Content, OperationId};
+    use crate::message::peer::{Content, OperationId, Room, Splice};
     use crate::types::{Stamp, WriterId};
 
     #[test]

@@ -16,11 +16,7 @@ use crate::cluster::ring::Ring;
 use crate::cluster::view::RoutingView;
 use crate::message::peer::{Kind, Rank};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, NodeNumber, Token, WallTime};
-
-/// Number of low bits of a token that a cursor omits, so that it fits into 53 bits and is exact in clients that use
-/// doubles.
-pub const CURSOR_SHIFT: u32 = 11;
+use crate::types::{CURSOR_SHIFT, Epoch, NodeNumber, Token, WallTime};
 
 /// A key as one node reports it.
 #[derive(Clone, Debug)]

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::{CellAction, ChangeInput, Evaluated};
+use crate::cells::change::{CellAction, ChangeInput, Evaluated};
 use crate::command::codec::{ChangeReply, encode, encode_reply, replies, updates};
 use crate::command::mutation::{self, Current, Mutation, NewValue, Rejection};
 use crate::command::parse::Bounds;

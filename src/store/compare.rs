@@ -3,7 +3,7 @@
 //! Invariant: a cell that was dropped here is one that every replica of its key had, dead, below the same floor. Shards
 //! that have nothing above the requested version are not walked.
 
-use crate::cluster::anti_entropy::ComparedCells;
+use crate::cells::ComparedCells;
 use crate::message::peer::{Cell as PeerCell, CollectionFloor, SliceDigest};
 use crate::store::Store;
 use crate::store::cell::{Cell, DeadCellKind};

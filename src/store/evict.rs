@@ -8,7 +8,7 @@
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-use crate::cluster::replica::Source;
+use crate::cells::Source;
 use crate::config::Eviction;
 use crate::config::store::{LUMP_BYTES, SAMPLED_SLOTS_MAX};
 use crate::store::cell::Cell;

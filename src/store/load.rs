@@ -8,7 +8,7 @@ mod lower;
 
 use std::collections::HashMap;
 
-use crate::cluster::replica::Source;
+use crate::cells::Source;
 use crate::message::peer::{Cell as PeerCell, Content};
 use crate::protocol::record::Record;
 use crate::store::Store;

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use crossbeam::utils::CachePadded;
 
 use crate::cell_size::cell_bytes;
-use crate::cluster::replica::Source;
+use crate::cells::Source;
 use crate::config::store::{DOMAINS, LUMP_BYTES, SPARE_LUMPS_MAX};
 use crate::config::{AMPLE_BYTES, DEAD_SHARE_DEFAULT, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX};
 use crate::message::peer::Room;

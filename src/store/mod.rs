@@ -50,7 +50,7 @@ pub use sharing::{ShareableScope, is_long, shared_or_copied, slice_of, with_shar
 pub use sweep::{Garbage, Sweeper};
 
 use crate::cell_size::cell_bytes;
-use crate::cluster::replica::Source;
+use crate::cells::Source;
 use crate::command::mutation::{Current, Mutation, NewValue, spliced};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::{Eviction, PROMISES_MAX, StoreConfig};

@@ -7,7 +7,7 @@
 use std::ops::DerefMut;
 
 use crate::cell_size::cell_bytes;
-use crate::cluster::replica::{Accepted, Cells, Full, Merged, Source, Superseded};
+use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use crate::config::PROMISE_HOLDS_OFF_MS;
 use crate::message::peer::{Cell as PeerCell, Content, Rank, Room, Splice, Supersession};
 use crate::seeded_bug::seeded_bug;

@@ -4,14 +4,13 @@
 //! the ring, so it stays valid when tables change, and on other nodes. A page reads one shard after another, and locks
 //! each only while its keys are copied.
 
-use crate::cluster::scan::CURSOR_SHIFT;
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::work::PASSED_OVER_MAX;
 use crate::message::peer::Cell as PeerCell;
 use crate::store::cell::Cell;
 use crate::store::peer_cell::describe;
 use crate::store::{LiveCell, Store, is_live};
-use crate::types::{Token, WallTime};
+use crate::types::{CURSOR_SHIFT, Token, WallTime};
 
 const CURSOR_END: u64 = 1 << (u64::BITS - CURSOR_SHIFT);
 

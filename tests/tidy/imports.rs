@@ -8,7 +8,7 @@ use crate::Violation;
 use crate::source::{Source, is_word, line_of, word_offsets};
 
 /// Who may import whom. A new module gets a row here, with as little in it as will do.
-const LAYERS: [(&str, &[&str]); 18] = [
+const LAYERS: [(&str, &[&str]); 19] = [
     (SEEDED_BUG, &[]),
     ("types", &[]),
     ("tls", &[]),
@@ -16,16 +16,17 @@ const LAYERS: [(&str, &[&str]); 18] = [
     ("config", &["types", "message", "tls"]),
     ("hybrid_clock", &["types"]),
     ("message", &["types"]),
+    ("cells", &["types", "message", "config"]),
     ("protocol", &["message", "types", "config"]),
-    ("command", &["cell_size", "cluster", "protocol", "message", "metrics", "types", "config"]),
-    ("store", &["cell_size", "command", "message", "protocol", "hybrid_clock", "types", "config", "cluster"]),
+    ("command", &["cell_size", "cells", "protocol", "message", "metrics", "types", "config"]),
+    ("store", &["cell_size", "cells", "command", "message", "protocol", "hybrid_clock", "types", "config"]),
     ("durability", &["store", "protocol", "types", "config"]),
     ("metrics", &["types", "config"]),
     ("client", &["protocol", "message", "types", "config", "cluster", "tls"]),
     ("backup", &["client", "cluster", "durability", "store", "protocol", "message", "types", "config"]),
     ("history", &["types"]),
     ("local", &["client", "message", "config"]),
-    ("cluster", &["cell_size", "message", "protocol", "hybrid_clock", "types", "config"]),
+    ("cluster", &["cell_size", "cells", "message", "protocol", "hybrid_clock", "types", "config"]),
     ("tools", &["cli", "client", "history", "local", "protocol", "message", "types", "tls"]),
 ];
 
@@ -51,10 +52,11 @@ const SEEDED_BUG: &str = "seeded_bug";
 const ASSEMBLERS: [&str; 4] = ["server", "cli", "main", "lib"];
 
 /// Modules that decide or compute, and so never see a socket or a clock.
-const DECIDERS: [&str; 13] = [
+const DECIDERS: [&str; 14] = [
     SEEDED_BUG,
     "types",
     "cell_size",
+    "cells",
     "config",
     "hybrid_clock",
     "message",

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a request of another epoch, or with a floor that is too recent by this replica's clock, changes nothing.
 
+pub use crate::cells::ComparedCells;
 use crate::cluster::replica::{Cells, Replica};
 use crate::config::anti_entropy::{CELLS_PER_STEP, COPIED_VALUE_BYTES_MAX, COPY_BYTES, INVENTORY_BYTES};
 use crate::message::peer::{
@@ -11,48 +12,7 @@ use crate::message::peer::{
 use crate::protocol::page::{begin_inventory, encode_digests};
 use crate::protocol::peer::encode_answer;
 use crate::protocol::range_copy::{CopyHead, CopyStep, RangeCopy};
-use crate::types::{Stamp, Token, TokenSpan};
-
-/// The cells of a replica, as rounds compare them.
-pub trait ComparedCells {
-    /// Refuses clients' versions and all ballots up to `until` from now on.
-    fn fence_clients(&self, until: Stamp);
-
-    /// The lowest collection floor of the tokens in `span`.
-    fn lowest_floor(&self, span: TokenSpan) -> Stamp;
-
-    /// Raises the collection floor of the tokens in `span`, where it is lower.
-    fn raise_floor(&self, span: TokenSpan, floor: CollectionFloor);
-
-    /// The token of a key.
-    fn token(&self, key: &[u8]) -> Token;
-
-    /// Digests of the cells in `span` with versions above `above`, up to `until`, but for collected ones. Each covers
-    /// the tokens that have `bits` top bits in common. It may stop after about `cells_max` cells.
-    fn digest(
-        &self,
-        span: TokenSpan,
-        above: Stamp,
-        until: Stamp,
-        bits: u8,
-        cells_max: usize,
-    ) -> Vec<SliceDigest>;
-
-    /// Passes the cells in `span` with versions above `above`, without values and but for collected ones, to `visit` in
-    /// the order of their tokens, until it returns `false`. It may stop after about `cells_max` cells. Returns the
-    /// first token that is missing.
-    fn list(
-        &self,
-        span: TokenSpan,
-        above: Stamp,
-        cells_max: usize,
-        visit: impl FnMut(&[u8], Cell<'_>) -> bool,
-    ) -> Option<Token>;
-
-    /// Stores a cell that a majority holds, whatever was promised, unless the present one or the collection floor is at
-    /// least as new or memory is lacking. Returns whether it has.
-    fn store_copy(&self, key: &[u8], cell: Cell<'_>) -> bool;
-}
+use crate::types::Stamp;
 
 /// Carries out a step, and appends the answer to `out`. `old` is the latest floor that this replica allows: all
 /// operations with versions up to it have ended, by its clock.

@@ -7,7 +7,6 @@ use std::collections::HashMap;
 
 use serde_json::{Value, json};
 
-use crate::cluster::scan::CURSOR_SHIFT;
 use crate::config::metrics::{CELLS_PER_PLACE, KEYS_SHOWN, PLACES_SAMPLED};
 use crate::config::work::REQUESTS_PER_SAMPLE;
 use crate::message::control::{ControlMessage, SlowEntry};
@@ -16,7 +15,7 @@ use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::collection::{Collected, Sought, search};
 use crate::server::shared::slow_log::cut;
 use crate::store::{Around, Store};
-use crate::types::{KeyHash, WallTime};
+use crate::types::{CURSOR_SHIFT, KeyHash, WallTime};
 
 /// The description of the node, from the merged data of all workers.
 pub(super) fn describe(store: &Store, wall: WallTime, mut collected: Collected) -> Value {

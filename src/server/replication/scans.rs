@@ -6,7 +6,7 @@
 
 use slab::Slab;
 
-use crate::cluster::scan::{CURSOR_SHIFT, ClusterPage, PageInProgress, ScanEntry, ScanPart, TooFew};
+use crate::cluster::scan::{ClusterPage, PageInProgress, ScanEntry, ScanPart, TooFew};
 use crate::command::budget::Budget;
 use crate::command::keyspace::scan::{Listing, Needs};
 use crate::command::{CommandError, Reply, Scan, ScanEnd};
@@ -22,7 +22,7 @@ use crate::server::replication::serve_pages::list;
 use crate::server::session::Presence;
 use crate::server::shared::Shared;
 use crate::store::Store;
-use crate::types::{NodeNumber, Timestamp, Version, WallTime};
+use crate::types::{CURSOR_SHIFT, NodeNumber, Timestamp, Version, WallTime};
 
 /// The purpose of a scan.
 enum Purpose {

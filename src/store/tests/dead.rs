@@ -1,7 +1,7 @@
 //! The memory limit of dead cells.
 
 use super::{get, store};
-use crate::cluster::replica::Source;
+use crate::cells::Source;
 use crate::message::peer::{Cell, Content};
 use crate::store::{OutOfMemory, Store, Sweeper};
 use crate::types::{Stamp, Version, WallTime, WriterId};

@@ -1,7 +1,7 @@
 //! Merging: the order and number of arrivals of cells make no difference.
 
 use super::{Writer, get, store};
-use crate::cluster::replica::{Accepted, Cells, Merged, Source, Superseded};
+use crate::cells::{Accepted, Cells, Merged, Source, Superseded};
 use crate::config::PROMISE_HOLDS_OFF_MS;
 use crate::message::peer::{Cell, Content, Supersession};
 use crate::store::{OutOfMemory, Store, Sweeper};

@@ -1,0 +1,78 @@
+//! What a proposer passes to the evaluation of a change, and what it gets back. Change and reply are opaque bytes.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::message::peer::{Cell, Kind};
+use crate::types::{Version, WallTime};
+
+/// A change and the cell that it applies to.
+#[derive(Clone, Copy, Debug)]
+pub struct ChangeInput<'a> {
+    /// The key.
+    pub key: &'a [u8],
+    /// The encoded change.
+    pub change: &'a [u8],
+    /// The present cell; `None` if it has expired or was removed.
+    pub current: Option<Cell<'a>>,
+    /// The version of the new cell.
+    pub version: Version,
+    /// The time by which expiry is judged.
+    pub wall: WallTime,
+}
+
+/// The result of evaluating a change.
+#[derive(Default, Debug)]
+pub struct Evaluated {
+    /// The reply.
+    pub reply: Vec<u8>,
+    /// The new value, if there is one.
+    pub value: Vec<u8>,
+    /// The new value, if its bytes are shared with others.
+    pub long: Option<Bytes>,
+    /// The range of the new value that differs from the present one, if known.
+    pub changed: Option<Range<usize>>,
+    /// The reply contains the new version although the value did not change, so the key must get that version.
+    pub must_store_version: bool,
+    /// The reply contains a version, so no later change can share this round: the key has only one version after it.
+    pub ends_round: bool,
+}
+
+impl Evaluated {
+    /// Clears it for the next evaluation.
+    pub(crate) fn clear(&mut self) {
+        self.reply.clear();
+        self.value.clear();
+        (self.long, self.changed, self.must_store_version, self.ends_round) = (None, None, false, false);
+    }
+
+    /// Takes the new value, or an empty one.
+    pub fn take_value(&mut self) -> Vec<u8> {
+        self.long.take().map_or_else(|| std::mem::take(&mut self.value), Vec::from)
+    }
+
+    /// Sets the new value.
+    pub fn set_value(&mut self, value: Vec<u8>) {
+        if value.len() >= LONG_VALUE_BYTES_MIN {
+            self.long = Some(Bytes::from(value));
+        } else {
+            self.value = value;
+        }
+    }
+
+    /// Bytes of the new value, if there is one.
+    pub(crate) fn value_bytes(&self) -> usize {
+        self.long.as_ref().map_or(self.value.len(), Bytes::len)
+    }
+}
+
+/// What a change does to the cell of its key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CellAction {
+    /// The cell stays.
+    Keep,
+    /// The key gets a cell of this kind, with the new value.
+    Store(Kind),
+}
