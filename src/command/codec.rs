@@ -22,7 +22,7 @@ pub(crate) const OVERHEAD_BYTES_MAX: usize = 64;
 
 /// Encodes an update, and whether its client gets the key's version.
 pub(crate) fn encode(update: &Update<'_>, returns_version: bool) -> Vec<u8> {
-    let bytes = Vec::with_capacity(OVERHEAD_BYTES_MAX + update.carried_bytes());
+    let bytes = Vec::with_capacity(OVERHEAD_BYTES_MAX + update.profile().carried_bytes);
     postcard::to_extend(&(returns_version, update), bytes).expect("a vector takes all")
 }
 
@@ -126,6 +126,7 @@ mod tests {
             Update::GetAndExpire { expiry: ExpiryChange::Clear },
             Update::GetAndRemove,
             Update::Remove { condition: Condition::Present },
+            Update::RemoveIfEqual { value: &[7; 2 * OVERHEAD_BYTES_MAX] },
         ]
     }
 
@@ -169,7 +170,7 @@ mod tests {
         for (update, returns_version) in updates().into_iter().zip([true, false].into_iter().cycle()) {
             let bytes = encode(&update, returns_version);
             assert!(super::updates(&bytes).eq([Ok((returns_version, update))]));
-            assert!(bytes.len() <= OVERHEAD_BYTES_MAX + update.carried_bytes());
+            assert!(bytes.len() <= OVERHEAD_BYTES_MAX + update.profile().carried_bytes);
         }
         for decided in decisions() {
             assert!(replies(&encoded(&decided)).eq([Ok(decided)]));

@@ -101,8 +101,8 @@ pub fn decide(
 
 /// Whether an update may be sent to the proposer in one batch with others of its key: its work and its reply are short
 /// however long the value is, and it does not return a version, because the batch gets a single one.
-pub(crate) const fn is_combinable(returns_version: bool, update: &Update<'_>) -> bool {
-    !returns_version && update.is_short()
+pub(crate) fn is_combinable(returns_version: bool, update: &Update<'_>) -> bool {
+    !returns_version && update.profile().is_short
 }
 
 /// The arguments of an evaluation.
@@ -120,7 +120,7 @@ impl Evaluation {
         current: Option<Current<'c>>,
         computed: &'v mut Computed,
     ) -> Result<(Mutation<'v>, Reply<'c>), Rejection> {
-        match update.added_bytes() {
+        match update.profile().added_bytes {
             Some(bytes) if bytes > self.value_bytes_max => Err(Rejection::ValueTooLarge),
             _ => update.evaluate(current, self.wall, self.value_bytes_max, computed),
         }

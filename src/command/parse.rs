@@ -35,8 +35,11 @@ pub(crate) type Parser = for<'a> fn(&Arguments<'a>, &Bounds) -> Parsed<'a>;
 pub(crate) fn check_sizes(command: &Command<'_>, bounds: &Bounds) -> Result<(), CommandError> {
     let (key, value_bytes) = match command {
         Command::Read { key, .. } => (key, 0),
-        Command::Update { key, update } => (key, update.added_bytes().unwrap_or(0)),
-        _ => return Ok(()),
+        Command::Update { key, update } => (key, update.profile().added_bytes.unwrap_or(0)),
+        // Their parsers have checked all keys and values.
+        Command::PerKey { .. } | Command::MultiKey { .. } | Command::Scan(_) | Command::Help(_) => {
+            return Ok(());
+        }
     };
     if key.len() > bounds.key_bytes_max {
         return Err(CommandError::KeyTooLarge(bounds.key_bytes_max));

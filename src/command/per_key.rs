@@ -2,6 +2,8 @@
 //!
 //! Invariant: the keys are handled independently.
 
+#![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
+
 use crate::command::{Command, Read, Update};
 
 /// The operation on each key.
@@ -21,7 +23,10 @@ impl PerKey {
     /// Number of arguments per key.
     #[inline]
     pub(crate) const fn step(self) -> usize {
-        if matches!(self, Self::Put) { 2 } else { 1 }
+        match self {
+            Self::Put => 2,
+            Self::Get | Self::Count | Self::Remove => 1,
+        }
     }
 
     /// The command for one `key`; `value` returns the argument after it.
@@ -36,7 +41,10 @@ impl PerKey {
 
     /// Whether it changes keys.
     pub(crate) const fn changes(self) -> bool {
-        matches!(self, Self::Remove | Self::Put)
+        match self {
+            Self::Remove | Self::Put => true,
+            Self::Get | Self::Count => false,
+        }
     }
 
     /// Index of the argument with this key.

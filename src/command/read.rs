@@ -3,6 +3,8 @@
 //! Invariant: the reply is a function of the command, the key's value and the given time, so standalone nodes and
 //! coordinators reply alike.
 
+#![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
+
 use crate::cell_size::{SLOT_BYTES, cell_bytes};
 use crate::command::mutation::Current;
 use crate::command::reply::Reply;
@@ -48,9 +50,14 @@ pub(crate) enum Read {
 
 impl Read {
     /// Whether it may read every byte of the value.
-    #[inline]
+    #[inline(always)]
     pub(crate) const fn looks_at_all(self) -> bool {
-        matches!(self, Self::BitCount { .. } | Self::BitPosition { .. })
+        match self {
+            Self::BitCount { .. } | Self::BitPosition { .. } => true,
+            Self::Value | Self::Range { .. } | Self::Length | Self::Bit { .. } | Self::Encoding => false,
+            Self::Exists | Self::Type | Self::Expiry { .. } | Self::MemoryUsage { .. } => false,
+            Self::References | Self::IdleTime | Self::Frequency => false,
+        }
     }
 
     /// Returns the reply at the time `now`; `current` is the cell of the key.
@@ -65,54 +72,41 @@ impl Read {
 
     fn evaluate_other<'c>(self, current: Option<Current<'c>>, now: WallTime) -> Reply<'c> {
         let value = current.map_or(&[][..], |current| current.value);
-        match self {
-            Self::Range { start, end } => return Reply::Value(string::range(value, start, end)),
-            Self::Length => return Reply::Integer(value.len() as i64),
-            Self::Exists => return Reply::Integer(i64::from(current.is_some())),
-            Self::Type => return Reply::Status(if current.is_some() { "string" } else { "none" }),
-            Self::Bit { offset } => return Reply::Integer(i64::from(bits::bit(value, offset))),
-            Self::BitCount { start, end, unit } => {
-                return Reply::Integer(bits::count(value, start, end, unit) as i64);
+        match (self, current) {
+            (Self::Range { start, end }, _) => Reply::Value(string::range(value, start, end)),
+            (Self::Length, _) => Reply::Integer(value.len() as i64),
+            (Self::Exists, _) => Reply::Integer(i64::from(current.is_some())),
+            (Self::Type, _) => Reply::Status(if current.is_some() { "string" } else { "none" }),
+            (Self::Bit { offset }, _) => Reply::Integer(i64::from(bits::bit(value, offset))),
+            (Self::BitCount { start, end, unit }, _) => {
+                Reply::Integer(bits::count(value, start, end, unit) as i64)
             }
-            Self::BitPosition { on, start, end, unit } => {
-                return Reply::Integer(match current {
-                    Some(_) => bit_position(value, on, start, end, unit),
-                    // A missing key counts as endless zeros.
-                    None if on => -1,
-                    None => 0,
-                });
+            // A missing key counts as endless zeros.
+            (Self::BitPosition { on, .. }, None) => Reply::Integer(if on { -1 } else { 0 }),
+            (Self::BitPosition { on, start, end, unit }, _) => {
+                Reply::Integer(bit_position(value, on, start, end, unit))
             }
-            Self::Expiry { unit_ms, remaining } => {
-                return Reply::Integer(match current {
-                    Some(current) => current.expires_at.map_or(-1, |at| expiry(at, now, unit_ms, remaining)),
-                    None => -2,
-                });
+            (Self::Expiry { .. }, None) => Reply::Integer(-2),
+            (Self::Expiry { unit_ms, remaining }, Some(current)) => {
+                Reply::Integer(current.expires_at.map_or(-1, |at| expiry(at, now, unit_ms, remaining)))
             }
-            _ => {}
-        }
-        let Some(current) = current else { return Reply::Nil };
-        match self {
-            Self::Encoding => Reply::Word(encoding(value)),
-            Self::References => Reply::Integer(1),
-            Self::IdleTime => {
-                let idle_ms = now.0.saturating_sub(current.version.stamp.wall().0);
-                Reply::Integer((idle_ms / 1000) as i64)
+            (Self::Value | Self::Encoding | Self::References | Self::Frequency, None) => Reply::Nil,
+            (Self::IdleTime | Self::MemoryUsage { .. }, None) => Reply::Nil,
+            (Self::Value, _) => Reply::Value(value),
+            (Self::Encoding, _) => Reply::Word(encoding(value)),
+            (Self::References, _) => Reply::Integer(1),
+            (Self::IdleTime, Some(current)) => {
+                Reply::Integer((now.0.saturating_sub(current.version.stamp.wall().0) / 1000) as i64)
             }
-            Self::MemoryUsage { key_bytes } => {
+            (Self::MemoryUsage { key_bytes }, Some(current)) => {
                 let cell = cell_bytes(key_bytes as usize, value.len(), current.expires_at.is_some());
                 Reply::Integer((cell + SLOT_BYTES) as i64)
             }
-            _ => Reply::Error(
+            (Self::Frequency, _) => Reply::Error(
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
                  switching between policies at runtime LRU and LFU data will take some time to adjust.",
             ),
         }
-    }
-
-    /// Number of bytes of a value that the evaluation reads, without those copied into the reply.
-    #[inline(always)]
-    pub(crate) const fn examined_bytes(self, value_bytes: usize) -> usize {
-        if matches!(self, Self::BitCount { .. } | Self::BitPosition { .. }) { value_bytes } else { 0 }
     }
 }
 

@@ -3,6 +3,8 @@
 //! Invariant: each reply becomes one well-formed reply of the protocol. A long value can be sent separately, between
 //! the bytes that [`begin_value`] and [`end_value`] write.
 
+#![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
+
 use crate::command::error::CommandError;
 use crate::command::mutation::Current;
 use crate::command::reply::Reply;
@@ -122,8 +124,9 @@ fn write_native(said: Reply<'_>, id: RequestId, version: Version, out: &mut Vec<
             );
         }
         Reply::Status(_) => message::Reply::Pong,
-        // The native protocol has no commands with other replies.
-        _ => return encode_absent(id, out),
+        Reply::Nil | Reply::Expiring(false) => return encode_absent(id, out),
+        // No native request has these replies.
+        Reply::Computed | Reply::Word(_) | Reply::Error(_) => return encode_absent(id, out),
     };
     encode_response(id, &Outcome::Done(done), out);
 }

@@ -3,6 +3,8 @@
 //! Invariant: the new value and the reply are functions of the command, the key's value and the given time. So
 //! standalone nodes and proposers decide alike, and a proposer can decide again on another value.
 
+#![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
+
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -93,6 +95,18 @@ impl ExpiryRule {
             || self.only_later && before.is_none_or(|before| after <= before)
             || self.only_earlier && before.is_some_and(|before| after >= before))
     }
+}
+
+/// The properties of an update that do not depend on the key.
+pub(crate) struct Profile {
+    /// The length that it adds to a value, if it may create the key.
+    pub(crate) added_bytes: Option<usize>,
+    /// Bytes of the values in the command.
+    pub(crate) carried_bytes: usize,
+    /// Whether the reply contains the previous value.
+    pub(crate) reads: bool,
+    /// Whether the cost of the evaluation and the length of the reply are independent of the present value's length.
+    pub(crate) is_short: bool,
 }
 
 /// Buffers for new values that are computed; the effect borrows them.
@@ -188,30 +202,24 @@ impl<'a> Update<'a> {
         }
     }
 
-    /// Whether the reply contains the previous value.
+    /// What its callers must know of it. Inlined, so that each computes only the field that it uses.
     #[inline(always)]
-    pub(crate) const fn reads(&self) -> bool {
-        matches!(
-            self,
-            Self::Set { reply: SetReply::Previous, .. } | Self::GetAndExpire { .. } | Self::GetAndRemove
-        )
-    }
-
-    /// Whether the cost of the evaluation and the length of the reply are independent of the present value's length.
-    pub(crate) const fn is_short(&self) -> bool {
-        !self.reads() && !matches!(self, Self::Set { equal_to: Some(_), .. } | Self::RemoveIfEqual { .. })
-    }
-
-    /// The length that it adds to a value, if it may create the key.
-    #[inline(always)]
-    pub(crate) const fn added_bytes(&self) -> Option<usize> {
-        match *self {
-            Self::Set { value: bytes, .. }
-            | Self::Append { suffix: bytes }
-            | Self::SetRange { part: bytes, .. } => Some(bytes.len()),
-            Self::SetBit { .. } | Self::Add { .. } | Self::AddFloat { .. } => Some(0),
-            _ => None,
-        }
+    pub(crate) fn profile(&self) -> Profile {
+        let (added_bytes, carried_bytes, reads, compares) = match *self {
+            Self::Set { value, equal_to, reply, .. } => {
+                let carried_bytes = value.len() + equal_to.map_or(0, <[u8]>::len);
+                (Some(value.len()), carried_bytes, reply == SetReply::Previous, equal_to.is_some())
+            }
+            Self::Append { suffix: part } | Self::SetRange { part, .. } => {
+                (Some(part.len()), part.len(), false, false)
+            }
+            Self::SetBit { .. } | Self::Add { .. } => (Some(0), 0, false, false),
+            Self::AddFloat { delta } => (Some(0), delta.len(), false, false),
+            Self::Expire { .. } | Self::Remove { .. } => (None, 0, false, false),
+            Self::GetAndExpire { .. } | Self::GetAndRemove => (None, 0, true, false),
+            Self::RemoveIfEqual { value } => (None, value.len(), false, true),
+        };
+        Profile { added_bytes, carried_bytes, reads, is_short: !reads && !compares }
     }
 
     /// The range of a value with `value_bytes` bytes that it changes, which may extend beyond the end; the rest stays.
@@ -222,22 +230,11 @@ impl<'a> Update<'a> {
             Self::Append { suffix } => (value_bytes, suffix.len()),
             Self::SetRange { offset, part } => (usize::try_from(offset).ok()?, part.len()),
             Self::SetBit { offset, .. } => (usize::try_from(offset / 8).ok()?, 1),
-            _ => return None,
+            Self::Set { .. } | Self::Add { .. } | Self::AddFloat { .. } => return None,
+            Self::GetAndRemove | Self::Remove { .. } | Self::RemoveIfEqual { .. } => return None,
         };
         // The gap is filled with zeros.
         Some(offset.min(value_bytes)..offset.checked_add(bytes)?)
-    }
-
-    /// Bytes of the values in the command.
-    pub(crate) const fn carried_bytes(&self) -> usize {
-        match *self {
-            Self::Set { value, equal_to: Some(other), .. } => value.len() + other.len(),
-            Self::AddFloat { delta } => delta.len(),
-            _ => match self.added_bytes() {
-                Some(bytes) => bytes,
-                None => 0,
-            },
-        }
     }
 
     /// Whether neither the stored value nor the reply depends on the present value.

@@ -73,7 +73,8 @@ pub(crate) fn read_one(
     let (found, bytes) = engine.shared.store.get_prefetched(hash, key, now, |view| {
         let dialect = dialect.into();
         let copied = answer(out, dialect, read.evaluate(view.map(LiveCell::current), now), view);
-        (view.is_some(), copied + read.examined_bytes(view.map_or(0, |view| view.value().len())))
+        let examined = if read.looks_at_all() { view.map_or(0, |view| view.value().len()) } else { 0 };
+        (view.is_some(), copied + examined)
     });
     engine.recorder.found(found);
     if bytes > 0 {

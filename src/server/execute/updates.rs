@@ -49,7 +49,7 @@ pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -
     });
     let Updated { answer, version, copied_bytes } = updated.map_err(CommandError::from)?;
     engine.charge_value(copied_bytes);
-    if update.reads() {
+    if update.profile().reads {
         engine.recorder.found(found);
     }
     match (dialect, answer?) {

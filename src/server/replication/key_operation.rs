@@ -43,7 +43,7 @@ impl<'a> KeyOperation<'a> {
                 let change = encode(update, returns_version);
                 Self::Change {
                     change,
-                    reads: update.reads(),
+                    reads: update.profile().reads,
                     is_combinable: is_combinable(returns_version, update),
                 }
             }
