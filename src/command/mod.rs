@@ -15,7 +15,6 @@ pub(crate) mod multi_key;
 pub mod mutation;
 pub(crate) mod parse;
 mod per_key;
-pub(crate) mod policy;
 mod read;
 mod render;
 mod reply;

@@ -5,6 +5,7 @@
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
 use crate::command::{Command, Read, Update};
+use crate::types::Level;
 
 /// The operation on each key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,6 +46,12 @@ impl PerKey {
             Self::Remove | Self::Put => true,
             Self::Get | Self::Count => false,
         }
+    }
+
+    /// The level for its keys; `explicit` if the client has set `level` for this command. Otherwise removals take
+    /// consensus, so that their number is exact.
+    pub(crate) fn level(self, level: Level, explicit: bool) -> Level {
+        if self == Self::Remove && !explicit { Level::Linearizable } else { level }
     }
 
     /// Index of the argument with this key.

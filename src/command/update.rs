@@ -237,12 +237,6 @@ impl<'a> Update<'a> {
         Some(offset.min(value_bytes)..offset.checked_add(bytes)?)
     }
 
-    /// Whether neither the stored value nor the reply depends on the present value.
-    #[inline]
-    pub(crate) const fn is_blind(&self) -> bool {
-        matches!(self, Self::Remove { condition: Condition::Always }) || self.as_blind_write().is_some()
-    }
-
     /// The value and expiry time, if neither they nor the reply depend on the present value.
     pub(crate) const fn as_blind_write(&self) -> Option<(&'a [u8], Option<WallTime>)> {
         let Self::Set { value, condition: Condition::Always, equal_to: None, expiry, reply } = *self else {

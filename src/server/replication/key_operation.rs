@@ -1,12 +1,12 @@
 //! Translates commands about one key into operations on its replicas.
 //!
-//! Invariant: the operation follows from the [`Policy`] of the command.
+//! Invariant: commands that depend on the present value always use consensus, whatever the level of the client.
 
 use crate::cluster::coordinator::Action;
 use crate::command::codec::encode;
 use crate::command::decide::is_combinable;
-use crate::command::policy::Policy;
-use crate::command::{Command, Dialect, Read};
+use crate::command::{Command, Dialect, Read, Update};
+use crate::message::Condition;
 use crate::types::{KeyHash, Level};
 
 /// An operation on a key.
@@ -31,13 +31,17 @@ impl<'a> KeyOperation<'a> {
         let (key, update) = match command {
             Command::Read { key, read } => return Some((key, Self::Read(*read))),
             Command::Update { key, update } => (key, update),
-            _ => return None,
-        };
-        let key_operation = match (Policy::of(command, level, false), update.as_blind_write()) {
-            (Policy::BlindWrite(_), Some((value, expires_at))) => {
-                Self::Write(Action::Put { value, expires_at })
+            Command::PerKey { .. } | Command::MultiKey { .. } | Command::Scan(_) | Command::Help(_) => {
+                return None;
             }
-            (Policy::BlindWrite(_), None) => Self::Write(Action::Remove),
+        };
+        let may_be_plain = level != Level::Linearizable;
+        let key_operation = match (update, update.as_blind_write()) {
+            (_, Some((value, expires_at))) if may_be_plain => Self::Write(Action::Put { value, expires_at }),
+            (Update::Remove { condition: Condition::Always }, _) if may_be_plain => {
+                Self::Write(Action::Remove)
+            }
+            // Consensus is right for every update.
             _ => {
                 let returns_version = matches!(dialect, Dialect::Native(_));
                 let change = encode(update, returns_version);
@@ -94,5 +98,39 @@ impl Part<'_> {
     /// Bytes that are kept while it is in progress.
     pub(super) fn bytes(&self) -> usize {
         self.key.len() + self.key_operation.bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::PerKey;
+    use crate::command::codec::updates;
+    use crate::command::decide::encode_update;
+    use crate::protocol::resp::RespVersion;
+    use crate::types::Level::{Linearizable, Quorum};
+    use crate::types::WallTime;
+
+    #[test]
+    fn what_depends_on_what_a_key_holds_takes_agreement_and_nothing_else_does_below_linearizable() {
+        let agrees = |update, level| {
+            let command = Command::Update { key: b"k", update };
+            let operation = KeyOperation::of(&command, level, RespVersion::Two.into());
+            matches!(operation, Some((_, KeyOperation::Change { .. })))
+        };
+        let plain = ["SET k v", "SET k v EX 10"];
+        let others = ["SET k v NX", "SET k v GET", "SET k v KEEPTTL", "INCR k", "GETEX k"];
+        let encoded =
+            |line| (line, encode_update(format!("{line}\r\n").as_bytes(), WallTime(1), 100).expect(line));
+        let changes: Vec<_> = plain.into_iter().chain(others).map(encoded).collect();
+        for (line, change) in &changes {
+            let update = updates(change).next().unwrap().expect(line).1;
+            assert_eq!(agrees(update, Quorum), others.contains(line), "{line}");
+            assert!(agrees(update, Linearizable), "{line}");
+        }
+        assert!(!agrees(Update::REMOVE, Quorum) && agrees(Update::REMOVE, Linearizable));
+        let each = [PerKey::Get, PerKey::Put, PerKey::Remove];
+        assert_eq!(each.map(|each| each.level(Quorum, false)), [Quorum, Quorum, Linearizable]);
+        assert_eq!(each.map(|each| each.level(Quorum, true)), [Quorum; 3]);
     }
 }

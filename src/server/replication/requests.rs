@@ -1,11 +1,10 @@
 //! Starts clients' requests at the replicas of their keys.
 //!
 //! Invariant: a request is started, runs on this worker, or waits for earlier ones. Parts of a request with many keys
-//! may start later (`rest`). The [`Policy`] of a command determines how it is carried out.
+//! may start later (`rest`).
 
 use crate::command::codec::OVERHEAD_BYTES_MAX;
 use crate::command::level::Leveled;
-use crate::command::policy::Policy;
 use crate::command::spec::{CommandId, Spec, Subject, entry};
 use crate::command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
 use crate::message::topology::{Denial, ProtocolVersions};
@@ -305,30 +304,31 @@ impl Backend for Replicas<'_, '_, '_> {
 
     fn run(&mut self, command: Command<'_>) -> Result<Dispatch, CommandError> {
         let Self { dispatcher, given } = self;
-        let policy = Policy::of(&command, given.level, given.explicit);
-        Ok(match (command, policy) {
-            (Command::Read { key, read }, Policy::Read(Level::One))
-                if !given.durable && dispatcher.reads_alone(given.hash) =>
+        Ok(match command {
+            Command::Read { key, read }
+                if given.level == Level::One && !given.durable && dispatcher.reads_alone(given.hash) =>
             {
                 dispatcher.read_here(*given, key, read);
                 Dispatch::Started
             }
-            (Command::PerKey { each, keys, arguments }, Policy::PerKey(level)) => {
+            Command::Read { .. } | Command::Update { .. } => {
+                let (key, key_operation) =
+                    KeyOperation::of(&command, given.level, given.dialect).expect("it has one key");
+                let bytes_max = dispatcher.engine.shared.settings.value_bytes_max() + OVERHEAD_BYTES_MAX;
+                if key_operation.bytes() > bytes_max {
+                    return Err(CommandError::ValueTooLarge);
+                }
+                dispatcher.begin_key(*given, key, key_operation)
+            }
+            Command::PerKey { each, keys, arguments } => {
+                let level = each.level(given.level, given.explicit);
                 dispatcher.begin_each(Given { level, ..*given }, each, keys, &arguments)
             }
-            (Command::Scan(scan), _) if matches!(*scan, Scan::Flush) => dispatcher.begin_flush()?,
-            (Command::Scan(scan), _) => dispatcher.begin_scan(*given, *scan),
-            (_, Policy::MultiKey) => return Err(CommandError::NotInCluster),
-            (command, _) => match KeyOperation::of(&command, given.level, given.dialect) {
-                Some((key, key_operation)) => {
-                    let bytes_max = dispatcher.engine.shared.settings.value_bytes_max() + OVERHEAD_BYTES_MAX;
-                    if key_operation.bytes() > bytes_max {
-                        return Err(CommandError::ValueTooLarge);
-                    }
-                    dispatcher.begin_key(*given, key, key_operation)
-                }
-                None => dispatcher.begin_other(),
-            },
+            Command::Scan(scan) if matches!(*scan, Scan::Flush) => dispatcher.begin_flush()?,
+            Command::Scan(scan) => dispatcher.begin_scan(*given, *scan),
+            // It would have to be atomic across keys, and a weaker guarantee under the same name would be worse.
+            Command::MultiKey { .. } => return Err(CommandError::NotInCluster),
+            Command::Help(_) => dispatcher.begin_other(),
         })
     }
 }
