@@ -32,7 +32,7 @@ pub(crate) const fn updates(change: &[u8]) -> Each<'_, (bool, Update<'_>)> {
 }
 
 /// The result of an update.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(PartialEq, Eq, Debug, Deserialize)]
 pub(crate) struct ChangeReply<'a> {
     /// The new version of the key, if the client gets it.
     pub(crate) version: Option<Version>,
@@ -42,7 +42,11 @@ pub(crate) struct ChangeReply<'a> {
 
 /// Appends the result of an update.
 pub(crate) fn encode_reply(decided: &ChangeReply<'_>, out: &mut Vec<u8>) {
-    *out = postcard::to_extend(decided, std::mem::take(out)).expect("a vector takes all");
+    let reply = match &decided.reply {
+        Ok(Reply::Text(text)) => &Ok(Reply::Value(&text.0)),
+        reply => reply,
+    };
+    *out = postcard::to_extend(&(decided.version, reply), std::mem::take(out)).expect("a vector takes all");
 }
 
 /// Decodes the results of a change's updates, in their order.
@@ -161,6 +165,7 @@ mod tests {
         let version = Some(Version { stamp: Stamp(7), writer: WriterId(9) });
         let value = ChangeReply { version: None, reply: Ok(Reply::Value(b"v")) };
         assert_eq!(encoded(&value), b"\x00\x00\x00\x01v");
+        assert_eq!(encoded(&ChangeReply { version: None, reply: Ok(Reply::text("v")) }), encoded(&value));
         let refused = ChangeReply { version, reply: Err(Rejection::Overflow) };
         assert_eq!(encoded(&refused), [1, 7, 9, 1, 2]);
     }
@@ -173,7 +178,8 @@ mod tests {
             assert!(bytes.len() <= OVERHEAD_BYTES_MAX + update.profile().carried_bytes);
         }
         for decided in decisions() {
-            assert!(replies(&encoded(&decided)).eq([Ok(decided)]));
+            let bytes = encoded(&decided);
+            assert!(replies(&bytes).eq([Ok(decided)]));
         }
         let all: Vec<u8> = decisions().iter().flat_map(encoded).collect();
         assert!(replies(&all).eq(decisions().into_iter().map(Ok)), "they stand one behind the other");

@@ -49,7 +49,7 @@ pub fn resp_reply(reply: &[u8]) -> Vec<u8> {
     for reply in replies(reply) {
         match reply {
             Ok(ChangeReply { reply: Ok(reply), .. }) => {
-                command::write(dialect, reply, Version::default(), &mut output);
+                command::write(dialect, &reply, Version::default(), &mut output);
             }
             Ok(ChangeReply { reply: Err(why), .. }) => command::refuse(dialect, "", &why.into(), &mut output),
             Err(_) => command::refuse(dialect, "", &CommandError::Unknown, &mut output),
@@ -146,10 +146,10 @@ impl Evaluation {
         // The value expired before it could be stored, but the client is told its version, so no other write may get
         // it.
         evaluated.must_store_version =
-            returns_version && action == CellAction::Keep && kept.is_none() && reply == Reply::Done;
+            returns_version && action == CellAction::Keep && kept.is_none() && matches!(reply, Reply::Done);
         evaluated.ends_round = returns_version;
         let version = returns_version.then(|| kept.unwrap_or(self.version));
-        encode_reply(&ChangeReply { version, reply: Ok(reply.with(&computed.text)) }, &mut evaluated.reply);
+        encode_reply(&ChangeReply { version, reply: Ok(reply) }, &mut evaluated.reply);
         action
     }
 
@@ -169,15 +169,14 @@ impl Evaluation {
             _ => None,
         };
         let version = returns_version.then_some(self.version);
-        let (mutation, is_computed) = match self.evaluate(update, current, &mut computed) {
-            Ok((mutation, Reply::Computed)) => (mutation, true),
+        let mutation = match self.evaluate(update, current, &mut computed) {
             Ok((mutation, reply)) => {
                 encode_reply(&ChangeReply { version, reply: Ok(reply) }, &mut evaluated.reply);
-                (mutation, false)
+                mutation
             }
             Err(why) => {
                 refuse(why, evaluated);
-                (Mutation::Keep, false)
+                Mutation::Keep
             }
         };
         let kind = match mutation {
@@ -194,9 +193,6 @@ impl Evaluation {
                 Kind::Value { expires_at }
             }
         };
-        if is_computed {
-            encode_reply(&ChangeReply { version, reply: Ok(Reply::Value(&value)) }, &mut evaluated.reply);
-        }
         evaluated.ends_round = returns_version;
         evaluated.set_value(value);
         CellAction::Store(kind)

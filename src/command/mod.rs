@@ -33,7 +33,7 @@ pub(crate) use keyspace::scan::Scan;
 pub(crate) use multi_key::MultiKey;
 pub(crate) use per_key::PerKey;
 pub(crate) use read::Read;
-pub(crate) use render::{Dialect, begin_value, end_value, refuse, write, write_value};
+pub(crate) use render::{Dialect, begin_value, end_value, refuse, write, write_resp, write_value};
 pub(crate) use reply::Reply;
 pub(crate) use update::{Computed, Update};
 

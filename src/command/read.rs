@@ -93,7 +93,7 @@ impl Read {
             (Self::Value | Self::Encoding | Self::References | Self::Frequency, None) => Reply::Nil,
             (Self::IdleTime | Self::MemoryUsage { .. }, None) => Reply::Nil,
             (Self::Value, _) => Reply::Value(value),
-            (Self::Encoding, _) => Reply::Word(encoding(value)),
+            (Self::Encoding, _) => Reply::Value(encoding(value).as_bytes()),
             (Self::References, _) => Reply::Integer(1),
             (Self::IdleTime, Some(current)) => {
                 Reply::Integer((now.0.saturating_sub(current.version.stamp.wall().0) / 1000) as i64)
@@ -166,8 +166,8 @@ mod tests {
             (Read::Bit { offset: 3 }, lasting, Reply::Integer(1)),
             (Read::Bit { offset: 1 << 40 }, lasting, Reply::Integer(0)),
             (Read::BitCount { start: 0, end: 0, unit: Unit::Byte }, lasting, Reply::Integer(3)),
-            (Read::Encoding, expiring, Reply::Word("int")),
-            (Read::Encoding, lasting, Reply::Word("embstr")),
+            (Read::Encoding, expiring, Reply::Value(b"int")),
+            (Read::Encoding, lasting, Reply::Value(b"embstr")),
             (Read::References, lasting, Reply::Integer(1)),
             (Read::IdleTime, lasting, Reply::Integer(7)),
         ] {

@@ -40,7 +40,7 @@ impl From<RequestId> for Dialect {
 
 /// Writes a reply, with the new `version` of the key for the native protocol. Values are copied.
 #[inline(always)]
-pub(crate) fn write(dialect: Dialect, said: Reply<'_>, version: Version, out: &mut Vec<u8>) {
+pub(crate) fn write(dialect: Dialect, said: &Reply<'_>, version: Version, out: &mut Vec<u8>) {
     match dialect {
         Dialect::Resp(version) => write_resp(said, version, out),
         Dialect::Native(id) => write_native(said, id, version, out),
@@ -92,24 +92,48 @@ pub(crate) fn refuse(dialect: Dialect, name: &str, error: &CommandError, out: &m
     }
 }
 
+/// Writes a reply in RESP.
 #[inline]
-fn write_resp(said: Reply<'_>, version: RespVersion, out: &mut Vec<u8>) {
-    match said {
+pub(crate) fn write_resp(said: &Reply<'_>, version: RespVersion, out: &mut Vec<u8>) {
+    match *said {
         Reply::Value(value) => reply::bulk(out, value),
-        Reply::Nil | Reply::NotMet { .. } | Reply::Computed => reply::null(out, version),
+        Reply::Nil | Reply::NotMet { .. } => reply::null(out, version),
         Reply::Integer(number) | Reply::Sum(number) => reply::integer(out, number),
         Reply::Done => reply::ok(out),
         Reply::Removed(yes) | Reply::Expiring(yes) => reply::integer(out, i64::from(yes)),
         Reply::Length(length) => reply::integer(out, length as i64),
         Reply::Status(word) => reply::simple(out, word),
-        Reply::Word(word) => reply::bulk(out, word.as_bytes()),
         Reply::Error(text) => reply::error(out, text),
+        Reply::Text(ref text) => reply::bulk(out, &text.0),
+        Reply::Double(ref digits) => reply::double(out, version, &digits.0),
+        Reply::Array(ref elements) => {
+            reply::array_head(out, elements.0.len());
+            write_elements(&mut elements.0.iter(), version, out);
+        }
+        Reply::Set(ref elements) => {
+            reply::set_head(out, version, elements.0.len());
+            write_elements(&mut elements.0.iter(), version, out);
+        }
+        Reply::Map(ref pairs) => {
+            reply::map_head(out, version, pairs.0.len());
+            write_elements(&mut pairs.0.iter().flat_map(|(key, value)| [key, value]), version, out);
+        }
     }
 }
 
+// Out of line, because a function that calls itself could not be inlined.
+#[inline(never)]
+fn write_elements(
+    elements: &mut dyn Iterator<Item = &Reply<'static>>,
+    version: RespVersion,
+    out: &mut Vec<u8>,
+) {
+    elements.for_each(|element| write_resp(element, version, out));
+}
+
 #[inline]
-fn write_native(said: Reply<'_>, id: RequestId, version: Version, out: &mut Vec<u8>) {
-    let done = match said {
+fn write_native(said: &Reply<'_>, id: RequestId, version: Version, out: &mut Vec<u8>) {
+    let done = match *said {
         Reply::Done | Reply::Expiring(true) => return encode_written(id, version, out),
         Reply::Removed(existed) => message::Reply::Removed { existed },
         Reply::Sum(value) | Reply::Integer(value) => message::Reply::Integer { version, value },
@@ -126,7 +150,12 @@ fn write_native(said: Reply<'_>, id: RequestId, version: Version, out: &mut Vec<
         Reply::Status(_) => message::Reply::Pong,
         Reply::Nil | Reply::Expiring(false) => return encode_absent(id, out),
         // No native request has these replies.
-        Reply::Computed | Reply::Word(_) | Reply::Error(_) => return encode_absent(id, out),
+        Reply::Text(_)
+        | Reply::Double(_)
+        | Reply::Error(_)
+        | Reply::Array(_)
+        | Reply::Set(_)
+        | Reply::Map(_) => return encode_absent(id, out),
     };
     encode_response(id, &Outcome::Done(done), out);
 }

@@ -240,7 +240,7 @@ impl Flags {
     }
 
     /// The names of the flags that are set.
-    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> + Clone {
+    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> {
         Self::NAMES
             .into_iter()
             .enumerate()

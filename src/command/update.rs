@@ -114,7 +114,7 @@ pub(crate) struct Profile {
 pub(crate) struct Computed {
     bytes: Bytes,
     byte: [u8; 1],
-    pub(crate) text: String,
+    text: String,
 }
 
 impl<'a> Update<'a> {
@@ -179,8 +179,8 @@ impl<'a> Update<'a> {
             }
             Self::AddFloat { delta } => {
                 let text = &mut computed.text;
-                let mutation = string::increment_float(current, delta, value_bytes_max, text)?;
-                Ok((mutation, Reply::Computed))
+                let (mutation, sum) = string::increment_float(current, delta, value_bytes_max, text)?;
+                Ok((mutation, Reply::text(sum)))
             }
             Self::Expire { expiry, rule } => {
                 let applies = current.filter(|current| rule.allows(current.expires_at, expiry));

@@ -15,7 +15,7 @@ const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
 /// Maximum number of decimal places.
 const PLACES: u32 = 17;
 
-/// Adds `delta` to the number at the key; a missing key counts as 0. The expiry time stays.
+/// Adds `delta` to the number at the key; a missing key counts as 0. The expiry time stays. Returns the sum.
 ///
 /// `text` is a buffer for the sum.
 ///
@@ -27,7 +27,7 @@ pub fn increment_float<'v>(
     delta: &[u8],
     value_bytes_max: usize,
     text: &'v mut String,
-) -> Result<Mutation<'v>, Rejection> {
+) -> Result<(Mutation<'v>, &'v str), Rejection> {
     let before = match current {
         None => X87DoubleExtended::ZERO,
         Some(current) => parse(current.value).ok_or(Rejection::NotAFloat)?,
@@ -43,7 +43,7 @@ pub fn increment_float<'v>(
         return Err(Rejection::ValueTooLarge);
     }
     let expires_at = current.and_then(|current| current.expires_at);
-    Ok(Mutation::Store { value: NewValue::Bytes(text.as_bytes()), expires_at })
+    Ok((Mutation::Store { value: NewValue::Bytes(text.as_bytes()), expires_at }, text))
 }
 
 /// Parses a number like C's `strtold`: an optional sign, then decimal or hexadecimal digits with a point and an

@@ -10,29 +10,29 @@ use crate::command::spec::{COMMANDS, CommandId, Flags, Spec, find};
 pub(crate) struct Categories(u32);
 
 impl Categories {
-    /// Their names, in the order of Redis.
+    /// Their names after `@`, in the order of Redis.
     pub(crate) const NAMES: [&str; 21] = [
-        "keyspace",
-        "read",
-        "write",
-        "set",
-        "sortedset",
-        "list",
-        "hash",
-        "string",
-        "bitmap",
-        "hyperloglog",
-        "geo",
-        "stream",
-        "pubsub",
-        "admin",
-        "fast",
-        "slow",
-        "blocking",
-        "dangerous",
-        "connection",
-        "transaction",
-        "scripting",
+        "@keyspace",
+        "@read",
+        "@write",
+        "@set",
+        "@sortedset",
+        "@list",
+        "@hash",
+        "@string",
+        "@bitmap",
+        "@hyperloglog",
+        "@geo",
+        "@stream",
+        "@pubsub",
+        "@admin",
+        "@fast",
+        "@slow",
+        "@blocking",
+        "@dangerous",
+        "@connection",
+        "@transaction",
+        "@scripting",
     ];
 
     pub(crate) const NONE: Self = Self(0);
@@ -53,7 +53,7 @@ impl Categories {
 
     /// The category with this name, in upper or lower case.
     pub(crate) fn named(name: &[u8]) -> Option<Self> {
-        let place = Self::NAMES.iter().position(|known| name.eq_ignore_ascii_case(known.as_bytes()))?;
+        let place = Self::NAMES.iter().position(|known| name.eq_ignore_ascii_case(&known.as_bytes()[1..]))?;
         Some(Self(1 << place))
     }
 
@@ -74,8 +74,8 @@ impl Categories {
         speed.and(access).and(command.group)
     }
 
-    /// The names of its categories.
-    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> + Clone {
+    /// The names of its categories, each with `@`.
+    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> {
         let named = Self::NAMES.into_iter().enumerate();
         named.filter(move |(place, _)| self.0 >> place & 1 == 1).map(|(_, name)| name)
     }

@@ -90,6 +90,14 @@ pub fn set_head(out: &mut Vec<u8>, version: RespVersion, length: usize) {
     }
 }
 
+/// A floating-point number with these digits; in RESP2 a bulk string.
+pub fn double(out: &mut Vec<u8>, version: RespVersion, digits: &[u8]) {
+    match version {
+        RespVersion::Two => bulk(out, digits),
+        RespVersion::Three => out.extend_from_slice(&[b",", digits, END].concat()),
+    }
+}
+
 /// A verbatim string; in RESP2 a bulk string.
 pub fn verbatim(out: &mut Vec<u8>, version: RespVersion, text: &str) {
     verbatim_head(out, version, text.len());
@@ -139,11 +147,12 @@ mod tests {
             null(&mut out, version);
             map_head(&mut out, version, 3);
             set_head(&mut out, version, 3);
+            double(&mut out, version, b"1.5");
             verbatim(&mut out, version, "hi");
         }
         let expected: &[u8] = b"+PONG\r\n-ERR bad 'a  b'\r\n:-7\r\n:0\r\n:9\r\n:10\r\n:99\r\n:100\r\n\
             :-9223372036854775808\r\n$2\r\n\r\n\r\n\
-            $-1\r\n*6\r\n*3\r\n$2\r\nhi\r\n_\r\n%3\r\n~3\r\n=6\r\ntxt:hi\r\n";
+            $-1\r\n*6\r\n*3\r\n$3\r\n1.5\r\n$2\r\nhi\r\n_\r\n%3\r\n~3\r\n,1.5\r\n=6\r\ntxt:hi\r\n";
         assert_eq!(out.escape_ascii().to_string(), expected.escape_ascii().to_string());
     }
 }

@@ -5,6 +5,7 @@
 
 use ring::rand::{SecureRandom, SystemRandom};
 
+use crate::command::Reply;
 use crate::command::budget::Budget;
 use crate::command::error::{CommandError, WrongWord, quoted};
 use crate::command::level::Leveled;
@@ -18,8 +19,8 @@ use crate::command::users::{DEFAULT_USER, User};
 use crate::config::topology::USERS_BYTES_MAX;
 use crate::config::users::LOG_ENTRIES_MAX;
 use crate::config::work::STEPS_OF_PERMISSION;
+use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
-use crate::protocol::resp::{RespVersion, reply};
 use crate::server::execute::context::Context;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::query::Query;
@@ -91,19 +92,18 @@ const ACL: Subcommands<Asked> = Subcommands::new(
 );
 
 pub(super) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let version = context.session.resp;
     match ACL.choose(arguments)? {
         Asked::Categories | Asked::Password | Asked::Log if arguments.len() > 3 => {
             return Err(CommandError::word(WrongWord::AclArguments, &arguments[1]));
         }
         Asked::Help => context.help(HELP),
-        Asked::Categories => categories(context.out.bytes(), arguments.get(2))?,
+        Asked::Categories => context.reply(&categories(arguments.get(2))?),
         Asked::DryRun => dry_run(context, arguments)?,
         Asked::Password => password(context.out.bytes(), arguments.get(2))?,
         Asked::Load => return Err(CommandError::User(UserError::NothingToLoad)),
         Asked::Save if context.engine.shared.users.are_stored => reply::ok(context.out.bytes()),
         Asked::Save => return Err(CommandError::User(UserError::NoDirectory)),
-        Asked::Log => log(context, arguments.get(2))?,
+        Asked::Log => context.reply(&log(context.engine, arguments.get(2))?),
         Asked::WhoAmI => reply::bulk(context.out.bytes(), context.session.user_name().as_bytes()),
         Asked::Delete => {
             let names = texts(arguments)?;
@@ -122,19 +122,16 @@ pub(super) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
             context.ask(Query::ChangeUsers(UserCommand::Set { name, rules }));
         }
         Asked::Get => match context.engine.shared.users.current().get(&arguments[2]) {
-            Some(account) => describe(context, version, &account.user),
-            None => reply::null(context.out.bytes(), version),
+            Some(account) => context.reply(&describe(context.engine, &account.user)),
+            None => context.reply(&Reply::Nil),
         },
         asked @ (Asked::List | Asked::Users) => {
             let users = context.engine.shared.users.current();
-            reply::array_head(context.out.bytes(), users.accounts().len());
-            for account in users.accounts() {
-                let line = match asked {
-                    Asked::List => line(context.engine, account),
-                    _ => account.user.name().to_owned(),
-                };
-                reply::bulk(context.out.bytes(), line.as_bytes());
-            }
+            let lines = users.accounts().map(|account| match asked {
+                Asked::List => Reply::text(line(context.engine, account)),
+                _ => Reply::text(account.user.name()),
+            });
+            context.reply(&Reply::array(lines));
         }
     }
     Ok(())
@@ -166,52 +163,30 @@ fn line(engine: &Engine, account: &Account) -> String {
     }
 }
 
-fn describe(context: &mut Context<'_>, version: RespVersion, user: &User) {
+fn describe(engine: &Engine, user: &User) -> Reply<'static> {
     let mut flags = user.flags();
-    if is_open(context.engine, user) {
+    if is_open(engine, user) {
         flags.insert(1, "nopass".into());
     }
-    let out = context.out.bytes();
-    reply::map_head(out, version, 6);
-    reply::bulk(out, b"flags");
-    reply::set_head(out, version, flags.len());
-    flags.iter().for_each(|flag| reply::bulk(out, flag.as_bytes()));
-    reply::bulk(out, b"passwords");
-    reply::array_head(out, user.passwords().len());
-    user.passwords().for_each(|hash| reply::bulk(out, hash.as_bytes()));
-    let [first, others @ ..] = user.selectors() else { unreachable!("a user has a selector") };
-    describe_selector(out, first);
-    reply::bulk(out, b"selectors");
-    reply::array_head(out, others.len());
-    for selector in others {
-        reply::map_head(out, version, 3);
-        describe_selector(out, selector);
-    }
-}
-
-fn describe_selector(out: &mut Vec<u8>, selector: &Selector) {
-    let fields =
-        [("commands", selector.commands()), ("keys", selector.keys()), ("channels", selector.channels())];
-    for (name, rules) in fields {
-        reply::bulk(out, name.as_bytes());
-        reply::bulk(out, rules.as_bytes());
-    }
-}
-
-/// Replies with the names of all categories, or of the commands in one.
-fn categories(out: &mut Vec<u8>, category: Option<&[u8]>) -> Result<(), CommandError> {
-    let names: Vec<String> = match category {
-        None => Categories::NAMES.map(str::to_owned).into(),
-        Some(name) => {
-            let category =
-                Categories::named(name).ok_or_else(|| CommandError::word(WrongWord::Category, name))?;
-            let described = Action::all().map(Action::described);
-            described.filter(|(_, categories)| categories.overlaps(category)).map(|(name, _)| name).collect()
-        }
+    let rules = |selector: &Selector| {
+        [("commands", selector.commands()), ("keys", selector.keys()), ("channels", selector.channels())]
+            .map(|(name, rules)| (name, Reply::text(rules)))
     };
-    reply::array_head(out, names.len());
-    names.iter().for_each(|name| reply::bulk(out, name.as_bytes()));
-    Ok(())
+    let [first, others @ ..] = user.selectors() else { unreachable!("a user has a selector") };
+    let flags = ("flags", Reply::Set(flags.iter().map(Reply::text).collect()));
+    let passwords = ("passwords", Reply::array(user.passwords().map(Reply::text)));
+    let selectors = ("selectors", Reply::array(others.iter().map(rules).map(Reply::fields)));
+    Reply::fields([flags, passwords].into_iter().chain(rules(first)).chain([selectors]))
+}
+
+/// The names of all categories, or of the commands in one.
+fn categories(category: Option<&[u8]>) -> Result<Reply<'static>, CommandError> {
+    let Some(name) = category else {
+        return Ok(Reply::array(Categories::NAMES.map(|name| Reply::text(&name[1..]))));
+    };
+    let category = Categories::named(name).ok_or_else(|| CommandError::word(WrongWord::Category, name))?;
+    let actions = Action::all().map(Action::described).filter(|(_, of_it)| of_it.overlaps(category));
+    Ok(Reply::array(actions.map(|(name, _)| Reply::text(name))))
 }
 
 fn dry_run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
@@ -265,42 +240,28 @@ fn password(out: &mut Vec<u8>, bits: Option<&[u8]>) -> Result<(), CommandError> 
     Ok(())
 }
 
-fn log(context: &mut Context<'_>, argument: Option<&[u8]>) -> Result<(), CommandError> {
-    let users = &context.engine.shared.users;
+fn log(engine: &Engine, argument: Option<&[u8]>) -> Result<Reply<'static>, CommandError> {
+    let users = &engine.shared.users;
     let count = match argument {
         Some(word) if word.eq_ignore_ascii_case(b"reset") => {
             users.forget_refusals();
-            reply::ok(context.out.bytes());
-            return Ok(());
+            return Ok(Reply::Done);
         }
         Some(text) => string::parse_integer(text).ok_or(CommandError::NotAnInteger)?,
         None => 10,
     };
     let count = usize::try_from(count).unwrap_or(0).min(LOG_ENTRIES_MAX);
-    let refusals = users.refusals();
-    let (out, version, now) = (context.out.bytes(), context.session.resp, context.engine.now);
-    reply::array_head(out, refusals.len().min(count));
-    for RefusalEntry { count, reason, object, user, client, at } in refusals.iter().take(count) {
-        reply::map_head(out, version, 7);
-        reply::bulk(out, b"count");
-        reply::integer(out, *count as i64);
-        for (name, value) in [
-            ("reason", reason.as_bytes()),
-            ("context", b"toplevel"),
-            ("object", object),
-            ("username", user.as_bytes()),
-        ] {
-            reply::bulk(out, name.as_bytes());
-            reply::bulk(out, value);
-        }
-        reply::bulk(out, b"age-seconds");
-        let age = format!("{:.3}", now.nanos_since(*at) as f64 / 1e9);
-        match version {
-            RespVersion::Two => reply::bulk(out, age.as_bytes()),
-            RespVersion::Three => out.extend_from_slice(format!(",{age}\r\n").as_bytes()),
-        }
-        reply::bulk(out, b"client-info");
-        reply::bulk(out, client.as_bytes());
-    }
-    Ok(())
+    let describe = |RefusalEntry { count, reason, object, user, client, at }: &RefusalEntry| {
+        let age = format!("{:.3}", engine.now.nanos_since(*at) as f64 / 1e9);
+        Reply::fields([
+            ("count", Reply::Integer(*count as i64)),
+            ("reason", Reply::text(reason)),
+            ("context", Reply::text("toplevel")),
+            ("object", Reply::text(object)),
+            ("username", Reply::text(user)),
+            ("age-seconds", Reply::Double(age.bytes().collect())),
+            ("client-info", Reply::text(client)),
+        ])
+    };
+    Ok(Reply::array(users.refusals().iter().take(count).map(describe)))
 }

@@ -3,11 +3,11 @@
 use crate::command::error::{CommandError, WrongWord, capitals};
 use crate::command::level::level_named;
 use crate::command::parse::database;
-use crate::command::string;
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::command::users::DEFAULT_USER;
+use crate::command::{Reply, string, write_resp};
 use crate::config::work::CLIENT_NAME_BYTES_MAX;
-use crate::message::{Outcome, Reply};
+use crate::message::{self, Outcome};
 use crate::protocol::client::encode_response;
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
@@ -97,13 +97,13 @@ fn log_in(context: &mut Context<'_>, user: &[u8], password: &[u8], reply: LoginR
 pub(crate) fn answer_login(engine: &Engine, session: &mut Session, out: &mut Vec<u8>, reply: LoginReply) {
     match reply {
         LoginReply::Ok => reply::ok(out),
-        LoginReply::Native(id) => encode_response(id, &Outcome::Done(Reply::Authenticated), out),
+        LoginReply::Native(id) => encode_response(id, &Outcome::Done(message::Reply::Authenticated), out),
         LoginReply::Hello { version, name } => {
             session.resp = version;
             if let Some(name) = name {
                 session.name = name;
             }
-            greet(engine, session, out);
+            write_resp(&greeting(engine, session), version, out);
         }
     }
 }
@@ -142,23 +142,16 @@ pub(super) fn hello(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
     Ok(())
 }
 
-fn greet(engine: &Engine, session: &Session, out: &mut Vec<u8>) {
-    let (version, id, mode) = (session.resp, session.id, info::mode(engine));
-    reply::map_head(out, version, 7);
-    for (field, value) in [("server", "annulus"), ("version", info::COMPATIBLE_VERSION)] {
-        reply::bulk(out, field.as_bytes());
-        reply::bulk(out, value.as_bytes());
-    }
-    reply::bulk(out, b"proto");
-    reply::integer(out, if version == RespVersion::Three { 3 } else { 2 });
-    reply::bulk(out, b"id");
-    reply::integer(out, id as i64);
-    for (field, value) in [("mode", mode), ("role", "master")] {
-        reply::bulk(out, field.as_bytes());
-        reply::bulk(out, value.as_bytes());
-    }
-    reply::bulk(out, b"modules");
-    reply::array_head(out, 0);
+fn greeting(engine: &Engine, session: &Session) -> Reply<'static> {
+    Reply::fields([
+        ("server", Reply::text("annulus")),
+        ("version", Reply::text(info::COMPATIBLE_VERSION)),
+        ("proto", Reply::Integer(if session.resp == RespVersion::Three { 3 } else { 2 })),
+        ("id", Reply::Integer(session.id as i64)),
+        ("mode", Reply::text(info::mode(engine))),
+        ("role", Reply::text("master")),
+        ("modules", Reply::array([])),
+    ])
 }
 
 /// Checks that a name has no spaces, control characters or anything else that would break a line of CLIENT INFO.
@@ -254,7 +247,7 @@ pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
         Asked::Pause => return Err(CommandError::NoPause),
         Asked::Caching => tracking::cache(context, &arguments[2])?,
         Asked::Tracking => tracking::track(context, arguments)?,
-        Asked::TrackingInfo => tracking::describe(context),
+        Asked::TrackingInfo => context.reply(&tracking::describe(context.session.tracking())),
     }
     Ok(())
 }

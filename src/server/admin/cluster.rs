@@ -129,8 +129,8 @@ pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
     match asked {
         Asked::Info => reply::verbatim(out, version, &slots::info(&described)),
         Asked::Nodes => reply::verbatim(out, version, &slots::nodes(&described)),
-        Asked::Slots => slots::slots(&described, out),
-        Asked::Shards => slots::shards(&described, version, out),
+        Asked::Slots => context.reply(&slots::slots(&described)),
+        Asked::Shards => context.reply(&slots::shards(&described)),
         Asked::KeySlot => reply::integer(out, i64::from(slots::slot_of(&arguments[2]))),
         _ => reply::bulk(out, own_id(&described).as_bytes()),
     }

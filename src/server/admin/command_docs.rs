@@ -1,11 +1,12 @@
 //! COMMAND: the table of commands for clients.
 
+use crate::command::Reply;
 use crate::command::error::{CommandError, capitals, check_names, name_pattern};
 use crate::command::spec::{COMMANDS, Spec, entry, find};
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::command::users::categories::Categories;
+use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
-use crate::protocol::resp::{RespVersion, reply};
 use crate::server::execute::context::Context;
 
 const HELP: &[&str] = &[
@@ -51,23 +52,17 @@ pub(super) fn command(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
     match asked {
         Asked::Help => context.help(HELP),
         Asked::Count => reply::integer(context.out.bytes(), COMMANDS.len() as i64),
-        Asked::Info if arguments.len() <= 2 => describe_all(context.out.bytes(), context.session.resp),
+        Asked::Info if arguments.len() <= 2 => context.reply(&Reply::array(COMMANDS.iter().map(describe))),
         Asked::Info => {
             check_names(arguments.len() - 2)?;
-            let out = context.out.bytes();
-            reply::array_head(out, arguments.len() - 2);
-            for name in arguments.iter_from(2, 1) {
-                match find(name) {
-                    Some(id) => describe(out, context.session.resp, entry(id)),
-                    None => reply::null(out, context.session.resp),
-                }
-            }
+            let describe = |name| find(name).map(entry).map_or(Reply::Nil, describe);
+            context.reply(&Reply::array(arguments.iter_from(2, 1).map(describe)));
         }
         Asked::List => list(context, arguments)?,
         Asked::Keys => get_keys(context, arguments)?,
         Asked::Docs => {
             check_names(arguments.len() - 2)?;
-            document(context, arguments);
+            context.reply(&document(arguments));
         }
     }
     Ok(())
@@ -100,12 +95,10 @@ fn list(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
     let mut names = Vec::new();
     for command in COMMANDS {
         if chosen(&command)? {
-            names.push(command.name);
+            names.push(Reply::Value(command.name.as_bytes()));
         }
     }
-    let out = context.out.bytes();
-    reply::array_head(out, names.len());
-    names.into_iter().for_each(|name| reply::bulk(out, name.as_bytes()));
+    context.reply(&Reply::array(names));
     Ok(())
 }
 
@@ -129,45 +122,30 @@ fn get_keys(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), 
     Ok(())
 }
 
-/// Replies with a map from names to documentation. Unknown names are omitted.
-fn document(context: &mut Context<'_>, arguments: &Arguments<'_>) {
-    let named: Vec<&Spec> = match arguments.len() {
-        2 => COMMANDS.iter().collect(),
-        _ => arguments.iter_from(2, 1).filter_map(find).map(entry).collect(),
+/// A map from names to documentation. Unknown names are omitted.
+fn document(arguments: &Arguments<'_>) -> Reply<'static> {
+    let document = |command: &Spec| {
+        let group = if command.is_about_keys() { b"string" } else { b"server" };
+        (command.name, Reply::fields([("group", Reply::Value(group))]))
     };
-    let (out, version) = (context.out.bytes(), context.session.resp);
-    reply::map_head(out, version, named.len());
-    for command in named {
-        reply::bulk(out, command.name.as_bytes());
-        reply::map_head(out, version, 1);
-        reply::bulk(out, b"group");
-        let group = if command.is_about_keys() { "string" } else { "server" };
-        reply::bulk(out, group.as_bytes());
+    match arguments.len() {
+        2 => Reply::fields(COMMANDS.iter().map(document)),
+        _ => Reply::fields(arguments.iter_from(2, 1).filter_map(find).map(entry).map(document)),
     }
 }
 
-fn describe_all(out: &mut Vec<u8>, version: RespVersion) {
-    reply::array_head(out, COMMANDS.len());
-    for entry in COMMANDS {
-        describe(out, version, entry);
-    }
-}
-
-fn describe(out: &mut Vec<u8>, version: RespVersion, entry: &Spec) {
-    reply::array_head(out, 10);
-    reply::bulk(out, entry.name.as_bytes());
-    reply::integer(out, i64::from(entry.arity));
-    let flags = entry.flags.names();
-    reply::set_head(out, version, flags.clone().count());
-    flags.for_each(|flag| reply::simple(out, flag));
-    reply::integer(out, entry.keys.first.map_or(0, |first| first.get() as i64));
-    reply::integer(out, i64::from(entry.keys.last));
-    reply::integer(out, i64::from(entry.keys.step));
-    let categories = Categories::of(entry).names();
-    reply::set_head(out, version, categories.clone().count());
-    categories.for_each(|category| reply::simple(out, &format!("@{category}")));
-    // There are no tips, key specifications or subcommands.
-    for _ in 0..3 {
-        reply::array_head(out, 0);
-    }
+fn describe(entry: &Spec) -> Reply<'static> {
+    Reply::array([
+        Reply::Value(entry.name.as_bytes()),
+        Reply::Integer(entry.arity.into()),
+        Reply::Set(entry.flags.names().map(Reply::Status).collect()),
+        Reply::Integer(entry.keys.first.map_or(0, |first| first.get() as i64)),
+        Reply::Integer(entry.keys.last.into()),
+        Reply::Integer(entry.keys.step.into()),
+        Reply::Set(Categories::of(entry).names().map(Reply::Status).collect()),
+        // There are no tips, key specifications or subcommands.
+        Reply::array([]),
+        Reply::array([]),
+        Reply::array([]),
+    ])
 }

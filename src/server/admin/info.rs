@@ -6,15 +6,15 @@ use std::sync::atomic::Ordering;
 
 use crate::cluster::background::{Background, ClientTurns, Job, JobProgress};
 use crate::command::CommandError;
+use crate::command::Reply;
 use crate::command::counted::operation_name;
 use crate::command::error::small_letters;
 use crate::config::Durability;
 use crate::message::description::{ClusterNode, ReplicaSetDescription, RoundsDescription};
-use crate::message::{Counter, OperationStats, Outcome, Reply, RequestId, Stats};
+use crate::message::{self, Counter, OperationStats, Outcome, RequestId, Stats};
 use crate::metrics::{ErrorKind, Latencies, Recorder, Stage};
 use crate::protocol::client::encode_response;
 use crate::protocol::resp::request::Arguments;
-use crate::protocol::resp::{RespVersion, reply};
 use crate::server::execute::context::Context;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::query::Query;
@@ -424,26 +424,17 @@ fn keyspace(text: &mut String, engine: &Engine, _merged: &Recorder) {
 }
 
 /// LATENCY HISTOGRAM: for each operation, how many requests took at most 1, 2, 4 … microseconds.
-pub(crate) fn latencies(merged: &Recorder, wanted: &[usize], out: &mut Vec<u8>, version: RespVersion) {
-    let chosen = |number: &usize| wanted.is_empty() || wanted.contains(number);
-    let ran: Vec<usize> = (0..merged.operations().len())
-        .filter(|number| chosen(number) && merged.operations()[*number].count > 0)
-        .collect();
-    reply::map_head(out, version, ran.len());
-    for number in ran {
-        let operation = &merged.operations()[number];
-        reply::bulk(out, operation_name(number).as_bytes());
-        reply::map_head(out, version, 2);
-        reply::bulk(out, b"calls");
-        reply::integer(out, operation.count as i64);
-        reply::bulk(out, b"histogram_usec");
-        let buckets = operation.latencies().doubling_buckets();
-        reply::map_head(out, version, buckets.len());
-        for (up_to_us, count) in buckets {
-            reply::integer(out, up_to_us as i64);
-            reply::integer(out, count as i64);
-        }
-    }
+pub(crate) fn latencies(merged: &Recorder, wanted: &[usize]) -> Reply<'static> {
+    let is_chosen = |number: &usize| wanted.is_empty() || wanted.contains(number);
+    let operations = merged.operations().iter().enumerate();
+    let ran = operations.filter(|(number, operation)| is_chosen(number) && operation.count > 0);
+    let integer = |number: u64| Reply::Integer(number as i64);
+    Reply::fields(ran.map(|(number, operation)| {
+        let buckets = operation.latencies().doubling_buckets().into_iter();
+        let histogram = Reply::Map(buckets.map(|(us, count)| (integer(us), integer(count))).collect());
+        let fields = [("calls", integer(operation.count)), ("histogram_usec", histogram)];
+        (operation_name(number), Reply::fields(fields))
+    }))
 }
 
 /// Encodes the reply to the native `Stats` from the merged counters of all workers. Names are those of INFO, and each
@@ -479,5 +470,5 @@ pub(crate) fn answer_stats(engine: &Engine, merged: &Recorder, id: RequestId, ou
             .collect(),
         operations: operations.chain(stages).collect(),
     };
-    encode_response(id, &Outcome::Done(Reply::Stats(stats)), out);
+    encode_response(id, &Outcome::Done(message::Reply::Stats(stats)), out);
 }

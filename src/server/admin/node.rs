@@ -3,8 +3,8 @@
 use crate::command::error::{CommandError, check_names};
 use crate::command::parse::integer;
 use crate::command::spec::find;
-use crate::command::string;
 use crate::command::subcommand::{ANY, Subcommands};
+use crate::command::{Reply, string};
 use crate::config::work::SLOW_ENTRIES_TOLD;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
@@ -37,12 +37,9 @@ const SLOWLOG_HELP: &[&str] = &[
 
 pub(super) fn time(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let wall = context.engine.clock.wall();
-    let out = context.out.bytes();
-    reply::array_head(out, 2);
     // Wall time has a resolution of a millisecond.
-    for number in [wall.0 / 1000, wall.0 % 1000 * 1000] {
-        reply::bulk(out, itoa::Buffer::new().format(number).as_bytes());
-    }
+    let parts = [wall.0 / 1000, wall.0 % 1000 * 1000];
+    context.reply(&Reply::array(parts.map(|part| Reply::text(part.to_string()))));
     Ok(())
 }
 
@@ -102,12 +99,12 @@ pub(super) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
             let known = arguments.iter_from(2, 1).filter_map(find).map(|id| usize::from(id.0));
             let operations: Vec<usize> = known.collect();
             if arguments.len() > 2 && operations.is_empty() {
-                reply::map_head(context.out.bytes(), context.session.resp, 0);
+                context.reply(&Reply::fields([]));
             } else {
                 context.ask(Query::Latencies { operations });
             }
         }
-        Latency::Events => reply::array_head(context.out.bytes(), 0),
+        Latency::Events => context.reply(&Reply::array([])),
         Latency::ForgetEvents => reply::integer(context.out.bytes(), 0),
         Latency::Advice => return Err(CommandError::NoLatencyEvents),
     }

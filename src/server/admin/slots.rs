@@ -9,8 +9,8 @@ use std::fmt::Write;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use crate::command::Reply;
 use crate::message::description::{Cluster, ClusterNode};
-use crate::protocol::resp::{RespVersion, reply};
 
 /// Number of slots.
 const SLOTS: u32 = 16_384;
@@ -100,50 +100,36 @@ fn hostname(node: &ClusterNode) -> Option<&str> {
     node.clients.ip().is_none().then(|| node.clients.host())
 }
 
-pub(super) fn slots(cluster: &Cluster, out: &mut Vec<u8>) {
-    let shares = shares(cluster);
-    reply::array_head(out, shares.len());
-    for (node, slots) in shares {
-        reply::array_head(out, 3);
-        reply::integer(out, i64::from(*slots.start()));
-        reply::integer(out, i64::from(*slots.end()));
-        reply::array_head(out, 4);
-        reply::bulk(out, node.clients.host().as_bytes());
-        reply::integer(out, i64::from(node.clients.port()));
-        reply::bulk(out, id(cluster, node).as_bytes());
-        reply::array_head(out, 0);
-    }
+pub(super) fn slots(cluster: &Cluster) -> Reply<'static> {
+    Reply::array(shares(cluster).into_iter().map(|(node, slots)| {
+        let (host, port) = (Reply::text(node.clients.host()), Reply::Integer(node.clients.port().into()));
+        let node = Reply::array([host, port, Reply::text(id(cluster, node)), Reply::array([])]);
+        Reply::array(ends(slots).into_iter().chain([node]))
+    }))
 }
 
-pub(super) fn shards(cluster: &Cluster, version: RespVersion, out: &mut Vec<u8>) {
-    let shares = shares(cluster);
-    reply::array_head(out, shares.len());
-    for (node, slots) in shares {
-        reply::map_head(out, version, 2);
-        reply::bulk(out, b"slots");
-        reply::array_head(out, 2);
-        reply::integer(out, i64::from(*slots.start()));
-        reply::integer(out, i64::from(*slots.end()));
-        reply::bulk(out, b"nodes");
-        reply::array_head(out, 1);
+pub(super) fn shards(cluster: &Cluster) -> Reply<'static> {
+    Reply::array(shares(cluster).into_iter().map(|(node, slots)| {
         let texts = [
-            ("id", id(cluster, node)),
-            ("ip", ip(node).to_string()),
-            ("endpoint", node.clients.host().to_owned()),
-            ("role", "master".into()),
-            ("health", "online".into()),
+            ("id", Reply::text(id(cluster, node))),
+            ("ip", Reply::text(ip(node).to_string())),
+            ("endpoint", Reply::text(node.clients.host())),
+            ("role", Reply::text("master")),
+            ("health", Reply::text("online")),
         ];
-        let texts = texts.into_iter().chain(hostname(node).map(|name| ("hostname", name.to_owned())));
-        reply::map_head(out, version, 7 + usize::from(hostname(node).is_some()));
-        for (name, text) in texts {
-            reply::bulk(out, name.as_bytes());
-            reply::bulk(out, text.as_bytes());
-        }
-        for (name, number) in [("port", i64::from(node.clients.port())), ("replication-offset", 0)] {
-            reply::bulk(out, name.as_bytes());
-            reply::integer(out, number);
-        }
-    }
+        let hostname = hostname(node).map(|name| ("hostname", Reply::text(name)));
+        let port = ("port", Reply::Integer(node.clients.port().into()));
+        let fields =
+            texts.into_iter().chain(hostname).chain([port, ("replication-offset", Reply::Integer(0))]);
+        Reply::fields([
+            ("slots", Reply::array(ends(slots))),
+            ("nodes", Reply::array([Reply::fields(fields)])),
+        ])
+    }))
+}
+
+fn ends(slots: RangeInclusive<u32>) -> [Reply<'static>; 2] {
+    [*slots.start(), *slots.end()].map(|slot| Reply::Integer(slot.into()))
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 //! Invariant: only the mode OPTIN is accepted, and each opt-in is refused. All other modes are refused, because no
 //! invalidations are ever sent.
 
-use crate::command::CommandError;
 use crate::command::error::capitals;
+use crate::command::{CommandError, Reply};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
@@ -54,19 +54,13 @@ pub(super) fn cache(context: &mut Context<'_>, choice: &[u8]) -> Result<(), Comm
 }
 
 /// CLIENT TRACKINGINFO
-pub(super) fn describe(context: &mut Context<'_>) {
-    let (version, is_on) = (context.session.resp, context.session.tracking() != Tracking::Off);
-    let flags: &[&str] = if is_on { &["on", "optin"] } else { &["off"] };
-    let out = context.out.bytes();
-    reply::map_head(out, version, 3);
-    reply::bulk(out, b"flags");
-    reply::set_head(out, version, flags.len());
-    flags.iter().for_each(|flag| reply::bulk(out, flag.as_bytes()));
-    reply::bulk(out, b"redirect");
-    reply::integer(out, redirection(context.session.tracking()));
-    let out = context.out.bytes();
-    reply::bulk(out, b"prefixes");
-    reply::array_head(out, 0);
+pub(super) fn describe(tracking: Tracking) -> Reply<'static> {
+    let flags: &[&str] = if tracking == Tracking::Off { &["off"] } else { &["on", "optin"] };
+    Reply::fields([
+        ("flags", Reply::Set(flags.iter().map(Reply::text).collect())),
+        ("redirect", Reply::Integer(redirection(tracking))),
+        ("prefixes", Reply::array([])),
+    ])
 }
 
 /// The client that receives the invalidations: 0 for the client itself, -1 for none.

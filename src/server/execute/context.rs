@@ -3,7 +3,7 @@
 use crate::command::budget::Progress;
 use crate::command::counted::operation_name;
 use crate::command::spec::CommandId;
-use crate::command::{CommandError, Dialect, refuse};
+use crate::command::{CommandError, Dialect, Reply, refuse, write_resp};
 use crate::protocol::resp::reply;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::{LongCommand, Unfinished};
@@ -36,6 +36,11 @@ impl Context<'_> {
     /// Asks a query; the connection waits for the answer.
     pub(crate) fn ask(&mut self, query: Query) {
         self.query = Some(Box::new(query));
+    }
+
+    /// Writes the reply.
+    pub(crate) fn reply(&mut self, reply: &Reply<'_>) {
+        write_resp(reply, self.session.resp, self.out.bytes());
     }
 
     /// Replies with lines of help.

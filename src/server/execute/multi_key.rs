@@ -106,7 +106,7 @@ pub(super) fn run(
     let keys = [&arguments[1], &arguments[2]];
     let reply =
         with_locked(local.engine, keys.map(hash).into_iter(), |cells| transfer(keys, moves, replace, cells))?;
-    command::write(local.dialect, reply, Version::default(), local.out.bytes());
+    command::write(local.dialect, &reply, Version::default(), local.out.bytes());
     Ok(())
 }
 

@@ -16,21 +16,21 @@ use crate::types::{KeyHash, Version};
 pub(super) fn answer(
     out: &mut Output,
     dialect: Dialect,
-    reply: Reply<'_>,
+    reply: &Reply<'_>,
     view: Option<LiveCell<'_>>,
 ) -> usize {
     match (reply, view) {
-        (Reply::Value(part), Some(view)) if part.len() > INLINE_VALUE_BYTES_MAX => {
+        (&Reply::Value(part), Some(view)) if part.len() > INLINE_VALUE_BYTES_MAX => {
             answer_long(out, dialect, view, part)
         }
         // The most frequent reply is inlined.
-        (Reply::Value(part), Some(view)) => {
+        (&Reply::Value(part), Some(view)) => {
             write_value(dialect, &view.current(), part, out.bytes());
             0
         }
         // A range of a missing key is empty in Redis, and absent in the native protocol.
         (Reply::Value(_), None) if matches!(dialect, Dialect::Native(_)) => {
-            command::write(dialect, Reply::Nil, Version::default(), out.bytes());
+            command::write(dialect, &Reply::Nil, Version::default(), out.bytes());
             0
         }
         _ => {
@@ -72,7 +72,7 @@ pub(crate) fn read_one(
     let now = engine.clock.wall();
     let (found, bytes) = engine.shared.store.get_prefetched(hash, key, now, |view| {
         let dialect = dialect.into();
-        let copied = answer(out, dialect, read.evaluate(view.map(LiveCell::current), now), view);
+        let copied = answer(out, dialect, &read.evaluate(view.map(LiveCell::current), now), view);
         let examined = if read.looks_at_all() { view.map_or(0, |view| view.value().len()) } else { 0 };
         (view.is_some(), copied + examined)
     });

@@ -39,10 +39,10 @@ pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -
         match update.evaluate(current, now, value_bytes_max, &mut computed) {
             Ok((mutation, reply)) => {
                 let detached = reply.detached();
-                if detached.is_none() {
-                    reads::answer(out, dialect, reply, view);
+                if let Err(value) = detached {
+                    reads::answer(out, dialect, &Reply::Value(value), view);
                 }
-                (mutation, Ok(detached))
+                (mutation, Ok(detached.ok()))
             }
             Err(rejection) => (Mutation::Keep, Err(rejection)),
         }
@@ -63,7 +63,7 @@ pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -
                 (None, Dialect::Native(_)) => engine.clock.issue_above(Stamp::default()),
                 _ => version.unwrap_or_default(),
             };
-            command::write(dialect, reply.with(&computed.text), version, out.bytes());
+            command::write(dialect, &reply, version, out.bytes());
         }
     }
     Ok(())

@@ -114,7 +114,7 @@ impl LongCommand for Drawing {
 
     fn answer(&mut self, out: &mut Output) {
         let drawn = if self.seen == 0 { Reply::Nil } else { Reply::Value(&self.drawn) };
-        command::write(self.dialect, drawn, Version::default(), out.bytes());
+        command::write(self.dialect, &drawn, Version::default(), out.bytes());
     }
 
     fn held_bytes(&self) -> usize {

@@ -330,16 +330,15 @@ impl Outbox {
         found: Option<bool>,
     ) {
         let start = self.bytes.len();
-        let reply = match (reply, reply.detached()) {
-            (_, Some(reply)) => KeptReply::Plain { reply, version },
-            (Reply::Value(value), None) if is_long(value) => {
+        let reply = match reply.detached() {
+            Ok(reply) => KeptReply::Plain { reply, version },
+            Err(value) if is_long(value) => {
                 KeptReply::Value { version, expires_at, held: Some(self.share_or_copy(value)) }
             }
-            (Reply::Value(value), None) => {
+            Err(value) => {
                 self.bytes.extend_from_slice(value);
                 KeptReply::Value { version, expires_at, held: None }
             }
-            _ => unreachable!("a value alone is borrowed"),
         };
         let (reply, short) = (Some(reply), start..self.bytes.len());
         self.finished.push(Finished { reply_to, reply, short, found, decided: self.now, answers: None });

@@ -453,7 +453,7 @@ mod tests {
         let whole = |each, parts: &[Reply<'static>]| {
             let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
             let sequence = pending_replies.add(None, Combine::Each(each), parts.len() as u32, false);
-            for (part, &reply) in (0..).zip(parts) {
+            for (part, reply) in (0..).zip(parts.to_vec()) {
                 pending_replies.accept(sequence, part, plain(reply), MAX, &mut out);
             }
             out.bytes().clone()
@@ -504,7 +504,7 @@ mod tests {
             let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
             let sequence = pending_replies.add(None, combine, parts.len() as u32, false);
             let mut result = None;
-            for (part, &told) in (0..).zip(parts) {
+            for (part, told) in (0..).zip(parts.to_vec()) {
                 let failed = |failure| KeptReply::Failed(CommandError::Replicas(failure));
                 let reply = told.map_or_else(failed, |reply| plain(reply).reply);
                 let reply = PartReply { reply, short: &[], dialect: RESP };
@@ -512,10 +512,10 @@ mod tests {
             }
             (String::from_utf8(out.bytes().clone()).unwrap(), result.unwrap())
         };
-        let (ok, removed) = (Ok(Reply::Done), Ok(Reply::Removed(true)));
+        let (ok, removed) = (|| Ok(Reply::Done), || Ok(Reply::Removed(true)));
         let (refused, unknown) =
             (Failure::Refused(Cause::TooManyOperations), Failure::Unknown(Doubt::Untold));
-        let (overloaded, timeout) = (Err(refused), Err(unknown));
+        let (overloaded, timeout) = (|| Err(refused), || Err(unknown));
         let (refused, unknown) = (format!("OVERLOADED {refused}"), format!("TIMEOUT {unknown}"));
         let text = |done, refused, unknown, why: &str| {
             let all = done + refused + unknown;
@@ -525,18 +525,18 @@ mod tests {
         let (put, remove) = (Combine::Each(PerKey::Put), Combine::Each(PerKey::Remove));
         for combine in [put, remove] {
             for done in [ok, removed] {
-                let told = whole(combine, &[done, overloaded, done]);
+                let told = whole(combine, &[done(), overloaded(), done()]);
                 assert_eq!(told, (text(2, 1, 0, &refused), UNKNOWN));
-                assert_eq!(whole(combine, &[done, timeout]), (text(1, 0, 1, &unknown), UNKNOWN));
+                assert_eq!(whole(combine, &[done(), timeout()]), (text(1, 0, 1, &unknown), UNKNOWN));
             }
-            assert_eq!(whole(combine, &[timeout, overloaded]), (text(0, 1, 1, &refused), UNKNOWN));
-            assert_eq!(whole(combine, &[overloaded, overloaded]), (format!("-{refused}\r\n"), REFUSED));
+            assert_eq!(whole(combine, &[timeout(), overloaded()]), (text(0, 1, 1, &refused), UNKNOWN));
+            assert_eq!(whole(combine, &[overloaded(), overloaded()]), (format!("-{refused}\r\n"), REFUSED));
         }
-        assert_eq!(whole(put, &[ok, ok]), ("+OK\r\n".into(), DONE));
-        assert_eq!(whole(remove, &[removed, removed]), (":2\r\n".into(), DONE));
+        assert_eq!(whole(put, &[ok(), ok()]), ("+OK\r\n".into(), DONE));
+        assert_eq!(whole(remove, &[removed(), removed()]), (":2\r\n".into(), DONE));
         // An error would look like one of the values.
         for reads in [PerKey::Count, PerKey::Get] {
-            let told = whole(Combine::Each(reads), &[removed, overloaded, removed]);
+            let told = whole(Combine::Each(reads), &[removed(), overloaded(), removed()]);
             assert_eq!(told, (format!("-{refused}\r\n"), REFUSED));
         }
     }

@@ -142,7 +142,7 @@ impl KeptReply {
                 held.into_iter().for_each(|value| out.share(value));
                 end_value(dialect, out.bytes());
             }
-            Self::Plain { reply, version } => command::write(dialect, reply, version, out.bytes()),
+            Self::Plain { reply, version } => command::write(dialect, &reply, version, out.bytes()),
             Self::Keys(listing) => write_keys(*listing, out),
             Self::Failed(error) => refuse(dialect, "", &error, out.bytes()),
         }

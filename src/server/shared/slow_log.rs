@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::Range;
 
+use crate::command::Reply;
 use crate::config::work::{
     SLOW_ARGUMENT_BYTES_MAX, SLOW_ENTRY_ARGUMENTS_MAX, SLOW_ENTRY_BYTES_MAX, SLOW_LOG_BYTES_MAX,
 };
 use crate::message::control::SlowEntry;
-use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 
 /// The entries of one worker, the newest last.
@@ -102,20 +102,16 @@ pub(crate) fn shown(kept: &[u8], bytes: usize) -> Vec<u8> {
     }
 }
 
-/// Replies to SLOWLOG GET with the first `count` of `entries`.
-pub(crate) fn answer(entries: &[SlowEntry], count: usize, out: &mut Vec<u8>) {
-    let entries = &entries[..count.min(entries.len())];
-    reply::array_head(out, entries.len());
-    for entry in entries {
-        reply::array_head(out, 6);
-        reply::integer(out, entry.id as i64);
-        reply::integer(out, (entry.at.0 / 1000) as i64);
-        reply::integer(out, entry.duration_us as i64);
-        reply::array_head(out, entry.arguments.len());
-        entry.arguments.iter().for_each(|argument| reply::bulk(out, argument));
-        reply::bulk(out, entry.peer.map_or(String::new(), |peer| peer.to_string()).as_bytes());
-        reply::bulk(out, &entry.client_name);
-    }
+/// An entry in the reply to SLOWLOG GET.
+pub(crate) fn describe(entry: &SlowEntry) -> Reply<'static> {
+    Reply::array([
+        Reply::Integer(entry.id as i64),
+        Reply::Integer((entry.at.0 / 1000) as i64),
+        Reply::Integer(entry.duration_us as i64),
+        Reply::array(entry.arguments.iter().map(Reply::text)),
+        Reply::text(entry.peer.map_or(String::new(), |peer| peer.to_string())),
+        Reply::text(&entry.client_name),
+    ])
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::command::budget::Budget;
 use crate::command::error::quoted;
-use crate::command::{CommandError, Dialect, refuse};
+use crate::command::{CommandError, Dialect, Reply, refuse, write_resp};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work;
 use crate::metrics::ErrorKind;
@@ -441,9 +441,11 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
         }
         (Query::Stats { id }, Some(merged)) => info::answer_stats(engine, merged, *id, out),
         (Query::Latencies { operations }, Some(merged)) => {
-            info::latencies(merged, operations, out, version);
+            write_resp(&info::latencies(merged, operations), version, out);
         }
-        (Query::SlowLog { count: Some(count) }, _) => slow_log::answer(&known.slow, *count, out),
+        (Query::SlowLog { count: Some(count) }, _) => {
+            write_resp(&Reply::array(known.slow.iter().take(*count).map(slow_log::describe)), version, out);
+        }
         (Query::SlowLog { count: None }, _) => reply::integer(out, known.slow.len() as i64),
         (Query::Clients(_), _) => {
             let list = lists.get(pending.place).cloned().unwrap_or_default();
