@@ -27,7 +27,7 @@ use crate::cell_size::{
     EXPIRY_BYTES, HEADER_BYTES, INLINE_VALUE_BYTES_MAX, SLAB_BLOCK_BYTES_MAX, WIDE_BYTES,
 };
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::store::sharing::{shared_or_copied, with_shareable};
+use crate::store::sharing::{part_of, shared_or_copied, with_shareable};
 use crate::store::slabs;
 use crate::types::{Stamp, Version, WallTime, WriterId};
 use shape::Shape;
@@ -173,7 +173,7 @@ impl Cell {
 
     /// Creates a cell with a shared value.
     #[cold]
-    fn holding(version: Version, expires_at: Option<WallTime>, key: &[u8], value: Bytes) -> Self {
+    pub(super) fn holding(version: Version, expires_at: Option<WallTime>, key: &[u8], value: Bytes) -> Self {
         assert!(value.len() > INLINE_VALUE_BYTES_MAX, "only long values are held");
         let shape = Shape { held: true, ..Shape::new(key.len(), value.len(), expires_at.is_some()) };
         let base = allocate(shape.allocated_bytes());
@@ -211,6 +211,11 @@ impl Cell {
             None => act(),
             Some(value) => with_shareable(value, act),
         }
+    }
+
+    /// Returns `part` of its value; a large part of a long value is not copied.
+    pub(super) fn share_value(&self, part: &[u8]) -> Bytes {
+        self.shared_value().map_or_else(|| Bytes::copy_from_slice(part), |value| part_of(value, part))
     }
 
     /// The shared bytes of the value, if it is outside the cell.

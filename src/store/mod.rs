@@ -46,7 +46,7 @@ pub use load::Loader;
 pub use locked_shards::LockedShards;
 pub use memory::OutOfMemory;
 pub use scan::{Around, ScannedPage};
-pub use sharing::{ShareableScope, is_long, shared_or_copied, slice_of, with_shareable};
+pub use sharing::{ShareableScope, is_long, part_of, shared_or_copied, slice_of, with_shareable};
 pub use sweep::{Garbage, Sweeper};
 
 use crate::cell_size::cell_bytes;
@@ -118,7 +118,7 @@ impl<'a> LiveCell<'a> {
     /// Returns `part` of its value for use after the lock is released; a large part of a long value is not copied.
     #[must_use]
     pub fn share_value(self, part: &[u8]) -> Bytes {
-        self.0.with_shareable_value(|| shared_or_copied(part))
+        self.0.share_value(part)
     }
 
     /// The cell as an argument for a command.
@@ -419,11 +419,11 @@ impl Store {
         let kept = entry.cell().map_or(&[][..], |cell| &cell.value()[..kept_bytes]);
         let make = || Cell::new(version, expires_at, key, kept, added);
         let length = kept.len() + added.len();
+        let holding = |value| Cell::holding(version, expires_at, key, value);
         let (cell, copied_bytes) = match value {
-            // Within `with_shareable`, `Cell::new` shares these bytes instead of copying them.
-            NewValue::Held(bytes) if is_long(bytes) => (with_shareable(bytes, make), length),
+            NewValue::Held(bytes) if is_long(bytes) => (holding(bytes.clone()), length),
             NewValue::Unchanged if is_long(kept) => {
-                (entry.cell().map_or_else(make, |cell| cell.with_shareable_value(make)), 0)
+                (entry.cell().map_or_else(make, |cell| holding(cell.share_value(kept))), 0)
             }
             // The request was already charged for copying a new value.
             NewValue::Bytes(_) => (make(), 0),
@@ -455,11 +455,11 @@ impl Store {
             return Ok(part.len());
         }
         let value = Bytes::from(spliced(entry.cell().map_or(&[][..], Cell::value), offset, part));
-        self.put_cell(
-            entry,
-            with_shareable(&value, || Cell::new(version, expires_at, key, &[], &value)),
-            growth,
-        );
+        let cell = match is_long(&value) {
+            true => Cell::holding(version, expires_at, key, value),
+            false => Cell::new(version, expires_at, key, &[], &value),
+        };
+        self.put_cell(entry, cell, growth);
         Ok(length)
     }
 

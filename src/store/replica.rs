@@ -16,7 +16,7 @@ use crate::store::entry::Entry;
 use crate::store::memory::{Exchange, OutOfMemory};
 use crate::store::peer_cell::{describe, rank};
 use crate::store::promises::Bounds;
-use crate::store::sharing::{shared_or_copied, with_shareable};
+use crate::store::sharing::with_shareable;
 use crate::store::table::Shard;
 use crate::store::{Store, is_live};
 use crate::types::{KeyHash, Version, WallTime};
@@ -99,7 +99,7 @@ impl Cells for Store {
         let base = entry.cell().filter(|cell| cell.version() == splice.base && cell.dead_kind().is_none());
         let value = base.and_then(|cell| match splice.part {
             // A long value is shared, not copied.
-            [] => Some(cell.with_shareable_value(|| shared_or_copied(cell.value()))),
+            [] => Some(cell.share_value(cell.value())),
             _ => splice.apply(cell.value()),
         });
         let Some(value) = value else { return Ok(Accepted::OtherBase) };

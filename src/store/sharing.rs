@@ -45,6 +45,12 @@ pub fn shared_or_copied(value: &[u8]) -> Bytes {
     lent.unwrap_or_else(|| Bytes::copy_from_slice(value))
 }
 
+/// Returns reference-counted bytes with `value`: a slice of `bytes` if `value` is most of them, otherwise a copy.
+#[must_use]
+pub fn part_of(bytes: &Bytes, value: &[u8]) -> Bytes {
+    slice_of(bytes, value).unwrap_or_else(|| Bytes::copy_from_slice(value))
+}
+
 /// Whether a value is long enough to be shared.
 #[inline]
 #[must_use]

@@ -11,7 +11,7 @@ use crate::command::{CommandError, Dialect};
 use crate::protocol::resp::request::{Argument, Arguments};
 use crate::server::execute::engine::Engine;
 use crate::server::net::output::Output;
-use crate::store::{shared_or_copied, with_shareable};
+use crate::store::{part_of, shared_or_copied};
 
 /// A command that runs in parts.
 pub(crate) trait LongCommand: Send {
@@ -74,7 +74,7 @@ impl Words {
 
     /// Returns shared bytes for a long argument; it is copied only if it is a small part of the request.
     pub(crate) fn share(&self, word: &[u8]) -> Bytes {
-        with_shareable(&self.input, || shared_or_copied(word))
+        part_of(&self.input, word)
     }
 
     /// Bytes of memory that they hold.

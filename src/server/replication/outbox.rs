@@ -24,7 +24,7 @@ use crate::protocol::peer::{encode_answer, encode_last_acceptance, encode_propos
 use crate::server::replication::replica_requests::ReplicaRequests;
 use crate::server::replication::reply_to::{Finished, KeptReply, ReplyTo};
 use crate::server::replication::waiting::{Destination, OwnOperation, ProposalRequester, Waiting};
-use crate::store::{is_long, shared_or_copied, slice_of, with_shareable};
+use crate::store::{is_long, shared_or_copied, slice_of};
 use crate::types::{NodeNumber, Timestamp, Version, WallTime};
 
 /// Messages and replies that were not sent yet.
@@ -455,7 +455,8 @@ impl Effects for Outbox {
             Some(value) => {
                 let value = self.share_or_copy(value);
                 self.note_work(value.len());
-                with_shareable(&value, || decide(input, self.value_bytes_max, shared_or_copied, evaluated))
+                let share = |part: &[u8]| slice_of(&value, part).unwrap_or_else(|| shared_or_copied(part));
+                decide(input, self.value_bytes_max, share, evaluated)
             }
         }
     }
