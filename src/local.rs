@@ -11,8 +11,9 @@ use std::fs::{self, File};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::RangeInclusive;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -262,8 +263,10 @@ impl Nodes {
         let mut killed = Vec::new();
         for node in 0..self.count() {
             let Some(mut child) = self.children[node].take() else { continue };
-            let clean =
-                ask(STOPS_WITHIN, || child.try_wait().ok().flatten()).is_some_and(|status| status.success());
+            // Somebody else may have killed it a moment ago.
+            let is_clean =
+                |status: ExitStatus| status.success() || status.signal() == Some(Signal::KILL.as_raw());
+            let clean = ask(STOPS_WITHIN, || child.try_wait().ok().flatten()).is_some_and(is_clean);
             if !clean {
                 let _ = child.kill();
                 let _ = child.wait();
