@@ -147,6 +147,8 @@ impl AntiEntropy {
     pub fn next_timeout(&self) -> Timestamp {
         match &self.pass {
             None => self.next_at,
+            // The local replica has answered a step that concerns no other, so no message will end the wait.
+            Some(Pass { awaited: Some(awaited), .. }) if awaited.missing.is_empty() => Timestamp::default(),
             Some(Pass { awaited: Some(awaited), .. }) => awaited.since.after(STEP_TIMEOUT),
             // Repairs have timeouts of their own.
             Some(pass) if pass.work.repairing > 0 => Timestamp(u64::MAX),
