@@ -114,7 +114,8 @@ impl Clients {
             (1, _) => (AGREED, Level::Linearizable, Invocation::put_if_absent(value)),
             (_, 1..=3) => (CONTENDED, Level::Quorum, Invocation::write(value)),
             (_, 4 | 5) => (WIDE, Level::Quorum, Invocation::write(value)),
-            _ => (WIDE, Level::Quorum, removal),
+            // Without consensus, a removal does not promise to tell whether the key existed.
+            _ => (WIDE, Level::Quorum, Invocation::remove()),
         };
         (Key(fastrand::u64(keys)), level, if fastrand::u8(..5) < 2 { Invocation::Read } else { change })
     }
@@ -187,8 +188,7 @@ impl Clients {
                     (self.holds(Some(value)), Some(version))
                 }
                 Outcome::Done(Reply::Written { version }) => (Answer::Applied, Some(version)),
-                Outcome::Done(Reply::Removed { existed: true }) => (Answer::Applied, None),
-                Outcome::Done(Reply::Removed { existed: false }) => (Answer::NotMet, None),
+                Outcome::Done(Reply::Removed { .. }) => (Answer::Applied, None),
                 Outcome::Done(Reply::Integer { value, .. }) => {
                     (self.holds(Some(value.to_string().as_bytes())), None)
                 }

@@ -75,6 +75,18 @@ fn overfill(cluster: &Cluster, count: &RefCell<Count>) {
     count.borrow_mut().evicted = evicted;
 }
 
+/// Starts a node again that has not begun because its disk was full, or because it was killed between its admission and
+/// the first write of its metadata.
+fn follow_advice(cluster: &Cluster, node: usize) {
+    let Some(Err(error)) = cluster.ending(node) else { return };
+    let replaces = error.contains("start it with --replace");
+    if replaces || error.starts_with("cannot") && error.contains("No space left") {
+        cluster.start_with(node, |config| {
+            config.cluster.iter_mut().for_each(|member| member.replace = replaces);
+        });
+    }
+}
+
 fn suffer(cluster: &Rc<Cluster>) -> Verdict<Count> {
     let (clients, faults) = (Clients::start(cluster), Rc::new(Faults::default()));
     let (count, verdict) = (Rc::new(RefCell::new(Count::default())), Rc::new(RefCell::new(Ok(()))));
@@ -99,7 +111,10 @@ fn suffer(cluster: &Rc<Cluster>) -> Verdict<Count> {
     threads.into_iter().for_each(|thread| cluster.system.join(thread));
     verdict.replace(Ok(()))?;
     tracing::info!("all faults have ended");
-    cluster.wait_until_healthy()?;
+    cluster.wait_until("the cluster is healthy", || {
+        (0..cluster.len()).for_each(|node| follow_advice(cluster, node));
+        cluster.is_healthy()
+    })?;
     clients.stop();
     let losses = cluster.describe(0).ok_or("a healthy node does not answer")?.losses;
     if losses > 0 {
