@@ -22,8 +22,16 @@ fn fill(client: &mut Client, prefix: &str, count: usize, lives_ms: &str) -> (usi
     (count, None)
 }
 
+/// The number of cells with a value. It follows from two counts, which are read again if a collection changes them.
 fn values(cluster: &Cluster, node: usize) -> u64 {
-    cluster.resp(node).info("cells") - cluster.resp(node).info("dead_cells")
+    let mut client = cluster.resp(node);
+    let mut read = || (client.info("cells"), client.info("dead_cells"));
+    let mut counts = read();
+    wait_until("the counts stand still", || {
+        let again = read();
+        std::mem::replace(&mut counts, again) == again
+    });
+    counts.0 - counts.1
 }
 
 #[test]
