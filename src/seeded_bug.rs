@@ -241,6 +241,10 @@ pub enum SeededBug {
     UnsavedCellTold,
     /// A node that may lack its last writes counts toward quorums.
     LostTailTrusted,
+    /// A node counts toward quorums with what it could read of damaged files.
+    DamagedTrusted,
+    /// A node whose clock bound was lowered keeps the versions that are above it.
+    VersionsLeftAhead,
     /// A node that may lack its last writes drops all of them.
     SavedValuesDropped,
     /// The topology log forgets that a node was revoked once it recovers.

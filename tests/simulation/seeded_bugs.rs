@@ -9,7 +9,8 @@ use crate::{bias_of, run_leaning};
 
 /// The list of bugs, and the tests that find them.
 const BUGS: &str = include_str!("../../src/seeded_bug.rs");
-const HUNTS: [&str; 21] = [
+const HUNTS: [&str; 22] = [
+    include_str!("machines/scenarios/starts.rs"),
     include_str!("machines/scenarios/collection.rs"),
     include_str!("machines/scenarios/losses.rs"),
     include_str!("late_flush.rs"),

@@ -395,6 +395,10 @@ impl World {
             let (ring, number) = (Arc::clone(&node.view().ring), node.number);
             let keeps =
                 |token| (!own_recovers || keeps_values) && ring.preference_list(token).contains(&number);
+            let keeps = |token| {
+                seeded_bug!(LeftoversKept => return true);
+                keeps(token)
+            };
             node.store.drop_unowned(0, usize::MAX / 2, keeps);
             node.cleaned = receiving.unwrap_or(node.cleaned);
             let salvages = node.disk.is_some();

@@ -16,6 +16,7 @@ use crate::config::control::{
 };
 use crate::config::durability::VERSION_AHEAD_MIN;
 use crate::message::topology::Denial;
+use crate::seeded_bug::seeded_bug;
 use crate::server::control::core::Core;
 use crate::server::shared::Shared;
 use crate::server::shared::events::ClusterEvent;
@@ -66,6 +67,7 @@ impl ClockBound {
     /// Has the node recover if its saved versions are beyond the bound, which was lowered now or by an earlier process:
     /// no write could replace them. The recovery lowers them, when it has merged the cells of all replicas.
     fn check_values(&self, core: &Core) {
+        seeded_bug!(VersionsLeftAhead => return);
         let Shared { saving, store, .. } = &*core.shared;
         let kept = saving.kept();
         let (KeptValues::Most(owners) | KeptValues::All(owners)) = kept else { return };

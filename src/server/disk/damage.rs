@@ -9,6 +9,7 @@ use std::io;
 
 use crate::cluster::kept_values::KeptValues;
 use crate::durability::{CommitLog, LoadError, Loaded, SnapshotSizes, SnapshotStep, SnapshotWriter, salvage};
+use crate::seeded_bug::seeded_bug;
 use crate::server::disk::aside::DAMAGED;
 use crate::server::disk::files::Directory;
 use crate::server::shared::Shared;
@@ -61,6 +62,7 @@ pub(super) fn go_on(
             disk.void().and_then(|()| disk.validate())?;
             return Ok(Loaded::default());
         };
+        seeded_bug!(DamagedTrusted => return Ok(keep_what_is_left(disk, shared)?));
         disk.mark_salvaged(owners)?;
         return Ok(keep_what_is_left(disk, shared)?);
     }

@@ -198,7 +198,7 @@ pub(crate) fn set_cut(cluster: &Cluster, begins: bool, is_cut: impl Fn(MachineId
 }
 
 /// Changes one byte that was written to a file in a directory, if there is any.
-fn flip_a_byte(directory: &std::path::Path) -> std::io::Result<()> {
+pub(crate) fn flip_a_byte(directory: &std::path::Path) -> std::io::Result<()> {
     let mut paths: Vec<_> = std::fs::read_dir(directory)?.flatten().map(|entry| entry.path()).collect();
     // Marks have no checksum, and their texts differ from run to run.
     paths.retain(|path| {

@@ -1,9 +1,11 @@
-//! Nodes that start with values that the other replicas lack, or without some that they have.
+//! Nodes that start with values that the other replicas lack, without some that they have, or with
+//! versions of a clock that was wrong.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::{self, Config, Durability};
+use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
 use super::{Scenario, ensure};
@@ -78,4 +80,30 @@ fn a_node_that_returns_gets_even_the_last_writes_that_it_missed_within_seconds()
     // The first node drives the rounds.
     Scenario(durable(3), |cluster| return_briefly(cluster, 0)).holds();
     Scenario(durable(3), |cluster| return_briefly(cluster, 2)).holds();
+}
+
+/// All nodes save keys while their clocks are an hour ahead, and are started again with correct clocks.
+fn correct_all_clocks(cluster: &Rc<Cluster>) -> Verdict {
+    let restart = |ahead_ms| {
+        for node in 0..3 {
+            cluster.kill(node);
+            cluster.system.state.borrow_mut().machines[node].clock_error_ms = ahead_ms;
+        }
+        let lowers =
+            |config: &mut Config| config.cluster.iter_mut().for_each(|it| it.lower_clock_bound = true);
+        (0..3).for_each(|node| cluster.start_with(node, lowers));
+    };
+    restart(3_600_000);
+    fill(cluster, 0)?;
+    restart(0);
+    cluster.served(0, &["SET", "key:0", "new"]).map_err(|_| "a saved key cannot be set")?;
+    let values = [cluster.served(1, &["GET", "key:0"])?, cluster.served(2, &["GET", "key:1"])?];
+    ensure(values == [Reply::bulk("new"), Reply::bulk("v")], "a key has another value")
+}
+
+#[test]
+fn saved_keys_can_be_set_after_the_clock_bound_was_lowered() {
+    let scenario = Scenario(durable(3), correct_all_clocks);
+    scenario.holds();
+    scenario.finds(SeededBug::VersionsLeftAhead, "a saved key cannot be set");
 }
