@@ -54,10 +54,10 @@ use crate::types::{ProcessId, Timestamp, WriterId};
 use machine::sockets::{Poll, TcpListener, Waker};
 use machine::threads::{self, JoinHandle};
 
-pub(crate) use control::read_metadata;
 use control::waiting::ClientPorts;
 pub use control::{BeginError, MetadataFileError, NewClusterError, force_new_cluster};
 use control::{Beginning, Control, Ports};
+pub(crate) use control::{OldValues, read_metadata};
 pub use disk::{
     ValuesError, {adopt_values, read_values},
 };
@@ -87,7 +87,6 @@ use shared::freeing::Freeing;
 use shared::messages::{PortKind, ToControl, ToWorker};
 use shared::saving::Saving;
 use shared::users::{UserRegistry, UserTask};
-pub(crate) use start_error::OldValues;
 pub use start_error::StartError;
 use user_file::UserFile;
 pub use user_file::UserFileError;
@@ -383,7 +382,11 @@ fn meet(
     let process_id = ProcessId(NonZeroU64::new(fastrand::u64(..)).unwrap_or(NonZeroU64::MIN));
     let file = UserFile::in_directory(&cluster.data_dir);
     let found = read_metadata(&cluster.data_dir).map_err(BeginError::File)?;
-    let cluster = &ClusterConfig { users: file.for_cluster(cluster, found.as_ref())?, ..cluster.clone() };
+    let cluster = &mut ClusterConfig { users: file.for_cluster(cluster, found.as_ref())?, ..cluster.clone() };
+    if found.is_none() && cluster.join.is_empty() && disk::has_values(&cluster.data_dir) {
+        // Other nodes get the keys of a former standalone node only by a rebalance, which needs an open cluster.
+        cluster.settings.bootstrap_expect = 1;
+    }
     let beginning = control::begin(cluster, process_id, address, clients, &ports)?;
     // The metadata of a cluster that has not opened may still be given up, and its users with it.
     if beginning.metadata.persistent_state.latest_topology().open {

@@ -63,12 +63,3 @@ impl StartError {
         }
     }
 }
-
-/// The node has joined with an old copy of its files, so its last ones must be adopted too. No restart helps.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the values in --data-dir are an old copy: this node has acknowledged other writes since. Remove the directory \
-     `values`, so that it gets its data from the other nodes, or put its last files back and run `annulus inspect \
-     --adopt`"
-)]
-pub(crate) struct OldValues;

@@ -33,9 +33,9 @@ const LAYERS: [(&str, &[&str]); 19] = [
 /// The same for the folders of `server`, the lowest first: each may import only such as stand before it.
 const SERVER_LAYERS: [(&str, &[&str]); 11] = [
     ("machine", &[]),
-    ("net", &[]),
+    ("net", &["machine"]),
     ("session", &[]),
-    ("shared", &["net", "session"]),
+    ("shared", &["machine", "net", "session"]),
     ("execute", &["machine", "net", "session", "shared"]),
     ("admin", &["machine", "net", "session", "shared", "execute"]),
     ("replication", &["machine", "net", "session", "shared", "execute"]),

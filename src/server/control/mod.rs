@@ -48,7 +48,6 @@ use crate::cluster::topology::ChangeStatus;
 use crate::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
 use crate::message::control::{ChangeResponse, ControlMessage};
 use crate::message::topology::{NodeState, TopologyChange};
-use crate::server::OldValues;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::sockets::{Event, Events, Poll};
 use crate::server::shared::Shared;
@@ -76,6 +75,7 @@ use joining_processes::{JOINING_LINKS, JoiningProcesses, needs_no_number, was_ju
 use lines::Source;
 use publish::Publisher;
 use removal::Removal;
+pub(crate) use reports::OldValues;
 use reports::{Reports, note_revoked};
 use seeds::{SEEDS, Seeds};
 use survivor::Stopped;

@@ -18,7 +18,6 @@ use crate::message::settings::ClusterRow;
 use crate::message::topology::{
     Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange, UserTable,
 };
-use crate::server::disk::has_values;
 use crate::server::machine::files;
 use crate::server::machine::sockets::Poll;
 use crate::types::{ClusterId, Durability, NodeNumber, ProcessId, WallTime};
@@ -288,11 +287,7 @@ fn found_alone(
     ports: &Ports<'_>,
 ) -> Result<Metadata, BeginError> {
     let Some(member) = listen_for_members(config, founder, ports) else {
-        // Other nodes get the keys of a former standalone node only by a rebalance, which needs an open cluster.
-        let bootstrap_expect =
-            if has_values(&config.data_dir) { 1 } else { config.settings.bootstrap_expect };
-        let settings = Settings { bootstrap_expect, ..config.settings.clone() };
-        return Ok(found_cluster(&ClusterConfig { settings, ..config.clone() }, founder)?);
+        return Ok(found_cluster(config, founder)?);
     };
     Err(BeginError::NoPlace(format!(
         "this node creates no cluster, because the cluster of the node at {member} has a member at {}, and {} has no \

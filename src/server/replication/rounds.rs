@@ -160,7 +160,7 @@ impl Rounds {
             if is_crowded { CROWDED_INTERVAL } else { context.shared.settings.anti_entropy_interval() };
         // The interval may have become shorter.
         machine.begin_by(operations.turn_at.after(interval));
-        // A comparison leaves out the last seconds, so the one that begins when a replica returns misses its last writes.
+        // A comparison leaves out the last seconds, so the one that begins at a return misses the last writes.
         let (turn_at, lag) =
             (operations.turn_at, context.grace.at(operations.turn_at) + context.replica.drift_max);
         if self
