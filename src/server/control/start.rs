@@ -245,7 +245,7 @@ pub(crate) fn begin(
             metadata
         }
     };
-    warn_of_ignored(config, &metadata.persistent_state.snapshot.topology.settings);
+    warn_of_ignored(config, &metadata.persistent_state.latest_topology().settings);
     let (join, lower_clock_bound) = (config.join.clone(), config.lower_clock_bound);
     let (seed, removal) =
         (fastrand::u64(..), Removal::new(config.data_dir.clone(), join_request.peer_address));
