@@ -32,8 +32,8 @@ mod reports;
 mod seeds;
 mod start;
 mod survivor;
-mod tidy;
 mod transfers;
+mod unowned_cells;
 pub(super) mod waiting;
 
 use std::io;
@@ -79,8 +79,8 @@ pub(crate) use reports::OldValues;
 use reports::{Reports, note_revoked};
 use seeds::{SEEDS, Seeds};
 use survivor::Stopped;
-use tidy::Tidiness;
 use transfers::Transfers;
+use unowned_cells::UnownedCells;
 pub(crate) use waiting::{Ports, while_loading};
 
 pub(crate) const WAKER: Token = Token(0);
@@ -106,7 +106,7 @@ pub(crate) struct Control {
     absences: Absences,
     removal: Removal,
     stopped: Stopped,
-    tidiness: Tidiness,
+    unowned_cells: UnownedCells,
     flushing: Flushing,
     next_tick_at: Timestamp,
     stop_at: Option<Timestamp>,
@@ -143,7 +143,7 @@ impl Control {
             absences: Absences::default(),
             removal,
             stopped: Stopped::default(),
-            tidiness: Tidiness::default(),
+            unowned_cells: UnownedCells::default(),
             flushing: Flushing::default(),
             next_tick_at: Timestamp::default(),
             stop_at: None,
@@ -207,7 +207,7 @@ impl Control {
             self.collecting.attend(&mut self.core, &mut self.transfers, &mut self.wanted, now);
             self.transfers.stop_if_free(&self.core, now);
             self.absences.attend(&self.core, &mut self.wanted, now);
-            self.tidiness.tidy(&self.core, self.publisher.ring());
+            self.unowned_cells.drop_some(&self.core, self.publisher.ring());
             self.publish(now)?;
             self.wanted.send_outcomes(&self.core.shared);
             self.send(now);
@@ -231,7 +231,7 @@ impl Control {
         let idle = self
             .flushing
             .idle_for(&self.core)
-            .or(self.tidiness.idle_for())
+            .or(self.unowned_cells.idle_for())
             .map_or(idle, |pause| idle.min(pause));
         if shared.stopping.load(Ordering::Relaxed) { idle.min(STOP_PAUSE) } else { idle }
     }

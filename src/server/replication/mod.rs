@@ -10,33 +10,12 @@
 //!    └── pending replies ◄──┴── answers ◄─────────────────────────────────────────────────┘
 //! ```
 
-mod buffers;
-mod cache;
-mod combining;
-mod inbound_link;
-mod inbound_links;
-mod key_operation;
+mod clients;
+mod coordinating;
 mod links;
-mod local;
-mod lookahead;
-mod making_room;
-mod multi_key;
-mod native;
-mod operations;
-mod outbox;
-mod pending_replies;
-mod replica_requests;
-mod reply_to;
-mod requests;
-mod rounds;
-mod scans;
-mod serve;
-mod serve_pages;
-mod streaming;
+mod serving;
 mod timing;
-mod unsaved;
-mod waiting;
-mod window;
+mod upkeep;
 
 use std::io;
 use std::num::NonZeroUsize;
@@ -70,21 +49,21 @@ use crate::server::shared::published_view::PublishedView;
 use crate::store::Store;
 use crate::types::{Epoch, KeyHash, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
 
-pub(crate) use operations::Owner;
-pub(crate) use pending_replies::{PartReply, PendingReplies};
-pub(crate) use reply_to::{Finished, ReplyTo};
-pub(crate) use requests::{Client, Dispatch};
+pub(crate) use clients::pending_replies::{PartReply, PendingReplies};
+pub(crate) use clients::reply_to::{Finished, ReplyTo};
+pub(crate) use clients::requests::{Client, Dispatch};
+pub(crate) use coordinating::operations::Owner;
 
-use inbound_link::{Host, ReplicaRequests};
-use inbound_links::{InboundLinks, InboundMessages};
-use links::{LinkEvents, Links, Listeners};
-use local::LocalReplica;
-use operations::Operations;
-use outbox::Outbox;
-use requests::Dispatcher;
-use rounds::{RoundContext, Rounds, floor_at};
-use scans::ClusterScans;
-use streaming::Recoveries;
+use clients::requests::Dispatcher;
+use clients::scans::ClusterScans;
+use coordinating::local::LocalReplica;
+use coordinating::operations::Operations;
+use coordinating::outbox::Outbox;
+use links::inbound_link::{Host, ReplicaRequests};
+use links::inbound_links::{InboundLinks, InboundMessages};
+use links::outbound::{LinkEvents, Links, Listeners};
+use upkeep::anti_entropy::{RoundContext, Rounds, floor_at};
+use upkeep::recovery::Recoveries;
 
 /// The replication state of one worker.
 pub(crate) struct Replication {
@@ -140,7 +119,7 @@ impl Replication {
                 outbox,
                 view,
                 config.connection_operations_max,
-                links::frame_limits(limits),
+                links::outbound::frame_limits(limits),
             ),
             scans: ClusterScans::default(),
             replica: Replica {
@@ -222,7 +201,7 @@ impl Replication {
         limits: &FrameLimits,
         hash: KeyHash,
     ) -> Dispatch {
-        native::begin(&mut self.dispatcher(engine, client), input, limits, hash)
+        clients::native::begin(&mut self.dispatcher(engine, client), input, limits, hash)
     }
 
     /// Handles a request that concerns no key: it waits for earlier ones, and then runs on this worker.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::config::recovery::RETRY_PAUSE;
 use crate::server::replication::Replication;
-use crate::server::replication::operations::Operations;
+use crate::server::replication::coordinating::operations::Operations;
 use crate::types::{Epoch, Timestamp, WallTime};
 
 impl Replication {

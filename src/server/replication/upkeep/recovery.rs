@@ -18,7 +18,7 @@ use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
 use crate::server::net::link::LimitedLog;
 use crate::server::replication::Replication;
-use crate::server::replication::operations::Operations;
+use crate::server::replication::coordinating::operations::Operations;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::events::ClusterEvent;
 use crate::server::shared::messages::{ToControl, Whole};
@@ -29,7 +29,7 @@ use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
 use doubted::{Doubted, Verdict};
 
 /// A recovery or rebalance in progress.
-pub(super) struct Recovering {
+pub(crate) struct Recovering {
     machine: Recovery,
     /// The rebalance that it belongs to; `None` for a recovery.
     receiving: Option<Epoch>,
@@ -82,7 +82,7 @@ impl Recovering {
     }
 
     /// Merges a page if it was requested.
-    pub(super) fn take(
+    pub(crate) fn take(
         &mut self,
         clock: Clock,
         from: NodeNumber,
@@ -151,7 +151,7 @@ fn is_beyond_clocks(page: &Page<'_>, wall: WallTime) -> bool {
 
 /// The worker's recovery or rebalance, if the node needs one and this worker does it.
 #[derive(Default)]
-pub(super) struct Recoveries {
+pub(crate) struct Recoveries {
     present: Option<Recovering>,
     /// Why the node cannot trust the values that it has loaded, if so.
     doubt: Option<Doubt>,
@@ -166,7 +166,7 @@ impl Replication {
 
 impl Recoveries {
     /// Starts or ends the recovery, according to a new view.
-    pub(super) fn consider(
+    pub(crate) fn consider(
         &mut self,
         now: Timestamp,
         (receiving, paused): (Option<Epoch>, bool),
@@ -214,30 +214,30 @@ impl Recoveries {
     }
 
     /// The recovery in progress.
-    pub(super) fn as_mut(&mut self) -> Option<&mut Recovering> {
+    pub(crate) fn as_mut(&mut self) -> Option<&mut Recovering> {
         self.present.as_mut()
     }
 
     /// Returns the time that merging took since the last call, in nanoseconds.
-    pub(super) fn take_worked_ns(&mut self) -> u64 {
+    pub(crate) fn take_worked_ns(&mut self) -> u64 {
         self.present.as_mut().map_or(0, |recovering| std::mem::take(&mut recovering.worked_ns))
     }
 
     /// When it has something to do next.
-    pub(super) fn next_timeout(&self) -> Option<Timestamp> {
+    pub(crate) fn next_timeout(&self) -> Option<Timestamp> {
         let running = self.present.as_ref().filter(|recovering| !recovering.paused);
         running.and_then(|recovering| recovering.machine.next_timeout())
     }
 
     /// Whether it has work that waits for nothing.
-    pub(super) fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         self.present
             .as_ref()
             .is_some_and(|recovering| recovering.leftovers.is_some() && !recovering.is_undecided())
     }
 
     /// Continues, if it is time to.
-    pub(super) fn attend(
+    pub(crate) fn attend(
         &mut self,
         now: Timestamp,
         operations: &mut Operations,
@@ -255,7 +255,7 @@ impl Recoveries {
     }
 
     /// Continues after pages have arrived.
-    pub(super) fn resume(
+    pub(crate) fn resume(
         &mut self,
         now: Timestamp,
         operations: &mut Operations,
@@ -267,7 +267,7 @@ impl Recoveries {
     }
 
     /// Handles a broken link.
-    pub(super) fn link_lost(&mut self, node: NodeNumber) {
+    pub(crate) fn link_lost(&mut self, node: NodeNumber) {
         if let Some(recovering) = &mut self.present {
             recovering.machine.link_lost(node);
         }
@@ -339,7 +339,7 @@ mod tests {
     use crate::protocol::FrameLimits;
     use crate::protocol::page::PageWriter;
     use crate::protocol::peer::PeerMessage;
-    use crate::server::replication::serve::next_message;
+    use crate::server::replication::serving::requests::next_message;
     use crate::types::{Stamp, Version, WriterId};
 
     #[test]

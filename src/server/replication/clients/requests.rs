@@ -15,13 +15,13 @@ use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::Words;
 use crate::server::execute::reads::read_one;
 use crate::server::net::output::Output;
-use crate::server::replication::key_operation::{KeyOperation, Part};
-use crate::server::replication::multi_key::{KeyParts, Parts, Rest};
-use crate::server::replication::operations::{Operations, Owner};
-use crate::server::replication::pending_replies::{Combine, PendingReplies, Until};
-use crate::server::replication::reply_to::{DiskWait, ReplyTo};
-use crate::server::replication::scans::ClusterScans;
-use crate::server::replication::waiting::Waiting;
+use crate::server::replication::clients::key_operation::{KeyOperation, Part};
+use crate::server::replication::clients::multi_key::{KeyParts, Parts, Rest};
+use crate::server::replication::clients::pending_replies::{Combine, PendingReplies, Until};
+use crate::server::replication::clients::reply_to::{DiskWait, ReplyTo};
+use crate::server::replication::clients::scans::ClusterScans;
+use crate::server::replication::coordinating::operations::{Operations, Owner};
+use crate::server::replication::coordinating::waiting::Waiting;
 use crate::server::session::Session;
 use crate::types::{KeyHash, Level, Timestamp};
 
@@ -51,31 +51,31 @@ pub(crate) struct Client<'w> {
 
 /// Properties of a request about keys.
 #[derive(Clone, Copy)]
-pub(super) struct Given {
+pub(crate) struct Given {
     /// The operation for the metrics.
-    pub(super) operation: u16,
+    pub(crate) operation: u16,
     /// The protocol of the client.
-    pub(super) dialect: Dialect,
+    pub(crate) dialect: Dialect,
     /// The hash of the first key.
-    pub(super) hash: KeyHash,
-    pub(super) level: Level,
+    pub(crate) hash: KeyHash,
+    pub(crate) level: Level,
     /// Whether replicas sync before they answer.
-    pub(super) durable: bool,
+    pub(crate) durable: bool,
     /// Whether the level was set for this request.
-    pub(super) explicit: bool,
+    pub(crate) explicit: bool,
 }
 
 /// The state that is needed to start a request.
-pub(super) struct Dispatcher<'w, 'c> {
-    pub(super) engine: &'w mut Engine,
-    pub(super) operations: &'w mut Operations,
-    pub(super) scans: &'w mut ClusterScans,
-    pub(super) client: &'w mut Client<'c>,
+pub(crate) struct Dispatcher<'w, 'c> {
+    pub(crate) engine: &'w mut Engine,
+    pub(crate) operations: &'w mut Operations,
+    pub(crate) scans: &'w mut ClusterScans,
+    pub(crate) client: &'w mut Client<'c>,
 }
 
 impl Dispatcher<'_, '_> {
     /// Starts a RESP command.
-    pub(super) fn begin(&mut self, id: CommandId, arguments: &Arguments<'_>, hash: KeyHash) -> Dispatch {
+    pub(crate) fn begin(&mut self, id: CommandId, arguments: &Arguments<'_>, hash: KeyHash) -> Dispatch {
         let Session { level, resp, .. } = *self.client.session;
         let (operation, dialect) = (u16::from(id.0), Dialect::Resp(resp));
         let spec = entry(id);
@@ -103,7 +103,7 @@ impl Dispatcher<'_, '_> {
 
     /// Checks that a request can be carried out if it is `durable`.
     #[inline]
-    pub(super) fn check_durable(&self, durable: bool) -> Result<(), CommandError> {
+    pub(crate) fn check_durable(&self, durable: bool) -> Result<(), CommandError> {
         match durable {
             false => Ok(()),
             true if self.operations.view.protocol >= ProtocolVersions::V13 => self.engine.check_durable(),
@@ -125,13 +125,13 @@ impl Dispatcher<'_, '_> {
     }
 
     /// Starts a request of the native protocol.
-    pub(super) fn begin_request(&mut self, command: Command<'_>, given: Given) -> Dispatch {
+    pub(crate) fn begin_request(&mut self, command: Command<'_>, given: Given) -> Dispatch {
         let begun = Replicas { dispatcher: self, given }.run(command);
         begun.unwrap_or_else(|error| self.refuse(given, &error))
     }
 
     /// Replies with an error, after all earlier requests are answered.
-    pub(super) fn refuse(&mut self, given: Given, error: &CommandError) -> Dispatch {
+    pub(crate) fn refuse(&mut self, given: Given, error: &CommandError) -> Dispatch {
         if self.waits_for_all() {
             return Dispatch::Deferred;
         }
@@ -146,14 +146,14 @@ impl Dispatcher<'_, '_> {
     }
 
     /// Whether the request must wait until all earlier ones are answered.
-    pub(super) fn waits_for_all(&mut self) -> bool {
+    pub(crate) fn waits_for_all(&mut self) -> bool {
         let Some(pending_replies) = self.client.pending_replies.as_mut() else { return false };
         pending_replies.wait_until(Until::Empty);
         !pending_replies.is_empty()
     }
 
     /// Handles a request that concerns no key: it waits for earlier ones, and then runs on this worker.
-    pub(super) fn begin_other(&mut self) -> Dispatch {
+    pub(crate) fn begin_other(&mut self) -> Dispatch {
         if self.waits_for_all() { Dispatch::Deferred } else { Dispatch::Local }
     }
 
@@ -220,7 +220,7 @@ impl Dispatcher<'_, '_> {
     }
 
     /// The client, for new operations.
-    pub(super) fn owner(&self) -> Owner {
+    pub(crate) fn owner(&self) -> Owner {
         let Client { slot, session, received, .. } = *self.client;
         Owner { slot, session: session.id, received, begun: self.engine.batch_at }
     }

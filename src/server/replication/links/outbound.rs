@@ -22,10 +22,10 @@ use crate::protocol::range_copy::CopyStep;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::sockets::Registry;
 use crate::server::net::link::{LINKS, Link, LinkError, LinkEvent};
-use crate::server::replication::operations::Operations;
-use crate::server::replication::rounds::Rounds;
-use crate::server::replication::scans::ClusterScans;
-use crate::server::replication::streaming::Recoveries;
+use crate::server::replication::clients::scans::ClusterScans;
+use crate::server::replication::coordinating::operations::Operations;
+use crate::server::replication::upkeep::anti_entropy::Rounds;
+use crate::server::replication::upkeep::recovery::Recoveries;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::published_view::PublishedView;
 use crate::store::{Store, with_shareable};
@@ -33,10 +33,10 @@ use crate::tls::Principal;
 use crate::types::{NodeNumber, Timestamp, WallTime};
 
 /// Links that were established or broke.
-pub(super) type LinkEvents = Vec<(NodeNumber, LinkEvent)>;
+pub(crate) type LinkEvents = Vec<(NodeNumber, LinkEvent)>;
 
 /// The limits of messages from other nodes.
-pub(super) fn frame_limits(limits: &Limits) -> FrameLimits {
+pub(crate) fn frame_limits(limits: &Limits) -> FrameLimits {
     let bounded = |bytes: usize| u32::try_from(bytes).unwrap_or(u32::MAX);
     FrameLimits {
         key_bytes_max: bounded(limits.key_bytes_max),
@@ -51,22 +51,22 @@ pub(super) fn frame_limits(limits: &Limits) -> FrameLimits {
 
 /// The links of one worker, indexed by node number; `None` for this node and for removed ones.
 #[derive(Default)]
-pub(super) struct Links(Vec<Option<Link>>);
+pub(crate) struct Links(Vec<Option<Link>>);
 
 /// The receivers of other nodes' messages.
-pub(super) struct Listeners<'l> {
-    pub(super) operations: &'l mut Operations,
-    pub(super) scans: &'l mut ClusterScans,
-    pub(super) recoveries: &'l mut Recoveries,
-    pub(super) rounds: &'l mut Rounds,
-    pub(super) cluster: &'l ClusterHandle,
-    pub(super) store: &'l Store,
-    pub(super) clock: Clock,
-    pub(super) wall: WallTime,
+pub(crate) struct Listeners<'l> {
+    pub(crate) operations: &'l mut Operations,
+    pub(crate) scans: &'l mut ClusterScans,
+    pub(crate) recoveries: &'l mut Recoveries,
+    pub(crate) rounds: &'l mut Rounds,
+    pub(crate) cluster: &'l ClusterHandle,
+    pub(crate) store: &'l Store,
+    pub(crate) clock: Clock,
+    pub(crate) wall: WallTime,
     /// The rest of the turn's budget for long values.
-    pub(super) budget: &'l mut Budget,
+    pub(crate) budget: &'l mut Budget,
     /// Number of received pages.
-    pub(super) pages: usize,
+    pub(crate) pages: usize,
 }
 
 impl Listeners<'_> {
@@ -125,23 +125,23 @@ impl Listeners<'_> {
 
 impl Links {
     /// The link to a node.
-    pub(super) fn get_mut(&mut self, node: NodeNumber) -> Option<&mut Link> {
+    pub(crate) fn get_mut(&mut self, node: NodeNumber) -> Option<&mut Link> {
         self.0.get_mut(usize::from(node.0)).and_then(Option::as_mut)
     }
 
     /// All links.
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Link> {
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Link> {
         self.0.iter_mut().flatten()
     }
 
     /// Whether a link has more to read than fits into a turn.
-    pub(super) fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         self.0.iter().flatten().any(Link::has_more)
     }
 
     /// The first node whose silence has changed: it has not answered for `longest`, or answers again.
     #[inline]
-    pub(super) fn changed_silence(
+    pub(crate) fn changed_silence(
         &self,
         now: Timestamp,
         longest: Duration,
@@ -156,7 +156,7 @@ impl Links {
     }
 
     /// The nodes whose links are up.
-    pub(super) fn up(&self) -> impl Iterator<Item = NodeNumber> {
+    pub(crate) fn up(&self) -> impl Iterator<Item = NodeNumber> {
         let links = self.0.iter().enumerate();
         let up = links.filter(|(_, link)| link.as_ref().is_some_and(Link::is_up));
         up.map(|(number, _)| NodeNumber(number as u16))
@@ -164,7 +164,7 @@ impl Links {
 
     /// Opens links to the nodes of `cluster_view` that have none, and closes the others; returns the number of node
     /// numbers in use.
-    pub(super) fn adopt(
+    pub(crate) fn adopt(
         &mut self,
         cluster_view: &PublishedView,
         own: NodeNumber,
@@ -188,7 +188,7 @@ impl Links {
     }
 
     /// Reads and handles messages, and notes which nodes do not answer.
-    pub(super) fn attend(
+    pub(crate) fn attend(
         &mut self,
         now: Timestamp,
         registry: &Registry,
@@ -235,7 +235,7 @@ impl Links {
     }
 
     /// Sends staged messages; if `all`, also those that may still be delayed.
-    pub(super) fn send(
+    pub(crate) fn send(
         &mut self,
         now: Timestamp,
         all: bool,
@@ -262,13 +262,13 @@ impl Links {
     /// Bytes of memory in their buffers, including values that wait to be sent. A value that waits on several links
     /// counts for each.
     #[inline]
-    pub(super) fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.0.iter().flatten().map(Link::held_bytes).sum()
     }
 
     /// Bytes that [`held_bytes`](Self::held_bytes) counts more than once.
     #[cold]
-    pub(super) fn repeated_bytes(&mut self) -> usize {
+    pub(crate) fn repeated_bytes(&mut self) -> usize {
         let wires = self.iter_mut().filter_map(Link::wire);
         let values = wires.flat_map(|wire| wire.outgoing().values());
         let mut values: Vec<_> = values.map(|value| (value.as_ptr().addr(), value.len())).collect();
@@ -278,12 +278,12 @@ impl Links {
     }
 
     /// Drops the last long message to a node, unless a part of it was sent.
-    pub(super) fn drop_last(&mut self, node: NodeNumber) -> Option<OperationId> {
+    pub(crate) fn drop_last(&mut self, node: NodeNumber) -> Option<OperationId> {
         self.get_mut(node).and_then(Link::wire).and_then(|wire| wire.outgoing().drop_last())
     }
 
     /// The node whose link takes most memory, and how much.
-    pub(super) fn greatest(&self) -> Option<(NodeNumber, usize)> {
+    pub(crate) fn greatest(&self) -> Option<(NodeNumber, usize)> {
         let links = self.0.iter().enumerate();
         let links = links.filter_map(|(number, link)| Some((NodeNumber(number as u16), link.as_ref()?)));
         links.map(|(node, link)| (node, link.held_bytes())).max_by_key(|(_, bytes)| *bytes)

@@ -13,21 +13,21 @@ use crate::types::Epoch;
 
 /// The progress.
 #[derive(Default)]
-pub(super) struct Tidiness {
+pub(super) struct UnownedCells {
     /// The epoch by whose ring everything was dropped.
     dropped: Epoch,
     /// The epoch by whose ring cells are being dropped, and the next shard.
     dropping: Option<(Epoch, usize)>,
 }
 
-impl Tidiness {
+impl UnownedCells {
     /// How long there is nothing to do, if known.
     pub(super) fn idle_for(&self) -> Option<Duration> {
         self.dropping.map(|_| TIDY_PAUSE)
     }
 
     /// Drops cells of some shards, by the ring that workers have.
-    pub(super) fn tidy(&mut self, core: &Core, told: Option<&(Epoch, Arc<Ring>)>) {
+    pub(super) fn drop_some(&mut self, core: &Core, told: Option<&(Epoch, Arc<Ring>)>) {
         let (own, topology) = (core.metadata.number, core.log.topology());
         let Some((epoch, ring)) = told else { return };
         // The log may have a newer topology than the workers.

@@ -9,7 +9,7 @@ use crate::store::Store;
 use crate::types::KeyHash;
 
 /// Messages whose cells are prefetched; their number is limited by the cache misses that the CPU can have in flight.
-pub(super) struct Lookahead<'a> {
+pub(crate) struct Lookahead<'a> {
     messages: [Option<PeerMessage<'a>>; TOGETHER_MAX],
     hashes: [KeyHash; TOGETHER_MAX],
     count: usize,
@@ -22,17 +22,17 @@ impl Default for Lookahead<'_> {
 }
 
 impl<'a> Lookahead<'a> {
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.count == TOGETHER_MAX
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.count
     }
 
     /// Adds a message, and prefetches the slot of its key.
     #[inline]
-    pub(super) fn add(&mut self, message: PeerMessage<'a>, store: &Store) {
+    pub(crate) fn add(&mut self, message: PeerMessage<'a>, store: &Store) {
         if let PeerMessage::ReplicaRequest(request) = &message {
             self.hashes[self.count] = store.hash(request.key);
             store.prefetch_slot(self.hashes[self.count]);
@@ -46,7 +46,7 @@ impl<'a> Lookahead<'a> {
 
     /// Prefetches the cells, and returns the messages.
     #[inline]
-    pub(super) fn messages(&self, store: &Store) -> impl Iterator<Item = &PeerMessage<'a>> {
+    pub(crate) fn messages(&self, store: &Store) -> impl Iterator<Item = &PeerMessage<'a>> {
         let messages = || self.messages[..self.count].iter().flatten();
         for (message, hash) in messages().zip(self.hashes) {
             if matches!(message, PeerMessage::ReplicaRequest(_)) {

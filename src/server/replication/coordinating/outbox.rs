@@ -21,57 +21,59 @@ use crate::message::peer::{
     OperationId, Proposal, ProposalOutcome, ReplicaRequest, ReplicaResponse, ReplicaResult,
 };
 use crate::protocol::peer::{encode_answer, encode_last_acceptance, encode_proposal, encode_replica_request};
-use crate::server::replication::replica_requests::ReplicaRequests;
-use crate::server::replication::reply_to::{Finished, KeptReply, ReplyTo};
-use crate::server::replication::waiting::{Destination, OwnOperation, ProposalRequester, Waiting};
+use crate::server::replication::clients::reply_to::{Finished, KeptReply, ReplyTo};
+use crate::server::replication::coordinating::replica_requests::ReplicaRequests;
+use crate::server::replication::coordinating::waiting::{
+    Destination, OwnOperation, ProposalRequester, Waiting,
+};
 use crate::store::{is_long, shared_or_copied, slice_of};
 use crate::types::{NodeNumber, Timestamp, Version, WallTime};
 
 /// Messages and replies that were not sent yet.
 pub(crate) struct Outbox {
     /// Encoded messages by node number. For the local node, these are proposals and messages with long values.
-    pub(super) staged: Vec<Staged>,
+    pub(crate) staged: Vec<Staged>,
     /// Number of the local node.
     own: NodeNumber,
     /// Requests to the local replica.
-    pub(super) replica_requests: ReplicaRequests,
+    pub(crate) replica_requests: ReplicaRequests,
     /// Unsent bytes on each link, in addition to the staged messages.
-    pub(super) waiting_bytes: Vec<usize>,
+    pub(crate) waiting_bytes: Vec<usize>,
     /// Maximum number of unsent bytes on a link.
     waiting_bytes_max: usize,
     /// Long messages that were not sent completely.
-    pub(super) unsent: Vec<(NodeNumber, OperationId)>,
+    pub(crate) unsent: Vec<(NodeNumber, OperationId)>,
     /// The operation of the long message that is being received from each node.
-    pub(super) coming: Vec<Option<OperationId>>,
+    pub(crate) coming: Vec<Option<OperationId>>,
     /// Messages that were refused because too many bytes wait for the node.
-    pub(super) unsendable: Vec<(NodeNumber, OperationId)>,
+    pub(crate) unsendable: Vec<(NodeNumber, OperationId)>,
     /// Shared bytes that contain the long values of effects.
     shareable: Vec<Bytes>,
-    pub(super) waiting: Slab<Waiting>,
+    pub(crate) waiting: Slab<Waiting>,
     /// The clients of combined changes: the first one, and the others.
-    pub(super) combined: Slab<(ReplyTo, Vec<ReplyTo>)>,
+    pub(crate) combined: Slab<(ReplyTo, Vec<ReplyTo>)>,
     /// Answers to proposals of other nodes and workers.
-    pub(super) answers: Vec<(Destination, Vec<u8>)>,
+    pub(crate) answers: Vec<(Destination, Vec<u8>)>,
     /// Maximum length of a value.
     value_bytes_max: usize,
     /// Replies to clients.
-    pub(super) finished: Vec<Finished>,
+    pub(crate) finished: Vec<Finished>,
     /// Their short values.
-    pub(super) bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
     /// Ended operations of the worker itself, and whether each has removed its key; `None` if it has failed.
-    pub(super) ended: Vec<(OwnOperation, Option<bool>)>,
+    pub(crate) ended: Vec<(OwnOperation, Option<bool>)>,
     /// Operations for which the local replica was asked in this batch.
-    pub(super) served: Vec<ClientTag>,
+    pub(crate) served: Vec<ClientTag>,
     /// Bytes of long values that were processed and not charged yet.
     worked_bytes: usize,
     /// The time for replies.
-    pub(super) now: Timestamp,
+    pub(crate) now: Timestamp,
     /// The wall time, for replies with relative times.
-    pub(super) wall_ms: u64,
+    pub(crate) wall_ms: u64,
 }
 
 impl Outbox {
-    pub(super) fn new(own: NodeNumber, value_bytes_max: usize) -> Self {
+    pub(crate) fn new(own: NodeNumber, value_bytes_max: usize) -> Self {
         let nodes = usize::from(own.0) + 1;
         let staged = (0..nodes).map(|_| Staged::default()).collect();
         let (waiting_bytes, coming) = (vec![0; nodes], vec![None; nodes]);
@@ -105,13 +107,13 @@ impl Outbox {
     }
 
     /// Sets the maximum length of values.
-    pub(super) fn set_value_bytes_max(&mut self, value_bytes_max: usize) {
+    pub(crate) fn set_value_bytes_max(&mut self, value_bytes_max: usize) {
         self.waiting_bytes_max = OUTPUT_BYTES_MAX + OUTPUT_VALUES_MAX * value_bytes_max;
         self.value_bytes_max = value_bytes_max;
     }
 
     /// Makes room for messages to nodes with numbers below `nodes`.
-    pub(super) fn make_room(&mut self, nodes: usize) {
+    pub(crate) fn make_room(&mut self, nodes: usize) {
         if self.staged.len() < nodes {
             self.staged.resize_with(nodes, Staged::default);
             self.waiting_bytes.resize(nodes, 0);
@@ -120,7 +122,7 @@ impl Outbox {
     }
 
     /// Whether there is something to send.
-    pub(super) fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         !self.answers.is_empty()
             || !self.replica_requests.is_empty()
             || !self.finished.is_empty()
@@ -129,25 +131,25 @@ impl Outbox {
     }
 
     /// End of the earliest delay of a staged message.
-    pub(super) fn next_timeout(&self) -> Option<Timestamp> {
+    pub(crate) fn next_timeout(&self) -> Option<Timestamp> {
         self.staged.iter().filter_map(Staged::waits_until).min()
     }
 
     /// Whether there are requests or proposals for the local node.
     #[inline]
-    pub(super) fn asks_here(&self) -> bool {
+    pub(crate) fn asks_here(&self) -> bool {
         !self.replica_requests.is_empty() || !self.staged[usize::from(self.own.0)].is_empty()
     }
 
     /// Records work on a long value.
     #[inline]
-    pub(super) fn note_work(&mut self, bytes: usize) {
+    pub(crate) fn note_work(&mut self, bytes: usize) {
         self.worked_bytes += bytes;
     }
 
     /// Charges the recorded work; returns `true` if the budget is spent.
     #[inline]
-    pub(super) fn charge(&mut self, budget: &mut Budget) -> bool {
+    pub(crate) fn charge(&mut self, budget: &mut Budget) -> bool {
         if self.worked_bytes == 0 {
             return false;
         }
@@ -156,12 +158,12 @@ impl Outbox {
     }
 
     /// Records who waits for a reply; returns the tag of the reply.
-    pub(super) fn expect(&mut self, waiting: Waiting) -> ClientTag {
+    pub(crate) fn expect(&mut self, waiting: Waiting) -> ClientTag {
         ClientTag(self.waiting.insert(waiting) as u64)
     }
 
     /// Reports the outcome of a forwarded proposal to the client or node that waits for it.
-    pub(super) fn conclude(&mut self, waiting: Waiting, result: &ReplicaResult<'_>) {
+    pub(crate) fn conclude(&mut self, waiting: Waiting, result: &ReplicaResult<'_>) {
         match waiting {
             Waiting::Requester(requester) => {
                 self.answers.push((requester.destination, answer_to(&requester, *result)));
@@ -184,7 +186,7 @@ impl Outbox {
     }
 
     /// Releases the shared bytes.
-    pub(super) fn forget_shareable(&mut self) {
+    pub(crate) fn forget_shareable(&mut self) {
         self.shareable.clear();
     }
 
@@ -234,7 +236,7 @@ impl Outbox {
 
     /// Records which long messages a link has sent completely, and how many bytes are left.
     #[inline]
-    pub(super) fn note_sent(&mut self, node: NodeNumber, sent: &[OperationId], waiting_bytes: usize) {
+    pub(crate) fn note_sent(&mut self, node: NodeNumber, sent: &[OperationId], waiting_bytes: usize) {
         self.waiting_bytes[usize::from(node.0)] = waiting_bytes;
         if !sent.is_empty() {
             self.unsent.retain(|(to, operation)| *to != node || !sent.contains(operation));
@@ -242,7 +244,7 @@ impl Outbox {
     }
 
     /// Forgets messages to and from a node.
-    pub(super) fn forget_node(&mut self, node: NodeNumber) {
+    pub(crate) fn forget_node(&mut self, node: NodeNumber) {
         let number = usize::from(node.0);
         self.staged[number].clear();
         (self.waiting_bytes[number], self.coming[number]) = (0, None);
@@ -321,7 +323,7 @@ impl Outbox {
 
     /// Replies to a client; `version` and expiry time are those of the key.
     #[inline]
-    pub(super) fn write_reply(
+    pub(crate) fn write_reply(
         &mut self,
         reply_to: ReplyTo,
         reply: Reply<'_>,
@@ -345,13 +347,13 @@ impl Outbox {
     }
 
     /// Replies to a client with a value that borrows nothing.
-    pub(super) fn finish(&mut self, reply_to: ReplyTo, reply: KeptReply) {
+    pub(crate) fn finish(&mut self, reply_to: ReplyTo, reply: KeptReply) {
         let (reply, decided) = (Some(reply), self.now);
         self.finished.push(Finished { reply_to, reply, short: 0..0, found: None, decided, answers: None });
     }
 
     /// Records the time that the local replica took for the operations since reply number `before`.
-    pub(super) fn note_local(&mut self, before: usize, local_ns: u64) {
+    pub(crate) fn note_local(&mut self, before: usize, local_ns: u64) {
         for finished in &mut self.finished[before..] {
             finished.reply_to.local_ns += local_ns;
             finished.decided = self.now;
@@ -363,7 +365,7 @@ impl Outbox {
 
     /// Visits the parts of clients' requests that wait for an operation.
     #[inline]
-    pub(super) fn for_each_part(&mut self, ClientTag(tag): ClientTag, mut visit: impl FnMut(&mut ReplyTo)) {
+    pub(crate) fn for_each_part(&mut self, ClientTag(tag): ClientTag, mut visit: impl FnMut(&mut ReplyTo)) {
         match self.waiting.get_mut(tag as usize) {
             Some(Waiting::Client(reply_to)) => visit(reply_to),
             Some(Waiting::Clients { place, .. }) => {

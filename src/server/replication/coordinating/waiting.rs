@@ -3,20 +3,20 @@
 //! Invariant: every operation has one, and the outbox passes the outcome to it once.
 
 use crate::message::peer::OperationId;
-use crate::server::replication::reply_to::ReplyTo;
+use crate::server::replication::clients::reply_to::ReplyTo;
 use crate::types::{KeyHash, NodeNumber, Timestamp};
 
 /// The requester of a proposal.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ProposalRequester {
-    pub(super) destination: Destination,
+pub(crate) struct ProposalRequester {
+    pub(crate) destination: Destination,
     /// The id of the answer.
-    pub(super) operation: OperationId,
+    pub(crate) operation: OperationId,
 }
 
 /// The destination of an answer.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Destination {
+pub(crate) enum Destination {
     /// An inbound link in this slot, if its serial number is still the same.
     InboundLink { node: NodeNumber, slot: usize, serial: u64 },
     /// Another worker, which identifies the proposal by this ticket.
@@ -27,7 +27,7 @@ pub(super) enum Destination {
 
 /// Who waits for an operation.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Waiting {
+pub(crate) enum Waiting {
     /// A client of this worker.
     Client(ReplyTo),
     /// Several requests of a client whose changes were combined; `place` is their index in `combined`.
@@ -42,7 +42,7 @@ pub(super) enum Waiting {
 
 /// An operation that no client has requested.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum OwnOperation {
+pub(crate) enum OwnOperation {
     /// The anti-entropy round with this number repairs a key.
     Repair { round: u32 },
     /// The key with this hash is removed to make room.
@@ -51,7 +51,7 @@ pub(super) enum OwnOperation {
 
 impl Waiting {
     /// The same for an operation that begins later than was planned.
-    pub(super) const fn begun_at(self, begun: Timestamp) -> Self {
+    pub(crate) const fn begun_at(self, begun: Timestamp) -> Self {
         match self {
             Self::Client(reply_to) => Self::Client(ReplyTo { begun, ..reply_to }),
             Self::Clients { place, .. } => Self::Clients { place, begun },

@@ -17,30 +17,30 @@ use crate::message::peer::{Fetch, HeldSpan, List, ReplicaRefusal, ReplicaRespons
 use crate::protocol::page::PageWriter;
 use crate::protocol::peer::encode_answer;
 use crate::server::machine::clock::Clock;
-use crate::server::replication::inbound_links::InboundLinks;
+use crate::server::replication::links::inbound_links::InboundLinks;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::store::Store;
 use crate::types::{Epoch, NodeNumber, Timestamp, Token};
 
 /// A request for a page, and the link that it came from.
-pub(super) struct WantedPage {
-    pub(super) slot: usize,
-    pub(super) serial: u64,
-    pub(super) fetch: Fetch,
-    pub(super) held: Vec<HeldSpan>,
+pub(crate) struct WantedPage {
+    pub(crate) slot: usize,
+    pub(crate) serial: u64,
+    pub(crate) fetch: Fetch,
+    pub(crate) held: Vec<HeldSpan>,
 }
 
 /// The requests for pages that were not answered yet: of each node the latest, because it waits for no other.
 #[derive(Default)]
-pub(super) struct WantedPages(BTreeMap<NodeNumber, WantedPage>);
+pub(crate) struct WantedPages(BTreeMap<NodeNumber, WantedPage>);
 
 impl WantedPages {
-    pub(super) fn add(&mut self, requester: NodeNumber, wanted: WantedPage) {
+    pub(crate) fn add(&mut self, requester: NodeNumber, wanted: WantedPage) {
         self.0.insert(requester, wanted);
     }
 
     /// Answers those requests that the budget for background work allows now; returns how long it took, in nanoseconds.
-    pub(super) fn serve(
+    pub(crate) fn serve(
         &mut self,
         clock: Clock,
         cluster: &ClusterHandle,
@@ -70,7 +70,7 @@ impl WantedPages {
     }
 
     /// When the next page may be served, or `latest` if that is earlier.
-    pub(super) fn next_timeout(
+    pub(crate) fn next_timeout(
         &self,
         latest: Timestamp,
         now: Timestamp,
@@ -114,7 +114,7 @@ fn page_for(
 }
 
 /// Appends the list of keys that another node has requested to `out`.
-pub(super) fn list(list: &List, holds: impl Fn(Token) -> bool, store: &Store, out: &mut Vec<u8>) {
+pub(crate) fn list(list: &List, holds: impl Fn(Token) -> bool, store: &Store, out: &mut Vec<u8>) {
     let mut listing = PageWriter::begin_listing(list.operation, store.live_len() as u64, out);
     if list.count == 0 {
         return listing.finish_listing(0);
@@ -128,7 +128,7 @@ pub(super) fn list(list: &List, holds: impl Fn(Token) -> bool, store: &Store, ou
 }
 
 /// The same if this node may answer; otherwise returns the reason.
-pub(super) fn list_for(
+pub(crate) fn list_for(
     asks: &List,
     latest: Epoch,
     replica: &Replica,

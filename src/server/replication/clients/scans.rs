@@ -15,10 +15,10 @@ use crate::config::work;
 use crate::message::peer::{List, OperationId};
 use crate::protocol::page::{self, encode_list};
 use crate::protocol::peer::PeerMessage;
-use crate::server::replication::operations::Operations;
-use crate::server::replication::reply_to::{KeptReply, ReplyTo};
-use crate::server::replication::serve::next_message;
-use crate::server::replication::serve_pages::list;
+use crate::server::replication::clients::reply_to::{KeptReply, ReplyTo};
+use crate::server::replication::coordinating::operations::Operations;
+use crate::server::replication::serving::pages::list;
+use crate::server::replication::serving::requests::next_message;
 use crate::server::session::Presence;
 use crate::server::shared::Shared;
 use crate::store::Store;
@@ -65,7 +65,7 @@ struct Task {
 
 /// The scans of one worker.
 #[derive(Default)]
-pub(super) struct ClusterScans {
+pub(crate) struct ClusterScans {
     tasks: Slab<Task>,
     rounds: u32,
     /// Scans that may be able to continue.
@@ -76,12 +76,12 @@ pub(super) struct ClusterScans {
 
 impl ClusterScans {
     /// Whether a scan can continue.
-    pub(super) fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         !self.ready.is_empty()
     }
 
     /// Handles the list of keys of a node.
-    pub(super) fn handle_listing(&mut self, node: NodeNumber, listing: &page::Listing<'_>, store: &Store) {
+    pub(crate) fn handle_listing(&mut self, node: NodeNumber, listing: &page::Listing<'_>, store: &Store) {
         let Some((slot, task)) = self.asked(listing.operation) else { return };
         let entry = |(key, cell): (&[u8], crate::message::peer::Cell<'_>)| ScanEntry {
             token: store.hash(key).token(),
@@ -95,7 +95,7 @@ impl ClusterScans {
     }
 
     /// Handles a refusal of a node.
-    pub(super) fn refused(&mut self, node: NodeNumber, operation: OperationId) {
+    pub(crate) fn refused(&mut self, node: NodeNumber, operation: OperationId) {
         if let Some((slot, task)) = self.asked(operation) {
             task.page_in_progress.exclude(node);
             self.ready.push(slot);
@@ -103,7 +103,7 @@ impl ClusterScans {
     }
 
     /// Handles a broken link.
-    pub(super) fn link_lost(&mut self, node: NodeNumber) {
+    pub(crate) fn link_lost(&mut self, node: NodeNumber) {
         for (slot, task) in &mut self.tasks {
             task.page_in_progress.exclude(node);
             self.ready.push(slot);
@@ -111,7 +111,7 @@ impl ClusterScans {
     }
 
     /// Checks all scans, because time has passed.
-    pub(super) fn look_at_all(&mut self) {
+    pub(crate) fn look_at_all(&mut self) {
         self.ready.extend(self.tasks.iter().map(|(slot, _)| slot));
     }
 
@@ -123,7 +123,7 @@ impl ClusterScans {
     }
 
     /// Starts a scan.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         &mut self,
         operations: &mut Operations,
         shared: &Shared,
@@ -199,12 +199,12 @@ impl ClusterScans {
     }
 
     /// Number of scans.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.tasks.len()
     }
 
     /// Bytes held by each scan, with the slot and session of its client.
-    pub(super) fn held(&self) -> Vec<(usize, u64, usize)> {
+    pub(crate) fn held(&self) -> Vec<(usize, u64, usize)> {
         let held = |task: &Task| {
             let bytes = if let Purpose::List(listing) = &task.purpose { listing.held_bytes() } else { 0 };
             (task.reply_to.connection, task.reply_to.session, bytes)
@@ -213,7 +213,7 @@ impl ClusterScans {
     }
 
     /// Cancels the scans of clients that are gone; `client_at` returns the state of a client by slot and session.
-    pub(super) fn look_at_clients(
+    pub(crate) fn look_at_clients(
         &mut self,
         operations: &mut Operations,
         now: Timestamp,
@@ -235,7 +235,7 @@ impl ClusterScans {
     }
 
     /// Continues each scan by at most one page.
-    pub(super) fn resume(
+    pub(crate) fn resume(
         &mut self,
         operations: &mut Operations,
         shared: &Shared,

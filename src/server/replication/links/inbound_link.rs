@@ -34,10 +34,10 @@ use crate::seeded_bug::seeded_bug;
 use crate::server::machine::sockets::Event;
 use crate::server::net::link::{LinkError, Wire};
 use crate::server::net::stream::Stream;
-use crate::server::replication::lookahead::Lookahead;
-use crate::server::replication::serve::serve_request;
-use crate::server::replication::serve_pages::list_for;
-use crate::server::replication::unsaved::{UnsavedAnswers, write_answer};
+use crate::server::replication::links::unsaved::{UnsavedAnswers, write_answer};
+use crate::server::replication::serving::lookahead::Lookahead;
+use crate::server::replication::serving::pages::list_for;
+use crate::server::replication::serving::requests::serve_request;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::store::{Journal, Store, with_shareable};
 use crate::types::{NodeNumber, Timestamp, WallTime};
@@ -46,7 +46,7 @@ use crate::types::{NodeNumber, Timestamp, WallTime};
 const TLS_HANDSHAKE: u8 = 22;
 
 /// Whether an inbound link belongs to this worker.
-pub(super) enum Welcome {
+pub(crate) enum Welcome {
     /// It does.
     Stays,
     /// It belongs to the control thread, which must answer this handshake.
@@ -54,16 +54,16 @@ pub(super) enum Welcome {
 }
 
 /// A link, on the accepting side.
-pub(super) struct InboundLink {
+pub(crate) struct InboundLink {
     wire: Wire,
     since: Timestamp,
     welcomed: bool,
     /// Bytes of memory charged for its buffers.
-    pub(super) charged_bytes: usize,
+    pub(crate) charged_bytes: usize,
     /// Whether it is in the list of links with work.
-    pub(super) queued: bool,
+    pub(crate) queued: bool,
     /// Distinguishes it from earlier links in the same slot.
-    pub(super) serial: u64,
+    pub(crate) serial: u64,
     /// The node at the other end, after the handshake.
     node: NodeNumber,
     /// Answers that wait until changes are saved.
@@ -73,39 +73,39 @@ pub(super) struct InboundLink {
 
 /// Counters of requests from other nodes.
 #[derive(Clone, Copy, Default)]
-pub(super) struct ReplicaRequests {
+pub(crate) struct ReplicaRequests {
     /// All requests.
-    pub(super) served: u64,
+    pub(crate) served: u64,
     /// Refused requests, which changed nothing.
-    pub(super) refused: u64,
+    pub(crate) refused: u64,
 }
 
 /// Messages of an inbound link for the coordinator.
 #[derive(Default)]
-pub(super) struct Said {
+pub(crate) struct Said {
     /// Proposals.
-    pub(super) proposals: Vec<OwnedProposal>,
+    pub(crate) proposals: Vec<OwnedProposal>,
     /// The latest request for a page.
-    pub(super) fetch: Option<(Fetch, Vec<HeldSpan>)>,
+    pub(crate) fetch: Option<(Fetch, Vec<HeldSpan>)>,
     /// Answers of the other node's replica to last acceptances.
-    pub(super) answers: Vec<ReplicaResponse<'static>>,
+    pub(crate) answers: Vec<ReplicaResponse<'static>>,
 }
 
 /// The state that is needed to serve an inbound link.
-pub(super) struct Host<'h> {
-    pub(super) cluster: &'h ClusterHandle,
-    pub(super) replica: &'h Replica,
-    pub(super) view: &'h RoutingView,
-    pub(super) store: &'h Store,
-    pub(super) now: Timestamp,
-    pub(super) wall: WallTime,
-    pub(super) limits: &'h FrameLimits,
+pub(crate) struct Host<'h> {
+    pub(crate) cluster: &'h ClusterHandle,
+    pub(crate) replica: &'h Replica,
+    pub(crate) view: &'h RoutingView,
+    pub(crate) store: &'h Store,
+    pub(crate) now: Timestamp,
+    pub(crate) wall: WallTime,
+    pub(crate) limits: &'h FrameLimits,
     /// The latest floor of anti-entropy rounds that this replica accepts.
-    pub(super) old: CollectionFloor,
+    pub(crate) old: CollectionFloor,
 }
 
 impl InboundLink {
-    pub(super) fn new(stream: Stream, now: Timestamp, serial: u64) -> Self {
+    pub(crate) fn new(stream: Stream, now: Timestamp, serial: u64) -> Self {
         Self {
             wire: Wire::new(stream),
             since: now,
@@ -120,62 +120,62 @@ impl InboundLink {
     }
 
     /// Records an I/O event.
-    pub(super) fn note(&mut self, event: &Event) {
+    pub(crate) fn note(&mut self, event: &Event) {
         self.wire.note(event);
     }
 
-    pub(super) fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         self.wire.has_more() || !self.postponed.is_empty() && !self.wire.is_busy() && !self.unsaved.is_busy()
     }
 
     /// The address of the other end.
-    pub(super) const fn peer(&self) -> Option<SocketAddr> {
+    pub(crate) const fn peer(&self) -> Option<SocketAddr> {
         self.wire.peer()
     }
 
     /// The node at the other end, after the handshake.
-    pub(super) fn node(&self) -> Option<NodeNumber> {
+    pub(crate) fn node(&self) -> Option<NodeNumber> {
         self.welcomed.then_some(self.node)
     }
 
     /// Whether the handshake is overdue.
-    pub(super) fn is_late(&self, now: Timestamp) -> bool {
+    pub(crate) fn is_late(&self, now: Timestamp) -> bool {
         !self.welcomed && now > self.since.after(HANDSHAKE_TIMEOUT)
     }
 
     /// Whether a message, or the answers to it, make no progress.
-    pub(super) fn is_stalled(&mut self, now: Timestamp) -> bool {
+    pub(crate) fn is_stalled(&mut self, now: Timestamp) -> bool {
         self.wire.is_late(now)
     }
 
     /// When it was accepted.
-    pub(super) const fn since(&self) -> Timestamp {
+    pub(crate) const fn since(&self) -> Timestamp {
         self.since
     }
 
     /// Bytes of memory in its buffers.
     #[inline]
-    pub(super) fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.wire.held_bytes() + self.postponed.held_bytes()
     }
 
     /// Frees unused capacity of its buffers.
-    pub(super) fn give_back(&mut self) {
+    pub(crate) fn give_back(&mut self) {
         self.wire.give_back();
     }
 
     /// Whether answers wait until changes are saved.
-    pub(super) fn has_unsaved(&self) -> bool {
+    pub(crate) fn has_unsaved(&self) -> bool {
         !self.unsaved.is_empty()
     }
 
     /// Queues the answers whose changes are saved; returns whether there were any.
-    pub(super) fn release(&mut self, saved: u64) -> bool {
+    pub(crate) fn release(&mut self, saved: u64) -> bool {
         self.unsaved.release(saved, self.wire.outgoing())
     }
 
     /// Queues a delayed answer, which waits for the group `awaited` of changes.
-    pub(super) fn add(&mut self, awaited: Option<u64>, answer: &[u8]) {
+    pub(crate) fn add(&mut self, awaited: Option<u64>, answer: &[u8]) {
         if let Some(group) = awaited {
             return self.unsaved.add_frame(group, answer);
         }
@@ -191,7 +191,7 @@ impl InboundLink {
     ///
     /// # Errors
     /// The link must be closed.
-    pub(super) fn send(&mut self) -> Result<(), LinkError> {
+    pub(crate) fn send(&mut self) -> Result<(), LinkError> {
         self.wire.flush()?;
         Ok(())
     }
@@ -201,7 +201,7 @@ impl InboundLink {
     ///
     /// # Errors
     /// The link must be closed.
-    pub(super) fn attend(
+    pub(crate) fn attend(
         &mut self,
         host: &Host<'_>,
         said: &mut Said,
@@ -260,7 +260,7 @@ impl InboundLink {
     }
 
     /// Returns the socket, if no unprocessed bytes were read from it.
-    pub(super) fn into_stream(self) -> Option<Stream> {
+    pub(crate) fn into_stream(self) -> Option<Stream> {
         self.wire.into_stream()
     }
 

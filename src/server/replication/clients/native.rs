@@ -14,15 +14,15 @@ use crate::protocol::FrameLimits;
 use crate::protocol::client::{BatchWriter, decode_request};
 use crate::protocol::frame::{Split, split_frame};
 use crate::server::execute::engine::Engine;
-use crate::server::replication::multi_key::{BatchParts, Parts, Rest};
-use crate::server::replication::pending_replies::{Combine, PartReply};
-use crate::server::replication::reply_to::KeptReply;
-use crate::server::replication::requests::{Dispatch, Dispatcher, Given};
+use crate::server::replication::clients::multi_key::{BatchParts, Parts, Rest};
+use crate::server::replication::clients::pending_replies::{Combine, PartReply};
+use crate::server::replication::clients::reply_to::KeptReply;
+use crate::server::replication::clients::requests::{Dispatch, Dispatcher, Given};
 use crate::store::shared_or_copied;
 use crate::types::{KeyHash, Version};
 
 /// Starts the frame at the beginning of `input` at the replicas of its keys, if it concerns keys.
-pub(super) fn begin(
+pub(crate) fn begin(
     dispatcher: &mut Dispatcher<'_, '_>,
     input: &[u8],
     limits: &FrameLimits,

@@ -13,7 +13,7 @@ use crate::types::WallTime;
 /// Serves a request. If its version is close to the persisted clock bound, has the bound raised; never for a refused
 /// request.
 #[inline]
-pub(super) fn serve_request(
+pub(crate) fn serve_request(
     request: &ReplicaRequest<'_>,
     cluster: &ClusterHandle,
     replica: &Replica,
@@ -46,7 +46,7 @@ pub(super) fn serve_request(
 }
 
 /// Decodes the message at the beginning of `bytes`, which this node has encoded itself; also returns its length.
-pub(super) fn next_message<'a>(bytes: &'a [u8], limits: &FrameLimits) -> Option<(PeerMessage<'a>, usize)> {
+pub(crate) fn next_message<'a>(bytes: &'a [u8], limits: &FrameLimits) -> Option<(PeerMessage<'a>, usize)> {
     let Ok(Split::Frame(frame)) = split_frame(bytes, limits) else { return None };
     let message = decode_peer(frame, limits).expect("the coordinator's limits are the replica's");
     Some((message, frame.bytes_total()))

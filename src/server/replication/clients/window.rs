@@ -6,7 +6,7 @@
 use crate::config::coordinator::{WINDOW_BYTES, WINDOW_FIRST};
 
 /// The window of a connection.
-pub(super) struct Window {
+pub(crate) struct Window {
     /// A moving average of the size of replies.
     reply_bytes: usize,
 }
@@ -20,13 +20,13 @@ impl Default for Window {
 impl Window {
     /// Number of operations that may be in progress.
     #[inline]
-    pub(super) const fn operations(&self) -> usize {
+    pub(crate) const fn operations(&self) -> usize {
         2 + WINDOW_BYTES / self.reply_bytes.next_power_of_two()
     }
 
     /// Records the size of a reply.
     #[inline]
-    pub(super) const fn note_reply(&mut self, bytes: usize) {
+    pub(crate) const fn note_reply(&mut self, bytes: usize) {
         self.reply_bytes = (self.reply_bytes * 7 + bytes) / 8;
     }
 }

@@ -20,9 +20,9 @@ use crate::server::machine::process::spares_files;
 use crate::server::machine::sockets::{Event, Registry, TcpListener};
 use crate::server::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
 use crate::server::net::stream::Stream;
-use crate::server::replication::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Welcome};
-use crate::server::replication::serve_pages::{WantedPage, WantedPages};
-use crate::server::replication::waiting::Destination;
+use crate::server::replication::coordinating::waiting::Destination;
+use crate::server::replication::links::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Welcome};
+use crate::server::replication::serving::pages::{WantedPage, WantedPages};
 use crate::server::shared::messages::ToControl;
 use crate::tls::CurrentIdentity;
 use crate::types::{NodeNumber, Timestamp};
@@ -31,7 +31,7 @@ use crate::types::{NodeNumber, Timestamp};
 const PEER: &str = "another node";
 
 /// The inbound links of one worker.
-pub(super) struct InboundLinks {
+pub(crate) struct InboundLinks {
     listener: TcpListener,
     /// Whether the kernel may have links to accept.
     accepting: bool,
@@ -48,24 +48,24 @@ pub(super) struct InboundLinks {
     unsaved: Vec<usize>,
     limited_log: LimitedLog,
     /// Counters of their requests.
-    pub(super) replica_requests: ReplicaRequests,
+    pub(crate) replica_requests: ReplicaRequests,
 }
 
 /// Messages of inbound links for other parts of the worker.
 #[derive(Default)]
-pub(super) struct InboundMessages {
+pub(crate) struct InboundMessages {
     /// Proposals, with the destinations of their outcomes.
-    pub(super) proposals: VecDeque<(Destination, OwnedProposal)>,
+    pub(crate) proposals: VecDeque<(Destination, OwnedProposal)>,
     /// Answers of other nodes' replicas to last acceptances.
-    pub(super) answers: Vec<(NodeNumber, ReplicaResponse<'static>)>,
+    pub(crate) answers: Vec<(NodeNumber, ReplicaResponse<'static>)>,
     /// Nodes that have just connected.
-    pub(super) newcomers: Vec<NodeNumber>,
+    pub(crate) newcomers: Vec<NodeNumber>,
     /// Requests for pages.
-    pub(super) wanted_pages: WantedPages,
+    pub(crate) wanted_pages: WantedPages,
 }
 
 impl InboundLinks {
-    pub(super) fn new(listener: TcpListener) -> Self {
+    pub(crate) fn new(listener: TcpListener) -> Self {
         Self {
             listener,
             accepting: false,
@@ -84,16 +84,16 @@ impl InboundLinks {
     ///
     /// # Errors
     /// An I/O error.
-    pub(super) fn register(&mut self, registry: &Registry) -> io::Result<()> {
+    pub(crate) fn register(&mut self, registry: &Registry) -> io::Result<()> {
         registry.register(&mut self.listener, PEER_LISTENER, Interest::READABLE)
     }
 
-    pub(super) fn note_listener(&mut self) {
+    pub(crate) fn note_listener(&mut self) {
         self.accepting = true;
     }
 
     /// Records an I/O event of the link in a slot.
-    pub(super) fn note(&mut self, slot: usize, event: &Event) {
+    pub(crate) fn note(&mut self, slot: usize, event: &Event) {
         let Some(inbound_link) = self.inbound_links.get_mut(slot) else { return };
         inbound_link.note(event);
         if !inbound_link.queued {
@@ -103,11 +103,11 @@ impl InboundLinks {
     }
 
     /// Whether there is more to do than fits into a turn.
-    pub(super) fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         self.accepting || !self.queued.is_empty()
     }
 
-    pub(super) fn accept(&mut self, now: Timestamp, registry: &Registry, identity: &CurrentIdentity) {
+    pub(crate) fn accept(&mut self, now: Timestamp, registry: &Registry, identity: &CurrentIdentity) {
         while self.accepting {
             let Ok((mut socket, peer)) = self.listener.accept() else {
                 // After a failure, the next event starts another attempt.
@@ -148,7 +148,7 @@ impl InboundLinks {
     }
 
     /// Serves the links with work.
-    pub(super) fn attend(
+    pub(crate) fn attend(
         &mut self,
         now: Timestamp,
         host: &Host<'_>,
@@ -210,7 +210,7 @@ impl InboundLinks {
     }
 
     /// Closes links whose handshake is overdue, or that make no progress.
-    pub(super) fn dismiss_late(&mut self, now: Timestamp) {
+    pub(crate) fn dismiss_late(&mut self, now: Timestamp) {
         let mut late = Vec::new();
         for (slot, inbound_link) in &mut self.inbound_links {
             if inbound_link.is_late(now) {
@@ -226,12 +226,12 @@ impl InboundLinks {
 
     /// Whether answers wait until changes are saved.
     #[inline]
-    pub(super) fn awaits_saving(&self) -> bool {
+    pub(crate) fn awaits_saving(&self) -> bool {
         !self.unsaved.is_empty()
     }
 
     /// Queues the answers whose changes are saved; [`Self::send_answers`] sends them.
-    pub(super) fn release(&mut self, saved: u64) {
+    pub(crate) fn release(&mut self, saved: u64) {
         let Self { inbound_links, unsaved, told, .. } = self;
         unsaved.retain(|&slot| {
             let Some(inbound_link) = inbound_links.get_mut(slot) else { return false };
@@ -244,7 +244,7 @@ impl InboundLinks {
 
     /// Queues a delayed answer, if the link still exists; [`Self::send_answers`] sends it when the group `awaited` of
     /// changes is saved.
-    pub(super) fn send_answer(&mut self, awaited: Option<u64>, slot: usize, serial: u64, answer: &[u8]) {
+    pub(crate) fn send_answer(&mut self, awaited: Option<u64>, slot: usize, serial: u64, answer: &[u8]) {
         let inbound_link =
             self.inbound_links.get_mut(slot).filter(|inbound_link| inbound_link.serial == serial);
         let Some(inbound_link) = inbound_link else { return };
@@ -259,7 +259,7 @@ impl InboundLinks {
     }
 
     /// Sends the queued answers: one write per link and turn.
-    pub(super) fn send_answers(&mut self, now: Timestamp) {
+    pub(crate) fn send_answers(&mut self, now: Timestamp) {
         while let Some(slot) = self.told.pop() {
             let Some(inbound_link) = self.inbound_links.get_mut(slot) else { continue };
             let sent = inbound_link.send();
@@ -278,13 +278,13 @@ impl InboundLinks {
 
     /// Bytes of memory in the buffers of all links.
     #[inline]
-    pub(super) const fn held_bytes(&self) -> usize {
+    pub(crate) const fn held_bytes(&self) -> usize {
         self.held_bytes
     }
 
     /// Frees unused capacity of all buffers.
     #[cold]
-    pub(super) fn give_back(&mut self) {
+    pub(crate) fn give_back(&mut self) {
         self.held_bytes = 0;
         for (_, inbound_link) in &mut self.inbound_links {
             inbound_link.give_back();
@@ -294,7 +294,7 @@ impl InboundLinks {
     }
 
     /// The slot and the memory of the largest link; of equal ones, the oldest.
-    pub(super) fn greatest(&self) -> Option<(usize, usize)> {
+    pub(crate) fn greatest(&self) -> Option<(usize, usize)> {
         let greatest = self
             .inbound_links
             .iter()
@@ -303,7 +303,7 @@ impl InboundLinks {
     }
 
     /// Closes a link, and logs the reason unless the other end closed it.
-    pub(super) fn close(&mut self, now: Timestamp, slot: usize, why: &LinkError) {
+    pub(crate) fn close(&mut self, now: Timestamp, slot: usize, why: &LinkError) {
         let inbound_link = self.remove(slot);
         match why {
             // Both sides try often while a restarted node returns.

@@ -21,17 +21,17 @@ use crate::message::peer::{
 use crate::protocol::FrameLimits;
 use crate::protocol::peer::PeerMessage;
 use crate::protocol::resp::request::Arguments;
-use crate::server::replication::cache::Cache;
-use crate::server::replication::combining::{CombinedChange, CombinedChanges};
-use crate::server::replication::inbound_links::InboundLinks;
-use crate::server::replication::key_operation::{KeyOperation, Part};
-use crate::server::replication::multi_key::{BatchParts, KeyParts, Parts};
-use crate::server::replication::outbox::Outbox;
-use crate::server::replication::pending_replies::PendingReplies;
-use crate::server::replication::reply_to::{DiskWait, ReplyTo};
-use crate::server::replication::serve::next_message;
-use crate::server::replication::unsaved::OwnAnswers;
-use crate::server::replication::waiting::{Destination, ProposalRequester, Waiting};
+use crate::server::replication::clients::combining::{CombinedChange, CombinedChanges};
+use crate::server::replication::clients::key_operation::{KeyOperation, Part};
+use crate::server::replication::clients::multi_key::{BatchParts, KeyParts, Parts};
+use crate::server::replication::clients::pending_replies::PendingReplies;
+use crate::server::replication::clients::reply_to::{DiskWait, ReplyTo};
+use crate::server::replication::coordinating::outbox::Outbox;
+use crate::server::replication::coordinating::waiting::{Destination, ProposalRequester, Waiting};
+use crate::server::replication::links::inbound_links::InboundLinks;
+use crate::server::replication::links::unsaved::OwnAnswers;
+use crate::server::replication::serving::requests::next_message;
+use crate::server::replication::upkeep::cache::Cache;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
@@ -49,36 +49,36 @@ pub(crate) struct Owner {
 }
 
 /// The operations of one worker.
-pub(super) struct Operations {
+pub(crate) struct Operations {
     /// Index of the worker.
     index: usize,
-    pub(super) coordinator: Coordinator,
-    pub(super) outbox: Outbox,
-    pub(super) view: RoutingView,
+    pub(crate) coordinator: Coordinator,
+    pub(crate) outbox: Outbox,
+    pub(crate) view: RoutingView,
     /// Changes that were not started yet.
     combined: CombinedChanges,
     /// Evictions, and writes that wait for them.
-    pub(super) cache: Cache,
+    pub(crate) cache: Cache,
     /// Proposals that were forwarded to other workers, and who waits for them.
-    pub(super) forwarding: Forwarding<Waiting>,
+    pub(crate) forwarding: Forwarding<Waiting>,
     /// Requests that look for their next key in the next turn; they may have no operation in progress.
-    pub(super) unscanned: Vec<Owner>,
+    pub(crate) unscanned: Vec<Owner>,
     /// Maximum number of operations per connection.
     connection_operations_max: usize,
-    pub(super) limits: FrameLimits,
+    pub(crate) limits: FrameLimits,
     /// Whether the last turn left requests for the local replica, or it has yet to be flushed. It may then lack a
     /// change that was already acknowledged.
-    pub(super) local_is_behind: bool,
+    pub(crate) local_is_behind: bool,
     /// Answers of the local replica that wait until changes are saved.
-    pub(super) unsaved: OwnAnswers,
+    pub(crate) unsaved: OwnAnswers,
     /// A buffer for the value in an answer of the local replica.
-    pub(super) value: Vec<u8>,
+    pub(crate) value: Vec<u8>,
     /// The start of this turn.
-    pub(super) turn_at: Timestamp,
+    pub(crate) turn_at: Timestamp,
 }
 
 impl Operations {
-    pub(super) fn new(
+    pub(crate) fn new(
         index: usize,
         coordinator: Coordinator,
         outbox: Outbox,
@@ -105,12 +105,12 @@ impl Operations {
     }
 
     /// Passes the present view to the coordinator.
-    pub(super) fn adopt_view(&mut self) {
+    pub(crate) fn adopt_view(&mut self) {
         self.coordinator.adopt(Arc::new(self.view.clone()), &mut self.outbox);
     }
 
     /// Handles a node that does not answer, or does again. Others propose in the place of a silent node.
-    pub(super) fn note_silence(&mut self, node: NodeNumber, silent: bool, cluster: &ClusterHandle) {
+    pub(crate) fn note_silence(&mut self, node: NodeNumber, silent: bool, cluster: &ClusterHandle) {
         cluster.note_silence(node, self.index, silent);
         self.view.set_silent(node, silent);
         self.adopt_view();
@@ -120,7 +120,7 @@ impl Operations {
     }
 
     /// Whether there is something to do without an event.
-    pub(super) fn has_more(&self) -> bool {
+    pub(crate) fn has_more(&self) -> bool {
         self.outbox.has_more()
             || self.forwarding.has_unsent()
             || !self.unscanned.is_empty()
@@ -129,7 +129,7 @@ impl Operations {
 
     /// How many operations a connection may start now.
     #[inline]
-    pub(super) fn share(&self, pending_replies: &PendingReplies) -> usize {
+    pub(crate) fn share(&self, pending_replies: &PendingReplies) -> usize {
         let max = self.coordinator.operations_max();
         let under_way = self.coordinator.under_way() + self.forwarding.under_way() + self.combined.len();
         let free = max.saturating_sub(under_way + self.cache.len());
@@ -138,20 +138,20 @@ impl Operations {
 
     /// Whether a connection has the maximum number of requests in progress, including those that only wait for others.
     #[inline]
-    pub(super) fn is_full(&self, pending_replies: &PendingReplies) -> bool {
+    pub(crate) fn is_full(&self, pending_replies: &PendingReplies) -> bool {
         pending_replies.len() >= self.connection_operations_max.min(pending_replies.window())
     }
 
     /// Whether this is a change for which this node proposes.
     #[inline]
-    pub(super) fn proposes(&self, hash: KeyHash, key_operation: &KeyOperation<'_>) -> bool {
+    pub(crate) fn proposes(&self, hash: KeyHash, key_operation: &KeyOperation<'_>) -> bool {
         matches!(key_operation, KeyOperation::Change { .. })
             && self.coordinator.proposer_of(hash) == Some(self.view.own)
     }
 
     /// Whether it is sent to the proposer together with another change of the same key and client.
     #[inline]
-    pub(super) fn combines(
+    pub(crate) fn combines(
         &self,
         owner: &Owner,
         key: &[u8],
@@ -164,7 +164,7 @@ impl Operations {
     }
 
     /// Starts the changes that clients have requested in this turn.
-    pub(super) fn begin_combined(&mut self, store: &Store) {
+    pub(crate) fn begin_combined(&mut self, store: &Store) {
         for CombinedChange { first, others, key, hash, change } in self.combined.take() {
             let waiting = if others.is_empty() {
                 Waiting::Client(first)
@@ -195,7 +195,7 @@ impl Operations {
     }
 
     /// Starts an operation on a key.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         &mut self,
         store: Option<&Store>,
         waiting: Waiting,
@@ -233,7 +233,7 @@ impl Operations {
 
     /// Starts a part of a client's request.
     #[inline]
-    pub(super) fn begin_part(
+    pub(crate) fn begin_part(
         &mut self,
         shared: &Shared,
         pending_replies: &mut PendingReplies,
@@ -271,7 +271,7 @@ impl Operations {
 
     /// Starts operations on further keys of a command; returns `true` if none are left.
     #[expect(clippy::too_many_arguments, reason = "each is lent by another part of the worker")]
-    pub(super) fn begin_keys(
+    pub(crate) fn begin_keys(
         &mut self,
         shared: &Shared,
         budget: &mut Budget,
@@ -294,7 +294,7 @@ impl Operations {
     }
 
     /// The same for the requests of a batch.
-    pub(super) fn begin_requests(
+    pub(crate) fn begin_requests(
         &mut self,
         shared: &Shared,
         pending_replies: &mut PendingReplies,
@@ -312,7 +312,7 @@ impl Operations {
     }
 
     /// Starts further parts of a connection's request.
-    pub(super) fn resume_multi_key(
+    pub(crate) fn resume_multi_key(
         &mut self,
         shared: &Shared,
         budget: &mut Budget,
@@ -354,7 +354,7 @@ impl Operations {
     }
 
     /// Sends messages to other workers, as far as their mailboxes have room.
-    pub(super) fn send_forwarded(&mut self, shared: &Shared) {
+    pub(crate) fn send_forwarded(&mut self, shared: &Shared) {
         self.forwarding.send(|worker, forwarded| {
             shared.mailboxes[worker].send(ToWorker::Forwarded(forwarded)).map_err(|refused| match refused {
                 ToWorker::Forwarded(forwarded) => forwarded,
@@ -364,7 +364,7 @@ impl Operations {
     }
 
     /// Handles a proposal that another worker has forwarded, or the outcome of one that was forwarded to it.
-    pub(super) fn handle_forwarded(&mut self, now: Timestamp, forwarded: &Forwarded, store: &Store) {
+    pub(crate) fn handle_forwarded(&mut self, now: Timestamp, forwarded: &Forwarded, store: &Store) {
         match forwarded {
             Forwarded::Proposal(forwarded) => {
                 let destination = Destination::Worker { index: forwarded.from, ticket: forwarded.ticket };
@@ -404,7 +404,7 @@ impl Operations {
     }
 
     /// Starts proposals of other nodes until the budget is spent; each outcome is sent to its destination.
-    pub(super) fn take_proposals(
+    pub(crate) fn take_proposals(
         &mut self,
         shared: &Shared,
         replica: &Replica,
@@ -429,7 +429,7 @@ impl Operations {
     }
 
     /// Passes proposals of this worker's coordinator to the workers that propose for the keys.
-    pub(super) fn pass_on(&mut self, shared: &Shared, proposals: &[OwnedProposal]) {
+    pub(crate) fn pass_on(&mut self, shared: &Shared, proposals: &[OwnedProposal]) {
         for proposal in proposals {
             let proposal = proposal.lend();
             let requester =
@@ -440,7 +440,7 @@ impl Operations {
     }
 
     /// Sends outcomes to other nodes and workers.
-    pub(super) fn send_answers(&mut self, now: Timestamp, shared: &Shared, inbound_links: &mut InboundLinks) {
+    pub(crate) fn send_answers(&mut self, now: Timestamp, shared: &Shared, inbound_links: &mut InboundLinks) {
         for (destination, bytes) in std::mem::take(&mut self.outbox.answers) {
             match destination {
                 Destination::Own => {
@@ -462,20 +462,20 @@ impl Operations {
     }
 
     /// Stops waiting for a node whose link broke.
-    pub(super) fn link_lost(&mut self, node: NodeNumber) {
+    pub(crate) fn link_lost(&mut self, node: NodeNumber) {
         self.outbox.forget_node(node);
         self.coordinator.link_lost(node, &mut self.outbox);
     }
 
     /// Handles a long message that was dropped before it was sent.
-    pub(super) fn refuse_unsent(&mut self, node: NodeNumber, operation: OperationId) {
+    pub(crate) fn refuse_unsent(&mut self, node: NodeNumber, operation: OperationId) {
         self.outbox.unsent.retain(|unsent| *unsent != (node, operation));
         self.outbox.unsendable.push((node, operation));
         self.refuse_unsendable();
     }
 
     /// Handles messages that were not sent because the link's buffers are full.
-    pub(super) fn refuse_unsendable(&mut self) {
+    pub(crate) fn refuse_unsendable(&mut self) {
         for (node, operation) in std::mem::take(&mut self.outbox.unsendable) {
             let result = ReplicaResult::Refused(ReplicaRefusal::NotServing);
             self.coordinator.answer(node, &ReplicaResponse { operation, result }, &mut self.outbox);

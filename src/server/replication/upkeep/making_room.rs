@@ -1,4 +1,4 @@
-//! Begins the operations that [cache mode](super::cache) asks for.
+//! Begins the operations that [cache mode](crate::server::replication::upkeep::cache) asks for.
 //!
 //! Invariant: they begin like those of clients, and are not admitted a second time.
 
@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use crate::cluster::coordinator::Effects;
 use crate::cluster::replica::ReplicaRole;
-use crate::server::replication::operations::Operations;
+use crate::server::replication::coordinating::operations::Operations;
 use crate::store::Store;
 use crate::store::is_long;
 
 impl Operations {
     /// Starts evictions, and the writes that have waited for room. `role` is that of the local replica.
     #[inline]
-    pub(super) fn make_room(&mut self, store: &Store, role: ReplicaRole, grace: Duration) {
+    pub(crate) fn make_room(&mut self, store: &Store, role: ReplicaRole, grace: Duration) {
         let writers = (self.coordinator.share().workers as usize, self.view.ring.replicas());
         let under_way = self.coordinator.under_way() + self.forwarding.under_way();
         self.cache.observe(store, role, writers, grace, under_way, &mut self.outbox);

@@ -10,7 +10,7 @@ use crate::types::Epoch;
 
 /// The queue.
 #[derive(Default)]
-pub(super) struct ReplicaRequests {
+pub(crate) struct ReplicaRequests {
     list: Vec<Kept>,
     /// Keys and values of all requests.
     bytes: Vec<u8>,
@@ -29,16 +29,16 @@ struct Kept {
 }
 
 impl ReplicaRequests {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.list.len()
     }
 
     #[inline]
-    pub(super) fn push(&mut self, request: &ReplicaRequest<'_>) {
+    pub(crate) fn push(&mut self, request: &ReplicaRequest<'_>) {
         let ReplicaRequest { operation, epoch, remaining_ms, key, task, durable } = *request;
         let start = self.bytes.len();
         self.bytes.extend_from_slice(key);
@@ -50,7 +50,7 @@ impl ReplicaRequests {
 
     /// The request at this index.
     #[inline]
-    pub(super) fn get(&self, place: usize) -> Option<ReplicaRequest<'_>> {
+    pub(crate) fn get(&self, place: usize) -> Option<ReplicaRequest<'_>> {
         let Kept { operation, epoch, remaining_ms, task, durable, key, end } = self.list.get(place)?;
         let task = task.with_value(&self.bytes[key.end..*end]);
         let (operation, epoch, remaining_ms, durable) = (*operation, *epoch, *remaining_ms, *durable);
@@ -58,7 +58,7 @@ impl ReplicaRequests {
     }
 
     /// Inserts the requests of `earlier` from index `served` on at the front, and reuses its buffers.
-    pub(super) fn follow(&mut self, mut earlier: Self, served: usize) {
+    pub(crate) fn follow(&mut self, mut earlier: Self, served: usize) {
         if served == earlier.len() {
             if self.is_empty() {
                 earlier.list.clear();

@@ -13,26 +13,26 @@ use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::peer::{Proposal, ReplicaRequest, ReplicaResponse};
 use crate::protocol::peer::PeerMessage;
 use crate::server::machine::clock::Clock;
-use crate::server::replication::lookahead::Lookahead;
-use crate::server::replication::operations::Operations;
-use crate::server::replication::serve::{next_message, serve_request};
-use crate::server::replication::unsaved::OwnAnswer;
+use crate::server::replication::coordinating::operations::Operations;
+use crate::server::replication::links::unsaved::OwnAnswer;
+use crate::server::replication::serving::lookahead::Lookahead;
+use crate::server::replication::serving::requests::{next_message, serve_request};
 use crate::server::shared::cluster::ClusterHandle;
 use crate::store::{Store, shared_or_copied, with_shareable};
 use crate::types::{NodeNumber, WallTime};
 
 /// The state that is needed to serve requests.
-pub(super) struct LocalReplica<'r> {
-    pub(super) cluster: &'r ClusterHandle,
-    pub(super) replica: &'r Replica,
-    pub(super) store: &'r Store,
-    pub(super) wall: WallTime,
+pub(crate) struct LocalReplica<'r> {
+    pub(crate) cluster: &'r ClusterHandle,
+    pub(crate) replica: &'r Replica,
+    pub(crate) store: &'r Store,
+    pub(crate) wall: WallTime,
 }
 
 impl LocalReplica<'_> {
     /// Serves requests until there are none or the budget is spent; an answer may lead to further requests. Returns
     /// proposals.
-    pub(super) fn answer_all(
+    pub(crate) fn answer_all(
         &self,
         operations: &mut Operations,
         time: Clock,
@@ -126,7 +126,7 @@ impl LocalReplica<'_> {
     }
 
     /// Passes the answers whose changes are saved to the coordinator.
-    pub(super) fn release(own: NodeNumber, store: &Store, operations: &mut Operations) {
+    pub(crate) fn release(own: NodeNumber, store: &Store, operations: &mut Operations) {
         while let Some(OwnAnswer { answer, value, client, since }) =
             operations.unsaved.next_saved(store.journal())
         {

@@ -26,11 +26,11 @@ struct Unsaved {
 
 /// The waiting answers of one inbound link, in the order of their groups.
 #[derive(Default)]
-pub(super) struct UnsavedAnswers(VecDeque<Unsaved>);
+pub(crate) struct UnsavedAnswers(VecDeque<Unsaved>);
 
 /// Writes an answer to `short`, or returns it if it is long.
 #[inline]
-pub(super) fn write_answer(
+pub(crate) fn write_answer(
     answer: &ReplicaResponse<'_>,
     writer: &mut AnswerWriter,
     short: &mut Vec<u8>,
@@ -48,25 +48,25 @@ pub(super) fn write_answer(
 impl UnsavedAnswers {
     /// Whether no answer waits.
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Whether so many bytes wait that no further bulky value should be added.
-    pub(super) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         let long = self.0.iter().flat_map(|unsaved| &unsaved.long).map(|long| long.value.len());
         self.0.iter().map(|unsaved| unsaved.short.len()).chain(long).sum::<usize>() >= ANSWERS_BYTES_HIGH
     }
 
     /// Adds an answer that waits for `group`.
-    pub(super) fn add(&mut self, group: u64, answer: &ReplicaResponse<'_>) {
+    pub(crate) fn add(&mut self, group: u64, answer: &ReplicaResponse<'_>) {
         let unsaved = self.of(group);
         let long = write_answer(answer, &mut unsaved.writer, &mut unsaved.short);
         unsaved.long.extend(long);
     }
 
     /// Adds a complete frame that waits for `group`.
-    pub(super) fn add_frame(&mut self, group: u64, frame: &[u8]) {
+    pub(crate) fn add_frame(&mut self, group: u64, frame: &[u8]) {
         self.of(group).short.extend_from_slice(frame);
     }
 
@@ -80,7 +80,7 @@ impl UnsavedAnswers {
     }
 
     /// Moves the answers that need not wait any more to `output`; returns whether there were any.
-    pub(super) fn release(&mut self, saved: u64, output: &mut Outgoing) -> bool {
+    pub(crate) fn release(&mut self, saved: u64, output: &mut Outgoing) -> bool {
         let before = self.0.len();
         while let Some(unsaved) = self.0.pop_front_if(|unsaved| unsaved.group <= saved) {
             output.short().extend_from_slice(&unsaved.short);
@@ -91,33 +91,33 @@ impl UnsavedAnswers {
 }
 
 /// An answer to this worker's own coordinator, and its value.
-pub(super) struct OwnAnswer {
-    pub(super) answer: ReplicaResponse<'static>,
-    pub(super) value: Bytes,
+pub(crate) struct OwnAnswer {
+    pub(crate) answer: ReplicaResponse<'static>,
+    pub(crate) value: Bytes,
     /// The client that waits for it, and since when.
-    pub(super) client: Option<ClientTag>,
-    pub(super) since: Timestamp,
+    pub(crate) client: Option<ClientTag>,
+    pub(crate) since: Timestamp,
 }
 
 /// The waiting ones, each with its group.
 #[derive(Default)]
-pub(super) struct OwnAnswers {
+pub(crate) struct OwnAnswers {
     queue: VecDeque<(u64, OwnAnswer)>,
 }
 
 impl OwnAnswers {
     /// Adds an answer that waits for `group`.
-    pub(super) fn add(&mut self, group: u64, answer: OwnAnswer) {
+    pub(crate) fn add(&mut self, group: u64, answer: OwnAnswer) {
         self.queue.push_back((group, answer));
     }
 
     /// Whether no answer waits.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
     /// Takes the next answer that need not wait any more. One behind an answer to a later group waits with it.
-    pub(super) fn next_saved(&mut self, journal: &Journal) -> Option<OwnAnswer> {
+    pub(crate) fn next_saved(&mut self, journal: &Journal) -> Option<OwnAnswer> {
         let saved = journal.saved();
         self.queue.pop_front_if(|(group, ..)| *group <= saved).map(|(_, answer)| answer)
     }

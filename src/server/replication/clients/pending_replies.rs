@@ -14,9 +14,9 @@ use crate::metrics::ErrorKind;
 use crate::protocol::client::BatchWriter;
 use crate::protocol::resp::reply;
 use crate::server::net::output::Output;
-use crate::server::replication::multi_key::Rest;
-use crate::server::replication::reply_to::{KeptReply, OperationResult};
-use crate::server::replication::window::Window;
+use crate::server::replication::clients::multi_key::Rest;
+use crate::server::replication::clients::reply_to::{KeptReply, OperationResult};
+use crate::server::replication::clients::window::Window;
 use crate::server::session::Presence;
 use crate::server::shared::slow_log::shown;
 use crate::types::{KeyHash, Timestamp};
@@ -28,7 +28,7 @@ pub(crate) struct PendingReplies {
     first: u64,
     awaited: VecDeque<PendingReply>,
     /// Parts of the newest request that were not started.
-    pub(super) kept: Option<Box<Rest>>,
+    pub(crate) kept: Option<Box<Rest>>,
     /// Number of parts that were started and not answered.
     under_way: usize,
     /// Bytes of the requests, and of replies that wait for earlier ones.
@@ -43,7 +43,7 @@ pub(crate) struct PendingReplies {
 
 /// The condition for starting the next request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Until {
+pub(crate) enum Until {
     /// All earlier requests are answered.
     #[default]
     Empty,
@@ -122,7 +122,7 @@ impl PendingReplies {
 
     /// Records the key, the first key or the pattern of the latest request.
     #[inline]
-    pub(super) fn note_about(&mut self, about: &[u8]) {
+    pub(crate) fn note_about(&mut self, about: &[u8]) {
         self.awaited.back_mut().into_iter().for_each(|last| last.about_bytes = about.len());
         self.about.extend(&about[..about.len().min(SLOW_ARGUMENT_BYTES_MAX)]);
     }
@@ -159,17 +159,17 @@ impl PendingReplies {
     }
 
     /// Number of parts in progress.
-    pub(super) const fn under_way(&self) -> usize {
+    pub(crate) const fn under_way(&self) -> usize {
         self.under_way
     }
 
     /// How many parts may be in progress, judging by the last replies.
-    pub(super) const fn window(&self) -> usize {
+    pub(crate) const fn window(&self) -> usize {
         self.window.operations()
     }
 
     /// Bytes of the requests in progress.
-    pub(super) const fn request_bytes(&self) -> usize {
+    pub(crate) const fn request_bytes(&self) -> usize {
         self.request_bytes
     }
 
@@ -189,7 +189,7 @@ impl PendingReplies {
     }
 
     /// Removes parts from the number of those that a request waits for.
-    pub(super) fn leave_out(&mut self, sequence: u64, parts: u32) {
+    pub(crate) fn leave_out(&mut self, sequence: u64, parts: u32) {
         let place = sequence.checked_sub(self.first).and_then(|place| self.awaited.get_mut(place as usize));
         let awaited = place.expect("it is under way");
         awaited.all -= parts;
@@ -197,7 +197,7 @@ impl PendingReplies {
     }
 
     /// Records that a part of a request was started; `bytes` are kept for it.
-    pub(super) fn note_begun(&mut self, sequence: u64, bytes: usize) {
+    pub(crate) fn note_begun(&mut self, sequence: u64, bytes: usize) {
         self.under_way += 1;
         self.request_bytes += bytes;
         let place = sequence.checked_sub(self.first).and_then(|place| self.awaited.get_mut(place as usize));
@@ -205,7 +205,7 @@ impl PendingReplies {
     }
 
     /// Records what the next request waits for.
-    pub(super) fn wait_until(&mut self, until: Until) {
+    pub(crate) fn wait_until(&mut self, until: Until) {
         self.until = until;
     }
 

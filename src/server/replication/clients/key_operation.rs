@@ -10,7 +10,7 @@ use crate::message::Condition;
 use crate::types::{KeyHash, Level};
 
 /// An operation on a key.
-pub(super) enum KeyOperation<'a> {
+pub(crate) enum KeyOperation<'a> {
     /// A read, at the chosen level.
     Read(Read),
     /// A plain write, at the chosen level.
@@ -27,7 +27,7 @@ pub(super) enum KeyOperation<'a> {
 
 impl<'a> KeyOperation<'a> {
     /// Returns the operation of a command at `level` and its key, if it concerns one key.
-    pub(super) fn of(command: &Command<'a>, level: Level, dialect: Dialect) -> Option<(&'a [u8], Self)> {
+    pub(crate) fn of(command: &Command<'a>, level: Level, dialect: Dialect) -> Option<(&'a [u8], Self)> {
         let (key, update) = match command {
             Command::Read { key, read } => return Some((key, Self::Read(*read))),
             Command::Update { key, update } => (key, update),
@@ -57,7 +57,7 @@ impl<'a> KeyOperation<'a> {
 
     /// The read, if it is one.
     #[inline]
-    pub(super) fn read(&self) -> Option<Read> {
+    pub(crate) fn read(&self) -> Option<Read> {
         match self {
             Self::Read(read) => Some(*read),
             Self::Change { reads: true, .. } => Some(Read::Value),
@@ -67,7 +67,7 @@ impl<'a> KeyOperation<'a> {
 
     /// Bytes that are kept while it is in progress.
     #[inline]
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Write(Action::Put { value, .. }) => value.len(),
             Self::Change { change, .. } => change.len(),
@@ -76,27 +76,27 @@ impl<'a> KeyOperation<'a> {
     }
 
     /// The level at which it is carried out.
-    pub(super) const fn level(&self, asked: Level) -> Level {
+    pub(crate) const fn level(&self, asked: Level) -> Level {
         if let Self::Change { .. } = self { Level::Linearizable } else { asked }
     }
 }
 
 /// The operation on one key, as a part of a request.
-pub(super) struct Part<'a> {
-    pub(super) number: u32,
-    pub(super) operation: u16,
-    pub(super) level: Level,
-    pub(super) durable: bool,
-    pub(super) dialect: Dialect,
-    pub(super) key: &'a [u8],
+pub(crate) struct Part<'a> {
+    pub(crate) number: u32,
+    pub(crate) operation: u16,
+    pub(crate) level: Level,
+    pub(crate) durable: bool,
+    pub(crate) dialect: Dialect,
+    pub(crate) key: &'a [u8],
     /// The key's hash, if known.
-    pub(super) hash: Option<KeyHash>,
-    pub(super) key_operation: KeyOperation<'a>,
+    pub(crate) hash: Option<KeyHash>,
+    pub(crate) key_operation: KeyOperation<'a>,
 }
 
 impl Part<'_> {
     /// Bytes that are kept while it is in progress.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.key.len() + self.key_operation.bytes()
     }
 }

@@ -4,35 +4,35 @@
 //! so they keep their order. Each request gets the outcome of its own update.
 
 use crate::config::work::CHANGES_PER_ROUND_MAX;
-use crate::server::replication::reply_to::ReplyTo;
+use crate::server::replication::clients::reply_to::ReplyTo;
 use crate::types::KeyHash;
 
 /// Number of a connection's latest changes that are searched for one of the same key.
 const LOOKED_AT_MAX: usize = 64;
 
 /// Updates of one key that were not sent yet.
-pub(super) struct CombinedChange {
+pub(crate) struct CombinedChange {
     /// The client of the first update, and those of the others.
-    pub(super) first: ReplyTo,
-    pub(super) others: Vec<ReplyTo>,
-    pub(super) key: Vec<u8>,
-    pub(super) hash: KeyHash,
+    pub(crate) first: ReplyTo,
+    pub(crate) others: Vec<ReplyTo>,
+    pub(crate) key: Vec<u8>,
+    pub(crate) hash: KeyHash,
     /// All updates, encoded.
-    pub(super) change: Vec<u8>,
+    pub(crate) change: Vec<u8>,
 }
 
 /// The changes that the clients of one worker have requested in this turn.
 #[derive(Default)]
-pub(super) struct CombinedChanges(Vec<CombinedChange>);
+pub(crate) struct CombinedChanges(Vec<CombinedChange>);
 
 impl CombinedChanges {
     /// Number of changes that were not sent.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
     /// Adds an update, to an existing change of the same key and connection if there is one.
-    pub(super) fn add(&mut self, reply_to: ReplyTo, key: &[u8], hash: KeyHash, update: Vec<u8>) {
+    pub(crate) fn add(&mut self, reply_to: ReplyTo, key: &[u8], hash: KeyHash, update: Vec<u8>) {
         if let Some(place) = self.place_of((reply_to.connection, reply_to.session), key, hash) {
             let combined = &mut self.0[place];
             combined.others.push(reply_to);
@@ -45,7 +45,7 @@ impl CombinedChanges {
 
     /// The index of the change that another update of this key can be added to, for the connection with this slot and
     /// session.
-    pub(super) fn place_of(&self, client: (usize, u64), key: &[u8], hash: KeyHash) -> Option<usize> {
+    pub(crate) fn place_of(&self, client: (usize, u64), key: &[u8], hash: KeyHash) -> Option<usize> {
         let of_client =
             |combined: &&CombinedChange| (combined.first.connection, combined.first.session) == client;
         let latest = self.0.iter().rev().take_while(of_client).take(LOOKED_AT_MAX);
@@ -55,7 +55,7 @@ impl CombinedChanges {
     }
 
     /// Removes and returns all changes.
-    pub(super) fn take(&mut self) -> Vec<CombinedChange> {
+    pub(crate) fn take(&mut self) -> Vec<CombinedChange> {
         std::mem::take(&mut self.0)
     }
 }

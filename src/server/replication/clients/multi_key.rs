@@ -15,8 +15,8 @@ use crate::message::RequestBatch;
 use crate::protocol::FrameLimits;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::long_running::Words;
-use crate::server::replication::key_operation::{KeyOperation, Part};
-use crate::server::replication::requests::Given;
+use crate::server::replication::clients::key_operation::{KeyOperation, Part};
+use crate::server::replication::clients::requests::Given;
 use crate::server::session::Presence;
 use crate::store::Store;
 use crate::types::{KeyHash, Level, Timestamp, WallTime};
@@ -47,7 +47,7 @@ impl Changed {
 }
 
 /// The keys of a command that does the same with each.
-pub(super) struct KeyParts {
+pub(crate) struct KeyParts {
     each: PerKey,
     given: Given,
     all: usize,
@@ -62,13 +62,13 @@ pub(super) struct KeyParts {
 
 impl KeyParts {
     /// The parts of a command with `all` keys.
-    pub(super) fn new(each: PerKey, given: Given, all: usize) -> Self {
+    pub(crate) fn new(each: PerKey, given: Given, all: usize) -> Self {
         Self { each, given, all, seen: 0, next: None, behind: None, changed: Changed::default() }
     }
 
     /// Looks for the next two keys; returns how many were skipped because the command changes them again later. If the
     /// budget is spent, [`KeyParts::is_searching`] returns `true`.
-    pub(super) fn look_ahead(
+    pub(crate) fn look_ahead(
         &mut self,
         arguments: &Arguments<'_>,
         store: &Store,
@@ -96,12 +96,12 @@ impl KeyParts {
     }
 
     /// Whether the next two keys are not known yet.
-    pub(super) fn is_searching(&self) -> bool {
+    pub(crate) fn is_searching(&self) -> bool {
         self.seen < self.all && self.behind.is_none()
     }
 
     /// Returns the next part.
-    pub(super) fn take<'a>(&mut self, arguments: &Arguments<'a>) -> Option<Part<'a>> {
+    pub(crate) fn take<'a>(&mut self, arguments: &Arguments<'a>) -> Option<Part<'a>> {
         let (number, hash) = std::mem::replace(&mut self.next, self.behind.take())?;
         let place = self.each.place(number);
         let key = arguments.get(place)?;
@@ -121,29 +121,29 @@ impl KeyParts {
     }
 
     /// Number of keys that were not started.
-    pub(super) fn left(&self) -> usize {
+    pub(crate) fn left(&self) -> usize {
         self.all - self.seen + usize::from(self.next.is_some()) + usize::from(self.behind.is_some())
     }
 }
 
 /// The requests of a batch that were not started.
-pub(super) struct BatchParts {
+pub(crate) struct BatchParts {
     /// Indexes of requests whose outcome is already known.
-    pub(super) known: BTreeSet<u32>,
+    pub(crate) known: BTreeSet<u32>,
     /// Index of the next request, and the offset of its frame.
-    pub(super) number: u32,
-    pub(super) at: usize,
-    pub(super) all: u32,
-    pub(super) level: Level,
-    pub(super) durable: bool,
-    pub(super) limits: FrameLimits,
+    pub(crate) number: u32,
+    pub(crate) at: usize,
+    pub(crate) all: u32,
+    pub(crate) level: Level,
+    pub(crate) durable: bool,
+    pub(crate) limits: FrameLimits,
     /// When the batch was received: relative expiry times count from it.
-    pub(super) received: WallTime,
+    pub(crate) received: WallTime,
 }
 
 impl BatchParts {
     /// Returns the next request that needs replicas.
-    pub(super) fn take<'a>(&mut self, frames: &'a [u8]) -> Option<Part<'a>> {
+    pub(crate) fn take<'a>(&mut self, frames: &'a [u8]) -> Option<Part<'a>> {
         let rest = RequestBatch { count: self.all - self.number, frames: &frames[self.at..] };
         let mut requests = rest.requests(self.limits);
         loop {
@@ -172,32 +172,32 @@ impl BatchParts {
     }
 
     /// Number of requests that need replicas and were not started.
-    pub(super) fn left(&self) -> usize {
+    pub(crate) fn left(&self) -> usize {
         (self.all - self.number) as usize - self.known.len()
     }
 }
 
 /// The parts of a request that were not started.
-pub(super) struct Rest {
-    pub(super) sequence: u64,
-    pub(super) parts: Parts,
+pub(crate) struct Rest {
+    pub(crate) sequence: u64,
+    pub(crate) parts: Parts,
     /// When the client was first seen to have closed its sending side.
     closed_since: Option<Timestamp>,
 }
 
 /// The parts of a command, or of a batch.
-pub(super) enum Parts {
+pub(crate) enum Parts {
     Keys(KeyParts, Words),
     Batch(BatchParts, Bytes),
 }
 
 impl Rest {
-    pub(super) const fn new(sequence: u64, parts: Parts) -> Self {
+    pub(crate) const fn new(sequence: u64, parts: Parts) -> Self {
         Self { sequence, parts, closed_since: None }
     }
 
     /// Whether the client is gone, or closed its sending side too long ago.
-    pub(super) fn is_given_up(&mut self, client: Presence, now: Timestamp) -> bool {
+    pub(crate) fn is_given_up(&mut self, client: Presence, now: Timestamp) -> bool {
         match client {
             Presence::Waits => false,
             Presence::Finished => now >= self.closed_since.get_or_insert(now).after(work::AFTER_CLOSE),
@@ -206,7 +206,7 @@ impl Rest {
     }
 
     /// Number of parts.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match &self.parts {
             Parts::Keys(parts, _) => parts.left(),
             Parts::Batch(parts, _) => parts.left(),
@@ -214,7 +214,7 @@ impl Rest {
     }
 
     /// Bytes of memory that they take.
-    pub(super) fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         const SLOT_BYTES: usize = size_of::<(KeyHash, usize)>() + 1;
         match &self.parts {
             Parts::Keys(parts, words) => words.held_bytes() + parts.changed.places.capacity() * SLOT_BYTES,

@@ -11,7 +11,7 @@ use crate::types::{NodeNumber, Timestamp};
 impl Replication {
     /// Reports the memory of the links, and frees some if it is too much.
     #[inline]
-    pub(super) fn bound_buffers(&mut self, now: Timestamp) {
+    pub(crate) fn bound_buffers(&mut self, now: Timestamp) {
         self.report_buffers(0);
         if self.cluster.link_buffers.exceeds(self.index as usize) {
             self.cut(now);

@@ -61,7 +61,7 @@ impl ReplyTo {
         u32::try_from(now.nanos_since(self.begun) / 1000).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn begin_disk_wait(&mut self, now: Timestamp) {
+    pub(crate) fn begin_disk_wait(&mut self, now: Timestamp) {
         if self.disk.answers == 0 {
             self.disk.since_us = self.age_us(now);
         }
@@ -69,7 +69,7 @@ impl ReplyTo {
     }
 
     /// Ends the wait of an answer that began at `since`. An older one belongs to an earlier operation.
-    pub(super) fn end_disk_wait(&mut self, since: Timestamp, now: Timestamp) {
+    pub(crate) fn end_disk_wait(&mut self, since: Timestamp, now: Timestamp) {
         if since >= self.begun && self.disk.answers > 0 {
             let ended_us = u32::try_from(self.disk_ns(now) / 1000).unwrap_or(u32::MAX);
             self.disk = DiskWait { ended_us, since_us: self.age_us(now), answers: self.disk.answers - 1 };
@@ -112,14 +112,14 @@ impl KeptReply {
     }
 
     /// Makes the reply independent of the common buffer; `short` is its value.
-    pub(super) fn keep(&mut self, short: &[u8]) {
+    pub(crate) fn keep(&mut self, short: &[u8]) {
         if let Self::Value { held: held @ None, .. } = self {
             *held = Some(Bytes::copy_from_slice(short));
         }
     }
 
     /// Bytes of memory that it takes.
-    pub(super) fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         let beside = match self {
             Self::Value { held, .. } => held.as_ref().map_or(0, Bytes::len),
             Self::Keys(listing) => listing.held_bytes(),
@@ -130,7 +130,7 @@ impl KeptReply {
 
     /// Writes the reply; `short` is its value, unless that is shared.
     #[inline]
-    pub(super) fn write(self, dialect: Dialect, short: &[u8], out: &mut Output) {
+    pub(crate) fn write(self, dialect: Dialect, short: &[u8], out: &mut Output) {
         match self {
             Self::Value { version, expires_at, held } => {
                 let value = held.as_deref().unwrap_or(short);

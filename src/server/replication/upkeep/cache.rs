@@ -20,18 +20,18 @@ use crate::config::cache::{
     EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, ROOM_FACTOR, SHARDS_PER_TURN_MAX, WAIT_MAX,
 };
 use crate::message::Condition;
-use crate::server::replication::key_operation::KeyOperation;
-use crate::server::replication::outbox::Outbox;
-use crate::server::replication::waiting::{OwnOperation, Waiting};
+use crate::server::replication::clients::key_operation::KeyOperation;
+use crate::server::replication::coordinating::outbox::Outbox;
+use crate::server::replication::coordinating::waiting::{OwnOperation, Waiting};
 use crate::store::{Pressure, Store, Victim};
 use crate::types::{KeyHash, Level, Timestamp, WallTime};
 
 /// An operation that has not begun, with its own copy of its bytes.
-pub(super) struct Postponed {
-    pub(super) waiting: Waiting,
-    pub(super) key: Box<[u8]>,
-    pub(super) hash: KeyHash,
-    pub(super) level: Level,
+pub(crate) struct Postponed {
+    pub(crate) waiting: Waiting,
+    pub(crate) key: Box<[u8]>,
+    pub(crate) hash: KeyHash,
+    pub(crate) level: Level,
     write: OwnedWrite,
     until: Timestamp,
 }
@@ -44,7 +44,7 @@ enum OwnedWrite {
 
 impl Postponed {
     /// Takes the operation.
-    pub(super) fn operation(&mut self) -> (&[u8], KeyOperation<'_>) {
+    pub(crate) fn operation(&mut self) -> (&[u8], KeyOperation<'_>) {
         let operation = match &mut self.write {
             OwnedWrite::Put { value, expires_at } => {
                 KeyOperation::Write(Action::Put { value, expires_at: *expires_at })
@@ -58,7 +58,7 @@ impl Postponed {
     }
 
     /// Its value, if that is shared.
-    pub(super) const fn shared(&self) -> Option<&Bytes> {
+    pub(crate) const fn shared(&self) -> Option<&Bytes> {
         if let OwnedWrite::Put { value, .. } = &self.write { Some(value) } else { None }
     }
 
@@ -83,7 +83,7 @@ fn reserved_bytes(key: &[u8], expires: bool) -> usize {
 
 /// The state of one worker.
 #[derive(Default)]
-pub(super) struct Cache {
+pub(crate) struct Cache {
     /// The store's state in this turn; `None` if nothing is evicted.
     pressure: Option<Pressure>,
     /// Number of coordinators that may write as much as this one at the same time.
@@ -114,17 +114,17 @@ pub(super) struct Cache {
 impl Cache {
     /// Whether writes must be [admitted](Self::postpones).
     #[inline]
-    pub(super) const fn is_on(&self) -> bool {
+    pub(crate) const fn is_on(&self) -> bool {
         self.pressure.is_some()
     }
 
     /// Number of writes that wait.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.postponed.len()
     }
 
     /// Keeps a client's write if it must wait for room; returns whether it does.
-    pub(super) fn postpones(
+    pub(crate) fn postpones(
         &mut self,
         waiting: Waiting,
         (key, hash): (&[u8], KeyHash),
@@ -172,7 +172,7 @@ impl Cache {
     /// Notes the state of the store, and the evictions that have ended. This worker has `under_way` operations,
     /// and a tombstone lives for more than `grace`.
     #[inline]
-    pub(super) fn observe(
+    pub(crate) fn observe(
         &mut self,
         store: &Store,
         role: ReplicaRole,
@@ -224,7 +224,7 @@ impl Cache {
     /// Returns the next operation that is to begin: a write that need not wait any more, or an eviction. `count` were
     /// returned in this turn.
     #[inline]
-    pub(super) fn next(&mut self, now: Timestamp, store: &Store, count: usize) -> Option<Postponed> {
+    pub(crate) fn next(&mut self, now: Timestamp, store: &Store, count: usize) -> Option<Postponed> {
         let pressure = self
             .pressure
             .filter(|pressure| pressure.excess_bytes > self.evicted_bytes && now >= self.paused_until)

@@ -18,10 +18,10 @@ use crate::message::peer::CollectionFloor;
 use crate::protocol::page::encode_range_request;
 use crate::protocol::peer::PeerMessage;
 use crate::server::machine::clock::Clock;
-use crate::server::replication::key_operation::KeyOperation;
-use crate::server::replication::operations::Operations;
-use crate::server::replication::serve::next_message;
-use crate::server::replication::waiting::{OwnOperation, Waiting};
+use crate::server::replication::clients::key_operation::KeyOperation;
+use crate::server::replication::coordinating::operations::Operations;
+use crate::server::replication::coordinating::waiting::{OwnOperation, Waiting};
+use crate::server::replication::serving::requests::next_message;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::description::describe_rounds;
@@ -30,7 +30,7 @@ use crate::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime};
 
 /// The latest floor that the local clock allows: every operation with a version up to it has ended, and every value
 /// that expired up to it is expired by all clocks.
-pub(super) fn floor_at(
+pub(crate) fn floor_at(
     grace: &ExpiryGrace,
     replica: &Replica,
     now: Timestamp,
@@ -44,16 +44,16 @@ pub(super) fn floor_at(
 }
 
 /// What a step needs to know of the local replica.
-pub(super) struct RoundContext<'r> {
-    pub(super) clock: Clock,
-    pub(super) wall: WallTime,
-    pub(super) grace: &'r ExpiryGrace,
-    pub(super) replica: &'r Replica,
-    pub(super) shared: &'r Shared,
+pub(crate) struct RoundContext<'r> {
+    pub(crate) clock: Clock,
+    pub(crate) wall: WallTime,
+    pub(crate) grace: &'r ExpiryGrace,
+    pub(crate) replica: &'r Replica,
+    pub(crate) shared: &'r Shared,
 }
 
 /// The rounds that this worker drives, if it is the first.
-pub(super) struct Rounds {
+pub(crate) struct Rounds {
     machine: Option<AntiEntropy>,
     /// Clients come first until then.
     rests_until: Timestamp,
@@ -66,7 +66,7 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    pub(super) fn new(index: u32) -> Self {
+    pub(crate) fn new(index: u32) -> Self {
         let machine = (index == 0).then(|| AntiEntropy::new(PART_BITS));
         Self {
             machine,
@@ -78,12 +78,12 @@ impl Rounds {
     }
 
     /// When there is something to do next.
-    pub(super) fn next_timeout(&self) -> Option<Timestamp> {
+    pub(crate) fn next_timeout(&self) -> Option<Timestamp> {
         self.machine.as_ref().map(|machine| machine.next_timeout().max(self.rests_until))
     }
 
     /// Their counters, which are 0 for other workers.
-    pub(super) fn counters(&self) -> [(&'static str, u64); 4] {
+    pub(crate) fn counters(&self) -> [(&'static str, u64); 4] {
         let counts = self.machine.as_ref().map(AntiEntropy::counts).unwrap_or_default();
         let missing = self.machine.as_ref().map_or(0, |machine| machine.missing().len());
         [
@@ -95,7 +95,7 @@ impl Rounds {
     }
 
     /// Describes them now and then, for operators and for the control thread.
-    pub(super) fn describe(
+    pub(crate) fn describe(
         &mut self,
         now: Timestamp,
         cluster: &ClusterHandle,
@@ -113,29 +113,29 @@ impl Rounds {
     }
 
     /// Whether an answer of the local replica waits until changes are saved.
-    pub(super) fn awaits_saving(&self) -> bool {
+    pub(crate) fn awaits_saving(&self) -> bool {
         !self.unsaved.is_empty()
     }
 
     /// Records that a replica may have missed writes until now.
-    pub(super) const fn note_return(&mut self, now: Timestamp) {
+    pub(crate) const fn note_return(&mut self, now: Timestamp) {
         self.returned_at = Some(now);
     }
 
     /// Handles a broken link.
-    pub(super) fn link_lost(&mut self, node: NodeNumber) {
+    pub(crate) fn link_lost(&mut self, node: NodeNumber) {
         self.machine.iter_mut().for_each(|machine| machine.lost(node));
     }
 
     /// Handles the answer of another node.
-    pub(super) fn handle(&mut self, node: NodeNumber, message: &PeerMessage<'_>, store: &Store) {
+    pub(crate) fn handle(&mut self, node: NodeNumber, message: &PeerMessage<'_>, store: &Store) {
         if let Some(machine) = &mut self.machine {
             machine.handle(node, message, store);
         }
     }
 
     /// Continues, if it is time to or something has arrived. Returns how long it took, in nanoseconds.
-    pub(super) fn attend(&mut self, context: &RoundContext<'_>, operations: &mut Operations) -> u64 {
+    pub(crate) fn attend(&mut self, context: &RoundContext<'_>, operations: &mut Operations) -> u64 {
         let Some(machine) = &mut self.machine else { return 0 };
         operations.outbox.ended.retain(|(operation, outcome)| {
             let OwnOperation::Repair { round } = *operation else { return true };

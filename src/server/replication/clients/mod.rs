@@ -1,0 +1,11 @@
+//! Turns the requests of clients into operations on replicas, and their outcomes into replies.
+
+pub(super) mod combining;
+pub(super) mod key_operation;
+pub(super) mod multi_key;
+pub(super) mod native;
+pub(super) mod pending_replies;
+pub(super) mod reply_to;
+pub(super) mod requests;
+pub(super) mod scans;
+pub(super) mod window;

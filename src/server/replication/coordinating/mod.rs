@@ -1,0 +1,7 @@
+//! Runs this worker's coordinator: the operations in progress, their effects, and who waits for them.
+
+pub(super) mod local;
+pub(super) mod operations;
+pub(super) mod outbox;
+pub(super) mod replica_requests;
+pub(super) mod waiting;

@@ -1,0 +1,5 @@
+//! Answers what coordinators and recovering nodes ask of this node's replica.
+
+pub(super) mod lookahead;
+pub(super) mod pages;
+pub(super) mod requests;

@@ -1,0 +1,6 @@
+//! The work that no client asks for: recovery, anti-entropy and eviction.
+
+pub(super) mod anti_entropy;
+pub(super) mod cache;
+pub(super) mod making_room;
+pub(super) mod recovery;
