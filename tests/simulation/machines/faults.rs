@@ -146,6 +146,10 @@ impl Faults {
     /// Ends the process of a node, and starts it again.
     fn restart(&self, cluster: &Cluster, fault: Fault, node: MachineId, down_ms: u64) -> Verdict<bool> {
         let loses_data = fault.loses_data(cluster.layout.durability);
+        // A revocation may take the data of another node at any moment.
+        if loses_data && cluster.layout.dead_bytes_max.is_some() {
+            return Ok(false);
+        }
         if self.has_lost.get() && self.taken.borrow().is_empty() && cluster.is_healthy() {
             // Another fault may have begun while the nodes were asked.
             self.has_lost.set(!self.taken.borrow().is_empty());

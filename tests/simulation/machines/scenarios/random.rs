@@ -30,6 +30,8 @@ struct Count {
     lost_writes: u64,
     evicted: u64,
     too_large: u64,
+    /// Runs in which a replica was revoked for the room of dead cells.
+    revoked: u64,
     simulated_s: u64,
     digest: u64,
 }
@@ -43,20 +45,23 @@ impl Total for Count {
         self.lost_writes += other.lost_writes;
         self.evicted += other.evicted;
         self.too_large += other.too_large;
+        self.revoked += other.revoked;
         self.simulated_s += other.simulated_s;
     }
 }
 
 fn random_layout() -> Layout {
     let zones = [1, 1, 3][fastrand::usize(..3)];
-    let is_small = fastrand::u8(..3) == 0;
+    let (is_small, is_crowded) =
+        [(true, false), (false, true), (false, false), (false, false)][fastrand::usize(..4)];
     Layout {
         zones: std::array::from_fn(|node| node as u8 % zones),
         nodes: [3, 3, 3, 4, 5][fastrand::usize(..5)],
         workers: [1, 1, 2][fastrand::usize(..3)],
-        durability: [Durability::None, Durability::Interval, Durability::Always][fastrand::usize(..3)],
+        durability: [Durability::Always, Durability::Interval, Durability::None]
+            [fastrand::usize(..if is_crowded { 1 } else { 3 })],
         memory_bytes_max: is_small.then_some(256 << 10),
-        dead_bytes_max: None,
+        dead_bytes_max: is_crowded.then_some(64 << 10),
         eviction: if is_small && fastrand::bool() { Eviction::Volatile } else { Eviction::Never },
     }
 }
@@ -75,6 +80,18 @@ fn overfill(cluster: &Cluster, count: &RefCell<Count>) {
     count.borrow_mut().evicted = evicted;
 }
 
+/// Makes and removes keys while the faults last, so that the tombstones cannot wait for a replica.
+fn churn(cluster: &Cluster, count: &RefCell<Count>) {
+    for number in 0..FAULTS_MS / 100 {
+        let (node, key) = (fastrand::usize(..cluster.len()), format!("{number:<2000}"));
+        cluster.call(node, &["SET", &key, "v"]);
+        cluster.call(node, &["DEL", &key]);
+        cluster.sleep_ms(100);
+    }
+    let has_revoked = (0..cluster.len()).any(|node| cluster.info(node, "nodes_revoked") > Some(0));
+    count.borrow_mut().revoked = has_revoked.into();
+}
+
 /// Starts a node again that has not begun because its disk was full, or because it was killed between its admission and
 /// the first write of its metadata.
 fn follow_advice(cluster: &Cluster, node: usize) {
@@ -91,16 +108,19 @@ fn suffer(cluster: &Rc<Cluster>) -> Verdict<Count> {
     let (clients, faults) = (Clients::start(cluster), Rc::new(Faults::default()));
     let (count, verdict) = (Rc::new(RefCell::new(Count::default())), Rc::new(RefCell::new(Ok(()))));
     let mut threads = Vec::new();
-    for place in 0..FAULTS + usize::from(cluster.layout.memory_bytes_max.is_some()) {
+    for place in 0..=FAULTS {
         let (own, faults, count, verdict) =
             (Rc::clone(cluster), Rc::clone(&faults), Rc::clone(&count), Rc::clone(&verdict));
         threads.push(cluster.system.start(OUTSIDE, move || {
             // Every run has a node that is killed or loses power.
             let kind =
                 if place == 0 { 2 * fastrand::usize(..2) } else { fastrand::usize(..Fault::ALL.len()) };
+            if place == FAULTS && own.layout.dead_bytes_max.is_some() {
+                return churn(&own, &count);
+            }
             own.sleep_ms(fastrand::u64(..FAULTS_MS));
             if place == FAULTS {
-                return overfill(&own, &count);
+                return own.layout.memory_bytes_max.iter().for_each(|_| overfill(&own, &count));
             }
             match faults.inject(&own, Fault::ALL[kind]) {
                 Ok(has_happened) => count.borrow_mut().faults[kind] += u64::from(has_happened),
@@ -150,18 +170,20 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
         lost_writes,
         evicted,
         too_large,
+        revoked,
         simulated_s,
         ..
     } = count;
     println!(
         "{seeds} seeds of whole nodes, {simulated_s} simulated seconds: {done} operations done, {refused} refused, \
          {unknown} unknown; {undecided} histories too long to judge; {lost_writes} writes lost with the power, \
-         {evicted} values evicted, {too_large} refused for memory: {:.1} seeds a core-second",
+         {evicted} values evicted, {too_large} refused for memory, {revoked} runs with a revocation: \
+         {:.1} seeds a core-second",
         seeds as f64 / (cpu_seconds() - started)
     );
     println!("faults: {:?}", Fault::ALL.iter().zip(faults).collect::<Vec<_>>());
     assert!(
-        faults.iter().chain(&[refused, unknown, evicted, too_large]).all(|count| *count > 0),
+        faults.iter().chain(&[refused, unknown, evicted, too_large, revoked]).all(|count| *count > 0),
         "{count:?}"
     );
     assert!(
