@@ -122,24 +122,6 @@ fn a_node_that_returns_with_its_data_need_not_recover() {
 }
 
 #[test]
-fn a_node_that_returns_is_sent_the_writes_that_it_missed_without_consensus() {
-    const KEYS: usize = 20_000;
-    // The first node drives the rounds.
-    for (away, other) in [(0, 1), (2, 0)] {
-        let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
-        cluster.nodes[away].signal(Signal::TERM);
-        cluster.nodes[away].exit();
-        wait_until("it is missed", || cluster.resp(other).call(&["SET", "key:0", "v"]) == Reply::ok());
-        fill(&mut cluster.resp(other), KEYS, 100);
-        cluster.restart(away);
-        wait_until("it is back", || cluster.state(away) == "active");
-        wait_until("it has every key", || held(&cluster, away) == KEYS as i64);
-        let prepared: u64 = (0..3).map(|node| cluster.resp(node).info("rounds_prepared")).sum();
-        assert_eq!(prepared, 0);
-    }
-}
-
-#[test]
 fn the_last_node_makes_a_new_cluster_with_what_it_has_saved() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
     fill(&mut cluster.resp(0), 200, 5);

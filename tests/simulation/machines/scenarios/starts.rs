@@ -72,11 +72,15 @@ fn return_briefly(cluster: &Cluster, away: usize) -> Verdict {
     cluster.start_with(away, compare_seldom);
     cluster.sleep_ms(10_000);
     ensure(cluster.info(away, "cells") == Some(KEYS), "the node still lacks writes")?;
+    ensure(
+        (0..3).all(|node| cluster.info(node, "rounds_prepared") == Some(0)),
+        "a repair has needed consensus",
+    )?;
     ensure(cluster.served(away, &["AT", "ONE", "GET", "key:0"])? == Reply::bulk("v"), "it has another value")
 }
 
 #[test]
-fn a_node_that_returns_gets_even_the_last_writes_that_it_missed_within_seconds() {
+fn a_node_that_returns_gets_even_its_last_missed_writes_within_seconds_and_without_consensus() {
     // The first node drives the rounds.
     Scenario(durable(3), |cluster| return_briefly(cluster, 0)).holds();
     Scenario(durable(3), |cluster| return_briefly(cluster, 2)).holds();
