@@ -97,7 +97,7 @@ fn churn(cluster: &Cluster, count: &RefCell<Count>) {
 fn follow_advice(cluster: &Cluster, node: usize) {
     let Some(Err(error)) = cluster.ending(node) else { return };
     let replaces = error.contains("start it with --replace");
-    if replaces || error.starts_with("cannot") && error.contains("No space left") {
+    if replaces || error.contains("No space left") && !error.contains("cannot save values") {
         cluster.start_with(node, |config| {
             config.cluster.iter_mut().for_each(|member| member.replace = replaces);
         });

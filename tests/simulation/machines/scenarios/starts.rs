@@ -68,6 +68,8 @@ fn return_briefly(cluster: &Cluster, away: usize) -> Verdict {
     cluster.wait_until_healthy()?;
     cluster.sleep_ms(15_000);
     cluster.kill(away);
+    // Otherwise the node would wait for its clock, and the writes would be old when it returns.
+    cluster.sleep_ms(5_000);
     fill(cluster, 1)?;
     cluster.start_with(away, compare_seldom);
     cluster.sleep_ms(10_000);
