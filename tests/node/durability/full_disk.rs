@@ -64,7 +64,10 @@ fn a_flush_works_when_removals_have_used_up_the_reserve() {
     // No snapshot of these fits into the reserve, and the removals of the others are longer than it.
     (0..48).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), Reply::ok()));
     (0..600).for_each(|key| assert_eq!(client.call(&["SET", &format!("{key}{long_key}"), "1"]), Reply::ok()));
+    // A node that saw the disk fill would begin a snapshot, whose space the removals would get when it fails.
+    process.signal(Signal::STOP);
     disk.fill();
+    process.signal(Signal::CONT);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let mut remover = Client::connect(process.address);
