@@ -137,6 +137,14 @@ fn histories_hold_while_clocks_step_together() {
     assert!(count.clock_steps > seeds, "clocks step");
 }
 
+#[test]
+// It fails: a node that is behind the others while they slew back refuses their versions until they arrive.
+#[ignore = "the fault is not mended"]
+fn a_node_that_starts_while_the_others_go_back_refuses_nothing() {
+    let run = run_leaning(CORRECTED, 368_781_543_981_480_048, false, &Invariant::ALL);
+    assert!(run.broken.is_none(), "{:?}", run.broken);
+}
+
 /// Corrects the clocks of all machines by an hour, and restarts a node at the same time. Returns how many requests are
 /// refused after it is active again, and how far the nodes' final times are from their machines' clocks.
 fn correct_all_and_restart_one(seed: u64) -> (u64, Vec<u64>) {
