@@ -10,4 +10,5 @@ mod converted;
 mod files;
 mod layouts;
 mod names;
+mod release;
 mod sample;
