@@ -106,8 +106,6 @@ pub enum SeededBug {
     EpochIgnored,
     /// A write of which a replica got two copies counts as refused when one of them is refused.
     CopiesForgotten,
-    /// A restarted node issues versions as the same writer as before, from the wall clock on.
-    ClockReused,
     /// A starting node uses its machine's clock instead of the cluster's time.
     StartsByItsMachine,
     /// Versions are issued beyond the persisted clock bound.

@@ -1,170 +1,28 @@
-//! Anti-entropy rounds in the simulation: each node's first worker drives them, every worker answers.
-//!
-//! Invariant: floors are as old as in production, by the clock of each node. So that enough operations are older, runs
-//! with rounds have a longer phase with faults and shorter timeouts.
+//! Anti-entropy rounds: interleavings in which a difference is missed, or a removal forgotten, if one rule is omitted.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus::cluster::anti_entropy::{AntiEntropy, ComparedCells, RoundOrder, answer, answer_copy};
-use annulus::cluster::coordinator::{Action, Ask, ClientTag};
-use annulus::cluster::replica::{Cells, Merged, Replica, ReplicaRole, Source};
+use annulus::cluster::anti_entropy::{AntiEntropy, ComparedCells, RoundOrder, answer};
+use annulus::cluster::replica::{Cells, Merged, Source};
 use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::view::RoutingView;
-use annulus::message::peer::{Cell, CollectionFloor, Content, RangeRequest, RangeStep, SliceDigest};
-use annulus::protocol::page::encode_range_request;
+use annulus::message::peer::{Cell, CollectionFloor, Content, RangeStep, SliceDigest};
 use annulus::protocol::peer::PeerMessage;
-use annulus::protocol::range_copy::{CopyStep, RangeCopy};
-use annulus::seeded_bug::{SeededBug, seeded_bug, with_bug};
-use annulus::store::{Store, Sweeper};
+use annulus::seeded_bug::{SeededBug, with_bug};
+use annulus::store::Store;
 use annulus::types::{
-    Epoch, Level, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId, Zone,
+    Epoch, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId, Zone,
 };
 
-use crate::agenda::Event;
-use crate::links::{Origin, next_message};
-use crate::network::REPEATED_WITHIN_NS;
-use crate::node::{Node, OperationResult};
-use crate::topology::revoked;
-use crate::world::{MS, World};
-
-/// Clients with numbers from here are rounds: the number of the node follows.
-pub(crate) const FIRST_COMPARER: usize = 1 << 20;
-
-/// The tokens of a part have this many bits in common: few, because there are few keys.
-pub(crate) const PART_BITS: u32 = 1;
-
-/// Timeout of operations in runs with rounds.
-pub(crate) const TIMEOUT_MS: u32 = 300;
-
-/// Maximum pause between two comparisons.
-const PAUSE_NS: u64 = 100 * MS;
-
-/// The latest floor that a node accepts at `wall`.
-fn floor_at(node: &Node, wall: WallTime) -> CollectionFloor {
-    let drift_ms = node.workers[0].replica.drift_max.as_millis() as u64;
-    let grace_ms = drift_ms + u64::from(TIMEOUT_MS);
-    let ended = WallTime(wall.0.saturating_sub(grace_ms));
-    CollectionFloor { stamp: Stamp::last_of(ended), expired: WallTime(ended.0.saturating_sub(grace_ms)) }
-}
-
-impl World {
-    /// Schedules the next step of a node's rounds.
-    pub(crate) fn plan_comparison(&mut self, number: usize, at_ns: u64) {
-        let node = &mut self.nodes[number];
-        if self.bias.compares && at_ns < node.compare_ns {
-            node.compare_ns = at_ns;
-            let restarts = node.restarts;
-            self.plan(at_ns, Event::Compare { node: number, restarts });
-        }
-    }
-
-    /// A node continues its rounds.
-    pub(crate) fn compare(&mut self, number: usize) {
-        let node = &mut self.nodes[number];
-        if node.compare_ns <= self.now_ns {
-            node.compare_ns = u64::MAX;
-        }
-        let (now, wall) = (Timestamp(self.now_ns), node.observe(self.now_ns));
-        let drift_ms = node.workers[0].replica.drift_max.as_millis() as u64;
-        let next = floor_at(node, WallTime(wall.0.saturating_sub(drift_ms)));
-        let pause = Duration::from_nanos(if self.healing { 20 * PAUSE_NS } else { PAUSE_NS });
-        let mut orders = Vec::new();
-        let view = &node.workers[0].view;
-        seeded_bug!(RevokedCounted => let view = &{
-            let mut view = view.clone();
-            if view.epoch == node.log.topology().epoch {
-                view.set_revoked(revoked(node.log.topology()));
-            }
-            view
-        });
-        node.rounds.resume(now, view, next, pause, &mut orders);
-        for order in orders {
-            match order {
-                RoundOrder::Ask(to, request) => {
-                    let mut bytes = Vec::new();
-                    encode_range_request(&request, &mut bytes);
-                    let to = self.index_of(to).expect("it is in the topology");
-                    self.send_request(number, 0, to, &bytes, Some(REPEATED_WITHIN_NS));
-                }
-                RoundOrder::Copy(to, frame) => {
-                    let to = self.index_of(to).expect("it is in the topology");
-                    self.send_request(number, 0, to, &frame, Some(REPEATED_WITHIN_NS));
-                }
-                RoundOrder::Repair(round, key) => {
-                    let node = &mut self.nodes[number];
-                    let client = ClientTag(((FIRST_COMPARER + number) as u64) << 32 | u64::from(round));
-                    let (hash, level, action) = (node.store.hash(&key), Level::All, Action::Repair);
-                    let ask = Ask { client, key: &key, hash, level, action, durable: false };
-                    node.workers[0].coordinator.begin(now, &ask, &mut self.sink);
-                    self.carry_out(number, 0);
-                }
-            }
-        }
-        let at_ns = self.nodes[number].rounds.next_timeout().0.max(self.now_ns + MS);
-        self.plan_comparison(number, at_ns);
-    }
-
-    /// A replica carries out a step.
-    pub(crate) fn take_range_request(
-        &mut self,
-        number: usize,
-        worker: usize,
-        origin: Origin,
-        request: &RangeRequest,
-    ) {
-        let node = &self.nodes[number];
-        let mut bytes = Vec::new();
-        let old = floor_at(node, node.wall);
-        answer(request, &node.workers[worker].replica, old, &node.store, &mut bytes);
-        let raised = matches!(request.step, RangeStep::Raise { .. })
-            && matches!(next_message(&bytes), Some((PeerMessage::RangeDigests(_), _)));
-        if raised {
-            self.count.floors += 1;
-            self.collected = self.collected.max(Version::last_of(request.floor.stamp));
-            self.trace.note(self.now_ns, &[12, number as u64], || {
-                format!("node {number} raises its floor to {:?}", request.floor)
-            });
-        }
-        self.send_answer(number, origin, &bytes);
-    }
-
-    /// A replica carries out a step of a copy.
-    pub(crate) fn take_copy(&mut self, number: usize, worker: usize, origin: Origin, copy: &RangeCopy<'_>) {
-        let (node, mut bytes) = (&self.nodes[number], Vec::new());
-        answer_copy(copy, &node.workers[worker].replica, floor_at(node, node.wall), &node.store, &mut bytes);
-        self.count.cell_copies += u64::from(copy.head.step == CopyStep::Store);
-        self.send_answer(number, origin, &bytes);
-    }
-
-    /// A node receives the answer to a step.
-    pub(crate) fn take_comparison(&mut self, number: usize, from: usize, message: &PeerMessage<'_>) {
-        let from = self.nodes[from].number;
-        let node = &mut self.nodes[number];
-        node.rounds.handle(from, message, &node.store);
-        self.plan_comparison(number, self.now_ns);
-    }
-
-    /// A repair has ended.
-    pub(crate) fn repaired(&mut self, number: usize, round: u64, told: &OperationResult) {
-        let done = !matches!(told, OperationResult::Refused | OperationResult::Unknown);
-        self.count.repaired += u64::from(done);
-        self.nodes[number].rounds.repaired(round as u32, done);
-        self.plan_comparison(number, self.now_ns);
-    }
-
-    /// A node drops dead cells up to its floors.
-    pub(crate) fn collect(&mut self, number: usize) {
-        let collected = self.nodes[number].store.collect(&mut Sweeper::new(0, 1), usize::MAX);
-        self.count.collected += collected;
-    }
-}
+use crate::MS;
+use crate::stage::{PART_BITS, active_replica, next_message, store};
 
 /// Compares three replicas of which one gets a client's old write after the digests. Returns whether it has stored it,
 /// whether the next comparison finds a difference, and whether there is one.
 fn write_after_the_digests() -> [bool; 3] {
-    let stores = [(); 3].map(|()| crate::node::new_store());
+    let stores = [(); 3].map(|()| store());
     let span = TokenSpan { first: Token(0), last: Token(u64::MAX) };
     let digests = |above, until| {
         let all = stores.each_ref().map(|store| store.digest(span, above, until, 1, usize::MAX));
@@ -218,15 +76,10 @@ const REMOVED: (u64, Content<'_>) = (900, Content::Tombstone);
 /// A store with one key, whose version is of this time.
 fn store_with((at_ms, content): (u64, Content<'_>)) -> Store {
     let version = Version { stamp: Stamp::at(WallTime(at_ms)), writer: WriterId(1) };
-    let store = crate::node::new_store();
+    let store = store();
     let merged = Cells::merge(&store, b"key", Cell { version, content }, Source::Repair, WallTime(2_000));
     assert!(matches!(merged, Ok(Merged::Stored { .. })));
     store
-}
-
-pub(crate) fn active_replica(epoch: Epoch) -> Replica {
-    let clock_bound = WallTime(u64::MAX);
-    Replica { epoch, role: ReplicaRole::Active, drift_max: Duration::ZERO, clock_bound, suspended_ms: 0 }
 }
 
 /// Compares three replicas with these cells; the last one may be `replaced` in a new epoch when all have sent the key's
@@ -280,8 +133,7 @@ fn what_was_compared_in_one_epoch_raises_no_floor_in_the_next() {
 
 /// The replicas that are named after ten seconds of rounds in which the last one lacks a key and refuses its repair.
 fn named_beside_a_full_replica() -> Vec<u16> {
-    let (stores, nodes) =
-        ([store_with(OLD), store_with(OLD), crate::node::new_store()], [1, 2, 3].map(NodeNumber));
+    let (stores, nodes) = ([store_with(OLD), store_with(OLD), store()], [1, 2, 3].map(NodeNumber));
     let member = |node| Member { node, token_owner: node, zone: Zone(0), virtual_nodes: 4 };
     let ring = Ring::new(&nodes.map(member), NonZeroUsize::new(3).expect("not zero"), 7);
     let view = RoutingView::new(Epoch(1), Arc::new(ring), nodes[0], nodes);

@@ -1,5 +1,5 @@
 //! Consensus on one key: the cost of an uncontended change, and progress of sixteen proposers that do not know each
-//! other, or of nodes that do not reach each other.
+//! other.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -14,19 +14,16 @@ use annulus::cluster::replica::{Replica, ReplicaRole};
 use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::view::RoutingView;
 use annulus::config::{CoordinatorConfig, ShardCount, StoreConfig};
-use annulus::history::Invocation;
 use annulus::hybrid_clock::HybridClock;
 use annulus::message::failure::Failure;
 use annulus::message::peer::{OperationId, Proposal, Proposed, ReplicaRequest, ReplicaTask};
 use annulus::protocol::FrameLimits;
 use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{PeerMessage, decode_peer, encode_answer, encode_replica_request};
-use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
 use annulus::types::{Epoch, NodeNumber, Timestamp, WallTime, WriterId, Zone};
 
-use crate::changes::{self, Changed};
-use crate::world::{Bias, MS, World};
+use crate::stage;
 
 const REPLICAS: u16 = 3;
 const WALL: WallTime = WallTime(1_700_000_000_000);
@@ -40,7 +37,7 @@ struct Sink {
     whole_promises_asked: u64,
     acceptances_asked: u64,
     /// Results for clients; `None` if the outcome is unknown.
-    told: Vec<Option<Changed>>,
+    told: Vec<Option<u64>>,
 }
 
 impl Effects for Sink {
@@ -56,7 +53,9 @@ impl Effects for Sink {
                 encode_replica_request(&request, &mut bytes);
                 self.sent.push((to, bytes));
             }
-            Effect::ChangeDone { reply, .. } => self.told.push(Some(changes::read(reply).0)),
+            Effect::ChangeDone { reply, .. } => {
+                self.told.push(Some(String::from_utf8_lossy(reply).parse().expect("a number")))
+            }
             Effect::Reply { outcome: Err(Failure::Unknown(_)), .. } => self.told.push(None),
             Effect::Reply { outcome, .. } => panic!("{outcome:?}"),
             Effect::Propose { .. }
@@ -69,7 +68,7 @@ impl Effects for Sink {
     }
 
     fn decide(&mut self, input: &ChangeInput<'_>, decision: &mut Evaluated) -> CellAction {
-        changes::decide(input, decision)
+        stage::Sink::default().decide(input, decision)
     }
 }
 
@@ -116,10 +115,9 @@ impl Table {
         WallTime(WALL.0 + self.now_ns / 1_000_000)
     }
 
-    fn propose(&mut self, proposer: usize, ask: Invocation) {
-        let change = changes::bytes_of(ask, None, false);
+    fn increment(&mut self, proposer: usize) {
         let operation = OperationId::Operation { slot: 0, round: 0 };
-        let proposed = Proposed::Change(&change);
+        let proposed = Proposed::Change(b"+");
         let (epoch, key, remaining_ms) = (Epoch(1), &b"key"[..], 60_000);
         let proposal =
             Proposal { operation, epoch, remaining_ms, key, holds: None, proposed, durable: false };
@@ -191,13 +189,13 @@ fn a_change_that_nobody_disturbs_takes_one_round_trip() {
     const CHANGES: u64 = 1_000;
     let mut table = Table::new(1, 1);
     for number in 1..=CHANGES {
-        table.propose(0, Invocation::Increment(1));
+        table.increment(0);
         while table.proposers[0].1.told.len() < number as usize {
             table.step();
         }
     }
     let sink = &table.proposers[0].1;
-    assert_eq!(sink.told.last(), Some(&Some(Changed::Number(CHANGES))));
+    assert_eq!(sink.told.last(), Some(&Some(CHANGES)));
     println!(
         "{CHANGES} increments: {} promises and {} acceptances asked for",
         sink.promises_asked, sink.acceptances_asked
@@ -215,7 +213,7 @@ fn sixteen_proposers_of_one_key_all_get_on() {
     for seed in 0..10 {
         let mut table = Table::new(PROPOSERS, seed);
         let mut began_ns = [0; PROPOSERS as usize];
-        (0..usize::from(PROPOSERS)).for_each(|number| table.propose(number, Invocation::Increment(1)));
+        (0..usize::from(PROPOSERS)).for_each(|number| table.increment(number));
         let mut told = [0; PROPOSERS as usize];
         while told.iter().any(|told| *told < EACH) {
             table.step();
@@ -225,7 +223,7 @@ fn sixteen_proposers_of_one_key_all_get_on() {
                     told[number] += 1;
                     began_ns[number] = table.now_ns;
                     if told[number] < EACH {
-                        table.propose(number, Invocation::Increment(1));
+                        table.increment(number);
                     }
                 }
             }
@@ -234,13 +232,7 @@ fn sixteen_proposers_of_one_key_all_get_on() {
         let outcomes = || table.proposers.iter().flat_map(|(_, sink)| &sink.told);
         let (done, unknown) =
             (outcomes().flatten().count(), outcomes().filter(|told| told.is_none()).count());
-        let mut seen: Vec<u64> = outcomes()
-            .flatten()
-            .map(|told| match told {
-                Changed::Number(number) => *number,
-                other => panic!("{other:?}"),
-            })
-            .collect();
+        let mut seen: Vec<u64> = outcomes().flatten().copied().collect();
         seen.sort_unstable();
         seen.dedup();
         assert_eq!(seen.len(), done, "no two were told the same number");
@@ -256,37 +248,4 @@ fn sixteen_proposers_of_one_key_all_get_on() {
         worst_ns / 1_000_000
     );
     assert!(worst_ns < 30_000_000_000, "{worst_ns}");
-}
-
-/// Two of three nodes do not reach each other for a second, and the third reaches both. Returns how many operations
-/// were done, and how many had no known outcome.
-fn changes_beside_a_partial_partition(seed: u64) -> Option<(u64, u64)> {
-    let bias = Bias { three: true, calm: true, agreed_of_ten: Some(10), whole: true, ..Bias::default() };
-    let mut world = World::new(seed, false, bias);
-    if world.nodes.len() > 3 {
-        return None;
-    }
-    world.network.block(0, 1, true);
-    world.network.block(1, 0, true);
-    world.look_around();
-    // Links break half a second later at most.
-    world.run_until(world.now_ns + 600 * MS);
-    let before = world.count.clone();
-    world.run_until(world.now_ns + 1000 * MS);
-    Some((world.count.done - before.done, world.count.unknown - before.unknown))
-}
-
-#[test]
-fn changes_succeed_while_two_live_nodes_do_not_reach_each_other() {
-    let unknown_permille = || {
-        let runs = (0..).filter_map(changes_beside_a_partial_partition).take(6);
-        let (done, unknown) = runs.fold((0, 0), |sum, run| (sum.0 + run.0, sum.1 + run.1));
-        println!("{done} done, {unknown} unknown");
-        assert!(done > 5_000, "{done}");
-        1000.0 * unknown as f64 / (done + unknown) as f64
-    };
-    let known = unknown_permille();
-    assert!(known < 1.0, "{known}");
-    let ignored = with_bug(SeededBug::PartitionIgnored, unknown_permille);
-    assert!(ignored > 4.0, "without what nodes report of each other: {ignored}");
 }

@@ -17,10 +17,8 @@ use annulus::types::{
     Epoch, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId, Zone,
 };
 
-use crate::comparisons::{PART_BITS, active_replica};
-use crate::links::next_message;
-use crate::node::new_store;
-use crate::world::MS;
+use crate::MS;
+use crate::stage::{PART_BITS, active_replica, next_message, store};
 
 const NODES: [NodeNumber; 3] = [NodeNumber(1), NodeNumber(2), NodeNumber(3)];
 const FLOOR: CollectionFloor =
@@ -34,7 +32,7 @@ fn cell(value: &[u8]) -> Cell<'_> {
 /// Three stores. Those in `holders` have these values; the others have restarted, and refuse every old version.
 fn stores(holders: &[usize], values: &[Vec<u8>]) -> [Store; 3] {
     std::array::from_fn(|place| {
-        let store = new_store();
+        let store = store();
         if holders.contains(&place) {
             for (key, value) in values.iter().enumerate() {
                 Cells::merge(&store, &key.to_le_bytes(), cell(value), Source::Client, WallTime(800))
@@ -132,7 +130,7 @@ fn nodes_of_an_earlier_protocol_are_sent_no_copy() {
 
 #[test]
 fn a_copy_that_arrives_after_its_key_was_removed_and_collected_is_refused() {
-    let store = new_store();
+    let store = store();
     store.raise_floor(TokenSpan { first: Token(0), last: Token(u64::MAX) }, FLOOR);
     assert!(!store.store_copy(b"key", cell(b"value")));
     assert_eq!(store.live_len(), 0);

@@ -5,8 +5,8 @@ use annulus::message::topology::TopologyChange;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp};
 
-use crate::topology::founded;
-use crate::world::MS;
+use crate::MS;
+use crate::founding::founded;
 
 /// Three voters, and the messages that are on their way.
 struct Voters {

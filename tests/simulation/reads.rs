@@ -14,11 +14,11 @@ use annulus::message::topology::{RingMembers, TopologyChange};
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
+use crate::founding::founded;
 use crate::stage::{
     FAR, KEY, Sink, Stage, WALL, begin, cell, change, coordinator, increment, put, replicas, ring, store,
     version, view,
 };
-use crate::topology::founded;
 
 /// Two of three replicas hold the newest value; the first sends its version and then does not respond. Returns the
 /// result of a get or a change.

@@ -11,9 +11,9 @@ use annulus::cluster::topology::TopologyLog;
 use annulus::config::VIRTUAL_NODES_DEFAULT;
 use annulus::types::{NodeNumber, Zone};
 
+use crate::MS;
 use crate::agreement::world::{Event, World as Log};
 use crate::membership::world::World as Gossip;
-use crate::world::MS;
 
 /// Time over which messages of an undisturbed cluster are counted.
 const SPAN_MS: u64 = 3_000;

@@ -82,3 +82,9 @@ pub(crate) fn hold<T: Total>(
     }
     total.into_inner().expect("all have ended")
 }
+
+/// CPU time of this process.
+pub(crate) fn cpu_seconds() -> f64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+}

@@ -10,7 +10,7 @@ use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp};
 
-use crate::links::next_message;
+use crate::stage::next_message;
 use crate::stage::{KEY, Sink, Stage, cell, change, coordinator, replicas, view};
 
 const LONG_BYTES: usize = 1 << 20;

@@ -31,6 +31,9 @@ use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Token, Version,
 
 pub(crate) const WALL: WallTime = WallTime(1_700_000_000_000);
 
+/// The tokens of a part of an anti-entropy round have this many bits in common: few, because there are few keys.
+pub(crate) const PART_BITS: u32 = 1;
+
 /// The key of most scenarios.
 pub(crate) const KEY: &[u8] = b"key";
 
@@ -368,4 +371,17 @@ pub(crate) fn begin(
 /// A put of a value that does not expire.
 pub(crate) fn put(value: &[u8]) -> Action<'_> {
     Action::Put { value, expires_at: None }
+}
+
+/// The first message in `bytes` and its length; `None` if it is incomplete.
+pub(crate) fn next_message(bytes: &[u8]) -> Option<(PeerMessage<'_>, usize)> {
+    let limits = FrameLimits::default();
+    let Ok(Split::Frame(frame)) = split_frame(bytes, &limits) else { return None };
+    Some((decode_peer(frame, &limits).expect("it was encoded"), frame.bytes_total()))
+}
+
+/// A replica that serves this epoch.
+pub(crate) fn active_replica(epoch: Epoch) -> Replica {
+    let clock_bound = WallTime(u64::MAX);
+    Replica { epoch, role: ReplicaRole::Active, drift_max: Duration::ZERO, clock_bound, suspended_ms: 0 }
 }

@@ -83,6 +83,9 @@ impl Publisher {
         let (state, recovering) = (node.map(|node| node.state), those_in(NodeState::Recovering));
         seeded_bug!(RecoveringCounted => let state = state.map(|it| if it.owns() { NodeState::Active } else { it }));
         seeded_bug!(RecoveringCounted => let recovering = Vec::new());
+        seeded_bug!(RevokedCounted => let state = state.filter(|it| *it != NodeState::Revoked).or(Some(NodeState::Active)));
+        let is_flushing = topology.flush.pending.contains(&own);
+        seeded_bug!(ServedBeforeFlushed => let is_flushing = false);
         let counts = state == Some(NodeState::Active);
         let milliseconds = |ms: u32| Duration::from_millis(u64::from(ms));
         let cluster_view = PublishedView {
@@ -95,7 +98,7 @@ impl Publisher {
             paused: topology.paused,
             incarnation: node.map(|node| node.incarnation),
             role: match state {
-                Some(_) if serves && topology.flush.pending.contains(&own) => ReplicaRole::Flushing,
+                Some(_) if serves && is_flushing => ReplicaRole::Flushing,
                 Some(NodeState::Active | NodeState::Joining) if serves => ReplicaRole::Active,
                 Some(NodeState::Recovering) if serves => ReplicaRole::Recovering,
                 _ => ReplicaRole::Absent,

@@ -27,6 +27,7 @@ use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
 use crate::config::durability::PROGRESS_INTERVAL;
 use crate::durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
+use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::files::VALUES;
 use crate::server::shared::Shared;
@@ -161,6 +162,7 @@ pub(crate) fn open(
     let loaded = loading::load_on_all_cores(&disk, loader, progress(clock, total, percent))
         .or_else(|error| damage::go_on(error, &disk, shared, remedies))
         .map_err(|source| ValuesError::Load { path: path.clone(), source })?;
+    seeded_bug!(ExpiredDroppedAtLoad => store.sweep(&mut crate::store::Sweeper::new(0, 1), clock.wall(), usize::MAX));
     if !is_new {
         let seconds = clock.now().nanos_since(begun) as f64 / 1e9;
         tracing::info!("loaded {} keys from {} in {seconds:.1} s", store.live_len(), path.display());

@@ -38,6 +38,7 @@ use crate::config::{CoordinatorConfig, DRIFT_MAX_DEFAULT, Limits, work};
 use crate::hybrid_clock::HybridClock;
 use crate::protocol::FrameLimits;
 use crate::protocol::resp::request::Arguments;
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::sockets::{Event, Registry, TcpListener};
@@ -150,7 +151,9 @@ impl Replication {
         }
         let (own, operations) = (self.cluster.own.node, &mut self.operations);
         if let Some(incarnation) = cluster_view.incarnation {
-            let writer = WriterId::new(incarnation.0, self.index);
+            let (incarnation, worker) = (incarnation.0, self.index);
+            seeded_bug!(WorkersShareAWriter => let worker = 0);
+            let writer = WriterId::new(incarnation, worker);
             let writer = writer.expect("the log gives no incarnation beyond the bound");
             operations.coordinator.become_writer(writer);
         }

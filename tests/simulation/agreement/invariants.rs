@@ -166,3 +166,19 @@ fn talk(world: &World, one: NodeNumber, other: NodeNumber) -> bool {
     let (Some(one), Some(other)) = (world.place_of(one), world.place_of(other)) else { return false };
     world.processes[one].runs() && world.processes[other].runs() && world.network.is_connected(one, other)
 }
+
+/// The leader of each term: there is at most one, even at different times.
+#[derive(Default)]
+pub(crate) struct Leaders(BTreeMap<u64, NodeNumber>);
+
+impl Leaders {
+    pub(crate) fn see(&mut self, term: u64, node: NodeNumber) -> Option<String> {
+        let first = *self.0.entry(term).or_insert(node);
+        (first != node).then(|| format!("{first:?} and {node:?} both led in term {term}"))
+    }
+
+    /// Number of terms with a leader.
+    pub(crate) fn count(&self) -> u64 {
+        self.0.len() as u64
+    }
+}

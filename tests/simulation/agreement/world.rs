@@ -19,11 +19,11 @@ use annulus::types::{NodeNumber, Timestamp};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::agreement::fault_injection::{Fault, Kind, plan};
+use crate::agreement::invariants::Leaders;
 use crate::agreement::invariants::{
     Agreed, ELECTION_NS_MAX, Given, Invariant, can_elect, has_leader, lost_agreement,
 };
 use crate::agreement::process::Process;
-use crate::invariants::Leaders;
 use crate::network::{Network, REPEATED_WITHIN_NS, Traffic};
 use crate::seeds::Total;
 

@@ -16,6 +16,7 @@ use crate::config::turn;
 use crate::message::peer::{Fetch, HeldSpan, List, ReplicaRefusal, ReplicaResponse, ReplicaResult};
 use crate::protocol::page::PageWriter;
 use crate::protocol::peer::encode_answer;
+use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
 use crate::server::replication::links::inbound_links::InboundLinks;
 use crate::server::shared::cluster::ClusterHandle;
@@ -91,8 +92,10 @@ fn page_for(
     store: &Store,
 ) -> Vec<u8> {
     let mut frame = Vec::new();
+    let has_earlier_epoch = cluster.adopted() < fetch.epoch;
+    seeded_bug!(HandedOverTooEarly => let has_earlier_epoch = false);
     // The worker that recovers sets the flag before it has adopted the epoch.
-    let is_early = cluster.adopted() < fetch.epoch
+    let is_early = has_earlier_epoch
         || replica.role == ReplicaRole::Recovering && cluster.has_leftovers.load(Ordering::SeqCst);
     let left_out = is_early || view.is_revoked(requester);
     let left_out = left_out.then_some(ReplicaRefusal::NotServing);

@@ -7,13 +7,12 @@ use annulus::config::{Durability, Eviction};
 use annulus::server::simulated::Kernel;
 use support::harness::Reply;
 
-use crate::cpu_seconds;
 use crate::machines::clients::Clients;
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::faults::{Fault, Faults};
 use crate::machines::simulate;
 use crate::machines::system::OUTSIDE;
-use crate::seeds::{Total, fixed_and_fresh, hold, many, number_in_environment};
+use crate::seeds::{Total, cpu_seconds, fixed_and_fresh, hold, many, number_in_environment};
 
 /// The number of faults in a run, and the time in which they begin.
 const FAULTS: usize = 6;
