@@ -8,27 +8,13 @@
 //! simulations of their own, `agreement` and `membership`, which reach larger clusters and harsher networks.
 
 mod agreement;
-mod combined;
-mod comparisons;
-mod contention;
-mod copies;
-mod founding;
-mod late_flush;
-mod leaves;
 mod machines;
 mod membership;
 mod network;
-mod reads;
-mod rejoining;
-mod rounds;
 mod scale;
+mod scripted;
 mod seeded_bugs;
 mod seeds;
-mod splices;
-mod stage;
-mod streamed;
-mod votes;
-mod writes;
 
 #[global_allocator]
 static ALLOCATOR: annulus::Allocator = annulus::Allocator;

@@ -10,7 +10,7 @@ use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp, WallTime};
 
 use crate::MS;
-use crate::founding::{founded, join_request};
+use crate::scripted::founding::{founded, join_request};
 
 /// Whether the fourth process of the only voter keeps the values of its first, if the log of a cluster with this
 /// version of the protocol had so many entries.

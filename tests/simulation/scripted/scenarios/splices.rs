@@ -10,8 +10,8 @@ use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp};
 
-use crate::stage::next_message;
-use crate::stage::{KEY, Sink, Stage, cell, change, coordinator, replicas, view};
+use crate::scripted::stage::next_message;
+use crate::scripted::stage::{KEY, Sink, Stage, cell, change, coordinator, replicas, view};
 
 const LONG_BYTES: usize = 1 << 20;
 

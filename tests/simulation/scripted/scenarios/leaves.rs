@@ -10,8 +10,8 @@ use annulus::message::topology::TopologyChange;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Level, WallTime};
 
-use crate::founding::founded;
-use crate::stage::{FAR, KEY, Stage, WALL, begin, cell, coordinator, put, store};
+use crate::scripted::founding::founded;
+use crate::scripted::stage::{FAR, KEY, Stage, WALL, begin, cell, coordinator, put, store};
 
 /// A replica leaves, and another node has received the key when a write reaches two nodes: the present owners, if the
 /// leaving one `leaves` in the end, or the future owners, if that is cancelled. Returns the results of the write and of

@@ -9,7 +9,9 @@ use annulus::message::peer::{Cell, Content};
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, Stamp, Timestamp, Version, WallTime, WriterId};
 
-use crate::stage::{FAR, KEY, Stage, WALL, begin, cell, coordinator, increment, put, replicas, ring, view};
+use crate::scripted::stage::{
+    FAR, KEY, Stage, WALL, begin, cell, coordinator, increment, put, replicas, ring, view,
+};
 
 /// A proposer's clock is behind that of a writer, whose write meets its promise and is forwarded to it. A late copy of
 /// the write arrives after the write and a later change are done. Returns the result of a read.

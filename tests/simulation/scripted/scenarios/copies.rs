@@ -18,7 +18,7 @@ use annulus::types::{
 };
 
 use crate::MS;
-use crate::stage::{PART_BITS, active_replica, next_message, store};
+use crate::scripted::stage::{PART_BITS, active_replica, next_message, store};
 
 const NODES: [NodeNumber; 3] = [NodeNumber(1), NodeNumber(2), NodeNumber(3)];
 const FLOOR: CollectionFloor =

@@ -9,7 +9,7 @@ use annulus::message::peer::{Cell, Content};
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
-use crate::stage::{
+use crate::scripted::stage::{
     KEY, Stage, WALL, cell, change, coordinator, increment, moving_key, replicas, ring, store, version, view,
 };
 

@@ -17,7 +17,7 @@ use annulus::types::{
 };
 
 use crate::MS;
-use crate::stage::{PART_BITS, active_replica, next_message, store};
+use crate::scripted::stage::{PART_BITS, active_replica, next_message, store};
 
 /// Compares three replicas of which one gets a client's old write after the digests. Returns whether it has stored it,
 /// whether the next comparison finds a difference, and whether there is one.

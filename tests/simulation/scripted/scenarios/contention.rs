@@ -23,7 +23,7 @@ use annulus::protocol::peer::{PeerMessage, decode_peer, encode_answer, encode_re
 use annulus::store::Store;
 use annulus::types::{Epoch, NodeNumber, Timestamp, WallTime, WriterId, Zone};
 
-use crate::stage;
+use crate::scripted::stage;
 
 const REPLICAS: u16 = 3;
 const WALL: WallTime = WallTime(1_700_000_000_000);

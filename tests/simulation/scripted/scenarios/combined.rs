@@ -7,7 +7,7 @@ use annulus::message::peer::Cell;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Timestamp, WallTime};
 
-use crate::stage::{KEY, Stage, WALL, cell, change, coordinator, replicas, view};
+use crate::scripted::stage::{KEY, Stage, WALL, cell, change, coordinator, replicas, view};
 
 /// Changes arrive while the first of them waits for promises. Returns the results after one more round trip, and the
 /// number of accept requests to each replica.

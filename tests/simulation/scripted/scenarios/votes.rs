@@ -12,7 +12,7 @@ use annulus::cluster::view::RoutingView;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, NodeNumber, Timestamp, WallTime};
 
-use crate::stage::{Stage, WALL, cell, change, coordinator, increment, moving_key, ring, store};
+use crate::scripted::stage::{Stage, WALL, cell, change, coordinator, increment, moving_key, ring, store};
 
 /// The replication factor changes from five to three, and two clients increment the key. Returns their results.
 fn increments_around_a_page() -> [Vec<String>; 2] {

@@ -6,7 +6,7 @@ use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{NodeNumber, Timestamp};
 
 use crate::MS;
-use crate::founding::founded;
+use crate::scripted::founding::founded;
 
 /// Three voters, and the messages that are on their way.
 struct Voters {

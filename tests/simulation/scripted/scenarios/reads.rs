@@ -14,8 +14,8 @@ use annulus::message::topology::{RingMembers, TopologyChange};
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
-use crate::founding::founded;
-use crate::stage::{
+use crate::scripted::founding::founded;
+use crate::scripted::stage::{
     FAR, KEY, Sink, Stage, WALL, begin, cell, change, coordinator, increment, put, replicas, ring, store,
     version, view,
 };
