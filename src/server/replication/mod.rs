@@ -363,7 +363,7 @@ impl Replication {
     #[inline]
     fn release_saved(&mut self, store: &Store) {
         if self.inbound_links.awaits_saving() {
-            self.inbound_links.release(store.journal().saved());
+            self.inbound_links.release(store.journal());
         }
         LocalReplica::release(self.cluster.own.node, store, &mut self.operations);
     }

@@ -13,6 +13,7 @@ pub(crate) mod messages;
 pub(crate) mod published_view;
 pub(crate) mod saving;
 pub(crate) mod slow_log;
+pub(crate) mod until_saved;
 pub(crate) mod users;
 
 use std::net::SocketAddr;

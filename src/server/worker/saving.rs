@@ -16,7 +16,9 @@ use crate::protocol::resp::request::Arguments;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::native;
 use crate::server::shared::slow_log::{disk_note, shown};
+use crate::server::shared::until_saved::UntilSaved;
 use crate::server::worker::batch::{Kind, Request};
+use crate::server::worker::connection::Connection;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
 use crate::server::worker::execute::Ran;
@@ -24,8 +26,6 @@ use crate::types::Timestamp;
 
 /// A connection that waits.
 struct Held {
-    /// The group of changes that must be saved.
-    group: u64,
     slot: usize,
     session: u64,
     /// The requests that it has just run, if that is why it waits.
@@ -45,10 +45,10 @@ struct Waiting {
     about: Option<(u16, usize)>,
 }
 
-/// The connections of a worker that wait, in the order of their groups.
+/// The connections of a worker that wait.
 #[derive(Default)]
 pub(super) struct HeldReplies {
-    queue: VecDeque<Held>,
+    queue: UntilSaved<Held>,
     /// Their requests and the beginnings of their keys, in the same order.
     counted: VecDeque<HeldRequests>,
     keys: VecDeque<u8>,
@@ -71,6 +71,23 @@ fn described<'b>(ran: &Ran<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
     Some((id.0.into(), key.unwrap_or_default()))
 }
 
+/// Has the replies of a connection wait for what this thread has changed or seen; returns the new entry, if any.
+fn hold<'q>(
+    queue: &'q mut UntilSaved<Held>,
+    engine: &Engine,
+    Connection { session, unsaved, .. }: &mut Connection,
+    slot: usize,
+) -> Option<&'q mut Held> {
+    let journal = engine.shared.store.journal();
+    if session.awaits_sync {
+        journal.note_all_relied_on();
+        // A long command makes further changes.
+        session.awaits_sync = session.waiting;
+    }
+    *unsaved = Some(queue.next_group(journal.take_awaited()?)).filter(|group| *group > *unsaved)?;
+    Some(queue.push(*unsaved, Held { slot, session: session.id, requests: None }))
+}
+
 impl Connections {
     /// Has the replies to the requests that have just run wait for what they have changed or seen. `stopped_at` is the
     /// offset of the first one that did not run.
@@ -83,11 +100,11 @@ impl Connections {
 
     #[inline(never)]
     fn hold_and_time(&mut self, engine: &mut Engine, ran: &Ran<'_>, stopped_at: Option<usize>) {
-        let before = self.held.queue.len();
         let logged = engine.slow_log.take_new(self.slab[ran.slot].peer);
-        self.hold(engine, ran.slot);
         let HeldReplies { queue, counted, keys } = &mut self.held;
-        let Some(held) = queue.get_mut(before) else { return engine.recorder.note_sent() };
+        let Some(held) = hold(queue, engine, &mut self.slab[ran.slot], ran.slot) else {
+            return engine.recorder.note_sent();
+        };
         let others = counted.len();
         engine.recorder.take_held(|requests| counted.push_back(requests));
         let requests = ran.batch.requests[ran.requests.clone()].iter();
@@ -108,48 +125,21 @@ impl Connections {
     /// Has the replies of a connection wait for what this thread has changed or seen since the last call.
     #[inline]
     pub(super) fn hold(&mut self, engine: &Engine, slot: usize) {
-        let journal = engine.shared.store.journal();
-        if !journal.is_on() {
-            return;
+        if engine.shared.store.journal().is_on() {
+            hold(&mut self.held.queue, engine, &mut self.slab[slot], slot);
         }
-        let session = &mut self.slab[slot].session;
-        if session.awaits_sync {
-            journal.note_all_relied_on();
-            // A long command makes further changes.
-            session.awaits_sync = session.waiting;
-        }
-        if let Some(group) = journal.take_awaited() {
-            self.hold_until(slot, group);
-        }
-    }
-
-    #[cold]
-    fn hold_until(&mut self, slot: usize, group: u64) {
-        let connection = &mut self.slab[slot];
-        // A later one of the others may have come first: then this one waits a little longer.
-        let group = self.held.queue.back().map_or(group, |last| last.group.max(group));
-        if group > connection.unsaved {
-            connection.unsaved = group;
-            self.held.queue.push_back(Held { group, slot, session: connection.session.id, requests: None });
-        }
-    }
-
-    /// Whether some need not wait any more.
-    #[inline]
-    fn has_saved(&self, engine: &Engine) -> bool {
-        self.held.queue.front().is_some_and(|held| held.group <= engine.shared.store.journal().saved())
     }
 
     /// Sends the replies that need not wait any more.
     #[inline]
     pub(super) fn release_saved(&mut self, engine: &mut Engine) {
-        while self.has_saved(engine) {
-            self.release_first(engine);
+        while let Some((group, held)) = self.held.queue.pop_saved(engine.shared.store.journal()) {
+            self.release(engine, group, held);
         }
     }
 
-    fn release_first(&mut self, engine: &mut Engine) {
-        let Some(Held { group, slot, session, requests }) = self.held.queue.pop_front() else { return };
+    #[inline(never)]
+    fn release(&mut self, engine: &mut Engine, group: u64, Held { slot, session, requests }: Held) {
         let is_there = self.slab.get(slot).is_some_and(|at| at.session.id == session);
         if let Some(requests) = &requests {
             self.log_wait(engine, is_there.then_some(slot), requests);

@@ -14,7 +14,7 @@ use crate::message::peer::{Proposal, ReplicaRequest, ReplicaResponse};
 use crate::protocol::peer::PeerMessage;
 use crate::server::machine::clock::Clock;
 use crate::server::replication::coordinating::operations::Operations;
-use crate::server::replication::links::unsaved::OwnAnswer;
+use crate::server::replication::coordinating::waiting::OwnAnswer;
 use crate::server::replication::serving::lookahead::Lookahead;
 use crate::server::replication::serving::requests::{next_message, serve_request};
 use crate::server::shared::cluster::ClusterHandle;
@@ -127,8 +127,8 @@ impl LocalReplica<'_> {
 
     /// Passes the answers whose changes are saved to the coordinator.
     pub(crate) fn release(own: NodeNumber, store: &Store, operations: &mut Operations) {
-        while let Some(OwnAnswer { answer, value, client, since }) =
-            operations.unsaved.next_saved(store.journal())
+        while let Some((_, OwnAnswer { answer, value, client, since })) =
+            operations.unsaved.pop_saved(store.journal())
         {
             if let Some(client) = client {
                 let now = operations.outbox.now;
@@ -168,7 +168,8 @@ impl LocalReplica<'_> {
             if let Some(client) = client {
                 outbox.for_each_part(client, |reply_to| reply_to.begin_disk_wait(since));
             }
-            return operations.unsaved.add(group, OwnAnswer { answer, value, client, since });
+            operations.unsaved.push(group, OwnAnswer { answer, value, client, since });
+            return;
         }
         let value = if long.is_empty() { short.as_slice() } else { &long };
         let answer = ReplicaResponse { operation: request.operation, result: result.with_value(value) };

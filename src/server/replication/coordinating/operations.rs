@@ -27,14 +27,14 @@ use crate::server::replication::clients::multi_key::{BatchParts, KeyParts, Parts
 use crate::server::replication::clients::pending_replies::PendingReplies;
 use crate::server::replication::clients::reply_to::{DiskWait, ReplyTo};
 use crate::server::replication::coordinating::outbox::Outbox;
-use crate::server::replication::coordinating::waiting::{Destination, ProposalRequester, Waiting};
+use crate::server::replication::coordinating::waiting::{Destination, OwnAnswer, ProposalRequester, Waiting};
 use crate::server::replication::links::inbound_links::InboundLinks;
-use crate::server::replication::links::unsaved::OwnAnswers;
 use crate::server::replication::serving::requests::next_message;
 use crate::server::replication::upkeep::cache::Cache;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
+use crate::server::shared::until_saved::UntilSaved;
 use crate::store::Store;
 use crate::types::{KeyHash, Level, NodeNumber, Timestamp};
 
@@ -70,7 +70,7 @@ pub(crate) struct Operations {
     /// change that was already acknowledged.
     pub(crate) local_is_behind: bool,
     /// Answers of the local replica that wait until changes are saved.
-    pub(crate) unsaved: OwnAnswers,
+    pub(crate) unsaved: UntilSaved<OwnAnswer>,
     /// A buffer for the value in an answer of the local replica.
     pub(crate) value: Vec<u8>,
     /// The start of this turn.
@@ -98,7 +98,7 @@ impl Operations {
             connection_operations_max,
             limits,
             local_is_behind: false,
-            unsaved: OwnAnswers::default(),
+            unsaved: UntilSaved::default(),
             value: Vec::new(),
             turn_at: Timestamp::default(),
         }

@@ -2,7 +2,10 @@
 //!
 //! Invariant: every operation has one, and the outbox passes the outcome to it once.
 
-use crate::message::peer::OperationId;
+use bytes::Bytes;
+
+use crate::cluster::coordinator::ClientTag;
+use crate::message::peer::{OperationId, ReplicaResponse};
 use crate::server::replication::clients::reply_to::ReplyTo;
 use crate::types::{KeyHash, NodeNumber, Timestamp};
 
@@ -47,6 +50,15 @@ pub(crate) enum OwnOperation {
     Repair { round: u32 },
     /// The key with this hash is removed to make room.
     Eviction { hash: KeyHash },
+}
+
+/// An answer of the local replica that waits until changes are saved, and its value.
+pub(crate) struct OwnAnswer {
+    pub(crate) answer: ReplicaResponse<'static>,
+    pub(crate) value: Bytes,
+    /// The client that waits for it, and since when.
+    pub(crate) client: Option<ClientTag>,
+    pub(crate) since: Timestamp,
 }
 
 impl Waiting {

@@ -170,8 +170,8 @@ impl InboundLink {
     }
 
     /// Queues the answers whose changes are saved; returns whether there were any.
-    pub(crate) fn release(&mut self, saved: u64) -> bool {
-        self.unsaved.release(saved, self.wire.outgoing())
+    pub(crate) fn release(&mut self, journal: &Journal) -> bool {
+        self.unsaved.release(journal, self.wire.outgoing())
     }
 
     /// Queues a delayed answer, which waits for the group `awaited` of changes.

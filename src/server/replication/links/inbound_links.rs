@@ -24,6 +24,7 @@ use crate::server::replication::coordinating::waiting::Destination;
 use crate::server::replication::links::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Welcome};
 use crate::server::replication::serving::pages::{WantedPage, WantedPages};
 use crate::server::shared::messages::ToControl;
+use crate::store::Journal;
 use crate::tls::CurrentIdentity;
 use crate::types::{NodeNumber, Timestamp};
 
@@ -231,11 +232,11 @@ impl InboundLinks {
     }
 
     /// Queues the answers whose changes are saved; [`Self::send_answers`] sends them.
-    pub(crate) fn release(&mut self, saved: u64) {
+    pub(crate) fn release(&mut self, journal: &Journal) {
         let Self { inbound_links, unsaved, told, .. } = self;
         unsaved.retain(|&slot| {
             let Some(inbound_link) = inbound_links.get_mut(slot) else { return false };
-            if inbound_link.release(saved) && !told.contains(&slot) {
+            if inbound_link.release(journal) && !told.contains(&slot) {
                 told.push(slot);
             }
             inbound_link.has_unsaved()

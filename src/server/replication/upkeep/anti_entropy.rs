@@ -3,7 +3,6 @@
 //! Invariant: a turn contains at most one step for the local replica, which takes about a millisecond. Steps wait until
 //! the budget for background work allows them, unless a replica is crowded.
 
-use std::collections::VecDeque;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
@@ -25,6 +24,7 @@ use crate::server::replication::serving::requests::next_message;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::description::describe_rounds;
+use crate::server::shared::until_saved::UntilSaved;
 use crate::store::Store;
 use crate::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime};
 
@@ -62,7 +62,7 @@ pub(crate) struct Rounds {
     /// When their description for operators was renewed.
     described_at: Timestamp,
     /// The answers of the local replica that wait until a group of changes is saved.
-    unsaved: VecDeque<(u64, Vec<u8>)>,
+    unsaved: UntilSaved<Vec<u8>>,
 }
 
 impl Rounds {
@@ -73,7 +73,7 @@ impl Rounds {
             rests_until: Timestamp::default(),
             returned_at: None,
             described_at: Timestamp::default(),
-            unsaved: VecDeque::new(),
+            unsaved: UntilSaved::default(),
         }
     }
 
@@ -144,8 +144,7 @@ impl Rounds {
         });
         let store = &context.shared.store;
         let own = operations.view.own;
-        while let Some((_, bytes)) = self.unsaved.pop_front_if(|(group, _)| *group <= store.journal().saved())
-        {
+        while let Some((_, bytes)) = self.unsaved.pop_saved(store.journal()) {
             if let Some((message, _)) = next_message(&bytes, &operations.limits) {
                 machine.handle(own, &message, store);
             }
@@ -192,7 +191,7 @@ impl Rounds {
             let own_answer = carry_out(order, now, old, context, operations);
             let Some((message, _)) = next_message(&own_answer, &operations.limits) else { continue };
             match store.journal().take_awaited() {
-                Some(group) => self.unsaved.push_back((group, own_answer)),
+                Some(group) => _ = self.unsaved.push(group, own_answer),
                 None => machine.handle(own, &message, store),
             }
         }
