@@ -11,8 +11,7 @@ use annulus::config::StoreConfig;
 use annulus::hybrid_clock::HybridClock;
 use annulus::message::peer::{Cell, Content, Splice};
 use annulus::protocol::resp::reply;
-use annulus::store::Store;
-use annulus::store::shared_or_copied;
+use annulus::store::{Shareable, Store};
 use annulus::types::{Version, WallTime, WriterId};
 use annulus::{decide, encode_update};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
@@ -45,7 +44,12 @@ fn evaluate(criterion: &mut Criterion) {
             bencher.iter(|| {
                 decision.reply.clear();
                 decision.value.clear();
-                black_box(decide(&input, VALUE_BYTES_MAX, shared_or_copied, &mut decision))
+                black_box(decide(
+                    &input,
+                    VALUE_BYTES_MAX,
+                    |value| Shareable(None).share(value),
+                    &mut decision,
+                ))
             });
         });
     }

@@ -23,9 +23,8 @@ use crate::durability::disk::Disk;
 use crate::durability::load::newest_snapshot;
 use crate::durability::manifest::{Manifest, Part, RING, remove_replaced};
 use crate::durability::names::{UNFINISHED, part_name, snapshot_name};
-use crate::protocol::record::Record;
 use crate::store::{Records, Store};
-use crate::types::Token;
+use crate::types::{Token, TokenSpan};
 
 /// Approximate lengths in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -155,15 +154,8 @@ impl<D: Disk> SnapshotWriter<D> {
         let old_end = old.map(|old| old.span.last);
         let last = old_end.map_or(end, |old_end| old_end.min(end));
         let mut records = Records::default();
-        let next = store.stream(
-            from,
-            |token| token <= last,
-            |key, cell| {
-                records.push(&Record::Stored { key, cell });
-                part.cells += 1;
-                records.bytes() < self.sizes.page
-            },
-        );
+        let (next, cells) = store.record_page(TokenSpan { first: from, last }, self.sizes.page, &mut records);
+        part.cells += cells;
         self.last_group = store.journal().last();
         pages.write(&records)?;
         self.written_bytes += records.bytes() as u64;

@@ -27,7 +27,7 @@ use crate::cell_size::{
     EXPIRY_BYTES, HEADER_BYTES, INLINE_VALUE_BYTES_MAX, SLAB_BLOCK_BYTES_MAX, WIDE_BYTES,
 };
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::store::sharing::{part_of, shared_or_copied, with_shareable};
+use crate::store::sharing::Shareable;
 use crate::store::slabs;
 use crate::types::{Stamp, Version, WallTime, WriterId};
 use shape::Shape;
@@ -134,11 +134,7 @@ impl Cell {
     ) -> Self {
         let shape = Shape::new(key.len(), kept.len() + added.len(), expires_at.is_some());
         if shape.value_bytes >= LONG_VALUE_BYTES_MIN {
-            let value = match (kept, added) {
-                (value, []) | ([], value) => shared_or_copied(value),
-                _ => Bytes::from([kept, added].concat()),
-            };
-            return Self::holding(version, expires_at, key, value);
+            return Self::holding(version, expires_at, key, Bytes::from([kept, added].concat()));
         }
         let base = allocate(shape.allocated_bytes());
         // SAFETY: the allocation holds the whole shape, is aligned for its parts, and is ours alone until it is
@@ -203,28 +199,18 @@ impl Cell {
         Self { tagged: base.map_addr(|address| address | tag) }
     }
 
-    /// Calls `act`. If that passes this cell's long value to `shared_or_copied`, the bytes can be shared instead of
-    /// copied: a thread-local variable lends them.
-    #[inline]
-    pub(super) fn with_shareable_value<R>(&self, act: impl FnOnce() -> R) -> R {
-        match self.shared_value() {
-            None => act(),
-            Some(value) => with_shareable(value, act),
-        }
-    }
-
     /// Returns `part` of its value; a large part of a long value is not copied.
     pub(super) fn share_value(&self, part: &[u8]) -> Bytes {
-        self.shared_value().map_or_else(|| Bytes::copy_from_slice(part), |value| part_of(value, part))
+        self.shareable().share(part)
     }
 
     /// The shared bytes of the value, if it is outside the cell.
     #[inline]
-    fn shared_value(&self) -> Option<&Bytes> {
+    pub(super) fn shareable(&self) -> Shareable<'_> {
         let shape = self.shape();
         // SAFETY: the shape says that a handle was written there, and nothing writes it again before the cell is
         // dropped.
-        shape.held.then(|| unsafe { self.base().add(shape.handle_offset()).cast::<Bytes>().as_ref() })
+        Shareable(shape.held.then(|| unsafe { self.base().add(shape.handle_offset()).cast().as_ref() }))
     }
 
     /// Creates a cell without a value.
@@ -352,7 +338,7 @@ impl Cell {
     pub(super) fn value(&self) -> &[u8] {
         let shape = self.shape();
         if shape.held {
-            return self.shared_value().map_or(&[], |value| value);
+            return self.shareable().0.map_or(&[], |value| value);
         }
         self.bytes(shape.value_offset(), shape.value_bytes)
     }
@@ -526,7 +512,7 @@ mod tests {
                 assert_eq!((cell.expires_at(), cell.version()), (expires_at, version(5)));
                 let inline = Cell::new(version(5), expires_at, &key, b"", &value);
                 assert_eq!(cell.charged_bytes(), inline.charged_bytes(), "charged alike");
-                assert!(inline.shared_value().is_none());
+                assert!(inline.shareable().0.is_none());
                 let shared = cell.share().unwrap();
                 drop((cell, value));
                 assert!(!received.is_unique());

@@ -97,9 +97,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     #[cold]
     fn record(&self, cell: &Cell) {
         self.table.notes.note_changed(self.index);
-        cell.with_shareable_value(|| {
-            self.table.journal.record_stored(self.hash, cell.key(), describe(cell));
-        });
+        self.table.journal.record_stored(self.hash, cell.key(), describe(cell), cell.shareable());
     }
 
     /// Records that a replica changes the cell.

@@ -25,7 +25,7 @@ use crate::message::peer::Cell;
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
 use crate::store::memory::{OutOfMemory, own_domain};
-use crate::store::sharing::{is_long, shared_or_copied};
+use crate::store::sharing::{Shareable, is_long};
 use crate::types::{KeyHash, Stamp};
 
 /// Exchanges the state that a thread keeps between calls, for a simulator that runs several threads on one.
@@ -54,20 +54,25 @@ pub struct Records {
 
 impl Records {
     /// Adds a record that was made after `removals` removals.
-    fn push_after(&mut self, removals: u64, record: &Record<'_>) {
+    fn push_after(&mut self, removals: u64, record: &Record<'_>, shareable: Shareable<'_>) {
         if self.removals != Some(removals) {
             self.push(&Record::Removals(removals));
             self.removals = Some(removals);
         }
-        self.push(record);
+        self.push_shared(record, shareable);
     }
 
     /// Adds a record.
     pub fn push(&mut self, record: &Record<'_>) {
+        self.push_shared(record, Shareable(None));
+    }
+
+    /// Adds a record whose value may be a part of `shareable`.
+    pub(super) fn push_shared(&mut self, record: &Record<'_>, shareable: Shareable<'_>) {
         let value = record.encode(&mut self.short);
         if is_long(value) {
             self.long_bytes += value.len();
-            self.long.push((self.short.len(), shared_or_copied(value)));
+            self.long.push((self.short.len(), shareable.share(value)));
         } else {
             self.short.extend_from_slice(value);
         }
@@ -210,20 +215,20 @@ impl Journal {
     }
 
     /// Records a stored cell, under the lock of the key's shard.
-    pub(super) fn record_stored(&self, hash: KeyHash, key: &[u8], cell: Cell<'_>) {
-        self.record(hash, self.removals.load(Ordering::Relaxed), &Record::Stored { key, cell });
+    pub(super) fn record_stored(&self, hash: KeyHash, key: &[u8], cell: Cell<'_>, shareable: Shareable<'_>) {
+        self.record(hash, self.removals.load(Ordering::Relaxed), &Record::Stored { key, cell }, shareable);
     }
 
     /// Records that a key has no cell any more, under the lock of its shard.
     pub(super) fn record_dropped(&self, hash: KeyHash, key: &[u8], until: Stamp) {
         let number = self.next_removal();
-        self.record(hash, number, &Record::Dropped { key, until, number });
+        self.record(hash, number, &Record::Dropped { key, until, number }, Shareable(None));
     }
 
     /// Records that the store is empty, under the locks of all shards.
     pub(super) fn record_cleared(&self, until: Stamp) {
         let number = self.next_removal();
-        self.record(KeyHash(0), number, &Record::Cleared { until, number });
+        self.record(KeyHash(0), number, &Record::Cleared { until, number }, Shareable(None));
         // Every key is gone.
         let last = self.last();
         let buckets = self.buckets.get().into_iter().flatten();
@@ -236,17 +241,17 @@ impl Journal {
     }
 
     #[inline(never)]
-    fn record(&self, hash: KeyHash, removals: u64, record: &Record<'_>) {
+    fn record(&self, hash: KeyHash, removals: u64, record: &Record<'_>, shareable: Shareable<'_>) {
         let alone = TOGETHER.with_borrow_mut(|together| {
             let Some((records, hashes)) = together else { return true };
-            records.push_after(removals, record);
+            records.push_after(removals, record, shareable);
             hashes.push(hash);
             false
         });
         if alone {
             let mut domain = lock(&self.domains[own_domain()]);
             self.note_length(&domain);
-            domain.records.push_after(removals, record);
+            domain.records.push_after(removals, record, shareable);
             let group = domain.group;
             drop(domain);
             self.note_group(hash, group);
@@ -469,7 +474,7 @@ mod tests {
         let version = Version { stamp: Stamp(1), writer: WriterId(1) };
         for _ in 0..3 {
             assert!(journal.check_space().is_ok());
-            journal.record_stored(KeyHash(1), b"k", Cell { version, content });
+            journal.record_stored(KeyHash(1), b"k", Cell { version, content }, Shareable(None));
         }
         assert!(journal.check_space().is_err());
         journal.take(&mut array::from_fn(|_| Records::default()));

@@ -26,6 +26,7 @@ mod replica;
 mod scan;
 mod shard_notes;
 mod sharing;
+mod sharing_cells;
 mod slabs;
 mod stream;
 mod sweep;
@@ -46,7 +47,8 @@ pub use load::Loader;
 pub use locked_shards::LockedShards;
 pub use memory::OutOfMemory;
 pub use scan::{Around, ScannedPage};
-pub use sharing::{ShareableScope, is_long, part_of, shared_or_copied, slice_of, with_shareable};
+pub use sharing::{Shareable, is_long};
+pub(crate) use sharing_cells::SharingCells;
 pub use sweep::{Garbage, Sweeper};
 
 use crate::cell_size::cell_bytes;

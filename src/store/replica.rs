@@ -16,10 +16,13 @@ use crate::store::entry::Entry;
 use crate::store::memory::{Exchange, OutOfMemory};
 use crate::store::peer_cell::{describe, rank};
 use crate::store::promises::Bounds;
-use crate::store::sharing::with_shareable;
+use crate::store::sharing::{Shareable, is_long};
 use crate::store::table::Shard;
 use crate::store::{Store, is_live};
 use crate::types::{KeyHash, Version, WallTime};
+
+/// A cell to be stored, and the bytes that its value may be a part of.
+type Given<'a> = (PeerCell<'a>, Shareable<'a>);
 
 impl Cells for Store {
     fn inspect<R>(&self, key: &[u8], read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
@@ -36,18 +39,7 @@ impl Cells for Store {
         ballot: Version,
         read: impl FnOnce(Result<(Option<PeerCell<'_>>, Room), Superseded>) -> R,
     ) -> R {
-        let hash = self.hash(key);
-        let entry = self.table.entry(hash, key);
-        let present = entry.cell().map(Cell::version).filter(|present| *present >= ballot);
-        if let Some(by) = superseded(present, &self.promises.bounds(hash), ballot) {
-            return read(Err(by));
-        }
-        if let Some(by) = self.fence_above(ballot) {
-            return read(Err(by));
-        }
-        self.promises.promise(hash, ballot);
-        let room = self.memory.room(entry.cell(), entry.growth_bytes(), key.len());
-        lending(entry.cell(), |cell| read(Ok((cell, room))))
+        self.promise(key, ballot, |found| read(found.map(|(cell, room)| (cell.map(describe), room))))
     }
 
     fn accept(
@@ -57,24 +49,7 @@ impl Cells for Store {
         next: Option<Version>,
         now: WallTime,
     ) -> Result<Accepted, Full> {
-        let hash = self.hash(key);
-        let entry = self.table.entry(hash, key);
-        if let Some(settled) = self.accepted(&entry, hash, cell.version, next) {
-            return Ok(settled);
-        }
-        // Near a limit the next ballot is not promised, so that the next change asks for memory first.
-        let next = next.filter(|_| self.memory.is_ample());
-        let promise = || {
-            seeded_bug!(AcceptedPromiseForgotten => self.promises.promise(hash, Version::default()));
-            if let Some(next) = next {
-                self.promises.promise(hash, next);
-            }
-        };
-        // A removal is always accepted, like a repair: the replicas that it was decided from hold the key.
-        let is_value = matches!(cell.content, Content::Value { .. });
-        let from = if is_value { Source::Client } else { Source::Repair };
-        self.put(entry, key, cell, from, now, promise)?;
-        Ok(Accepted::Stored { promises_next: next.is_some() })
+        self.accept_shared(key, (cell, Shareable(None)), next, now)
     }
 
     fn splice(&self, key: &[u8], splice: &Splice<'_>, now: WallTime) -> Result<Accepted, Full> {
@@ -105,7 +80,7 @@ impl Cells for Store {
         let Some(value) = value else { return Ok(Accepted::OtherBase) };
         let content = Content::Value { value: &value, expires_at: splice.expires_at };
         let cell = PeerCell { version: splice.version, content };
-        with_shareable(&value, || self.put(entry, key, cell, Source::Client, now, || ()))?;
+        self.put(entry, key, (cell, Shareable(Some(&value))), Source::Client, now, || ())?;
         Ok(Accepted::Stored { promises_next: false })
     }
 
@@ -119,6 +94,56 @@ impl Cells for Store {
 }
 
 impl Store {
+    /// Does what [`Cells::prepare`] says.
+    #[inline]
+    pub(super) fn promise<R>(
+        &self,
+        key: &[u8],
+        ballot: Version,
+        read: impl FnOnce(Result<(Option<&Cell>, Room), Superseded>) -> R,
+    ) -> R {
+        let hash = self.hash(key);
+        let entry = self.table.entry(hash, key);
+        let present = entry.cell().map(Cell::version).filter(|present| *present >= ballot);
+        if let Some(by) = superseded(present, &self.promises.bounds(hash), ballot) {
+            return read(Err(by));
+        }
+        if let Some(by) = self.fence_above(ballot) {
+            return read(Err(by));
+        }
+        self.promises.promise(hash, ballot);
+        let room = self.memory.room(entry.cell(), entry.growth_bytes(), key.len());
+        read(Ok((entry.cell(), room)))
+    }
+
+    /// Does what [`Cells::accept`] says.
+    pub(super) fn accept_shared(
+        &self,
+        key: &[u8],
+        (cell, shareable): Given<'_>,
+        next: Option<Version>,
+        now: WallTime,
+    ) -> Result<Accepted, Full> {
+        let hash = self.hash(key);
+        let entry = self.table.entry(hash, key);
+        if let Some(settled) = self.accepted(&entry, hash, cell.version, next) {
+            return Ok(settled);
+        }
+        // Near a limit the next ballot is not promised, so that the next change asks for memory first.
+        let next = next.filter(|_| self.memory.is_ample());
+        let promise = || {
+            seeded_bug!(AcceptedPromiseForgotten => self.promises.promise(hash, Version::default()));
+            if let Some(next) = next {
+                self.promises.promise(hash, next);
+            }
+        };
+        // A removal is always accepted, like a repair: the replicas that it was decided from hold the key.
+        let is_value = matches!(cell.content, Content::Value { .. });
+        let from = if is_value { Source::Client } else { Source::Repair };
+        self.put(entry, key, (cell, shareable), from, now, promise)?;
+        Ok(Accepted::Stored { promises_next: next.is_some() })
+    }
+
     /// The result of accepting `version`, if it is known without storing the cell.
     fn accepted<G: DerefMut<Target = Shard>>(
         &self,
@@ -154,7 +179,7 @@ impl Store {
     #[inline]
     pub fn inspect<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
         self.table.prefetch_slot(hash);
-        self.table.read(hash, key, |cell| lending(cell, read))
+        self.table.read(hash, key, |cell| read(cell.map(describe)))
     }
 
     /// Stores `cell` if it ranks above the present one and no promise or fence forbids it.
@@ -167,6 +192,18 @@ impl Store {
         hash: KeyHash,
         key: &[u8],
         cell: PeerCell<'_>,
+        from: Source,
+        now: WallTime,
+    ) -> Result<Merged, OutOfMemory> {
+        self.merge_shared(hash, key, (cell, Shareable(None)), from, now)
+    }
+
+    #[inline]
+    pub(super) fn merge_shared(
+        &self,
+        hash: KeyHash,
+        key: &[u8],
+        (cell, shareable): Given<'_>,
         from: Source,
         now: WallTime,
     ) -> Result<Merged, OutOfMemory> {
@@ -203,7 +240,7 @@ impl Store {
         {
             return Ok(Merged::Bound(Superseded { by, what: Supersession::Promise }));
         }
-        let existed = self.put(entry, key, cell, from, now, || ())?;
+        let existed = self.put(entry, key, (cell, shareable), from, now, || ())?;
         Ok(Merged::Stored { existed })
     }
 
@@ -241,10 +278,21 @@ impl Store {
         cell: PeerCell<'_>,
         now: WallTime,
     ) -> Result<(), OutOfMemory> {
+        self.merge_of_page(hash, key, (cell, Shareable(None)), now)
+    }
+
+    /// Does the same with a cell of a page, which is shared if the cell is most of it.
+    pub(crate) fn merge_of_page(
+        &self,
+        hash: KeyHash,
+        key: &[u8],
+        (cell, page): Given<'_>,
+        now: WallTime,
+    ) -> Result<(), OutOfMemory> {
         seeded_bug!(PromisesBindStreams => return self.merge(hash, key, cell, Source::Repair, now).map(drop));
         let entry = self.table.entry(hash, key);
         if entry.cell().is_none_or(|present| rank(present) < cell.rank()) {
-            self.put(entry, key, cell, Source::Repair, now, || ())?;
+            self.put(entry, key, (cell, page), Source::Repair, now, || ())?;
         }
         Ok(())
     }
@@ -255,7 +303,9 @@ impl Store {
         let entry = self.table.entry(hash, key);
         entry.cell().is_none_or(|present| rank(present) < cell.rank())
             && self.too_old(hash, &cell, Source::Repair).is_none()
-            && self.put(entry, key, cell, Source::Repair, WallTime::default(), || ()).is_ok()
+            && self
+                .put(entry, key, (cell, Shareable(None)), Source::Repair, WallTime::default(), || ())
+                .is_ok()
     }
 
     /// Replaces the present cell by `cell`. If there is enough space, calls `sure` under the same lock. Returns
@@ -264,7 +314,7 @@ impl Store {
         &self,
         mut entry: Entry<'_, G>,
         key: &[u8],
-        cell: PeerCell<'_>,
+        (cell, shareable): Given<'_>,
         from: Source,
         now: WallTime,
         sure: impl FnOnce(),
@@ -297,19 +347,11 @@ impl Store {
         sure();
         let cell = match dead_kind {
             Some(dead_kind) => Cell::dead(cell.version, dead_kind, key),
+            None if is_long(value) => Cell::holding(cell.version, expires_at, key, shareable.share(value)),
             None => Cell::new(cell.version, expires_at, key, &[], value),
         };
         self.put_cell(entry, cell, growth);
         Ok(existed)
-    }
-}
-
-/// Passes a cell to `read`, which may share its value if that is long.
-#[inline]
-fn lending<R>(cell: Option<&Cell>, read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
-    match cell {
-        None => read(None),
-        Some(cell) => cell.with_shareable_value(|| read(Some(describe(cell)))),
     }
 }
 

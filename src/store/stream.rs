@@ -8,12 +8,13 @@ use crate::config::recovery::PAGE_BYTES;
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::streaming::{HELD_CELLS_MAX, HELD_SPAN_BYTES, HELD_SPANS_MAX, PAGE_CELLS_MAX};
 use crate::message::peer::{Cell as PeerCell, HeldSpan};
+use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
-use crate::store::Store;
 use crate::store::cell::Cell;
 use crate::store::compare::hash_of;
 use crate::store::memory::hollow_bytes;
 use crate::store::peer_cell::describe;
+use crate::store::{Records, Store};
 use crate::types::{KeyHash, Stamp, Token, TokenSpan};
 
 /// The end of the ring.
@@ -73,7 +74,24 @@ impl Store {
         self.stream_missing(from, &[], wants, visit)
     }
 
-    /// The same without the spans in `held` that have the same cells here. It ends with the last of them.
+    /// Adds the cells of `span` to `records` as [`Self::stream`] visits them, until these have `bytes_max` bytes; long
+    /// values are shared. Also returns the number of cells.
+    pub(crate) fn record_page(
+        &self,
+        span: TokenSpan,
+        bytes_max: usize,
+        records: &mut Records,
+    ) -> (Option<Token>, u64) {
+        let (wants, mut cells) = (|token| token <= span.last, 0);
+        let last = self.in_order((span.first, LAST), PAGE_CELLS_MAX, wants, |_, cell| {
+            records.push_shared(&Record::Stored { key: cell.key(), cell: describe(cell) }, cell.shareable());
+            cells += 1;
+            records.bytes() < bytes_max
+        });
+        (last.0.checked_add(1).map(Token), cells)
+    }
+
+    /// Streams cells without the spans in `held` that have the same cells here. It ends with the last of them.
     pub fn stream_missing(
         &self,
         from: Token,
@@ -103,7 +121,7 @@ impl Store {
             held.get(place).is_some_and(|span| span.digest != 0 && span.digest == digests[place])
         };
         let is_missing = |token| !is_held(place_of(token)) && wants(token);
-        let visit = |_, cell: &Cell| cell.with_shareable_value(|| visit(cell.key(), describe(cell)));
+        let visit = |_, cell: &Cell| visit(cell.key(), describe(cell));
         self.in_order((from, last), PAGE_CELLS_MAX, is_missing, visit).0.checked_add(1).map(Token)
     }
 

@@ -18,7 +18,7 @@ use crate::server::execute::query::Query;
 use crate::server::session::client_filter::ClientFilter;
 use crate::server::session::{Replies, Session};
 use crate::server::shared::users::LoginReply;
-use crate::store::{is_long, shared_or_copied};
+use crate::store::is_long;
 
 /// Sets or returns the consistency level of the connection. A standalone node meets every level.
 pub(super) fn consistency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
@@ -46,7 +46,7 @@ pub(super) fn echo(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
     let text = &arguments[1];
     if is_long(text) {
         reply::bulk_head(context.out.bytes(), text.len());
-        context.out.share(shared_or_copied(text));
+        context.out.share(context.engine.shareable().share(text));
         context.out.bytes().extend_from_slice(reply::END);
     } else {
         reply::bulk(context.out.bytes(), text);

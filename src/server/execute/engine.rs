@@ -5,6 +5,8 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
+
 use crate::cell_size::INLINE_VALUE_BYTES_MAX;
 use crate::cluster::background::{ClientTurns, OtherWork};
 use crate::command::CommandError;
@@ -27,6 +29,7 @@ use crate::server::shared::collection::Forget;
 use crate::server::shared::key_samples::KeySamples;
 use crate::server::shared::slow_log::SlowLog;
 use crate::server::shared::users::{Login, LoginReply};
+use crate::store::Shareable;
 use crate::types::Timestamp;
 
 /// The state of one worker.
@@ -58,6 +61,8 @@ pub(crate) struct Engine {
     pub(crate) budget: Budget,
     /// The address of the client whose request is running.
     pub(crate) peer: Option<SocketAddr>,
+    /// The buffer of that request, if it is long: its values are shared instead of copied.
+    pub(crate) long_input: Option<Bytes>,
     /// The clock, to time single commands.
     pub(crate) time: Clock,
     /// Whether every command is timed, because the threshold of the slow log is low.
@@ -89,6 +94,7 @@ impl Engine {
             ends_turn: false,
             budget: Budget::new(0),
             peer: None,
+            long_input: None,
             time,
             times_all: false,
             slow_log: SlowLog::default(),
@@ -223,6 +229,12 @@ impl Engine {
             (Err(at), _) => Err(Query::Denied { at, user: user.into(), reply }),
             (Ok(()), None) => unreachable!("no password of an unknown user is right"),
         }
+    }
+
+    /// The bytes that arguments of the running request may be a part of.
+    #[inline]
+    pub(crate) const fn shareable(&self) -> Shareable<'_> {
+        Shareable(self.long_input.as_ref())
     }
 
     /// The limits and the time for parsing commands.

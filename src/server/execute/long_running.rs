@@ -11,7 +11,7 @@ use crate::command::{CommandError, Dialect};
 use crate::protocol::resp::request::{Argument, Arguments};
 use crate::server::execute::engine::Engine;
 use crate::server::net::output::Output;
-use crate::store::{part_of, shared_or_copied};
+use crate::store::Shareable;
 
 /// A command that runs in parts.
 pub(crate) trait LongCommand: Send {
@@ -62,9 +62,9 @@ pub(crate) struct Words {
 }
 
 impl Words {
-    pub(crate) fn of(arguments: &Arguments<'_>) -> Self {
+    pub(crate) fn of(arguments: &Arguments<'_>, shareable: Shareable<'_>) -> Self {
         let (input, scratch, list) = arguments.parts();
-        Self { input: shared_or_copied(input), scratch: scratch.into(), list: list.into() }
+        Self { input: shareable.share(input), scratch: scratch.into(), list: list.into() }
     }
 
     #[inline]
@@ -74,7 +74,7 @@ impl Words {
 
     /// Returns shared bytes for a long argument; it is copied only if it is a small part of the request.
     pub(crate) fn share(&self, word: &[u8]) -> Bytes {
-        part_of(&self.input, word)
+        Shareable(Some(&self.input)).share(word)
     }
 
     /// Bytes of memory that they hold.

@@ -97,7 +97,11 @@ pub(super) fn run(
             return local.run_long(Combining::new(combination, negated, arguments));
         }
         MultiKey::PutIfNone => {
-            let putting = Putting { words: Words::of(arguments), held: Vec::new(), reply: Reply::Nil };
+            let putting = Putting {
+                words: Words::of(arguments, local.engine.shareable()),
+                held: Vec::new(),
+                reply: Reply::Nil,
+            };
             return local.run_long(putting);
         }
         MultiKey::Copy { replace } => (false, replace),

@@ -5,7 +5,7 @@
 //! done.
 
 use crate::command::budget::Progress;
-use crate::command::mutation::Mutation;
+use crate::command::mutation::{Mutation, NewValue};
 use crate::command::{CommandError, Dialect, PerKey, Read};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::turn::KEYS_AHEAD;
@@ -53,7 +53,11 @@ impl Act {
                 engine.recorder.found(found);
                 self.count += i64::from(found);
             }
-            PerKey::Put => put(engine, hash, key, value())?,
+            PerKey::Put => {
+                let value = value();
+                let held = engine.shareable().slice(value);
+                put(engine, hash, key, held.as_ref().map_or(NewValue::Bytes(value), NewValue::Held))?;
+            }
             PerKey::Get => {
                 read_one(engine, hash, key, Read::Value, self.dialect, out);
                 let bytes_max = engine.shared.settings.output_bytes_max();
@@ -190,5 +194,6 @@ pub(super) fn run(
         local.engine.ends_turn = true;
         return Ok(());
     }
-    local.run_long(Many { act, words: Words::of(arguments), next, out: own })
+    let words = Words::of(arguments, local.engine.shareable());
+    local.run_long(Many { act, words, next, out: own })
 }

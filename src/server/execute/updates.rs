@@ -3,6 +3,8 @@
 //! Invariant: [`Update`] computes the effect and the reply under the lock of the key's shard. If there is not enough
 //! memory for the effect, the caller removes the reply again.
 
+use bytes::Bytes;
+
 use crate::command::mutation::{Mutation, NewValue};
 use crate::command::{self, CommandError, Computed, Dialect, Reply, Update};
 use crate::protocol::resp::reply;
@@ -10,7 +12,7 @@ use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::reads;
 use crate::server::net::output::Output;
-use crate::store::{LiveCell, OutOfMemory, Updated};
+use crate::store::{LiveCell, OutOfMemory, Shareable, Updated};
 use crate::types::{KeyHash, Stamp};
 
 impl From<OutOfMemory> for CommandError {
@@ -21,10 +23,23 @@ impl From<OutOfMemory> for CommandError {
 
 /// Stores a value unconditionally.
 #[inline]
-pub(super) fn put(engine: &mut Engine, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), CommandError> {
-    let mutation = Mutation::Store { value: NewValue::Bytes(value), expires_at: None };
+pub(super) fn put(
+    engine: &mut Engine,
+    hash: KeyHash,
+    key: &[u8],
+    value: NewValue<'_>,
+) -> Result<(), CommandError> {
+    let mutation = Mutation::Store { value, expires_at: None };
     let done = engine.shared.store.update(hash, key, &mut engine.clock, |_| (mutation, ()));
     done.map(|_| ()).map_err(CommandError::from)
+}
+
+/// Returns the mutation with its value in `held` if that is a part of `shareable`, so that the store does not copy it.
+#[inline]
+fn shared<'v>(mutation: Mutation<'v>, shareable: Shareable<'_>, held: &'v mut Option<Bytes>) -> Mutation<'v> {
+    let Mutation::Store { value: NewValue::Bytes(value), expires_at } = mutation else { return mutation };
+    *held = shareable.slice(value);
+    held.as_ref().map_or(mutation, |held| Mutation::Store { value: NewValue::Held(held), expires_at })
 }
 
 /// Runs a command that changes one key. A reply with the previous value is written while the shard is locked.
@@ -32,7 +47,7 @@ pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -
     let Standalone { engine, out, dialect, hash, .. } = local;
     let (now, value_bytes_max) = (engine.clock.wall(), engine.shared.settings.value_bytes_max());
     let (dialect, mut computed) = (*dialect, Computed::default());
-    let mut found = false;
+    let (shareable, mut held, mut found) = (Shareable(engine.long_input.as_ref()), None, false);
     let updated = engine.shared.store.update(*hash, key, &mut engine.clock, |view| {
         let current = view.map(LiveCell::current);
         found = current.is_some();
@@ -42,13 +57,13 @@ pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -
                 if let Err(value) = detached {
                     reads::answer(out, dialect, &Reply::Value(value), view);
                 }
-                (mutation, Ok(detached.ok()))
+                (shared(mutation, shareable, &mut held), Ok(detached.ok()))
             }
             Err(rejection) => (Mutation::Keep, Err(rejection)),
         }
     });
     let Updated { answer, version, copied_bytes } = updated.map_err(CommandError::from)?;
-    engine.charge_value(copied_bytes);
+    engine.charge_value(if held.is_some() { 0 } else { copied_bytes });
     if update.profile().reads {
         engine.recorder.found(found);
     }
@@ -69,7 +84,7 @@ pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -
     Ok(())
 }
 
-/// SET without options.
+/// SET without options, of a value that is not long.
 #[inline]
 pub(crate) fn set(
     engine: &mut Engine,
@@ -79,7 +94,7 @@ pub(crate) fn set(
     out: &mut Output,
 ) -> Result<(), CommandError> {
     engine.check_sizes(key, value.len())?;
-    put(engine, hash, key, value)?;
+    put(engine, hash, key, NewValue::Bytes(value))?;
     reply::ok(out.bytes());
     Ok(())
 }

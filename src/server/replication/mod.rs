@@ -22,10 +22,11 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use mio::Token;
 
 use crate::cluster::background::OtherWork;
-use crate::cluster::coordinator::{Coordinator, Share};
+use crate::cluster::coordinator::{Coordinator, Effects, Share};
 use crate::cluster::expiry::ExpiryGrace;
 use crate::cluster::forwarding::Forwarded;
 use crate::cluster::replica::{Replica, ReplicaRole};
@@ -181,6 +182,12 @@ impl Replication {
         if self.index == 0 {
             self.recoveries.consider(now, (receiving, paused), role, operations, &self.cluster, store);
         }
+    }
+
+    /// Lets the operations that begin next share the long values in `input`, and no earlier ones.
+    pub(crate) fn share_input(&mut self, input: Option<&Bytes>) {
+        self.operations.outbox.forget_shareable();
+        input.into_iter().for_each(|input| self.operations.outbox.announce_shareable(input));
     }
 
     /// Starts a RESP command at the replicas of its keys, if it concerns keys.

@@ -40,7 +40,7 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
     } else if id == GET {
         let Context { engine, session, out, hash, .. } = context;
         reads::get(engine, *hash, &arguments[1], session.resp, out)
-    } else if id == SET && arguments.len() == 3 {
+    } else if id == SET && arguments.len() == 3 && context.engine.long_input.is_none() {
         let Context { engine, out, hash, .. } = context;
         updates::set(engine, *hash, &arguments[1], &arguments[2], out)
     } else if spec.may_take_long() {
@@ -56,7 +56,7 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
     }
 }
 
-/// Runs a GET or SET without options.
+/// Runs a GET or SET without options, whose arguments are short.
 #[inline(always)]
 pub(super) fn execute_short(
     engine: &mut Engine,

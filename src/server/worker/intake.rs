@@ -21,7 +21,6 @@ use crate::server::worker::batch::{Batch, Behind, Failure, Kind, Source, Span};
 use crate::server::worker::connection::{Connection, Received, output_bytes_max};
 use crate::server::worker::connections::Connections;
 use crate::server::worker::execute::{Ran, fail, looks_here, prefetch_cell, prefetch_slot};
-use crate::store::ShareableScope;
 
 /// A connection's buffer while its requests run.
 enum Own {
@@ -162,7 +161,7 @@ impl Intake {
     fn execute_span(
         &mut self,
         engine: &mut Engine,
-        replication: Option<&mut Replication>,
+        mut replication: Option<&mut Replication>,
         connections: &mut Connections,
         index: usize,
     ) {
@@ -187,10 +186,15 @@ impl Intake {
         let waits = if engine.budget.is_spent() { ran.leave_long(engine, consumed) } else { None };
         let high = output_bytes_max(&engine.limits, length);
         let authenticated = connection.session.is_authenticated();
-        let lending = if let Some(Own::Held(bytes)) = &own { Some(ShareableScope::of(bytes)) } else { None };
-        let (stopped_at, query) = ran.run(engine, replication, connection, &mut output, high);
+        let is_held = matches!(own, Some(Own::Held(_)));
+        if let Some(Own::Held(bytes)) = &own {
+            share_input(engine, replication.as_deref_mut(), Some(bytes));
+        }
+        let (stopped_at, query) = ran.run(engine, replication.as_deref_mut(), connection, &mut output, high);
         let stopped_at = stopped_at.or(waits);
-        drop(lending);
+        if is_held {
+            share_input(engine, replication, None);
+        }
         if let Some(Kind::Command(id)) = batch.requests[span.first..span.end].last().map(|last| last.kind) {
             connection.session.command = Some(id);
         }
@@ -236,6 +240,13 @@ impl Intake {
         connections.send_unless_held(engine, slot, output);
         connections.settle(engine, slot);
     }
+}
+
+/// Lets the requests that run next share the long values in `input`.
+#[cold]
+fn share_input(engine: &mut Engine, replication: Option<&mut Replication>, input: Option<&Bytes>) {
+    engine.long_input = input.cloned();
+    replication.into_iter().for_each(|replication| replication.share_input(input));
 }
 
 /// Keeps the bytes that were not executed: `rest` of the connection's own buffer, or of the worker's `input`.

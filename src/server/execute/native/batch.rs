@@ -21,7 +21,6 @@ use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::{LongCommand, Unfinished};
 use crate::server::execute::query::Query;
 use crate::server::net::output::{Mark, Output};
-use crate::store::shared_or_copied;
 use crate::types::WallTime;
 
 /// The incomplete response to a batch.
@@ -140,7 +139,7 @@ pub(super) fn run_batch(
         return None;
     }
     // A long frame is shared, not copied.
-    let frames = shared_or_copied(batch.frames).slice(batch.frames.len() - rest.frames.len()..);
+    let frames = engine.shareable().share(batch.frames).slice(batch.frames.len() - rest.frames.len()..);
     answer.writer = answer.writer.at_beginning();
     let rest = Rest { answer, frames, count: rest.count(), out: out.split_off(mark) };
     let operation = operation_of(&Request::Batch(batch));

@@ -18,7 +18,6 @@ use crate::server::replication::clients::multi_key::{BatchParts, Parts, Rest};
 use crate::server::replication::clients::pending_replies::{Combine, PartReply};
 use crate::server::replication::clients::reply_to::KeptReply;
 use crate::server::replication::clients::requests::{Dispatch, Dispatcher, Given};
-use crate::store::shared_or_copied;
 use crate::types::{KeyHash, Version};
 
 /// Starts the frame at the beginning of `input` at the replicas of its keys, if it concerns keys.
@@ -79,7 +78,7 @@ fn begin_batch(
     };
     let shared = &engine.shared;
     if !operations.begin_requests(shared, pending_replies, owner, sequence, &mut parts, batch.frames) {
-        let parts = Parts::Batch(parts, shared_or_copied(batch.frames));
+        let parts = Parts::Batch(parts, engine.shareable().share(batch.frames));
         pending_replies.kept = Some(Box::new(Rest::new(sequence, parts)));
     }
     for (number, id, reply) in known {

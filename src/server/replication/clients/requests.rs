@@ -240,7 +240,7 @@ impl Dispatcher<'_, '_> {
         let mut parts = KeyParts::new(each, given, keys);
         let budget = &mut engine.budget;
         if !operations.begin_keys(shared, budget, pending_replies, owner, sequence, &mut parts, arguments) {
-            let parts = Parts::Keys(parts, Words::of(arguments));
+            let parts = Parts::Keys(parts, Words::of(arguments, engine.shareable()));
             pending_replies.kept = Some(Box::new(Rest::new(sequence, parts)));
         }
         Dispatch::Started

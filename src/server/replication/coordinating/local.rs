@@ -18,7 +18,7 @@ use crate::server::replication::coordinating::waiting::OwnAnswer;
 use crate::server::replication::serving::lookahead::Lookahead;
 use crate::server::replication::serving::requests::{next_message, serve_request};
 use crate::server::shared::cluster::ClusterHandle;
-use crate::store::{Store, shared_or_copied, with_shareable};
+use crate::store::{Shareable, Store};
 use crate::types::{NodeNumber, WallTime};
 
 /// The state that is needed to serve requests.
@@ -68,7 +68,7 @@ impl LocalReplica<'_> {
                 }
                 for message in ahead.messages(self.store) {
                     served += 1;
-                    self.answer(message, operations);
+                    self.answer(message, Shareable(None), operations);
                     spent = operations.outbox.charge(budget);
                     if spent {
                         break;
@@ -112,9 +112,7 @@ impl LocalReplica<'_> {
         match next_message(&long.frame, &limits) {
             Some((PeerMessage::ReplicaRequest(request), _)) => {
                 let request = ReplicaRequest { task: request.task.with_value(&long.value), ..request };
-                with_shareable(&long.value, || {
-                    self.answer(&PeerMessage::ReplicaRequest(request), operations);
-                });
+                self.answer(&PeerMessage::ReplicaRequest(request), Shareable(Some(&long.value)), operations);
             }
             Some((PeerMessage::Proposal(proposal), _)) => {
                 let proposed = proposal.proposed.with_value(&long.value);
@@ -140,7 +138,7 @@ impl LocalReplica<'_> {
         }
     }
 
-    fn answer(&self, message: &PeerMessage<'_>, operations: &mut Operations) {
+    fn answer(&self, message: &PeerMessage<'_>, shareable: Shareable<'_>, operations: &mut Operations) {
         let PeerMessage::ReplicaRequest(request) = message else { return };
         // What other parts of this turn depend on is no reason to wait.
         self.store.journal().take_awaited();
@@ -148,15 +146,15 @@ impl LocalReplica<'_> {
         outbox.served.extend(coordinator.client_of(request.operation));
         let (mut long, mut told) = (Bytes::new(), None);
         // The value is copied, because the shard is locked and nothing may be sent meanwhile.
-        let keep = |answer: &ReplicaResponse<'_>| {
+        let keep = |answer: &ReplicaResponse<'_>, found: Shareable<'_>| {
             short.clear();
             match answer.result.value() {
                 value if value.len() < LONG_VALUE_BYTES_MIN => short.extend_from_slice(value),
-                value => long = shared_or_copied(value),
+                value => long = found.share(value),
             }
             told = Some(answer.result.with_value(&[]));
         };
-        serve_request(request, self.cluster, self.replica, view, self.store, self.wall, keep);
+        serve_request((request, shareable), self.cluster, self.replica, view, self.store, self.wall, keep);
         let Some(result) = told else { return };
         if !long.is_empty() {
             outbox.announce_shareable(&long);

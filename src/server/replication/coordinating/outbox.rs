@@ -26,7 +26,7 @@ use crate::server::replication::coordinating::replica_requests::ReplicaRequests;
 use crate::server::replication::coordinating::waiting::{
     Destination, OwnOperation, ProposalRequester, Waiting,
 };
-use crate::store::{is_long, shared_or_copied, slice_of};
+use crate::store::{Shareable, is_long};
 use crate::types::{NodeNumber, Timestamp, Version, WallTime};
 
 /// Messages and replies that were not sent yet.
@@ -183,6 +183,11 @@ impl Outbox {
                 _ => self.fail(waiting, Failure::Unknown(Doubt::Untold)),
             },
         }
+    }
+
+    /// The slice of announced bytes that `value` is.
+    fn shared(&self, value: &[u8]) -> Option<Bytes> {
+        self.shareable.iter().find_map(|bytes| Shareable(Some(bytes)).slice(value))
     }
 
     /// Releases the shared bytes.
@@ -428,14 +433,13 @@ impl Effects for Outbox {
     }
 
     fn announce_shareable(&mut self, bytes: &Bytes) {
-        if !self.shareable.iter().any(|known| slice_of(known, bytes).is_some()) {
+        if self.shared(bytes).is_none() {
             self.shareable.push(bytes.clone());
         }
     }
 
     fn share_or_copy(&mut self, value: &[u8]) -> Bytes {
-        let shared = self.shareable.iter().find_map(|bytes| slice_of(bytes, value));
-        shared.unwrap_or_else(|| shared_or_copied(value))
+        self.shared(value).unwrap_or_else(|| Bytes::copy_from_slice(value))
     }
 
     fn extend(&mut self, client: ClientTag, remaining_ms: u16) {
@@ -452,15 +456,11 @@ impl Effects for Outbox {
     }
 
     fn decide(&mut self, input: &ChangeInput<'_>, evaluated: &mut Evaluated) -> CellAction {
-        match input.current.map(|cell| cell.value()).filter(|value| is_long(value)) {
-            None => decide(input, self.value_bytes_max, shared_or_copied, evaluated),
-            Some(value) => {
-                let value = self.share_or_copy(value);
-                self.note_work(value.len());
-                let share = |part: &[u8]| slice_of(&value, part).unwrap_or_else(|| shared_or_copied(part));
-                decide(input, self.value_bytes_max, share, evaluated)
-            }
-        }
+        self.note_work(
+            input.current.map(|cell| cell.value()).filter(|it| is_long(it)).map_or(0, <[u8]>::len),
+        );
+        let share = |value: &[u8]| self.shared(value).unwrap_or_else(|| Bytes::copy_from_slice(value));
+        decide(input, self.value_bytes_max, share, evaluated)
     }
 }
 

@@ -39,7 +39,7 @@ use crate::server::replication::serving::lookahead::Lookahead;
 use crate::server::replication::serving::pages::list_for;
 use crate::server::replication::serving::requests::serve_request;
 use crate::server::shared::cluster::ClusterHandle;
-use crate::store::{Journal, Store, with_shareable};
+use crate::store::{Journal, Shareable, Store};
 use crate::types::{NodeNumber, Timestamp, WallTime};
 
 /// The first byte of a TLS connection (RFC 8446, section 5.1).
@@ -231,7 +231,7 @@ impl InboundLink {
             }
             if let [Some(ReceivedMessage { frame, long: Some(long) })] = messages {
                 let message = decode_peer(*frame, limits)?;
-                with_shareable(long, || serve(&message, host, said, &mut answers, output))?;
+                serve(&message, Shareable(Some(long)), host, said, &mut answers, output)?;
                 return Ok(messages.len());
             }
             for message in messages.iter().flatten() {
@@ -239,7 +239,7 @@ impl InboundLink {
             }
             for message in ahead.messages(store) {
                 let before = spliced_value(message, store);
-                serve(message, host, said, &mut answers, output)?;
+                serve(message, Shareable(None), host, said, &mut answers, output)?;
                 served += 1;
                 let after = spliced_value(message, store);
                 // If the value has moved, it was copied.
@@ -304,13 +304,13 @@ struct Answers<'i> {
 
 impl Answers<'_> {
     #[inline]
-    fn add(&mut self, answer: &ReplicaResponse<'_>, output: &mut Outgoing) {
+    fn add(&mut self, answer: &ReplicaResponse<'_>, found: Shareable<'_>, output: &mut Outgoing) {
         self.replica_requests.served += 1;
         self.replica_requests.refused += u64::from(matches!(answer.result, ReplicaResult::Refused(_)));
         seeded_bug!(AnsweredBeforeSaved => self.journal.take_awaited());
         match self.journal.take_awaited() {
-            Some(group) => self.unsaved.add(group, answer),
-            None => write_answer(answer, &mut self.writer, output.short())
+            Some(group) => self.unsaved.add(group, answer, found),
+            None => write_answer(answer, found, &mut self.writer, output.short())
                 .into_iter()
                 .for_each(|long| output.push(long)),
         }
@@ -318,21 +318,22 @@ impl Answers<'_> {
 
     /// Serves a request, or postpones it if it reads a bulky value while the link is busy.
     #[inline]
-    fn serve(&mut self, request: &ReplicaRequest<'_>, host: &Host<'_>, output: &mut Outgoing) {
+    fn serve(
+        &mut self,
+        request: &ReplicaRequest<'_>,
+        long: Shareable<'_>,
+        host: &Host<'_>,
+        output: &mut Outgoing,
+    ) {
         let Host { cluster, replica, view, store, now, wall, .. } = *host;
-        serve_request(request, cluster, replica, view, store, wall, |answer| {
+        serve_request((request, long), cluster, replica, view, store, wall, |answer, found| {
             let is_bulky = matches!(request.task, ReplicaTask::Read)
                 && answer.result.value().len() >= BULKY_VALUE_BYTES_MIN;
             if !is_bulky || self.postponed.is_empty() && !output.is_busy() && !self.unsaved.is_busy() {
-                self.add(answer, output);
+                self.add(answer, found, output);
             } else if !self.postponed.add(now, request) {
-                self.add(
-                    &ReplicaResponse {
-                        result: ReplicaResult::Refused(ReplicaRefusal::NotServing),
-                        ..*answer
-                    },
-                    output,
-                );
+                let result = ReplicaResult::Refused(ReplicaRefusal::NotServing);
+                self.add(&ReplicaResponse { result, ..*answer }, found, output);
             }
         });
     }
@@ -344,8 +345,9 @@ impl Answers<'_> {
             && !self.unsaved.is_busy()
             && let Some(read) = self.postponed.take(now)
         {
-            serve_request(&read.request(now), cluster, replica, view, store, wall, |answer| {
-                self.add(answer, output);
+            let read = (&read.request(now), Shareable(None));
+            serve_request(read, cluster, replica, view, store, wall, |answer, found| {
+                self.add(answer, found, output);
             });
         }
     }
@@ -377,6 +379,7 @@ fn spliced_value(message: &PeerMessage<'_>, store: &Store) -> Option<(usize, usi
 /// Serves a message, and appends the answer to `output`.
 fn serve(
     message: &PeerMessage<'_>,
+    long: Shareable<'_>,
     host: &Host<'_>,
     said: &mut Said,
     answers: &mut Answers<'_>,
@@ -389,7 +392,7 @@ fn serve(
             if output.holds(request.operation) {
                 return Ok(());
             }
-            answers.serve(request, host, output);
+            answers.serve(request, long, host, output);
         }
         PeerMessage::Proposal(proposal) => said.proposals.push(OwnedProposal::of(proposal)),
         PeerMessage::Fetch(fetch, held) => said.fetch = Some((*fetch, held.iter().collect())),

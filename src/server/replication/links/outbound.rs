@@ -28,7 +28,7 @@ use crate::server::replication::upkeep::anti_entropy::Rounds;
 use crate::server::replication::upkeep::recovery::Recoveries;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::published_view::PublishedView;
-use crate::store::{Store, with_shareable};
+use crate::store::{Shareable, Store};
 use crate::tls::Principal;
 use crate::types::{NodeNumber, Timestamp, WallTime};
 
@@ -101,14 +101,9 @@ impl Listeners<'_> {
             PeerMessage::Heartbeat(Heartbeat::Response) => {}
             PeerMessage::Page(page) => {
                 self.pages += 1;
-                let clock = self.clock;
                 if let Some(recovering) = self.recoveries.as_mut() {
-                    let mut take =
-                        || recovering.take(clock, node, &page, self.cluster, self.store, self.wall);
-                    match long {
-                        None => take(),
-                        Some(long) => with_shareable(long, take),
-                    }
+                    let page = (&page, Shareable(long));
+                    recovering.take(self.clock, node, page, self.cluster, self.store, self.wall);
                 }
             }
             PeerMessage::ReplicaRequest(_)

@@ -9,7 +9,7 @@ use crate::message::peer::ReplicaResponse;
 use crate::protocol::acknowledgement::AnswerWriter;
 use crate::protocol::peer::encode_answer;
 use crate::server::shared::until_saved::UntilSaved;
-use crate::store::{Journal, shared_or_copied};
+use crate::store::{Journal, Shareable};
 
 /// Answers that can be sent when a group of changes is saved.
 #[derive(Default)]
@@ -27,6 +27,7 @@ pub(crate) struct UnsavedAnswers(UntilSaved<Unsaved>);
 #[inline]
 pub(crate) fn write_answer(
     answer: &ReplicaResponse<'_>,
+    shareable: Shareable<'_>,
     writer: &mut AnswerWriter,
     short: &mut Vec<u8>,
 ) -> Option<Long> {
@@ -37,7 +38,7 @@ pub(crate) fn write_answer(
     }
     let (operation, mut frame) = (answer.operation, Vec::new());
     encode_answer(&ReplicaResponse { operation, result: answer.result.with_value(&[]) }, &mut frame);
-    Some(Long { operation, frame, value: shared_or_copied(value) })
+    Some(Long { operation, frame, value: shareable.share(value) })
 }
 
 impl UnsavedAnswers {
@@ -54,9 +55,9 @@ impl UnsavedAnswers {
     }
 
     /// Adds an answer that waits for `group`.
-    pub(crate) fn add(&mut self, group: u64, answer: &ReplicaResponse<'_>) {
+    pub(crate) fn add(&mut self, group: u64, answer: &ReplicaResponse<'_>, shareable: Shareable<'_>) {
         let unsaved = self.0.entry(group);
-        let long = write_answer(answer, &mut unsaved.writer, &mut unsaved.short);
+        let long = write_answer(answer, shareable, &mut unsaved.writer, &mut unsaved.short);
         unsaved.long.extend(long);
     }
 

@@ -7,30 +7,31 @@ use crate::protocol::FrameLimits;
 use crate::protocol::frame::{Split, split_frame};
 use crate::protocol::peer::{PeerMessage, decode_peer};
 use crate::server::shared::cluster::ClusterHandle;
-use crate::store::Store;
+use crate::store::{Shareable, SharingCells, Store};
 use crate::types::WallTime;
 
 /// Serves a request. If its version is close to the persisted clock bound, has the bound raised; never for a refused
-/// request.
+/// request. Request and answer each come with the bytes that their value may be a part of.
 #[inline]
 pub(crate) fn serve_request(
-    request: &ReplicaRequest<'_>,
+    (request, shareable): (&ReplicaRequest<'_>, Shareable<'_>),
     cluster: &ClusterHandle,
     replica: &Replica,
     view: &RoutingView,
     store: &Store,
     wall: WallTime,
-    reply: impl FnOnce(&ReplicaResponse<'_>),
+    reply: impl FnOnce(&ReplicaResponse<'_>, Shareable<'_>),
 ) {
     if view.receiving.is_some() && view.may_show_leftover(request, cluster.cleaned(), store) {
         // The coordinator asks again, as it does when a node is late.
         let result = ReplicaResult::Refused(ReplicaRefusal::Epoch(replica.epoch));
-        return reply(&ReplicaResponse { operation: request.operation, result });
+        return reply(&ReplicaResponse { operation: request.operation, result }, Shareable(None));
     }
     let later =
         request.task.version().is_some_and(|version| version.stamp.wall() > cluster.wanted_clock_bound());
-    let (refused, waits) = replica.serve(request, store, wall, |answer| {
-        reply(&answer);
+    let cells = SharingCells::new(store, shareable);
+    let (refused, waits) = replica.serve(request, &cells, wall, |answer| {
+        reply(&answer, cells.found());
         match answer.result {
             ReplicaResult::Refused(refusal) => (true, refusal == ReplicaRefusal::ClockBound),
             ReplicaResult::Superseded { .. } => (true, false),

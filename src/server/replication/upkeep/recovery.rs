@@ -23,7 +23,7 @@ use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::events::ClusterEvent;
 use crate::server::shared::messages::{ToControl, Whole};
 use crate::server::shared::saving::Doubt;
-use crate::store::Store;
+use crate::store::{Shareable, Store};
 use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
 
 use doubted::{Doubted, Verdict};
@@ -86,7 +86,7 @@ impl Recovering {
         &mut self,
         clock: Clock,
         from: NodeNumber,
-        page: &Page<'_>,
+        (page, long): (&Page<'_>, Shareable<'_>),
         cluster: &ClusterHandle,
         store: &Store,
         wall: WallTime,
@@ -121,7 +121,7 @@ impl Recovering {
         for (key, cell) in page.cells.iter() {
             let merged = match &mut lowering {
                 Some(doubted) => doubted.merge(store, from, (key, cell), wall),
-                None => store.merge_streamed(store.hash(key), key, cell, wall),
+                None => store.merge_of_page(store.hash(key), key, (cell, long), wall),
             };
             if merged.is_err() {
                 let line = "this node cannot recover: its memory limit is reached, raise --memory-max";

@@ -1,0 +1,86 @@
+//! The store as a replica for one request, whose long value is shared on its way in or out.
+//!
+//! Invariant: it does what the store itself does as [`Cells`], which copies long values.
+
+use std::cell::OnceCell;
+
+use bytes::Bytes;
+
+use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
+use crate::message::peer::{Cell as PeerCell, Room, Splice};
+use crate::store::cell::Cell;
+use crate::store::peer_cell::describe;
+use crate::store::{Shareable, Store};
+use crate::types::{Version, WallTime};
+
+/// The cells for one request.
+pub(crate) struct SharingCells<'s> {
+    store: &'s Store,
+    /// The bytes of the request, and those of the long value that it has read.
+    request: Shareable<'s>,
+    found: OnceCell<Bytes>,
+}
+
+impl<'s> SharingCells<'s> {
+    #[inline]
+    pub(crate) const fn new(store: &'s Store, request: Shareable<'s>) -> Self {
+        Self { store, request, found: OnceCell::new() }
+    }
+
+    /// The bytes of the value in the answer.
+    #[inline]
+    pub(crate) fn found(&self) -> Shareable<'_> {
+        Shareable(self.found.get())
+    }
+
+    #[inline]
+    fn describe<'c>(&self, cell: Option<&'c Cell>) -> Option<PeerCell<'c>> {
+        if let Shareable(Some(value)) = cell?.shareable() {
+            self.found.get_or_init(|| value.clone());
+        }
+        cell.map(describe)
+    }
+}
+
+impl Cells for SharingCells<'_> {
+    fn inspect<R>(&self, key: &[u8], read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
+        let hash = self.store.hash(key);
+        self.store.prefetch_slot(hash);
+        self.store.table.read(hash, key, |cell| read(self.describe(cell)))
+    }
+
+    fn merge(&self, key: &[u8], cell: PeerCell<'_>, from: Source, now: WallTime) -> Result<Merged, Full> {
+        Ok(self.store.merge_shared(self.store.hash(key), key, (cell, self.request), from, now)?)
+    }
+
+    fn prepare<R>(
+        &self,
+        key: &[u8],
+        ballot: Version,
+        read: impl FnOnce(Result<(Option<PeerCell<'_>>, Room), Superseded>) -> R,
+    ) -> R {
+        self.store.promise(key, ballot, |found| read(found.map(|(cell, room)| (self.describe(cell), room))))
+    }
+
+    fn accept(
+        &self,
+        key: &[u8],
+        cell: PeerCell<'_>,
+        next: Option<Version>,
+        now: WallTime,
+    ) -> Result<Accepted, Full> {
+        self.store.accept_shared(key, (cell, self.request), next, now)
+    }
+
+    fn splice(&self, key: &[u8], splice: &Splice<'_>, now: WallTime) -> Result<Accepted, Full> {
+        self.store.splice(key, splice, now)
+    }
+
+    fn can_sync(&self) -> bool {
+        self.store.can_sync()
+    }
+
+    fn sync(&self) {
+        self.store.sync();
+    }
+}
