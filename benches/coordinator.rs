@@ -22,7 +22,9 @@ use annulus::message::peer::{
 use annulus::protocol::FrameLimits;
 use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{decode_peer, encode_answer, encode_replica_request};
-use annulus::types::{Epoch, KeyHash, Level, NodeNumber, Timestamp, Version, WallTime, WriterId, Zone};
+use annulus::types::{
+    Epoch, KeyHash, Level, NodeNumber, RequestContext, Timestamp, Version, WallTime, WriterId, Zone,
+};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use dashmap::DashMap;
 
@@ -108,7 +110,8 @@ fn carry_out(coordinator: &mut Coordinator, replicas: &mut Replicas, now: u64, a
     let number = if matches!(action, Action::Change { .. }) { PROPOSED } else { now % ENTRIES };
     let key = key(number);
     let hash = KeyHash::of(&key, SEED);
-    let ask = Ask { client: ClientTag(now), key: &key, hash, level: Level::Quorum, action, durable: false };
+    let ask =
+        Ask { client: ClientTag(now), key: &key, hash, context: RequestContext::at(Level::Quorum), action };
     coordinator.begin(Timestamp(now * 1000), &ask, replicas);
     while !replicas.asked.is_empty() {
         for (node, operation, asked) in std::mem::take(&mut replicas.asked) {

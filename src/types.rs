@@ -248,6 +248,31 @@ impl Level {
     }
 }
 
+/// How a request is to be carried out, whatever it asks for. A session has one, a request may change its own copy, and
+/// that travels as a whole to the coordinator. A new attribute of requests is a field here.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct RequestContext {
+    /// The consistency level.
+    pub level: Level,
+    /// Whether the reply waits until a loss of power cannot undo what the request has done or found.
+    pub durable: bool,
+}
+
+impl RequestContext {
+    /// The context of a request at `level` that has no other attribute.
+    #[must_use]
+    pub const fn at(level: Level) -> Self {
+        Self { level, durable: false }
+    }
+
+    /// This context for a request that may name its own level, and may ask to be durable.
+    #[inline]
+    #[must_use]
+    pub fn with(self, level: Option<Level>, durable: bool) -> Self {
+        Self { level: level.unwrap_or(self.level), durable: self.durable | durable }
+    }
+}
+
 /// What an acknowledged write survives.
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]

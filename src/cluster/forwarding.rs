@@ -10,9 +10,9 @@ use std::collections::VecDeque;
 use slab::Slab;
 
 use crate::cluster::invariant::{assert_invariants, first_violation};
-use crate::message::peer::{Kind, OperationId, Proposal, ProposalOutcome, Proposed, ReplicaResult};
+use crate::message::peer::{OperationId, Proposal, ProposalOutcome, ReplicaResult};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, Stamp, Timestamp, Version, WORKERS_MAX};
+use crate::types::{Timestamp, WORKERS_MAX};
 
 /// A message from one worker to another.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl ForwardedProposal {
     /// The operation id of the outcome.
     #[must_use]
     pub const fn operation(&self) -> OperationId {
-        self.proposal.operation
+        self.proposal.head.operation
     }
 }
 
@@ -144,56 +144,32 @@ impl<W: Copy> Forwarding<W> {
 /// A proposal that is kept beyond the turn in which it arrived.
 #[derive(Debug)]
 pub struct OwnedProposal {
-    operation: OperationId,
-    epoch: Epoch,
-    remaining_ms: u16,
+    /// The proposal without its key and value.
+    head: Proposal<'static>,
     key: Box<[u8]>,
-    holds: Option<Version>,
-    proposed: Owned,
-    durable: bool,
-}
-
-/// What is proposed, with owned bytes.
-#[derive(Debug)]
-enum Owned {
-    Confirm,
-    Change(Box<[u8]>),
-    Write { kind: Kind, value: Box<[u8]>, above: Stamp },
+    value: Box<[u8]>,
 }
 
 impl OwnedProposal {
     /// Copies a proposal.
     #[must_use]
     pub fn of(proposal: &Proposal<'_>) -> Self {
-        let Proposal { operation, epoch, remaining_ms, key, holds, proposed, durable } = *proposal;
-        let proposed = match proposed {
-            Proposed::Confirm => Owned::Confirm,
-            Proposed::Change(change) => Owned::Change(change.into()),
-            Proposed::Write { content, above } => {
-                Owned::Write { kind: content.kind(), value: content.value().into(), above }
-            }
-        };
-        Self { operation, epoch, remaining_ms, key: key.into(), holds, proposed, durable }
+        let head = Proposal { key: &[], proposed: proposal.proposed.with_value(&[]), ..*proposal };
+        Self { head, key: proposal.key.into(), value: proposal.proposed.value().into() }
     }
 
     /// Borrows it.
     #[must_use]
     pub fn lend(&self) -> Proposal<'_> {
-        let Self { operation, epoch, remaining_ms, ref key, holds, ref proposed, durable } = *self;
-        let proposed = match proposed {
-            Owned::Confirm => Proposed::Confirm,
-            Owned::Change(change) => Proposed::Change(change),
-            Owned::Write { kind, value, above } => {
-                Proposed::Write { content: kind.with(value), above: *above }
-            }
-        };
-        Proposal { operation, epoch, remaining_ms, key, holds, proposed, durable }
+        Proposal { key: &self.key, proposed: self.head.proposed.with_value(&self.value), ..self.head }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::peer::Proposed;
+    use crate::types::Epoch;
 
     const SENT_AT: Timestamp = Timestamp(5_000_000);
 

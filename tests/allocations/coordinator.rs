@@ -24,7 +24,9 @@ use annulus::protocol::client::{
 };
 use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::preamble::{Greeting, encode_greeting};
-use annulus::types::{Epoch, KeyHash, Level, NodeNumber, Timestamp, Version, WallTime, WriterId, Zone};
+use annulus::types::{
+    Epoch, KeyHash, Level, NodeNumber, RequestContext, Timestamp, Version, WallTime, WriterId, Zone,
+};
 
 use crate::counting_allocator::allocated_bytes;
 
@@ -67,9 +69,8 @@ pub(crate) fn a_coordinator_allocates_nothing() {
                 client: ClientTag(number),
                 key: &key,
                 hash,
-                level: Level::Quorum,
+                context: RequestContext::at(Level::Quorum),
                 action,
-                durable: false,
             };
             coordinator.begin(now, &ask, &mut replicas);
             while let Some((node, operation, writes)) = replicas.asked.pop() {

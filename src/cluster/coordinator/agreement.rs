@@ -15,7 +15,7 @@ use crate::cluster::coordinator::proposer::{Proposers, Traces, Wanted};
 use crate::cluster::coordinator::replicas::Replicas;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Kind, Proposal, Proposed};
-use crate::types::{KeyHash, Level, NodeNumber, Stamp};
+use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Stamp};
 
 impl Coordinator {
     /// Returns what is to be proposed for an operation; `None` if the operation needs no consensus.
@@ -24,7 +24,7 @@ impl Coordinator {
             Action::Change { change, .. } => Some(Proposed::Change(change)),
             Action::Confirm => Some(Proposed::Confirm),
             Action::Put { value, expires_at }
-                if self.common.now < self.common.cramped_until && ask.level != Level::One =>
+                if self.common.now < self.common.cramped_until && ask.context.level != Level::One =>
             {
                 let content = Kind::Value { expires_at }.with(value);
                 Some(Proposed::Write { content, above: Stamp::default() })
@@ -48,8 +48,8 @@ impl Coordinator {
             return out.emit(Effect::Reply { client, outcome: Err(Failure::Refused(Cause::AheadOfClock)) });
         }
         let deadline = self.common.now.after(Duration::from_millis(u64::from(proposal.remaining_ms)));
-        let traces = Traces::default();
-        let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline, durable };
+        let (traces, context) = (Traces::default(), RequestContext { level: Level::Linearizable, durable });
+        let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline, context };
         self.with_proposers(out, |proposers, env| proposers.propose(&wanted, env));
     }
 

@@ -1,6 +1,6 @@
 //! Requests to a coordinator.
 
-use crate::types::{KeyHash, Level, Version, WallTime};
+use crate::types::{KeyHash, RequestContext, Version, WallTime};
 
 /// Where a reply goes, chosen by the caller.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -15,12 +15,10 @@ pub struct Ask<'a> {
     pub key: &'a [u8],
     /// Its hash.
     pub hash: KeyHash,
-    /// The consistency level.
-    pub level: Level,
+    /// The context of the client's request.
+    pub context: RequestContext,
     /// What is to be done.
     pub action: Action<'a>,
-    /// Whether replicas answer only when a loss of power cannot undo what they have done or found.
-    pub durable: bool,
 }
 
 /// The kinds of operations.

@@ -39,7 +39,8 @@ mod tests {
     use crate::hybrid_clock::HybridClock;
     use crate::message::peer::{OperationId, ReplicaResponse, ReplicaResult, ReplicaTask, Supersession};
     use crate::types::{
-        Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId, Zone,
+        Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version, WallTime, WriterId,
+        Zone,
     };
 
     const WALL: WallTime = WallTime(1_700_000_000_000);
@@ -65,7 +66,8 @@ mod tests {
         let proposed_here = |hash: &KeyHash| coordinator.proposer_of(*hash) == Some(NodeNumber(1));
         let mut hashes = (0..64).map(|number: u64| KeyHash(number << 50));
         let hash = hashes.find(proposed_here).expect("it proposes for a part of the ring");
-        let ask = Ask { client: ClientTag(1), key: b"k", hash, level: Level::Quorum, action, durable: false };
+        let ask =
+            Ask { client: ClientTag(1), key: b"k", hash, context: RequestContext::at(Level::Quorum), action };
         let mut sent: Vec<(NodeNumber, OperationId)> = Vec::new();
         let mut note = |effect: Effect<'_>| {
             if let Effect::Send { to, request, .. } = effect

@@ -18,7 +18,7 @@ use crate::cluster::invariant::first_violation;
 use crate::message::Reply;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
-use crate::types::{KeyHash, Level};
+use crate::types::{KeyHash, Level, RequestContext};
 
 /// The next step of an operation.
 pub(super) enum Step {
@@ -58,8 +58,7 @@ pub(super) enum NoAnswer {
 pub(super) struct OperationContext {
     pub(super) client: ClientTag,
     pub(super) hash: KeyHash,
-    pub(super) level: Level,
-    pub(super) durable: bool,
+    pub(super) request: RequestContext,
     pub(super) replicas: Replicas,
     /// The quorum that the level needs.
     pub(super) quorum: Quorum,
@@ -101,8 +100,7 @@ impl OperationContext {
         Self {
             client: ClientTag(0),
             hash: KeyHash(0),
-            level: Level::Quorum,
-            durable: false,
+            request: RequestContext::default(),
             replicas,
             quorum: replicas.quorum(Level::Quorum),
             round: 0,
@@ -129,7 +127,7 @@ impl OperationContext {
     }
 
     pub(super) fn level(&self) -> Level {
-        self.level
+        self.request.level
     }
 
     #[inline]
@@ -202,7 +200,7 @@ impl OperationContext {
             remaining_ms: env.remaining_ms,
             key: self.key(),
             task,
-            durable: self.durable,
+            durable: self.request.durable,
         };
         let to = self.replicas.node(place);
         let may_wait = self.spare.contains(place) && to != env.view.own;

@@ -112,8 +112,15 @@ impl Forward {
         let (proposed, _) = self.proposed(context.value());
         let (Env { remaining_ms, .. }, epoch, key) = (&*env, env.view.epoch, context.key());
         let (remaining_ms, holds) = (*remaining_ms, self.holds);
-        let proposal =
-            Proposal { operation, epoch, remaining_ms, key, holds, proposed, durable: context.durable };
+        let proposal = Proposal {
+            operation,
+            epoch,
+            remaining_ms,
+            key,
+            holds,
+            proposed,
+            durable: context.request.durable,
+        };
         env.out.emit(Effect::Propose { to, proposal });
         // The local replica may hold another version by the time that another node is asked.
         self.holds = None;
@@ -135,7 +142,8 @@ impl Forward {
         (self.left, self.accepting) = (Some((round, epoch)), true);
         let operation = OperationId::Operation { slot: env.slot, round: context.round() };
         let (remaining_ms, key, task) = (env.remaining_ms, context.key(), ReplicaTask::Accept { cell, next });
-        let request = ReplicaRequest { operation, epoch, remaining_ms, key, task, durable: context.durable };
+        let request =
+            ReplicaRequest { operation, epoch, remaining_ms, key, task, durable: context.request.durable };
         env.out.emit(Effect::Send { to: env.view.own, request, may_wait: false });
         context.set_value(reply, env);
     }

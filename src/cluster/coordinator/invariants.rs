@@ -44,7 +44,9 @@ mod tests {
     use crate::cluster::ring::{Member, Ring};
     use crate::config::CoordinatorConfig;
     use crate::hybrid_clock::HybridClock;
-    use crate::types::{Epoch, KeyHash, Level, NodeNumber, Timestamp, WallTime, WriterId, Zone};
+    use crate::types::{
+        Epoch, KeyHash, Level, NodeNumber, RequestContext, Timestamp, WallTime, WriterId, Zone,
+    };
 
     fn view(epoch: u64, own: u16, copies: usize) -> RoutingView {
         let nodes = || (1..=copies as u16).map(NodeNumber);
@@ -60,7 +62,7 @@ mod tests {
         let mut coordinator = Coordinator::new(Arc::new(view(2, 1, 3)), clock, config, 1);
         coordinator.observe(Timestamp(1), WallTime(1));
         let (client, hash, level) = (ClientTag(1), KeyHash(1), Level::Quorum);
-        let ask = Ask { client, key: b"k", hash, level, action: Action::Get, durable: false };
+        let ask = Ask { client, key: b"k", hash, context: RequestContext::at(level), action: Action::Get };
         coordinator.begin(Timestamp(1), &ask, &mut |_: Effect<'_>| {});
         assert_eq!((coordinator.under_way(), coordinator.first_violation()), (1, None));
         coordinator

@@ -222,11 +222,11 @@ impl Coordinator {
     pub fn begin<O: Effects>(&mut self, now: Timestamp, ask: &Ask<'_>, out: &mut O) {
         self.common.now = now;
         if let Some(proposed) = self.to_propose(ask) {
-            let Ask { client, key, hash, durable, .. } = *ask;
+            let Ask { client, key, hash, context, .. } = *ask;
             let deadline = now.after(self.common.config.timeout_for(proposed.value().len()));
             let holds = if let Action::Change { holds, .. } = ask.action { holds } else { None };
             let (requester, traces) = (None, Traces::default());
-            let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline, durable };
+            let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline, context };
             return self.agree(&wanted, out);
         }
         let mut replicas = Replicas::of(&self.common.view, ask.hash.token());
@@ -236,11 +236,11 @@ impl Coordinator {
         }
         let cause = if self.operations.len() >= self.common.config.operations_max {
             Some(Cause::TooManyOperations)
-        } else if ask.level == Level::Linearizable && ask.action != Action::Get {
+        } else if ask.context.level == Level::Linearizable && ask.action != Action::Get {
             Some(Cause::NotAChange)
         } else if self.common.view.ring.replicas() == 0 {
             Some(Cause::NotOpen)
-        } else if !replicas.quorum(ask.level).is_met(replicas.reachable(&self.common.view)) {
+        } else if !replicas.quorum(ask.context.level).is_met(replicas.reachable(&self.common.view)) {
             Some(Cause::TooFewReachable)
         } else {
             None
@@ -413,12 +413,12 @@ impl Coordinator {
             let operation = self.operations.remove(slot);
             if ended != Ended::Replied {
                 let ((client, hash, key), (proposed, traces)) = (operation.of(), operation.proposed());
-                let (deadline, durable) = (operation.deadline, operation.is_durable());
+                let (deadline, context) = (operation.deadline, operation.request());
                 self.common.counts.reads_confirmed += u64::from(ended == Ended::NeedsConsensus);
                 operation.announce_shareable(out);
                 let (requester, holds) = (None, None);
                 let wanted =
-                    Wanted { client, requester, key, hash, holds, proposed, traces, deadline, durable };
+                    Wanted { client, requester, key, hash, holds, proposed, traces, deadline, context };
                 self.agree(&wanted, out);
             }
             self.keep_buffer(operation);

@@ -18,7 +18,7 @@ use crate::cluster::coordinator::write::Write;
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::config::link::{EXTENSION_MAX, LONG_VALUE_BYTES_MIN};
 use crate::message::peer::{Kind, LastAcceptance, OperationId, Proposed, ReplicaResult};
-use crate::types::{KeyHash, Level, NodeNumber, Timestamp};
+use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 
 /// Why an operation has ended here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,10 +72,9 @@ impl Operation {
         let context = OperationContext {
             client: ask.client,
             hash: ask.hash,
-            level: ask.level,
-            durable: ask.durable,
+            request: ask.context,
             replicas,
-            quorum: replicas.quorum(ask.level),
+            quorum: replicas.quorum(ask.context.level),
             round: 0,
             pending: Set::default(),
             parked: Set::default(),
@@ -97,10 +96,10 @@ impl Operation {
         buffer: Vec<u8>,
         out: &mut O,
     ) -> Self {
-        let Wanted { client, key, hash, deadline, durable, ref proposed, .. } = *wanted;
+        let Wanted { client, key, hash, deadline, context, ref proposed, .. } = *wanted;
         // The bytes of any proposal are stored like those of a change.
         let action = Action::Change { change: proposed.value(), holds: None };
-        let ask = Ask { client, key, hash, level: Level::Linearizable, action, durable };
+        let ask = Ask { client, key, hash, context: context.with(Some(Level::Linearizable), false), action };
         let mut operation = Self::new(&ask, replicas, buffer, deadline, false, out);
         operation.state = State::Forward(Forward::new(wanted));
         operation
@@ -117,9 +116,9 @@ impl Operation {
         self.context.hash
     }
 
-    /// Whether replicas must sync before they answer.
-    pub(super) fn is_durable(&self) -> bool {
-        self.context.durable
+    /// The context of the client's request.
+    pub(super) fn request(&self) -> RequestContext {
+        self.context.request
     }
 
     /// The client, the hash of the key, and the key.
@@ -204,7 +203,7 @@ impl Operation {
     pub(super) fn start_over<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Progress {
         let context = &mut self.context;
         context.replicas = Replicas::of(env.view, context.hash.token());
-        context.quorum = context.replicas.quorum(context.level);
+        context.quorum = context.replicas.quorum(context.level());
         match &mut self.state {
             State::Write(write) => write.forget(context),
             State::Read(_) | State::WriteBack(_) => {
@@ -395,18 +394,8 @@ mod tests {
         let told = |traces, asks: bool, above| {
             let proposed = Proposed::Write { content: Kind::Tombstone.with(b""), above: Stamp(above) };
             let (client, hash, deadline) = (ClientTag(0), KeyHash(0), Timestamp(1));
-            let (requester, holds) = (None, None);
-            let wanted = Wanted {
-                client,
-                requester,
-                key: b"",
-                hash,
-                holds,
-                proposed,
-                traces,
-                deadline,
-                durable: false,
-            };
+            let (requester, holds, key, context) = (None, None, &[][..], RequestContext::default());
+            let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline, context };
             let mut operation = under_way(State::Forward(Forward::new(&wanted)));
             operation.context.pending = if asks { Set::first(1) } else { Set::default() };
             operation.first_violation(3).unwrap_or("nothing")

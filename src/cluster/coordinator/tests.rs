@@ -9,8 +9,12 @@ use super::*;
 use crate::cluster::ring::{Member, Ring};
 use crate::message::Reply;
 use crate::message::peer::{Cell, Content, Proposal, Proposed, ReplicaTask};
-use crate::types::{Epoch, KeyHash, Stamp, Version, WriterId, Zone};
+use crate::types::{Epoch, KeyHash, RequestContext, Stamp, Version, WriterId, Zone};
 use world::{NODES, World, check};
+
+fn ask_at(level: Level, action: Action<'_>) -> Ask<'_> {
+    Ask { client: ClientTag(1), key: b"k", hash: KeyHash(1), context: RequestContext::at(level), action }
+}
 
 #[test]
 fn quorum_reads_see_what_was_done_before_and_never_go_back() {
@@ -57,14 +61,7 @@ fn an_operation_that_cannot_be_done_is_refused_and_one_that_may_have_been_is_unk
     view.set_reachable(NodeNumber(2), false);
     let coordinator = &mut world.coordinators[0];
     let put = Action::Put { value: &[0; 8], expires_at: None };
-    let ask = Ask {
-        client: ClientTag(1),
-        key: b"k",
-        hash: KeyHash(1),
-        level: Level::Quorum,
-        action: put,
-        durable: false,
-    };
+    let ask = ask_at(Level::Quorum, put);
     let mut keep = |effect: Effect<'_>| {
         if let Effect::Reply { outcome, .. } = effect {
             outcomes.push(match outcome {
@@ -79,7 +76,7 @@ fn an_operation_that_cannot_be_done_is_refused_and_one_that_may_have_been_is_unk
     // A majority is not even reachable.
     coordinator.adopt(Arc::new(view), &mut keep);
     coordinator.begin(Timestamp(0), &ask, &mut keep);
-    let linearizable = Ask { level: Level::Linearizable, ..ask };
+    let linearizable = Ask { context: RequestContext::at(Level::Linearizable), ..ask };
     coordinator.begin(Timestamp(0), &linearizable, &mut keep);
     assert_eq!(outcomes, [None, Some(Cause::TooFewReachable), Some(Cause::NotAChange)]);
 }
@@ -120,9 +117,8 @@ fn a_change_forwarded_to_a_node_that_stands_still_has_no_known_outcome() {
         client: ClientTag(1),
         key: b"k",
         hash: hash.expect("it proposes for some"),
-        level: Level::Linearizable,
+        context: RequestContext::at(Level::Linearizable),
         action: change,
-        durable: false,
     };
     let mut keep = |effect: Effect<'_>| match effect {
         Effect::Propose { to, .. } => asked.push(to),
@@ -144,8 +140,7 @@ fn a_level_waits_for_as_few_as_it_takes_and_the_others_may_be_told_later() {
     let waiting = |level: Level| {
         let (mut world, mut sent) = (World::new(1, 0), Vec::new());
         let put = Action::Put { value: &[0; 8], expires_at: None };
-        let ask =
-            Ask { client: ClientTag(1), key: b"k", hash: KeyHash(1), level, action: put, durable: false };
+        let ask = ask_at(level, put);
         let mut keep = |effect: Effect<'_>| {
             if let Effect::Send { to, may_wait, .. } = effect {
                 sent.push((to.0, may_wait));
@@ -186,14 +181,7 @@ fn what_is_written_back_while_a_key_moves_has_the_bytes_of_its_version() {
     };
     // The newer cell has expired by this node's clock, and perhaps not by others'.
     let (older, newer) = (cell(1, b"older", None), cell(2, b"newer", Some(WallTime(999))));
-    let ask = Ask {
-        client: ClientTag(1),
-        key: b"k",
-        hash: KeyHash(1),
-        level: Level::One,
-        action: Action::Get,
-        durable: false,
-    };
+    let ask = ask_at(Level::One, Action::Get);
     let (mut asked, mut written) = (Vec::new(), 0);
     coordinator.begin(Timestamp(0), &ask, &mut |effect: Effect<'_>| {
         if let Effect::Send { to, request, .. } = effect {
@@ -238,14 +226,7 @@ fn who_came_back_without_its_data_is_told_what_another_has_applied_and_counts_fo
     let coordinator = &mut world.coordinators[0];
     coordinator.adopt(Arc::new(view), &mut keep);
     let put = Action::Put { value: &[0; 8], expires_at: None };
-    let ask = Ask {
-        client: ClientTag(1),
-        key: b"k",
-        hash: KeyHash(1),
-        level: Level::Quorum,
-        action: put,
-        durable: false,
-    };
+    let ask = ask_at(Level::Quorum, put);
     coordinator.begin(Timestamp(0), &ask, &mut keep);
     assert_eq!(sent.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [1], "a write that is refused is nowhere");
     let operation = sent[0].1;
@@ -339,14 +320,7 @@ fn a_long_value_has_the_time_that_it_may_take_to_go_over() {
         }
     };
     let put = Action::Put { value: &vec![0; 16 << 20], expires_at: None };
-    let ask = Ask {
-        client: ClientTag(1),
-        key: b"k",
-        hash: KeyHash(1),
-        level: Level::Quorum,
-        action: put,
-        durable: false,
-    };
+    let ask = ask_at(Level::Quorum, put);
     coordinator.begin(Timestamp(0), &ask, &mut keep);
     for (ms, expected) in [(2_000, 0), (5_000, 0), (5_200, 1)] {
         coordinator.handle_timeout(Timestamp(ms * 1_000_000), &mut keep);

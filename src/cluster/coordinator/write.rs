@@ -111,7 +111,7 @@ impl Write {
             have.insert(own);
         }
         // At level `one` a single replica holds the write when it is acknowledged, so no copy is delayed.
-        if context.level != Level::One {
+        if context.level() != Level::One {
             context.find_spare(targets, have, env);
         }
         for place in targets.iter() {

@@ -9,24 +9,22 @@ use std::time::Duration;
 
 use crate::config::link::POSTPONED_BYTES_MAX;
 use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
-use crate::types::{Epoch, Timestamp};
+use crate::types::Timestamp;
 
 /// A read that waits.
 pub struct PostponedRead {
-    operation: OperationId,
-    epoch: Epoch,
-    deadline: Timestamp,
+    /// The request without its key.
+    head: ReplicaRequest<'static>,
     key: Box<[u8]>,
-    durable: bool,
+    deadline: Timestamp,
 }
 
 impl PostponedRead {
     /// The request, with the time that remains at `now`.
     #[must_use]
     pub fn request(&self, now: Timestamp) -> ReplicaRequest<'_> {
-        let Self { operation, epoch, deadline, ref key, durable } = *self;
-        let remaining_ms = (deadline.nanos_since(now) / 1_000_000) as u16;
-        ReplicaRequest { operation, epoch, remaining_ms, key, task: ReplicaTask::Read, durable }
+        let remaining_ms = (self.deadline.nanos_since(now) / 1_000_000) as u16;
+        ReplicaRequest { remaining_ms, key: &self.key, ..self.head }
     }
 
     fn held_bytes(&self) -> usize {
@@ -59,13 +57,14 @@ impl PostponedReads {
 
     /// Postpones a read; returns `false` if there is no room for it.
     pub fn add(&mut self, now: Timestamp, request: &ReplicaRequest<'_>) -> bool {
-        let ReplicaRequest { operation, epoch, remaining_ms, key, durable, .. } = *request;
+        let ReplicaRequest { operation, remaining_ms, key, .. } = *request;
         if self.held_bytes >= POSTPONED_BYTES_MAX {
             return self.operations.contains(&operation);
         }
         if self.operations.insert(operation) {
             let deadline = now.after(Duration::from_millis(remaining_ms.into()));
-            let read = PostponedRead { operation, epoch, deadline, key: key.into(), durable };
+            let head = ReplicaRequest { key: &[], task: ReplicaTask::Read, ..*request };
+            let read = PostponedRead { head, key: key.into(), deadline };
             self.held_bytes += read.held_bytes();
             self.queue.push_back(read);
         }
@@ -76,7 +75,7 @@ impl PostponedReads {
     pub fn take(&mut self, now: Timestamp) -> Option<PostponedRead> {
         loop {
             let read = self.queue.pop_front()?;
-            self.operations.remove(&read.operation);
+            self.operations.remove(&read.head.operation);
             self.held_bytes -= read.held_bytes();
             if self.is_empty() {
                 // Frees the capacity.
@@ -92,6 +91,7 @@ impl PostponedReads {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::Epoch;
 
     fn read(slot: u32, remaining_ms: u16, key: &[u8]) -> ReplicaRequest<'_> {
         let operation = OperationId::Operation { slot, round: 1 };

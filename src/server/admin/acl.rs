@@ -194,7 +194,8 @@ fn dry_run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
     let users = context.engine.shared.users.current();
     let account = users.get(name).ok_or_else(|| CommandError::word(WrongWord::NoUser, name))?;
     let unknown = |name: &[u8]| CommandError::word(WrongWord::NoCommand, name);
-    let (mut id, mut level) = (find(&command[0]).ok_or_else(|| unknown(&command[0]))?, context.session.level);
+    let (mut id, mut level) =
+        (find(&command[0]).ok_or_else(|| unknown(&command[0]))?, context.session.context.level);
     let arity = |spec: &Spec| CommandError::User(UserError::Arity(spec.name));
     if let Subject::AtLevel = entry(id).subject {
         if !entry(id).fits(command.len()) {

@@ -23,9 +23,9 @@ use crate::store::is_long;
 /// Sets or returns the consistency level of the connection. A standalone node meets every level.
 pub(super) fn consistency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match arguments.len() {
-        1 => reply::bulk(context.out.bytes(), context.session.level.name().as_bytes()),
+        1 => reply::bulk(context.out.bytes(), context.session.context.level.name().as_bytes()),
         2 => {
-            context.session.level = level_named(&arguments[1])?;
+            context.session.context.level = level_named(&arguments[1])?;
             reply::ok(context.out.bytes());
         }
         _ => return Err(CommandError::Arity),

@@ -15,7 +15,7 @@ use crate::protocol::resp::RespVersion;
 use crate::server::session::last_write::LastWrite;
 use crate::server::session::password::Account;
 use crate::server::session::tracking::Tracking;
-use crate::types::{KeyHash, Level, Timestamp};
+use crate::types::{KeyHash, Level, RequestContext, Timestamp};
 
 /// The protocol, determined by the first byte.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,8 +57,8 @@ pub(crate) struct Session {
     pub(crate) id: u64,
     pub(crate) protocol: Protocol,
     pub(crate) resp: RespVersion,
-    /// The consistency level of requests without one.
-    pub(crate) level: Level,
+    /// The context of requests that do not change it.
+    pub(crate) context: RequestContext,
     pub(crate) name: Box<[u8]>,
     pub(crate) library_name: Box<[u8]>,
     pub(crate) library_version: Box<[u8]>,
@@ -103,7 +103,7 @@ impl Session {
             id,
             protocol: Protocol::Unknown,
             resp: RespVersion::Two,
-            level: Level::default(),
+            context: RequestContext::default(),
             name: Box::default(),
             library_name: Box::default(),
             library_version: Box::default(),
@@ -260,7 +260,7 @@ impl Session {
         // The reply to RESET itself may have to be skipped.
         self.set_replies(if self.replies == Replies::SkipThis { self.replies } else { Replies::All });
         self.resp = RespVersion::Two;
-        self.level = Level::default();
+        self.context.level = Level::default();
         self.name = Box::default();
     }
 }

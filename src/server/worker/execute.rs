@@ -34,7 +34,7 @@ use crate::types::{KeyHash, Level};
 /// Whether the client's reads are answered from the local store at once.
 #[inline]
 pub(super) fn looks_here(engine: &Engine, session: &Session) -> bool {
-    engine.standalone || session.level == Level::One
+    engine.standalone || session.context.level == Level::One
 }
 
 /// Prefetches the slot of a request's key if the local store is used. In a cluster, replicas prefetch themselves.
@@ -266,11 +266,11 @@ impl Ran<'_> {
         let mut budget = Budget::new(STEPS_OF_PERMISSION);
         let forbidden = match request.kind {
             Kind::Command(id) => {
-                forbidden_of_command(user, id, &self.arguments(request), session.level, &mut budget)
+                forbidden_of_command(user, id, &self.arguments(request), session.context.level, &mut budget)
             }
             Kind::Frame => {
                 let input = &self.input[request.start..];
-                forbidden_of_frame(user, input, &self.batch.frame_limits, session.level, &mut budget)
+                forbidden_of_frame(user, input, &self.batch.frame_limits, session.context.level, &mut budget)
             }
             Kind::UnknownCommand | Kind::Preamble => None,
         };

@@ -27,7 +27,9 @@ use annulus::protocol::peer::{
     PeerMessage, decode_peer, encode_answer, encode_proposal, encode_replica_request,
 };
 use annulus::store::{Store, Sweeper};
-use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Token, Version, WallTime, WriterId, Zone};
+use annulus::types::{
+    Epoch, Level, NodeNumber, RequestContext, Stamp, Timestamp, Token, Version, WallTime, WriterId, Zone,
+};
 
 pub(crate) const WALL: WallTime = WallTime(1_700_000_000_000);
 
@@ -363,7 +365,7 @@ pub(crate) fn begin(
     let hash = store().hash(key);
     coordinator.begin(
         Timestamp(1),
-        &Ask { client: ClientTag(0), key, hash, level, action, durable: false },
+        &Ask { client: ClientTag(0), key, hash, context: RequestContext::at(level), action },
         sink,
     );
 }

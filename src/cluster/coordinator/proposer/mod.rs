@@ -22,7 +22,7 @@ use crate::config::CoordinatorConfig;
 use crate::config::link::EXTENSION_MAX;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Kind, Proposed, ReplicaResponse};
-use crate::types::{KeyHash, NodeNumber, Stamp, Timestamp, Version};
+use crate::types::{KeyHash, NodeNumber, RequestContext, Stamp, Timestamp, Version};
 
 use promised_ballots::{ByHash, PromisedBallots};
 use round::Proposer;
@@ -39,7 +39,7 @@ pub(super) struct Wanted<'a> {
     pub(super) proposed: Proposed<'a>,
     pub(super) traces: Traces,
     pub(super) deadline: Timestamp,
-    pub(super) durable: bool,
+    pub(super) context: RequestContext,
 }
 
 /// Effects that a plain write may have had before it was proposed.
@@ -186,7 +186,7 @@ impl Proposers {
             holds: wanted.holds,
             proposed: Owned::of(wanted.proposed),
             traces: wanted.traces,
-            durable: wanted.durable,
+            durable: wanted.context.durable,
             deadline: wanted.deadline,
             latest: wanted.deadline.after(EXTENSION_MAX),
         };

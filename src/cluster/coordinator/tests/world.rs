@@ -15,7 +15,7 @@ use crate::message::Reply;
 use crate::message::peer::{
     Cell, Content, OperationId, Rank, ReplicaRequest, ReplicaTask, Room, Splice, Supersession,
 };
-use crate::types::{Epoch, KeyHash, Version, WriterId, Zone};
+use crate::types::{Epoch, KeyHash, RequestContext, Version, WriterId, Zone};
 
 /// A cell that owns its value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -256,7 +256,13 @@ impl World {
         };
         self.waiting.insert(client, Finished { key, wrote, begun: self.step, ended: 0, done: None });
         let (now, client) = (self.now(), ClientTag(client));
-        let ask = Ask { client, key: &[key], hash: KeyHash(u64::from(key)), level, action, durable: false };
+        let ask = Ask {
+            client,
+            key: &[key],
+            hash: KeyHash(u64::from(key)),
+            context: RequestContext::at(level),
+            action,
+        };
         self.with(node, |coordinator, out| {
             coordinator.begin(now, &ask, &mut |effect: Effect<'_>| out(effect));
         });

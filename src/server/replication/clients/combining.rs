@@ -5,7 +5,7 @@
 
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::server::replication::clients::reply_to::ReplyTo;
-use crate::types::KeyHash;
+use crate::types::{KeyHash, RequestContext};
 
 /// Number of a connection's latest changes that are searched for one of the same key.
 const LOOKED_AT_MAX: usize = 64;
@@ -17,6 +17,7 @@ pub(crate) struct CombinedChange {
     pub(crate) others: Vec<ReplyTo>,
     pub(crate) key: Vec<u8>,
     pub(crate) hash: KeyHash,
+    pub(crate) context: RequestContext,
     /// All updates, encoded.
     pub(crate) change: Vec<u8>,
 }
@@ -32,14 +33,21 @@ impl CombinedChanges {
     }
 
     /// Adds an update, to an existing change of the same key and connection if there is one.
-    pub(crate) fn add(&mut self, reply_to: ReplyTo, key: &[u8], hash: KeyHash, update: Vec<u8>) {
+    pub(crate) fn add(
+        &mut self,
+        reply_to: ReplyTo,
+        key: &[u8],
+        hash: KeyHash,
+        context: RequestContext,
+        update: Vec<u8>,
+    ) {
         if let Some(place) = self.place_of((reply_to.connection, reply_to.session), key, hash) {
             let combined = &mut self.0[place];
             combined.others.push(reply_to);
             combined.change.extend_from_slice(&update);
         } else {
             let (key, others) = (key.to_vec(), Vec::new());
-            self.0.push(CombinedChange { first: reply_to, others, key, hash, change: update });
+            self.0.push(CombinedChange { first: reply_to, others, key, hash, context, change: update });
         }
     }
 

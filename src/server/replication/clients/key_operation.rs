@@ -7,7 +7,7 @@ use crate::command::codec::encode;
 use crate::command::decide::is_combinable;
 use crate::command::{Command, Dialect, Read, Update};
 use crate::message::Condition;
-use crate::types::{KeyHash, Level};
+use crate::types::{KeyHash, Level, RequestContext};
 
 /// An operation on a key.
 pub(crate) enum KeyOperation<'a> {
@@ -85,8 +85,7 @@ impl<'a> KeyOperation<'a> {
 pub(crate) struct Part<'a> {
     pub(crate) number: u32,
     pub(crate) operation: u16,
-    pub(crate) level: Level,
-    pub(crate) durable: bool,
+    pub(crate) context: RequestContext,
     pub(crate) dialect: Dialect,
     pub(crate) key: &'a [u8],
     /// The key's hash, if known.

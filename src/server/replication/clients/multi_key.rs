@@ -19,7 +19,7 @@ use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::requests::Given;
 use crate::server::session::Presence;
 use crate::store::Store;
-use crate::types::{KeyHash, Level, Timestamp, WallTime};
+use crate::types::{KeyHash, RequestContext, Timestamp, WallTime};
 
 /// The set of keys that a command changes.
 #[derive(Default)]
@@ -105,14 +105,13 @@ impl KeyParts {
         let (number, hash) = std::mem::replace(&mut self.next, self.behind.take())?;
         let place = self.each.place(number);
         let key = arguments.get(place)?;
-        let Given { operation, level, durable, dialect, .. } = self.given;
+        let Given { operation, context, dialect, .. } = self.given;
         let command = self.each.of_key(key, || arguments.get(place + 1).expect("a value follows each key"));
-        let (key, key_operation) = KeyOperation::of(&command, level, dialect)?;
+        let (key, key_operation) = KeyOperation::of(&command, context.level, dialect)?;
         Some(Part {
             number: number as u32,
             operation,
-            level,
-            durable,
+            context,
             dialect,
             key,
             hash: Some(hash),
@@ -134,8 +133,7 @@ pub(crate) struct BatchParts {
     pub(crate) number: u32,
     pub(crate) at: usize,
     pub(crate) all: u32,
-    pub(crate) level: Level,
-    pub(crate) durable: bool,
+    pub(crate) context: RequestContext,
     pub(crate) limits: FrameLimits,
     /// When the batch was received: relative expiry times count from it.
     pub(crate) received: WallTime,
@@ -154,20 +152,11 @@ impl BatchParts {
                 continue;
             }
             let envelope = envelope.ok()?;
-            let level = envelope.level.unwrap_or(self.level);
+            let context = self.context.with(envelope.level, false);
             let (operation, dialect) = (operation_of(&envelope.request), Dialect::Native(envelope.id));
             let (key, key_operation) =
-                KeyOperation::of(&Command::of(&envelope.request, self.received)?, level, dialect)?;
-            return Some(Part {
-                number,
-                operation,
-                level,
-                durable: self.durable,
-                dialect,
-                key,
-                hash: None,
-                key_operation,
-            });
+                KeyOperation::of(&Command::of(&envelope.request, self.received)?, context.level, dialect)?;
+            return Some(Part { number, operation, context, dialect, key, hash: None, key_operation });
         }
     }
 

@@ -29,11 +29,10 @@ pub(crate) fn begin(
 ) -> Dispatch {
     let Ok(Split::Frame(frame)) = split_frame(input, limits) else { return Dispatch::Local };
     let Ok(envelope) = &decode_request(frame, limits) else { return dispatcher.begin_other() };
-    let (operation, dialect, durable) =
-        (operation_of(&envelope.request), Dialect::Native(envelope.id), envelope.durable);
-    let level = envelope.level.unwrap_or(dispatcher.client.session.level);
-    let given = Given { operation, dialect, hash, level, durable, explicit: true };
-    if let Err(error) = dispatcher.check_durable(durable) {
+    let (operation, dialect) = (operation_of(&envelope.request), Dialect::Native(envelope.id));
+    let context = dispatcher.client.session.context.with(envelope.level, envelope.durable);
+    let given = Given { operation, dialect, hash, context, explicit: true };
+    if let Err(error) = dispatcher.check(context) {
         return dispatcher.refuse(given, &error);
     }
     if let Request::Batch(batch) = envelope.request {
@@ -71,8 +70,7 @@ fn begin_batch(
         number: 0,
         at: 0,
         all: batch.count(),
-        level: envelope.level.unwrap_or(client.session.level),
-        durable: envelope.durable,
+        context: client.session.context.with(envelope.level, envelope.durable),
         limits: *limits,
         received: engine.clock.wall(),
     };

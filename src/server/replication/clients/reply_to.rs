@@ -30,8 +30,6 @@ pub(crate) struct ReplyTo {
     pub(crate) operation: u16,
     /// The consistency level; `None` for scans.
     pub(crate) level: Option<Level>,
-    /// Whether replicas sync before they answer.
-    pub(crate) durable: bool,
     /// When the request was read.
     pub(crate) received: Timestamp,
     /// When the operation was started.

@@ -23,7 +23,7 @@ use crate::server::replication::clients::scans::ClusterScans;
 use crate::server::replication::coordinating::operations::{Operations, Owner};
 use crate::server::replication::coordinating::waiting::Waiting;
 use crate::server::session::Session;
-use crate::types::{KeyHash, Level, Timestamp};
+use crate::types::{KeyHash, Level, RequestContext, Timestamp};
 
 /// The state of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,9 +58,7 @@ pub(crate) struct Given {
     pub(crate) dialect: Dialect,
     /// The hash of the first key.
     pub(crate) hash: KeyHash,
-    pub(crate) level: Level,
-    /// Whether replicas sync before they answer.
-    pub(crate) durable: bool,
+    pub(crate) context: RequestContext,
     /// Whether the level was set for this request.
     pub(crate) explicit: bool,
 }
@@ -76,14 +74,14 @@ pub(crate) struct Dispatcher<'w, 'c> {
 impl Dispatcher<'_, '_> {
     /// Starts a RESP command.
     pub(crate) fn begin(&mut self, id: CommandId, arguments: &Arguments<'_>, hash: KeyHash) -> Dispatch {
-        let Session { level, resp, .. } = *self.client.session;
+        let Session { context, resp, .. } = *self.client.session;
         let (operation, dialect) = (u16::from(id.0), Dialect::Resp(resp));
         let spec = entry(id);
         let Subject::AtLevel = spec.subject else {
             return self.begin_command(
                 spec,
                 arguments,
-                Given { operation, dialect, hash, level, durable: false, explicit: false },
+                Given { operation, dialect, hash, context, explicit: false },
             );
         };
         // The error is returned when the command runs.
@@ -93,18 +91,18 @@ impl Dispatcher<'_, '_> {
         let Ok(leveled) = Leveled::of(arguments) else { return self.begin_other() };
         let hash = leveled.key().map_or(KeyHash(0), |key| self.engine.shared.store.hash(key));
         let Leveled { level, durable, id, spec, ref arguments } = leveled;
-        let operation = u16::from(id.0);
-        let given = Given { operation, dialect, hash, level, durable, explicit: true };
-        match self.check_durable(durable) {
+        let (operation, context) = (u16::from(id.0), context.with(Some(level), durable));
+        let given = Given { operation, dialect, hash, context, explicit: true };
+        match self.check(context) {
             Ok(()) => self.begin_command(spec, arguments, given),
             Err(error) => self.refuse(given, &error),
         }
     }
 
-    /// Checks that a request can be carried out if it is `durable`.
+    /// Checks that a request can be carried out in its `context`.
     #[inline]
-    pub(crate) fn check_durable(&self, durable: bool) -> Result<(), CommandError> {
-        match durable {
+    pub(crate) fn check(&self, context: RequestContext) -> Result<(), CommandError> {
+        match context.durable {
             false => Ok(()),
             true if self.operations.view.protocol >= ProtocolVersions::V13 => self.engine.check_durable(),
             true => Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V13))),
@@ -161,16 +159,15 @@ impl Dispatcher<'_, '_> {
     fn begin_key(&mut self, given: Given, key: &[u8], key_operation: KeyOperation<'_>) -> Dispatch {
         let owner = self.owner();
         let Self { engine, operations, client, .. } = self;
-        let Given { operation, dialect, hash, level, durable, .. } = given;
+        let Given { operation, dialect, hash, context, .. } = given;
         let pending_replies = client.pending_replies.get_or_insert_default();
         if pending_replies.concerns(hash)
-            && (durable || !operations.combines(&owner, key, hash, &key_operation))
+            && (context.durable || !operations.combines(&owner, key, hash, &key_operation))
         {
             pending_replies.wait_until(Until::Free(hash));
             return Dispatch::Deferred;
         }
-        let part =
-            Part { number: 0, operation, level, durable, dialect, key, hash: Some(hash), key_operation };
+        let part = Part { number: 0, operation, context, dialect, key, hash: Some(hash), key_operation };
         let too_many = operations.share(pending_replies) == 0 || operations.is_full(pending_replies);
         let request_bytes = pending_replies.request_bytes() + part.bytes();
         if too_many || (!pending_replies.is_empty() && request_bytes > engine.limits.request_bytes_max) {
@@ -208,14 +205,8 @@ impl Dispatcher<'_, '_> {
             client.out.rewind(mark);
         }
         if self.operations.coordinator.draw_repair_for_next_read() {
-            self.operations.begin(
-                None,
-                Waiting::Comparison,
-                key,
-                hash,
-                Level::One,
-                &KeyOperation::Read(read),
-            );
+            let (context, read) = (given.context, KeyOperation::Read(read));
+            self.operations.begin(None, Waiting::Comparison, key, hash, context, &read);
         }
     }
 
@@ -276,7 +267,6 @@ impl Dispatcher<'_, '_> {
             part: 0,
             operation: given.operation,
             level: None,
-            durable: false,
             received,
             begun,
             local_ns: 0,
@@ -306,14 +296,16 @@ impl Backend for Replicas<'_, '_, '_> {
         let Self { dispatcher, given } = self;
         Ok(match command {
             Command::Read { key, read }
-                if given.level == Level::One && !given.durable && dispatcher.reads_alone(given.hash) =>
+                if given.context.level == Level::One
+                    && !given.context.durable
+                    && dispatcher.reads_alone(given.hash) =>
             {
                 dispatcher.read_here(*given, key, read);
                 Dispatch::Started
             }
             Command::Read { .. } | Command::Update { .. } => {
                 let (key, key_operation) =
-                    KeyOperation::of(&command, given.level, given.dialect).expect("it has one key");
+                    KeyOperation::of(&command, given.context.level, given.dialect).expect("it has one key");
                 let bytes_max = dispatcher.engine.shared.settings.value_bytes_max() + OVERHEAD_BYTES_MAX;
                 if key_operation.bytes() > bytes_max {
                     return Err(CommandError::ValueTooLarge);
@@ -321,8 +313,9 @@ impl Backend for Replicas<'_, '_, '_> {
                 dispatcher.begin_key(*given, key, key_operation)
             }
             Command::PerKey { each, keys, arguments } => {
-                let level = each.level(given.level, given.explicit);
-                dispatcher.begin_each(Given { level, ..*given }, each, keys, &arguments)
+                let context =
+                    given.context.with(Some(each.level(given.context.level, given.explicit)), false);
+                dispatcher.begin_each(Given { context, ..*given }, each, keys, &arguments)
             }
             Command::Scan(scan) if matches!(*scan, Scan::Flush) => dispatcher.begin_flush()?,
             Command::Scan(scan) => dispatcher.begin_scan(*given, *scan),

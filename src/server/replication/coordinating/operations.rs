@@ -36,7 +36,7 @@ use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
 use crate::server::shared::until_saved::UntilSaved;
 use crate::store::Store;
-use crate::types::{KeyHash, Level, NodeNumber, Timestamp};
+use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 
 /// The request to which a part belongs.
 #[derive(Clone, Copy)]
@@ -165,7 +165,7 @@ impl Operations {
 
     /// Starts the changes that clients have requested in this turn.
     pub(crate) fn begin_combined(&mut self, store: &Store) {
-        for CombinedChange { first, others, key, hash, change } in self.combined.take() {
+        for CombinedChange { first, others, key, hash, context, change } in self.combined.take() {
             let waiting = if others.is_empty() {
                 Waiting::Client(first)
             } else {
@@ -173,7 +173,7 @@ impl Operations {
                 Waiting::Clients { place: self.outbox.combined.insert((first, others)), begun }
             };
             let key_operation = KeyOperation::Change { change, reads: false, is_combinable: true };
-            self.begin_or_postpone(store, waiting, (&key, hash), Level::Linearizable, &key_operation);
+            self.begin_or_postpone(store, waiting, (&key, hash), context, &key_operation);
         }
     }
 
@@ -184,13 +184,13 @@ impl Operations {
         store: &Store,
         waiting: Waiting,
         (key, hash): (&[u8], KeyHash),
-        level: Level,
+        context: RequestContext,
         key_operation: &KeyOperation<'_>,
     ) {
         if !self.cache.is_on()
-            || !self.cache.postpones(waiting, (key, hash), level, key_operation, &mut self.outbox)
+            || !self.cache.postpones(waiting, (key, hash), context, key_operation, &mut self.outbox)
         {
-            self.begin(Some(store), waiting, key, hash, level, key_operation);
+            self.begin(Some(store), waiting, key, hash, context, key_operation);
         }
     }
 
@@ -201,17 +201,16 @@ impl Operations {
         waiting: Waiting,
         key: &[u8],
         hash: KeyHash,
-        level: Level,
+        context: RequestContext,
         key_operation: &KeyOperation<'_>,
     ) {
-        let durable = matches!(waiting, Waiting::Client(ReplyTo { durable: true, .. }));
         let action = match key_operation {
             KeyOperation::Read(_) => Action::Get,
             KeyOperation::Write(action) => *action,
             KeyOperation::Change { change, .. } if self.proposes(hash, key_operation) => {
                 let operation = OperationId::Operation { slot: 0, round: 0 };
                 let remaining_ms = self.coordinator.timeout_ms();
-                let (epoch, proposed) = (self.view.epoch, Proposed::Change(change));
+                let (epoch, proposed, durable) = (self.view.epoch, Proposed::Change(change), context.durable);
                 let proposal =
                     Proposal { operation, epoch, remaining_ms, key, holds: None, proposed, durable };
                 return self.propose_here(waiting, hash, &proposal);
@@ -227,7 +226,7 @@ impl Operations {
             Waiting::Requester(_) | Waiting::Comparison => self.turn_at,
         };
         let client = self.outbox.expect(waiting);
-        let ask = Ask { client, key, hash, level, action, durable };
+        let ask = Ask { client, key, hash, context, action };
         self.coordinator.begin(begun, &ask, &mut self.outbox);
     }
 
@@ -248,8 +247,7 @@ impl Operations {
             sequence,
             part: part.number,
             operation: part.operation,
-            level: Some(part.key_operation.level(part.level)),
-            durable: part.durable,
+            level: Some(part.key_operation.level(part.context.level)),
             received: owner.received,
             begun: owner.begun,
             local_ns: 0,
@@ -259,12 +257,19 @@ impl Operations {
         };
         let hash = part.hash.unwrap_or_else(|| shared.store.hash(part.key));
         match part.key_operation {
-            KeyOperation::Change { change, is_combinable: true, .. } if !part.durable => {
-                self.combined.add(reply_to, part.key, hash, change);
+            KeyOperation::Change { change, is_combinable: true, .. } if !part.context.durable => {
+                let context = part.context.with(Some(Level::Linearizable), false);
+                self.combined.add(reply_to, part.key, hash, context, change);
             }
             key_operation => {
                 let waiting = Waiting::Client(reply_to);
-                self.begin_or_postpone(&shared.store, waiting, (part.key, hash), part.level, &key_operation);
+                self.begin_or_postpone(
+                    &shared.store,
+                    waiting,
+                    (part.key, hash),
+                    part.context,
+                    &key_operation,
+                );
             }
         }
     }

@@ -5,8 +5,7 @@
 
 use std::ops::Range;
 
-use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
-use crate::types::Epoch;
+use crate::message::peer::ReplicaRequest;
 
 /// The queue.
 #[derive(Default)]
@@ -18,11 +17,7 @@ pub(crate) struct ReplicaRequests {
 
 /// A request without its key and value.
 struct Kept {
-    operation: OperationId,
-    epoch: Epoch,
-    remaining_ms: u16,
-    task: ReplicaTask<'static>,
-    durable: bool,
+    head: ReplicaRequest<'static>,
     key: Range<usize>,
     /// End of the value, which follows the key.
     end: usize,
@@ -39,22 +34,21 @@ impl ReplicaRequests {
 
     #[inline]
     pub(crate) fn push(&mut self, request: &ReplicaRequest<'_>) {
-        let ReplicaRequest { operation, epoch, remaining_ms, key, task, durable } = *request;
+        let ReplicaRequest { key, task, .. } = *request;
         let start = self.bytes.len();
         self.bytes.extend_from_slice(key);
         let key = start..self.bytes.len();
         self.bytes.extend_from_slice(task.value());
-        let (task, end) = (task.with_value(&[]), self.bytes.len());
-        self.list.push(Kept { operation, epoch, remaining_ms, task, durable, key, end });
+        let head = ReplicaRequest { key: &[], task: task.with_value(&[]), ..*request };
+        self.list.push(Kept { head, key, end: self.bytes.len() });
     }
 
     /// The request at this index.
     #[inline]
     pub(crate) fn get(&self, place: usize) -> Option<ReplicaRequest<'_>> {
-        let Kept { operation, epoch, remaining_ms, task, durable, key, end } = self.list.get(place)?;
-        let task = task.with_value(&self.bytes[key.end..*end]);
-        let (operation, epoch, remaining_ms, durable) = (*operation, *epoch, *remaining_ms, *durable);
-        Some(ReplicaRequest { operation, epoch, remaining_ms, key: &self.bytes[key.clone()], task, durable })
+        let Kept { head, key, end } = self.list.get(place)?;
+        let task = head.task.with_value(&self.bytes[key.end..*end]);
+        Some(ReplicaRequest { key: &self.bytes[key.clone()], task, ..*head })
     }
 
     /// Inserts the requests of `earlier` from index `served` on at the front, and reuses its buffers.
@@ -81,8 +75,8 @@ impl ReplicaRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::peer::{Cell, Content};
-    use crate::types::Version;
+    use crate::message::peer::{Cell, Content, OperationId, ReplicaTask};
+    use crate::types::{Epoch, Version};
 
     #[test]
     fn what_was_asked_comes_out_as_it_went_in() {

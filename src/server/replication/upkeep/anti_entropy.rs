@@ -26,7 +26,7 @@ use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::description::describe_rounds;
 use crate::server::shared::until_saved::UntilSaved;
 use crate::store::Store;
-use crate::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, WallTime};
+use crate::types::{Epoch, Level, NodeNumber, RequestContext, Stamp, Timestamp, WallTime};
 
 /// The latest floor that the local clock allows: every operation with a version up to it has ended, and every value
 /// that expired up to it is expired by all clocks.
@@ -234,7 +234,7 @@ fn carry_out(
         RoundOrder::Repair(number, key) => {
             let waiting = Waiting::Own { operation: OwnOperation::Repair { round: number }, begun: now };
             let repair = KeyOperation::Write(Action::Repair);
-            operations.begin(None, waiting, &key, store.hash(&key), Level::All, &repair);
+            operations.begin(None, waiting, &key, store.hash(&key), RequestContext::at(Level::All), &repair);
         }
     }
     own_answer

@@ -24,14 +24,14 @@ use crate::server::replication::clients::key_operation::KeyOperation;
 use crate::server::replication::coordinating::outbox::Outbox;
 use crate::server::replication::coordinating::waiting::{OwnOperation, Waiting};
 use crate::store::{Pressure, Store, Victim};
-use crate::types::{KeyHash, Level, Timestamp, WallTime};
+use crate::types::{KeyHash, Level, RequestContext, Timestamp, WallTime};
 
 /// An operation that has not begun, with its own copy of its bytes.
 pub(crate) struct Postponed {
     pub(crate) waiting: Waiting,
     pub(crate) key: Box<[u8]>,
     pub(crate) hash: KeyHash,
-    pub(crate) level: Level,
+    pub(crate) context: RequestContext,
     write: OwnedWrite,
     until: Timestamp,
 }
@@ -128,7 +128,7 @@ impl Cache {
         &mut self,
         waiting: Waiting,
         (key, hash): (&[u8], KeyHash),
-        level: Level,
+        context: RequestContext,
         operation: &KeyOperation<'_>,
         outbox: &mut Outbox,
     ) -> bool {
@@ -149,7 +149,7 @@ impl Cache {
             KeyOperation::Write(_) => return false,
         };
         let until = outbox.now.after(WAIT_MAX);
-        self.postponed.push_back(Postponed { waiting, key: key.into(), hash, level, write, until });
+        self.postponed.push_back(Postponed { waiting, key: key.into(), hash, context, write, until });
         true
     }
 
@@ -258,6 +258,6 @@ impl Cache {
             let change = encode(&Update::Remove { condition: Condition::VersionIs(version) }, false);
             (Level::Linearizable, OwnedWrite::Change(change))
         };
-        Postponed { waiting, key, hash, level, write, until: now }
+        Postponed { waiting, key, hash, context: RequestContext::at(level), write, until: now }
     }
 }

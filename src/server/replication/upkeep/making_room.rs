@@ -22,9 +22,9 @@ impl Operations {
             if let Some(value) = next.shared().filter(|value| is_long(value)) {
                 self.outbox.announce_shareable(value);
             }
-            let (waiting, hash, level) = (next.waiting.begun_at(self.turn_at), next.hash, next.level);
+            let (waiting, hash, context) = (next.waiting.begun_at(self.turn_at), next.hash, next.context);
             let (key, key_operation) = next.operation();
-            self.begin(Some(store), waiting, key, hash, level, &key_operation);
+            self.begin(Some(store), waiting, key, hash, context, &key_operation);
         }
     }
 }

@@ -25,7 +25,9 @@ use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{PeerMessage, decode_peer, encode_answer, encode_replica_request};
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
-use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId, Zone};
+use annulus::types::{
+    Epoch, Level, NodeNumber, RequestContext, Stamp, Timestamp, Version, WallTime, WriterId, Zone,
+};
 
 const KEY: &[u8] = b"key";
 const WALL: WallTime = WallTime(1_700_000_000_000);
@@ -124,7 +126,7 @@ fn read_twice() -> Vec<Vec<u8>> {
         let (client, level, action) = (ClientTag(round as u64), Level::Linearizable, Action::Get);
         coordinator.begin(
             Timestamp(1),
-            &Ask { client, key: KEY, hash, level, action, durable: false },
+            &Ask { client, key: KEY, hash, context: RequestContext::at(level), action },
             &mut sink,
         );
         while let Some((to, bytes)) = sink.sent.pop() {

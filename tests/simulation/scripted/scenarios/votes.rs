@@ -10,7 +10,7 @@ use annulus::cluster::recovery::{MergedPage, Recovery};
 use annulus::cluster::replica::{Cells, Source};
 use annulus::cluster::view::RoutingView;
 use annulus::seeded_bug::{SeededBug, with_bug};
-use annulus::types::{Epoch, Level, NodeNumber, Timestamp, WallTime};
+use annulus::types::{Epoch, Level, NodeNumber, RequestContext, Timestamp, WallTime};
 
 use crate::scripted::stage::{Stage, WALL, cell, change, coordinator, increment, moving_key, ring, store};
 
@@ -98,7 +98,7 @@ fn a_write_that_was_handed_over_to_a_new_owner() -> Vec<String> {
     let (mut proposer, mut proposed) = coordinator(view(1, b.0), 3, 1);
     println!("a put of 100: applied at a; b and c do not answer");
     let action = Action::Put { value: b"100", expires_at: None };
-    let ask = Ask { client: ClientTag(0), key, hash, level: Level::Quorum, action, durable: false };
+    let ask = Ask { client: ClientTag(0), key, hash, context: RequestContext::at(Level::Quorum), action };
     writer.begin(Timestamp(1), &ask, &mut written);
     world.deliver(&mut writer, &mut written, &[a]);
     written.sent.clear();
@@ -123,8 +123,13 @@ fn a_write_that_was_handed_over_to_a_new_owner() -> Vec<String> {
     writer.adopt(Arc::new(view(3, 100)), &mut written);
     world.deliver(&mut writer, &mut written, &[a, d]);
     let (mut reader, mut read) = coordinator(view(3, after[0].0), 4, 3);
-    let ask =
-        Ask { client: ClientTag(0), key, hash, level: Level::Quorum, action: Action::Get, durable: false };
+    let ask = Ask {
+        client: ClientTag(0),
+        key,
+        hash,
+        context: RequestContext::at(Level::Quorum),
+        action: Action::Get,
+    };
     reader.begin(Timestamp(1), &ask, &mut read);
     for _ in 0..8 {
         world.deliver(&mut reader, &mut read, &[a, d, c]);
@@ -201,8 +206,13 @@ fn a_page_that_comes_after_it_was_reported_up_to_when_cells_were_streamed() {
     }
     println!("the movement has ended; those who proposed have ended too");
     world.epoch = Epoch(3);
-    let ask =
-        Ask { client: ClientTag(0), key, hash, level: Level::Quorum, action: Action::Get, durable: false };
+    let ask = Ask {
+        client: ClientTag(0),
+        key,
+        hash,
+        context: RequestContext::at(Level::Quorum),
+        action: Action::Get,
+    };
     let mut told = Vec::new();
     for (own, other) in [(d, c), (a, d)] {
         let (mut reader, mut read) = coordinator(view(3, own, &[other], latest), 3 + u32::from(own.0), 4);
