@@ -40,6 +40,13 @@ pub(crate) struct ChangeReply<'a> {
     pub(crate) reply: Result<Reply<'a>, Rejection>,
 }
 
+impl<'a> ChangeReply<'a> {
+    /// A result without a version.
+    pub(crate) const fn plain(reply: Result<Reply<'a>, Rejection>) -> Self {
+        Self { version: None, reply }
+    }
+}
+
 /// Appends the result of an update.
 pub(crate) fn encode_reply(decided: &ChangeReply<'_>, out: &mut Vec<u8>) {
     let reply = match &decided.reply {

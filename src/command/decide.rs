@@ -13,33 +13,25 @@ use bytes::Bytes;
 
 use crate::cells::change::{CellAction, ChangeInput, Evaluated};
 use crate::command::codec::{ChangeReply, encode, encode_reply, replies, updates};
+use crate::command::evaluate::Cells;
 use crate::command::mutation::{self, Current, Mutation, NewValue, Rejection};
 use crate::command::parse::Bounds;
-use crate::command::spec::{Subject, entry, find};
-use crate::command::{self, Command, CommandError, Computed, Dialect, Reply, Update};
+use crate::command::{self, Command, CommandError, Dialect, OwnedCommand, Reply, Update};
 use crate::config::KEY_BYTES_MAX;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Content, Kind};
 use crate::protocol::resp::RespVersion;
-use crate::protocol::resp::request::{self, Arguments, Parsed};
 use crate::types::{Version, WallTime};
 
 /// Encodes the update of one key that a RESP request contains, as it is sent to the proposer; `None` if the request
 /// does anything else or is invalid. Expiry times are relative to `now`.
 #[must_use]
 pub fn encode_update(request: &[u8], now: WallTime, value_bytes_max: usize) -> Option<Vec<u8>> {
-    let (mut list, mut scratch) = (Vec::new(), Vec::new());
-    let parsed = request::parse(request, request.len(), &mut list, &mut scratch);
-    let arguments = Arguments::new(request, &scratch, &list);
-    let spec = entry(find(arguments.get(0)?)?);
-    let Subject::Keys(parse) = spec.subject else { return None };
     let bounds = Bounds { now, key_bytes_max: KEY_BYTES_MAX, value_bytes_max };
-    let fits = matches!(parsed, Ok(Parsed::Complete { .. })) && spec.fits(list.len());
-    match parse(&arguments, &bounds) {
-        Ok(Command::Update { update, .. }) if fits => Some(encode(&update, false)),
-        _ => None,
-    }
+    let command = OwnedCommand::decode(request)?;
+    let Command::Update { update, .. } = command.parse(&bounds)?.ok()? else { return None };
+    Some(encode(&update, false))
 }
 
 /// Converts the reply that [`decide`] has written into RESP.
@@ -66,13 +58,12 @@ pub fn decide(
     share: impl Fn(&[u8]) -> Bytes,
     evaluated: &mut Evaluated,
 ) -> CellAction {
-    let ChangeInput { change, current, version, wall, .. } = *input;
-    let current = current.and_then(|cell| match cell.content {
-        Content::Value { value, expires_at } => Some(Current { version: cell.version, expires_at, value }),
-        _ => None,
-    });
-    let evaluation = Evaluation { version, wall, value_bytes_max };
-    let (mut action, mut count, mut all_combinable) = (CellAction::Keep, 0, true);
+    let ChangeInput { key, change, current, version, wall } = *input;
+    let found = current.and_then(|cell| live(cell.version, cell.content));
+    let bounds = Bounds { now: wall, key_bytes_max: KEY_BYTES_MAX, value_bytes_max };
+    let mut replies = std::mem::take(&mut evaluated.reply);
+    let mut overlay = Overlay { found, action: CellAction::Keep, version, share, evaluated };
+    let (mut count, mut all_combinable) = (0, true);
     for update in updates(change) {
         count += 1;
         let known = update.ok().filter(|(returns_version, update)| {
@@ -83,20 +74,26 @@ pub fn decide(
             count = 0;
             break;
         };
-        action = match action {
-            CellAction::Keep => evaluation.begin(&update, returns_version, current, &share, evaluated),
-            CellAction::Store(kind) => evaluation.resume(&update, returns_version, kind, evaluated),
+        // A reply with the old value is encoded before that changes. No such reply has a version.
+        let keep = |reply: Reply<'_>| {
+            let encode = |value| encode_reply(&ChangeReply::plain(Ok(Reply::Value(value))), &mut replies);
+            reply.detached().map_err(encode).ok()
         };
+        let reply = match update.profile().added_bytes {
+            Some(bytes) if bytes > value_bytes_max => Some(Err(Rejection::ValueTooLarge)),
+            _ => update.apply(key, &mut overlay, &bounds, keep).transpose(),
+        };
+        let Some(reply) = reply else { continue };
+        let told = reply.as_ref().ok().filter(|_| returns_version).map(|reply| overlay.tell_version(reply));
+        encode_reply(&ChangeReply { version: told, reply }, &mut replies);
     }
     if count == 0 {
         *evaluated = Evaluated::default();
-        encode_reply(
-            &ChangeReply { version: None, reply: Err(Rejection::Unsupported) },
-            &mut evaluated.reply,
-        );
+        encode_reply(&ChangeReply::plain(Err(Rejection::Unsupported)), &mut evaluated.reply);
         return CellAction::Keep;
     }
-    action
+    overlay.evaluated.reply = replies;
+    overlay.action
 }
 
 /// Whether an update may be sent to the proposer in one batch with others of its key: its work and its reply are short
@@ -105,98 +102,72 @@ pub(crate) fn is_combinable(returns_version: bool, update: &Update<'_>) -> bool 
     !returns_version && update.profile().is_short
 }
 
-/// The arguments of an evaluation.
-struct Evaluation {
+/// The cell of a change's key: the one that a majority holds, under what the updates have made of it so far.
+struct Overlay<'a, S> {
+    found: Option<Current<'a>>,
+    action: CellAction,
     /// The version of the new cell.
     version: Version,
-    wall: WallTime,
-    value_bytes_max: usize,
+    share: S,
+    /// Holds the new value, which further updates change in place: a long value is not copied for each of them.
+    evaluated: &'a mut Evaluated,
 }
 
-impl Evaluation {
-    fn evaluate<'c, 'v>(
-        &self,
-        update: &Update<'v>,
-        current: Option<Current<'c>>,
-        computed: &'v mut Computed,
-    ) -> Result<(Mutation<'v>, Reply<'c>), Rejection> {
-        match update.profile().added_bytes {
-            Some(bytes) if bytes > self.value_bytes_max => Err(Rejection::ValueTooLarge),
-            _ => update.evaluate(current, self.wall, self.value_bytes_max, computed),
-        }
+impl<S> Overlay<'_, S> {
+    /// The version that a client is told with `reply`.
+    fn tell_version(&mut self, reply: &Reply<'_>) -> Version {
+        let is_kept = self.action == CellAction::Keep;
+        // The value expired before it could be stored, but the client is told its version, so no other write may get it.
+        self.evaluated.must_store_version = is_kept && self.found.is_none() && matches!(reply, Reply::Done);
+        self.evaluated.ends_round = true;
+        self.found.filter(|_| is_kept).map_or(self.version, |found| found.version)
+    }
+}
+
+impl<S: Fn(&[u8]) -> Bytes> Cells for Overlay<'_, S> {
+    type Error = Rejection;
+
+    fn read<R>(&mut self, _: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R {
+        let Evaluated { long, value, .. } = &*self.evaluated;
+        read(match self.action {
+            CellAction::Keep => self.found,
+            CellAction::Store(kind) => live(self.version, kind.with(long.as_deref().unwrap_or(value))),
+        })
     }
 
-    /// Evaluates the first update, on the present value.
-    fn begin(
-        &self,
-        update: &Update<'_>,
-        returns_version: bool,
-        current: Option<Current<'_>>,
-        share: impl Fn(&[u8]) -> Bytes,
-        evaluated: &mut Evaluated,
-    ) -> CellAction {
-        let mut computed = Computed::default();
-        let (mutation, reply) = match self.evaluate(update, current, &mut computed) {
-            Ok(evaluated) => evaluated,
-            Err(why) => return refuse(why, evaluated),
-        };
-        let action = write_new_value(&mutation, current, share, evaluated);
-        evaluated.changed = current.and_then(|current| update.changed(current.value.len()));
-        let kept = current.filter(|_| action == CellAction::Keep).map(|current| current.version);
-        // The value expired before it could be stored, but the client is told its version, so no other write may get
-        // it.
-        evaluated.must_store_version =
-            returns_version && action == CellAction::Keep && kept.is_none() && matches!(reply, Reply::Done);
-        evaluated.ends_round = returns_version;
-        let version = returns_version.then(|| kept.unwrap_or(self.version));
-        encode_reply(&ChangeReply { version, reply: Ok(reply) }, &mut evaluated.reply);
-        action
-    }
-
-    /// Evaluates a further update on the result in `evaluated`, which is changed in place: a long value is not copied
-    /// for each update.
-    fn resume(
-        &self,
-        update: &Update<'_>,
-        returns_version: bool,
-        kind: Kind,
-        evaluated: &mut Evaluated,
-    ) -> CellAction {
-        let mut value = evaluated.take_value();
-        let mut computed = Computed::default();
-        let current = match kind {
-            Kind::Value { expires_at } => Some(Current { version: self.version, expires_at, value: &value }),
-            _ => None,
-        };
-        let version = returns_version.then_some(self.version);
-        let mutation = match self.evaluate(update, current, &mut computed) {
-            Ok((mutation, reply)) => {
-                encode_reply(&ChangeReply { version, reply: Ok(reply) }, &mut evaluated.reply);
-                mutation
-            }
-            Err(why) => {
-                refuse(why, evaluated);
-                Mutation::Keep
-            }
-        };
-        let kind = match mutation {
-            Mutation::Keep => kind,
+    fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), Rejection> {
+        let before_bytes = self.read(key, |current| current.map(|current| current.value.len()));
+        let Self { found, action, share, evaluated, .. } = self;
+        match mutation {
+            Mutation::Keep => {}
+            Mutation::Remove if before_bytes.is_none() => {}
             Mutation::Remove => {
-                value.clear();
-                evaluated.changed = None;
-                Kind::Tombstone
+                evaluated.value.clear();
+                (*action, evaluated.long, evaluated.changed) =
+                    (CellAction::Store(Kind::Tombstone), None, None);
             }
-            Mutation::Store { value: new, expires_at } => {
-                let both = evaluated.changed.take().zip(update.changed(value.len()));
-                evaluated.changed = both.map(|(one, other)| join(one, other));
-                apply(new, &mut value);
-                Kind::Value { expires_at }
+            Mutation::Store { value, expires_at } => {
+                let changed = before_bytes.and_then(|bytes| value.changed(bytes));
+                if *action == CellAction::Keep {
+                    write_new_value(value, found.map_or(&[], |found| found.value), &*share, evaluated);
+                    evaluated.changed = changed;
+                } else {
+                    let mut made = evaluated.take_value();
+                    apply(value, &mut made);
+                    evaluated.set_value(made);
+                    evaluated.changed = evaluated.changed.take().zip(changed).map(|(a, b)| join(a, b));
+                }
+                *action = CellAction::Store(Kind::Value { expires_at });
             }
-        };
-        evaluated.ends_round = returns_version;
-        evaluated.set_value(value);
-        CellAction::Store(kind)
+        }
+        Ok(())
     }
+}
+
+/// The cell as a command sees it.
+const fn live(version: Version, content: Content<'_>) -> Option<Current<'_>> {
+    let Content::Value { value, expires_at } = content else { return None };
+    Some(Current { version, expires_at, value })
 }
 
 /// The shortest range that contains both.
@@ -207,27 +178,14 @@ fn join(one: Range<usize>, other: Range<usize>) -> Range<usize> {
     if other.is_empty() { one } else { one.start.min(other.start)..one.end.max(other.end) }
 }
 
-/// Writes the reason for a refusal into `evaluated`.
-fn refuse(why: Rejection, evaluated: &mut Evaluated) -> CellAction {
-    encode_reply(&ChangeReply { version: None, reply: Err(why) }, &mut evaluated.reply);
-    CellAction::Keep
-}
-
-/// Writes the new value into `evaluated`.
+/// Writes the value that is made from the one `before` into `evaluated`.
 fn write_new_value(
-    mutation: &Mutation<'_>,
-    current: Option<Current<'_>>,
+    value: NewValue<'_>,
+    before: &[u8],
     share: impl Fn(&[u8]) -> Bytes,
     evaluated: &mut Evaluated,
-) -> CellAction {
+) {
     let is_long = |value: &[u8]| value.len() >= LONG_VALUE_BYTES_MIN;
-    let (value, expires_at) = match *mutation {
-        Mutation::Keep => return CellAction::Keep,
-        Mutation::Remove if current.is_none() => return CellAction::Keep,
-        Mutation::Remove => return CellAction::Store(Kind::Tombstone),
-        Mutation::Store { value, expires_at } => (value, expires_at),
-    };
-    let before = current.map_or(&[][..], |current| current.value);
     match value {
         NewValue::Held(value) if is_long(value) => evaluated.long = Some(value.clone()),
         NewValue::Bytes(value) if is_long(value) => evaluated.long = Some(share(value)),
@@ -242,7 +200,6 @@ fn write_new_value(
             evaluated.set_value(made);
         }
     }
-    CellAction::Store(Kind::Value { expires_at })
 }
 
 /// Changes `value` into the new value.

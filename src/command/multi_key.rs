@@ -6,11 +6,11 @@
 use bytes::Bytes;
 
 use crate::command::error::CommandError;
+use crate::command::evaluate::{Cells, Held};
 use crate::command::mutation::{Mutation, NewValue};
 use crate::command::reply::Reply;
 use crate::command::string::bits::Combination;
 use crate::protocol::resp::request::Arguments;
-use crate::types::{Version, WallTime};
 
 /// The commands that are atomic across keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,28 +25,6 @@ pub(crate) enum MultiKey {
     PutIfNone,
 }
 
-/// The value and expiry time of a key, for use after the step.
-pub(crate) struct Held {
-    pub(crate) version: Version,
-    pub(crate) expires_at: Option<WallTime>,
-    pub(crate) value: Bytes,
-}
-
-/// The locked cells of a command's keys.
-pub(crate) trait Cells {
-    /// The value of a key.
-    fn get(&mut self, key: &[u8]) -> Option<Held>;
-
-    /// The version of a key, if it exists.
-    fn version(&mut self, key: &[u8]) -> Option<Version>;
-
-    /// Changes a key.
-    ///
-    /// # Errors
-    /// There is not enough memory; nothing was changed.
-    fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), CommandError>;
-}
-
 /// COPY, RENAME and RENAMENX: stores value and expiry time of the first key at the second one.
 ///
 /// # Errors
@@ -55,7 +33,7 @@ pub(crate) fn transfer(
     [from, to]: [&[u8]; 2],
     moves: bool,
     replace: bool,
-    cells: &mut impl Cells,
+    cells: &mut impl Cells<Error = CommandError>,
 ) -> Result<Reply<'static>, CommandError> {
     let done = |done| if moves && replace { Reply::Done } else { Reply::Integer(i64::from(done)) };
     let Some(Held { expires_at, value, .. }) = cells.get(from) else {
@@ -81,7 +59,7 @@ pub(crate) fn transfer(
 pub(crate) fn put_if_none(
     arguments: &Arguments<'_>,
     held: &[Bytes],
-    cells: &mut impl Cells,
+    cells: &mut impl Cells<Error = CommandError>,
 ) -> Result<Reply<'static>, CommandError> {
     let keys = || arguments.iter_from(1, 2);
     if keys().any(|key| cells.version(key).is_some()) {

@@ -3,6 +3,8 @@
 //! Invariant: a mutation stores nothing and issues no version. It describes the new value in parts, which the store
 //! assembles in one cell.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +52,17 @@ impl NewValue<'_> {
             Self::Appended(suffix) => Some(present_bytes + suffix.len()),
             Self::Spliced { offset, part } => Some(present_bytes.max(offset + part.len())),
             Self::Unchanged => Some(present_bytes),
+            Self::Bytes(_) | Self::Held(_) | Self::Integer(_) => None,
+        }
+    }
+
+    /// The only range in which it differs from a present value of `present_bytes` bytes, if that is known.
+    pub(crate) fn changed(self, present_bytes: usize) -> Option<Range<usize>> {
+        match self {
+            Self::Appended(suffix) => Some(present_bytes..present_bytes + suffix.len()),
+            // A gap is filled with zeros.
+            Self::Spliced { offset, part } => Some(offset.min(present_bytes)..offset + part.len()),
+            Self::Unchanged => Some(0..0),
             Self::Bytes(_) | Self::Held(_) | Self::Integer(_) => None,
         }
     }

@@ -28,9 +28,6 @@ pub(crate) type Parsed<'a> = Result<Command<'a>, CommandError>;
 pub(crate) type Parser = for<'a> fn(&Arguments<'a>, &Bounds) -> Parsed<'a>;
 
 /// Checks the lengths of key and value of a command about one key.
-///
-/// # Errors
-/// Which of them is too long, and the limit.
 #[inline]
 pub(crate) fn check_sizes(command: &Command<'_>, bounds: &Bounds) -> Result<(), CommandError> {
     let (key, value_bytes) = match command {

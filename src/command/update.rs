@@ -5,8 +5,6 @@
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -220,21 +218,6 @@ impl<'a> Update<'a> {
             Self::RemoveIfEqual { value } => (None, value.len(), false, true),
         };
         Profile { added_bytes, carried_bytes, reads, is_short: !reads && !compares }
-    }
-
-    /// The range of a value with `value_bytes` bytes that it changes, which may extend beyond the end; the rest stays.
-    /// `None` if unknown.
-    pub(crate) fn changed(&self, value_bytes: usize) -> Option<Range<usize>> {
-        let (offset, bytes) = match *self {
-            Self::Expire { .. } | Self::GetAndExpire { .. } => (0, 0),
-            Self::Append { suffix } => (value_bytes, suffix.len()),
-            Self::SetRange { offset, part } => (usize::try_from(offset).ok()?, part.len()),
-            Self::SetBit { offset, .. } => (usize::try_from(offset / 8).ok()?, 1),
-            Self::Set { .. } | Self::Add { .. } | Self::AddFloat { .. } => return None,
-            Self::GetAndRemove | Self::Remove { .. } | Self::RemoveIfEqual { .. } => return None,
-        };
-        // The gap is filled with zeros.
-        Some(offset.min(value_bytes)..offset.checked_add(bytes)?)
     }
 
     /// The value and expiry time, if neither they nor the reply depend on the present value.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::command::budget::{Budget, Progress};
 use crate::command::error::CommandError;
-use crate::command::multi_key::Cells;
+use crate::command::evaluate::Cells;
 use crate::command::mutation::{Mutation, NewValue};
 use crate::command::string::bits::{self, Combination};
 use crate::config::work::{self, COMBINED_AT_ONCE_BYTES};
@@ -102,7 +102,10 @@ impl Combining {
     ///
     /// # Errors
     /// The sources have changed too often, or there is not enough memory.
-    pub(crate) fn settle(&mut self, cells: &mut impl Cells) -> Result<(), CommandError> {
+    pub(crate) fn settle(
+        &mut self,
+        cells: &mut impl Cells<Error = CommandError>,
+    ) -> Result<(), CommandError> {
         let unchanged = |source: &Source| cells.version(&source.key) == source.version;
         if self.looks == 0 || !self.sources.iter().all(unchanged) {
             if self.looks > work::COMBINE_TRIES {

@@ -9,17 +9,18 @@ use bytes::Bytes;
 
 use crate::cell_size::INLINE_VALUE_BYTES_MAX;
 use crate::cluster::background::{ClientTurns, OtherWork};
-use crate::command::CommandError;
 use crate::command::budget::Budget;
 use crate::command::counted::OPERATIONS;
 use crate::command::parse::Bounds;
 use crate::command::users::DEFAULT_USER;
+use crate::command::{CommandError, OwnedCommand};
 use crate::config::background::REPORT_INTERVAL;
 use crate::config::turn::TIMES_ALL_BELOW_US;
 use crate::config::users::RULE_BYTES_MAX;
 use crate::config::{Durability, Limits, PASSWORD_BYTES_MAX, work};
 use crate::hybrid_clock::HybridClock;
 use crate::metrics::Recorder;
+use crate::protocol::resp::request::Arguments;
 use crate::server::execute::query::Query;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::process::CpuQueue;
@@ -235,6 +236,11 @@ impl Engine {
     #[inline]
     pub(crate) const fn shareable(&self) -> Shareable<'_> {
         Shareable(self.long_input.as_ref())
+    }
+
+    /// Keeps the running command beyond this turn.
+    pub(crate) fn own(&self, arguments: &Arguments<'_>) -> OwnedCommand {
+        OwnedCommand::of(arguments, |input| self.shareable().share(input))
     }
 
     /// The limits and the time for parsing commands.

@@ -3,15 +3,11 @@
 //! Invariant: between turns such a command owns all its data, and reports how much memory that takes. The worker
 //! decides when it continues. The arguments do not change, and a long request is shared, not copied.
 
-use bytes::Bytes;
-
 use crate::command::budget::Progress;
 use crate::command::counted::operation_name;
 use crate::command::{CommandError, Dialect};
-use crate::protocol::resp::request::{Argument, Arguments};
 use crate::server::execute::engine::Engine;
 use crate::server::net::output::Output;
-use crate::store::Shareable;
 
 /// A command that runs in parts.
 pub(crate) trait LongCommand: Send {
@@ -51,34 +47,5 @@ impl Unfinished {
     /// The rest of `work`, counted as `operation`.
     pub(crate) fn new(work: impl LongCommand + 'static, dialect: Dialect, operation: u16) -> Self {
         Self { work: Box::new(work), dialect, operation, excerpt: Vec::new(), spent_ns: 0 }
-    }
-}
-
-/// Arguments that outlive the turn in which they were read.
-pub(crate) struct Words {
-    input: Bytes,
-    scratch: Box<[u8]>,
-    list: Box<[Argument]>,
-}
-
-impl Words {
-    pub(crate) fn of(arguments: &Arguments<'_>, shareable: Shareable<'_>) -> Self {
-        let (input, scratch, list) = arguments.parts();
-        Self { input: shareable.share(input), scratch: scratch.into(), list: list.into() }
-    }
-
-    #[inline]
-    pub(crate) fn arguments(&self) -> Arguments<'_> {
-        Arguments::new(&self.input, &self.scratch, &self.list)
-    }
-
-    /// Returns shared bytes for a long argument; it is copied only if it is a small part of the request.
-    pub(crate) fn share(&self, word: &[u8]) -> Bytes {
-        Shareable(Some(&self.input)).share(word)
-    }
-
-    /// Bytes of memory that they hold.
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.input.len() + self.scratch.len() + size_of_val(&*self.list)
     }
 }

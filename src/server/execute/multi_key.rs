@@ -4,16 +4,15 @@
 //! this. Long values are prepared before that, over several turns if there are many. A cluster refuses these commands
 //! earlier.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use crate::cell_size::{INLINE_VALUE_BYTES_MAX, cell_bytes};
 use crate::command::budget::Progress;
-use crate::command::multi_key::{Cells, Held, put_if_none, transfer};
-use crate::command::mutation::Mutation;
+use crate::command::evaluate::{Cells, Held};
+use crate::command::multi_key::put_if_none;
+use crate::command::mutation::{Current, Mutation};
 use crate::command::string::bitop::Combining;
-use crate::command::{self, CommandError, MultiKey, Reply};
+use crate::command::{self, Command, CommandError, MultiKey, OwnedCommand, Reply};
 use crate::config::work;
 use crate::hybrid_clock::HybridClock;
 use crate::protocol::resp::reply;
@@ -21,9 +20,8 @@ use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::LongCommand;
-use crate::server::execute::long_running::Words;
 use crate::server::net::output::Output;
-use crate::store::{self, LiveCell, Store, is_long};
+use crate::store::{self, LiveCell, Shareable, Store, is_long};
 use crate::types::{KeyHash, Version};
 
 /// The cells of several keys whose shards are locked.
@@ -44,6 +42,12 @@ impl Locked<'_> {
 }
 
 impl Cells for Locked<'_> {
+    type Error = CommandError;
+
+    fn read<R>(&mut self, key: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R {
+        self.look(key, |view| read(view.map(LiveCell::current)))
+    }
+
     fn get(&mut self, key: &[u8]) -> Option<Held> {
         self.look(key, |view| {
             let view = view?;
@@ -53,10 +57,6 @@ impl Cells for Locked<'_> {
             };
             Some(Held { version: view.version(), expires_at: view.expires_at(), value })
         })
-    }
-
-    fn version(&mut self, key: &[u8]) -> Option<Version> {
-        self.look(key, |view| view.map(LiveCell::version))
     }
 
     fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), CommandError> {
@@ -88,30 +88,27 @@ fn with_locked<R>(
 pub(super) fn run(
     local: &mut Standalone<'_>,
     arguments: &Arguments<'_>,
-    command: MultiKey,
+    multi_key: MultiKey,
 ) -> Result<(), CommandError> {
-    let shared = Arc::clone(&local.engine.shared);
-    let hash = |key: &[u8]| shared.store.hash(key);
-    let (moves, replace) = match command {
+    match multi_key {
         MultiKey::Combine { combination, negated } => {
-            return local.run_long(Combining::new(combination, negated, arguments));
+            local.run_long(Combining::new(combination, negated, arguments))
         }
-        MultiKey::PutIfNone => {
-            let putting = Putting {
-                words: Words::of(arguments, local.engine.shareable()),
-                held: Vec::new(),
-                reply: Reply::Nil,
-            };
-            return local.run_long(putting);
+        MultiKey::PutIfNone => local.run_long(Putting {
+            words: local.engine.own(arguments),
+            held: Vec::new(),
+            reply: Reply::Nil,
+        }),
+        MultiKey::Copy { .. } | MultiKey::Move { .. } => {
+            let (command, bounds) =
+                (Command::MultiKey { multi_key, arguments: *arguments }, local.engine.bounds());
+            let hashes = [1, 2].map(|place| local.engine.shared.store.hash(&arguments[place]));
+            let reply =
+                with_locked(local.engine, hashes.into_iter(), |cells| command.evaluate(cells, &bounds))?;
+            command::write(local.dialect, &reply, Version::default(), local.out.bytes());
+            Ok(())
         }
-        MultiKey::Copy { replace } => (false, replace),
-        MultiKey::Move { replace } => (true, replace),
-    };
-    let keys = [&arguments[1], &arguments[2]];
-    let reply =
-        with_locked(local.engine, keys.map(hash).into_iter(), |cells| transfer(keys, moves, replace, cells))?;
-    command::write(local.dialect, &reply, Version::default(), local.out.bytes());
-    Ok(())
+    }
 }
 
 impl LongCommand for Combining {
@@ -137,7 +134,7 @@ impl LongCommand for Combining {
 
 /// MSETNX in progress: long values are prepared before the keys are locked.
 struct Putting {
-    words: Words,
+    words: OwnedCommand,
     /// The long values, by their index.
     held: Vec<Bytes>,
     reply: Reply<'static>,
@@ -150,7 +147,11 @@ impl LongCommand for Putting {
             if engine.budget.is_spent() {
                 return Ok(Progress::Unfinished);
             }
-            self.held.push(if is_long(value) { self.words.share(value) } else { Bytes::new() });
+            self.held.push(if is_long(value) {
+                Shareable(Some(self.words.input())).share(value)
+            } else {
+                Bytes::new()
+            });
             engine.charge_value(value.len());
         }
         let hashes: Vec<KeyHash> = words.iter_from(1, 2).map(|key| engine.shared.store.hash(key)).collect();

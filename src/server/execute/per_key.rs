@@ -6,7 +6,7 @@
 
 use crate::command::budget::Progress;
 use crate::command::mutation::{Mutation, NewValue};
-use crate::command::{CommandError, Dialect, PerKey, Read};
+use crate::command::{CommandError, Dialect, OwnedCommand, PerKey, Read};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::turn::KEYS_AHEAD;
 use crate::config::work;
@@ -15,7 +15,6 @@ use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::LongCommand;
-use crate::server::execute::long_running::Words;
 use crate::server::execute::reads::read_one;
 use crate::server::execute::updates::put;
 use crate::server::net::output::Output;
@@ -140,7 +139,7 @@ impl Act {
 /// A command with so many keys or bytes that it may take several turns.
 struct Many {
     act: Act,
-    words: Words,
+    words: OwnedCommand,
     /// Index of the next key.
     next: usize,
     out: Output,
@@ -194,6 +193,6 @@ pub(super) fn run(
         local.engine.ends_turn = true;
         return Ok(());
     }
-    let words = Words::of(arguments, local.engine.shareable());
+    let words = local.engine.own(arguments);
     local.run_long(Many { act, words, next, out: own })
 }

@@ -1,10 +1,13 @@
-//! Atomic commands on several keys: a refusal changes nothing, and long values are not copied.
+//! Atomic commands on several keys: a refusal changes nothing, and long values are not copied. Every other command
+//! about keys is evaluated against the same cells, also after it was sent.
 
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::command::multi_key::transfer;
+use crate::command::parse::Bounds;
 use crate::config::{ShardCount, StoreConfig};
-use crate::protocol::resp::request;
+use crate::protocol::resp::RespVersion;
 use crate::types::{WallTime, WriterId};
 
 const NOW: WallTime = WallTime(1);
@@ -33,11 +36,9 @@ fn msetnx(
     for word in words {
         input.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
     }
-    let (mut list, mut scratch) = (Vec::new(), Vec::new());
-    request::parse(&input, input.len(), &mut list, &mut scratch).expect("it is a request");
+    let command = OwnedCommand::decode(&input).expect("it is a request");
     let keys: Vec<&[u8]> = pairs.iter().map(|(key, _)| key.as_slice()).collect();
-    let arguments = Arguments::new(&input, &scratch, &list);
-    put_if_none(&arguments, held, &mut locked(store, clock, &keys)).map(|reply| reply.number() == 1)
+    put_if_none(&command.arguments(), held, &mut locked(store, clock, &keys)).map(|reply| reply.number() == 1)
 }
 
 /// The content of the store without versions.
@@ -109,5 +110,44 @@ fn long_values_that_are_held_are_not_copied_under_the_locks() {
     assert!(cells.get(b"a").is_none());
     for (key, value) in [b"c", b"b"].into_iter().zip(&held) {
         assert_eq!(cells.get(key).map(|held| held.value.as_ptr()), Some(value.as_ptr()));
+    }
+}
+
+#[test]
+fn a_command_of_any_kind_is_sent_and_then_evaluated_against_cells() {
+    let (store, mut clock) = (store(None), clock());
+    let mut cells = locked(&store, &mut clock, &[b"a", b"b", b"c"]);
+    let bounds = Bounds { now: NOW, key_bytes_max: 1, value_bytes_max: 4 };
+    for (line, expected) in [
+        ("SET a 1 PX 500", "+OK "),
+        ("INCRBY a 41", ":42 "),
+        ("PTTL a", ":500 "),
+        ("GETSET a \"\\r\\n\"", "$2 42 "),
+        ("MSET a 3 b 5", "+OK "),
+        ("MSETNX c 1 a 1", ":0 "),
+        ("BITOP AND c a b", ":1 "),
+        ("RENAME c b", "+OK "),
+        ("MGET a b c", "*3 $1 3 $1 1 $-1 "),
+        ("EXISTS a a c", ":2 "),
+        ("DEL a a c", ":1 "),
+        ("TYPE a", "+none "),
+        ("APPEND b 2345", "-ERR string exceeds"),
+        ("INCRBY b x", "-ERR value is not an integer"),
+        ("GET", "-ERR wrong number"),
+        ("GET long", "-ERR key"),
+        ("GET b", "$1 1 "),
+    ] {
+        let sent =
+            postcard::to_stdvec(&OwnedCommand::decode(format!("{line}\r\n").as_bytes()).unwrap()).unwrap();
+        let received: OwnedCommand = postcard::from_bytes(&sent).unwrap();
+        assert_eq!(postcard::to_stdvec(&received).unwrap(), sent, "{line}");
+        assert!((0..sent.len() - 1).all(|end| OwnedCommand::decode(&sent[1..=end]).is_none()), "{line}");
+        let (mut out, dialect) = (Vec::new(), RespVersion::Two.into());
+        match received.parse(&bounds).unwrap().and_then(|command| command.evaluate(&mut cells, &bounds)) {
+            Ok(reply) => command::write(dialect, &reply, Version::default(), &mut out),
+            Err(error) => command::refuse(dialect, "", &error, &mut out),
+        }
+        let reply = String::from_utf8(out).unwrap().replace("\r\n", " ");
+        assert!(reply.starts_with(expected), "{line}: {reply}");
     }
 }

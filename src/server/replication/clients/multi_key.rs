@@ -9,12 +9,11 @@ use bytes::Bytes;
 
 use crate::command::budget::Budget;
 use crate::command::counted::operation_of;
-use crate::command::{Command, Dialect, PerKey};
+use crate::command::{Command, Dialect, OwnedCommand, PerKey};
 use crate::config::work;
 use crate::message::RequestBatch;
 use crate::protocol::FrameLimits;
 use crate::protocol::resp::request::Arguments;
-use crate::server::execute::long_running::Words;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::requests::Given;
 use crate::server::session::Presence;
@@ -176,7 +175,7 @@ pub(crate) struct Rest {
 
 /// The parts of a command, or of a batch.
 pub(crate) enum Parts {
-    Keys(KeyParts, Words),
+    Keys(KeyParts, OwnedCommand),
     Batch(BatchParts, Bytes),
 }
 

@@ -12,7 +12,6 @@ use crate::protocol::resp::request::Arguments;
 use crate::server::execute::backend::{Backend, carry_out};
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
-use crate::server::execute::long_running::Words;
 use crate::server::execute::reads::read_one;
 use crate::server::net::output::Output;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
@@ -231,7 +230,7 @@ impl Dispatcher<'_, '_> {
         let mut parts = KeyParts::new(each, given, keys);
         let budget = &mut engine.budget;
         if !operations.begin_keys(shared, budget, pending_replies, owner, sequence, &mut parts, arguments) {
-            let parts = Parts::Keys(parts, Words::of(arguments, engine.shareable()));
+            let parts = Parts::Keys(parts, engine.own(arguments));
             pending_replies.kept = Some(Box::new(Rest::new(sequence, parts)));
         }
         Dispatch::Started

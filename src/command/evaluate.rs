@@ -1,0 +1,110 @@
+//! Evaluates a command against a set of cells: the locked cells of a standalone node, or a proposer's overlay.
+//!
+//! Invariant: reply and mutations depend only on the command, the cells and the bounds. An evaluation has no effect but
+//! through [`Cells::put`], so on an overlay it has changed nothing. The caller bounds the work.
+
+#![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
+
+use bytes::Bytes;
+
+use crate::command::budget::Budget;
+use crate::command::multi_key::{put_if_none, transfer};
+use crate::command::mutation::{Current, Mutation, Rejection};
+use crate::command::parse::Bounds;
+use crate::command::string::bitop::Combining;
+use crate::command::{Command, CommandError, Computed, MultiKey, PerKey, Reply, Update};
+use crate::types::{Version, WallTime};
+
+/// The value and expiry time of a key, for use after the evaluation.
+pub(crate) struct Held {
+    pub(crate) version: Version,
+    pub(crate) expires_at: Option<WallTime>,
+    pub(crate) value: Bytes,
+}
+
+/// The cells of a command's keys. Nothing else changes them during the evaluation.
+pub(crate) trait Cells {
+    /// Why a key cannot be changed.
+    type Error: From<Rejection>;
+
+    /// Passes the live cell of a key to `read`.
+    fn read<R>(&mut self, key: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R;
+
+    /// Changes a key; after an error it is unchanged.
+    fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), Self::Error>;
+
+    /// The value of a key: a copy, unless the cells can share it.
+    fn get(&mut self, key: &[u8]) -> Option<Held> {
+        self.read(key, |current| {
+            let Current { version, expires_at, value } = current?;
+            Some(Held { version, expires_at, value: Bytes::copy_from_slice(value) })
+        })
+    }
+
+    /// The version of a key, if it exists.
+    fn version(&mut self, key: &[u8]) -> Option<Version> {
+        self.read(key, |current| current.map(|current| current.version))
+    }
+}
+
+impl Update<'_> {
+    /// Applies it to the cell of `key`. `keep` gets the reply before that, because the reply may borrow the old value.
+    #[inline]
+    pub(crate) fn apply<C: Cells, R>(
+        &self,
+        key: &[u8],
+        cells: &mut C,
+        bounds: &Bounds,
+        keep: impl FnOnce(Reply<'_>) -> R,
+    ) -> Result<R, C::Error> {
+        let mut computed = Computed::default();
+        let (mutation, kept) = cells.read(key, |current| {
+            let evaluated = self.evaluate(current, bounds.now, bounds.value_bytes_max, &mut computed);
+            evaluated.map(|(mutation, reply)| (mutation, keep(reply)))
+        })?;
+        cells.put(key, mutation).map(|()| kept)
+    }
+}
+
+impl Command<'_> {
+    /// Applies it to `cells`, and returns its reply. A scan names no keys, and is refused.
+    pub(crate) fn evaluate(
+        &self,
+        cells: &mut impl Cells<Error = CommandError>,
+        bounds: &Bounds,
+    ) -> Result<Reply<'static>, CommandError> {
+        let own = |reply: Reply<'_>| reply.detached().unwrap_or_else(Reply::text);
+        match *self {
+            Self::Read { key, read } => {
+                Ok(cells.read(key, |current| own(read.evaluate(current, bounds.now))))
+            }
+            Self::Update { key, update } => update.apply(key, cells, bounds, own),
+            Self::PerKey { each, keys, arguments } => {
+                let of_key = |place| each.of_key(&arguments[place], || &arguments[place + 1]);
+                let mut replies = (0..keys).map(|number| of_key(each.place(number)).evaluate(cells, bounds));
+                match each {
+                    PerKey::Get => replies.collect::<Result<_, _>>().map(Reply::Array),
+                    PerKey::Put => replies.try_fold(Reply::Done, |_, reply| reply),
+                    PerKey::Count | PerKey::Remove => {
+                        replies.try_fold(0, |sum, reply| Ok(sum + reply?.number())).map(Reply::Integer)
+                    }
+                }
+            }
+            Self::MultiKey { multi_key, arguments } => match multi_key {
+                MultiKey::Copy { replace } => transfer([&arguments[1], &arguments[2]], false, replace, cells),
+                MultiKey::Move { replace } => transfer([&arguments[1], &arguments[2]], true, replace, cells),
+                MultiKey::PutIfNone => put_if_none(&arguments, &[], cells),
+                MultiKey::Combine { combination, negated } => {
+                    let mut combining = Combining::new(combination, negated, &arguments);
+                    while combining.stored().is_none() {
+                        combining.combine(&mut Budget::unlimited());
+                        combining.settle(cells)?;
+                    }
+                    Ok(Reply::Integer(combining.stored().unwrap_or(0) as i64))
+                }
+            },
+            Self::Help(lines) => Ok(Reply::array(lines.iter().map(|line| Reply::Status(line)))),
+            Self::Scan(_) => Err(Rejection::Unsupported.into()),
+        }
+    }
+}

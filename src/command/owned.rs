@@ -1,0 +1,79 @@
+//! The owned form of a command: it outlives the buffer of its request, and can be queued or sent.
+//!
+//! Invariant: it holds the words of the request, so every command of the table has this form without code of its own.
+//! It is parsed when it runs, by the parser of every request, so its errors and its relative times are those of that
+//! moment. A long request is shared, not copied. Serialized, it is a RESP request.
+
+use bytes::Bytes;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::command::CommandError;
+use crate::command::parse::{Bounds, Parsed, check_sizes};
+use crate::command::spec::{Subject, entry, find};
+use crate::protocol::resp::reply;
+use crate::protocol::resp::request::{self, Argument, Arguments};
+
+/// A command with its arguments.
+pub(crate) struct OwnedCommand {
+    input: Bytes,
+    scratch: Box<[u8]>,
+    list: Box<[Argument]>,
+}
+
+impl OwnedCommand {
+    /// Keeps the words of a request; `share` returns the bytes in which they arrived, or a copy.
+    pub(crate) fn of(arguments: &Arguments<'_>, share: impl FnOnce(&[u8]) -> Bytes) -> Self {
+        let (input, scratch, list) = arguments.parts();
+        Self { input: share(input), scratch: scratch.into(), list: list.into() }
+    }
+
+    /// Copies the command in `request`; `None` unless these bytes are exactly one RESP request.
+    pub(crate) fn decode(request: &[u8]) -> Option<Self> {
+        let (mut list, mut scratch) = (Vec::new(), Vec::new());
+        let parsed = request::parse(request, request.len(), &mut list, &mut scratch);
+        let is_one =
+            matches!(parsed, Ok(request::Parsed::Complete { consumed }) if consumed == request.len());
+        is_one.then(|| Self::of(&Arguments::new(request, &scratch, &list), Bytes::copy_from_slice))
+    }
+
+    #[inline]
+    pub(crate) fn arguments(&self) -> Arguments<'_> {
+        Arguments::new(&self.input, &self.scratch, &self.list)
+    }
+
+    /// Parses it at the time and within the limits of `bounds`; `None` if it is no command about keys.
+    pub(crate) fn parse(&self, bounds: &Bounds) -> Option<Parsed<'_>> {
+        let arguments = self.arguments();
+        let spec = entry(find(arguments.get(0)?)?);
+        let Subject::Keys(parse) = spec.subject else { return None };
+        let parsed =
+            if spec.fits(arguments.len()) { parse(&arguments, bounds) } else { Err(CommandError::Arity) };
+        Some(parsed.and_then(|command| check_sizes(&command, bounds).map(|()| command)))
+    }
+
+    /// The bytes that its arguments are a part of.
+    pub(crate) const fn input(&self) -> &Bytes {
+        &self.input
+    }
+
+    /// Bytes of memory that it holds.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.input.len() + self.scratch.len() + size_of_val(&*self.list)
+    }
+}
+
+impl Serialize for OwnedCommand {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut request = Vec::with_capacity(self.held_bytes());
+        reply::array_head(&mut request, self.list.len());
+        self.arguments().iter_from(0, 1).for_each(|word| reply::bulk(&mut request, word));
+        serializer.serialize_bytes(&request)
+    }
+}
+
+impl<'de> Deserialize<'de> for OwnedCommand {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::decode(Deserialize::deserialize(deserializer)?).ok_or_else(|| Error::custom("not one request"))
+    }
+}
