@@ -61,6 +61,7 @@ use clients::scans::ClusterScans;
 use coordinating::local::LocalReplica;
 use coordinating::operations::Operations;
 use coordinating::outbox::Outbox;
+use coordinating::replies::Replies;
 use links::inbound_link::{Host, ReplicaRequests};
 use links::inbound_links::{InboundLinks, InboundMessages};
 use links::outbound::{LinkEvents, Links, Listeners};
@@ -169,7 +170,7 @@ impl Replication {
         self.grace.adopt(now, drift_max, cluster_view.operation_timeout);
         let mut changes = LinkEvents::new();
         let numbers = self.links.adopt(cluster_view, own, &mut changes);
-        self.operations.outbox.make_room(numbers);
+        self.operations.outbox.messages.make_room(numbers);
         self.note_link_events(changes);
         let operations = &mut self.operations;
         let up = self.links.up().filter(|node| !cluster_view.dead.contains(node));
@@ -186,7 +187,7 @@ impl Replication {
 
     /// Lets the operations that begin next share the long values in `input`, and no earlier ones.
     pub(crate) fn share_input(&mut self, input: Option<&Bytes>) {
-        self.operations.outbox.forget_shareable();
+        self.operations.outbox.turn.forget_shareable();
         input.into_iter().for_each(|input| self.operations.outbox.announce_shareable(input));
     }
 
@@ -246,7 +247,7 @@ impl Replication {
     /// Charges the work that a client's request has caused; returns `true` if the budget is spent.
     #[inline]
     pub(crate) fn charge(&mut self, budget: &mut Budget) -> bool {
-        self.operations.outbox.charge(budget)
+        self.operations.outbox.turn.charge(budget)
     }
 
     /// Handles a proposal that another worker has forwarded, or the outcome of one that was forwarded to it.
@@ -325,9 +326,9 @@ impl Replication {
         self.operations.take_proposals(shared, &self.replica, &mut self.received.proposals, peer_budget);
         // Requests of this worker's own coordinator did not wait during the suspension.
         self.replica.suspended_ms = 0;
-        self.operations.outbox.now = clock.now();
+        self.operations.outbox.turn.now = clock.now();
         if self.inbound_links.replica_requests.served != served {
-            self.other_work.peers_waited_ns = self.operations.outbox.now.nanos_since(now);
+            self.other_work.peers_waited_ns = self.operations.outbox.turn.now.nanos_since(now);
         }
         self.attend_links(now, clock, registry, store, wall, peer_budget);
         let Self { operations, scans, replica, cluster, .. } = self;
@@ -338,7 +339,8 @@ impl Replication {
         scans.resume(operations, shared, now, wall, budget);
         let proposals =
             LocalReplica { cluster, replica, store, wall }.answer_all(operations, clock, peer_budget);
-        operations.local_is_behind = operations.outbox.asks_here() || replica.role == ReplicaRole::Flushing;
+        operations.local_is_behind =
+            operations.outbox.messages.asks_here() || replica.role == ReplicaRole::Flushing;
         operations.pass_on(shared, &proposals);
         operations.refuse_unsendable();
         let (pages, links) = (&mut self.received.wanted_pages, &mut self.inbound_links);
@@ -348,7 +350,7 @@ impl Replication {
         let all = shared.stopping.load(Ordering::Relaxed);
         self.links.send(now, all, operations, &mut changes);
         operations.send_answers(now, shared, &mut self.inbound_links);
-        operations.outbox.forget_shareable();
+        operations.outbox.turn.forget_shareable();
         self.note_link_events(changes);
         self.bound_buffers(now);
         self.cluster.note_adopted(self.index as usize, self.replica.epoch);
@@ -400,8 +402,8 @@ impl Replication {
 
     /// Takes the replies that have arrived, with their bytes.
     pub(crate) fn take_finished(&mut self) -> (Vec<Finished>, Vec<u8>) {
-        let outbox = &mut self.operations.outbox;
-        (std::mem::take(&mut outbox.finished), std::mem::take(&mut outbox.bytes))
+        let Replies { finished, bytes } = std::mem::take(&mut self.operations.outbox.replies);
+        (finished, bytes)
     }
 
     /// Returns the buffers for reuse.
@@ -409,7 +411,7 @@ impl Replication {
         finished.clear();
         bytes.clear();
         bytes.shrink_to(crate::config::link::KEPT_BYTES_MAX);
-        (self.operations.outbox.finished, self.operations.outbox.bytes) = (finished, bytes);
+        self.operations.outbox.replies = Replies { finished, bytes };
     }
 
     fn attend_inbound_links(

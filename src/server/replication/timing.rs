@@ -14,7 +14,7 @@ impl Replication {
         self.wall = wall;
         let Operations { coordinator, outbox, turn_at, .. } = &mut self.operations;
         coordinator.observe(now, wall);
-        (outbox.wall_ms, outbox.now, *turn_at) = (wall.0, now, now);
+        (outbox.turn.wall_ms, outbox.turn.now, *turn_at) = (wall.0, now, now);
         self.cluster.want_clock_bound(coordinator.latest());
         self.replica.clock_bound = self.cluster.clock_bound();
         coordinator.set_clock_bound(self.replica.clock_bound);
@@ -36,7 +36,7 @@ impl Replication {
         }
         let operations = self.operations.coordinator.next_timeout();
         let next = operations.map_or(self.next_tick_at, |at| at.min(self.next_tick_at));
-        let next = self.operations.outbox.next_timeout().map_or(next, |at| at.min(next));
+        let next = self.operations.outbox.messages.next_timeout().map_or(next, |at| at.min(next));
         // An unreachable source must not keep the worker busy.
         let next = self.recoveries.next_timeout().map_or(next, |at| at.max(now.after(RETRY_PAUSE)).min(next));
         let next = self.rounds.next_timeout().map_or(next, |at| at.max(now.after(RETRY_PAUSE)).min(next));

@@ -17,6 +17,7 @@ use crate::protocol::page::{self, encode_list};
 use crate::protocol::peer::PeerMessage;
 use crate::server::replication::clients::reply_to::{KeptReply, ReplyTo};
 use crate::server::replication::coordinating::operations::Operations;
+use crate::server::replication::coordinating::outbox::Outbox;
 use crate::server::replication::serving::pages::list;
 use crate::server::replication::serving::requests::next_message;
 use crate::server::session::Presence;
@@ -181,7 +182,7 @@ impl ClusterScans {
         let asks = List { operation, epoch, cursor, count };
         let own = operations.view.own;
         for &node in task.page_in_progress.expected().iter().filter(|node| **node != own) {
-            encode_list(&asks, operations.outbox.staged[usize::from(node.0)].urgent());
+            encode_list(&asks, operations.outbox.messages.staged[usize::from(node.0)].urgent());
         }
         if shared.cluster.as_ref().is_some_and(|cluster| {
             cluster.latest_epoch() > epoch || cluster.snapshot().topology.flush.pending.contains(&own)
@@ -292,7 +293,11 @@ impl ClusterScans {
     /// Ends a scan with an error.
     fn refuse(&mut self, operations: &mut Operations, slot: usize, reason: ScanEnd) {
         let Some(task) = self.tasks.try_remove(slot) else { return };
-        operations.outbox.finish(task.reply_to, CommandError::ScanEnded(reason).into());
+        operations.outbox.replies.finish(
+            task.reply_to,
+            CommandError::ScanEnded(reason).into(),
+            &operations.outbox.turn,
+        );
     }
 
     /// Matches the keys of a page, then continues with the next page.
@@ -313,8 +318,12 @@ impl ClusterScans {
         }
         let Task { reply_to, purpose, .. } = self.tasks.remove(slot);
         match (needs, purpose) {
-            (Err(error), _) => operations.outbox.finish(reply_to, error.into()),
-            (_, Purpose::List(listing)) => operations.outbox.finish(reply_to, KeptReply::Keys(listing)),
+            (Err(error), _) => {
+                operations.outbox.replies.finish(reply_to, error.into(), &operations.outbox.turn)
+            }
+            (_, Purpose::List(listing)) => {
+                operations.outbox.replies.finish(reply_to, KeptReply::Keys(listing), &operations.outbox.turn)
+            }
             _ => {}
         }
     }
@@ -322,7 +331,8 @@ impl ClusterScans {
     /// Replies to the client, and ends the scan.
     fn finish(&mut self, operations: &mut Operations, slot: usize, reply: Reply<'_>) {
         let Some(task) = self.tasks.try_remove(slot) else { return };
-        operations.outbox.write_reply(task.reply_to, reply, Version::default(), None, None);
+        let Outbox { replies, turn, .. } = &mut operations.outbox;
+        replies.write_reply(task.reply_to, reply, (Version::default(), None), None, turn);
     }
 
     /// Uses a page for the purpose of its scan.

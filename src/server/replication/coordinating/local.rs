@@ -39,16 +39,16 @@ impl LocalReplica<'_> {
         budget: &mut Budget,
     ) -> Vec<OwnedProposal> {
         let mut proposals = Vec::new();
-        if !operations.outbox.asks_here() {
+        if !operations.outbox.messages.asks_here() {
             return proposals;
         }
-        let (before, begun) = (operations.outbox.finished.len(), time.now());
+        let (before, begun) = (operations.outbox.replies.finished.len(), time.now());
         while self.answer_inquiries(operations, budget)
             && self.answer_long(operations, &mut proposals, budget)
         {}
         self.take_proposals(operations, &mut proposals);
-        operations.outbox.now = time.now();
-        let local_ns = operations.outbox.now.nanos_since(begun);
+        operations.outbox.turn.now = time.now();
+        let local_ns = operations.outbox.turn.now.nanos_since(begun);
         operations.outbox.note_local(before, local_ns);
         proposals
     }
@@ -56,8 +56,8 @@ impl LocalReplica<'_> {
     /// Serves the queued requests. Returns `false` if the budget is spent.
     fn answer_inquiries(&self, operations: &mut Operations, budget: &mut Budget) -> bool {
         let mut spent = false;
-        while !operations.outbox.replica_requests.is_empty() && !spent {
-            let asked = std::mem::take(&mut operations.outbox.replica_requests);
+        while !operations.outbox.messages.replica_requests.is_empty() && !spent {
+            let asked = std::mem::take(&mut operations.outbox.messages.replica_requests);
             let mut served = 0;
             while served < asked.len() && !spent {
                 let mut ahead = Lookahead::default();
@@ -69,13 +69,13 @@ impl LocalReplica<'_> {
                 for message in ahead.messages(self.store) {
                     served += 1;
                     self.answer(message, Shareable(None), operations);
-                    spent = operations.outbox.charge(budget);
+                    spent = operations.outbox.turn.charge(budget);
                     if spent {
                         break;
                     }
                 }
             }
-            operations.outbox.replica_requests.follow(asked, served);
+            operations.outbox.messages.replica_requests.follow(asked, served);
         }
         !spent
     }
@@ -83,7 +83,7 @@ impl LocalReplica<'_> {
     /// Takes the staged proposals, even if the budget is spent.
     fn take_proposals(&self, operations: &mut Operations, proposals: &mut Vec<OwnedProposal>) {
         let limits = operations.limits;
-        let staged = &mut operations.outbox.staged[usize::from(self.cluster.own.node.0)];
+        let staged = &mut operations.outbox.messages.staged[usize::from(self.cluster.own.node.0)];
         let mut rest = staged.short.as_slice();
         while let Some((message, bytes)) = next_message(rest, &limits) {
             rest = &rest[bytes..];
@@ -102,12 +102,12 @@ impl LocalReplica<'_> {
         budget: &mut Budget,
     ) -> bool {
         let (own, limits) = (self.cluster.own.node, operations.limits);
-        let staged = &mut operations.outbox.staged[usize::from(own.0)];
+        let staged = &mut operations.outbox.messages.staged[usize::from(own.0)];
         if staged.long.is_empty() {
             return false;
         }
         let long = staged.long.remove(0);
-        operations.outbox.unsent.retain(|unsent| *unsent != (own, long.operation));
+        operations.outbox.messages.unsent.retain(|unsent| *unsent != (own, long.operation));
         operations.outbox.announce_shareable(&long.value);
         match next_message(&long.frame, &limits) {
             Some((PeerMessage::ReplicaRequest(request), _)) => {
@@ -120,7 +120,7 @@ impl LocalReplica<'_> {
             }
             _ => {}
         }
-        !operations.outbox.charge(budget)
+        !operations.outbox.turn.charge(budget)
     }
 
     /// Passes the answers whose changes are saved to the coordinator.
@@ -129,7 +129,7 @@ impl LocalReplica<'_> {
             operations.unsaved.pop_saved(store.journal())
         {
             if let Some(client) = client {
-                let now = operations.outbox.now;
+                let now = operations.outbox.turn.now;
                 operations.outbox.for_each_part(client, |reply_to| reply_to.end_disk_wait(since, now));
             }
             operations.outbox.announce_shareable(&value);
@@ -162,7 +162,7 @@ impl LocalReplica<'_> {
         if let Some(group) = self.store.journal().take_awaited() {
             let value = if long.is_empty() { Bytes::copy_from_slice(short) } else { long };
             let answer = ReplicaResponse { operation: request.operation, result };
-            let (client, since) = (coordinator.client_of(request.operation), outbox.now);
+            let (client, since) = (coordinator.client_of(request.operation), outbox.turn.now);
             if let Some(client) = client {
                 outbox.for_each_part(client, |reply_to| reply_to.begin_disk_wait(since));
             }

@@ -427,7 +427,7 @@ impl Operations {
                     self.propose_here(waiting, hash, &proposal);
                 }
             }
-            if self.outbox.charge(budget) {
+            if self.outbox.turn.charge(budget) {
                 return;
             }
         }
@@ -468,20 +468,20 @@ impl Operations {
 
     /// Stops waiting for a node whose link broke.
     pub(crate) fn link_lost(&mut self, node: NodeNumber) {
-        self.outbox.forget_node(node);
+        self.outbox.messages.forget_node(node);
         self.coordinator.link_lost(node, &mut self.outbox);
     }
 
     /// Handles a long message that was dropped before it was sent.
     pub(crate) fn refuse_unsent(&mut self, node: NodeNumber, operation: OperationId) {
-        self.outbox.unsent.retain(|unsent| *unsent != (node, operation));
-        self.outbox.unsendable.push((node, operation));
+        self.outbox.messages.unsent.retain(|unsent| *unsent != (node, operation));
+        self.outbox.messages.unsendable.push((node, operation));
         self.refuse_unsendable();
     }
 
     /// Handles messages that were not sent because the link's buffers are full.
     pub(crate) fn refuse_unsendable(&mut self) {
-        for (node, operation) in std::mem::take(&mut self.outbox.unsendable) {
+        for (node, operation) in std::mem::take(&mut self.outbox.messages.unsendable) {
             let result = ReplicaResult::Refused(ReplicaRefusal::NotServing);
             self.coordinator.answer(node, &ReplicaResponse { operation, result }, &mut self.outbox);
         }

@@ -207,13 +207,13 @@ impl Links {
                         for (place, incoming) in messages.iter().flatten().enumerate() {
                             listeners.handle_message(node, *incoming)?;
                             // An answer may cause work on a long value. At least one is handled in any case.
-                            if listeners.operations.outbox.charge(listeners.budget) {
+                            if listeners.operations.outbox.turn.charge(listeners.budget) {
                                 return Ok(place + 1);
                             }
                         }
                         Ok(messages.len())
                     });
-                    listeners.operations.outbox.coming[number] = wire.coming();
+                    listeners.operations.outbox.messages.coming[number] = wire.coming();
                     understood
                 }
             };
@@ -240,15 +240,15 @@ impl Links {
         let (outbox, nothing) = (&mut operations.outbox, &mut Staged::default());
         for (number, link) in self.0.iter_mut().enumerate() {
             let (node, Some(link)) = (NodeNumber(number as u16), link) else { continue };
-            let staged = &mut outbox.staged[number];
+            let staged = &mut outbox.messages.staged[number];
             let waits = !all && staged.waits_until().is_some_and(|until| now < until);
             let change = link.send(if waits { nothing } else { staged }, now);
             match link.wire() {
                 Some(wire) => {
                     let sent = std::mem::take(&mut wire.outgoing().finished);
-                    outbox.note_sent(node, &sent, wire.waiting_bytes());
+                    outbox.messages.note_sent(node, &sent, wire.waiting_bytes());
                 }
-                None => outbox.forget_node(node),
+                None => outbox.messages.forget_node(node),
             }
             changes.extend((change != LinkEvent::None).then_some((node, change)));
         }

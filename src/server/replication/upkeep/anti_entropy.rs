@@ -225,10 +225,10 @@ fn carry_out(
             }
         }
         RoundOrder::Copy(node, frame) => {
-            operations.outbox.staged[usize::from(node.0)].urgent().extend_from_slice(&frame);
+            operations.outbox.messages.staged[usize::from(node.0)].urgent().extend_from_slice(&frame);
         }
         RoundOrder::Ask(node, request) => {
-            let staged = &mut operations.outbox.staged[usize::from(node.0)];
+            let staged = &mut operations.outbox.messages.staged[usize::from(node.0)];
             encode_range_request(&request, staged.urgent());
         }
         RoundOrder::Repair(number, key) => {

@@ -148,7 +148,7 @@ impl Cache {
             KeyOperation::Change { change, .. } => OwnedWrite::Change(change.clone()),
             KeyOperation::Write(_) => return false,
         };
-        let until = outbox.now.after(WAIT_MAX);
+        let until = outbox.turn.now.after(WAIT_MAX);
         self.postponed.push_back(Postponed { waiting, key: key.into(), hash, context, write, until });
         true
     }
@@ -203,7 +203,7 @@ impl Cache {
                     evicted_bytes += bytes;
                 }
                 Some(false) => {}
-                None => self.paused_until = outbox.now.after(PAUSE),
+                None => self.paused_until = outbox.turn.now.after(PAUSE),
             }
         }
         // Operations end in about the order in which they began.
@@ -211,14 +211,15 @@ impl Cache {
             self.begun_bytes -= self.begun.pop_front().unwrap_or(0);
         }
         let wanted_bytes = self.postponed.front().map_or(0, |first| ROOM_FACTOR * first.bytes());
-        self.pressure = (evicts && outbox.now >= self.exhausted_until).then(|| store.pressure(wanted_bytes));
+        self.pressure =
+            (evicts && outbox.turn.now >= self.exhausted_until).then(|| store.pressure(wanted_bytes));
         (self.writers, self.sampled_shards) = (writers, 0);
         if let Some(Pressure { waits_above_bytes: [wanted, most], .. }) = self.pressure {
             let followed = evicted_bytes * workers / 4 * 3;
             self.ceiling_bytes = self.ceiling_bytes.saturating_sub(followed).max(wanted).min(most);
         }
         let room_bytes = self.pressure.and_then(|it| it.dead_room_bytes).map(|bytes| bytes / writers.max(1));
-        self.pace.observe(outbox.now, room_bytes, grace);
+        self.pace.observe(outbox.turn.now, room_bytes, grace);
     }
 
     /// Returns the next operation that is to begin: a write that need not wait any more, or an eviction. `count` were

@@ -64,7 +64,7 @@ impl Recovering {
         doubted.judge();
         if doubted.verdict == Verdict::Unknown {
             return self.machine.resume(now, view, |node, fetch| {
-                encode_fetch(&fetch, Vec::new(), outbox.staged[usize::from(node.0)].urgent());
+                encode_fetch(&fetch, Vec::new(), outbox.messages.staged[usize::from(node.0)].urgent());
             });
         }
         // Each source begins again.
@@ -179,7 +179,7 @@ impl Recoveries {
         if self.present.as_ref().is_some_and(|recovering| recovering.receiving != receiving) {
             self.present = None;
         }
-        let wall = WallTime(operations.outbox.wall_ms);
+        let wall = WallTime(operations.outbox.turn.wall_ms);
         let fills = receiving.is_some() && role == ReplicaRole::Active;
         if !fills && role != ReplicaRole::Recovering {
             self.present = None;
@@ -303,14 +303,14 @@ impl Recoveries {
             let held = || store.held_spans(fetch.from, |token| view.sends(node, view.own, token));
             let held = (view.protocol >= ProtocolVersions::V13).then(held).unwrap_or_default();
             cluster.events.add(ClusterEvent::ByteMoved, size_of_val(held.as_slice()));
-            encode_fetch(&fetch, held, outbox.staged[usize::from(node.0)].urgent());
+            encode_fetch(&fetch, held, outbox.messages.staged[usize::from(node.0)].urgent());
         });
     }
 
     fn report_if_whole(&mut self, operations: &Operations, cluster: &ClusterHandle, store: &Store) {
         let recovering = self.present.as_mut().filter(|recovering| recovering.leftovers.is_none());
         let Some(Recovering { machine, receiving, cells, doubted, .. }) = recovering else { return };
-        let (view, wall) = (&operations.view, WallTime(operations.outbox.wall_ms));
+        let (view, wall) = (&operations.view, WallTime(operations.outbox.turn.wall_ms));
         machine.report(machine.is_recovered(view), |machine| {
             let (mut latest, mut complete) = (machine.latest(), machine.is_complete(view));
             if let Some(doubted) = doubted.as_mut().filter(|doubted| doubted.doubt.is_ahead_since.is_some()) {

@@ -1,0 +1,98 @@
+//! Makes the replies to clients from the outcomes of their operations, and keeps them until the turn delivers them.
+//!
+//! Invariant: a reply borrows nothing from its outcome. A long value is shared, and a short one is copied once.
+
+use crate::command::codec::{ChangeReply, Unknown};
+use crate::command::mutation::Current;
+use crate::command::{CommandError, Dialect, Read, Reply};
+use crate::message;
+use crate::server::replication::clients::reply_to::{Finished, KeptReply, ReplyTo};
+use crate::server::replication::coordinating::turn::Turn;
+use crate::store::is_long;
+use crate::types::{Version, WallTime};
+
+/// The replies of a turn, and their short values.
+#[derive(Default)]
+pub(crate) struct Replies {
+    pub(crate) finished: Vec<Finished>,
+    pub(crate) bytes: Vec<u8>,
+}
+
+impl Replies {
+    /// Replies to the client of one update.
+    pub(super) fn reply_to_change(
+        &mut self,
+        reply_to: ReplyTo,
+        decided: Result<ChangeReply<'_>, Unknown>,
+        turn: &Turn,
+    ) {
+        let decided = decided.map_err(|_| CommandError::Unknown);
+        match decided.and_then(|ChangeReply { version, reply }| Ok((version.unwrap_or_default(), reply?))) {
+            Ok((_, Reply::NotMet { current })) if matches!(reply_to.dialect, Dialect::Native(_)) => {
+                self.finish(reply_to, CommandError::ConditionFailed { current }.into(), turn);
+            }
+            Ok((version, reply)) => {
+                let found = Some(matches!(reply, Reply::Value(_)));
+                self.write_reply(reply_to, reply, (version, None), found, turn);
+            }
+            Err(error) => self.finish(reply_to, error.into(), turn),
+        }
+    }
+
+    /// Replies to a client with a value, or that its write was done.
+    #[inline]
+    pub(super) fn reply(&mut self, reply_to: ReplyTo, done: &message::Reply<'_>, turn: &mut Turn) {
+        let current = match *done {
+            message::Reply::Value { version, expires_at, value } => {
+                Some(Current { version, expires_at, value })
+            }
+            message::Reply::Written { version } => {
+                return self.write_reply(reply_to, Reply::Done, (version, None), None, turn);
+            }
+            message::Reply::Removed { existed } => {
+                return self.write_reply(reply_to, Reply::Removed(existed), Default::default(), None, turn);
+            }
+            _ => None,
+        };
+        // A range of a missing key is empty in Redis, and absent in the native protocol.
+        let is_absent = current.is_none() && matches!(reply_to.dialect, Dialect::Native(_));
+        let read = reply_to.read.filter(|_| !is_absent).unwrap_or(Read::Value);
+        if read.looks_at_all() {
+            turn.note_work(current.map_or(0, |current| current.value.len()));
+        }
+        let reply = read.evaluate(current, WallTime(turn.wall_ms));
+        let of_key = current.map_or_else(Default::default, |current| (current.version, current.expires_at));
+        self.write_reply(reply_to, reply, of_key, Some(current.is_some()), turn);
+    }
+
+    /// Replies to a client; `version` and expiry time are those of the key.
+    #[inline]
+    pub(crate) fn write_reply(
+        &mut self,
+        reply_to: ReplyTo,
+        reply: Reply<'_>,
+        (version, expires_at): (Version, Option<WallTime>),
+        found: Option<bool>,
+        turn: &Turn,
+    ) {
+        let start = self.bytes.len();
+        let reply = match reply.detached() {
+            Ok(reply) => KeptReply::Plain { reply, version },
+            Err(value) if is_long(value) => {
+                KeptReply::Value { version, expires_at, held: Some(turn.share(value)) }
+            }
+            Err(value) => {
+                self.bytes.extend_from_slice(value);
+                KeptReply::Value { version, expires_at, held: None }
+            }
+        };
+        let (reply, short) = (Some(reply), start..self.bytes.len());
+        self.finished.push(Finished { reply_to, reply, short, found, decided: turn.now, answers: None });
+    }
+
+    /// Replies to a client with a value that borrows nothing.
+    pub(crate) fn finish(&mut self, reply_to: ReplyTo, reply: KeptReply, turn: &Turn) {
+        let (reply, decided) = (Some(reply), turn.now);
+        self.finished.push(Finished { reply_to, reply, short: 0..0, found: None, decided, answers: None });
+    }
+}
