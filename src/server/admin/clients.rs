@@ -14,6 +14,7 @@ use crate::protocol::resp::{RespVersion, reply};
 use crate::server::admin::{info, tracking};
 use crate::server::execute::context::Context;
 use crate::server::execute::engine::Engine;
+use crate::server::execute::login;
 use crate::server::execute::query::Query;
 use crate::server::session::client_filter::ClientFilter;
 use crate::server::session::{Replies, Session};
@@ -87,7 +88,7 @@ pub(super) fn auth(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
 
 /// Replies if user and password are right, or no password is needed. Otherwise the reply comes later.
 fn log_in(context: &mut Context<'_>, user: &[u8], password: &[u8], reply: LoginReply) {
-    match context.engine.log_in(context.session, user, password, reply) {
+    match login::log_in(context.engine, context.session, user, password, reply) {
         Ok(reply) => answer_login(context.engine, context.session, context.out.bytes(), reply),
         Err(query) => context.ask(query),
     }

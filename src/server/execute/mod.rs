@@ -4,9 +4,11 @@
 //! the keys' shards, and writes the reply. A turn does a bounded amount of work.
 
 pub(crate) mod backend;
+pub(crate) mod client_waits;
 pub(crate) mod context;
 pub(crate) mod engine;
 pub(crate) mod keys;
+pub(crate) mod login;
 pub(crate) mod long_running;
 pub(crate) mod multi_key;
 pub(crate) mod native;

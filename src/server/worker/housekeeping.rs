@@ -115,7 +115,9 @@ impl Housekeeping {
             let now = engine.time.now();
             if self.sweeper.has_come_round() || now >= deadline {
                 let worked_ns = now.nanos_since(begun);
-                engine.note_other_work(OtherWork { peers_waited_ns: 0, background_ns: worked_ns });
+                engine
+                    .client_waits
+                    .note_other_work(OtherWork { peers_waited_ns: 0, background_ns: worked_ns });
                 // Looking for expired cells takes little, and should not count as a job.
                 if fruitful {
                     engine.shared.background.spent(self.job, now, worked_ns);
@@ -175,7 +177,7 @@ fn evict_excess(engine: &mut Engine) -> bool {
     }
     if evicted {
         let background_ns = engine.time.now().nanos_since(begun);
-        engine.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
+        engine.client_waits.note_other_work(OtherWork { peers_waited_ns: 0, background_ns });
     }
     evicted
 }

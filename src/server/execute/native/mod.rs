@@ -19,6 +19,7 @@ use crate::protocol::{Field, FrameLimits, ProtocolError};
 use crate::server::execute::backend::Backend;
 use crate::server::execute::context::{Standalone, fail};
 use crate::server::execute::engine::Engine;
+use crate::server::execute::login::log_in;
 use crate::server::execute::query::Query;
 use crate::server::execute::reads::read_one;
 use crate::server::net::output::Output;
@@ -106,7 +107,7 @@ fn authenticate(
     let operation = operation_of(&Request::Authenticate { user, password });
     engine.recorder.count(operation);
     let user = if user.is_empty() { DEFAULT_USER.as_bytes() } else { user };
-    match engine.log_in(session, user, password, LoginReply::Native(id)) {
+    match log_in(engine, session, user, password, LoginReply::Native(id)) {
         Ok(_) => {
             encode_response(id, &Outcome::Done(Reply::Authenticated), out.bytes());
             None

@@ -1,0 +1,59 @@
+//! Logs clients in, with either protocol. A password that must be hashed is left to the `users` thread.
+
+use std::sync::{Arc, Weak};
+
+use crate::command::users::DEFAULT_USER;
+use crate::config::PASSWORD_BYTES_MAX;
+use crate::config::users::RULE_BYTES_MAX;
+use crate::server::execute::engine::Engine;
+use crate::server::execute::query::Query;
+use crate::server::session::Session;
+use crate::server::shared::Shared;
+use crate::server::shared::users::{Login, LoginReply};
+
+/// Logs in the client whose request is running; returns what to reply.
+///
+/// # Errors
+/// The query that replies later: the password must be hashed, or is wrong.
+pub(crate) fn log_in(
+    &Engine { ref shared, peer, now, .. }: &Engine,
+    session: &mut Session,
+    user: &[u8],
+    guess: &[u8],
+    reply: LoginReply,
+) -> Result<LoginReply, Query> {
+    // What is longer than any password is wrong, whatever follows.
+    let guess = &guess[..guess.len().min(PASSWORD_BYTES_MAX + 1)];
+    let Shared { password, wrong_passwords, users, .. } = &**shared;
+    let current = users.current();
+    let account = current.get(user).filter(|account| account.user.is_enabled());
+    let checked = match account {
+        Some(account) if account.user.name() == DEFAULT_USER => {
+            match !password.is_set() && session.begins_as_default() {
+                true => Ok(()),
+                false => wrong_passwords.look_at(peer, now, || password.is_right(guess)),
+            }
+        }
+        Some(account) if !wrong_passwords.bars(peer, now) && account.knows(&users.key, guess) => Ok(()),
+        // So long a name is not copied.
+        None if user.len() > RULE_BYTES_MAX => wrong_passwords.look_at(peer, now, || false),
+        // An address that has sent many wrong passwords delays no other.
+        _ if wrong_passwords.bars(peer, now) => wrong_passwords.look_at(peer, now, || false),
+        // Also if there is no such user, so that the time of the reply does not tell it.
+        _ => {
+            let (user, password) = (user.into(), guess.into());
+            let (asked_at, client) = (now, Weak::new());
+            let login = Login { user, password, peer, asked_at, reply, client };
+            return Err(Query::Login(Box::new(login)));
+        }
+    };
+    match (checked, account) {
+        (Ok(()), Some(account)) => {
+            users.note_login(now, account.user.name(), peer);
+            session.log_in(Arc::clone(account));
+            Ok(reply)
+        }
+        (Err(at), _) => Err(Query::Denied { at, user: user.into(), reply }),
+        (Ok(()), None) => unreachable!("no password of an unknown user is right"),
+    }
+}
