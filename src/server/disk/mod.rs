@@ -16,8 +16,11 @@ pub(crate) mod inspect;
 mod loading;
 mod pace;
 mod saver;
+mod scrubs;
+mod snapshots;
 mod space;
 mod switch;
+mod synced_log;
 
 use std::io;
 use std::path::{Path, PathBuf};

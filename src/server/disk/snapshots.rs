@@ -1,0 +1,221 @@
+//! Begins a snapshot when the commit log is long, space is short or a file is damaged, and watches the free space.
+//!
+//! Invariant: at most one snapshot or check of the files runs at a time, each in a thread of its own.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::config::durability::{
+    FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, RESERVE_BYTES, RESERVE_BYTES_LEAST, SNAPSHOT_LEAD,
+    SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL, SPACE_INTERVAL_BYTES,
+};
+use crate::durability::{CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full};
+use crate::server::disk::files::Directory;
+use crate::server::disk::pace::Pace;
+use crate::server::disk::space::Space;
+use crate::server::machine::clock::{Clock, pause};
+use crate::server::machine::threads::{self, JoinHandle};
+use crate::server::shared::Shared;
+use crate::types::Timestamp;
+
+/// A snapshot that is being written.
+pub(super) struct Writing {
+    thread: JoinHandle<io::Result<Option<Manifest>>>,
+    /// Length of the log that it replaces.
+    replaces_bytes: u64,
+    begun: Timestamp,
+}
+
+pub(super) struct Snapshots {
+    pub(super) shared: Arc<Shared>,
+    pub(super) clock: Clock,
+    pub(super) disk: Directory,
+    pub(super) writing: Option<Writing>,
+    /// The last snapshot, the length of its parts that are outdated, and when the next one may begin.
+    pub(super) manifest: Manifest,
+    outdated_bytes: u64,
+    snapshot_at: Timestamp,
+    /// Whether a check has found damage that no snapshot has replaced.
+    pub(super) is_damaged: bool,
+    /// Tells the threads of snapshots and checks to end, whatever the setting is changed to meanwhile.
+    cancels: Arc<AtomicBool>,
+    /// The space on the disk, when it was looked up, and the length of the log then.
+    space: Space,
+    space_at: Option<(Timestamp, u64)>,
+    /// When a lack of space may begin the next snapshot.
+    frees_at: Timestamp,
+}
+
+impl Snapshots {
+    pub(super) fn new(shared: Arc<Shared>, clock: Clock, disk: Directory, manifest: Manifest) -> Self {
+        shared.saving.snapshot_bytes.store(manifest.bytes(), Ordering::Relaxed);
+        Self {
+            shared,
+            clock,
+            disk,
+            writing: None,
+            manifest,
+            outdated_bytes: 0,
+            snapshot_at: Timestamp::default(),
+            is_damaged: false,
+            cancels: Arc::default(),
+            space: Space::default(),
+            space_at: None,
+            frees_at: Timestamp::default(),
+        }
+    }
+
+    /// Ends a snapshot that is being written, which is not needed because the log is complete, and tells a check to end.
+    pub(super) fn cancel(&mut self) {
+        self.cancels.store(true, Ordering::Relaxed);
+        self.writing.take().into_iter().for_each(|writing| _ = writing.thread.join());
+    }
+
+    /// Records that a write has found the disk full.
+    pub(super) fn note_no_space(&mut self) {
+        (self.space.free, self.space_at) = (0, None);
+        self.note_space();
+    }
+
+    /// Looks up the free space now and then, and refuses new values if there is little.
+    pub(super) fn attend_space(&mut self, log: &CommitLog<Directory>) -> io::Result<()> {
+        let (now, log_bytes) = (self.clock.now(), log.bytes());
+        let is_due = |(at, bytes): (Timestamp, u64)| {
+            now >= at.after(SPACE_INTERVAL) || log_bytes >= bytes + SPACE_INTERVAL_BYTES
+        };
+        if self.space_at.is_none_or(is_due) {
+            self.space_at = Some((now, log_bytes));
+            if self.writing.is_none() {
+                self.disk.reserve().fill(RESERVE_BYTES);
+                self.outdated_bytes = self.manifest.note_changes(&self.shared.store);
+            }
+            self.space = Space::look_up(&self.disk, &self.shared.store, log_bytes)?;
+            self.note_space();
+        }
+        Ok(())
+    }
+
+    fn note_space(&self) {
+        let (Shared { saving, store, .. }, is_full) = (&*self.shared, self.space.is_full());
+        saving.free_bytes.store(self.space.free, Ordering::Relaxed);
+        if store.journal().set_full(is_full) != is_full {
+            let path = self.disk.path().display();
+            if is_full {
+                tracing::error!(
+                    "the disk of {path} is full: values are refused until {} MiB are free",
+                    self.space.free_min() >> 20
+                );
+            } else {
+                tracing::info!("the disk of {path} has space again");
+            }
+        }
+    }
+
+    /// Begins a snapshot if the log has become long, and notes when it is complete.
+    pub(super) fn attend(
+        &mut self,
+        log: &mut CommitLog<Directory>,
+        is_saving: bool,
+        is_checking: bool,
+    ) -> io::Result<()> {
+        if let Some(ended) = self.writing.take_if(|writing| writing.thread.is_finished()) {
+            self.note_ended(ended, log);
+            self.attend_space(log)?;
+        }
+        self.shared.saving.log_bytes.store(log.bytes(), Ordering::Relaxed);
+        let is_long = log.bytes() > LOG_BYTES_MIN.max(self.outdated_bytes) || self.frees_space(log.bytes());
+        let may_begin = self.clock.now() >= self.snapshot_at && !self.shared.saving.ends();
+        let is_first = !is_saving && self.manifest.parts.is_empty();
+        if (is_long || is_first || self.is_damaged) && self.writing.is_none() && !is_checking && may_begin {
+            // One that does not fit would only take the space that removals need.
+            let fits = self.space.fits_snapshot().then_some(()).ok_or(io::ErrorKind::StorageFull.into());
+            match fits.and_then(|()| self.begin(log)) {
+                Err(error) if is_full(&error) => self.note_failed(&error),
+                begun => begun?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether space is short, and a snapshot may free some.
+    fn frees_space(&self, log_bytes: u64) -> bool {
+        let is_stale =
+            self.manifest.parts.is_empty() || self.outdated_bytes > 0 || log_bytes > RESERVE_BYTES_LEAST;
+        let is_short = self.space.is_full() && is_stale || self.space.is_log_too_long();
+        is_short && self.space.fits_snapshot() && self.clock.now() >= self.frees_at
+    }
+
+    fn note_ended(
+        &mut self,
+        Writing { thread, replaces_bytes, begun }: Writing,
+        log: &mut CommitLog<Directory>,
+    ) {
+        // While removals go on, such snapshots take at most half of the time.
+        let now = self.clock.now();
+        self.frees_at = now.after(SPACE_INTERVAL.max(Duration::from_nanos(now.nanos_since(begun))));
+        self.space_at = None;
+        match thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread has panicked"))) {
+            Ok(Some(manifest)) => {
+                let new = manifest.parts.iter().filter(|part| part.snapshot == manifest.segment);
+                let written_bytes: u64 = new.map(|part| part.bytes).sum();
+                let cells: u64 = manifest.parts.iter().map(|part| part.cells).sum();
+                tracing::info!(cells, bytes = manifest.bytes(), written_bytes, "wrote a snapshot");
+                log.note_replaced(replaces_bytes);
+                (self.manifest, self.is_damaged) = (manifest, false);
+                self.outdated_bytes = self.manifest.note_changes(&self.shared.store);
+                self.shared.saving.note_snapshot(self.manifest.bytes(), self.clock.wall());
+            }
+            Ok(None) if self.shared.stopping.load(Ordering::Relaxed) => {}
+            Ok(None) => self.note_failed(&io::ErrorKind::StorageFull.into()),
+            Err(error) => self.note_failed(&error),
+        }
+    }
+
+    fn note_failed(&mut self, error: &io::Error) {
+        let retry_pause = if is_full(error) { FULL_SNAPSHOT_RETRY_PAUSE } else { SNAPSHOT_RETRY_PAUSE };
+        self.snapshot_at = self.clock.now().after(retry_pause);
+        self.shared.saving.snapshots_failed.fetch_add(1, Ordering::Relaxed);
+        tracing::error!(
+            "cannot write a snapshot: {error}; the commit log goes on growing, and the next try is in {} s",
+            retry_pause.as_secs()
+        );
+    }
+
+    pub(super) fn pace(&self) -> Pace {
+        Pace::new(Arc::clone(&self.shared), self.clock, Arc::clone(&self.cancels))
+    }
+
+    fn begin(&mut self, log: &mut CommitLog<Directory>) -> io::Result<()> {
+        let (space, reserve) = (self.space, self.disk.reserve());
+        let left_bytes = space.left_by_snapshot();
+        if space.is_tight {
+            reserve
+                .shrink_to(space.free.saturating_sub(space.needed() + RESERVE_BYTES_LEAST).max(left_bytes));
+        }
+        let segment = reserve.spend(left_bytes, || log.begin_segment())?;
+        let replaces_bytes = log.bytes();
+        let (disk, shared, mut pace) = (self.disk.clone(), Arc::clone(&self.shared), self.pace());
+        let (sizes, seed) = (SnapshotSizes::of(&shared.store), fastrand::u64(..));
+        let mut snapshot =
+            SnapshotWriter::begin(disk, &shared.store, &mut self.manifest, segment, sizes, seed);
+        if space.is_tight {
+            snapshot.free_space_early();
+        }
+        let write = move || loop {
+            match snapshot.advance(&shared.store, shared.saving.synced_group.load(Ordering::Relaxed))? {
+                SnapshotStep::Complete(manifest) => return Ok(Some(manifest)),
+                SnapshotStep::Waits => pause(SNAPSHOT_SYNC_PAUSE),
+                SnapshotStep::Wrote => {}
+            }
+            let has_space = shared.saving.free_bytes.load(Ordering::Relaxed) >= left_bytes;
+            if !has_space || !pace.rest(replaces_bytes + snapshot.written_bytes() / SNAPSHOT_LEAD) {
+                return Ok(None);
+            }
+        };
+        let thread = threads::spawn("snapshot", write)?;
+        self.writing = Some(Writing { thread, replaces_bytes, begun: self.clock.now() });
+        Ok(())
+    }
+}

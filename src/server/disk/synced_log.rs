@@ -1,0 +1,72 @@
+//! Syncs the commit log: at once if an answer waits for that, and otherwise now and then in another thread.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::config::durability::SYNC_INTERVAL;
+use crate::durability::{CommitLog, DiskFile};
+use crate::server::disk::files::Directory;
+use crate::server::machine::clock::Clock;
+use crate::server::machine::threads::{self, JoinHandle};
+use crate::server::shared::Shared;
+use crate::types::Timestamp;
+
+/// A sync that writers do not wait for.
+struct Syncing {
+    thread: JoinHandle<io::Result<()>>,
+    /// The last group that it covers.
+    group: u64,
+    begun: Timestamp,
+}
+
+pub(super) struct SyncedLog {
+    pub(super) file: CommitLog<Directory>,
+    shared: Arc<Shared>,
+    clock: Clock,
+    synced_at: Timestamp,
+    syncing: Option<Syncing>,
+}
+
+impl SyncedLog {
+    pub(super) fn new(file: CommitLog<Directory>, shared: Arc<Shared>, clock: Clock) -> Self {
+        Self { file, shared, clock, synced_at: Timestamp::default(), syncing: None }
+    }
+
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        // The system reports an error once, and the other thread may have received it.
+        if let Some(syncing) = self.syncing.take() {
+            self.end_sync(syncing)?;
+        }
+        if self.file.is_dirty() {
+            let begun = self.clock.now();
+            self.file.sync()?;
+            self.synced_at = self.clock.now();
+            let took = self.synced_at.nanos_since(begun);
+            self.shared.saving.sync_ns.store(took, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Syncs now and then in a thread of its own, so that no answer waits for it.
+    pub(super) fn sync_beside(&mut self) -> io::Result<()> {
+        let now = self.clock.now();
+        if let Some(syncing) = self.syncing.take_if(|syncing| syncing.thread.is_finished()) {
+            self.end_sync(syncing)?;
+        }
+        if self.syncing.is_none() && self.file.is_dirty() && now >= self.synced_at.after(SYNC_INTERVAL) {
+            let (mut file, group) = self.file.begin_sync()?;
+            let thread = threads::spawn("sync", move || file.sync())?;
+            self.syncing = Some(Syncing { thread, group, begun: now });
+            self.synced_at = now;
+        }
+        Ok(())
+    }
+
+    fn end_sync(&mut self, Syncing { thread, group, begun }: Syncing) -> io::Result<()> {
+        thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread has panicked")))?;
+        self.file.note_synced(group);
+        self.shared.saving.sync_ns.store(self.clock.now().nanos_since(begun), Ordering::Relaxed);
+        Ok(())
+    }
+}
