@@ -3,10 +3,9 @@
 //! Invariant: a combined frame means the same as separate frames in the same order. Most responses to a pipeline of
 //! writes are of this kind, and each takes eight bytes instead of a frame.
 
-use super::answer::encode_answer;
 use super::codec::{Malformed, Reader};
 use super::frame::{LENGTH_BYTES, begin_frame, finish_frame};
-use super::head::{kind, put_head};
+use super::peer::{encode_answer, kind, put_head};
 use super::{Fault, Field};
 use crate::config::wire::ACKNOWLEDGED_MAX;
 use crate::message::peer::{OperationId, ReplicaResponse, ReplicaResult};

@@ -14,8 +14,6 @@ pub mod addresses;
 #[cfg(all(feature = "node", not(feature = "internals")))]
 pub(crate) mod addresses;
 #[cfg(feature = "node")]
-mod answer;
-#[cfg(feature = "node")]
 mod cell;
 #[cfg(feature = "internals")]
 pub mod chunk;
@@ -42,8 +40,6 @@ pub(crate) mod gossip;
 pub mod handshake;
 #[cfg(all(feature = "node", not(feature = "internals")))]
 pub(crate) mod handshake;
-#[cfg(feature = "node")]
-mod head;
 #[cfg(feature = "internals")]
 pub mod metadata;
 #[cfg(all(feature = "node", not(feature = "internals")))]
