@@ -413,15 +413,8 @@ fn serve(
         }) => {
             said.answers.push(ReplicaResponse { operation: *operation, result: result.with_value(&[]) });
         }
-        PeerMessage::ReplicaResponse(_)
-        | PeerMessage::LastAcceptance(..)
-        | PeerMessage::Acknowledgement(_)
-        | PeerMessage::Page(_)
-        | PeerMessage::Listing(_)
-        | PeerMessage::RangeDigests(_)
-        | PeerMessage::RangeInventory(_)
-        | PeerMessage::RangeCopy(_)
-        | PeerMessage::Heartbeat(Heartbeat::Response) => return Err(LinkError::Misplaced),
+        // Answers travel on the links that this node has opened.
+        _ => return Err(LinkError::Misplaced),
     }
     Ok(())
 }

@@ -106,13 +106,8 @@ impl Listeners<'_> {
                     recovering.take(self.clock, node, page, self.cluster, self.store, self.wall);
                 }
             }
-            PeerMessage::ReplicaRequest(_)
-            | PeerMessage::Fetch(..)
-            | PeerMessage::List(_)
-            | PeerMessage::RangeRequest(_)
-            | PeerMessage::RangeCopy(_)
-            | PeerMessage::Proposal(_)
-            | PeerMessage::Heartbeat(Heartbeat::Call) => return Err(LinkError::Misplaced),
+            // Requests travel on the links that the other node has opened.
+            _ => return Err(LinkError::Misplaced),
         }
         Ok(())
     }
