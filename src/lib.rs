@@ -30,88 +30,87 @@
 // Tests and tools use more than the node and the clients do.
 #![cfg_attr(not(feature = "internals"), allow(dead_code, unreachable_pub, unused_imports))]
 
-// Modules are private. The feature `internals` makes those public that tests, benches, fuzz targets and tools need.
-// ARCHITECTURE.md describes them. `client`, `message`, `protocol` and `types` are the deprecated first paths of the
-// names below, so they are public and hidden, and keep their submodules private in the same way.
+/// The modules, which ARCHITECTURE.md describes. They are in a private one so that one `cfg` can open all of them.
+#[path = ""]
+mod internals {
+    #[cfg(feature = "cli")]
+    pub mod backup;
+    #[cfg(feature = "node")]
+    pub mod cells;
+    #[cfg(feature = "cli")]
+    pub mod cli;
+    #[cfg(feature = "node")]
+    pub mod cluster;
+    #[cfg(feature = "node")]
+    pub mod command;
+    #[cfg(feature = "node")]
+    pub mod config;
+    #[cfg(feature = "node")]
+    pub mod durability;
+    #[cfg(feature = "internals")]
+    pub mod history;
+    #[cfg(feature = "node")]
+    pub mod hybrid_clock;
+    #[cfg(feature = "cli")]
+    pub mod local;
+    pub mod message;
+    pub mod protocol;
+    #[cfg(feature = "node")]
+    pub mod seeded_bug;
+    #[cfg(feature = "node")]
+    pub mod server;
+    #[cfg(feature = "node")]
+    pub mod store;
+    #[cfg(feature = "tls")]
+    pub mod tls;
+
+    /// The part that clients use.
+    #[cfg(not(feature = "node"))]
+    pub mod cluster {
+        pub mod placement;
+        pub mod ring;
+    }
+
+    /// The part that clients use.
+    #[cfg(not(feature = "node"))]
+    pub mod config {
+        pub mod client;
+    }
+}
+
+// Tests, benches, fuzz targets and tools need the modules.
 #[cfg(feature = "internals")]
-pub mod backup;
-#[cfg(all(feature = "cli", not(feature = "internals")))]
-mod backup;
+pub use internals::*;
+#[cfg(not(feature = "internals"))]
+use internals::*;
+
 #[cfg(feature = "node")]
 mod cell_size;
-#[cfg(feature = "internals")]
-pub mod cells;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-mod cells;
-#[cfg(feature = "internals")]
-pub mod cli;
-#[cfg(all(feature = "cli", not(feature = "internals")))]
-mod cli;
+#[cfg(feature = "node")]
+mod metrics;
+
+// `client`, `types`, `message` and `protocol` are the deprecated first paths of the names below.
 #[cfg(feature = "client")]
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod client;
-#[cfg(feature = "internals")]
-pub mod cluster;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-mod cluster;
-#[cfg(feature = "internals")]
-pub mod command;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-mod command;
-#[cfg(feature = "internals")]
-pub mod config;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-mod config;
-#[cfg(feature = "internals")]
-pub mod durability;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-mod durability;
-#[cfg(feature = "internals")]
-pub mod history;
-#[cfg(feature = "internals")]
-pub mod hybrid_clock;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-mod hybrid_clock;
-#[cfg(feature = "internals")]
-pub mod local;
-#[cfg(all(feature = "cli", not(feature = "internals")))]
-mod local;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod message;
-#[cfg(feature = "node")]
-mod metrics;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod protocol;
-#[cfg(feature = "simulation")]
-pub mod seeded_bug;
-#[cfg(all(feature = "node", not(feature = "simulation")))]
-mod seeded_bug;
-#[cfg(feature = "internals")]
-pub mod server;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-mod server;
-#[cfg(feature = "internals")]
-pub mod store;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-mod store;
-#[cfg(feature = "internals")]
-pub mod tls;
-#[cfg(all(feature = "tls", not(feature = "internals")))]
-mod tls;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod types;
+#[cfg(not(feature = "internals"))]
+#[doc(hidden)]
+pub mod message {
+    pub use crate::internals::message::{
+        Batch, Condition, Counter, Envelope, ExpiryChange, Keys, OperationStats, Outcome, Outcomes, Refusal,
+        Reply, Request, RequestBatch, RequestId, Stats, description,
+    };
 
-/// The part that clients use.
-#[cfg(not(feature = "node"))]
-mod cluster {
-    pub mod placement;
-    pub mod ring;
+    pub(crate) use crate::internals::message::*;
 }
+#[cfg(not(feature = "internals"))]
+#[doc(hidden)]
+pub mod protocol {
+    pub use crate::internals::protocol::{Fault, Field, FrameLimits, Limits, ProtocolError};
 
-/// The part that clients use.
-#[cfg(not(feature = "node"))]
-mod config {
-    pub mod client;
+    pub(crate) use crate::internals::protocol::*;
 }
 
 #[cfg(feature = "cli")]
@@ -124,14 +123,14 @@ pub use client::{
 };
 #[cfg(feature = "internals")]
 pub use command::decide::{decide, encode_update, resp_reply};
-pub use message::description::{
+pub use internals::message::description::{
     Cluster, ClusterNode, ClusterSettings, LossDescription, RebalanceDescription,
 };
-pub use message::{
+pub use internals::message::{
     Condition, Counter, ExpiryChange, Keys, OperationStats, Outcome, Outcomes, Refusal, Reply, Request,
     RequestBatch, RequestId, Stats,
 };
-pub use protocol::{Fault, Field, FrameLimits, ProtocolError};
+pub use internals::protocol::{Fault, Field, FrameLimits, ProtocolError};
 #[cfg(feature = "node")]
 pub use server::EmbeddedNode;
 #[cfg(feature = "node")]

@@ -5,37 +5,21 @@
 //! All types borrow from the received bytes; lists stay encoded and are iterated in place. [`crate::protocol`] encodes
 //! them, and the server handles them.
 
-#[cfg(feature = "internals")]
-pub mod consensus;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod consensus;
-#[cfg(feature = "internals")]
-pub mod control;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod control;
-pub mod description;
-#[cfg(feature = "internals")]
-pub mod endpoint;
-#[cfg(not(feature = "internals"))]
-pub(crate) mod endpoint;
-#[cfg(feature = "internals")]
-pub mod failure;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod failure;
-#[cfg(feature = "internals")]
-pub mod gossip;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod gossip;
 #[cfg(feature = "node")]
-#[cfg(feature = "internals")]
+pub mod consensus;
+#[cfg(feature = "node")]
+pub mod control;
+pub mod description;
+pub mod endpoint;
+#[cfg(feature = "node")]
+pub mod failure;
+#[cfg(feature = "node")]
+pub mod gossip;
+#[cfg(feature = "node")]
 pub mod peer;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod peer;
 pub(crate) mod settings;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod topology;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod topology;
 
 use serde::{Deserialize, Serialize};
 

@@ -10,12 +10,12 @@ use crate::types::{Version, WallTime};
 
 /// Content numbers. Responses use them for details too.
 pub(super) mod content {
-    pub(in crate::protocol) const NONE: u8 = 0;
-    pub(in crate::protocol) const VALUE: u8 = 1;
-    pub(in crate::protocol) const EXPIRING_VALUE: u8 = 2;
-    pub(in crate::protocol) const EXPIRED: u8 = 3;
-    pub(in crate::protocol) const TOMBSTONE: u8 = 4;
-    pub(in crate::protocol) const HOLLOW: u8 = 5;
+    pub(crate) const NONE: u8 = 0;
+    pub(crate) const VALUE: u8 = 1;
+    pub(crate) const EXPIRING_VALUE: u8 = 2;
+    pub(crate) const EXPIRED: u8 = 3;
+    pub(crate) const TOMBSTONE: u8 = 4;
+    pub(crate) const HOLLOW: u8 = 5;
 }
 
 /// The number of a cell's content.

@@ -5,71 +5,38 @@
 //! `handshake` a link between nodes, `chunk` splits long messages, `client` encodes requests and responses,
 //! `peer` messages between nodes, and `codec` contains the primitives. None of it interprets messages.
 
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod acknowledgement;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod acknowledgement;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod addresses;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod addresses;
 #[cfg(feature = "node")]
 mod cell;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod chunk;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod chunk;
-#[cfg(feature = "internals")]
 pub mod client;
-#[cfg(not(feature = "internals"))]
-pub(crate) mod client;
 mod codec;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod control;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod control;
-#[cfg(feature = "internals")]
 pub mod frame;
-#[cfg(not(feature = "internals"))]
-pub(crate) mod frame;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod gossip;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod gossip;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod handshake;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod handshake;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod metadata;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod metadata;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod page;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod page;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod peer;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod peer;
-#[cfg(feature = "internals")]
 pub mod preamble;
-#[cfg(not(feature = "internals"))]
-pub(crate) mod preamble;
 #[cfg(feature = "node")]
 mod proposal;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod range_copy;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod range_copy;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod record;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod record;
-#[cfg(feature = "internals")]
+#[cfg(feature = "node")]
 pub mod resp;
-#[cfg(all(feature = "node", not(feature = "internals")))]
-pub(crate) mod resp;
 
 use crate::message::{Refusal, RequestId};
 
