@@ -9,7 +9,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::command::CommandError;
-use crate::command::parse::{Bounds, Parsed, check_sizes};
+use crate::command::parse::{Bounds, Parsed, parse};
 use crate::command::spec::{Subject, entry, find};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::{self, Argument, Arguments};
@@ -46,10 +46,12 @@ impl OwnedCommand {
     pub(crate) fn parse(&self, bounds: &Bounds) -> Option<Parsed<'_>> {
         let arguments = self.arguments();
         let spec = entry(find(arguments.get(0)?)?);
-        let Subject::Keys(parse) = spec.subject else { return None };
-        let parsed =
-            if spec.fits(arguments.len()) { parse(&arguments, bounds) } else { Err(CommandError::Arity) };
-        Some(parsed.and_then(|command| check_sizes(&command, bounds).map(|()| command)))
+        let Subject::Keys(parser) = spec.subject else { return None };
+        Some(if spec.fits(arguments.len()) {
+            parse(parser, &arguments, bounds)
+        } else {
+            Err(CommandError::Arity)
+        })
     }
 
     /// The bytes that its arguments are a part of.

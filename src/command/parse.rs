@@ -27,9 +27,16 @@ pub(crate) type Parsed<'a> = Result<Command<'a>, CommandError>;
 /// The parser of a command about keys.
 pub(crate) type Parser = for<'a> fn(&Arguments<'a>, &Bounds) -> Parsed<'a>;
 
+/// Parses a command with its `parser`, and checks its sizes.
+#[inline(always)]
+pub(crate) fn parse<'a>(parser: Parser, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    let command = parser(arguments, bounds)?;
+    check_sizes(&command, bounds).map(|()| command)
+}
+
 /// Checks the lengths of key and value of a command about one key.
 #[inline]
-pub(crate) fn check_sizes(command: &Command<'_>, bounds: &Bounds) -> Result<(), CommandError> {
+fn check_sizes(command: &Command<'_>, bounds: &Bounds) -> Result<(), CommandError> {
     let (key, value_bytes) = match command {
         Command::Read { key, .. } => (key, 0),
         Command::Update { key, update } => (key, update.profile().added_bytes.unwrap_or(0)),

@@ -3,11 +3,9 @@
 //! Invariant: `command` decides the effect and the reply; this code applies the effect to the store, under the locks of
 //! the keys' shards, and writes the reply. A turn does a bounded amount of work.
 
-pub(crate) mod backend;
 pub(crate) mod client_waits;
 pub(crate) mod context;
 pub(crate) mod engine;
-pub(crate) mod keys;
 pub(crate) mod login;
 pub(crate) mod long_running;
 pub(crate) mod multi_key;

@@ -1,23 +1,14 @@
-//! The backend of a standalone node.
+//! Runs a parsed command on the store of a standalone node.
 
 use crate::command::{Command, CommandError};
 use crate::protocol::resp::reply;
-use crate::server::execute::backend::Backend;
 use crate::server::execute::context::Standalone;
-use crate::server::execute::engine::Engine;
 use crate::server::execute::{multi_key, per_key, reads, updates, walk};
 
-impl Backend for Standalone<'_> {
-    type Dispatch = ();
-
-    #[inline]
-    fn engine(&self) -> &Engine {
-        self.engine
-    }
-
-    // Requests of the native protocol check this where they are decoded.
+impl Standalone<'_> {
+    /// Runs a command whose sizes were checked, or starts it. After an error nothing was changed, unless it says so.
     #[inline(always)]
-    fn run(&mut self, command: Command<'_>) -> Result<(), CommandError> {
+    pub(crate) fn run(&mut self, command: Command<'_>) -> Result<(), CommandError> {
         match command {
             Command::Read { key, read } => {
                 reads::read_one(self.engine, self.hash, key, read, self.dialect, self.out);

@@ -7,10 +7,13 @@ use crate::command::budget::Progress;
 use crate::command::keyspace::scan::{Listing, Needs};
 use crate::command::{self, CommandError, Dialect, Reply, Scan};
 use crate::config::work::{self, DRAWN_FROM};
+use crate::message::failure::{Cause, Failure};
+use crate::message::topology::TopologyChange;
+use crate::protocol::resp::reply;
 use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
-use crate::server::execute::keys;
 use crate::server::execute::long_running::LongCommand;
+use crate::server::execute::query::Query;
 use crate::server::net::output::Output;
 use crate::store::{Around, ScannedPage};
 use crate::types::Version;
@@ -71,12 +74,12 @@ pub(super) fn run(local: &mut Standalone<'_>, scan: Scan) -> Result<(), CommandE
             let bytes_max = local.engine.shared.settings.output_bytes_max();
             local.run_long(FromStore(Some(Listing::of_all(dialect, filter, bytes_max))))
         }
-        Scan::Count => keys::count(local),
+        Scan::Count => count(local),
         Scan::Random => {
             let around = Around::from(fastrand::u64(..));
             local.run_long(Drawing { dialect, around, seen: 0, drawn: Vec::new() })
         }
-        Scan::Flush => keys::flush(local),
+        Scan::Flush => flush(local),
     }
 }
 
@@ -120,4 +123,27 @@ impl LongCommand for Drawing {
     fn held_bytes(&self) -> usize {
         self.drawn.capacity()
     }
+}
+
+fn count(local: &mut Standalone<'_>) -> Result<(), CommandError> {
+    let count = local.engine.shared.store.len();
+    local.engine.ends_turn = true;
+    reply::integer(local.out.bytes(), count as i64);
+    Ok(())
+}
+
+fn flush(local: &mut Standalone<'_>) -> Result<(), CommandError> {
+    let shared = &local.engine.shared;
+    if let Some(cluster) = &shared.cluster {
+        let (node, requested_at) = (cluster.own.node, local.engine.time.now());
+        let incarnation = cluster.snapshot().topology.nodes.get(&node).map(|own| own.incarnation);
+        let incarnation = incarnation.ok_or(Failure::Refused(Cause::NotOpen))?;
+        *local.query =
+            Some(Box::new(Query::ChangeTopology(TopologyChange::Flush { node, incarnation, requested_at })));
+        return Ok(());
+    }
+    shared.free(shared.store.clear());
+    local.engine.ends_turn = true;
+    reply::ok(local.out.bytes());
+    Ok(())
 }

@@ -33,12 +33,9 @@ use crate::cluster::replica::{Replica, ReplicaRole};
 use crate::cluster::ring::Ring;
 use crate::cluster::view::RoutingView;
 use crate::command::budget::Budget;
-use crate::command::spec::CommandId;
 use crate::config::link::TICK_INTERVAL;
 use crate::config::{CoordinatorConfig, DRIFT_MAX_DEFAULT, Limits, work};
 use crate::hybrid_clock::HybridClock;
-use crate::protocol::FrameLimits;
-use crate::protocol::resp::request::Arguments;
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::clock::Clock;
@@ -49,8 +46,9 @@ use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::published_view::PublishedView;
 use crate::store::Store;
-use crate::types::{Epoch, KeyHash, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
+use crate::types::{Epoch, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
 
+pub(crate) use clients::native::begin as begin_native;
 pub(crate) use clients::pending_replies::{PartReply, PendingReplies};
 pub(crate) use clients::reply_to::{Finished, ReplyTo};
 pub(crate) use clients::requests::{Client, Dispatch};
@@ -191,36 +189,8 @@ impl Replication {
         input.into_iter().for_each(|input| self.operations.outbox.announce_shareable(input));
     }
 
-    /// Starts a RESP command at the replicas of its keys, if it concerns keys.
-    pub(crate) fn begin(
-        &mut self,
-        engine: &mut Engine,
-        client: &mut Client<'_>,
-        id: CommandId,
-        arguments: &Arguments<'_>,
-        hash: KeyHash,
-    ) -> Dispatch {
-        self.dispatcher(engine, client).begin(id, arguments, hash)
-    }
-
-    /// Starts the native frame at the beginning of `input` at the replicas of its keys, if it concerns keys.
-    pub(crate) fn begin_native(
-        &mut self,
-        engine: &mut Engine,
-        client: &mut Client<'_>,
-        input: &[u8],
-        limits: &FrameLimits,
-        hash: KeyHash,
-    ) -> Dispatch {
-        clients::native::begin(&mut self.dispatcher(engine, client), input, limits, hash)
-    }
-
-    /// Handles a request that concerns no key: it waits for earlier ones, and then runs on this worker.
-    pub(crate) fn begin_other(&mut self, engine: &mut Engine, client: &mut Client<'_>) -> Dispatch {
-        self.dispatcher(engine, client).begin_other()
-    }
-
-    fn dispatcher<'w, 'c>(
+    /// What starts the requests of a client at the replicas of their keys.
+    pub(crate) fn dispatcher<'w, 'c>(
         &'w mut self,
         engine: &'w mut Engine,
         client: &'w mut Client<'c>,

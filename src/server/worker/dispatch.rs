@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use crate::command::counted::{operation_name, tells_secrets};
 use crate::command::level::Leveled;
+use crate::command::parse::parse;
 use crate::command::spec::{CommandId, GET, SET, Subject, entry, named};
 use crate::command::{CommandError, Dialect};
 use crate::message::control::SlowEntry;
@@ -14,7 +15,6 @@ use crate::protocol::FrameLimits;
 use crate::protocol::resp::request::Arguments;
 use crate::server::admin;
 use crate::server::admin::unknown::note_transaction;
-use crate::server::execute::backend::carry_out;
 use crate::server::execute::context::Context;
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
@@ -77,11 +77,13 @@ pub(super) fn execute_short(
 }
 
 fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let spec = entry(context.id);
-    match spec.subject {
+    match entry(context.id).subject {
         Subject::Node(command) => admin::run(context, arguments, command),
         Subject::AtLevel => run_at_level(context, arguments),
-        Subject::Keys(_) => carry_out(&mut context.standalone(), spec, arguments).map(|_| ()),
+        Subject::Keys(parser) => {
+            let command = parse(parser, arguments, &context.engine.bounds())?;
+            context.standalone().run(command)
+        }
     }
 }
 

@@ -22,7 +22,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::execute::native;
 use crate::server::execute::query::Query;
 use crate::server::net::output::Output;
-use crate::server::replication::{Client, Dispatch, Replication};
+use crate::server::replication::{Client, Dispatch, Replication, begin_native};
 use crate::server::session::{Replies, Session};
 use crate::server::shared::users::refused;
 use crate::server::worker::batch::{Batch, Failure, Kind, Request};
@@ -231,21 +231,16 @@ impl Ran<'_> {
         let Connection { session, pending_replies, received_at, .. } = connection;
         let received = *received_at;
         let mut client = Client { slot: self.slot, session, pending_replies, received, out: output, silent };
+        let mut dispatcher = replication.dispatcher(engine, &mut client);
         match request.kind {
-            Kind::Command(id) => {
-                let list = &self.batch.arguments[request.first_argument..request.end_argument];
-                let arguments = Arguments::new(input, &self.batch.scratch, list);
-                replication.begin(engine, &mut client, id, &arguments, hash)
-            }
-            Kind::Frame => {
-                let limits = &self.batch.frame_limits;
-                replication.begin_native(engine, &mut client, input, limits, hash)
-            }
-            Kind::UnknownCommand | Kind::Preamble => replication.begin_other(engine, &mut client),
+            Kind::Command(id) => dispatcher.begin(id, &self.arguments(request), hash),
+            Kind::Frame => begin_native(&mut dispatcher, input, &self.batch.frame_limits, hash),
+            Kind::UnknownCommand | Kind::Preamble => dispatcher.begin_other(),
         }
     }
 
     /// The arguments of a command.
+    #[inline(always)]
     fn arguments(&self, request: &Request) -> Arguments<'_> {
         let list = &self.batch.arguments[request.first_argument..request.end_argument];
         Arguments::new(&self.input[request.start..], &self.batch.scratch, list)
@@ -292,11 +287,14 @@ impl Ran<'_> {
         engine.recorder.error(ErrorKind::Command, None);
         connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
         let error = CommandError::User(UserError::Forbidden(forbidden));
-        let dialect = match request.kind {
+        refuse(self.dialect(request, connection.session.resp), "", &error, output.bytes());
+    }
+
+    fn dialect(&self, request: &Request, resp: RespVersion) -> Dialect {
+        match request.kind {
             Kind::Frame => native::dialect(&self.input[request.start..], &self.batch.frame_limits),
-            _ => Dialect::Resp(connection.session.resp),
-        };
-        refuse(dialect, "", &error, output.bytes());
+            _ => Dialect::Resp(resp),
+        }
     }
 
     fn is_under_way(&self, connection: &Connection) -> bool {
@@ -305,13 +303,7 @@ impl Ran<'_> {
 
     fn refuse_unauthenticated(&self, engine: &mut Engine, output: &mut Output, request: &Request) {
         engine.recorder.error(ErrorKind::Command, None);
-        match request.kind {
-            Kind::Frame => {
-                let input = &self.input[request.start..];
-                native::refuse_unauthenticated(output, input, &self.batch.frame_limits);
-            }
-            _ => refuse(Dialect::Resp(RespVersion::Two), "", &CommandError::NotAuthenticated, output.bytes()),
-        }
+        refuse(self.dialect(request, RespVersion::Two), "", &CommandError::NotAuthenticated, output.bytes());
     }
 
     /// Whether an unauthenticated client may send it.
@@ -337,10 +329,7 @@ impl Ran<'_> {
     ) -> Option<Box<Query>> {
         let input = &self.input[request.start..];
         let session = &mut connection.session;
-        let arguments = || {
-            let list = &self.batch.arguments[request.first_argument..request.end_argument];
-            Arguments::new(input, &self.batch.scratch, list)
-        };
+        let arguments = || self.arguments(request);
         match request.kind {
             Kind::Command(id) => {
                 let hash = request.hash.unwrap_or(KeyHash(0));

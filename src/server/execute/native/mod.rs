@@ -7,7 +7,7 @@ mod batch;
 
 use crate::command::counted::{BAD_REQUEST, operation_of};
 use crate::command::users::DEFAULT_USER;
-use crate::command::{Command, CommandError, Dialect, Read, refuse};
+use crate::command::{Command, CommandError, Dialect, Read};
 use crate::message::{Envelope, Outcome, Reply, Request, RequestId};
 use crate::metrics::ErrorKind;
 use crate::protocol::client::{decode_request, encode_protocol_error, encode_response, key_of};
@@ -16,7 +16,6 @@ use crate::protocol::preamble::{
     Greeting, PREAMBLE_BYTES, PROTOCOL_VERSION, decode_preamble, encode_greeting,
 };
 use crate::protocol::{Field, FrameLimits, ProtocolError};
-use crate::server::execute::backend::Backend;
 use crate::server::execute::context::{Standalone, fail};
 use crate::server::execute::engine::Engine;
 use crate::server::execute::login::log_in;
@@ -145,12 +144,6 @@ pub(crate) fn dialect(input: &[u8], limits: &FrameLimits) -> Dialect {
         _ => RequestId(0),
     };
     Dialect::Native(id)
-}
-
-/// Refuses the frame at the beginning of `input`, because its client is not authenticated.
-pub(crate) fn refuse_unauthenticated(out: &mut Output, input: &[u8], limits: &FrameLimits) {
-    let Ok(Split::Frame(frame)) = split_frame(input, limits) else { return };
-    refuse(Dialect::Native(frame.id()), "", &CommandError::NotAuthenticated, out.bytes());
 }
 
 /// Refuses a malformed request, if its id is known.

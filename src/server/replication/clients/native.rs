@@ -41,7 +41,7 @@ pub(crate) fn begin(
     let Some(command) = Command::of(&envelope.request, dispatcher.engine.clock.wall()) else {
         return dispatcher.begin_other();
     };
-    dispatcher.begin_request(command, given)
+    dispatcher.run(command, &given).unwrap_or_else(|error| dispatcher.refuse(given, &error))
 }
 
 /// Starts a batch.

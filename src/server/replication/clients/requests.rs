@@ -5,11 +5,11 @@
 
 use crate::command::codec::OVERHEAD_BYTES_MAX;
 use crate::command::level::Leveled;
+use crate::command::parse::parse;
 use crate::command::spec::{CommandId, Spec, Subject, entry};
 use crate::command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
 use crate::message::topology::{Denial, ProtocolVersions};
 use crate::protocol::resp::request::Arguments;
-use crate::server::execute::backend::{Backend, carry_out};
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::reads::read_one;
@@ -77,11 +77,8 @@ impl Dispatcher<'_, '_> {
         let (operation, dialect) = (u16::from(id.0), Dialect::Resp(resp));
         let spec = entry(id);
         let Subject::AtLevel = spec.subject else {
-            return self.begin_command(
-                spec,
-                arguments,
-                Given { operation, dialect, hash, context, explicit: false },
-            );
+            let given = Given { operation, dialect, hash, context, explicit: false };
+            return self.begin_command(spec, arguments, given);
         };
         // The error is returned when the command runs.
         if !spec.fits(arguments.len()) {
@@ -109,22 +106,14 @@ impl Dispatcher<'_, '_> {
     }
 
     fn begin_command(&mut self, spec: &Spec, arguments: &Arguments<'_>, given: Given) -> Dispatch {
-        let begun = if spec.fits(arguments.len()) {
-            carry_out(&mut Replicas { dispatcher: self, given }, spec, arguments)
-        } else {
-            Err(CommandError::Arity)
+        let parsed = match spec.subject {
+            _ if !spec.fits(arguments.len()) => Err(CommandError::Arity),
+            Subject::Keys(parser) => parse(parser, arguments, &self.engine.bounds()),
+            Subject::Node(_) | Subject::AtLevel => return self.begin_other(),
         };
-        match begun {
-            Ok(Some(begun)) => begun,
-            Ok(None) => self.begin_other(),
-            Err(error) => self.refuse(given, &error),
-        }
-    }
-
-    /// Starts a request of the native protocol.
-    pub(crate) fn begin_request(&mut self, command: Command<'_>, given: Given) -> Dispatch {
-        let begun = Replicas { dispatcher: self, given }.run(command);
-        begun.unwrap_or_else(|error| self.refuse(given, &error))
+        parsed
+            .and_then(|command| self.run(command, &given))
+            .unwrap_or_else(|error| self.refuse(given, &error))
     }
 
     /// Replies with an error, after all earlier requests are answered.
@@ -276,51 +265,37 @@ impl Dispatcher<'_, '_> {
         self.scans.begin(self.operations, &self.engine.shared, reply_to, scan);
         Dispatch::Started
     }
-}
 
-/// The backend of a cluster node: the replicas of the keys.
-struct Replicas<'d, 'w, 'c> {
-    dispatcher: &'d mut Dispatcher<'w, 'c>,
-    given: Given,
-}
-
-impl Backend for Replicas<'_, '_, '_> {
-    type Dispatch = Dispatch;
-
-    fn engine(&self) -> &Engine {
-        self.dispatcher.engine
-    }
-
-    fn run(&mut self, command: Command<'_>) -> Result<Dispatch, CommandError> {
-        let Self { dispatcher, given } = self;
+    /// Starts a command whose sizes were checked.
+    pub(super) fn run(&mut self, command: Command<'_>, given: &Given) -> Result<Dispatch, CommandError> {
         Ok(match command {
             Command::Read { key, read }
                 if given.context.level == Level::One
                     && !given.context.durable
-                    && dispatcher.reads_alone(given.hash) =>
+                    && self.reads_alone(given.hash) =>
             {
-                dispatcher.read_here(*given, key, read);
+                self.read_here(*given, key, read);
                 Dispatch::Started
             }
             Command::Read { .. } | Command::Update { .. } => {
                 let (key, key_operation) =
                     KeyOperation::of(&command, given.context.level, given.dialect).expect("it has one key");
-                let bytes_max = dispatcher.engine.shared.settings.value_bytes_max() + OVERHEAD_BYTES_MAX;
+                let bytes_max = self.engine.shared.settings.value_bytes_max() + OVERHEAD_BYTES_MAX;
                 if key_operation.bytes() > bytes_max {
                     return Err(CommandError::ValueTooLarge);
                 }
-                dispatcher.begin_key(*given, key, key_operation)
+                self.begin_key(*given, key, key_operation)
             }
             Command::PerKey { each, keys, arguments } => {
                 let context =
                     given.context.with(Some(each.level(given.context.level, given.explicit)), false);
-                dispatcher.begin_each(Given { context, ..*given }, each, keys, &arguments)
+                self.begin_each(Given { context, ..*given }, each, keys, &arguments)
             }
-            Command::Scan(scan) if matches!(*scan, Scan::Flush) => dispatcher.begin_flush()?,
-            Command::Scan(scan) => dispatcher.begin_scan(*given, *scan),
+            Command::Scan(scan) if matches!(*scan, Scan::Flush) => self.begin_flush()?,
+            Command::Scan(scan) => self.begin_scan(*given, *scan),
             // It would have to be atomic across keys, and a weaker guarantee under the same name would be worse.
             Command::MultiKey { .. } => return Err(CommandError::NotInCluster),
-            Command::Help(_) => dispatcher.begin_other(),
+            Command::Help(_) => self.begin_other(),
         })
     }
 }
