@@ -189,28 +189,15 @@ fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, M
         kind::READ..=kind::REPAIR | kind::PREPARE | kind::ACCEPT | kind::SPLICE => {
             let epoch = Epoch(reader.u64(Field::Operands)?);
             let (key, task) = task(kind, detail, reader, limits)?;
-            Ok(PeerMessage::ReplicaRequest(ReplicaRequest {
-                operation,
-                epoch,
-                remaining_ms,
-                key,
-                task,
-                durable,
-            }))
+            let request = ReplicaRequest { operation, epoch, remaining_ms, key, task, durable };
+            Ok(PeerMessage::ReplicaRequest(request))
         }
         kind::PROPOSE => {
             let epoch = Epoch(reader.u64(Field::Operands)?);
             let key_bytes = key_bytes(&mut reader, limits)?;
             let (key, proposed, holds) = proposal::decode(detail, key_bytes, reader, limits)?;
-            Ok(PeerMessage::Proposal(Proposal {
-                operation,
-                epoch,
-                remaining_ms,
-                key,
-                holds,
-                proposed,
-                durable,
-            }))
+            let proposal = Proposal { operation, epoch, remaining_ms, key, holds, proposed, durable };
+            Ok(PeerMessage::Proposal(proposal))
         }
         kind if page::KINDS.contains(&kind) => page::decode(kind, detail, operation, reader, limits),
         kind if let Some(step) = CopyStep::of_kind(kind) => {
@@ -289,28 +276,26 @@ const WITH_VALUE: u8 = 128;
 /// Free memory that means: the replica accepts no new keys.
 const NO_NEW_KEYS: u32 = u32::MAX;
 
-/// Numbers of the reasons for a rejection.
-mod refusal {
-    pub(super) const EPOCH: u8 = 1;
-    pub(super) const DRIFT: u8 = 2;
-    pub(super) const OUT_OF_MEMORY: u8 = 3;
-    pub(super) const NOT_SERVING: u8 = 4;
-    pub(super) const OVERDUE: u8 = 5;
-    pub(super) const NOT_PROMISED: u8 = 6;
-    pub(super) const PROMISED: u8 = 7;
-    pub(super) const DEAD_CELLS: u8 = 8;
-    pub(super) const NEEDS_WHOLE: u8 = 9;
-    pub(super) const CLOCK_BOUND: u8 = 10;
+/// Declares the numbers of an enum's variants, and the functions that convert in each direction.
+macro_rules! numbers {
+    ($type:ident, $number_of:ident, $numbered:ident: $($variant:ident $(($value:expr))? = $number:literal),+) => {
+        const fn $number_of(reason: $type) -> u8 {
+            match reason { $($type::$variant { .. } => $number),+ }
+        }
+
+        const fn $numbered(number: u8) -> Result<$type, Malformed> {
+            match number {
+                $($number => Ok($type::$variant $(($value))?),)+
+                _ => Err(Malformed::new(Field::Reason, Fault::Undefined)),
+            }
+        }
+    };
 }
 
-/// Numbers of the reasons why a version is superseded.
-mod supersession {
-    pub(super) const PLAIN: u8 = 0;
-    pub(super) const BALLOT: u8 = 1;
-    pub(super) const PROMISE: u8 = 2;
-    pub(super) const FENCE: u8 = 3;
-    pub(super) const HELD: u8 = 4;
-}
+numbers!(Supersession, supersession_number, supersession: Plain = 0, Ballot = 1, Promise = 2, Fence = 3, Held = 4);
+// The replica's epoch follows the first of these.
+numbers!(ReplicaRefusal, refusal_number, refusal: Epoch(Epoch(0)) = 1, Drift = 2, OutOfMemory = 3, NotServing = 4,
+    Overdue = 5, NotPromised = 6, Promised = 7, DeadCells = 8, NeedsWhole = 9, ClockBound = 10);
 
 /// Numbers of a proposal's outcomes: done, unknown, or the reason for a refusal.
 mod told {
@@ -351,14 +336,7 @@ pub fn encode_answer(answer: &ReplicaResponse<'_>, out: &mut Vec<u8>) {
         }
         ReplicaResult::Applied { existed } => head(kind::APPLIED, u8::from(existed), out),
         ReplicaResult::Superseded { by, what } => {
-            let number = match what {
-                Supersession::Plain => supersession::PLAIN,
-                Supersession::Ballot => supersession::BALLOT,
-                Supersession::Promise => supersession::PROMISE,
-                Supersession::Fence => supersession::FENCE,
-                Supersession::Held => supersession::HELD,
-            };
-            head(kind::SUPERSEDED, number, out);
+            head(kind::SUPERSEDED, supersession_number(what), out);
             out.extend_from_slice(&version_bytes(by));
         }
         ReplicaResult::Accepted { promises_next } => head(kind::ACCEPTED, u8::from(promises_next), out),
@@ -373,20 +351,8 @@ pub fn encode_answer(answer: &ReplicaResponse<'_>, out: &mut Vec<u8>) {
             }
         }
         ReplicaResult::Refused(refusal) => {
-            let (number, epoch) = match refusal {
-                ReplicaRefusal::Epoch(epoch) => (refusal::EPOCH, Some(epoch)),
-                ReplicaRefusal::Drift => (refusal::DRIFT, None),
-                ReplicaRefusal::OutOfMemory => (refusal::OUT_OF_MEMORY, None),
-                ReplicaRefusal::NotServing => (refusal::NOT_SERVING, None),
-                ReplicaRefusal::ClockBound => (refusal::CLOCK_BOUND, None),
-                ReplicaRefusal::Overdue => (refusal::OVERDUE, None),
-                ReplicaRefusal::NotPromised => (refusal::NOT_PROMISED, None),
-                ReplicaRefusal::Promised => (refusal::PROMISED, None),
-                ReplicaRefusal::DeadCells => (refusal::DEAD_CELLS, None),
-                ReplicaRefusal::NeedsWhole => (refusal::NEEDS_WHOLE, None),
-            };
-            head(kind::REFUSED, number, out);
-            if let Some(epoch) = epoch {
+            head(kind::REFUSED, refusal_number(refusal), out);
+            if let ReplicaRefusal::Epoch(epoch) = refusal {
                 out.extend_from_slice(&epoch.0.to_le_bytes());
             }
         }
@@ -424,49 +390,26 @@ fn decode_answer<'a>(
     if (kind, detail) == (kind::TOLD, told::DONE) {
         return Ok(ReplicaResult::Proposal(ProposalOutcome::Done(reader.rest())));
     }
+    let refused = |reason| ReplicaResult::Proposal(ProposalOutcome::Refused(reason));
     let result = match (kind, detail) {
         (kind::ACCEPTED, 0 | 1) => ReplicaResult::Accepted { promises_next: detail == 1 },
         (kind::TOLD, told::UNKNOWN) => ReplicaResult::Proposal(ProposalOutcome::Unknown),
         (kind::TOLD, told::EXTENDED) => {
             ReplicaResult::Proposal(ProposalOutcome::Extended { remaining_ms: reader.u16(Field::Operands)? })
         }
-        (kind::TOLD, told::UNAVAILABLE) => {
-            ReplicaResult::Proposal(ProposalOutcome::Refused(Refusal::Unavailable))
-        }
-        (kind::TOLD, told::OVERLOADED) => {
-            ReplicaResult::Proposal(ProposalOutcome::Refused(Refusal::Overloaded))
-        }
-        (kind::TOLD, told::OUT_OF_MEMORY) => {
-            ReplicaResult::Proposal(ProposalOutcome::Refused(Refusal::OutOfMemory))
-        }
-        (kind::TOLD, told::DEAD_CELLS) => {
-            ReplicaResult::Proposal(ProposalOutcome::Refused(Refusal::DeadCells))
-        }
+        (kind::TOLD, told::UNAVAILABLE) => refused(Refusal::Unavailable),
+        (kind::TOLD, told::OVERLOADED) => refused(Refusal::Overloaded),
+        (kind::TOLD, told::OUT_OF_MEMORY) => refused(Refusal::OutOfMemory),
+        (kind::TOLD, told::DEAD_CELLS) => refused(Refusal::DeadCells),
         (kind::SUMMARY, _) => ReplicaResult::Summary(summary(detail, &mut reader)?),
         (kind::APPLIED, 0 | 1) => ReplicaResult::Applied { existed: detail == 1 },
-        (kind::SUPERSEDED, number) => {
-            let what = match number {
-                supersession::PLAIN => Supersession::Plain,
-                supersession::BALLOT => Supersession::Ballot,
-                supersession::PROMISE => Supersession::Promise,
-                supersession::FENCE => Supersession::Fence,
-                supersession::HELD => Supersession::Held,
-                _ => return Err(Malformed::new(Field::Reason, Fault::Undefined)),
-            };
-            ReplicaResult::Superseded { by: reader.version(Field::Version)?, what }
+        (kind::SUPERSEDED, _) => {
+            ReplicaResult::Superseded { what: supersession(detail)?, by: reader.version(Field::Version)? }
         }
-        (kind::REFUSED, refusal::EPOCH) => {
-            ReplicaResult::Refused(ReplicaRefusal::Epoch(Epoch(reader.u64(Field::Operands)?)))
-        }
-        (kind::REFUSED, refusal::DRIFT) => ReplicaResult::Refused(ReplicaRefusal::Drift),
-        (kind::REFUSED, refusal::OUT_OF_MEMORY) => ReplicaResult::Refused(ReplicaRefusal::OutOfMemory),
-        (kind::REFUSED, refusal::NOT_SERVING) => ReplicaResult::Refused(ReplicaRefusal::NotServing),
-        (kind::REFUSED, refusal::CLOCK_BOUND) => ReplicaResult::Refused(ReplicaRefusal::ClockBound),
-        (kind::REFUSED, refusal::OVERDUE) => ReplicaResult::Refused(ReplicaRefusal::Overdue),
-        (kind::REFUSED, refusal::NOT_PROMISED) => ReplicaResult::Refused(ReplicaRefusal::NotPromised),
-        (kind::REFUSED, refusal::PROMISED) => ReplicaResult::Refused(ReplicaRefusal::Promised),
-        (kind::REFUSED, refusal::DEAD_CELLS) => ReplicaResult::Refused(ReplicaRefusal::DeadCells),
-        (kind::REFUSED, refusal::NEEDS_WHOLE) => ReplicaResult::Refused(ReplicaRefusal::NeedsWhole),
+        (kind::REFUSED, _) => ReplicaResult::Refused(match refusal(detail)? {
+            ReplicaRefusal::Epoch(_) => ReplicaRefusal::Epoch(Epoch(reader.u64(Field::Operands)?)),
+            refusal => refusal,
+        }),
         _ => return Err(Malformed::new(Field::Reason, Fault::Undefined)),
     };
     reader.end()?;
