@@ -6,16 +6,12 @@
 //! separately, and put it back.
 
 mod anti_entropy;
-mod fetch;
-mod refusal;
 mod splice;
 
 use crate::message::Refusal;
-use crate::types::{Epoch, Stamp, Version, WallTime};
+use crate::types::{Epoch, Stamp, Token, Version, WallTime};
 
 pub use anti_entropy::{CollectionFloor, RangeRequest, RangeStep, SliceDigest};
-pub use fetch::{Fetch, HeldSpan};
-pub use refusal::ReplicaRefusal;
 pub use splice::Splice;
 
 /// Identifies a request to other nodes. The worker that sends it chooses the id, and the answer repeats it. `slot` is
@@ -334,6 +330,40 @@ pub enum Supersession {
     Held,
 }
 
+/// Why a replica refused a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReplicaRefusal {
+    /// The request has another epoch than the replica, which is in this one.
+    Epoch(Epoch),
+    /// The version is further ahead of the replica's clock than is allowed.
+    Drift,
+    /// The replica's memory limit is reached.
+    OutOfMemory,
+    /// The replica's limit of dead cells is reached: no new key is created there.
+    DeadCells,
+    /// The replica does not serve such requests now.
+    NotServing,
+    /// The replica's persisted clock bound is below the version. It is being raised: ask again.
+    ClockBound,
+    /// The replica's process was suspended for longer than the operation had left.
+    Overdue,
+    /// To `Accept`: the ballot is not promised, or a higher one has replaced it.
+    NotPromised,
+    /// To `Repair`: a higher ballot is promised.
+    Promised,
+    /// To `Splice`: the replica does not hold the base; it needs the whole cell.
+    NeedsWhole,
+}
+
+impl ReplicaRefusal {
+    /// Whether to repeat the request after a moment.
+    #[inline]
+    #[must_use]
+    pub const fn passes(self) -> bool {
+        matches!(self, Self::Epoch(_) | Self::ClockBound)
+    }
+}
+
 /// The answer of a replica that has promised a ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Promise<'a> {
@@ -364,6 +394,27 @@ impl Room {
             Self::NoNewKeys => false,
         }
     }
+}
+
+/// A request for the next page of cells, from a node that recovers or receives new keys.
+/// It can be repeated, and its source keeps nothing between two.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Fetch {
+    /// The id of the page.
+    pub operation: OperationId,
+    /// The sender's epoch.
+    pub epoch: Epoch,
+    /// The token at which the page begins.
+    pub from: Token,
+}
+
+/// What the sender of a [`Fetch`] holds of some neighbouring tokens, which begin after those of the span before.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HeldSpan {
+    /// The last of the tokens.
+    pub last: Token,
+    /// The sum of the hashes of the cells; 0 without any.
+    pub digest: u64,
 }
 
 /// A request for a list of keys without values, for a scan of the cluster.

@@ -8,10 +8,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::cluster::coordinator::{Action, Ask, ClientTag, Coordinator};
 use crate::cluster::forwarding::{Forwarded, Forwarding, OwnedProposal};
-use crate::cluster::replica::Replica;
+use crate::cluster::replica::{Replica, ReplicaRole};
 use crate::cluster::view::RoutingView;
 use crate::command::budget::Budget;
 use crate::message::Refusal;
@@ -35,7 +36,7 @@ use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
 use crate::server::shared::until_saved::UntilSaved;
-use crate::store::Store;
+use crate::store::{Store, is_long};
 use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 
 /// The request to which a part belongs.
@@ -191,6 +192,24 @@ impl Operations {
             || !self.cache.postpones(waiting, (key, hash), context, key_operation, &mut self.outbox)
         {
             self.begin(Some(store), waiting, key, hash, context, key_operation);
+        }
+    }
+
+    /// Starts evictions, and the writes that have waited for room, which are not admitted again.
+    /// `role` is that of the local replica.
+    #[inline]
+    pub(crate) fn make_room(&mut self, store: &Store, role: ReplicaRole, grace: Duration) {
+        let writers = (self.coordinator.share().workers as usize, self.view.ring.replicas());
+        let under_way = self.coordinator.under_way() + self.forwarding.under_way();
+        self.cache.observe(store, role, writers, grace, under_way, &mut self.outbox);
+        for count in 0.. {
+            let Some(mut next) = self.cache.next(self.turn_at, store, count) else { break };
+            if let Some(value) = next.shared().filter(|value| is_long(value)) {
+                self.outbox.turn.announce_shareable(value);
+            }
+            let (waiting, hash, context) = (next.waiting.begun_at(self.turn_at), next.hash, next.context);
+            let (key, key_operation) = next.operation();
+            self.begin(Some(store), waiting, key, hash, context, &key_operation);
         }
     }
 

@@ -53,6 +53,7 @@ pub(crate) struct RoundContext<'r> {
 }
 
 /// The rounds that this worker drives, if it is the first.
+#[derive(Default)]
 pub(crate) struct Rounds {
     machine: Option<AntiEntropy>,
     /// Clients come first until then.
@@ -67,14 +68,7 @@ pub(crate) struct Rounds {
 
 impl Rounds {
     pub(crate) fn new(index: u32) -> Self {
-        let machine = (index == 0).then(|| AntiEntropy::new(PART_BITS));
-        Self {
-            machine,
-            rests_until: Timestamp::default(),
-            returned_at: None,
-            described_at: Timestamp::default(),
-            unsaved: UntilSaved::default(),
-        }
+        Self { machine: (index == 0).then(|| AntiEntropy::new(PART_BITS)), ..Self::default() }
     }
 
     /// When there is something to do next.

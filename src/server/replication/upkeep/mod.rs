@@ -2,5 +2,4 @@
 
 pub(super) mod anti_entropy;
 pub(super) mod cache;
-pub(super) mod making_room;
 pub(super) mod recovery;
