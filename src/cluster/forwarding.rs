@@ -169,21 +169,11 @@ impl OwnedProposal {
 mod tests {
     use super::*;
     use crate::message::peer::Proposed;
-    use crate::types::Epoch;
 
     const SENT_AT: Timestamp = Timestamp(5_000_000);
 
     fn proposal(slot: u32) -> Proposal<'static> {
-        let operation = OperationId::Operation { slot, round: 0 };
-        Proposal {
-            operation,
-            epoch: Epoch(1),
-            remaining_ms: 100,
-            key: b"k",
-            holds: None,
-            proposed: Proposed::Change(b"c"),
-            durable: false,
-        }
+        Proposal { remaining_ms: 100, ..Proposal::example(slot, Proposed::Change(b"c")) }
     }
 
     fn slot_of(message: &Forwarded) -> OperationId {

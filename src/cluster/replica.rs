@@ -232,30 +232,24 @@ mod tests {
     use crate::message::peer::{Content, OperationId, Room, Splice};
     use crate::types::{Stamp, WriterId};
 
+    fn bounded_at(clock_bound: WallTime) -> Replica {
+        let drift_max = Duration::from_millis(500);
+        Replica { epoch: Epoch(4), role: ReplicaRole::Active, drift_max, clock_bound, suspended_ms: 0 }
+    }
+
+    fn request(epoch: u64, task: ReplicaTask<'_>) -> ReplicaRequest<'_> {
+        let operation = OperationId::Operation { slot: 0, round: 0 };
+        ReplicaRequest { epoch: Epoch(epoch), ..ReplicaRequest::example(operation, task) }
+    }
+
     #[test]
     fn what_is_refused_with_any_bound_needs_none() {
         let now = WallTime(1_000_000);
-        let replica = Replica {
-            epoch: Epoch(4),
-            role: ReplicaRole::Active,
-            drift_max: Duration::from_millis(500),
-            clock_bound: now.after(Duration::from_millis(100)),
-            suspended_ms: 0,
-        };
+        let replica = bounded_at(now.after(Duration::from_millis(100)));
         let of = |epoch, at: WallTime, task: fn(Cell<'static>) -> ReplicaTask<'static>| {
             let version = Version { stamp: Stamp::last_of(at), writer: WriterId(1) };
             let cell = Cell { version, content: Content::Tombstone };
-            let operation = OperationId::Operation { slot: 0, round: 0 };
-            let task = task(cell);
-            let request = ReplicaRequest {
-                operation,
-                epoch: Epoch(epoch),
-                remaining_ms: 9,
-                key: b"k",
-                task,
-                durable: false,
-            };
-            replica.bound_needed(&request, now)
+            replica.bound_needed(&request(epoch, task(cell)), now)
         };
         let after = |ms| now.after(Duration::from_millis(ms));
         let tasks: [fn(Cell<'static>) -> ReplicaTask<'static>; 3] = [
@@ -272,15 +266,7 @@ mod tests {
         let most = after(CLOCK_AHEAD_MAX.as_millis() as u64);
         assert_eq!(of(4, most, ReplicaTask::Repair), Some(most));
         assert_eq!(of(4, most.after(Duration::from_millis(1)), ReplicaTask::Repair), None);
-        let request = |task| ReplicaRequest {
-            operation: OperationId::Operation { slot: 0, round: 0 },
-            epoch: Epoch(4),
-            remaining_ms: 9,
-            key: b"k",
-            task,
-            durable: false,
-        };
-        assert_eq!(replica.bound_needed(&request(ReplicaTask::Read), now), None);
+        assert_eq!(replica.bound_needed(&request(4, ReplicaTask::Read), now), None);
     }
 
     /// Cells that violate the contract: they promise and accept over a newer cell, and report an older version as the
@@ -317,27 +303,10 @@ mod tests {
     #[test]
     fn contradictory_answers_of_the_cells_are_detected() {
         let now = WallTime(1_000_000);
-        let replica = Replica {
-            epoch: Epoch(4),
-            role: ReplicaRole::Active,
-            drift_max: Duration::from_millis(500),
-            clock_bound: WallTime(u64::MAX),
-            suspended_ms: 0,
-        };
+        let replica = bounded_at(WallTime(u64::MAX));
         let version = Version { stamp: Stamp::at(now), writer: WriterId(1) };
         let cell = Cell { version, content: Content::Tombstone };
-        let told = |task| {
-            let operation = OperationId::Operation { slot: 0, round: 0 };
-            let request = ReplicaRequest {
-                operation,
-                epoch: Epoch(4),
-                remaining_ms: 9,
-                key: b"k",
-                task,
-                durable: false,
-            };
-            violated(|| replica.serve(&request, &Lying(version), now, |_| ()))
-        };
+        let told = |task| violated(|| replica.serve(&request(4, task), &Lying(version), now, |_| ()));
         assert_eq!(told(ReplicaTask::Write(cell)), "a superseding version is not below the refused one");
         assert_eq!(told(ReplicaTask::Repair(cell)), "a superseding version is not below the refused one");
         assert_eq!(

@@ -630,3 +630,28 @@ pub struct LastAcceptance<'a> {
     /// The reply to the client.
     pub reply: &'a [u8],
 }
+
+#[cfg(test)]
+impl<'a> ReplicaRequest<'a> {
+    /// A request about the key `k` in epoch 1, for tests.
+    pub(crate) const fn example(operation: OperationId, task: ReplicaTask<'a>) -> Self {
+        Self { operation, epoch: Epoch(1), remaining_ms: 1000, key: b"k", task, durable: false }
+    }
+}
+
+#[cfg(test)]
+impl<'a> Proposal<'a> {
+    /// A proposal about the key `k` in epoch 1, for tests.
+    pub(crate) const fn example(slot: u32, proposed: Proposed<'a>) -> Self {
+        let operation = OperationId::Operation { slot, round: 0 };
+        Self {
+            operation,
+            epoch: Epoch(1),
+            remaining_ms: 1000,
+            key: b"k",
+            holds: None,
+            proposed,
+            durable: false,
+        }
+    }
+}

@@ -559,32 +559,16 @@ mod tests {
             }
         }
         let request = |task| {
-            PeerMessage::ReplicaRequest(ReplicaRequest {
-                operation: OPERATION,
-                epoch: Epoch(3),
-                remaining_ms: 999,
-                key: b"the key",
-                task,
-                durable: task == ReplicaTask::ReadVersion,
-            })
+            let (request, durable) =
+                (ReplicaRequest::example(OPERATION, task), task == ReplicaTask::ReadVersion);
+            PeerMessage::ReplicaRequest(ReplicaRequest { key: b"the key", durable, ..request })
         };
         let answer = |result| PeerMessage::ReplicaResponse(ReplicaResponse { operation: OPERATION, result });
         let heartbeats = [Heartbeat::Call, Heartbeat::Response].map(PeerMessage::Heartbeat);
-        let proposal = |proposed| {
-            let (operation, epoch) = (OPERATION, Epoch(3));
-            PeerMessage::Proposal(Proposal {
-                operation,
-                epoch,
-                remaining_ms: 7,
-                key: b"the key",
-                holds: None,
-                proposed,
-                durable: false,
-            })
-        };
-        let PeerMessage::Proposal(over) = proposal(Proposed::Change(b"a change")) else { unreachable!() };
-        let over = Proposal { holds: Some(VERSION), ..over };
-        let proposals = proposed().map(proposal);
+        let example =
+            |proposed| Proposal { operation: OPERATION, key: b"the key", ..Proposal::example(0, proposed) };
+        let over = Proposal { holds: Some(VERSION), ..example(Proposed::Change(b"a change")) };
+        let proposals = proposed().map(example).map(PeerMessage::Proposal);
         tasks
             .into_iter()
             .map(request)

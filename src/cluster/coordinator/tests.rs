@@ -264,17 +264,7 @@ fn changes_that_wait_are_refused_beyond_their_bytes_whatever_their_number() {
     };
     let mut propose = |bytes: usize| {
         let change = vec![0; bytes];
-        let operation = OperationId::Operation { slot: 0, round: 0 };
-        let (epoch, proposed) = (Epoch(1), Proposed::Change(&change));
-        let proposal = Proposal {
-            operation,
-            epoch,
-            remaining_ms: 1000,
-            key: b"k",
-            holds: None,
-            proposed,
-            durable: false,
-        };
+        let proposal = Proposal::example(0, Proposed::Change(&change));
         coordinator.propose(ClientTag(1), None, KeyHash(1), &proposal, &mut keep);
         coordinator.proposed_bytes()
     };
@@ -290,17 +280,7 @@ fn a_change_that_runs_out_of_time_while_it_waits_takes_no_room_afterwards() {
     let mut told = 0;
     let mut keep = |effect: Effect<'_>| told += usize::from(matches!(effect, Effect::Reply { .. }));
     for _ in 0..3 {
-        let (operation, proposed) =
-            (OperationId::Operation { slot: 0, round: 0 }, Proposed::Change(&[0; 1000]));
-        let proposal = Proposal {
-            operation,
-            epoch: Epoch(1),
-            remaining_ms: 1000,
-            key: b"k",
-            holds: None,
-            proposed,
-            durable: false,
-        };
+        let proposal = Proposal::example(0, Proposed::Change(&[0; 1000]));
         coordinator.propose(ClientTag(1), None, KeyHash(1), &proposal, &mut keep);
     }
     assert_eq!((coordinator.under_way(), coordinator.proposed_bytes()), (3, 3000));

@@ -91,18 +91,10 @@ impl PostponedReads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Epoch;
 
     fn read(slot: u32, remaining_ms: u16, key: &[u8]) -> ReplicaRequest<'_> {
         let operation = OperationId::Operation { slot, round: 1 };
-        ReplicaRequest {
-            operation,
-            epoch: Epoch(1),
-            remaining_ms,
-            key,
-            task: ReplicaTask::Read,
-            durable: false,
-        }
+        ReplicaRequest { remaining_ms, key, ..ReplicaRequest::example(operation, ReplicaTask::Read) }
     }
 
     #[test]

@@ -283,14 +283,7 @@ impl World {
                     OwnedTask::Write(kept) => ReplicaTask::Write(lend(kept, &mut bytes)),
                     OwnedTask::Repair(kept) => ReplicaTask::Repair(lend(kept, &mut bytes)),
                 };
-                let request = ReplicaRequest {
-                    operation,
-                    epoch: Epoch(1),
-                    remaining_ms: 1000,
-                    key: &key,
-                    task,
-                    durable: false,
-                };
+                let request = ReplicaRequest { key: &key, ..ReplicaRequest::example(operation, task) };
                 let replica = Replica {
                     epoch: Epoch(1),
                     role: ReplicaRole::Active,

@@ -149,7 +149,7 @@ mod tests {
 
     use super::*;
     use crate::message::peer::{Cell, Content, ReplicaTask};
-    use crate::types::{Epoch, Version};
+    use crate::types::Version;
 
     #[test]
     fn a_link_takes_so_many_long_messages_and_knows_which_it_has_not_sent() {
@@ -163,14 +163,7 @@ mod tests {
         while messages.unsendable.is_empty() {
             let content = Content::Value { value: &value, expires_at: None };
             let task = ReplicaTask::Write(Cell { version: Version::default(), content });
-            let request = ReplicaRequest {
-                operation: operation(sent),
-                epoch: Epoch(1),
-                remaining_ms: 1000,
-                key: b"k",
-                task,
-                durable: false,
-            };
+            let request = ReplicaRequest::example(operation(sent), task);
             messages.stage_request(to, &request, true, &turn);
             sent += 1;
         }
