@@ -56,8 +56,7 @@ impl Records {
     /// Adds a record that was made after `removals` removals.
     fn push_after(&mut self, removals: u64, record: &Record<'_>, shareable: Shareable<'_>) {
         if self.removals != Some(removals) {
-            self.push(&Record::Removals(removals));
-            self.removals = Some(removals);
+            self.push_nothing(removals);
         }
         self.push_shared(record, shareable);
     }

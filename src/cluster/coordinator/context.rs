@@ -193,15 +193,9 @@ impl OperationContext {
         self.pending.insert(place);
         let operation = OperationId::Operation { slot: env.slot, round: self.round };
         self.announce_shareable(env);
-        let task = task(self.value());
-        let request = ReplicaRequest {
-            operation,
-            epoch: env.view.epoch,
-            remaining_ms: env.remaining_ms,
-            key: self.key(),
-            task,
-            durable: self.request.durable,
-        };
+        let (key, task, durable) = (self.key(), task(self.value()), self.request.durable);
+        let (epoch, remaining_ms) = (env.view.epoch, env.remaining_ms);
+        let request = ReplicaRequest { operation, epoch, remaining_ms, key, task, durable };
         let to = self.replicas.node(place);
         let may_wait = self.spare.contains(place) && to != env.view.own;
         env.out.emit(Effect::Send { to, request, may_wait });

@@ -110,17 +110,9 @@ impl Forward {
         let operation = OperationId::Operation { slot: env.slot, round: context.round() };
         context.announce_shareable(env);
         let (proposed, _) = self.proposed(context.value());
-        let (Env { remaining_ms, .. }, epoch, key) = (&*env, env.view.epoch, context.key());
-        let (remaining_ms, holds) = (*remaining_ms, self.holds);
-        let proposal = Proposal {
-            operation,
-            epoch,
-            remaining_ms,
-            key,
-            holds,
-            proposed,
-            durable: context.request.durable,
-        };
+        let (remaining_ms, epoch, key) = (env.remaining_ms, env.view.epoch, context.key());
+        let (holds, durable) = (self.holds, context.request.durable);
+        let proposal = Proposal { operation, epoch, remaining_ms, key, holds, proposed, durable };
         env.out.emit(Effect::Propose { to, proposal });
         // The local replica may hold another version by the time that another node is asked.
         self.holds = None;

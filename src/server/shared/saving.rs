@@ -18,10 +18,6 @@ use crate::types::WallTime;
 struct AtomicDurability(AtomicU8);
 
 impl AtomicDurability {
-    const fn new(durability: Durability) -> Self {
-        Self(AtomicU8::new(durability as u8))
-    }
-
     fn get(&self) -> Durability {
         Durability::ALL[usize::from(self.0.load(Ordering::SeqCst))]
     }
@@ -92,8 +88,8 @@ impl Saving {
     /// The state of a node with its `own` setting and that `of_cluster`, before it has loaded anything.
     pub(crate) fn new(own: Durability, of_cluster: Durability, has_directory: bool, workers: usize) -> Self {
         Self {
-            own: AtomicDurability::new(own),
-            of_cluster: AtomicDurability::new(of_cluster),
+            own: AtomicDurability((own as u8).into()),
+            of_cluster: AtomicDurability((of_cluster as u8).into()),
             has_directory,
             is_loading: AtomicBool::new(has_directory),
             waiting: (0..workers).map(|_| AtomicBool::new(false)).collect(),

@@ -107,7 +107,7 @@ impl Worker {
         for (acceptor, token) in self.acceptors.iter_mut().zip([LISTENER, TLS_LISTENER]) {
             acceptor.register(self.poll.registry(), token)?;
         }
-        self.peers.register(self.poll.registry())?;
+        self.peers.get_mut().map_or(Ok(()), |replication| replication.register(self.poll.registry()))?;
         loop {
             let awake = self.engine.now < self.awake_until;
             let timeout = if awake { Duration::ZERO } else { self.idle_for() };
@@ -240,7 +240,8 @@ impl Worker {
                 }
             }
             ToWorker::Forwarded(forwarded) => {
-                peers.handle_forwarded(engine.now, &forwarded, &engine.shared.store);
+                let Some(replication) = peers.get_mut() else { return };
+                replication.handle_forwarded(engine.now, &forwarded, &engine.shared.store);
             }
             ToWorker::ChangeOutcome { requester, outcome } => {
                 self.queries.changes.finish(engine, connections, requester, outcome);

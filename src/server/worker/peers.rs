@@ -3,10 +3,8 @@
 //! Invariant: all replies that arrive in a turn are written to a client at once, and then its further requests
 //! continue.
 
-use std::io;
 use std::time::Duration;
 
-use crate::cluster::forwarding::Forwarded;
 use crate::command::counted::{is_write, operation_name};
 use crate::metrics::{Recorder, Timing};
 use crate::server::execute::engine::Engine;
@@ -17,7 +15,6 @@ use crate::server::shared::published_view::PublishedView;
 use crate::server::shared::slow_log::disk_note;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
-use crate::store::Store;
 use crate::types::{Level, Timestamp};
 
 /// The replication state of a worker; `None` on a standalone node.
@@ -32,14 +29,6 @@ impl Peers {
     #[inline]
     pub(super) fn get_mut(&mut self) -> Option<&mut Replication> {
         self.0.as_deref_mut()
-    }
-
-    /// Starts to listen for other nodes.
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub(super) fn register(&mut self, registry: &Registry) -> io::Result<()> {
-        self.get_mut().map_or(Ok(()), |replication| replication.register(registry))
     }
 
     /// Passes the cluster's time to the worker's clock.
@@ -78,14 +67,6 @@ impl Peers {
             replication.set_doubt(engine.shared.saving.doubt());
             replication.adopt(engine.now, cluster_view, &engine.shared.store);
             replication.bound_links(&engine.limits);
-        }
-    }
-
-    /// Handles a proposal that another worker has forwarded, or the outcome of one that was forwarded to it.
-    #[cold]
-    pub(super) fn handle_forwarded(&mut self, now: Timestamp, forwarded: &Forwarded, store: &Store) {
-        if let Some(replication) = &mut self.0 {
-            replication.handle_forwarded(now, forwarded, store);
         }
     }
 

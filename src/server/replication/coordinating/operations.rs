@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::coordinator::{Action, Ask, ClientTag, Coordinator};
+use crate::cluster::coordinator::{Action, Ask, Coordinator};
 use crate::cluster::forwarding::{Forwarded, Forwarding, OwnedProposal};
 use crate::cluster::replica::{Replica, ReplicaRole};
 use crate::cluster::view::RoutingView;
@@ -373,7 +373,7 @@ impl Operations {
             }) => Some(node),
             _ => None,
         };
-        let client = ClientTag(self.outbox.waiting.insert(waiting) as u64);
+        let client = self.outbox.expect(waiting);
         self.coordinator.propose(client, requester, hash, proposal, &mut self.outbox);
     }
 

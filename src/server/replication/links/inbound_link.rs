@@ -153,10 +153,11 @@ impl InboundLink {
         self.since
     }
 
-    /// Bytes of memory in its buffers.
+    /// Charges its buffers to the `total` of all links, in place of what they took before.
     #[inline]
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.wire.held_bytes() + self.postponed.held_bytes()
+    pub(crate) fn charge(&mut self, total: &mut usize) {
+        let held_bytes = self.wire.held_bytes() + self.postponed.held_bytes();
+        *total = *total + held_bytes - std::mem::replace(&mut self.charged_bytes, held_bytes);
     }
 
     /// Frees unused capacity of its buffers.

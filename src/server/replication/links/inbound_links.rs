@@ -178,9 +178,7 @@ impl InboundLinks {
                 }
                 received.answers.extend(said.answers.into_iter().map(|answer| (node, answer)));
             }
-            let held_bytes = inbound_link.held_bytes();
-            self.held_bytes =
-                self.held_bytes + held_bytes - std::mem::replace(&mut inbound_link.charged_bytes, held_bytes);
+            inbound_link.charge(&mut self.held_bytes);
             match attended {
                 Ok(Welcome::Stays) if inbound_link.has_more() => {
                     inbound_link.queued = true;
@@ -264,9 +262,7 @@ impl InboundLinks {
         while let Some(slot) = self.told.pop() {
             let Some(inbound_link) = self.inbound_links.get_mut(slot) else { continue };
             let sent = inbound_link.send();
-            let held_bytes = inbound_link.held_bytes();
-            self.held_bytes =
-                self.held_bytes + held_bytes - std::mem::replace(&mut inbound_link.charged_bytes, held_bytes);
+            inbound_link.charge(&mut self.held_bytes);
             if inbound_link.has_more() && !inbound_link.queued {
                 inbound_link.queued = true;
                 self.queued.push(slot);
@@ -286,11 +282,9 @@ impl InboundLinks {
     /// Frees unused capacity of all buffers.
     #[cold]
     pub(crate) fn give_back(&mut self) {
-        self.held_bytes = 0;
         for (_, inbound_link) in &mut self.inbound_links {
             inbound_link.give_back();
-            inbound_link.charged_bytes = inbound_link.held_bytes();
-            self.held_bytes += inbound_link.charged_bytes;
+            inbound_link.charge(&mut self.held_bytes);
         }
     }
 
