@@ -166,13 +166,6 @@ node_settings! {
     }
 }
 
-/// What CONFIG HELP says about the settings of a node.
-pub(crate) const NODE_HELP: &[&str] = &[
-    "    Set maxmemory, maxclients, timeout, loglevel, slowlog-log-slower-than, slowlog-max-len, background-p99,",
-    "    durability, appendonly, appendfsync, maxmemory-policy; in a cluster also maxmemory-dead,",
-    "    anti-entropy-interval and remove-dead-after.",
-];
-
 /// Maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 64 << 10;
 

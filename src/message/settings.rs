@@ -166,13 +166,6 @@ pub enum Setting {
 pub(crate) const ARGUMENT_HELP: &str =
     "The setting to change: replication-factor, durability, value-max, drift-max-ms or operation-timeout-ms";
 
-/// What CONFIG HELP says about the rows.
-pub(crate) const CLUSTER_HELP: &[&str] = &[
-    "    Set cluster-drift-max-ms, cluster-operation-timeout-ms, cluster-replication-factor, cluster-durability or",
-    "    cluster-value-max for all nodes of the cluster. The answer tells the outcome. FORCE sets the replication",
-    "    factor though a node serves nothing.",
-];
-
 impl ClusterRow {
     pub(crate) fn named(name: &str) -> Option<&'static Self> {
         CLUSTER_ROWS.iter().find(|it| it.row.name == name)

@@ -22,6 +22,15 @@ fn inline_commands() {
 }
 
 #[test]
+fn config_help_names_the_settings_of_every_kind_of_node() {
+    let node = node(|_| {});
+    let help = format!("{:?}", Client::connect(node.address()).call(&["CONFIG", "HELP"]));
+    for name in ["maxclients", "scrub-interval", "remove-dead-after", "cluster-value-max"] {
+        assert!(help.contains(name), "{name} is not in {help}");
+    }
+}
+
+#[test]
 fn empty_requests_are_no_requests() {
     let node = node(|_| {});
     let mut client = Client::connect(node.address());

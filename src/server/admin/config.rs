@@ -13,12 +13,12 @@ use crate::command::glob::Pattern;
 use crate::command::string;
 use crate::command::subcommand::Subcommands;
 use crate::config::process::other_descriptors;
-use crate::config::settings::{NODE_HELP, NODE_ROWS, NodeRow, Nodes};
+use crate::config::settings::{NODE_ROWS, NodeRow, Nodes};
 use crate::config::{
     DEAD_BYTES_MAX_LEAST, Durability, Eviction, LogLevel, MEMORY_BYTES_MAX_LEAST, parse_duration, parse_size,
 };
 use crate::message::settings::row::Unit;
-use crate::message::settings::{CLUSTER_HELP, CLUSTER_ROWS, DURABILITIES};
+use crate::message::settings::{CLUSTER_ROWS, DURABILITIES};
 use crate::message::topology::{Setting, TopologyChange};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
@@ -30,18 +30,31 @@ use crate::server::machine::{memory, process};
 use crate::server::shared::collection::Forget;
 use crate::server::shared::saving::Saving;
 
-const HELP: &[&[&str]] = &[
-    &[
-        "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "GET <pattern> [<pattern> ...]",
-        "    Return parameters matching the patterns and their values.",
-        "SET <parameter> <value> [<parameter> <value> ...]",
-    ],
-    NODE_HELP,
-    &["SET <cluster parameter> <value> [FORCE]"],
-    CLUSTER_HELP,
-    &["RESETSTAT", "    Count and time anew.", "HELP", "    Prints this help."],
-];
+fn help() -> String {
+    let names = |nodes| {
+        let rows = NODE_ROWS.iter().filter_map(|row| row.redis.filter(|(_, of)| *of == nodes));
+        rows.map(|(name, _)| name).collect::<Vec<_>>().join(", ")
+    };
+    let [all, durable, in_cluster] = [Nodes::All, Nodes::Durable, Nodes::InCluster].map(names);
+    let of_cluster = CLUSTER_ROWS.iter().map(|row| row.redis_name).collect::<Vec<_>>().join(", ");
+    format!(
+        "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
+GET <pattern> [<pattern> ...]
+    Return parameters matching the patterns and their values.
+SET <parameter> <value> [<parameter> <value> ...]
+    Set maxmemory, maxmemory-policy, loglevel, durability, appendonly, appendfsync,
+    {all};
+    with durability also {durable}; in a cluster also maxmemory-dead, {in_cluster}.
+SET <cluster parameter> <value> [FORCE]
+    Set {of_cluster}
+    for all nodes of the cluster. The answer tells the outcome. FORCE sets the replication factor though a node
+    serves nothing.
+RESETSTAT
+    Count and time anew.
+HELP
+    Prints this help."
+    )
+}
 
 #[derive(Clone, Copy)]
 enum Asked {
@@ -73,7 +86,7 @@ pub(super) fn config(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
         }
         Asked::Set => return Err(CommandError::Syntax),
         Asked::ForgetStatistics => context.ask(Query::Forget(Forget::Statistics)),
-        Asked::Help => context.help(&HELP.concat()),
+        Asked::Help => context.help(&help().lines().collect::<Vec<_>>()),
         Asked::Rewrite => return Err(CommandError::NoConfigFile),
     }
     Ok(())
