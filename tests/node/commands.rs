@@ -31,6 +31,26 @@ fn config_help_names_the_settings_of_every_kind_of_node() {
 }
 
 #[test]
+fn set_and_getex_take_the_same_expiry_options() {
+    let node = node(|_| {});
+    let mut client = Client::connect(node.address());
+    for (command, flag) in [("SET k v", "KEEPTTL"), ("GETEX k", "PERSIST")] {
+        for (options, is_valid) in [
+            ("ex 1 EX 90", true),
+            ("FLAG FLAG", true),
+            ("EX 1 PX 1", false),
+            ("EX 1 FLAG", false),
+            ("FLAG EX 1", false),
+            ("EX", false),
+        ] {
+            let line = format!("{command} {}", options.replace("FLAG", flag));
+            let reply = client.call(&line.split(' ').collect::<Vec<_>>());
+            assert_eq!(reply != Reply::Error("ERR syntax error".into()), is_valid, "{line}");
+        }
+    }
+}
+
+#[test]
 fn empty_requests_are_no_requests() {
     let node = node(|_| {});
     let mut client = Client::connect(node.address());

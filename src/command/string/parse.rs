@@ -38,40 +38,44 @@ fn expiry_of(unit: &[u8], amount: &[u8], now: WallTime) -> Result<ExpiryChange, 
     moment(base, amount, unit_ms).map(|at| ExpiryChange::until(at, now)).ok_or(CommandError::ExpireTime)
 }
 
+/// Parses the options from the argument `first` on, and returns the change of the expiry time that they ask for. The
+/// option `flag` stands for the change beside it, and excludes a time; `other` gets every other option, in capitals,
+/// and the arguments after it.
+fn expiry_options<'a>(
+    arguments: &Arguments<'a>,
+    first: usize,
+    (flag, of_flag): (&[u8], ExpiryChange),
+    now: WallTime,
+    mut other: impl FnMut(&[u8], &mut dyn Iterator<Item = &'a [u8]>) -> Option<()>,
+) -> Result<Option<ExpiryChange>, CommandError> {
+    let (mut words, mut time, mut has_flag) = (arguments.iter_from(first, 1), None::<(Vec<u8>, _)>, false);
+    while let Some(name) = words.next().map(capitals) {
+        match name.as_slice() {
+            b"EX" | b"PX" | b"EXAT" | b"PXAT" if !has_flag && time.as_ref().is_none_or(|it| it.0 == name) => {
+                time = Some((name, words.next().ok_or(CommandError::Syntax)?));
+            }
+            name if name == flag && time.is_none() => has_flag = true,
+            name => other(name, &mut words).ok_or(CommandError::Syntax)?,
+        }
+    }
+    time.map_or(Ok(has_flag.then_some(of_flag)), |(unit, amount)| expiry_of(&unit, amount, now).map(Some))
+}
+
 /// SET key value [NX | XX | IFEQ value] [GET] [EX seconds | PX ms | EXAT seconds | PXAT ms | KEEPTTL]
 pub(crate) fn set<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    let (mut condition, mut equal_to) = (Condition::Always, None);
-    let (mut unit_and_amount, mut keeps_expiry) = (None::<(Vec<u8>, &[u8])>, false);
-    let mut reply = SetReply::Status;
-    let mut index = 3;
-    while let Some(option) = arguments.get(index) {
-        let name = capitals(option);
+    let (mut condition, mut equal_to, mut reply) = (Condition::Always, None, SetReply::Status);
+    let expiry = expiry_options(arguments, 3, (b"KEEPTTL", ExpiryChange::Keep), bounds.now, |name, rest| {
         let conditional = condition != Condition::Always || equal_to.is_some();
-        match name.as_slice() {
+        match name {
             b"NX" if !conditional || condition == Condition::Absent => condition = Condition::Absent,
             b"XX" if !conditional || condition == Condition::Present => condition = Condition::Present,
-            b"IFEQ" if !conditional => {
-                index += 1;
-                equal_to = Some(arguments.get(index).ok_or(CommandError::Syntax)?);
-            }
+            b"IFEQ" if !conditional => equal_to = Some(rest.next()?),
             b"GET" => reply = SetReply::Previous,
-            b"KEEPTTL" if unit_and_amount.is_none() => keeps_expiry = true,
-            b"EX" | b"PX" | b"EXAT" | b"PXAT" if !keeps_expiry => {
-                if unit_and_amount.as_ref().is_some_and(|(unit, _)| *unit != name) {
-                    return Err(CommandError::Syntax);
-                }
-                index += 1;
-                unit_and_amount = Some((name, arguments.get(index).ok_or(CommandError::Syntax)?));
-            }
-            _ => return Err(CommandError::Syntax),
+            _ => return None,
         }
-        index += 1;
-    }
-    let expiry = match &unit_and_amount {
-        Some((unit, amount)) => expiry_of(unit, amount, bounds.now)?,
-        None if keeps_expiry => ExpiryChange::Keep,
-        None => ExpiryChange::Clear,
-    };
+        Some(())
+    })?;
+    let expiry = expiry.unwrap_or(ExpiryChange::Clear);
     update(arguments, Update::Set { value: word(arguments, 2), condition, equal_to, expiry, reply })
 }
 
@@ -116,27 +120,8 @@ pub(crate) fn delifeq<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
 
 /// GETEX key [EX seconds | PX ms | EXAT seconds | PXAT ms | PERSIST]
 pub(crate) fn getex<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    let (mut unit_and_amount, mut persists) = (None::<(Vec<u8>, &[u8])>, false);
-    let mut index = 2;
-    while let Some(option) = arguments.get(index) {
-        let name = capitals(option);
-        let another = unit_and_amount.as_ref().is_some_and(|(unit, _)| *unit != name);
-        match name.as_slice() {
-            b"PERSIST" if unit_and_amount.is_none() => persists = true,
-            b"EX" | b"PX" | b"EXAT" | b"PXAT" if !persists && !another => {
-                index += 1;
-                unit_and_amount = Some((name, arguments.get(index).ok_or(CommandError::Syntax)?));
-            }
-            _ => return Err(CommandError::Syntax),
-        }
-        index += 1;
-    }
-    let expiry = match &unit_and_amount {
-        Some((unit, amount)) => expiry_of(unit, amount, bounds.now)?,
-        None if persists => ExpiryChange::Clear,
-        None => ExpiryChange::Keep,
-    };
-    update(arguments, Update::GetAndExpire { expiry })
+    let expiry = expiry_options(arguments, 2, (b"PERSIST", ExpiryChange::Clear), bounds.now, |_, _| None)?;
+    update(arguments, Update::GetAndExpire { expiry: expiry.unwrap_or(ExpiryChange::Keep) })
 }
 
 /// APPEND key value
