@@ -420,6 +420,38 @@ pub enum TopologyChange {
     },
 }
 
+/// The change in words, for the log.
+impl std::fmt::Display for TopologyChange {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (what, NodeNumber(node)) = match self {
+            Self::Join(request) => return write!(out, "the join of {}", request.name),
+            Self::Set(setting) | Self::SetForced(setting) => {
+                let (it, number) = setting.parts();
+                return write!(out, "setting {} to {}", it.row.name, it.row.unit.text(number));
+            }
+            Self::Rebalance { .. } => return out.write_str("a rebalance"),
+            Self::CancelRebalance { .. } => return out.write_str("the cancellation of a rebalance"),
+            Self::PauseRebalances(true) => return out.write_str("the pause of rebalances"),
+            Self::PauseRebalances(false) => return out.write_str("the end of the pause of rebalances"),
+            Self::Revoke { nodes } => return write!(out, "the revocation of {} node(s)", nodes.len()),
+            Self::StepClocks { .. } => return out.write_str("a step of the cluster's time"),
+            Self::Users { .. } => return out.write_str("a change of users"),
+            Self::UseProtocol(version) => return write!(out, "the change to protocol version {version}"),
+            Self::Remove { node } => ("the removal of", node),
+            Self::RevokeReplica { node, .. } | Self::LeaveOut { node, .. } => ("the revocation of", node),
+            Self::ChangeZone { node, .. } => ("a new zone for", node),
+            Self::Recover { node, .. } => ("a recovery of", node),
+            Self::Recovered { node, .. } => ("the end of the recovery of", node),
+            Self::Transferred { node, .. } => ("the end of the transfer to", node),
+            Self::BoundStreamed { node, .. } => ("the bound on streamed cells of", node),
+            Self::KeepsValues { node, .. } => ("the report of kept values of", node),
+            Self::Flush { node, .. } => ("a flush through", node),
+            Self::Flushed { node, .. } => ("the end of a flush on", node),
+        };
+        write!(out, "{what} node {node}")
+    }
+}
+
 impl TopologyChange {
     /// The version of the protocol that a cluster must use before this may be sent or logged.
     #[must_use]

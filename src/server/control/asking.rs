@@ -130,7 +130,7 @@ impl Wanted {
     pub(super) fn denied(&mut self, id: u32, denial: &Denial) -> bool {
         let Some(place) = self.pending.iter().position(|pending| pending.id == id) else { return false };
         let pending = self.pending.remove(place);
-        tracing::warn!("leader rejected {:?}: {denial}", pending.command);
+        tracing::warn!("leader rejected {}: {denial}", pending.command);
         self.answer(&pending.requesters, &Err(CommandError::Denied(denial.clone())));
         true
     }
@@ -164,7 +164,7 @@ impl Wanted {
                     continue;
                 }
                 Some(ChangeStatus::Denied(denial)) => {
-                    tracing::warn!("cannot carry out {:?}: {denial}", pending.command);
+                    tracing::warn!("cannot carry out {}: {denial}", pending.command);
                     self.answer(&pending.requesters, &Err(CommandError::Denied(denial)));
                     continue;
                 }
@@ -186,7 +186,7 @@ impl Wanted {
 
     fn give_up(&mut self, core: &Core, pending: &Pending) {
         tracing::warn!(
-            "gave up a change after {} s without a confirmation: {:?}",
+            "gave up a change after {} s without a confirmation: {}",
             ORDER_TIMEOUT.as_secs(),
             pending.command
         );
@@ -208,4 +208,14 @@ impl Wanted {
             }
         }
     }
+}
+
+#[test]
+fn a_denied_change_is_logged_in_words() {
+    let (mut wanted, (log, writer)) = (Wanted::default(), io::pipe().expect("a descriptor is free"));
+    wanted.add_own(Timestamp(0), TopologyChange::Remove { node: crate::types::NodeNumber(3) });
+    let logger = tracing_subscriber::fmt().with_writer(std::sync::Mutex::new(writer)).finish();
+    tracing::subscriber::with_default(logger, || wanted.denied(1, &Denial::NeedsUpgrade(14)));
+    let line = io::read_to_string(log).expect("it is text");
+    assert!(line.contains("leader rejected the removal of node 3: "), "{line}");
 }
