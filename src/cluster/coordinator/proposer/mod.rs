@@ -21,8 +21,8 @@ use crate::cluster::coordinator::timers::Timers;
 use crate::config::CoordinatorConfig;
 use crate::config::link::EXTENSION_MAX;
 use crate::message::failure::{Cause, Failure};
-use crate::message::peer::{Kind, Proposed, ReplicaResponse};
-use crate::types::{KeyHash, NodeNumber, RequestContext, Stamp, Timestamp, Version};
+use crate::message::peer::{Proposed, ReplicaResponse};
+use crate::types::{KeyHash, NodeNumber, RequestContext, Timestamp, Version};
 
 use promised_ballots::{ByHash, PromisedBallots};
 use round::Proposer;
@@ -57,7 +57,9 @@ struct Change {
     /// See [`Wanted`].
     requester: Option<NodeNumber>,
     holds: Option<Version>,
-    proposed: Owned,
+    /// What is proposed, without its change or value, and these bytes.
+    proposed: Proposed<'static>,
+    bytes: Box<[u8]>,
     traces: Traces,
     durable: bool,
     deadline: Timestamp,
@@ -66,6 +68,10 @@ struct Change {
 }
 
 impl Change {
+    fn changes(&self) -> bool {
+        !matches!(self.proposed, Proposed::Confirm)
+    }
+
     /// The deadline; it is extended, within a bound, while a long message of the change is `in_transfer`.
     fn deadline_if(&self, in_transfer: bool) -> Timestamp {
         if in_transfer { self.latest } else { self.deadline }
@@ -74,45 +80,6 @@ impl Change {
     /// Remaining time.
     fn remaining_ms(&self, now: Timestamp) -> u16 {
         (self.deadline.nanos_since(now) / 1_000_000).min(u64::from(u16::MAX)) as u16
-    }
-}
-
-/// An owned copy of what is proposed.
-enum Owned {
-    Confirm,
-    Change(Vec<u8>),
-    Write { kind: Kind, value: Vec<u8>, above: Stamp },
-}
-
-impl Owned {
-    fn of(proposed: Proposed<'_>) -> Self {
-        match proposed {
-            Proposed::Confirm => Self::Confirm,
-            Proposed::Change(change) => Self::Change(change.to_vec()),
-            Proposed::Write { content, above } => {
-                Self::Write { kind: content.kind(), value: content.value().to_vec(), above }
-            }
-        }
-    }
-
-    /// The stamp that its ballot must exceed.
-    fn above(&self) -> Stamp {
-        match self {
-            Self::Confirm | Self::Change(_) => Stamp::default(),
-            Self::Write { above, .. } => *above,
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        match self {
-            Self::Confirm => 0,
-            Self::Change(change) => change.len(),
-            Self::Write { value, .. } => value.len(),
-        }
-    }
-
-    fn changes(&self) -> bool {
-        !matches!(self, Self::Confirm)
     }
 }
 
@@ -184,7 +151,8 @@ impl Proposers {
             client: wanted.client,
             requester: wanted.requester,
             holds: wanted.holds,
-            proposed: Owned::of(wanted.proposed),
+            proposed: wanted.proposed.with_value(&[]),
+            bytes: wanted.proposed.value().into(),
             traces: wanted.traces,
             durable: wanted.context.durable,
             deadline: wanted.deadline,

@@ -220,7 +220,7 @@ impl Proposer {
     /// Takes the change at this place of the queue; the present one is at 0.
     fn take(&mut self, place: usize) -> Option<Change> {
         let change = self.queue.remove(place)?;
-        self.queue_bytes -= change.proposed.bytes();
+        self.queue_bytes -= change.bytes.len();
         self.durable -= usize::from(change.durable);
         Some(change)
     }
@@ -237,7 +237,7 @@ impl Proposer {
                 self.move_to_epoch(env);
             }
         }
-        self.queue_bytes += change.proposed.bytes();
+        self.queue_bytes += change.bytes.len();
         self.durable += usize::from(change.durable);
         self.queue.push_back(change);
         self.resume(env);
@@ -262,9 +262,8 @@ impl Proposer {
             self.next.given = self.next.given.common(reachable);
             let is_above = self.next.ballot.is_some_and(|next| next.stamp > above);
             seeded_bug!(BallotBelowTheCopies => let is_above = true);
-            let promised = front.is_some_and(|front| front.proposed.changes())
-                && self.quorum.is_met(self.next.given)
-                && is_above;
+            let promised =
+                front.is_some_and(|front| front.changes()) && self.quorum.is_met(self.next.given) && is_above;
             match self.next.ballot.take() {
                 Some(ballot) if promised && env.now < self.next.until => {
                     env.counts.rounds_fast_path += 1;

@@ -6,13 +6,13 @@
 
 use std::ops::Range;
 
-use super::super::Owned;
 use super::{Proposer, Replies};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::message::peer::{
-    Kind, LastAcceptance, OperationId, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Splice, Supersession,
+    Kind, LastAcceptance, OperationId, Proposed, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Splice,
+    Supersession,
 };
 use crate::seeded_bug::seeded_bug;
 
@@ -76,7 +76,7 @@ impl Proposer {
         let over = self.acceptances.decided_on.filter(|over| !over.expired).map(|over| over.version);
         let is_fresh = stale.is_none() || over.is_some() && front.holds == over;
         let bytes = self.value.bytes().len().max(attempt.replies.first.len());
-        let is_one = attempt.replies.count() == 1 && matches!(front.proposed, Owned::Change(_));
+        let is_one = attempt.replies.count() == 1 && matches!(front.proposed, Proposed::Change(_));
         let suffice = own != teller && both.is_within(self.promises.given) && self.quorum.is_met(both);
         (is_one && suffice && is_fresh && bytes <= env.config.spare_bytes_max).then_some(teller)
     }
@@ -84,7 +84,7 @@ impl Proposer {
     /// The replicas whose copies may be delayed until the next message. None if the round confirms a value: its reader
     /// has found a difference, which the next read would find again.
     fn spare<O>(&self, env: &Env<'_, O>) -> Set {
-        if !self.queue.front().is_some_and(|front| front.proposed.changes()) {
+        if !self.queue.front().is_some_and(|front| front.changes()) {
             return Set::default();
         }
         let own = self.replicas.place_of(env.view.own).map_or(Set::default(), |own| Set::default().with(own));

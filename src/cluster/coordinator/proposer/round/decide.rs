@@ -3,7 +3,7 @@
 //! Invariant: a decision is based on what a majority reported, or on what the proposer itself wrote last. A reply is
 //! sent once, after a majority holds the cell that it describes.
 
-use super::super::{Change, Owned};
+use super::super::Change;
 use super::acceptances::Acceptances;
 use super::promises::is_ample;
 use super::{Attempt, Next, Phase, Proposer, Replies};
@@ -15,7 +15,7 @@ use crate::cluster::view::RoutingView;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::Reply;
 use crate::message::failure::{Cause, Doubt, Failure};
-use crate::message::peer::{Cell, Kind, Rank, Room, Summary};
+use crate::message::peer::{Cell, Content, Kind, Proposed, Rank, Room, Summary};
 use crate::seeded_bug::seeded_bug;
 
 impl Proposer {
@@ -32,7 +32,7 @@ impl Proposer {
         let first_attempt = self.attempts.first();
         seeded_bug!(LostRoundsForgotten => let first_attempt = None);
         if let Some(first) = first_attempt
-            && front.proposed.changes()
+            && front.changes()
         {
             if let Some(own) = self.attempts.iter().find(|attempt| Some(attempt.version) == top) {
                 let replies = own.replies.clone();
@@ -52,19 +52,19 @@ impl Proposer {
         let expired = self.base.is_some_and(|base| base.kind.is_unmarked(wall));
         seeded_bug!(ExpiryByTwoClocks => let expired = false);
         // The reader has found replicas that differ, so all that promise get the same cell.
-        let settles = !front.proposed.changes() && self.base.is_some();
-        let is_change = matches!(front.proposed, Owned::Change(_));
+        let settles = !front.changes() && self.base.is_some();
+        let is_change = matches!(front.proposed, Proposed::Change(_));
         let (decided, replies) = match &front.proposed {
-            Owned::Confirm => (CellAction::Keep, Replies::default()),
-            Owned::Write { kind, value, .. } => {
+            Proposed::Confirm => (CellAction::Keep, Replies::default()),
+            Proposed::Write { content, .. } => {
                 self.evaluated.clear();
-                self.evaluated.value.extend_from_slice(value);
+                self.evaluated.value.extend_from_slice(&front.bytes);
                 (
-                    CellAction::Store(*kind),
+                    CellAction::Store(content.kind()),
                     Replies { first: vec![u8::from(live.is_some())], others: Vec::new() },
                 )
             }
-            Owned::Change(_) => self.evaluate(most, live, env),
+            Proposed::Change(_) => self.evaluate(most, live, env),
         };
         // A replica may have accepted an earlier attempt, which a later round would find unless this ballot is above
         // it.
@@ -122,7 +122,7 @@ impl Proposer {
         let (mut all, mut replies, mut made) = (CellAction::Keep, Replies::default(), Vec::new());
         let mut must_store_version = false;
         for (place, change) in self.queue.iter().take(most).enumerate() {
-            let Owned::Change(change) = &change.proposed else { break };
+            let Change { proposed: Proposed::Change(_), bytes: change, .. } = change else { break };
             let so_far = all;
             seeded_bug!(ChangesOfOneBase => let so_far = CellAction::Keep);
             let current = match so_far {
@@ -265,16 +265,16 @@ impl Proposer {
         let Some(front) = self.take(0) else { return };
         let (client, reply) = (front.client, &replies.first);
         let effect = match (&front.proposed, self.base) {
-            (Owned::Change(_), _) => Effect::ChangeDone { client, reply },
-            (Owned::Write { kind: Kind::Tombstone, .. }, _) => {
+            (Proposed::Change(_), _) => Effect::ChangeDone { client, reply },
+            (Proposed::Write { content: Content::Tombstone, .. }, _) => {
                 let existed = *reply == [1] || front.traces.existed;
                 Effect::Reply { client, outcome: Ok(Reply::Removed { existed }) }
             }
-            (Owned::Write { .. }, base) => {
+            (Proposed::Write { .. }, base) => {
                 let version = base.expect("what was written is there").rank.version;
                 Effect::Reply { client, outcome: Ok(Reply::Written { version }) }
             }
-            (Owned::Confirm, base) => {
+            (Proposed::Confirm, base) => {
                 let outcome = match base {
                     // The value was live when the decision was made.
                     Some(Summary { rank, kind: Kind::Value { expires_at } }) => {
@@ -300,7 +300,7 @@ impl Proposer {
         self.phase = Phase::Idle;
         for _ in 0..under_way {
             let Some(front) = self.take(0) else { return };
-            let failure = if !front.proposed.changes() || self.attempts.is_empty() {
+            let failure = if !front.changes() || self.attempts.is_empty() {
                 Failure::of(Cause::TooFewAgreed, front.traces.touched)
             } else {
                 Failure::Unknown(Doubt::ChangeUnconfirmed)

@@ -1,13 +1,15 @@
 //! Invariants of a proposer, checked whenever it evaluates the answers of replicas.
 
 #[cfg(test)]
-use super::super::{Change, Owned, Traces};
+use super::super::{Change, Traces};
 use super::acceptances::Acceptances;
 use super::{Phase, Proposer, Round};
 #[cfg(test)]
 use crate::cluster::coordinator::ask::ClientTag;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::invariant::{assert_invariants, first_violation};
+#[cfg(test)]
+use crate::message::peer::Proposed;
 #[cfg(test)]
 use crate::types::Timestamp;
 
@@ -51,13 +53,14 @@ impl Proposer {
     /// Puts the proposer into the state with `changes` queued, working on one of them or not.
     pub(in super::super) fn pretend(&mut self, changes: usize, works: bool) {
         let change = || {
-            let (client, proposed, traces) = (ClientTag(0), Owned::Confirm, Traces::default());
+            let (client, proposed, traces) = (ClientTag(0), Proposed::Confirm, Traces::default());
             let (deadline, latest) = (Timestamp(1), Timestamp(1));
             Change {
                 client,
                 requester: None,
                 holds: None,
                 proposed,
+                bytes: Box::default(),
                 traces,
                 durable: false,
                 deadline,

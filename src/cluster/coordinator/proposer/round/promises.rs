@@ -135,7 +135,7 @@ impl Proposer {
             return;
         }
         // The reader has found a difference, perhaps outside this majority, so all answers that arrive in time count.
-        let settles = self.queue.front().is_some_and(|front| !front.proposed.changes());
+        let settles = self.queue.front().is_some_and(|front| !front.changes());
         if settles && self.round.hedges == 0 && !self.round.pending.is_empty() {
             return;
         }
