@@ -12,11 +12,12 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::cells::change::{CellAction, ChangeInput, Evaluated};
+use crate::command::cells::Cells;
 use crate::command::codec::{ChangeReply, encode, encode_reply, replies, updates};
-use crate::command::evaluate::Cells;
 use crate::command::mutation::{self, Current, Mutation, NewValue, Rejection};
+use crate::command::owned::OwnedCommand;
 use crate::command::parse::Bounds;
-use crate::command::{self, Command, CommandError, Dialect, OwnedCommand, Reply, Update};
+use crate::command::{self, Command, CommandError, Dialect, Reply, Update};
 use crate::config::KEY_BYTES_MAX;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
@@ -117,7 +118,7 @@ impl<S> Overlay<'_, S> {
     /// The version that a client is told with `reply`.
     fn tell_version(&mut self, reply: &Reply<'_>) -> Version {
         let is_kept = self.action == CellAction::Keep;
-        // The value expired before it could be stored, but the client is told its version, so no other write may get it.
+        // The value expired before it was stored, but the client is told its version, so no other write may get it.
         self.evaluated.must_store_version = is_kept && self.found.is_none() && matches!(reply, Reply::Done);
         self.evaluated.ends_round = true;
         self.found.filter(|_| is_kept).map_or(self.version, |found| found.version)

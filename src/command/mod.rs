@@ -4,17 +4,18 @@
 //! clocks. A command is parsed once and evaluated on its key's value, and its reply is encoded once, where it is sent.
 
 pub mod budget;
+pub(crate) mod cells;
 pub(crate) mod codec;
 pub(crate) mod counted;
 pub(crate) mod decide;
 pub(crate) mod error;
-pub(crate) mod evaluate;
+mod evaluate;
 pub mod glob;
 pub mod keyspace;
 pub(crate) mod level;
 pub(crate) mod multi_key;
 pub mod mutation;
-mod owned;
+pub(crate) mod owned;
 pub(crate) mod parse;
 mod per_key;
 mod read;
@@ -33,7 +34,6 @@ use crate::protocol::resp::request::Arguments;
 pub(crate) use error::{CommandError, ScanEnd};
 pub(crate) use keyspace::scan::Scan;
 pub(crate) use multi_key::MultiKey;
-pub(crate) use owned::OwnedCommand;
 pub(crate) use per_key::PerKey;
 pub(crate) use read::Read;
 pub(crate) use render::{Dialect, begin_value, end_value, refuse, write, write_resp, write_value};

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 
+use crate::command::cells::{Cells, Held};
 use crate::command::error::CommandError;
-use crate::command::evaluate::{Cells, Held};
 use crate::command::mutation::{Mutation, NewValue};
 use crate::command::reply::Reply;
 use crate::command::string::bits::Combination;

@@ -26,7 +26,7 @@ mod replica;
 mod scan;
 mod shard_notes;
 mod sharing;
-mod sharing_cells;
+pub(crate) mod sharing_cells;
 mod slabs;
 mod stream;
 mod sweep;
@@ -48,7 +48,6 @@ pub use locked_shards::LockedShards;
 pub use memory::OutOfMemory;
 pub use scan::{Around, ScannedPage};
 pub use sharing::{Shareable, is_long};
-pub(crate) use sharing_cells::SharingCells;
 pub use sweep::{Garbage, Sweeper};
 
 use crate::cell_size::cell_bytes;

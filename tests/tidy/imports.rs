@@ -20,7 +20,7 @@ const LAYERS: [(&str, &[&str]); 19] = [
     ("protocol", &["message", "types", "config"]),
     ("command", &["cell_size", "cells", "protocol", "message", "metrics", "types", "config"]),
     ("store", &["cell_size", "cells", "command", "message", "protocol", "hybrid_clock", "types", "config"]),
-    ("durability", &["store", "protocol", "types", "config"]),
+    ("durability", &["store", "types", "config"]),
     ("metrics", &["types", "config"]),
     ("client", &["protocol", "message", "types", "config", "cluster", "tls"]),
     ("backup", &["client", "cluster", "durability", "store", "protocol", "message", "types", "config"]),

@@ -8,8 +8,8 @@
 use bytes::Bytes;
 
 use crate::command::budget::{Budget, Progress};
+use crate::command::cells::Cells;
 use crate::command::error::CommandError;
-use crate::command::evaluate::Cells;
 use crate::command::mutation::{Mutation, NewValue};
 use crate::command::string::bits::{self, Combination};
 use crate::config::work::{self, COMBINED_AT_ONCE_BYTES};

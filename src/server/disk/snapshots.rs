@@ -67,7 +67,7 @@ impl Snapshots {
         }
     }
 
-    /// Ends a snapshot that is being written, which is not needed because the log is complete, and tells a check to end.
+    /// Ends a running snapshot, which is not needed because the log is complete, and tells a check to end.
     pub(super) fn cancel(&mut self) {
         self.cancels.store(true, Ordering::Relaxed);
         self.writing.take().into_iter().for_each(|writing| _ = writing.thread.join());

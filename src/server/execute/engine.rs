@@ -8,10 +8,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cell_size::INLINE_VALUE_BYTES_MAX;
+use crate::command::CommandError;
 use crate::command::budget::Budget;
 use crate::command::counted::OPERATIONS;
+use crate::command::owned::OwnedCommand;
 use crate::command::parse::Bounds;
-use crate::command::{CommandError, OwnedCommand};
 use crate::config::turn::TIMES_ALL_BELOW_US;
 use crate::config::{Durability, Limits, work};
 use crate::hybrid_clock::HybridClock;

@@ -8,11 +8,12 @@ use bytes::Bytes;
 
 use crate::cell_size::{INLINE_VALUE_BYTES_MAX, cell_bytes};
 use crate::command::budget::Progress;
-use crate::command::evaluate::{Cells, Held};
+use crate::command::cells::{Cells, Held};
 use crate::command::multi_key::put_if_none;
 use crate::command::mutation::{Current, Mutation};
+use crate::command::owned::OwnedCommand;
 use crate::command::string::bitop::Combining;
-use crate::command::{self, Command, CommandError, MultiKey, OwnedCommand, Reply};
+use crate::command::{self, Command, CommandError, MultiKey, Reply};
 use crate::config::work;
 use crate::hybrid_clock::HybridClock;
 use crate::protocol::resp::reply;

@@ -6,7 +6,8 @@
 
 use crate::command::budget::Progress;
 use crate::command::mutation::{Mutation, NewValue};
-use crate::command::{CommandError, Dialect, OwnedCommand, PerKey, Read};
+use crate::command::owned::OwnedCommand;
+use crate::command::{CommandError, Dialect, PerKey, Read};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::turn::KEYS_AHEAD;
 use crate::config::work;

@@ -9,7 +9,8 @@ use bytes::Bytes;
 
 use crate::command::budget::Budget;
 use crate::command::counted::operation_of;
-use crate::command::{Command, Dialect, OwnedCommand, PerKey};
+use crate::command::owned::OwnedCommand;
+use crate::command::{Command, Dialect, PerKey};
 use crate::config::work;
 use crate::message::RequestBatch;
 use crate::protocol::FrameLimits;

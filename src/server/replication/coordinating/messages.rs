@@ -1,7 +1,7 @@
 //! The messages of a worker's coordinator to nodes, until the turn sends them.
 //!
-//! Invariant: the bytes that wait for a node are bounded; a message beyond that is listed as unsendable. A long value is
-//! shared, and is staged apart from the short messages so that they can overtake it.
+//! Invariant: the bytes that wait for a node are bounded; a message beyond that is listed as unsendable. A long value
+//! is shared, and is staged apart from the short messages so that they can overtake it.
 
 use crate::cluster::link::{Long, Staged};
 use crate::config::link::{LONG_VALUE_BYTES_MIN, OUTPUT_BYTES_MAX, OUTPUT_VALUES_MAX};

@@ -7,7 +7,8 @@ use crate::protocol::FrameLimits;
 use crate::protocol::frame::{Split, split_frame};
 use crate::protocol::peer::{PeerMessage, decode_peer};
 use crate::server::shared::cluster::ClusterHandle;
-use crate::store::{Shareable, SharingCells, Store};
+use crate::store::sharing_cells::SharingCells;
+use crate::store::{Shareable, Store};
 use crate::types::WallTime;
 
 /// Serves a request. If its version is close to the persisted clock bound, has the bound raised; never for a refused

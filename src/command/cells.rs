@@ -1,0 +1,38 @@
+//! The set of cells against which a command is evaluated.
+
+use bytes::Bytes;
+
+use crate::command::mutation::{Current, Mutation, Rejection};
+use crate::types::{Version, WallTime};
+
+/// The value and expiry time of a key, for use after the evaluation.
+pub(crate) struct Held {
+    pub(crate) version: Version,
+    pub(crate) expires_at: Option<WallTime>,
+    pub(crate) value: Bytes,
+}
+
+/// The cells of a command's keys. Nothing else changes them during the evaluation.
+pub(crate) trait Cells {
+    /// Why a key cannot be changed.
+    type Error: From<Rejection>;
+
+    /// Passes the live cell of a key to `read`.
+    fn read<R>(&mut self, key: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R;
+
+    /// Changes a key; after an error it is unchanged.
+    fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), Self::Error>;
+
+    /// The value of a key: a copy, unless the cells can share it.
+    fn get(&mut self, key: &[u8]) -> Option<Held> {
+        self.read(key, |current| {
+            let Current { version, expires_at, value } = current?;
+            Some(Held { version, expires_at, value: Bytes::copy_from_slice(value) })
+        })
+    }
+
+    /// The version of a key, if it exists.
+    fn version(&mut self, key: &[u8]) -> Option<Version> {
+        self.read(key, |current| current.map(|current| current.version))
+    }
+}
