@@ -30,87 +30,52 @@
 // Tests and tools use more than the node and the clients do.
 #![cfg_attr(not(feature = "internals"), allow(dead_code, unreachable_pub, unused_imports))]
 
-/// The modules, which ARCHITECTURE.md describes. They are in a private one so that one `cfg` can open all of them.
-#[path = ""]
-mod internals {
-    #[cfg(feature = "cli")]
-    pub mod backup;
-    #[cfg(feature = "node")]
-    pub mod cells;
-    #[cfg(feature = "cli")]
-    pub mod cli;
-    #[cfg(feature = "node")]
-    pub mod cluster;
-    #[cfg(feature = "node")]
-    pub mod command;
-    #[cfg(feature = "node")]
-    pub mod config;
-    #[cfg(feature = "node")]
-    pub mod durability;
-    #[cfg(feature = "internals")]
-    pub mod history;
-    #[cfg(feature = "node")]
-    pub mod hybrid_clock;
-    #[cfg(feature = "cli")]
-    pub mod local;
-    pub mod message;
-    pub mod protocol;
-    #[cfg(feature = "node")]
-    pub mod seeded_bug;
-    #[cfg(feature = "node")]
-    pub mod server;
-    #[cfg(feature = "node")]
-    pub mod store;
-    #[cfg(feature = "tls")]
-    pub mod tls;
-
-    /// The part that clients use.
-    #[cfg(not(feature = "node"))]
-    pub mod cluster {
-        pub mod placement;
-        pub mod ring;
-    }
-
-    /// The part that clients use.
-    #[cfg(not(feature = "node"))]
-    pub mod config {
-        pub mod client;
-    }
-}
-
-// Tests, benches, fuzz targets and tools need the modules.
-#[cfg(feature = "internals")]
-pub use internals::*;
-#[cfg(not(feature = "internals"))]
-use internals::*;
+// ARCHITECTURE.md describes the modules. Tests, benches, fuzz targets and tools need them to be public.
+cfg_if::public! { if #[cfg(feature = "internals")] {
+    #[cfg(feature = "cli")] mod backup;
+    #[cfg(feature = "node")] mod cells;
+    #[cfg(feature = "cli")] mod cli;
+    #[cfg(feature = "node")] mod cluster;
+    #[cfg(feature = "node")] mod command;
+    #[cfg(feature = "node")] mod config;
+    #[cfg(feature = "node")] mod durability;
+    #[cfg(feature = "internals")] mod history;
+    #[cfg(feature = "node")] mod hybrid_clock;
+    #[cfg(feature = "cli")] mod local;
+    #[cfg(feature = "node")] mod seeded_bug;
+    #[cfg(feature = "node")] mod server;
+    #[cfg(feature = "node")] mod store;
+    #[cfg(feature = "tls")] mod tls;
+}}
 
 #[cfg(feature = "node")]
 mod cell_size;
+mod cfg_if;
 #[cfg(feature = "node")]
 mod metrics;
 
-// `client`, `types`, `message` and `protocol` are the deprecated first paths of the names below.
+// These are the deprecated first paths of the names below, so they are public and hidden.
 #[cfg(feature = "client")]
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod client;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
+pub mod message;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
+pub mod protocol;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod types;
-#[cfg(not(feature = "internals"))]
-#[doc(hidden)]
-pub mod message {
-    pub use crate::internals::message::{
-        Batch, Condition, Counter, Envelope, ExpiryChange, Keys, OperationStats, Outcome, Outcomes, Refusal,
-        Reply, Request, RequestBatch, RequestId, Stats, description,
-    };
 
-    pub(crate) use crate::internals::message::*;
+/// The part that clients use.
+#[cfg(not(feature = "node"))]
+mod cluster {
+    pub mod placement;
+    pub mod ring;
 }
-#[cfg(not(feature = "internals"))]
-#[doc(hidden)]
-pub mod protocol {
-    pub use crate::internals::protocol::{Fault, Field, FrameLimits, Limits, ProtocolError};
 
-    pub(crate) use crate::internals::protocol::*;
+/// The part that clients use.
+#[cfg(not(feature = "node"))]
+mod config {
+    pub mod client;
 }
 
 #[cfg(feature = "cli")]
@@ -123,14 +88,14 @@ pub use client::{
 };
 #[cfg(feature = "internals")]
 pub use command::decide::{decide, encode_update, resp_reply};
-pub use internals::message::description::{
+pub use message::description::{
     Cluster, ClusterNode, ClusterSettings, LossDescription, RebalanceDescription,
 };
-pub use internals::message::{
+pub use message::{
     Condition, Counter, ExpiryChange, Keys, OperationStats, Outcome, Outcomes, Refusal, Reply, Request,
     RequestBatch, RequestId, Stats,
 };
-pub use internals::protocol::{Fault, Field, FrameLimits, ProtocolError};
+pub use protocol::{Fault, Field, FrameLimits, ProtocolError};
 #[cfg(feature = "node")]
 pub use server::EmbeddedNode;
 #[cfg(feature = "node")]

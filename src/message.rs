@@ -5,24 +5,22 @@
 //! All types borrow from the received bytes; lists stay encoded and are iterated in place. [`crate::protocol`] encodes
 //! them, and the server handles them.
 
-#[cfg(feature = "node")]
-pub mod consensus;
-#[cfg(feature = "node")]
-pub mod control;
 pub mod description;
-pub mod endpoint;
-#[cfg(feature = "node")]
-pub mod failure;
-#[cfg(feature = "node")]
-pub mod gossip;
-#[cfg(feature = "node")]
-pub mod peer;
 pub(crate) mod settings;
-#[cfg(feature = "node")]
-pub mod topology;
+
+cfg_if::public! { if #[cfg(feature = "internals")] {
+    #[cfg(feature = "node")] mod consensus;
+    #[cfg(feature = "node")] mod control;
+    mod endpoint;
+    #[cfg(feature = "node")] mod failure;
+    #[cfg(feature = "node")] mod gossip;
+    #[cfg(feature = "node")] mod peer;
+    #[cfg(feature = "node")] mod topology;
+}}
 
 use serde::{Deserialize, Serialize};
 
+use crate::cfg_if;
 use crate::types::{Level, Version, WallTime};
 
 /// Deprecated: the earlier name of [`RequestBatch`].

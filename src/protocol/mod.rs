@@ -6,38 +6,30 @@
 //! `peer` messages between nodes, and `codec` contains the primitives. None of it interprets messages.
 
 #[cfg(feature = "node")]
-pub mod acknowledgement;
-#[cfg(feature = "node")]
-pub mod addresses;
-#[cfg(feature = "node")]
 mod cell;
-#[cfg(feature = "node")]
-pub mod chunk;
-pub mod client;
 mod codec;
 #[cfg(feature = "node")]
-pub mod control;
-pub mod frame;
-#[cfg(feature = "node")]
-pub mod gossip;
-#[cfg(feature = "node")]
-pub mod handshake;
-#[cfg(feature = "node")]
-pub mod metadata;
-#[cfg(feature = "node")]
-pub mod page;
-#[cfg(feature = "node")]
-pub mod peer;
-pub mod preamble;
-#[cfg(feature = "node")]
 mod proposal;
-#[cfg(feature = "node")]
-pub mod range_copy;
-#[cfg(feature = "node")]
-pub mod record;
-#[cfg(feature = "node")]
-pub mod resp;
 
+cfg_if::public! { if #[cfg(feature = "internals")] {
+    #[cfg(feature = "node")] mod acknowledgement;
+    #[cfg(feature = "node")] mod addresses;
+    #[cfg(feature = "node")] mod chunk;
+    mod client;
+    #[cfg(feature = "node")] mod control;
+    mod frame;
+    #[cfg(feature = "node")] mod gossip;
+    #[cfg(feature = "node")] mod handshake;
+    #[cfg(feature = "node")] mod metadata;
+    #[cfg(feature = "node")] mod page;
+    #[cfg(feature = "node")] mod peer;
+    mod preamble;
+    #[cfg(feature = "node")] mod range_copy;
+    #[cfg(feature = "node")] mod record;
+    #[cfg(feature = "node")] mod resp;
+}}
+
+use crate::cfg_if;
 use crate::message::{Refusal, RequestId};
 
 /// Maximum sizes of received messages. Larger ones are refused, not stored.

@@ -8,16 +8,17 @@ use crate::Violation;
 use crate::source::{Source, is_word, line_of, word_offsets};
 
 /// Who may import whom. A new module gets a row here, with as little in it as will do.
-const LAYERS: [(&str, &[&str]); 19] = [
+const LAYERS: [(&str, &[&str]); 20] = [
     (SEEDED_BUG, &[]),
+    ("cfg_if", &[]),
     ("types", &[]),
     ("tls", &[]),
     ("cell_size", &[]),
     ("config", &["types", "message", "tls"]),
     ("hybrid_clock", &["types"]),
-    ("message", &["types"]),
+    ("message", &["cfg_if", "types"]),
     ("cells", &["types", "message", "config"]),
-    ("protocol", &["message", "types", "config"]),
+    ("protocol", &["cfg_if", "message", "types", "config"]),
     ("command", &["cell_size", "cells", "protocol", "message", "metrics", "types", "config"]),
     ("store", &["cell_size", "cells", "command", "message", "protocol", "hybrid_clock", "types", "config"]),
     ("durability", &["store", "types", "config"]),

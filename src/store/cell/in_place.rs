@@ -16,7 +16,7 @@ impl Cell {
     /// followed by `added`. Returns `false`, with nothing changed, if this needs another allocation or a reader may
     /// share the cell.
     #[inline(always)]
-    pub(in super::super) fn change_in_place(
+    pub(in crate::store) fn change_in_place(
         &mut self,
         version: Version,
         expires_at: Option<WallTime>,
@@ -51,7 +51,7 @@ impl Cell {
     /// Replaces version and expiry time, and overwrites the value from `offset` on with `part`, in place. A value
     /// outside the cell may grow. Returns `false`, with nothing changed, if this needs another cell, or if a reply or
     /// message shares the value.
-    pub(in super::super) fn splice(
+    pub(in crate::store) fn splice(
         &mut self,
         version: Version,
         expires_at: Option<WallTime>,

@@ -35,7 +35,7 @@ impl Topology {
     }
 
     /// Whether no node waits for keys, and keys have the configured number of replicas.
-    pub(in super::super) fn is_as_wanted(&self) -> bool {
+    pub(in crate::cluster::topology) fn is_as_wanted(&self) -> bool {
         self.replicas_per_key == self.settings.replication_factor
             && self.nodes.values().all(|node| node.state != NodeState::Unassigned)
     }
@@ -113,7 +113,7 @@ impl Topology {
 
     /// Whether a joining node is dead, so that the rebalance must be cancelled. Dead owners do not count: without them
     /// the rebalance would only start again.
-    pub(in super::super) fn joins_while_dead(&self, dead: &BTreeSet<NodeNumber>) -> bool {
+    pub(in crate::cluster::topology) fn joins_while_dead(&self, dead: &BTreeSet<NodeNumber>) -> bool {
         let joins = |node: &NodeNumber| {
             self.nodes.get(node).is_some_and(|present| present.state == NodeState::Joining)
         };
@@ -122,7 +122,7 @@ impl Topology {
 
     /// Returns whether a report of `node` would end the rebalance while, for some arc, no majority of the future owners
     /// is in `live`. A dead one may return without its data.
-    pub(in super::super) fn ends_too_early(
+    pub(in crate::cluster::topology) fn ends_too_early(
         &self,
         node: NodeNumber,
         live: impl Fn(&NodeNumber) -> bool,
@@ -136,7 +136,7 @@ impl Topology {
 
     /// Returns why a rebalance to `next` should not start now: it could not end, because nodes that it waits for are
     /// dead or have lost their data. Going back to the present ring is always possible.
-    pub(in super::super) fn denies_move(
+    pub(in crate::cluster::topology) fn denies_move(
         &self,
         next: &RingMembers,
         dead: &BTreeSet<NodeNumber>,

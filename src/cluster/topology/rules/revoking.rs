@@ -52,7 +52,7 @@ impl Topology {
 
     /// Checks whether the other replicas can do without the node that `command` revokes: those that are active and not
     /// in `dead` are a majority. Any other command passes.
-    pub(in super::super::super) fn judge_revocation(
+    pub(in crate::cluster) fn judge_revocation(
         &self,
         command: &TopologyChange,
         dead: &BTreeSet<NodeNumber>,

@@ -51,7 +51,7 @@ impl Proposer {
 #[cfg(test)]
 impl Proposer {
     /// Puts the proposer into the state with `changes` queued, working on one of them or not.
-    pub(in super::super) fn pretend(&mut self, changes: usize, works: bool) {
+    pub(in crate::cluster::coordinator::proposer) fn pretend(&mut self, changes: usize, works: bool) {
         let change = || {
             let (client, proposed, traces) = (ClientTag(0), Proposed::Confirm, Traces::default());
             let (deadline, latest) = (Timestamp(1), Timestamp(1));

@@ -13,7 +13,7 @@ use crate::message::peer::OperationId;
 
 impl Proposer {
     /// Asks silent replicas again or begins another round, and replies to clients whose deadline has passed.
-    pub(in super::super) fn hedge<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+    pub(in crate::cluster::coordinator::proposer) fn hedge<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         let now = env.now;
         let in_transfer = self.is_in_transfer(env);
         let late = |front: &Change| front.deadline_if(in_transfer) <= now;
@@ -66,7 +66,7 @@ impl Proposer {
 
 impl Proposer {
     /// Bytes of the present value.
-    pub(in super::super) fn value_bytes(&self) -> usize {
+    pub(in crate::cluster::coordinator::proposer) fn value_bytes(&self) -> usize {
         self.value.bytes().len()
     }
 
