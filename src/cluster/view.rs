@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::cluster::anti_entropy::answer::ComparedCells;
 use crate::cluster::replica::Cells;
 use crate::cluster::ring::{Ring, lacks, pairs};
-use crate::message::peer::{ReplicaRequest, ReplicaTask};
+use crate::message::peer::ReplicaRequest;
 use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Token, Version, WallTime};
@@ -158,10 +158,7 @@ impl RoutingView {
     ) -> bool {
         seeded_bug!(LeftoversShown => return false);
         self.receiving.is_some_and(|since| since > cleaned)
-            && matches!(
-                request.task,
-                ReplicaTask::Read | ReplicaTask::ReadVersion | ReplicaTask::Prepare { .. }
-            )
+            && request.task.tells_cell()
             && !self.owns(self.own, cells.token(request.key))
             && cells.inspect(request.key, |cell| cell.is_some())
     }

@@ -218,6 +218,15 @@ impl<'a> ReplicaTask<'a> {
         }
     }
 
+    /// Whether the answer describes the present cell.
+    #[must_use]
+    pub const fn tells_cell(&self) -> bool {
+        match self {
+            Self::Read | Self::ReadVersion | Self::Prepare { .. } => true,
+            Self::Write(_) | Self::Repair(_) | Self::Accept { .. } | Self::Splice(_) => false,
+        }
+    }
+
     /// The highest version that the task stores or promises.
     #[inline]
     #[must_use]

@@ -99,11 +99,8 @@ impl Read {
                     context.parked.insert(place);
                 }
             }
-            ReplicaResult::Applied { .. }
-            | ReplicaResult::Superseded { .. }
-            | ReplicaResult::Promised(_)
-            | ReplicaResult::Accepted { .. }
-            | ReplicaResult::Proposal(_) => {}
+            // Other answers belong to requests that this operation does not send.
+            _ => {}
         }
         self.judge(false, context, env)
     }

@@ -147,13 +147,8 @@ impl Write {
             ReplicaResult::Superseded { by, what } => self.note_superseded(place, by, what),
             ReplicaResult::Refused(refusal) if refusal.passes() => context.parked.insert(place),
             ReplicaResult::Refused(refusal) => self.refusal = Some(refusal),
-            ReplicaResult::Cell(_)
-            | ReplicaResult::Summary(_)
-            | ReplicaResult::Promised(_)
-            | ReplicaResult::Accepted { .. }
-            | ReplicaResult::Proposal(_) => {
-                self.refusal = Some(ReplicaRefusal::NotServing);
-            }
+            // Other answers belong to requests that this operation does not send.
+            _ => self.refusal = Some(ReplicaRefusal::NotServing),
         }
         self.judge(false, context, env)
     }

@@ -63,12 +63,8 @@ impl WriteBack {
             ReplicaResult::Superseded { .. } | ReplicaResult::Refused(ReplicaRefusal::Promised) => {
                 return Step::Agree;
             }
-            ReplicaResult::Refused(_)
-            | ReplicaResult::Cell(_)
-            | ReplicaResult::Summary(_)
-            | ReplicaResult::Promised(_)
-            | ReplicaResult::Accepted { .. }
-            | ReplicaResult::Proposal(_) => {}
+            // No other answer says that the replica holds the cell.
+            _ => {}
         }
         self.judge(context, env)
     }

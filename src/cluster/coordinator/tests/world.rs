@@ -208,9 +208,7 @@ impl World {
                     ReplicaTask::ReadVersion => OwnedTask::ReadVersion,
                     ReplicaTask::Write(cell) => OwnedTask::Write(own(&cell)),
                     ReplicaTask::Repair(cell) => OwnedTask::Repair(own(&cell)),
-                    ReplicaTask::Prepare { .. } | ReplicaTask::Accept { .. } | ReplicaTask::Splice(_) => {
-                        unreachable!("nothing is agreed on here")
-                    }
+                    _ => unreachable!("nothing is agreed on here"),
                 };
                 let (operation, key) = (request.operation, request.key.to_vec());
                 sent.push(Packet::ReplicaRequest { to: usize::from(to.0), from: node, operation, key, task });
