@@ -5,7 +5,7 @@
 //! done.
 
 use crate::command::budget::Progress;
-use crate::command::mutation::{Mutation, NewValue};
+use crate::command::mutation::Mutation;
 use crate::command::owned::OwnedCommand;
 use crate::command::{CommandError, Dialect, PerKey, Read};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
@@ -17,7 +17,7 @@ use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::LongCommand;
 use crate::server::execute::reads::read_one;
-use crate::server::execute::updates::put;
+use crate::server::execute::updates::{put, put_held};
 use crate::server::net::output::Output;
 use crate::types::KeyHash;
 
@@ -55,8 +55,10 @@ impl Act {
             }
             PerKey::Put => {
                 let value = value();
-                let held = engine.shareable().slice(value);
-                put(engine, hash, key, held.as_ref().map_or(NewValue::Bytes(value), NewValue::Held))?;
+                match engine.shareable().slice(value) {
+                    None => put(engine, hash, key, value)?,
+                    Some(held) => put_held(engine, hash, key, &held)?,
+                }
             }
             PerKey::Get => {
                 read_one(engine, hash, key, Read::Value, self.dialect, out);

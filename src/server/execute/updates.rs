@@ -23,15 +23,22 @@ impl From<OutOfMemory> for CommandError {
 
 /// Stores a value unconditionally.
 #[inline]
-pub(super) fn put(
+pub(super) fn put(engine: &mut Engine, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), CommandError> {
+    let mutation = Mutation::Store { value: NewValue::Bytes(value), expires_at: None };
+    let done = engine.shared.store.update(hash, key, &mut engine.clock, |_| (mutation, ()));
+    done.map(|_| ()).map_err(CommandError::from)
+}
+
+/// Stores shared bytes unconditionally.
+#[cold]
+pub(super) fn put_held(
     engine: &mut Engine,
     hash: KeyHash,
     key: &[u8],
-    value: NewValue<'_>,
+    held: &Bytes,
 ) -> Result<(), CommandError> {
-    let mutation = Mutation::Store { value, expires_at: None };
-    let done = engine.shared.store.update(hash, key, &mut engine.clock, |_| (mutation, ()));
-    done.map(|_| ()).map_err(CommandError::from)
+    let mutation = Mutation::Store { value: NewValue::Held(held), expires_at: None };
+    Ok(engine.shared.store.update(hash, key, &mut engine.clock, |_| (mutation, ())).map(drop)?)
 }
 
 /// Returns the mutation with its value in `held` if that is a part of `shareable`, so that the store does not copy it.
@@ -94,7 +101,7 @@ pub(crate) fn set(
     out: &mut Output,
 ) -> Result<(), CommandError> {
     engine.check_sizes(key, value.len())?;
-    put(engine, hash, key, NewValue::Bytes(value))?;
+    put(engine, hash, key, value)?;
     reply::ok(out.bytes());
     Ok(())
 }
