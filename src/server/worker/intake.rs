@@ -186,13 +186,12 @@ impl Intake {
         let waits = if engine.budget.is_spent() { ran.leave_long(engine, consumed) } else { None };
         let high = output_bytes_max(&engine.limits, length);
         let authenticated = connection.session.is_authenticated();
-        let is_held = matches!(own, Some(Own::Held(_)));
         if let Some(Own::Held(bytes)) = &own {
             share_input(engine, replication.as_deref_mut(), Some(bytes));
         }
         let (stopped_at, query) = ran.run(engine, replication.as_deref_mut(), connection, &mut output, high);
         let stopped_at = stopped_at.or(waits);
-        if is_held {
+        if let Some(Own::Held(_)) = own {
             share_input(engine, replication, None);
         }
         if let Some(Kind::Command(id)) = batch.requests[span.first..span.end].last().map(|last| last.kind) {

@@ -263,7 +263,7 @@ impl Proposer {
             let is_above = self.next.ballot.is_some_and(|next| next.stamp > above);
             seeded_bug!(BallotBelowTheCopies => let is_above = true);
             let promised =
-                front.is_some_and(|front| front.changes()) && self.quorum.is_met(self.next.given) && is_above;
+                front.is_some_and(Change::changes) && self.quorum.is_met(self.next.given) && is_above;
             match self.next.ballot.take() {
                 Some(ballot) if promised && env.now < self.next.until => {
                     env.counts.rounds_fast_path += 1;

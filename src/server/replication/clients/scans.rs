@@ -317,13 +317,10 @@ impl ClusterScans {
             Ok(Needs::Nothing) | Err(_) => {}
         }
         let Task { reply_to, purpose, .. } = self.tasks.remove(slot);
+        let Outbox { replies, turn, .. } = &mut operations.outbox;
         match (needs, purpose) {
-            (Err(error), _) => {
-                operations.outbox.replies.finish(reply_to, error.into(), &operations.outbox.turn)
-            }
-            (_, Purpose::List(listing)) => {
-                operations.outbox.replies.finish(reply_to, KeptReply::Keys(listing), &operations.outbox.turn)
-            }
+            (Err(error), _) => replies.finish(reply_to, error.into(), turn),
+            (_, Purpose::List(listing)) => replies.finish(reply_to, KeptReply::Keys(listing), turn),
             _ => {}
         }
     }

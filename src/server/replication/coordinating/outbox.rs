@@ -174,7 +174,7 @@ impl Effects for Outbox {
         };
         match (self.waiting.remove(client.0 as usize), &effect) {
             (Waiting::Client(to), Effect::Reply { outcome: Ok(reply), .. }) => {
-                self.replies.reply(to, reply, &mut self.turn)
+                self.replies.reply(to, reply, &mut self.turn);
             }
             (
                 waiting @ (Waiting::Client(_) | Waiting::Clients { .. }),

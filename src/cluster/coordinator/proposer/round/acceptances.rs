@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 
+use super::super::Change;
 use super::{Proposer, Replies};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
@@ -84,7 +85,7 @@ impl Proposer {
     /// The replicas whose copies may be delayed until the next message. None if the round confirms a value: its reader
     /// has found a difference, which the next read would find again.
     fn spare<O>(&self, env: &Env<'_, O>) -> Set {
-        if !self.queue.front().is_some_and(|front| front.changes()) {
+        if !self.queue.front().is_some_and(Change::changes) {
             return Set::default();
         }
         let own = self.replicas.place_of(env.view.own).map_or(Set::default(), |own| Set::default().with(own));
