@@ -54,7 +54,7 @@ impl Effects for Sink {
                 self.sent.push((to, bytes));
             }
             Effect::ChangeDone { reply, .. } => {
-                self.told.push(Some(String::from_utf8_lossy(reply).parse().expect("a number")))
+                self.told.push(Some(String::from_utf8_lossy(reply).parse().expect("a number")));
             }
             Effect::Reply { outcome: Err(Failure::Unknown(_)), .. } => self.told.push(None),
             Effect::Reply { outcome, .. } => panic!("{outcome:?}"),

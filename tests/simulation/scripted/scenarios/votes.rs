@@ -123,13 +123,8 @@ fn a_write_that_was_handed_over_to_a_new_owner() -> Vec<String> {
     writer.adopt(Arc::new(view(3, 100)), &mut written);
     world.deliver(&mut writer, &mut written, &[a, d]);
     let (mut reader, mut read) = coordinator(view(3, after[0].0), 4, 3);
-    let ask = Ask {
-        client: ClientTag(0),
-        key,
-        hash,
-        context: RequestContext::at(Level::Quorum),
-        action: Action::Get,
-    };
+    let context = RequestContext::at(Level::Quorum);
+    let ask = Ask { client: ClientTag(0), key, hash, context, action: Action::Get };
     reader.begin(Timestamp(1), &ask, &mut read);
     for _ in 0..8 {
         world.deliver(&mut reader, &mut read, &[a, d, c]);
@@ -206,13 +201,8 @@ fn a_page_that_comes_after_it_was_reported_up_to_when_cells_were_streamed() {
     }
     println!("the movement has ended; those who proposed have ended too");
     world.epoch = Epoch(3);
-    let ask = Ask {
-        client: ClientTag(0),
-        key,
-        hash,
-        context: RequestContext::at(Level::Quorum),
-        action: Action::Get,
-    };
+    let context = RequestContext::at(Level::Quorum);
+    let ask = Ask { client: ClientTag(0), key, hash, context, action: Action::Get };
     let mut told = Vec::new();
     for (own, other) in [(d, c), (a, d)] {
         let (mut reader, mut read) = coordinator(view(3, own, &[other], latest), 3 + u32::from(own.0), 4);
