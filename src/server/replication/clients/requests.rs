@@ -100,6 +100,8 @@ impl Dispatcher<'_, '_> {
     pub(crate) fn check(&self, context: RequestContext) -> Result<(), CommandError> {
         match context.durable {
             false => Ok(()),
+            // A node that has no ring yet does not know the protocol either, and its coordinator refuses everything.
+            true if self.operations.view.ring.replicas() == 0 => Ok(()),
             true if self.operations.view.protocol >= ProtocolVersions::V13 => self.engine.check_durable(),
             true => Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V13))),
         }
