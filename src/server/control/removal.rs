@@ -126,7 +126,9 @@ impl Removal {
         let awaits_all = self.served || now < reported_at.after(CLOCK_WAIT_MAX);
         let alive = |node: &&NodeNumber| {
             let counts = awaits_all || core.lines.link(**node).is_some_and(Link::is_up);
-            **node != own && counts && core.suspected_or_dead.get(node) != Some(&Liveness::Dead)
+            let is_dead = core.suspected_or_dead.get(node) == Some(&Liveness::Dead);
+            // A node that was cut off has taken all others for dead, and they gossip with it no more.
+            self.reporters.contains(node) || **node != own && counts && !is_dead
         };
         let others: Vec<&NodeNumber> = ours.nodes.keys().filter(alive).collect();
         let agree = others.iter().filter(|node| self.reporters.contains(**node)).count();
