@@ -275,6 +275,13 @@ pub struct Config {
     pub owns_process: bool,
 }
 
+impl Config {
+    /// The number of promises that the store keeps, which is a multiple of those that one worker remembers.
+    pub(crate) fn promises_max(&self) -> usize {
+        self.cluster.as_ref().map_or(PROMISES_MAX, |cluster| 4 * cluster.coordinator.promised_ballots_max)
+    }
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {

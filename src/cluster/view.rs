@@ -97,6 +97,7 @@ impl RoutingView {
     /// Whether `node` counts toward quorums, according to the topology.
     #[must_use]
     pub fn in_quorum(&self, node: NodeNumber) -> bool {
+        seeded_bug!(RevokedCounted => return !self.recovering.contains(&node));
         !self.recovering.contains(&node) && !self.is_revoked(node)
     }
 

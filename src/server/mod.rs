@@ -133,7 +133,8 @@ impl RunningNode {
             store: Store::new(&StoreConfig {
                 hash_seed: hash_seed.unwrap_or(config.store.hash_seed),
                 ..config.store.clone()
-            }),
+            })
+            .with_promises_max(config.promises_max()),
             limits: Limits {
                 // Here this is the share of one worker. A worker that holds no more never closes connections.
                 buffered_bytes_max: limits.buffered_bytes_max / count,

@@ -6,6 +6,9 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+/// A run of many seeds ends when so many have failed.
+const BROKEN_MAX: usize = 12;
+
 /// The combined counters of several runs.
 pub(crate) trait Total: Default + Send {
     /// Adds the counters of another run.
@@ -56,7 +59,7 @@ pub(crate) fn hold<T: Total>(
     run: impl Fn(u64) -> (T, Option<String>) + Sync,
 ) -> (u64, T) {
     let (seeds, total) = (Mutex::new(seeds), Mutex::new((0, T::default())));
-    let (broken, stop) = (Mutex::new(None), AtomicBool::new(false));
+    let (broken, stop) = (Mutex::new(Vec::new()), AtomicBool::new(false));
     let work = || {
         while !stop.load(Ordering::Relaxed) {
             let Some(seed) = seeds.lock().expect("no thread panics with it").next() else { break };
@@ -67,8 +70,10 @@ pub(crate) fn hold<T: Total>(
             total.0 += 1;
             total.1.add(&counted);
             if let Some(why) = why {
-                stop.store(true, Ordering::Relaxed);
-                *broken.lock().expect("no thread panics with it") = Some((seed, why));
+                println!("seed {seed} breaks {why}");
+                let mut broken = broken.lock().expect("no thread panics with it");
+                broken.push(seed);
+                stop.store(broken.len() >= BROKEN_MAX, Ordering::Relaxed);
             }
         }
     };
@@ -77,9 +82,8 @@ pub(crate) fn hold<T: Total>(
             scope.spawn(work);
         }
     });
-    if let Some((seed, why)) = broken.into_inner().expect("all have ended") {
-        panic!("seed {seed} breaks {why}\n{name}_SEED={seed} shows what happened");
-    }
+    let broken = broken.into_inner().expect("all have ended");
+    assert!(broken.is_empty(), "seeds {broken:?} fail\n{name}_SEED={} shows what happened", broken[0]);
     total.into_inner().expect("all have ended")
 }
 

@@ -12,7 +12,7 @@ use crate::message::peer::{
     Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Rank, ReplicaRequest,
     ReplicaResponse, ReplicaResult, Summary,
 };
-use crate::types::{NodeNumber, Version};
+use crate::types::NodeNumber;
 
 /// An effect that the coordinator requests.
 #[derive(Clone, PartialEq, Eq, Debug)]

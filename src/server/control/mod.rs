@@ -48,6 +48,7 @@ use crate::cluster::topology::ChangeStatus;
 use crate::config::control::{HAND_OVER_TIMEOUT, STOP_PAUSE, TICK_INTERVAL};
 use crate::message::control::{ChangeResponse, ControlMessage};
 use crate::message::topology::{NodeState, TopologyChange};
+use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::sockets::{Event, Events, Poll};
 use crate::server::shared::Shared;
@@ -265,6 +266,7 @@ impl Control {
                 ToControl::Whole(whole) => {
                     self.reports.whole =
                         Some(Whole { latest: whole.latest.max(self.clock_bound.fence), ..whole });
+                    seeded_bug!(ReportedBeforeSynced => continue);
                     // After the report, the sources may drop what they have sent.
                     let Shared { store, saving, .. } = &*self.core.shared;
                     store.journal().note_all_relied_on();

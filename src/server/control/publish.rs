@@ -83,8 +83,6 @@ impl Publisher {
         let (state, recovering) = (node.map(|node| node.state), those_in(NodeState::Recovering));
         seeded_bug!(RecoveringCounted => let state = state.map(|it| if it.owns() { NodeState::Active } else { it }));
         seeded_bug!(RecoveringCounted => let recovering = Vec::new());
-        seeded_bug!(RevokedCounted => let state =
-            state.filter(|it| *it != NodeState::Revoked).or(Some(NodeState::Active)));
         let is_flushing = topology.flush.pending.contains(&own);
         seeded_bug!(ServedBeforeFlushed => let is_flushing = false);
         let counts = state == Some(NodeState::Active);

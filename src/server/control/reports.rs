@@ -10,7 +10,6 @@ use std::time::Duration;
 use crate::cluster::kept_values::{KeptValues, Owners};
 use crate::config::control::{MARK_PAUSE, RECOVERY_DEFERRED_MAX, RECOVERY_PAUSE_MAX, RECOVERY_PAUSE_MIN};
 use crate::message::topology::{NodeState, ProtocolVersions, Topology, TopologyChange};
-use crate::seeded_bug::seeded_bug;
 use crate::server::control::asking::Wanted;
 use crate::server::control::clock_bound::ClockBound;
 use crate::server::control::core::Core;
@@ -116,10 +115,9 @@ impl Reports {
             bound.log_wait(now, Duration::from_millis(left_ms));
         }
         // If this process ends, the next one may have to go on from what is on disk.
-        let is_synced = core.shared.store.journal().saved() >= self.whole_group;
-        seeded_bug!(ReportedBeforeSynced => let is_synced = true);
         let is_saved = || {
-            is_synced && core.shared.saving.mark(KeptValues::All(Owners::joined(core.cluster.own.process_id)))
+            core.shared.store.journal().saved() >= self.whole_group
+                && core.shared.saving.mark(KeptValues::All(Owners::joined(core.cluster.own.process_id)))
         };
         let due = |whole: &mut Whole| {
             let adopted = core.cluster.adopted() >= epoch;

@@ -1,15 +1,16 @@
-//! Clients that use a simulated cluster through both protocols, and the judgement of what they were told.
+//! Clients that use a simulated cluster through both protocols, and record what they are told.
 //!
 //! Invariant: every value is written once, and an operation without a clear reply is recorded as unknown.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use annulus::history::linearizability::{self, SearchLimits};
+use annulus::config::Eviction;
 use annulus::history::{
-    self, Answer, ClientId, History, Invocation, Key, ObservedOutcome, Precondition, VersionRank, regularity,
+    Answer, ClientId, History, Invocation, Key, ObservedOutcome, Precondition, VersionRank,
 };
 use annulus::message::{Condition, ExpiryChange, Outcome, Reply, Request};
 use annulus::server::simulated::{Handle, Kernel};
@@ -18,19 +19,22 @@ use support::harness::Reply as RespReply;
 
 use super::cluster::{Cluster, Verdict};
 use super::connection::Connection;
+use super::invariants::{self, AGREED, CHAIN, CONTENDED, EXPIRING, KEYS, LIST, MIXED, Scan, WIDE};
 use super::system::OUTSIDE;
 
+/// The clients with even numbers speak the native protocol, and the others RESP, whose replies have no versions.
 const CLIENTS: u32 = 8;
 
-/// Keys that all clients change by consensus, keys that all write at `quorum`, and keys that are written seldom.
-const AGREED: std::ops::Range<u64> = 0..2;
-const CONTENDED: std::ops::Range<u64> = 2..4;
-const WIDE: std::ops::Range<u64> = 4..28;
+/// The length of a token in a list, which soon makes the list so long that only its changed part is sent.
+const TOKEN_BYTES: usize = 700;
 
 /// The clients of a run.
 pub(crate) struct Clients {
     cluster: Rc<Cluster>,
+    /// Whether every request is durable.
+    pub(crate) are_durable: bool,
     history: RefCell<History>,
+    pub(crate) scans: RefCell<Vec<Scan>>,
     last_value: Cell<u64>,
     stops: Cell<bool>,
     threads: RefCell<Vec<Handle>>,
@@ -39,19 +43,22 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Starts the clients. Those with odd numbers speak RESP, whose replies have no versions.
-    pub(crate) fn start(cluster: &Rc<Cluster>) -> Rc<Self> {
+    /// Starts the clients, and one more that scans the keys.
+    pub(crate) fn start(cluster: &Rc<Cluster>, are_durable: bool) -> Rc<Self> {
         let clients = Rc::new(Self {
             cluster: Rc::clone(cluster),
+            are_durable,
             history: RefCell::default(),
+            scans: RefCell::default(),
             last_value: Cell::new(0),
             stops: Cell::new(false),
             threads: RefCell::default(),
             outcomes: Cell::default(),
         });
-        for client in 0..CLIENTS {
+        for client in 0..=CLIENTS {
             let own = Rc::clone(&clients);
-            clients.threads.borrow_mut().push(cluster.system.start(OUTSIDE, move || own.work(client)));
+            let work = move || if client == CLIENTS { own.scan() } else { own.work(client) };
+            clients.threads.borrow_mut().push(cluster.system.start(OUTSIDE, work));
         }
         clients
     }
@@ -62,174 +69,268 @@ impl Clients {
         self.threads.take().into_iter().for_each(|thread| self.cluster.system.join(thread));
     }
 
-    /// Reads every key from all its replicas, which must succeed, and judges the history of each. Returns the number of
-    /// histories that are too long to judge.
+    /// Reads every key from all its replicas, which must succeed, and judges the history. Returns the number of keys
+    /// whose histories are too long to judge.
     pub(crate) fn judge(&self) -> Verdict<u64> {
-        for key in AGREED.start..WIDE.end {
-            let level = if AGREED.contains(&key) { Level::Linearizable } else { Level::All };
+        for key in KEYS.map(Key) {
+            let level = if invariants::is_agreed(key) { Level::Linearizable } else { Level::All };
             let read = || {
-                let connection = Connection::native(&self.cluster.system, key as usize % self.cluster.len());
-                connection.and_then(|mut open| self.perform(0, &mut open, Key(key), level, Invocation::Read))
+                let mut open = Connection::native(&self.cluster.system, self.cluster.any_member())?;
+                self.record(0, level, &[(key, Invocation::Read)], || {
+                    Ok(vec![self.ask(&mut open, key, level, Invocation::Read)?])
+                })
             };
             self.cluster.wait_until("a healthy cluster serves every key", || matches!(read(), Ok(true)))?;
         }
-        let mut undecided = 0;
-        for key in self.history.borrow().keys() {
-            match match AGREED.contains(&key.key.0) {
-                true => linearizability::check(&key, &SearchLimits::default()),
-                false => regularity::check(&key),
-            } {
-                history::Verdict::Holds => {}
-                history::Verdict::Undecided(_) => undecided += 1,
-                history::Verdict::Violation(violation) => return Err(violation.to_string()),
-            }
-        }
-        Ok(undecided)
+        invariants::judge(&self.history.borrow(), &self.scans.borrow())
+    }
+
+    /// Sends `FLUSHALL`, which the history has as a removal of each key. Returns whether it was done.
+    pub(crate) fn flush(&self, node: usize) -> bool {
+        let Ok(mut open) = Connection::resp(&self.cluster.system, node) else { return false };
+        let removals: Vec<_> = KEYS.map(|key| (Key(key), Invocation::remove())).collect();
+        let send = || Ok(self.outcomes_of(open.call(&["FLUSHALL"])?, &removals));
+        matches!(self.record(CLIENTS, Level::Linearizable, &removals, send), Ok(true))
+    }
+
+    fn now(&self) -> u64 {
+        self.cluster.system.elapsed().as_nanos() as u64
+    }
+
+    /// Sleeps until the next of the moments at which all clients wake, so that their operations overlap.
+    fn rest(&self) {
+        let period_us = 200_000;
+        let pause_us = period_us - self.now() / 1_000 % period_us + fastrand::u64(..800);
+        self.cluster.system.sleep(Duration::from_micros(pause_us));
     }
 
     fn work(&self, client: u32) {
-        let system = &self.cluster.system;
         let connect = if client % 2 == 1 { Connection::resp } else { Connection::native };
         let mut connection = None;
         while !self.stops.get() {
-            // All clients wake at the same moments, so that their operations overlap.
-            let period_us = 200_000;
-            let pause_us = period_us - system.elapsed().as_micros() as u64 % period_us + fastrand::u64(..800);
-            system.sleep(Duration::from_micros(pause_us));
-            connection = connection.or_else(|| connect(system, fastrand::usize(..self.cluster.len())).ok());
-            let Some(open) = &mut connection else { continue };
-            let (key, level, ask) = self.plan(client);
-            let result = self.perform(client, open, key, level, ask);
-            // A client that is not served tries another node.
-            connection = connection.filter(|_| matches!(result, Ok(true)));
+            self.rest();
+            for _ in 0..fastrand::u8(1..=3) {
+                connection =
+                    connection.or_else(|| connect(&self.cluster.system, self.cluster.any_member()).ok());
+                let Some(open) = &mut connection else { break };
+                let (level, asks) = self.plan(client);
+                let result = self.record(client, level, &asks, || match (client % 2, &asks[..]) {
+                    (0, &[(key, ask)]) => Ok(vec![self.ask(open, key, level, ask)?]),
+                    _ => self.call(open, level, &asks),
+                });
+                // A client that is not served tries another node.
+                connection = connection.filter(|_| matches!(result, Ok(true)));
+            }
         }
     }
 
-    fn plan(&self, client: u32) -> (Key, Level, Invocation) {
-        let value = self.last_value.replace(self.last_value.get() + 1_000) + 1_000;
-        let removal = Invocation::Remove { when: Precondition::Present };
-        let (keys, level, change) = match (client % 2, fastrand::u8(..8)) {
-            (1, 0..5) | (_, 0) => (AGREED, Level::Linearizable, Invocation::Increment(1)),
-            (1, 5) => (AGREED, Level::Linearizable, removal),
-            (1, _) => (AGREED, Level::Linearizable, Invocation::put_if_absent(value)),
-            (_, 1..=3) => (CONTENDED, Level::Quorum, Invocation::write(value)),
-            (_, 4 | 5) => (WIDE, Level::Quorum, Invocation::write(value)),
+    /// Scans the keys again and again, each page through another node.
+    fn scan(&self) {
+        let (mut cursor, mut began_at, mut seen) = (String::from("0"), self.now(), BTreeSet::new());
+        while !self.stops.get() {
+            self.rest();
+            let command = ["SCAN", &cursor, "MATCH", "key:*", "COUNT", "8"];
+            let Some(page @ RespReply::List(_)) = self.cluster.call(self.cluster.any_member(), &command)
+            else {
+                continue;
+            };
+            let (next, names) = page_of(&page);
+            seen.extend(names.iter().map(|name| Key(name["key:".len()..].parse().expect("it is a number"))));
+            cursor = next;
+            if cursor == "0" {
+                let (began_at, seen) =
+                    (std::mem::replace(&mut began_at, self.now()), std::mem::take(&mut seen));
+                self.scans.borrow_mut().push(Scan { began_at, ended_at: self.now(), seen });
+            }
+        }
+    }
+
+    /// The level of a client's next request, and what it does to each of its keys.
+    fn plan(&self, client: u32) -> (Level, Vec<(Key, Invocation)>) {
+        let value = self.last_value.replace(self.last_value.get() + 2 * CHAIN) + CHAIN;
+        let (removal, write) = (Invocation::Remove { when: Precondition::Present }, Invocation::write(value));
+        let (reads, evicts) = (fastrand::u8(..5) < 2, self.cluster.layout.eviction != Eviction::Never);
+        let (keys, level, change) = match (client % 2, fastrand::u8(..16)) {
+            (1, 0..7) | (_, 0) => (AGREED, Level::Linearizable, Invocation::Increment(1)),
+            (1, 7) => (AGREED, Level::Linearizable, removal),
+            (1, 8..10) => (AGREED, Level::Linearizable, Invocation::put_if_absent(value)),
+            (1, 10..13) if fastrand::u8(..16) == 0 => (LIST, Level::Linearizable, removal),
+            (1, 10..13) => (LIST, Level::Linearizable, Invocation::Append(value)),
+            (1, _) => {
+                let first = fastrand::u64(WIDE.start..WIDE.end - 1);
+                let ask =
+                    |place| if reads { Invocation::Read } else { Invocation::write(value + place * CHAIN) };
+                return (Level::Quorum, (0..2).map(|place| (Key(first + place), ask(place))).collect());
+            }
+            (_, 1..3) => (MIXED, Level::Quorum, write),
+            (_, 3..6) => (MIXED, Level::Linearizable, Invocation::Increment(1)),
+            // A cache may evict a value at some replicas and keep it at others.
+            (0, 6..8) if !evicts => (EXPIRING, Level::Quorum, write),
+            (0, 6..11) => (CONTENDED, Level::Quorum, write),
+            (_, 11) => (CONTENDED, if fastrand::bool() { Level::One } else { Level::All }, write),
+            (_, 12 | 13) => (WIDE, Level::Quorum, write),
             // Without consensus, a removal does not promise to tell whether the key existed.
             _ => (WIDE, Level::Quorum, Invocation::remove()),
         };
-        (Key(fastrand::u64(keys)), level, if fastrand::u8(..5) < 2 { Invocation::Read } else { change })
+        (level, vec![(Key(fastrand::u64(keys)), if reads { Invocation::Read } else { change })])
     }
 
-    /// Performs and records an operation; returns whether it was done.
-    fn perform(
+    /// Records a request, which `send` performs. Returns whether it was done.
+    fn record(
         &self,
         client: u32,
-        open: &mut Connection,
-        key: Key,
         level: Level,
-        ask: Invocation,
+        asks: &[(Key, Invocation)],
+        send: impl FnOnce() -> io::Result<Vec<ObservedOutcome>>,
     ) -> io::Result<bool> {
-        let now = || self.cluster.system.elapsed().as_nanos() as u64;
-        let id = self.history.borrow_mut().invoke(ClientId(client), key, level, ask, now());
-        let name = format!("key:{}", key.0);
-        let result = match client % 2 {
-            1 => self.call(open, &name, ask),
-            _ => self.ask(open, name.as_bytes(), level, ask),
+        let invoke = |&(key, ask): &(Key, Invocation)| {
+            self.history.borrow_mut().invoke(ClientId(client), key, level, ask, self.now())
         };
-        tracing::debug!("client {client}: {ask:?} of {name}: {result:?}");
+        let ids: Vec<_> = asks.iter().map(invoke).collect();
+        let result = send();
+        tracing::debug!(
+            "client {client} at {level:?}: {:?}: {:?}",
+            &asks[..asks.len().min(2)],
+            result.as_ref().map(|all| &all[..all.len().min(2)])
+        );
         let (mut history, mut outcomes) = (self.history.borrow_mut(), self.outcomes.get());
-        match result {
-            Ok(ObservedOutcome::Done { answer, version }) => {
-                history.done(id, answer, version, now());
-                outcomes[0] += 1;
-            }
-            Ok(ObservedOutcome::Refused) => {
-                history.refused(id, now());
-                outcomes[1] += 1;
-            }
-            Ok(ObservedOutcome::Unknown | ObservedOutcome::Pending) | Err(_) => {
-                history.unknown(id, now());
-                outcomes[2] += 1;
+        for (place, id) in ids.into_iter().enumerate() {
+            match result.as_ref().map(|outcomes| outcomes[place]) {
+                Ok(ObservedOutcome::Done { answer, version }) => {
+                    history.done(id, answer, version, self.now());
+                    outcomes[0] += 1;
+                }
+                Ok(ObservedOutcome::Refused) => {
+                    history.refused(id, self.now());
+                    outcomes[1] += 1;
+                }
+                Ok(ObservedOutcome::Unknown | ObservedOutcome::Pending) | Err(_) => {
+                    history.unknown(id, self.now());
+                    outcomes[2] += 1;
+                }
             }
         }
         self.outcomes.set(outcomes);
-        result.map(|outcome| matches!(outcome, ObservedOutcome::Done { .. }))
+        result.map(|outcomes| matches!(outcomes[0], ObservedOutcome::Done { .. }))
     }
 
-    /// The answer that a key holds this number, as text, or nothing.
-    fn holds(&self, text: Option<&[u8]>) -> Answer {
-        let number = text.map(|text| String::from_utf8_lossy(text).parse().expect("all values are numbers"));
-        Answer::Holds(self.history.borrow_mut().list(number.as_slice()))
+    /// The answer that a key holds the numbers in this text.
+    fn holds(&self, text: &[u8]) -> Answer {
+        let numbers = String::from_utf8_lossy(text);
+        let numbers =
+            numbers.split_ascii_whitespace().map(|word| word.parse().expect("all values are numbers"));
+        Answer::Holds(self.history.borrow_mut().list(&numbers.collect::<Vec<u64>>()))
     }
 
     fn ask(
         &self,
         open: &mut Connection,
-        key: &[u8],
+        number: Key,
         level: Level,
         ask: Invocation,
     ) -> io::Result<ObservedOutcome> {
-        let (text, condition) = (value_of(ask), Condition::Always);
+        let (name, text, condition) = (name_of(number), value_of(ask), Condition::Always);
+        let (key, expires) = (name.as_bytes(), EXPIRING.contains(&number.0));
+        let expiry =
+            if expires { ExpiryChange::AfterMs(fastrand::u64(100..900)) } else { ExpiryChange::Clear };
         let request = match ask {
             Invocation::Read => Request::Get { key },
-            Invocation::Write { .. } => {
-                Request::Put { key, value: text.as_bytes(), condition, expiry: ExpiryChange::Clear }
-            }
+            Invocation::Write { .. } => Request::Put { key, value: text.as_bytes(), condition, expiry },
             Invocation::Remove { .. } => Request::Remove { key, condition },
             Invocation::Increment(delta) => Request::Increment { key, delta },
             Invocation::Append(_) => unreachable!("it is not planned"),
         };
+        open.is_durable = self.are_durable;
         open.ask(level, request, |outcome| {
             let (answer, version) = match outcome {
                 Outcome::Refused { .. } => return ObservedOutcome::Refused,
                 Outcome::Unknown { .. } => return ObservedOutcome::Unknown,
-                Outcome::Done(Reply::Absent) => (self.holds(None), None),
-                Outcome::Done(Reply::Value { version, value, .. }) => {
-                    (self.holds(Some(value)), Some(version))
-                }
+                Outcome::Done(Reply::Absent) => (self.holds(b""), None),
+                Outcome::Done(Reply::Value { version, value, .. }) => (self.holds(value), Some(version)),
                 Outcome::Done(Reply::Written { version }) => (Answer::Applied, Some(version)),
                 Outcome::Done(Reply::Removed { .. }) => (Answer::Applied, None),
-                Outcome::Done(Reply::Integer { value, .. }) => {
-                    (self.holds(Some(value.to_string().as_bytes())), None)
+                Outcome::Done(Reply::Integer { value, version }) => {
+                    (self.holds(value.to_string().as_bytes()), Some(version))
                 }
                 Outcome::Done(reply) => panic!("{reply:?} is no reply to {request:?}"),
             };
             // Consensus may give a value a new version, and RESP tells none.
-            let version = version.filter(|_| level != Level::Linearizable);
+            let version = version.filter(|_| !invariants::is_agreed(number));
             ObservedOutcome::Done { answer, version: version.map(|version| VersionRank::of(version, false)) }
         })
     }
 
-    fn call(&self, open: &mut Connection, key: &str, ask: Invocation) -> io::Result<ObservedOutcome> {
-        let reply = match ask {
-            Invocation::Read => open.call(&["AT", "LINEARIZABLE", "GET", key]),
-            Invocation::Write { .. } => open.call(&["SETNX", key, &value_of(ask)]),
-            Invocation::Remove { .. } => open.call(&["DEL", key]),
-            Invocation::Increment(_) => open.call(&["INCR", key]),
-            Invocation::Append(_) => unreachable!("it is not planned"),
+    fn call(
+        &self,
+        open: &mut Connection,
+        level: Level,
+        asks: &[(Key, Invocation)],
+    ) -> io::Result<Vec<ObservedOutcome>> {
+        let command = match asks {
+            [(_, Invocation::Read)] => "GET",
+            [(_, Invocation::Write { .. })] => "SETNX",
+            [(_, Invocation::Remove { .. })] => "DEL",
+            [(_, Invocation::Increment(_))] => "INCR",
+            [(_, Invocation::Append(_))] => "APPEND",
+            [(_, Invocation::Read), ..] => "MGET",
+            _ => "MSET",
         };
+        let (level, durable) = (format!("{level:?}"), if self.are_durable { "DURABLE" } else { "" });
+        let arguments: Vec<String> =
+            asks.iter().flat_map(|&(key, ask)| [name_of(key), value_of(ask)]).collect();
+        let words = ["AT", &level, durable, command].into_iter().chain(arguments.iter().map(String::as_str));
+        Ok(self.outcomes_of(open.call(&words.filter(|word| !word.is_empty()).collect::<Vec<_>>())?, asks))
+    }
+
+    /// What a RESP reply says about each key of its request.
+    fn outcomes_of(&self, reply: RespReply, asks: &[(Key, Invocation)]) -> Vec<ObservedOutcome> {
         let is_refusal = |text: &str| {
             ["UNAVAILABLE", "OVERLOADED", "OOM", "LOADING"].iter().any(|it| text.starts_with(it))
         };
-        let answer = match (reply?, ask) {
-            (RespReply::Error(text), _) if text.starts_with("TIMEOUT") => {
-                return Ok(ObservedOutcome::Unknown);
-            }
-            (RespReply::Error(text), _) if is_refusal(&text) => return Ok(ObservedOutcome::Refused),
-            (RespReply::Null, Invocation::Read) => self.holds(None),
-            (RespReply::Bulk(text), Invocation::Read) => self.holds(Some(&text)),
-            (RespReply::Integer(sum), Invocation::Increment(_)) => {
-                self.holds(Some(sum.to_string().as_bytes()))
-            }
-            (RespReply::Integer(1), _) => Answer::Applied,
-            (RespReply::Integer(0), _) => Answer::NotMet,
-            (reply, _) => panic!("{reply:?} is no reply to {ask:?}"),
+        let replies = if let RespReply::List(replies) = reply { replies } else { vec![reply; asks.len()] };
+        let outcome = |(reply, &(_, ask)): (RespReply, &(Key, Invocation))| {
+            let answer = match (reply, ask) {
+                (RespReply::Error(text), _) if text.starts_with("TIMEOUT") => {
+                    return ObservedOutcome::Unknown;
+                }
+                (RespReply::Error(text), _) if is_refusal(&text) => return ObservedOutcome::Refused,
+                (RespReply::Null, Invocation::Read) => self.holds(b""),
+                (RespReply::Bulk(text), Invocation::Read) => self.holds(&text),
+                (RespReply::Integer(sum), Invocation::Increment(_)) => self.holds(sum.to_string().as_bytes()),
+                (RespReply::Integer(bytes), Invocation::Append(_)) => {
+                    Answer::Length((bytes as usize / TOKEN_BYTES) as u32)
+                }
+                (RespReply::Integer(1) | RespReply::Simple(_), _) => Answer::Applied,
+                (RespReply::Integer(0), _) => Answer::NotMet,
+                (reply, _) => panic!("{reply:?} is no reply to {ask:?}"),
+            };
+            ObservedOutcome::Done { answer, version: None }
         };
-        Ok(ObservedOutcome::Done { answer, version: None })
+        replies.into_iter().zip(asks).map(outcome).collect()
     }
+}
+
+fn name_of(key: Key) -> String {
+    format!("key:{}", key.0)
 }
 
 /// The value that an operation writes; empty if it writes none.
 fn value_of(ask: Invocation) -> String {
-    if let Invocation::Write { value, .. } = ask { value.to_string() } else { String::new() }
+    match ask {
+        Invocation::Write { value, .. } => value.to_string(),
+        Invocation::Append(token) => format!("{token:<TOKEN_BYTES$}"),
+        Invocation::Read | Invocation::Remove { .. } | Invocation::Increment(_) => String::new(),
+    }
+}
+
+/// The cursor and the keys in a reply to `SCAN`.
+pub(crate) fn page_of(reply: &RespReply) -> (String, Vec<String>) {
+    let RespReply::List(page) = reply else { panic!("{reply:?} is no page") };
+    let [next, RespReply::List(keys)] = &page[..] else { panic!("{reply:?} is no page") };
+    (text_of(next), keys.iter().map(text_of).collect())
+}
+
+fn text_of(reply: &RespReply) -> String {
+    let RespReply::Bulk(bytes) = reply else { panic!("{reply:?} is no text") };
+    String::from_utf8_lossy(bytes).into_owned()
 }

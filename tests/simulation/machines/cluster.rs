@@ -2,7 +2,7 @@
 //!
 //! Invariant: a node is started by [`RunningNode::start`], and is known only through its ports and its directory.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +21,7 @@ use annulus::types::Level;
 use support::harness;
 
 use super::connection::Connection;
-use super::system::{MachineId, OUTSIDE, System, address_of};
+use super::system::{Machine, MachineId, OUTSIDE, System, address_of};
 
 pub(crate) const CLIENT_PORT: u16 = 7400;
 const PEER_PORT: u16 = 7500;
@@ -36,6 +36,9 @@ pub(crate) struct Layout {
     pub(crate) zones: [u8; OUTSIDE],
     pub(crate) nodes: usize,
     pub(crate) workers: usize,
+    pub(crate) replicas: u8,
+    /// Without anti-entropy, replicas keep what a scenario has made them miss.
+    pub(crate) has_anti_entropy: bool,
     pub(crate) durability: Durability,
     pub(crate) memory_bytes_max: Option<u64>,
     pub(crate) dead_bytes_max: Option<u64>,
@@ -48,6 +51,8 @@ impl Default for Layout {
             zones: [0; OUTSIDE],
             nodes: 3,
             workers: 1,
+            replicas: 3,
+            has_anti_entropy: true,
             durability: Durability::None,
             memory_bytes_max: None,
             dead_bytes_max: None,
@@ -73,6 +78,8 @@ pub(crate) struct Cluster {
     pub(crate) layout: Layout,
     /// The process of each machine that has had one.
     processes: Rc<RefCell<Vec<Process>>>,
+    /// The machine whose node was told to leave, or is gone for good.
+    pub(crate) retiring: Cell<Option<MachineId>>,
     root: PathBuf,
 }
 
@@ -91,7 +98,8 @@ impl Cluster {
             format!("annulus-simulated-{}-{}", std::process::id(), CLUSTERS.fetch_add(1, Ordering::Relaxed));
         let memory = Path::new("/dev/shm");
         let root = if memory.is_dir() { memory.into() } else { std::env::temp_dir() }.join(name);
-        let cluster = Rc::new(Self { system, layout, processes: Rc::default(), root });
+        let cluster =
+            Rc::new(Self { system, layout, processes: Rc::default(), retiring: Cell::default(), root });
         (0..cluster.layout.nodes).for_each(|node| cluster.start(node));
         cluster.wait_until_healthy().map(|()| cluster)
     }
@@ -99,6 +107,17 @@ impl Cluster {
     /// The number of machines that have had a node.
     pub(crate) fn len(&self) -> usize {
         self.processes.borrow().len()
+    }
+
+    /// The machines that are meant to have a node.
+    pub(crate) fn members(&self) -> Vec<MachineId> {
+        let runs =
+            |node: usize| matches!(self.processes.borrow()[node], Process::Starting | Process::Running(_));
+        (0..self.len()).filter(|node| self.retiring.get() != Some(*node) || runs(*node)).collect()
+    }
+
+    pub(crate) fn any_member(&self) -> MachineId {
+        fastrand::choice(self.members()).expect("a cluster has nodes")
     }
 
     pub(crate) fn directory(&self, node: MachineId) -> PathBuf {
@@ -141,6 +160,34 @@ impl Cluster {
         self.kill(node);
     }
 
+    /// Lets the last worker of a node stand still, while its other threads go on.
+    pub(crate) fn hold_a_worker(&self, node: MachineId, ms: u64) {
+        self.system.hold_listener(address_of(node, CLIENT_PORT), Duration::from_millis(ms));
+    }
+
+    /// Changes the machine of a node.
+    pub(crate) fn machine(&self, node: MachineId, change: impl FnOnce(&mut Machine)) {
+        change(&mut self.system.state.borrow_mut().machines[node]);
+    }
+
+    /// Runs `work` on so many threads at once, and returns their results.
+    pub(crate) fn at_once<R: 'static>(
+        self: &Rc<Self>,
+        threads: usize,
+        work: impl Fn(&Self, usize) -> R + 'static,
+    ) -> Vec<R> {
+        let (work, results) = (Rc::new(work), Rc::new(RefCell::new(Vec::new())));
+        let start = |number| {
+            let (cluster, work, results) = (Rc::clone(self), Rc::clone(&work), Rc::clone(&results));
+            self.system.start(OUTSIDE, move || {
+                let result = work(&cluster, number);
+                results.borrow_mut().push(result);
+            })
+        };
+        (0..threads).map(start).collect::<Vec<_>>().into_iter().for_each(|thread| self.system.join(thread));
+        results.take()
+    }
+
     /// Ends a node as `SIGTERM` does, and waits until it is gone.
     pub(crate) fn stop(&self, node: MachineId) -> Verdict {
         match &self.processes.borrow()[node] {
@@ -165,8 +212,8 @@ impl Cluster {
         let until = self.system.elapsed() + Duration::from_secs(120);
         while !holds() {
             if self.system.elapsed() > until {
-                let endings: Vec<_> = (0..self.len()).map(|node| self.ending(node)).collect();
-                return Err(format!("waited in vain until {what}; ended: {endings:?}"));
+                let reports: Vec<String> = (0..self.len()).map(|node| self.report(node)).collect();
+                return Err(format!("waited in vain until {what}\n{}", reports.join("\n")));
             }
             self.sleep_ms(250);
         }
@@ -175,17 +222,20 @@ impl Cluster {
 
     /// Whether every node says that all are active, alive and linked, and that no keys move.
     pub(crate) fn is_healthy(&self) -> bool {
+        let members = self.members();
         let is_healthy = |cluster: Description| {
             let is_well = |node: &&annulus::ClusterNode| {
                 node.state == "active"
                     && node.is_alive()
                     && (node.links > 0 || node.name == cluster.reported_by)
             };
-            cluster.nodes.iter().filter(is_well).count() == self.len()
+            cluster.nodes.iter().filter(is_well).count() == members.len()
+                && cluster.nodes.len() == members.len()
+                && cluster.replicas == cluster.settings.replication_factor
                 && cluster.leader.is_some()
                 && cluster.rebalance.is_none()
         };
-        (0..self.len()).all(|node| {
+        members.iter().all(|&node| {
             let reply = self.call(node, &["AT", "ALL", "EXISTS", "probe"]);
             reply == Some(harness::Reply::Integer(0)) && self.describe(node).is_some_and(is_healthy)
         })
@@ -204,6 +254,17 @@ impl Cluster {
         Connection::native(&self.system, node).ok()?.ask(Level::One, Request::Cluster, read).ok()?
     }
 
+    /// One line on what a node says about the cluster, or on how it has ended.
+    fn report(&self, node: MachineId) -> String {
+        let Some(Description { leader, epoch, rebalance, nodes, .. }) = self.describe(node) else {
+            return format!("n{node} does not answer: {:?}", self.ending(node));
+        };
+        let nodes = nodes.iter().map(|it| format!("{} {} {} {}", it.name, it.state, it.liveness, it.links));
+        let (nodes, probe) =
+            (nodes.collect::<Vec<_>>().join(", "), self.call(node, &["AT", "ALL", "EXISTS", "probe"]));
+        format!("n{node}: {nodes}; epoch {epoch}, leader {leader:?}, {rebalance:?}, probe {probe:?}")
+    }
+
     /// The state of `node`, by what `witness` says.
     pub(crate) fn state(&self, witness: MachineId, node: MachineId) -> Option<String> {
         let found = self.describe(witness)?.nodes.into_iter().find(|other| other.name == name(node));
@@ -218,7 +279,7 @@ impl Cluster {
     /// Repeats a RESP command until its reply is no error.
     pub(crate) fn served(&self, node: MachineId, command: &[&str]) -> Verdict<harness::Reply> {
         let mut reply = None;
-        self.wait_until(&format!("{:.40?} is served", &command[..2]), || {
+        self.wait_until(&format!("{:.40?} is served", &command[..command.len().min(2)]), || {
             reply = self.call(node, command).filter(|reply| !matches!(reply, harness::Reply::Error(_)));
             reply.is_some()
         })?;
@@ -237,8 +298,11 @@ impl Cluster {
     }
 
     fn config(&self, node: MachineId) -> Config {
-        let Layout { zones, nodes, workers, durability, memory_bytes_max, dead_bytes_max, eviction } =
+        let Layout { zones, nodes, workers, durability, memory_bytes_max, dead_bytes_max, eviction, .. } =
             self.layout;
+        let mut settings = config::settings(self.layout.replicas, Some(nodes as u16));
+        // A round leaves out what is younger than the timeout of operations.
+        settings.operation_timeout_ms = if self.layout.has_anti_entropy { 1_000 } else { 60_000 };
         let cluster = ClusterConfig {
             name: name(node).parse().expect("it is a name"),
             data_dir: self.directory(node),
@@ -252,10 +316,14 @@ impl Cluster {
             identity: None,
             zone: format!("zone{}", zones[node]).parse().expect("it is a name"),
             virtual_nodes: 4,
-            settings: config::settings(3, Some(nodes as u16)),
+            settings,
             users: UserTable::default(),
             chosen: Vec::new(),
-            coordinator: CoordinatorConfig::default(),
+            // With few promises, some are evicted from their table.
+            coordinator: CoordinatorConfig {
+                promised_ballots_max: 1 << fastrand::u8(1..8),
+                ..CoordinatorConfig::default()
+            },
         };
         let shards = ShardCount::new(4).expect("it is a power of two");
         Config {

@@ -19,13 +19,15 @@ use super::cluster::CLIENT_PORT;
 use super::system::{MachineId, System, address_of};
 
 /// How long a client waits for a reply.
-const PATIENCE: Duration = Duration::from_secs(3);
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A connection.
 pub(crate) struct Connection {
     system: Rc<System>,
     socket: Handle,
     received: Vec<u8>,
+    /// Whether its native requests are durable.
+    pub(crate) is_durable: bool,
 }
 
 impl Drop for Connection {
@@ -39,7 +41,7 @@ impl Connection {
     pub(crate) fn resp(system: &Rc<System>, node: MachineId) -> io::Result<Self> {
         let socket = system.connect(address_of(node, CLIENT_PORT));
         system.set_timeout(socket, Duration::from_millis(500));
-        let connection = Self { system: Rc::clone(system), socket, received: Vec::new() };
+        let connection = Self { system: Rc::clone(system), socket, received: Vec::new(), is_durable: false };
         system.write(socket, &[])?;
         system.set_timeout(socket, PATIENCE);
         Ok(connection)
@@ -66,7 +68,7 @@ impl Connection {
     ) -> io::Result<R> {
         let mut bytes = Vec::new();
         encode_request(
-            &Envelope { id: RequestId(1), level: Some(level), durable: false, request },
+            &Envelope { id: RequestId(1), level: Some(level), durable: self.is_durable, request },
             &mut bytes,
         );
         self.send(&bytes)?;
@@ -101,6 +103,7 @@ impl Connection {
             (b':', Ok(number)) => Reply::Integer(number),
             (b'$', Ok(-1)) => Reply::Null,
             (b'$', Ok(length)) => Reply::Bulk(self.take(length as usize + 2)?[..length as usize].to_vec()),
+            (b'*', Ok(count)) => Reply::List((0..count).map(|_| self.reply()).collect::<Result<_, _>>()?),
             _ => panic!("{line:?} is no reply"),
         })
     }

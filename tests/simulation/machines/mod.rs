@@ -1,12 +1,15 @@
 //! Whole nodes on simulated machines. The code under test is everything between a client's bytes and the disk: the
 //! start, the workers, the control thread and the saver.
 //!
-//! `system`, `cluster`, `connection`, `clients` and `faults` are the machinery. `scenarios` has the tests.
+//! `system`, `cluster`, `connection`, `clients`, `faults` and `operator` are the machinery, and `invariants` judges a
+//! run. `scenarios` has the tests.
 
 mod clients;
 mod cluster;
 mod connection;
 mod faults;
+mod invariants;
+mod operator;
 mod scenarios;
 mod system;
 

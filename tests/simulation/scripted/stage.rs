@@ -26,6 +26,7 @@ use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::peer::{
     PeerMessage, decode_peer, encode_answer, encode_proposal, encode_replica_request,
 };
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::{Store, Sweeper};
 use annulus::types::{
     Epoch, Level, NodeNumber, RequestContext, Stamp, Timestamp, Token, Version, WallTime, WriterId, Zone,
@@ -57,6 +58,14 @@ pub(crate) struct Sink {
     answers: Vec<Vec<u8>>,
     /// Whether long messages are being transferred.
     pub(crate) moving: bool,
+}
+
+impl Sink {
+    /// Whether a request for an acceptance waits to be delivered.
+    pub(crate) fn asks_to_accept(&self) -> bool {
+        let accepts = |bytes| matches!(next_message(bytes), Some((PeerMessage::ReplicaRequest(request), _)) if matches!(request.task, ReplicaTask::Accept { .. }));
+        self.sent.iter().any(|(_, bytes)| accepts(bytes))
+    }
 }
 
 impl Effects for Sink {
@@ -316,7 +325,7 @@ impl Stage {
     }
 }
 
-fn decode_answer(bytes: &[u8]) -> ReplicaResponse<'_> {
+pub(crate) fn decode_answer(bytes: &[u8]) -> ReplicaResponse<'_> {
     let limits = FrameLimits::default();
     let Ok(Split::Frame(frame)) = split_frame(bytes, &limits) else { panic!("it was encoded") };
     let Ok(PeerMessage::ReplicaResponse(answer)) = decode_peer(frame, &limits) else { panic!("it is one") };
@@ -386,4 +395,10 @@ pub(crate) fn next_message(bytes: &[u8]) -> Option<(PeerMessage<'_>, usize)> {
 pub(crate) fn active_replica(epoch: Epoch) -> Replica {
     let clock_bound = WallTime(u64::MAX);
     Replica { epoch, role: ReplicaRole::Active, drift_max: Duration::ZERO, clock_bound, suspended_ms: 0 }
+}
+
+/// Asserts what clients are told in a scenario: `right` by the rules, and `wrong` with a seeded bug.
+pub(crate) fn differs(scenario: impl Fn() -> Vec<String>, right: &[&str], bug: SeededBug, wrong: &[&str]) {
+    assert_eq!(scenario(), right);
+    assert_eq!(with_bug(bug, scenario), wrong, "{bug:?} is found");
 }

@@ -1,14 +1,15 @@
 //! Replicas that stand in the way of the collection of tombstones, and are revoked for that.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Scenario, ensure};
+use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
-use crate::machines::faults::set_cut;
+use crate::machines::faults::{cuts_off, set_cut};
 
 const DEAD_BYTES_MAX: u64 = 64 << 10;
 
@@ -31,8 +32,7 @@ fn outlast_the_limit(cluster: &Cluster) -> Verdict {
 /// The last node misses a removal, is revoked, and is killed as soon as it has asked to recover.
 fn kill_a_revoked_node(cluster: &Rc<Cluster>) -> Verdict {
     cluster.served(0, &["AT", "ALL", "SET", "removed", "v"])?;
-    let is_cut = |from, to| (from == 2) != (to == 2);
-    set_cut(cluster, true, is_cut);
+    set_cut(cluster, true, cuts_off(2));
     cluster.served(0, &["DEL", "removed"])?;
     outlast_the_limit(cluster)?;
     cluster.wait_until("the removal is forgotten", || {
@@ -40,8 +40,8 @@ fn kill_a_revoked_node(cluster: &Rc<Cluster>) -> Verdict {
     })?;
     ensure(cluster.state(0, 2).is_some_and(|state| state == "revoked"), "the node is not revoked")?;
     // The node then needs some time to learn what it has asked for, and to remove the mark of its values.
-    cluster.system.state.borrow_mut().machines[2].lag_max = std::time::Duration::from_millis(20);
-    set_cut(cluster, false, is_cut);
+    cluster.system.state.borrow_mut().machines[2].lag_max = Duration::from_millis(20);
+    set_cut(cluster, false, cuts_off(2));
     let until = cluster.system.elapsed().as_secs() + 30;
     while cluster.state(0, 2).is_none_or(|state| state == "revoked") {
         ensure(cluster.system.elapsed().as_secs() < until, "the node does not ask to recover")?;
@@ -76,4 +76,47 @@ fn a_replica_that_is_alive_but_full_stops_no_new_keys() {
     let scenario = Scenario(layout(), fill_one_replica);
     scenario.holds();
     scenario.finds(SeededBug::FullReplicaNotBlamed, "new keys are refused");
+}
+
+/// A value replaces an older one at two replicas and expires, and both start again before the third returns.
+fn restart_with_an_expired_value(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.served(0, &["AT", "ALL", "SET", "key", "old"])?;
+    cluster.kill(2);
+    cluster.served(0, &["SET", "key", "new", "PX", "300"])?;
+    cluster.sleep_ms(500);
+    (0..3).for_each(|node| cluster.start(node));
+    cluster.wait_until_healthy()?;
+    ensure(cluster.served(2, &["AT", "ALL", "GET", "key"])? == Reply::Null, "an older value has come back")
+}
+
+#[test]
+fn an_expired_value_that_is_loaded_still_replaces_older_ones() {
+    Scenario(saving(Durability::Always), restart_with_an_expired_value)
+        .holds()
+        .finds(SeededBug::ExpiredDroppedAtLoad, "has come back");
+}
+
+/// A replica has a removal that its disk does not sync while rounds go on, and then loses power.
+fn lose_a_removal_that_was_compared(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.served(0, &["AT", "ALL", "DURABLE", "SET", "key", "old"])?;
+    let stall_until = |until| {
+        cluster.machine(2, |it| {
+            (it.disk.stalled_until, it.disk.stalled_name, it.disk.loses_all) = (until, "log", true)
+        })
+    };
+    stall_until(Duration::from_secs(3_600));
+    cluster.served(0, &["AT", "ALL", "DEL", "key"])?;
+    cluster.sleep_ms(15_000);
+    cluster.cut_power(2);
+    stall_until(Duration::ZERO);
+    cluster.start(2);
+    cluster.wait_until_healthy()?;
+    ensure(cluster.served(2, &["AT", "ALL", "GET", "key"])? == Reply::Null, "a removed key has come back")
+}
+
+#[test]
+fn a_removal_is_forgotten_only_when_it_is_on_every_disk() {
+    Scenario(saving(Durability::Interval), lose_a_removal_that_was_compared)
+        .holds()
+        .finds(SeededBug::ComparedBeforeSynced, "has come back");
 }

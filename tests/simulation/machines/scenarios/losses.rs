@@ -8,28 +8,30 @@ use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Scenario, ensure};
+use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
-use crate::machines::faults::{flip_a_byte, set_cut};
+use crate::machines::faults::{cuts_off, flip_a_byte, set_cut};
+use crate::machines::operator;
 
 const LOST: &str = "an acknowledged write is not found";
 
-/// Whether the way between two nodes is cut if `node` is cut off.
-fn cuts_off(node: usize) -> impl Fn(usize, usize) -> bool {
-    move |from, to| (from == node) != (to == node)
-}
-
-/// Writes keys until one fails, and returns those that were acknowledged.
-fn write(cluster: &Cluster, keys: Range<u32>) -> Vec<String> {
-    let is_written = |key: &String| cluster.call(0, &["SET", key, "v"]) == Some(Reply::ok());
-    keys.map(|key| format!("key:{key}")).take_while(is_written).collect()
+/// Writes keys at the same time with a command, and returns those that were acknowledged.
+fn write(cluster: &Rc<Cluster>, command: &'static str, keys: Range<usize>) -> Vec<String> {
+    let written = cluster.at_once(keys.len(), move |cluster, place| {
+        // One after the other, so that changes do not wait for each other.
+        cluster.sleep_ms(10 * place as u64);
+        let key = format!("key:{}", keys.start + place);
+        matches!(cluster.call(0, &[command, &key, "v"]), Some(Reply::Simple(_) | Reply::Integer(1)))
+            .then_some(key)
+    });
+    written.into_iter().flatten().collect()
 }
 
 /// The first two nodes take writes, and then the second one is ended by `end`, which may write more. It returns to the
 /// third node only. Reads there may be refused, but none may miss a write.
-fn return_to_the_third(cluster: &Cluster, end: impl FnOnce() -> Vec<String>) -> Verdict {
+fn return_to_the_third(cluster: &Rc<Cluster>, end: impl FnOnce() -> Vec<String>) -> Verdict {
     set_cut(cluster, true, cuts_off(2));
-    let keys = [write(cluster, 0..20), end()].concat();
+    let keys = [write(cluster, "SET", 0..20), end()].concat();
     ensure(keys.len() >= 20, "a majority takes no writes")?;
     set_cut(cluster, true, cuts_off(0));
     set_cut(cluster, false, cuts_off(2));
@@ -37,41 +39,68 @@ fn return_to_the_third(cluster: &Cluster, end: impl FnOnce() -> Vec<String>) -> 
     cluster.sleep_ms(10_000);
     ensure(keys.iter().all(|key| cluster.call(2, &["GET", key]) != Some(Reply::Null)), LOST)?;
     set_cut(cluster, false, cuts_off(0));
-    cluster.wait_until_healthy()?;
+    operator::heal(cluster)?;
     keys.iter().try_for_each(|key| ensure(cluster.served(2, &["GET", key])? == Reply::bulk("v"), LOST))
 }
 
 /// The last writes meet a disk that hangs, and then the power fails.
 fn lose_the_last_writes(cluster: &Rc<Cluster>) -> Verdict {
-    let stall_until = |time| cluster.system.state.borrow_mut().machines[1].disk.stalled_until = time;
+    let stall_until = |time| {
+        cluster.machine(1, |it| {
+            (it.disk.stalled_until, it.disk.stalled_name, it.disk.loses_all) = (time, "log", true)
+        })
+    };
     return_to_the_third(cluster, || {
         stall_until(Duration::from_secs(3_600));
-        let keys = write(cluster, 20..40);
+        let keys = [write(cluster, "SET", 20..30), write(cluster, "SETNX", 30..50)].concat();
         cluster.cut_power(1);
         stall_until(Duration::ZERO);
         keys
     })
 }
 
-fn holds_and_finds(durability: Durability, bug: SeededBug) {
-    let scenario = Scenario(Layout { durability, ..Layout::default() }, lose_the_last_writes);
-    scenario.holds();
-    scenario.finds(bug, LOST);
-}
-
 #[test]
 fn a_node_that_has_lost_its_memory_counts_for_no_read() {
-    holds_and_finds(Durability::None, SeededBug::RecoveringCounted);
+    let scenario = Scenario(Layout::default(), lose_the_last_writes);
+    scenario.holds().finds(SeededBug::RecoveringCounted, LOST).finds(SeededBug::RecoveredFromOne, LOST);
 }
 
 #[test]
 fn a_node_that_may_have_lost_its_last_writes_counts_for_no_read() {
-    holds_and_finds(Durability::Interval, SeededBug::LostTailTrusted);
+    Scenario(saving(Durability::Interval), lose_the_last_writes)
+        .holds()
+        .finds(SeededBug::LostTailTrusted, LOST);
 }
 
 #[test]
 fn a_replica_acknowledges_only_what_its_disk_has() {
-    holds_and_finds(Durability::Always, SeededBug::AnsweredBeforeSaved);
+    let scenario = Scenario(saving(Durability::Always), lose_the_last_writes);
+    scenario
+        .holds()
+        .finds(SeededBug::AnsweredBeforeSaved, LOST)
+        .finds(SeededBug::RepliedBeforeTheOthers, LOST);
+}
+
+#[test]
+fn a_node_with_an_old_copy_of_its_values_counts_for_no_read() {
+    let put_back = |cluster: &Rc<Cluster>| {
+        let [values, copy] = ["values", "copy"].map(|name| cluster.directory(1).join(name));
+        cluster.stop(1)?;
+        std::fs::create_dir(&copy).expect("the disk works");
+        for file in std::fs::read_dir(&values).expect("it has values").flatten() {
+            std::fs::copy(file.path(), copy.join(file.file_name())).expect("the disk works");
+        }
+        cluster.start(1);
+        cluster.wait_until_healthy()?;
+        return_to_the_third(cluster, || {
+            cluster.stop(1).expect("no node depends on it");
+            std::fs::remove_dir_all(&values)
+                .and_then(|()| std::fs::rename(&copy, &values))
+                .expect("the disk works");
+            Vec::new()
+        })
+    };
+    Scenario(saving(Durability::Always), put_back).holds().finds(SeededBug::OldCopyTrusted, LOST);
 }
 
 #[test]

@@ -1,13 +1,19 @@
 //! What happens to simulated clusters of whole nodes, and what must hold then.
 
+mod all_keys;
+mod clocks;
 mod collection;
+mod delays;
 mod losses;
+mod power;
 mod random;
+mod ring;
 mod starts;
 mod zones;
 
 use std::rc::Rc;
 
+use annulus::config::Durability;
 use annulus::seeded_bug::{SeededBug, with_bug};
 
 use super::cluster::{Cluster, Layout, Verdict};
@@ -18,29 +24,53 @@ use crate::seeds::number_in_environment;
 struct Scenario(Layout, fn(&Rc<Cluster>) -> Verdict);
 
 impl Scenario {
-    /// The number of seeds with which it is run.
+    /// The number of seeds with which it must hold, and the most that it may need to find a bug.
     const SEEDS: u64 = 3;
+    const SEEDS_MAX: u64 = 24;
 
-    fn verdicts(&self) -> impl Iterator<Item = (u64, Verdict)> {
-        let shown = number_in_environment("MACHINES_SEED");
-        shown.map_or(0..Self::SEEDS, |seed| seed..seed + 1).map(move |seed| {
-            let layout = self.0.clone();
-            (seed, simulate(seed, shown.is_some(), || layout, self.1))
-        })
+    fn verdict(&self, seed: u64) -> Verdict {
+        let layout = self.0.clone();
+        simulate(seed, number_in_environment("MACHINES_SEED").is_some(), || layout, self.1)
+    }
+
+    fn seeds(count: u64) -> std::ops::Range<u64> {
+        number_in_environment("MACHINES_SEED").map_or(0..count, |seed| seed..seed + 1)
+    }
+
+    fn holds_with(&self, seed: u64) {
+        self.verdict(seed).unwrap_or_else(|why| panic!("{why}\nMACHINES_SEED={seed} shows what happened"));
     }
 
     /// Asserts that it ends well.
-    fn holds(&self) {
-        for (seed, verdict) in self.verdicts() {
-            verdict.unwrap_or_else(|why| panic!("{why}\nMACHINES_SEED={seed} shows what happened"));
-        }
+    fn holds(&self) -> &Self {
+        Self::seeds(Self::SEEDS).for_each(|seed| self.holds_with(seed));
+        self
     }
 
-    /// Asserts that with a seeded bug it fails, for a reason that has these words.
-    fn finds(&self, bug: SeededBug, words: &str) {
-        let why = with_bug(bug, || self.verdicts().find_map(|(_, verdict)| verdict.err()));
-        assert!(why.as_ref().is_some_and(|why| why.contains(words)), "{bug:?}: {why:?}");
+    /// Asserts that with a seeded bug it fails, for a reason that has these words, and with a seed that holds otherwise.
+    fn finds(&self, bug: SeededBug, words: &str) -> &Self {
+        let fails = |seed| Some((seed, self.verdict(seed).err()?));
+        match with_bug(bug, || Self::seeds(Self::SEEDS_MAX).find_map(fails)) {
+            Some((seed, why)) if why.contains(words) => (seed >= Self::SEEDS).then(|| self.holds_with(seed)),
+            other => panic!("{bug:?}: {other:?}"),
+        };
+        self
     }
+}
+
+/// The keys of a scenario.
+fn keys() -> impl Iterator<Item = String> {
+    (0..40).map(|key| format!("key:{key}"))
+}
+
+/// Sets all keys to `v` through a node, with a command that begins with these words.
+fn fill(cluster: &Cluster, node: usize, command: &[&str]) -> Verdict {
+    keys().try_for_each(|key| cluster.served(node, &[command, &[&key, "v"]].concat()).map(drop))
+}
+
+/// Three nodes that save their values.
+fn saving(durability: Durability) -> Layout {
+    Layout { durability, ..Layout::default() }
 }
 
 /// Fails with `why` unless something `holds`.

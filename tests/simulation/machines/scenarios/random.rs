@@ -4,14 +4,12 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use annulus::config::{Durability, Eviction};
-use annulus::server::simulated::Kernel;
 use support::harness::Reply;
 
 use crate::machines::clients::Clients;
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::faults::{Fault, Faults};
-use crate::machines::simulate;
-use crate::machines::system::OUTSIDE;
+use crate::machines::{operator, simulate};
 use crate::seeds::{Total, cpu_seconds, fixed_and_fresh, hold, many, number_in_environment};
 
 /// The number of faults in a run, and the time in which they begin.
@@ -31,6 +29,9 @@ struct Count {
     too_large: u64,
     /// Runs in which a replica was revoked for the room of dead cells.
     revoked: u64,
+    /// Runs that went on until all dead cells were dropped.
+    collected: u64,
+    scans: u64,
     simulated_s: u64,
     digest: u64,
 }
@@ -45,6 +46,8 @@ impl Total for Count {
         self.evicted += other.evicted;
         self.too_large += other.too_large;
         self.revoked += other.revoked;
+        self.collected += other.collected;
+        self.scans += other.scans;
         self.simulated_s += other.simulated_s;
     }
 }
@@ -55,13 +58,14 @@ fn random_layout() -> Layout {
         [(true, false), (false, true), (false, false), (false, false)][fastrand::usize(..4)];
     Layout {
         zones: std::array::from_fn(|node| node as u8 % zones),
-        nodes: [3, 3, 3, 4, 5][fastrand::usize(..5)],
+        nodes: [3, 3, 3, 4, 4, 5][fastrand::usize(..6)],
         workers: [1, 1, 2][fastrand::usize(..3)],
         durability: [Durability::Always, Durability::Interval, Durability::None]
             [fastrand::usize(..if is_crowded { 1 } else { 3 })],
         memory_bytes_max: is_small.then_some(256 << 10),
         dead_bytes_max: is_crowded.then_some(64 << 10),
         eviction: if is_small && fastrand::bool() { Eviction::Volatile } else { Eviction::Never },
+        ..Layout::default()
     }
 }
 
@@ -69,7 +73,7 @@ fn random_layout() -> Layout {
 fn overfill(cluster: &Cluster, count: &RefCell<Count>) {
     let value = "v".repeat(6_000);
     for key in 0..80 {
-        let node = fastrand::usize(..cluster.len());
+        let node = cluster.any_member();
         let reply = cluster.call(node, &["SET", &format!("filler:{key}"), &value, "PX", "3000"]);
         count.borrow_mut().too_large +=
             u64::from(matches!(reply, Some(Reply::Error(text)) if text.starts_with("OOM")));
@@ -82,7 +86,7 @@ fn overfill(cluster: &Cluster, count: &RefCell<Count>) {
 /// Makes and removes keys while the faults last, so that the tombstones cannot wait for a replica.
 fn churn(cluster: &Cluster, count: &RefCell<Count>) {
     for number in 0..FAULTS_MS / 100 {
-        let (node, key) = (fastrand::usize(..cluster.len()), format!("{number:<2000}"));
+        let (node, key) = (cluster.any_member(), format!("{number:<2000}"));
         cluster.call(node, &["SET", &key, "v"]);
         cluster.call(node, &["DEL", &key]);
         cluster.sleep_ms(100);
@@ -91,63 +95,79 @@ fn churn(cluster: &Cluster, count: &RefCell<Count>) {
     count.borrow_mut().revoked = has_revoked.into();
 }
 
-/// Starts a node again that has not begun because its disk was full, or because it was killed between its admission and
-/// the first write of its metadata.
-fn follow_advice(cluster: &Cluster, node: usize) {
-    let Some(Err(error)) = cluster.ending(node) else { return };
-    let replaces = error.contains("start it with --replace");
-    if replaces || error.contains("No space left") && !error.contains("cannot save values") {
-        cluster.start_with(node, |config| {
-            config.cluster.iter_mut().for_each(|member| member.replace = replaces);
-        });
-    }
+/// Injects faults while clients work. In half of the runs they come close together, so that one hits in the middle of
+/// what another has begun.
+fn inject_faults(cluster: &Rc<Cluster>, clients: &Rc<Clients>, count: &Rc<RefCell<Count>>) -> Verdict {
+    let (clients, faults, count) = (Rc::clone(clients), Faults::default(), Rc::clone(count));
+    let (from_ms, within_ms) =
+        if fastrand::bool() { (0, FAULTS_MS) } else { (2_000, 1 << fastrand::u32(6..12)) };
+    let verdicts = cluster.at_once(FAULTS + 1, move |cluster, place| {
+        if place == FAULTS && cluster.layout.dead_bytes_max.is_some() {
+            churn(cluster, &count);
+            return Ok(());
+        }
+        cluster.sleep_ms(from_ms + fastrand::u64(..within_ms));
+        if place == FAULTS {
+            cluster.layout.memory_bytes_max.iter().for_each(|_| overfill(cluster, &count));
+            return Ok(());
+        }
+        // Every run has a node that is killed or loses power.
+        let mut kinds = if place == 0 { &[Fault::Kill, Fault::PowerLoss] } else { Fault::ALL };
+        for _ in 0..3 {
+            let fault = *fastrand::choice(kinds).expect("there are some");
+            if faults.inject(cluster, &clients, fault, cluster.any_member())? {
+                count.borrow_mut().faults[fault as usize] += 1;
+                break;
+            }
+            kinds = Fault::ALL;
+        }
+        Ok(())
+    });
+    verdicts.into_iter().collect()
 }
 
 fn suffer(cluster: &Rc<Cluster>) -> Verdict<Count> {
-    let (clients, faults) = (Clients::start(cluster), Rc::new(Faults::default()));
-    let (count, verdict) = (Rc::new(RefCell::new(Count::default())), Rc::new(RefCell::new(Ok(()))));
-    let mut threads = Vec::new();
-    for place in 0..=FAULTS {
-        let (own, faults, count, verdict) =
-            (Rc::clone(cluster), Rc::clone(&faults), Rc::clone(&count), Rc::clone(&verdict));
-        threads.push(cluster.system.start(OUTSIDE, move || {
-            // Every run has a node that is killed or loses power.
-            let kind =
-                if place == 0 { 2 * fastrand::usize(..2) } else { fastrand::usize(..Fault::ALL.len()) };
-            if place == FAULTS && own.layout.dead_bytes_max.is_some() {
-                return churn(&own, &count);
-            }
-            own.sleep_ms(fastrand::u64(..FAULTS_MS));
-            if place == FAULTS {
-                return own.layout.memory_bytes_max.iter().for_each(|_| overfill(&own, &count));
-            }
-            match faults.inject(&own, Fault::ALL[kind]) {
-                Ok(has_happened) => count.borrow_mut().faults[kind] += u64::from(has_happened),
-                Err(why) => *verdict.borrow_mut() = Err(why),
-            }
-        }));
-    }
-    threads.into_iter().for_each(|thread| cluster.system.join(thread));
-    verdict.replace(Ok(()))?;
+    let are_durable = cluster.layout.durability == Durability::Interval && fastrand::bool();
+    let (clients, count) = (Clients::start(cluster, are_durable), Rc::new(RefCell::new(Count::default())));
+    inject_faults(cluster, &clients, &count)?;
     tracing::info!("all faults have ended");
-    cluster.wait_until("the cluster is healthy", || {
-        (0..cluster.len()).for_each(|node| follow_advice(cluster, node));
-        cluster.is_healthy()
-    })?;
+    operator::heal(cluster)?;
+    cluster.sleep_ms(5_000_u64.saturating_sub(cluster.system.elapsed().as_millis() as u64));
     clients.stop();
-    let losses = cluster.describe(0).ok_or("a healthy node does not answer")?.losses;
-    if losses > 0 {
+    let mut count = count.take();
+    // Nodes that have lost power together cannot know that every request was durable.
+    let may_doubt = are_durable && count.faults[Fault::Blackout as usize] > 0;
+    if !may_doubt
+        && cluster.members().into_iter().filter_map(|node| cluster.describe(node)).any(|it| it.losses > 0)
+    {
         return Err("a loss of data was declared although only one node at a time has lost its own".into());
+    }
+    for node in cluster.members() {
+        let is_taken = || match cluster.call(node, &["AT", "ALL", "SET", "written", "v"]) {
+            Some(Reply::Error(text)) => text.starts_with("OOM"),
+            reply => reply.is_some(),
+        };
+        if (0..20).take_while(|_| !is_taken()).inspect(|_| cluster.sleep_ms(500)).count() == 20 {
+            return Err(format!("a healthy cluster takes no write at `all` through n{node} for ten seconds"));
+        }
+    }
+    if fastrand::u8(..8) == 0 {
+        let is_collected = |node| cluster.info(node, "dead_cells") == Some(0);
+        cluster.wait_until("replicas agree, and have dropped their dead cells", || {
+            cluster.members().into_iter().all(is_collected)
+        })?;
+        count.collected = 1;
     }
     let undecided = clients.judge()?;
     let state = cluster.system.state.borrow();
     Ok(Count {
         outcomes: clients.outcomes.get(),
+        scans: clients.scans.borrow().len() as u64,
         undecided,
         lost_writes: state.machines.iter().map(|machine| machine.disk.lost_writes).sum(),
         simulated_s: cluster.system.elapsed().as_secs(),
         digest: state.network.digest,
-        ..count.take()
+        ..count
     })
 }
 
@@ -170,19 +190,25 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
         evicted,
         too_large,
         revoked,
+        collected,
+        scans,
         simulated_s,
         ..
     } = count;
     println!(
         "{seeds} seeds of whole nodes, {simulated_s} simulated seconds: {done} operations done, {refused} refused, \
-         {unknown} unknown; {undecided} histories too long to judge; {lost_writes} writes lost with the power, \
+         {unknown} unknown, {scans} scans; {undecided} histories too long to judge; \
+         {lost_writes} writes lost with the power, {collected} runs until no dead cell was left, \
          {evicted} values evicted, {too_large} refused for memory, {revoked} runs with a revocation: \
          {:.1} seeds a core-second",
         seeds as f64 / (cpu_seconds() - started)
     );
     println!("faults: {:?}", Fault::ALL.iter().zip(faults).collect::<Vec<_>>());
     assert!(
-        faults.iter().chain(&[refused, unknown, evicted, too_large, revoked]).all(|count| *count > 0),
+        faults
+            .iter()
+            .chain(&[refused, unknown, evicted, too_large, revoked, collected, scans])
+            .all(|count| *count > 0),
         "{count:?}"
     );
     assert!(

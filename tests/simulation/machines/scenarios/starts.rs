@@ -8,17 +8,13 @@ use annulus::config::{self, Config, Durability};
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Scenario, ensure};
+use super::{Scenario, ensure, fill};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 
 const KEYS: u64 = 40;
 
 fn durable(nodes: usize) -> Layout {
     Layout { nodes, durability: Durability::Always, ..Layout::default() }
-}
-
-fn fill(cluster: &Cluster, node: usize) -> Verdict {
-    (0..KEYS).try_for_each(|key| cluster.served(node, &["SET", &format!("key:{key}"), "v"]).map(drop))
 }
 
 /// Leaves only the comparisons that something prompts.
@@ -30,7 +26,7 @@ fn compare_seldom(config: &mut Config) {
 /// founds the cluster by itself. Returns the number of keys that each node then has.
 fn convert(cluster: &Cluster, has_seeds: bool) -> Verdict<Vec<Option<u64>>> {
     cluster.start_with(0, |config| config.data_dir = config.cluster.take().map(|member| member.data_dir));
-    fill(cluster, 0)?;
+    fill(cluster, 0, &["SET"])?;
     cluster.stop(0)?;
     for node in 0..3 {
         cluster.start_with(node, |config| {
@@ -70,7 +66,7 @@ fn return_briefly(cluster: &Cluster, away: usize) -> Verdict {
     cluster.kill(away);
     // Otherwise the node would wait for its clock, and the writes would be old when it returns.
     cluster.sleep_ms(5_000);
-    fill(cluster, 1)?;
+    fill(cluster, 1, &["SET"])?;
     cluster.start_with(away, compare_seldom);
     cluster.sleep_ms(10_000);
     ensure(cluster.info(away, "cells") == Some(KEYS), "the node still lacks writes")?;
@@ -100,7 +96,7 @@ fn correct_all_clocks(cluster: &Rc<Cluster>) -> Verdict {
         (0..3).for_each(|node| cluster.start_with(node, lowers));
     };
     restart(3_600_000);
-    fill(cluster, 0)?;
+    fill(cluster, 0, &["SET"])?;
     restart(0);
     cluster.served(0, &["SET", "key:0", "new"]).map_err(|_| "a saved key cannot be set")?;
     let values = [cluster.served(1, &["GET", "key:0"])?, cluster.served(2, &["GET", "key:1"])?];
@@ -112,4 +108,19 @@ fn saved_keys_can_be_set_after_the_clock_bound_was_lowered() {
     let scenario = Scenario(durable(3), correct_all_clocks);
     scenario.holds();
     scenario.finds(SeededBug::VersionsLeftAhead, "a saved key cannot be set");
+}
+
+#[test]
+fn a_node_that_has_not_joined_yet_tells_durable_requests_to_try_again() {
+    let start_alone = |cluster: &Rc<Cluster>| {
+        (0..3).for_each(|node| cluster.kill(node));
+        cluster.start(0);
+        cluster.sleep_ms(1_000);
+        let reply = cluster.call(0, &["AT", "QUORUM", "DURABLE", "SET", "key", "v"]);
+        ensure(
+            matches!(&reply, Some(Reply::Error(text)) if text.starts_with("LOADING")),
+            &format!("{reply:?}"),
+        )
+    };
+    Scenario(durable(3), start_alone).holds();
 }

@@ -7,6 +7,7 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -30,8 +31,11 @@ struct Replaced {
 #[derive(Default)]
 pub(crate) struct Disk {
     pub(crate) is_full: bool,
-    /// No sync ends before this time.
+    /// No sync ends before this time; if there is a `stalled_name`, no sync of a file whose name begins with it.
     pub(crate) stalled_until: Duration,
+    pub(crate) stalled_name: &'static str,
+    /// Whether a loss of power undoes all writes that are not synced, and not only the last few.
+    pub(crate) loses_all: bool,
     pub(crate) fails_next_sync: bool,
     /// How many writes there were, and how many of them losses of power have undone.
     pub(super) writes: u64,
@@ -51,14 +55,23 @@ impl Disk {
         file.read_exact_at(&mut bytes, offset)?;
         if self.unsynced.iter().all(|(other, ..)| *other != inode) {
             // A descriptor of its own, because a clone would share the lock of the file.
-            let own = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file));
-            self.unsynced.push((inode, File::options().write(true).open(own)?, Vec::new()));
+            self.unsynced.push((inode, File::options().write(true).open(link_to(file))?, Vec::new()));
         }
         let (.., replaced) =
             self.unsynced.iter_mut().find(|(other, ..)| *other == inode).expect("it is there");
         replaced.push(Replaced { number: self.writes, offset, bytes, file_bytes });
         self.writes += 1;
         Ok(())
+    }
+
+    /// The time before which no sync of this file ends.
+    pub(super) fn stall_of(&self, file: &File) -> Duration {
+        let is_named = |path: PathBuf| {
+            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(self.stalled_name))
+        };
+        let is_stalled =
+            self.stalled_name.is_empty() || std::fs::read_link(link_to(file)).is_ok_and(is_named);
+        if is_stalled { self.stalled_until } else { Duration::ZERO }
     }
 
     /// Ends a sync that began after so many `writes`.
@@ -77,16 +90,21 @@ impl Disk {
     pub(super) fn lose_power(&mut self) {
         self.boots += 1;
         for (_, file, replaced) in std::mem::take(&mut self.unsynced) {
-            let lost = &replaced[fastrand::usize(..=replaced.len())..];
+            let lost = &replaced[if self.loses_all { 0 } else { fastrand::usize(..=replaced.len()) }..];
             self.lost_writes += lost.len() as u64;
             for (place, write) in lost.iter().enumerate().rev() {
                 let torn_at =
                     (write.offset + fastrand::u64(..2 * SECTOR_BYTES)).next_multiple_of(SECTOR_BYTES);
-                let from = if place == 0 && fastrand::bool() { torn_at } else { write.offset };
+                let from =
+                    if place == 0 && !self.loses_all && fastrand::bool() { torn_at } else { write.offset };
                 write.undo(&file, from).expect("the real disk works");
             }
         }
     }
+}
+
+fn link_to(file: &File) -> String {
+    format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file))
 }
 
 impl Replaced {

@@ -113,6 +113,13 @@ impl System {
         self.state.borrow_mut().machines[machine].disk.lose_power();
     }
 
+    /// Lets the thread stand still that serves the last of the sockets which listen on `address`. The
+    /// other threads of its process go on.
+    pub(crate) fn hold_listener(&self, address: SocketAddr, time: Duration) {
+        let (thread, until) = (self.state.borrow().network.last_listener(address), self.elapsed() + time);
+        thread.into_iter().for_each(|thread| self.threads.borrow_mut().hold(thread, until));
+    }
+
     /// Changes the network, and wakes the threads that have waited for that.
     pub(crate) fn with_network<R>(
         &self,
@@ -256,7 +263,7 @@ impl Kernel for System {
     }
 
     fn sync(&self, file: &File) -> io::Result<()> {
-        let (writes, stalled_until) = self.with_disk(|disk| (disk.writes, disk.stalled_until));
+        let (writes, stalled_until) = self.with_disk(|disk| (disk.writes, disk.stall_of(file)));
         self.sleep(
             stalled_until.saturating_sub(self.elapsed()) + Duration::from_micros(fastrand::u64(50..2_000)),
         );

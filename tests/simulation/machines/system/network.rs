@@ -75,6 +75,8 @@ struct Socket {
 #[derive(Default)]
 struct Poll {
     events: Vec<Event>,
+    /// The thread that polls it, and the same while that waits for an event.
+    owner: Option<Handle>,
     waiter: Option<Handle>,
 }
 
@@ -84,7 +86,7 @@ pub(crate) struct Network {
     pub(crate) cuts: [[u8; OUTSIDE + 1]; OUTSIDE + 1],
     /// The longest time that a segment from a machine takes.
     pub(crate) delay_max: [Duration; OUTSIDE + 1],
-    /// A hash of all bytes that were sent, and of their times.
+    /// A hash of the beginning of everything that was sent, and of its time.
     pub(crate) digest: u64,
     /// The bytes that a connection holds in one direction.
     window_bytes: usize,
@@ -145,7 +147,7 @@ impl Network {
 
     /// Has `thread` woken by the next event; returns whether there is one already.
     pub(super) fn begin_poll(&mut self, poll: Handle, thread: Handle) -> bool {
-        self.polls[poll].waiter = Some(thread);
+        (self.polls[poll].owner, self.polls[poll].waiter) = (Some(thread), Some(thread));
         !self.polls[poll].events.is_empty()
     }
 
@@ -170,6 +172,12 @@ impl Network {
         let socket = self.add(machine, Phase::Listening, address);
         self.listeners.entry(address).or_default().push(socket);
         socket
+    }
+
+    /// The thread that waits for events of the last socket that listens on `address`.
+    pub(super) fn last_listener(&self, address: SocketAddr) -> Option<Handle> {
+        let (poll, _) = self.sockets[*self.listeners.get(&address)?.last()?].poll?;
+        self.polls[poll].owner
     }
 
     pub(super) fn accept(&mut self, listener: Handle) -> io::Result<Handle> {
@@ -230,7 +238,8 @@ impl Network {
         if count == 0 {
             return if room == 0 { Err(ErrorKind::WouldBlock.into()) } else { Ok(0) };
         }
-        self.digest = xxh3_64_with_seed(&bytes, self.digest ^ around.agenda.now.as_nanos() as u64);
+        self.digest =
+            xxh3_64_with_seed(&bytes[..count.min(200)], self.digest ^ around.agenda.now.as_nanos() as u64);
         // Now and then a message arrives in two parts.
         let rest = bytes.split_off(if fastrand::u8(..16) == 0 { fastrand::usize(1..=count) } else { count });
         for bytes in [bytes, rest].into_iter().filter(|bytes| !bytes.is_empty()) {
@@ -350,7 +359,7 @@ impl Network {
     }
 
     fn report(&mut self, poll: Handle, event: Event) {
-        let Poll { events, waiter } = &mut self.polls[poll];
+        let Poll { events, waiter, .. } = &mut self.polls[poll];
         events.retain(|other| other.token != event.token);
         events.push(event);
         self.woken.extend(waiter.take());

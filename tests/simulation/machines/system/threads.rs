@@ -54,6 +54,7 @@ struct Thread {
     yielder: *const Yielder<(), ()>,
     /// The number of its present wait.
     wait: u64,
+    held_until: Duration,
     has_ended: bool,
     has_permit: bool,
     joiner: Option<Handle>,
@@ -68,6 +69,11 @@ pub(super) struct Threads(Vec<Thread>);
 impl Threads {
     pub(super) fn has_ended(&self, thread: Handle) -> bool {
         self.0[thread].has_ended
+    }
+
+    /// Lets a thread stand still.
+    pub(super) fn hold(&mut self, thread: Handle, until: Duration) {
+        self.0[thread].held_until = until;
     }
 
     /// Ends the present wait of a thread, as soon as it gets a core.
@@ -97,6 +103,7 @@ impl System {
             coroutine: Some(coroutine),
             yielder: std::ptr::null(),
             wait: 0,
+            held_until: Duration::ZERO,
             has_ended: false,
             has_permit: false,
             joiner: None,
@@ -128,7 +135,7 @@ impl System {
     pub(super) fn resume(&self, thread: Handle, wait: u64) {
         let (mut coroutine, local) = {
             let (state, own) = (&mut *self.state.borrow_mut(), &mut self.threads.borrow_mut().0[thread]);
-            let paused_until = state.machines[own.machine].paused_until;
+            let paused_until = state.machines[own.machine].paused_until.max(own.held_until);
             if own.wait != wait || own.has_ended {
                 return;
             } else if paused_until > state.agenda.now {

@@ -1,23 +1,18 @@
 //! Anti-entropy rounds: interleavings in which a difference is missed, or a removal forgotten, if one rule is omitted.
 
-use std::num::NonZeroUsize;
-use std::sync::Arc;
 use std::time::Duration;
 
 use annulus::cluster::anti_entropy::{AntiEntropy, ComparedCells, RoundOrder, answer};
 use annulus::cluster::replica::{Cells, Merged, Source};
-use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, CollectionFloor, Content, RangeStep, SliceDigest};
 use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
-use annulus::types::{
-    Epoch, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId, Zone,
-};
+use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Token, TokenSpan, Version, WallTime, WriterId};
 
 use crate::MS;
-use crate::scripted::stage::{PART_BITS, active_replica, next_message, store};
+use crate::scripted::stage::{PART_BITS, active_replica, next_message, ring, store};
 
 /// Compares three replicas of which one gets a client's old write after the digests. Returns whether it has stored it,
 /// whether the next comparison finds a difference, and whether there is one.
@@ -42,9 +37,7 @@ fn write_after_the_digests() -> [bool; 3] {
 
 /// The first step of a round over the whole ring.
 fn first_step() -> Option<RangeStep> {
-    let member = |node| Member { node, token_owner: node, zone: Zone(0), virtual_nodes: 4 };
-    let ring = Ring::new(&[1, 2, 3].map(NodeNumber).map(member), NonZeroUsize::new(3).expect("not zero"), 7);
-    let view = RoutingView::new(Epoch(1), Arc::new(ring), NodeNumber(1), [2, 3].map(NodeNumber));
+    let view = RoutingView::new(Epoch(1), ring(3, 3), NodeNumber(1), [2, 3].map(NodeNumber));
     let floor = CollectionFloor { stamp: Stamp(9), expired: WallTime(0) };
     let (mut rounds, mut orders) = (AntiEntropy::new(PART_BITS), Vec::new());
     for second in 1..9 {
@@ -86,9 +79,7 @@ fn store_with((at_ms, content): (u64, Content<'_>)) -> Store {
 /// digest. Returns whether the key is repaired before a floor rises, so that nothing is forgotten.
 fn repairs_first(cells: [(u64, Content<'_>); 3], mut replaced: Option<Store>) -> bool {
     let (mut stores, nodes) = (cells.map(store_with), [1, 2, 3].map(NodeNumber));
-    let member = |node| Member { node, token_owner: node, zone: Zone(0), virtual_nodes: 4 };
-    let ring = Ring::new(&nodes.map(member), NonZeroUsize::new(3).expect("not zero"), 7);
-    let mut view = RoutingView::new(Epoch(1), Arc::new(ring), nodes[0], nodes[1..].iter().copied());
+    let mut view = RoutingView::new(Epoch(1), ring(3, 3), nodes[0], nodes[1..].iter().copied());
     let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
     let mut replica = active_replica(view.epoch);
     let token = ComparedCells::token(&stores[0], b"key");
@@ -134,9 +125,7 @@ fn what_was_compared_in_one_epoch_raises_no_floor_in_the_next() {
 /// The replicas that are named after ten seconds of rounds in which the last one lacks a key and refuses its repair.
 fn named_beside_a_full_replica() -> Vec<u16> {
     let (stores, nodes) = ([store_with(OLD), store_with(OLD), store()], [1, 2, 3].map(NodeNumber));
-    let member = |node| Member { node, token_owner: node, zone: Zone(0), virtual_nodes: 4 };
-    let ring = Ring::new(&nodes.map(member), NonZeroUsize::new(3).expect("not zero"), 7);
-    let view = RoutingView::new(Epoch(1), Arc::new(ring), nodes[0], nodes);
+    let view = RoutingView::new(Epoch(1), ring(3, 3), nodes[0], nodes);
     let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
     let mut rounds = AntiEntropy::new(PART_BITS);
     for step in 1..1_000 {
@@ -161,4 +150,41 @@ fn named_beside_a_full_replica() -> Vec<u16> {
 fn a_replica_that_refuses_its_repairs_is_named() {
     assert_eq!(named_beside_a_full_replica(), [3]);
     assert!(with_bug(SeededBug::FullReplicaNotBlamed, named_beside_a_full_replica).is_empty());
+}
+
+#[test]
+fn a_floor_rises_only_above_what_was_compared() {
+    let repairs = || repairs_first([REMOVED, REMOVED, OLD], None);
+    assert!(repairs());
+    assert!(!with_bug(SeededBug::FloorWithoutComparison, repairs));
+}
+
+/// Whether a floor rises in ten seconds of rounds in which the last replica, which has missed a removal, sends no digest.
+fn rises_without_one_digest() -> bool {
+    let (stores, nodes) = ([REMOVED, REMOVED, OLD].map(store_with), [1, 2, 3].map(NodeNumber));
+    let view = RoutingView::new(Epoch(1), ring(3, 3), nodes[0], nodes);
+    let floor = CollectionFloor { stamp: Stamp::last_of(WallTime(1_000)), expired: WallTime(0) };
+    let mut rounds = AntiEntropy::new(PART_BITS);
+    for step in 1..1_000 {
+        let mut orders = Vec::new();
+        rounds.resume(Timestamp(step * 10 * MS), &view, floor, Duration::from_secs(1), &mut orders);
+        for order in orders {
+            let RoundOrder::Ask(to, request) = order else { panic!("no difference is known") };
+            match request.step {
+                RangeStep::Raise { .. } => return true,
+                RangeStep::Digest { .. } if to == nodes[2] => continue,
+                _ => {}
+            }
+            let (store, mut bytes) = (&stores[usize::from(to.0) - 1], Vec::new());
+            answer(&request, &active_replica(view.epoch), floor, store, &mut bytes);
+            rounds.handle(to, &next_message(&bytes).expect("it answers").0, store);
+        }
+    }
+    false
+}
+
+#[test]
+fn a_floor_rises_only_when_every_replica_was_compared() {
+    assert!(!rises_without_one_digest());
+    assert!(with_bug(SeededBug::ComparedWithoutOne, rises_without_one_digest));
 }

@@ -132,3 +132,18 @@ fn a_long_value_is_not_sent_again_while_it_is_on_its_way() {
         "what is lost is asked for again, or given up"
     );
 }
+
+#[test]
+fn a_part_is_put_only_into_the_value_that_it_was_changed_in() {
+    let [n0, n1, n2] = replicas();
+    let first_byte_of_the_stale_one = || {
+        let (stage, (mut proposer, mut sink)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
+        stage.put(&[n0, n1], KEY, cell(400, &[b'+'; 10_000]));
+        stage.put(&[n2], KEY, cell(500, &[b'-'; 10_000]));
+        change(&mut proposer, &mut sink, stage.store(n0), KEY, b"x");
+        stage.deliver(&mut proposer, &mut sink, &[n0, n1, n2, n2, n2, n0, n1]);
+        Cells::inspect(stage.store(n2), KEY, |cell| cell.map(|cell| cell.content.value()[0]))
+    };
+    assert_eq!(first_byte_of_the_stale_one(), Some(b'+'));
+    assert_eq!(with_bug(SeededBug::OtherBaseSpliced, first_byte_of_the_stale_one), Some(b'-'));
+}

@@ -92,7 +92,11 @@ fn a_write_below_a_ballot_and_a_later_write() -> Vec<String> {
 fn a_write_does_not_count_where_a_ballot_above_it_was_accepted() {
     let right = ["written", "reads 100"];
     assert_eq!(a_write_below_a_ballot_and_a_later_write(), right);
-    for bug in [SeededBug::BoundCountsAsOvertaken, SeededBug::AcceptedPromiseForgotten] {
+    for bug in [
+        SeededBug::BoundCountsAsOvertaken,
+        SeededBug::AcceptedPromiseForgotten,
+        SeededBug::BallotCountsAsOvertaken,
+    ] {
         let lost = ["written", "reads 1"];
         assert_eq!(with_bug(bug, a_write_below_a_ballot_and_a_later_write), lost, "{bug:?} is found");
     }

@@ -1,0 +1,52 @@
+//! The clocks of all machines are set at once, and a node starts before the cluster's time has followed.
+
+use std::rc::Rc;
+
+use annulus::config::Durability;
+use annulus::seeded_bug::SeededBug;
+use support::harness::Reply;
+
+use super::{Scenario, ensure, saving};
+use crate::machines::cluster::{Cluster, Verdict};
+
+const REFUSED: &str = "a write is not taken by all replicas";
+
+/// Sets the clocks, and restarts or replaces a node. Then every node must take writes at `all` for so many seconds.
+fn set_all_clocks(cluster: &Cluster, by_ms: i64, is_replaced: bool, seconds: u64) -> Verdict {
+    (0..3).for_each(|node| cluster.machine(node, |machine| machine.clock_error_ms += by_ms));
+    cluster.sleep_ms(fastrand::u64(..3_000));
+    cluster.kill(0);
+    if is_replaced {
+        std::fs::remove_dir_all(cluster.directory(0)).expect("it is there");
+    }
+    cluster.start_with(0, |config| config.cluster.iter_mut().for_each(|member| member.replace = is_replaced));
+    cluster.wait_until_healthy()?;
+    for _ in 0..seconds {
+        ensure(
+            (0..3).all(|node| cluster.call(node, &["AT", "ALL", "SET", "key", "v"]) == Some(Reply::ok())),
+            REFUSED,
+        )?;
+        cluster.sleep_ms(1_000);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_node_that_starts_after_all_clocks_were_set_forward_is_refused_nothing() {
+    let forward = |cluster: &Rc<Cluster>| {
+        set_all_clocks(cluster, 3_600_000, false, 15)?;
+        let machine_s = 1_700_003_600 + cluster.system.elapsed().as_secs() as i64;
+        cluster.served(1, &["SET", "key", "v", "EXAT", &(machine_s + 100).to_string()])?;
+        ensure(
+            matches!(cluster.served(2, &["TTL", "key"])?, Reply::Integer(98..=101)),
+            "the cluster's time has not followed",
+        )
+    };
+    Scenario(saving(Durability::Always), forward).holds().finds(SeededBug::StartsByItsMachine, REFUSED);
+}
+
+#[test]
+fn a_node_that_starts_while_the_others_go_back_is_refused_nothing() {
+    Scenario(saving(Durability::Always), |cluster| set_all_clocks(cluster, -60_000, false, 15)).holds();
+    Scenario(saving(Durability::Always), |cluster| set_all_clocks(cluster, -3_600_000, true, 15)).holds();
+}

@@ -1,0 +1,116 @@
+//! Processes and single workers that stand still, and workers that act at the same moment.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use annulus::message::{Condition, ExpiryChange, Outcome, Request};
+use annulus::seeded_bug::SeededBug;
+use annulus::types::Level;
+use support::harness::Reply;
+
+use super::{Scenario, ensure};
+use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::connection::Connection;
+use crate::machines::faults::set_cut;
+
+const LATE: &str = "a request is carried out after its time";
+
+fn two_workers() -> Layout {
+    Layout { workers: 2, ..Layout::default() }
+}
+
+/// A write waits in the sockets of two paused nodes until long after its deadline.
+fn pause_two_replicas(cluster: &Rc<Cluster>) -> Verdict {
+    let until = cluster.system.elapsed() + Duration::from_secs(3);
+    (1..3).for_each(|node| cluster.machine(node, |machine| machine.paused_until = until));
+    cluster.call(0, &["SET", "key", "v"]);
+    cluster.sleep_ms(3_000);
+    ensure((1..3).all(|node| cluster.info(node, "cells") == Some(0)), LATE)
+}
+
+#[test]
+fn a_paused_node_does_nothing_for_requests_that_have_ended_meanwhile() {
+    Scenario(Layout::default(), pause_two_replicas).holds().finds(SeededBug::DeadlineIgnored, LATE);
+}
+
+/// Increments wait in the mailbox of a worker until long after their deadline.
+fn hold_the_proposing_worker(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.hold_a_worker(0, 3_000);
+    let now_ms = |cluster: &Cluster| cluster.system.elapsed().as_millis();
+    let ends_ms = now_ms(cluster) + 3_000;
+    let late = cluster.at_once(100, move |cluster, key| {
+        let (key, mut open) = (format!("key:{key}"), Connection::resp(&cluster.system, 0).ok()?);
+        // What waits in a socket of the held worker has no deadline yet.
+        open.call(&["PING"]).ok().filter(|_| now_ms(cluster) < ends_ms)?;
+        let reply = open.call(&["INCR", &key]);
+        (now_ms(cluster) >= ends_ms || matches!(reply, Ok(Reply::Error(_)))).then_some(key)
+    });
+    cluster.sleep_ms(3_000);
+    late.iter().flatten().try_for_each(|key| ensure(cluster.served(1, &["GET", key])? == Reply::Null, LATE))
+}
+
+#[test]
+fn a_worker_proposes_nothing_that_has_ended_in_its_mailbox() {
+    Scenario(two_workers(), hold_the_proposing_worker).holds().finds(SeededBug::ForwardedTooLate, LATE);
+}
+
+/// A node recovers while a worker of a source stands still, which could yet acknowledge writes of the last epoch.
+fn recover_from_a_node_with_a_late_worker(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.hold_a_worker(0, 15_000);
+    cluster.start(2);
+    cluster.sleep_ms(10_000);
+    ensure(cluster.state(1, 2).is_some_and(|state| state == "recovering"), "the node has recovered")?;
+    cluster.wait_until_healthy()
+}
+
+#[test]
+fn a_node_hands_over_cells_only_when_all_its_workers_have_left_the_last_epoch() {
+    Scenario(two_workers(), recover_from_a_node_with_a_late_worker)
+        .holds()
+        .finds(SeededBug::HandedOverTooEarly, "has recovered");
+}
+
+/// Many clients write through one node in the same millisecond.
+fn write_through_all_workers(cluster: &Rc<Cluster>) -> Verdict {
+    let versions = cluster.at_once(16, |cluster, key| {
+        let (key, expiry) = (&[key as u8], ExpiryChange::Clear);
+        let request = Request::Put { key, value: b"v", condition: Condition::Always, expiry };
+        let version = |outcome: Outcome<'_>| match outcome {
+            Outcome::Done(annulus::message::Reply::Written { version }) => version,
+            other => panic!("{other:?}"),
+        };
+        Connection::native(&cluster.system, 0)
+            .and_then(|mut open| open.ask(Level::Quorum, request, version))
+            .expect("it serves")
+    });
+    ensure(BTreeSet::from_iter(&versions).len() == versions.len(), "a version is issued twice")
+}
+
+#[test]
+fn the_workers_of_a_node_issue_different_versions() {
+    Scenario(two_workers(), write_through_all_workers)
+        .holds()
+        .finds(SeededBug::WorkersShareAWriter, "issued twice");
+}
+
+/// Two nodes do not reach each other, and clients of all three increment the same keys as fast as they can.
+fn increment_beside_a_partial_partition(cluster: &Rc<Cluster>) -> Verdict {
+    set_cut(cluster, true, |from, to| from + to == 1);
+    cluster.sleep_ms(3_000);
+    let failures = cluster.at_once(6, |cluster, client| {
+        let mut open = Connection::resp(&cluster.system, client % 3).expect("it listens");
+        let fails = |turn: &u32| {
+            !matches!(open.call(&["INCR", &format!("key:{}", turn / 40)]), Ok(Reply::Integer(_)))
+        };
+        (0..240).filter(fails).count()
+    });
+    ensure(failures == [0; 6], "proposers compete")
+}
+
+#[test]
+fn changes_succeed_while_two_live_nodes_do_not_reach_each_other() {
+    Scenario(Layout::default(), increment_beside_a_partial_partition)
+        .holds()
+        .finds(SeededBug::PartitionIgnored, "compete");
+}

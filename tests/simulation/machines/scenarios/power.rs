@@ -1,0 +1,102 @@
+//! Losses of power at all replicas of a key, after which only their disks know anything.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use annulus::config::Durability;
+use annulus::seeded_bug::SeededBug;
+use support::harness::Reply;
+
+use super::{Scenario, ensure, fill, keys, saving};
+use crate::machines::cluster::{Cluster, Layout, Verdict};
+use crate::machines::operator::order;
+
+const LOST: &str = "a durable write is not found";
+
+/// Lets the syncs of a node's commit log hang, so that a loss of power undoes all writes from now on.
+fn hang_log(cluster: &Cluster, node: usize) {
+    cluster.machine(node, |it| {
+        (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log")
+    });
+}
+
+/// All nodes lose power, and with it whatever is not synced. Returns when they serve again.
+fn blackout(cluster: &Cluster, meanwhile: impl FnOnce()) -> Verdict {
+    for node in 0..3 {
+        cluster.machine(node, |it| (it.disk.stalled_until, it.disk.loses_all) = (Duration::ZERO, true));
+        cluster.cut_power(node);
+    }
+    meanwhile();
+    (0..3).for_each(|node| cluster.start(node));
+    cluster.wait_until_healthy()
+}
+
+fn has_all_keys(cluster: &Cluster) -> Verdict {
+    keys().try_for_each(|key| ensure(cluster.served(0, &["GET", &key])? == Reply::bulk("v"), LOST))
+}
+
+fn write_and_lose_power(cluster: &Cluster, command: &str) -> Verdict {
+    fill(cluster, 0, &["AT", "QUORUM", "DURABLE", command])?;
+    blackout(cluster, || ())?;
+    has_all_keys(cluster)
+}
+
+#[test]
+fn durable_writes_survive_a_loss_of_power_at_all_nodes() {
+    let scenario = Scenario(saving(Durability::Interval), |cluster| write_and_lose_power(cluster, "SET"));
+    scenario.holds().finds(SeededBug::DurableBeforeSynced, LOST).finds(SeededBug::SavedValuesDropped, LOST);
+    let scenario = Scenario(saving(Durability::Interval), |cluster| write_and_lose_power(cluster, "SETNX"));
+    scenario.holds().finds(SeededBug::AcceptedBeforeSynced, LOST);
+}
+
+/// Two nodes take durable writes, and one of them loses its values while the power is off.
+fn keep_writes_on_one_disk(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.kill(2);
+    fill(cluster, 0, &["AT", "QUORUM", "DURABLE", "SET"])?;
+    blackout(cluster, || {
+        std::fs::remove_dir_all(cluster.directory(1).join("values")).expect("it has values")
+    })?;
+    cluster.kill(0);
+    keys().try_for_each(|key| ensure(cluster.served(1, &["GET", &key])? == Reply::bulk("v"), LOST))
+}
+
+#[test]
+fn what_only_one_recovering_replica_has_saved_reaches_the_others() {
+    let layout = Layout { has_anti_entropy: false, ..saving(Durability::Interval) };
+    Scenario(layout, keep_writes_on_one_disk).holds().finds(SeededBug::SavedElsewhereIgnored, LOST);
+}
+
+/// A value is read while no disk has it yet.
+fn read_what_is_not_saved(cluster: &Rc<Cluster>) -> Verdict {
+    (0..3).for_each(|node| hang_log(cluster, node));
+    let replies = cluster.at_once(2, |cluster, place| {
+        cluster.sleep_ms(100 * place as u64);
+        cluster.call(place, [&["SET", "key", "v"][..], &["GET", "key"]][place])
+    });
+    blackout(cluster, || ())?;
+    let is_there = cluster.served(0, &["GET", "key"])? == Reply::bulk("v");
+    ensure(is_there || !replies.contains(&Some(Reply::bulk("v"))), "a value that was read is gone")
+}
+
+#[test]
+fn a_value_is_read_only_when_it_is_on_disk() {
+    Scenario(saving(Durability::Always), read_what_is_not_saved)
+        .holds()
+        .finds(SeededBug::UnsavedCellTold, "is gone");
+}
+
+/// Keys with one replica move to a node whose log is not synced, which then loses power.
+fn receive_keys_and_lose_power(cluster: &Rc<Cluster>) -> Verdict {
+    fill(cluster, 0, &["AT", "QUORUM", "DURABLE", "SET"])?;
+    hang_log(cluster, 2);
+    ensure(order(cluster, &["CLUSTER", "WEIGHT", "n2", "16"]), "no keys move")?;
+    cluster.sleep_ms(8_000);
+    blackout(cluster, || ())?;
+    has_all_keys(cluster)
+}
+
+#[test]
+fn keys_have_moved_only_when_their_new_owner_has_synced_them() {
+    let layout = Layout { replicas: 1, has_anti_entropy: false, ..saving(Durability::Interval) };
+    Scenario(layout, receive_keys_and_lose_power).holds().finds(SeededBug::ReportedBeforeSynced, LOST);
+}

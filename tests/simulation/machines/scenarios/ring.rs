@@ -1,0 +1,95 @@
+//! Changes of the ring that the death of another node interrupts, and the removal of nodes whose data is lost.
+
+use std::rc::Rc;
+
+use annulus::config::Durability;
+use support::harness::Reply;
+
+use super::{Scenario, ensure, fill, keys, saving};
+use crate::machines::clients::Clients;
+use crate::machines::cluster::{Cluster, Layout, Verdict, name};
+use crate::machines::faults::{Fault, Faults, cuts_off, set_cut};
+use crate::machines::operator;
+
+/// While clients work, one node changes the ring, and the leader or another node is killed at some moment of that.
+fn interrupt(cluster: &Rc<Cluster>, change: Fault) -> Verdict {
+    let (clients, faults) = (Clients::start(cluster, false), Faults::default());
+    cluster.sleep_ms(600);
+    let (leader, epoch) =
+        cluster.describe(0).map(|it| (it.leader, it.epoch)).ok_or("a node does not answer")?;
+    let leader = (0..4).find(|node| Some(name(*node)) == leader).ok_or("there is no leader")?;
+    let (own, victim) = (Rc::clone(&clients), (leader + 2 * fastrand::usize(..2)) % 4);
+    let verdicts = cluster.at_once(2, move |cluster, place| {
+        if place == 0 {
+            return faults.inject(cluster, &own, change, (leader + 1) % 4);
+        }
+        let has_begun = || cluster.describe(victim).is_some_and(|it| it.epoch > epoch);
+        // A change may be refused or cancelled.
+        (0..500).take_while(|_| !has_begun()).for_each(|_| cluster.sleep_ms(10));
+        cluster.sleep_ms(fastrand::u64(..1 << fastrand::u32(..10)));
+        faults.inject(cluster, &own, Fault::Kill, victim)
+    });
+    verdicts.into_iter().collect::<Verdict<Vec<bool>>>()?;
+    operator::heal(cluster)?;
+    clients.stop();
+    ensure(cluster.describe(victim).is_some_and(|described| described.losses == 0), "a loss was declared")?;
+    clients.judge().map(drop)
+}
+
+#[test]
+fn a_change_of_the_ring_ends_though_a_node_dies_meanwhile() {
+    let layout = || Layout { nodes: 4, ..saving(Durability::Always) };
+    Scenario(layout(), |cluster| interrupt(cluster, Fault::Leave)).holds();
+    Scenario(layout(), |cluster| interrupt(cluster, Fault::Removal)).holds();
+    Scenario(layout(), |cluster| interrupt(cluster, Fault::Weight)).holds();
+    Scenario(layout(), |cluster| interrupt(cluster, Fault::Replacement)).holds();
+}
+
+/// Two of five nodes are gone for good, so that some keys have one replica left.
+fn remove_two_dead_nodes(cluster: &Rc<Cluster>) -> Verdict {
+    fill(cluster, 0, &["AT", "ALL", "SET"])?;
+    (3..5).for_each(|node| cluster.cut_power(node));
+    cluster.sleep_ms(5_000);
+    let remove = || operator::order(cluster, &["CLUSTER", "REMOVE", "n3", "n4"]);
+    ensure(!remove(), "keys move although some have one source")?;
+    ensure(operator::accept_loss(cluster, &[3, 4]) && remove(), "the nodes cannot be removed")?;
+    cluster.wait_until("the nodes are gone", || cluster.describe(0).is_some_and(|it| it.nodes.len() == 3))?;
+    ensure(cluster.describe(0).is_some_and(|it| it.losses == 1), "the possible loss is not counted")?;
+    keys().try_for_each(|key| {
+        ensure(cluster.served(0, &["AT", "ALL", "GET", &key])? == Reply::bulk("v"), "a key is lost")
+    })
+}
+
+#[test]
+fn two_of_three_replicas_that_are_gone_for_good_are_removed_once_their_loss_is_accepted() {
+    Scenario(Layout { nodes: 5, ..Layout::default() }, remove_two_dead_nodes).holds();
+}
+
+#[test]
+fn two_nodes_that_lose_their_memory_together_count_a_loss_and_serve_again() {
+    let restart_two = |cluster: &Rc<Cluster>| {
+        fill(cluster, 0, &["AT", "ALL", "SET"])?;
+        (1..3).for_each(|node| cluster.start(node));
+        cluster.wait_until_healthy()?;
+        ensure(cluster.describe(0).is_some_and(|it| it.losses > 0), "the possible loss is not counted")?;
+        keys().try_for_each(|key| {
+            ensure(cluster.served(1, &["GET", &key])? == Reply::bulk("v"), "a key is lost")
+        })
+    };
+    Scenario(Layout::default(), restart_two).holds();
+}
+
+#[test]
+fn a_node_that_was_removed_while_it_took_all_others_for_dead_learns_that_and_ends() {
+    let remove_behind_its_back = |cluster: &Rc<Cluster>| {
+        set_cut(cluster, true, cuts_off(3));
+        cluster.sleep_ms(6_000);
+        cluster.served(0, &["CLUSTER", "REMOVE", "n3"])?;
+        cluster.wait_until("the node is removed", || {
+            cluster.describe(0).is_some_and(|it| it.nodes.len() == 3)
+        })?;
+        set_cut(cluster, false, cuts_off(3));
+        cluster.wait_until("the node has ended", || cluster.ending(3).is_some())
+    };
+    Scenario(Layout { nodes: 4, ..Layout::default() }, remove_behind_its_back).holds();
+}

@@ -1,0 +1,113 @@
+//! Requests whose answers are lost: interleavings in which one is applied twice, or is refused and applied, if a rule is
+//! omitted.
+
+use annulus::cluster::coordinator::{Action, Coordinator};
+use annulus::cluster::replica::Cells;
+use annulus::cluster::view::RoutingView;
+use annulus::seeded_bug::SeededBug;
+use annulus::types::{Epoch, Level, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
+
+use crate::MS;
+use crate::scripted::stage::{
+    FAR, KEY, Sink, Stage, WALL, begin, cell, coordinator, differs, increment, put, replicas, ring, view,
+};
+
+#[test]
+fn a_write_is_not_refused_while_an_earlier_copy_may_arrive() {
+    let [n0, ..] = replicas();
+    let refuse_the_second_copy = || {
+        let (stage, view) = (Stage::new(3), || RoutingView::new(Epoch(1), ring(3, 1), FAR, [n0]));
+        let (mut writer, mut written) = coordinator(view(), 2, 0);
+        begin((&mut writer, &mut written), KEY, Level::Quorum, put(b"1"));
+        let (_, first) = written.sent.remove(0);
+        writer.handle_timeout(Timestamp(20 * MS), &mut written);
+        stage.store(n0).set_memory_bytes_max(Some(1));
+        stage.deliver(&mut writer, &mut written, &[n0]);
+        stage.store(n0).set_memory_bytes_max(None);
+        stage.serve(n0, &first);
+        [written.told, stage.read(view(), KEY, 0)].concat()
+    };
+    differs(
+        refuse_the_second_copy,
+        &["unknown", "reads 1"],
+        SeededBug::CopiesForgotten,
+        &["refused", "reads 1"],
+    );
+}
+
+#[test]
+fn a_change_is_not_forwarded_again_when_the_link_to_its_proposer_breaks() {
+    let [n0, n1, n2] = replicas();
+    let lose_the_answer = || {
+        let (stage, (mut node, mut told)) = (Stage::new(3), coordinator(view(FAR, &replicas()), 2, 0));
+        begin((&mut node, &mut told), KEY, Level::Linearizable, Action::Change { change: b"+", holds: None });
+        for writer in 3..5 {
+            let (mut proposer, mut sink) = coordinator(view(n0, &replicas()), writer, (10 * writer).into());
+            stage.hand_on((&mut node, &mut told), n0, (&mut proposer, &mut sink));
+            stage.deliver(&mut proposer, &mut sink, &replicas().repeat(3));
+            node.link_lost(n0, &mut told);
+        }
+        stage.read(view(n1, &[n2]), KEY, 60)
+    };
+    differs(lose_the_answer, &["reads 1"], SeededBug::ChangesRepeated, &["reads 2"]);
+}
+
+/// Another proposer, whose clock is ahead by so much, gets a promise from these replicas, and ends.
+fn promise(stage: &Stage, nodes: &[NodeNumber], ahead_ms: u64) {
+    let ballot =
+        Version { stamp: Stamp::at(WallTime(WALL.0 + ahead_ms)), writer: WriterId::new(9, 0).expect("few") };
+    assert!(nodes.iter().all(|node| Cells::prepare(stage.store(*node), KEY, ballot, |found| found.is_ok())));
+}
+
+/// Lets a proposer talk to these replicas only, until it asks for an acceptance or has nothing more to say.
+fn until_accepting(
+    stage: &Stage,
+    proposer: &mut Coordinator,
+    sink: &mut Sink,
+    now_ms: &mut u64,
+    nodes: &[NodeNumber],
+) {
+    for _ in 0..20 {
+        sink.sent.retain(|(to, _)| nodes.contains(to));
+        for node in nodes {
+            if sink.asks_to_accept() {
+                return;
+            }
+            stage.deliver(proposer, sink, &[*node]);
+        }
+        if sink.sent.is_empty() {
+            *now_ms += 11;
+            proposer.handle_timeout(Timestamp(*now_ms * MS), sink);
+        }
+    }
+}
+
+#[test]
+fn a_proposer_knows_each_of_its_attempts() {
+    let [n0, n1, n2] = replicas();
+    let find_the_first_attempt = || {
+        let (stage, (mut proposer, mut told)) = (Stage::new(3), coordinator(view(n0, &replicas()), 2, 0));
+        let now_ms = &mut 0;
+        stage.put(&replicas(), KEY, cell(400, b"0"));
+        increment(&mut proposer, &mut told, stage.store(n0), KEY);
+        println!("the first attempt is accepted at n2 only");
+        stage.deliver(&mut proposer, &mut told, &replicas());
+        promise(&stage, &[n0, n1], 10);
+        stage.deliver(&mut proposer, &mut told, &[n2, n0, n1]);
+        println!(
+            "the second one, which n0 and n1 have promised, is accepted nowhere; its proposer cannot know that"
+        );
+        until_accepting(&stage, &mut proposer, &mut told, now_ms, &[n0, n1]);
+        promise(&stage, &[n0, n1], 100);
+        *now_ms += 11;
+        proposer.handle_timeout(Timestamp(*now_ms * MS), &mut told);
+        stage.deliver(&mut proposer, &mut told, &[n0, n1]);
+        println!("the third round hears n2");
+        until_accepting(&stage, &mut proposer, &mut told, now_ms, &[n2, n0]);
+        stage.deliver(&mut proposer, &mut told, &[n2, n0].repeat(2));
+        told.told
+    };
+    differs(find_the_first_attempt, &["told 1"], SeededBug::LastRoundRemembered, &["told 2"]);
+    differs(find_the_first_attempt, &["told 1"], SeededBug::LostRoundsForgotten, &["told 2"]);
+    differs(find_the_first_attempt, &["told 1"], SeededBug::RefusalOfOneSuffices, &["told 2"]);
+}
