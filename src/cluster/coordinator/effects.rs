@@ -110,13 +110,6 @@ pub trait Effects {
     /// Carries out an effect, or stores what is needed to do so later.
     fn emit(&mut self, effect: Effect<'_>);
 
-    /// Notes that `version` of a key is about to be accepted, and the version that it is based on. Only the
-    /// simulator uses this, to check it.
-    #[inline]
-    fn note_built(&mut self, key: &[u8], base: Option<Version>, version: Version) {
-        let _ = (key, base, version);
-    }
-
     /// Announces that values in later effects may be part of `bytes`, and can then be shared instead of copied.
     fn announce_shareable(&mut self, bytes: &Bytes) {
         let _ = bytes;

@@ -98,12 +98,7 @@ impl Proposer {
                 self.prepare(env);
             }
             CellAction::Store(kind) if !promises_next && self.lacks_room(kind) => self.refuse_for_room(env),
-            CellAction::Store(kind) => {
-                if is_change {
-                    env.out.note_built(&self.key, top, self.round.ballot);
-                }
-                self.accept(Some(kind), replies, env);
-            }
+            CellAction::Store(kind) => self.accept(Some(kind), replies, env),
         }
     }
 
@@ -217,9 +212,6 @@ impl Proposer {
     /// Asks the replicas that promised to accept the new cell, or the present one, under the ballot.
     pub(super) fn accept<O: Effects>(&mut self, new: Option<Kind>, replies: Replies, env: &mut Env<'_, O>) {
         let live = self.base.filter(|base| base.kind.is_live(env.clock.wall()));
-        if new.is_none() {
-            env.out.note_built(&self.key, self.base.map(|base| base.rank.version), self.round.ballot);
-        }
         let (kind, changed) = match new {
             Some(kind) => {
                 self.value.take(&mut self.evaluated);
