@@ -108,6 +108,8 @@ pub enum SeededBug {
     CopiesForgotten,
     /// A starting node uses its machine's clock instead of the cluster's time.
     StartsByItsMachine,
+    /// A node that has started without hearing a serving node stays behind the time that this node uses.
+    MissedTimeIgnored,
     /// Versions are issued beyond the persisted clock bound.
     ClockBoundIgnored,
     /// A replica applies requests that had timed out while its process was suspended.

@@ -3,7 +3,7 @@
 //! Invariants: one wrong machine clock moves no node's time. The time in use is slewed towards the median of the
 //! machines' clocks (Lundelius Welch and Lynch, "A New Fault-Tolerant Algorithm for Clock Synchronization", 1988). It
 //! steps in three cases only: before the node serves, to the time that other nodes use; forward, to the time that most
-//! other nodes use; and forward to the machines' time, when the topology log orders it for all nodes. It reads no
+//! other nodes use, or to one that it has missed at its start; and forward to the machines' time, when the topology log orders it for all nodes. It reads no
 //! clock.
 //!
 //! A reading of another node's clock is an interval, because the answer took time (Cristian, "Probabilistic Clock
@@ -11,7 +11,7 @@
 
 mod slewed;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::config::control::{
@@ -37,6 +37,8 @@ pub struct ClusterClock {
     bound: WallTime,
     bound_ms: i64,
     others: BTreeMap<NodeNumber, Other>,
+    /// The nodes whose time in use was known when this one began to serve, or was considered since.
+    considered: BTreeSet<NodeNumber>,
     /// The time ordered by the last clock step in the topology log, and when this node learned of it.
     ordered: WallTime,
     stepped_at: Option<Timestamp>,
@@ -94,6 +96,7 @@ impl ClusterClock {
             bound: WallTime(0),
             bound_ms: 0,
             others: BTreeMap::new(),
+            considered: BTreeSet::new(),
             ordered: WallTime(0),
             stepped_at: None,
             late_since: None,
@@ -157,6 +160,7 @@ impl ClusterClock {
 
     /// Forgets nodes that are gone, and old readings: monotonic clocks drift apart.
     pub fn forget(&mut self, now: Timestamp, is_node: impl Fn(NodeNumber) -> bool) {
+        self.considered.retain(|node| is_node(*node));
         self.others.retain(|node, other| is_node(*node) && now < other.told_at.after(CLOCK_KNOWN_MAX));
     }
 
@@ -171,6 +175,8 @@ impl ClusterClock {
         seeded_bug!(StartsByItsMachine => return);
         // No thread uses the time yet, so this is its start and does not count as a step.
         self.slewed.step(self.first_ms() - self.used_ms());
+        self.considered =
+            self.others.iter().filter(|(_, other)| other.in_use.is_some()).map(|(node, _)| *node).collect();
     }
 
     /// Whether a node that does not serve yet must wait for more clocks: the time that it would get is far before its
@@ -203,14 +209,31 @@ impl ClusterClock {
     }
 
     /// Steps forward to the time of most other nodes if that is ahead by more than the allowed drift, because this
-    /// process or its machine was suspended. Returns whether it did.
+    /// process or its machine was suspended; or to a time that it has missed at its start. Returns whether it did.
     pub fn catch_up(&mut self, drift_max: Duration) -> bool {
         let (time_ms, _) = middle(self.others_in_use().chain([self.used_ms()]).collect());
+        let time_ms = self.missed_ms(drift_max).map_or(time_ms, |missed_ms| missed_ms.max(time_ms));
         let is_late = time_ms - self.used_ms() > milliseconds(drift_max);
         if is_late {
             self.step_to(time_ms);
         }
         is_late
+    }
+
+    /// The latest time of the nodes that were not heard when this one began, and that are on their way back.
+    ///
+    /// Most nodes may restart after all clocks were set back, and begin with the machines' time because they hear no
+    /// node that serves. They would refuse the versions of the nodes that have run on, for ten times as long as the
+    /// clocks were wrong by. A node that is ahead because its machine is does not count.
+    fn missed_ms(&mut self, drift_max: Duration) -> Option<i64> {
+        seeded_bug!(MissedTimeIgnored => return None);
+        let latest_ms = self.used_ms() + milliseconds(PERSISTED_AHEAD_MAX);
+        let missed = self.others.iter().filter_map(|(node, other)| {
+            let time_ms = other.in_use.filter(|_| self.considered.insert(*node))?.least_ms;
+            let goes_back = time_ms - other.machine.least_ms > milliseconds(drift_max);
+            (goes_back && time_ms <= latest_ms).then_some(time_ms)
+        });
+        missed.max()
     }
 
     /// Steps forward to `ordered`, the time of the last clock step in the topology log, but no further than the time of

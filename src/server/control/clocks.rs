@@ -94,7 +94,8 @@ impl Clocks {
         let drift_max = Duration::from_millis(topology.settings.drift_max_ms.into());
         if core.time.catch_up(drift_max) {
             tracing::warn!(
-                "stepped forward to the time of most other nodes: this process had been suspended"
+                "stepped forward to the time of most other nodes: this process had been suspended, or had not heard \
+                 them at its start"
             );
             core.changed = true;
         }

@@ -8,10 +8,11 @@ use support::harness::Reply;
 
 use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Verdict};
+use crate::machines::faults::{cut, cuts_off};
 
 const REFUSED: &str = "a write is not taken by all replicas";
 
-/// Sets the clocks, and restarts or replaces a node. Then every node must take writes at `all` for so many seconds.
+/// Sets the clocks, and restarts or replaces a node.
 fn set_all_clocks(cluster: &Cluster, by_ms: i64, is_replaced: bool, seconds: u64) -> Verdict {
     (0..3).for_each(|node| cluster.machine(node, |machine| machine.clock_error_ms += by_ms));
     cluster.sleep_ms(fastrand::u64(..3_000));
@@ -20,6 +21,11 @@ fn set_all_clocks(cluster: &Cluster, by_ms: i64, is_replaced: bool, seconds: u64
         std::fs::remove_dir_all(cluster.directory(0)).expect("it is there");
     }
     cluster.start_with(0, |config| config.cluster.iter_mut().for_each(|member| member.replace = is_replaced));
+    takes_writes(cluster, seconds)
+}
+
+/// Waits until the cluster is healthy. Then every node must take writes at `all` for so many seconds.
+fn takes_writes(cluster: &Cluster, seconds: u64) -> Verdict {
     cluster.wait_until_healthy()?;
     for _ in 0..seconds {
         ensure(
@@ -49,4 +55,18 @@ fn a_node_that_starts_after_all_clocks_were_set_forward_is_refused_nothing() {
 fn a_node_that_starts_while_the_others_go_back_is_refused_nothing() {
     Scenario(saving(Durability::Always), |cluster| set_all_clocks(cluster, -60_000, false, 15)).holds();
     Scenario(saving(Durability::Always), |cluster| set_all_clocks(cluster, -3_600_000, true, 15)).holds();
+}
+
+#[test]
+fn two_nodes_that_start_out_of_reach_of_the_third_take_its_time_when_they_hear_it() {
+    let restart_two = |cluster: &Rc<Cluster>| {
+        (0..3).for_each(|node| cluster.machine(node, |machine| machine.clock_error_ms -= 20_000));
+        // A node without values does not wait for its clock before it joins.
+        cluster.kill(0);
+        std::fs::remove_dir_all(cluster.directory(0).join("values")).expect("it has values");
+        (0..2).for_each(|node| cluster.start(node));
+        cut(cluster, 2_000, cuts_off(2));
+        takes_writes(cluster, 5)
+    };
+    Scenario(saving(Durability::Always), restart_two).holds().finds(SeededBug::MissedTimeIgnored, REFUSED);
 }
