@@ -4,7 +4,7 @@ mod files;
 
 use serde_json::Value;
 
-use crate::{Local, annulus};
+use crate::cli::{Local, annulus};
 
 #[test]
 fn files_with_keys_are_restored_whole_or_not_at_all() {

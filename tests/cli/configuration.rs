@@ -12,8 +12,8 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use serde_json::Value;
 
-use crate::processes::log_in_json;
-use crate::{annulus, free_port, text};
+use crate::cli::processes::log_in_json;
+use crate::cli::{annulus, free_port, text};
 
 #[test]
 fn configurations_are_checked() {

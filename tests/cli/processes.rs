@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::{Local, annulus};
+use crate::cli::{Local, annulus};
 
 #[test]
 fn nodes_end_when_whoever_runs_them_is_killed() {

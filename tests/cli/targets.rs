@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use annulus::{Client as NativeClient, ClientOptions, Level, Operations, Request};
 use support::harness::{Client, Process, Reply, wait_until};
 
-use crate::{Local, annulus, earlier_program};
+use crate::cli::{Local, annulus, earlier_program};
 
 /// A directory that is removed when the test ends.
 pub(crate) struct Scratch(pub(crate) PathBuf);

@@ -9,7 +9,7 @@ use annulus::types::Level;
 use rustix::process::Signal;
 use support::harness::{Client, Reply, kill, request};
 
-use crate::nodes::Cluster;
+use crate::cluster::nodes::Cluster;
 
 /// Rounds of agreement that the nodes have begun.
 fn rounds(clients: &mut [Client]) -> u64 {

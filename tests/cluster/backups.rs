@@ -11,8 +11,8 @@ use annulus::types::Level;
 use rustix::process::Signal;
 use support::harness::{Client, Reply};
 
-use crate::moves::{KEYS, fill};
-use crate::nodes::Cluster;
+use crate::cluster::moves::{KEYS, fill};
+use crate::cluster::nodes::Cluster;
 
 /// Keys that a client writes all the time; their values are numbers that rise.
 const MOVING: usize = 20;

@@ -11,7 +11,7 @@ use annulus::protocol::peer::encode_replica_request;
 use annulus::types::{Epoch, NodeNumber};
 use support::harness::{Client, DEADLINE, Reply, assert_serves, request, wait_until};
 
-use crate::nodes::Cluster;
+use crate::cluster::nodes::Cluster;
 
 const MIB: u64 = 1 << 20;
 

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use support::harness::{Client, Reply, request, wait_until};
 
-use crate::nodes::Cluster;
+use crate::cluster::nodes::Cluster;
 
 const LIMIT_BYTES: u64 = 16 << 20;
 

@@ -10,7 +10,7 @@ use annulus::types::{Level, NodeNumber};
 use rustix::process::Signal;
 use support::harness::wait_until;
 
-use crate::nodes::Cluster;
+use crate::cluster::nodes::Cluster;
 
 const KEY: &[u8] = b"routed";
 

@@ -10,9 +10,9 @@ use annulus::types::Level;
 use rustix::process::Signal;
 use support::harness::{Process, Reply, kill, wait_until};
 
-use crate::load::{judge, work_beside};
-use crate::moves::{KEYS, assert_full, fill, kill_and_wait, operate};
-use crate::nodes::{Cluster, name};
+use crate::cluster::load::{judge, work_beside};
+use crate::cluster::moves::{KEYS, assert_full, fill, kill_and_wait, operate};
+use crate::cluster::nodes::{Cluster, name};
 
 /// The cluster as a node describes it.
 fn known(cluster: &Cluster, node: usize) -> Description {
@@ -128,7 +128,7 @@ fn a_node_that_has_left_or_was_removed_ends_when_it_is_started_again_and_says_wh
     // A node that has left earlier, under a release that wrote no mark, is told by the others.
     let mark = cluster.directory.join(name(leaves)).join("ended");
     let written = std::fs::read_to_string(&mark).expect("it is marked");
-    let id = crate::nodes::topology(&cluster).cluster.0;
+    let id = crate::cluster::nodes::topology(&cluster).cluster.0;
     assert!(written.starts_with(&format!("1 {id:016x} ")) && written.ends_with(" left\n"), "{written}");
     std::fs::remove_file(&mark).unwrap();
     assert!(refuses_to_run(&cluster, leaves).contains("no place in its cluster any more"));

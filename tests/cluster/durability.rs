@@ -13,9 +13,9 @@ use rustix::process::Signal;
 use support::harness::{Client, Reply, program, request, wait_until};
 use support::power::strace;
 
-use crate::load::{judge, work_beside};
-use crate::moves::{assert_full, fill, force_new_cluster, held};
-use crate::nodes::{Cluster, name};
+use crate::cluster::load::{judge, work_beside};
+use crate::cluster::moves::{assert_full, fill, force_new_cluster, held};
+use crate::cluster::nodes::{Cluster, name};
 
 const WRITERS: usize = 9;
 
@@ -251,7 +251,7 @@ fn a_node_that_missed_a_flush_brings_nothing_back_and_keeps_what_follows() {
     let mut client = cluster.resp(0);
     assert_eq!(client.call(&["AT", "all", "MSET", "old", "1", "removed", "1"]), Reply::ok());
     assert_eq!(client.call(&["DEL", "removed"]), Reply::Integer(1));
-    crate::moves::kill_and_wait(&mut cluster, 2, 0);
+    crate::cluster::moves::kill_and_wait(&mut cluster, 2, 0);
     wait_until("it is flushed", || client.call(&["FLUSHALL"]) == Reply::ok());
     assert_eq!((client.info("cells"), client.info("used_memory_dead")), (0, 0));
     assert_eq!(client.call(&["SET", "new", "2"]), Reply::ok());

@@ -10,8 +10,8 @@ use annulus::types::Level;
 use rustix::process::Signal;
 use support::harness::{Reply, kill, request, wait_until};
 
-use crate::load::{judge, work_beside};
-use crate::nodes::Cluster;
+use crate::cluster::load::{judge, work_beside};
+use crate::cluster::nodes::Cluster;
 
 /// How long clients work before, during and after a fault.
 const PHASE: Duration = Duration::from_millis(700);

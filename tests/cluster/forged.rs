@@ -25,8 +25,8 @@ use foca::{Codec, Header, Member, Message as Gossip, State};
 use rustix::process::Signal;
 use support::harness::{Reply, assert_serves, wait_until};
 
-use crate::machine_clocks::now;
-use crate::nodes::{Cluster, topology};
+use crate::cluster::machine_clocks::now;
+use crate::cluster::nodes::{Cluster, topology};
 
 /// A link of a process that says that it is a node.
 pub(crate) struct Forger {
@@ -346,7 +346,7 @@ fn no_process_takes_the_place_of_a_node_that_lives() {
     let number = other as u16 + 1;
     let before = topology(&cluster);
     let mut forger = Forger::control(&cluster, leader, number);
-    let wants = join_request(&crate::nodes::name(other), 77, Some(number), cluster.peer(other));
+    let wants = join_request(&crate::cluster::nodes::name(other), 77, Some(number), cluster.peer(other));
     let response = forger.ask(TopologyChange::Join(wants));
     assert!(matches!(response, Some(ChangeResponse::Denied(Denial::HolderAlive(_)))), "{response:?}");
     // Neither does another node speak for it.
@@ -360,7 +360,12 @@ fn no_process_takes_the_place_of_a_node_that_lives() {
             latest,
             complete: true,
         },
-        TopologyChange::Join(join_request(&crate::nodes::name(other), 77, Some(number), cluster.peer(other))),
+        TopologyChange::Join(join_request(
+            &crate::cluster::nodes::name(other),
+            77,
+            Some(number),
+            cluster.peer(other),
+        )),
     ] {
         assert!(matches!(forger.ask(command), Some(ChangeResponse::Denied(_) | ChangeResponse::Done(_))));
     }

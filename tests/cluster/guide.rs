@@ -18,8 +18,8 @@ use rustix::process::Signal;
 use serde_json::Value;
 use support::harness::wait_until;
 
-use crate::load::{Workload, judge, work_as};
-use crate::nodes::name;
+use crate::cluster::load::{Workload, judge, work_as};
+use crate::cluster::nodes::name;
 use site::Site;
 
 /// Keys that are written before the procedures.

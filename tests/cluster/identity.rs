@@ -17,7 +17,7 @@ use annulus::types::{NodeNumber, ProcessId};
 use rustix::process::Signal;
 use support::harness::{Reply, assert_serves, wait_until};
 
-use crate::nodes::{Cluster, joining, name};
+use crate::cluster::nodes::{Cluster, joining, name};
 
 /// Files that are removed at the end.
 struct Files(PathBuf);

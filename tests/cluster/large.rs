@@ -8,7 +8,7 @@ use annulus::types::Level;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, kill, request, wait_until};
 
-use crate::nodes::Cluster;
+use crate::cluster::nodes::Cluster;
 
 const LIMIT: usize = 16 << 20;
 const SIZES: [usize; 5] = [64 << 10, 1 << 20, 4 << 20, 8 << 20, LIMIT];

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use support::harness::{Reply, wait_until};
 
-use crate::nodes::Cluster;
+use crate::cluster::nodes::Cluster;
 
 /// Sends `command` to the leader, or to a follower, while the two other nodes are paused; returns when they have
 /// continued and have logged another change.

@@ -12,7 +12,7 @@ use annulus::history::linearizability::{self, SearchLimits};
 use annulus::history::{Answer, ClientId, History, Invocation, Key, Verdict, VersionRank, regularity};
 use annulus::types::{Level, Version};
 
-use crate::nodes::Cluster;
+use crate::cluster::nodes::Cluster;
 
 /// Clients, and keys that they contend for.
 const CLIENTS: u32 = 8;

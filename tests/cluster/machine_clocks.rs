@@ -13,9 +13,9 @@ use annulus::types::{Epoch, Stamp, Version, WallTime, WriterId};
 use rustix::process::Signal;
 use support::harness::{Reply, wait_until};
 
-use crate::durability::damage::stop;
-use crate::forged::{Forger, assert_unharmed};
-use crate::nodes::{Cluster, clock_bound, metadata_path, name, topology};
+use crate::cluster::durability::damage::stop;
+use crate::cluster::forged::{Forger, assert_unharmed};
+use crate::cluster::nodes::{Cluster, clock_bound, metadata_path, name, topology};
 
 /// Where Debian has the library for programs with threads.
 const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use support::harness::{Client, Reply, request, wait_until};
 
-use crate::nodes::Cluster;
+use crate::cluster::nodes::Cluster;
 
 /// Bytes of a value.
 const VALUE_BYTES: usize = 500;

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use support::harness::{Reply, kill, wait_until};
 
-use crate::nodes::Cluster;
+use crate::cluster::nodes::Cluster;
 
 /// What stands behind `name=` in a line of INFO.
 fn field(line: &str, name: &str) -> f64 {
@@ -233,10 +233,10 @@ fn an_operator_sees_what_rounds_wait_for_and_what_they_repair() {
         cluster.resp(0).info_text("replica_set_0").is_some_and(|set| set.contains(words))
     };
     wait_until("they have agreed", || shows(&cluster, "nodes=n1+") && !shows(&cluster, "ago=-1"));
-    crate::moves::kill_and_wait(&mut cluster, 2, 0);
+    crate::cluster::moves::kill_and_wait(&mut cluster, 2, 0);
     assert_eq!(client.call(&["DEL", "first"]), Reply::Integer(1));
     wait_until("the round waits", || shows(&cluster, "dead_cells=1,waits_for=n3"));
-    let (_, said) = crate::moves::operate(&cluster, 1, &["status"]);
+    let (_, said) = crate::cluster::moves::operate(&cluster, 1, &["status"]);
     assert!(said.lines().any(|line| line.starts_with("n1+") && line.trim_end().ends_with(" n3")), "{said}");
     assert_eq!(client.call(&["CONFIG", "SET", "anti-entropy-interval", "2"]), Reply::ok());
     cluster.restart(2);

@@ -6,8 +6,8 @@ use annulus::types::{Stamp, WallTime};
 use rustix::process::Signal;
 use support::harness::{Client, Reply, kill, request, wait_until};
 
-use crate::load::{judge, work_beside};
-use crate::nodes::{Cluster, name, topology};
+use crate::cluster::load::{judge, work_beside};
+use crate::cluster::nodes::{Cluster, name, topology};
 
 pub(crate) const KEYS: usize = 400;
 

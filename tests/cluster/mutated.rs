@@ -23,10 +23,10 @@ use fastrand::Rng;
 use support::MESSAGE_KINDS;
 use support::harness::{Reply, wait_until};
 
-use crate::forged::{Forger, assert_unharmed, introduction, join_request, message};
-use crate::machine_clocks::now;
-use crate::nodes::Cluster;
-use crate::nodes::topology;
+use crate::cluster::forged::{Forger, assert_unharmed, introduction, join_request, message};
+use crate::cluster::machine_clocks::now;
+use crate::cluster::nodes::Cluster;
+use crate::cluster::nodes::topology;
 
 /// Messages on one link, if it is not closed before.
 const PER_LINK: usize = 200;

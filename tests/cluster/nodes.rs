@@ -17,7 +17,7 @@ use annulus::protocol::metadata::decode_metadata;
 use annulus::types::{Level, WallTime};
 use support::harness::{Client, Process, Reply, wait_until};
 
-use crate::machine_clocks::MachineClocks;
+use crate::cluster::machine_clocks::MachineClocks;
 
 /// Workers of each node.
 pub(crate) const WORKERS: u64 = 2;

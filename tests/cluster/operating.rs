@@ -10,9 +10,9 @@ use rustix::process::Signal;
 use serde_json::Value;
 use support::harness::{Reply, wait_until};
 
-use crate::metrics::ask;
-use crate::moves::{fill, kill_and_wait};
-use crate::nodes::Cluster;
+use crate::cluster::metrics::ask;
+use crate::cluster::moves::{fill, kill_and_wait};
+use crate::cluster::nodes::Cluster;
 
 /// Runs `annulus cluster`; returns its exit code and all that it has printed.
 fn run_at(target: SocketAddr, line: &str) -> (i32, String) {

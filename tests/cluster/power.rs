@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use support::harness::{Reply, program, wait_until};
 use support::power::{KeyHistory, Recording, has_lasted, now_us, recorder, try_states};
 
-use crate::nodes::{Cluster, name};
+use crate::cluster::nodes::{Cluster, name};
 
 const WRITERS: usize = 6;
 

@@ -5,9 +5,9 @@ use std::os::unix::net::UnixDatagram;
 use rustix::process::Signal;
 use support::harness::{DEADLINE, Process, Reply, wait_until};
 
-use crate::moves::{assert_full, fill};
-use crate::nodes::Cluster;
-use crate::rolling::number_in;
+use crate::cluster::moves::{assert_full, fill};
+use crate::cluster::nodes::Cluster;
+use crate::cluster::rolling::number_in;
 
 fn stop(cluster: &mut Cluster, node: usize) {
     cluster.nodes[node].signal(Signal::TERM);

@@ -12,9 +12,9 @@ use annulus::types::Level;
 use rustix::process::Signal;
 use support::harness::{Client as RespClient, Reply, request, wait_until};
 
-use crate::guide::run_rolling_restart;
-use crate::moves::fill;
-use crate::nodes::{Cluster, name};
+use crate::cluster::guide::run_rolling_restart;
+use crate::cluster::moves::fill;
+use crate::cluster::nodes::{Cluster, name};
 
 const CLIENTS: usize = 6;
 

@@ -9,7 +9,7 @@ use annulus::types::Level;
 use rustix::process::Signal;
 use support::harness::{Client, Reply, kill, request, wait_until};
 
-use crate::nodes::Cluster;
+use crate::cluster::nodes::Cluster;
 
 #[test]
 fn what_is_written_through_one_node_is_read_through_any() {

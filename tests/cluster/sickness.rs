@@ -5,10 +5,10 @@ use std::time::Duration;
 use rustix::process::Signal;
 use support::harness::{Client, Reply, wait_until};
 
-use crate::machine_clocks::{now, stop_and_set_clock_bound};
-use crate::memory::come_and_go;
-use crate::moves::{assert_full, fill, kill_and_wait};
-use crate::nodes::Cluster;
+use crate::cluster::machine_clocks::{now, stop_and_set_clock_bound};
+use crate::cluster::memory::come_and_go;
+use crate::cluster::moves::{assert_full, fill, kill_and_wait};
+use crate::cluster::nodes::Cluster;
 
 const OPTIONS: [&str; 4] = ["--dead-max", "1MiB", "--anti-entropy-interval", "3600"];
 

@@ -23,9 +23,9 @@ use annulus::types::{ClusterId, Epoch, NodeNumber, ProcessId, Stamp, WallTime};
 use rustix::process::Signal;
 use support::harness::{Reply, assert_serves, wait_until};
 
-use crate::forged::{Forger, assert_unharmed, join_request, joiner};
-use crate::machine_clocks::now;
-use crate::nodes::{Cluster, joining, name, topology};
+use crate::cluster::forged::{Forger, assert_unharmed, join_request, joiner};
+use crate::cluster::machine_clocks::now;
+use crate::cluster::nodes::{Cluster, joining, name, topology};
 
 /// Says `bytes` at the port for nodes and returns all that is answered until the node closes.
 fn send_message(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {

@@ -12,8 +12,8 @@ use annulus::types::NodeNumber;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, kill, wait_until};
 
-use crate::forged::Forger;
-use crate::nodes::{Cluster, joining, name};
+use crate::cluster::forged::Forger;
+use crate::cluster::nodes::{Cluster, joining, name};
 
 /// How long nobody may lead once a leader has gone: on a busy machine, and with a link that is noticed late.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
@@ -158,7 +158,7 @@ fn a_name_is_one_nodes_until_that_one_is_dead_and_replaced() {
     wait_until("it has what the other had", || cluster.described(0, 2).get("state") == "active");
     wait_until("it votes", || cluster.described(0, 2).get("votes") == "1");
     // The one that has no place any more is told so, and not what keys are hashed with.
-    assert_ne!(crate::nodes::topology(&cluster).hash_seed, 0);
+    assert_ne!(crate::cluster::nodes::topology(&cluster).hash_seed, 0);
     let mut removed = Forger::control(&cluster, 0, 3);
     let response = loop {
         removed.send_message(&ControlMessage::Gossip(Vec::new()));

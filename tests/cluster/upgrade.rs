@@ -8,8 +8,8 @@ use annulus::message::topology::ProtocolVersions;
 use rustix::process::Signal;
 use support::harness::wait_until;
 
-use crate::nodes::Cluster;
-use crate::rolling::restart_each;
+use crate::cluster::nodes::Cluster;
+use crate::cluster::rolling::restart_each;
 
 /// Names the program of the former release.
 const FORMER: &str = "FORMER_RELEASE";

@@ -8,7 +8,7 @@ use annulus::message;
 use rustix::process::Signal;
 use support::harness::{Client, Reply, request, wait_until};
 
-use crate::nodes::Cluster;
+use crate::cluster::nodes::Cluster;
 
 const KEYS: usize = 3_000;
 

@@ -39,7 +39,7 @@ pub(crate) fn inputs() -> Vec<(&'static str, Vec<Vec<u8>>)> {
         ("openings", openings()),
         ("glob_pattern", patterns()),
         ("numbers", numbers()),
-        ("rdb", crate::rdb::FILES.map(<[u8]>::to_vec).into()),
+        ("rdb", crate::decoders::rdb::FILES.map(<[u8]>::to_vec).into()),
     ]
 }
 

@@ -5,7 +5,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::scripts::can_be_asked;
+use crate::differential::scripts::can_be_asked;
 
 /// A part of a command.
 #[derive(Clone, Copy)]

@@ -1,6 +1,6 @@
 //! Where replies may differ, and why. Whatever is not listed here must be the same to the byte.
 
-use crate::servers::bulks;
+use crate::differential::servers::bulks;
 
 /// Judges two replies, redis-server's first.
 type Agree = fn(&[u8], &[u8]) -> Result<(), String>;

@@ -1,6 +1,6 @@
 //! What redis-server 7 lacks and what it is asked instead, and whole conversations that must be answered alike.
 
-use crate::servers::{Connection, Server, bulks};
+use crate::differential::servers::{Connection, Server, bulks};
 
 /// Something that redis-server 7 lacks, and a script that does the same there: `KEYS[1]` is the command's key, `ARGV`
 /// are the words behind it.

@@ -2,11 +2,11 @@
 
 use fastrand::Rng;
 
-use crate::commands::Generator;
-use crate::readable;
-use crate::scripts::for_reference;
-use crate::servers::{Connection, Server};
-use crate::setting;
+use crate::differential::commands::Generator;
+use crate::differential::readable;
+use crate::differential::scripts::for_reference;
+use crate::differential::servers::{Connection, Server};
+use crate::differential::setting;
 
 const USERS: usize = 200;
 const COMMANDS_A_USER: usize = 100;

@@ -4,7 +4,7 @@ use annulus::durability::{Disk, LoadError, Manifest, load, newest_snapshot, salv
 use annulus::store::Loader;
 use support::disk::{Flaw, SimulatedDisk};
 
-use crate::{Content, Mistake, Process, content_of, small_store};
+use crate::durability::{Content, Mistake, Process, content_of, small_store};
 
 /// The disk of a node that has stopped, and what its store had after each group.
 fn stopped(random: &mut fastrand::Rng, has_snapshot: bool) -> (SimulatedDisk, Vec<Content>) {

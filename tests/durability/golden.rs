@@ -7,7 +7,7 @@ use annulus::store::Records;
 use annulus::types::{Stamp, Version, WallTime, WriterId};
 use support::disk::{Flaw, SimulatedDisk};
 
-use crate::{Content as Values, content_of, loaded, write_snapshot};
+use crate::durability::{Content as Values, content_of, loaded, write_snapshot};
 
 const VERSION: Version = Version { stamp: Stamp(0x0198_C868_E500_0002), writer: WriterId(0x0401) };
 

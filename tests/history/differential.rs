@@ -7,8 +7,8 @@ use annulus::history::{
 use annulus::types::Level;
 use fastrand::Rng;
 
-use crate::reference;
-use crate::script::{KEY, rank};
+use crate::history::reference;
+use crate::history::script::{KEY, rank};
 
 /// Beyond this, trying all permutations takes too long.
 const OPERATIONS_MAX: usize = 6;

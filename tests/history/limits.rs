@@ -6,8 +6,8 @@ use annulus::types::{Level, Stamp, Version, WriterId};
 use fastrand::Rng;
 use support::histories;
 
-use crate::mutants::MIXES;
-use crate::script::{KEY, Script, rank};
+use crate::history::mutants::MIXES;
+use crate::history::script::{KEY, Script, rank};
 
 /// Many writes at once and a read of none of them: every subset of them would have to be tried.
 fn hard() -> Script {

@@ -2,7 +2,7 @@
 
 use annulus::history::Invocation;
 
-use crate::script::{Script, rank};
+use crate::history::script::{Script, rank};
 
 /// Herlihy and Wing 1990, section 1: overlapping operations may take effect in either order.
 #[test]

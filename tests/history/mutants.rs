@@ -7,7 +7,7 @@ use annulus::history::{
 use fastrand::Rng;
 use support::histories::{self, Mix, Plan};
 
-use crate::reference;
+use crate::history::reference;
 
 pub(crate) const MIXES: [(&str, Mix); 4] = [
     ("register", Mix { reads: 5, writes: 5, removals: 0, conditions: 0, increments: 0, appends: 0 }),

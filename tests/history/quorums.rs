@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use annulus::history::{Guarantee, Key, Verdict, regularity};
 
-use crate::replicas::{Bug, Told, history};
+use crate::history::replicas::{Bug, Told, history};
 
 #[test]
 fn a_correct_store_is_never_accused() {

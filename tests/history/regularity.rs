@@ -4,7 +4,7 @@ use annulus::history::regularity::Coverage;
 use annulus::history::{Guarantee, Invocation};
 use annulus::types::Level;
 
-use crate::script::Script;
+use crate::history::script::Script;
 
 const READ: Invocation = Invocation::Read;
 

@@ -4,7 +4,7 @@ use annulus::config::background::REST_MAX;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, request, wait_until};
 
-use crate::durability::{Directory, end};
+use crate::node::durability::{Directory, end};
 
 #[test]
 fn the_setting_is_changed_while_a_node_runs_if_it_saves() {

@@ -12,7 +12,7 @@ use annulus::protocol::control::{decode_control, encode_control};
 use annulus::protocol::metadata::{decode_metadata, encode_metadata};
 use annulus::types::{ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Timestamp, WallTime, Zone};
 
-use crate::{hex, only_frame};
+use crate::protocol::{hex, only_frame};
 
 #[track_caller]
 fn control_is(control: ControlMessage, golden: &str) {

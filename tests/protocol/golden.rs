@@ -18,7 +18,7 @@ use annulus::protocol::preamble::{
 use annulus::types::{Incarnation, Level, NodeNumber, Stamp, Version, WallTime, WriterId};
 use foca::{Codec, Header, Member, Message, State};
 
-use crate::{hex, only_frame};
+use crate::protocol::{hex, only_frame};
 
 const VERSION: Version = Version { stamp: Stamp(0x0198_C868_E500_0002), writer: WriterId(0x0401) };
 const EXPIRES_AT: WallTime = WallTime(0x0198_C868_F000);

@@ -8,7 +8,7 @@ use annulus::protocol::page::{
 };
 use annulus::types::{Epoch, Stamp, Token, TokenSpan, Version, WallTime, WriterId};
 
-use crate::hex;
+use crate::protocol::hex;
 
 const OPERATION: OperationId = OperationId::Operation { slot: 0x0201, round: 0x0403 };
 const EXPIRES_AT: WallTime = WallTime(0x0198_C868_F000);

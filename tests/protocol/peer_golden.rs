@@ -17,7 +17,7 @@ use annulus::protocol::peer::{
 };
 use annulus::types::{Epoch, Stamp, Version, WallTime, WriterId};
 
-use crate::{hex, only_frame};
+use crate::protocol::{hex, only_frame};
 
 const OPERATION: OperationId = OperationId::Operation { slot: 0x0201, round: 0x0403 };
 const VERSION: Version = Version { stamp: Stamp(0x0198_C868_E500_0002), writer: WriterId(0x0401) };

@@ -6,7 +6,7 @@ use annulus::message::consensus::PersistentState;
 use annulus::protocol::metadata::{MetadataError, decode_metadata, encode_metadata};
 use support::harness::{Client, wait_until};
 
-use crate::sample::{CONVERTED, NODES, Sample, metadata, samples};
+use crate::stored::sample::{CONVERTED, NODES, Sample, metadata, samples};
 
 #[test]
 fn the_entries_of_one_node_lead_to_the_snapshot_of_another() {

@@ -5,7 +5,7 @@ use std::fs;
 use annulus::message::topology::ProtocolVersions;
 use support::harness::{Client, Process, Reply, wait_until};
 
-use crate::sample::{CONVERTED, NODES, Sample, metadata, samples};
+use crate::stored::sample::{CONVERTED, NODES, Sample, metadata, samples};
 
 /// What the program that wrote a sample could store. Each includes the ones before it.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]

@@ -14,7 +14,7 @@ use std::process::{Command, Output, Stdio};
 use serde_json::Value;
 use support::harness::{Client, Process, Reply, program, wait_until};
 
-use crate::sample::samples;
+use crate::stored::sample::samples;
 
 /// Commands whose JSON output is examined, as far as a program has them. Each gets `--target`.
 const REQUESTS: [&str; 19] = [

@@ -10,8 +10,8 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use support::harness::{Client, Process, Reply, kill, request, wait_until};
 
-use crate::annulus;
-use crate::targets::{Scratch, assert_says, at};
+use crate::cli::annulus;
+use crate::cli::targets::{Scratch, assert_says, at};
 
 fn json_of(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))

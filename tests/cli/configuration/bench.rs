@@ -11,7 +11,7 @@ use std::time::Duration;
 use annulus::tls::TlsOptions;
 use support::harness::{Client, Reply, kill, wait_until};
 
-use crate::free_port;
+use crate::cli::free_port;
 
 /// The extensions of a node's certificate, besides its name.
 pub(super) const OF_NODE: &str = "extendedKeyUsage=serverAuth,clientAuth";

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, request, wait_until};
 
 use super::{content, run};
-use crate::nodes::{Cluster, name, topology};
+use crate::cluster::nodes::{Cluster, name, topology};
 
 const KEYS: usize = 300;
 

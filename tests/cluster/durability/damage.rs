@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use support::harness::{Reply, wait_until};
 
-use crate::nodes::{Cluster, name};
+use crate::cluster::nodes::{Cluster, name};
 
 const KEYS: usize = 30;
 

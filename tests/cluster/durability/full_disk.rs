@@ -3,9 +3,9 @@
 use support::harness::{Reply, wait_until};
 use support::small_disk::SmallDisk;
 
-use crate::durability::damage::stop;
-use crate::moves::fill;
-use crate::nodes::{Cluster, name};
+use crate::cluster::durability::damage::stop;
+use crate::cluster::moves::fill;
+use crate::cluster::nodes::{Cluster, name};
 
 /// Restarts a node with its directory on a small disk.
 fn move_to(cluster: &mut Cluster, node: usize, disk: &SmallDisk) {

@@ -17,7 +17,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use support::harness::{Client as RespClient, DEADLINE, Process, Reply, wait_until};
 
-use crate::nodes::{name, new_address, new_directory};
+use crate::cluster::nodes::{name, new_address, new_directory};
 
 /// The zones of the nodes, by their places.
 const ZONES: [&str; 6] = ["a", "b", "c", "a", "b", "c"];

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use support::harness::{Reply, wait_until};
 
 use super::{exits, status};
-use crate::moves::{fill, kill_and_wait};
-use crate::nodes::Cluster;
+use crate::cluster::moves::{fill, kill_and_wait};
+use crate::cluster::nodes::Cluster;
 
 /// All fields that such a program requires of a description, and of each of its nodes.
 const OF_CLUSTER: &str = "id hash_seed told_by leader term leader_known_for_ms epoch open voters_changing losses \

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 use support::harness::{Process, Reply, wait_until};
 
-use crate::nodes::{Cluster, name};
+use crate::cluster::nodes::{Cluster, name};
 
 /// The command that starts a node at its place with only these options.
 fn command(cluster: &Cluster, node: usize, options: &[&str]) -> Command {

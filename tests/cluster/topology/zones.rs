@@ -3,8 +3,8 @@
 use rustix::process::Signal;
 use support::harness::wait_until;
 
-use crate::moves::operate;
-use crate::nodes::Cluster;
+use crate::cluster::moves::operate;
+use crate::cluster::nodes::Cluster;
 
 #[test]
 fn voters_follow_joins_changes_of_zones_and_leaves_and_outlast_a_zone() {

@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, wait_until};
 use support::small_disk::SmallDisk;
 
-use crate::durability::end;
+use crate::node::durability::end;
 
 fn start(disk: &SmallDisk) -> (Process, Client) {
     let data = disk.path.join("data");

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, wait_until};
 use support::power::strace;
 
-use crate::durability::{Directory, end};
+use crate::node::durability::{Directory, end};
 
 fn set_durability(client: &mut Client, setting: &str) {
     assert_eq!(client.call(&["CONFIG", "SET", "durability", setting]), Reply::ok());

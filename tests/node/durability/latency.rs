@@ -5,7 +5,7 @@ use std::io::Read;
 use support::harness::{Client, Process, Reply};
 use support::power::strace;
 
-use crate::durability::Directory;
+use crate::node::durability::Directory;
 
 /// How long each sync takes at least.
 const SYNC_US: f64 = 50_000.0;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::processes::{load, report};
+use crate::load::processes::{load, report};
 
 /// What the server does with a request.
 #[derive(Clone, Copy)]

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
-use crate::processes::{Baseline, complaint, load, report};
+use crate::load::processes::{Baseline, complaint, load, report};
 
 #[test]
 fn a_target_that_is_not_there_is_one_clear_line() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::processes::{Baseline, is_done, load, report};
+use crate::load::processes::{Baseline, is_done, load, report};
 
 /// Stops a process for so long that every request meanwhile waits, while `run` loads it.
 fn with_a_stall(baseline: &Baseline, stall: Duration, run: impl FnOnce() -> Output) -> Output {

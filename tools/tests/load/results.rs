@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::processes::{Baseline, complaint, load, report};
+use crate::load::processes::{Baseline, complaint, load, report};
 
 #[test]
 fn results_are_compared_and_drawn() {

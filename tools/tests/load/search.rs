@@ -1,6 +1,6 @@
 //! The search for the highest rate, against a real process.
 
-use crate::processes::{Baseline, load, report};
+use crate::load::processes::{Baseline, load, report};
 
 #[test]
 fn a_search_finds_a_rate_between_what_was_met_and_what_was_missed() {

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use support::harness::{Client, Reply, node};
 
-use crate::processes::{Baseline, complaint, is_done, load, report, send, wait_until};
+use crate::load::processes::{Baseline, complaint, is_done, load, report, send, wait_until};
 
 fn joined(baselines: &[Baseline]) -> String {
     baselines.iter().map(|baseline| baseline.address.clone()).collect::<Vec<_>>().join(",")

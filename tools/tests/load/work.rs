@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::processes::{Baseline, complaint, is_done, load, report};
+use crate::load::processes::{Baseline, complaint, is_done, load, report};
 
 /// The count of each operation of a run, and all of them.
 fn counts(report: &Value) -> (Vec<(String, u64)>, u64) {

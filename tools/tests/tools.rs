@@ -1,0 +1,5 @@
+//! The tests of the tools and of the files in `deploy/`. They are one program, so that they run side by side.
+
+mod check;
+mod deploy;
+mod load;
