@@ -2,7 +2,7 @@
 
 use crate::differential::servers::bulks;
 
-/// Judges two replies, redis-server's first.
+/// Judges two replies, the reference's first.
 type Agree = fn(&[u8], &[u8]) -> Result<(), String>;
 
 pub(crate) struct Exception {
@@ -80,7 +80,7 @@ const ALONE_ONLY: &[&str] = &["bitop", "copy", "msetnx", "rename", "renamenx"];
 /// What a cluster computes from what each node has at that moment; a replica may follow a moment later.
 const COMPUTED: &str = "dbsize";
 
-/// Whether a cluster offers a command, and must reply to it as redis-server does.
+/// Whether a cluster offers a command, and must reply to it as the reference does.
 pub(crate) fn is_clustered(command: &[Vec<u8>]) -> bool {
     !ALONE_ONLY.iter().chain([&COMPUTED]).any(|name| is(&command[0], name))
 }
@@ -93,7 +93,7 @@ pub(crate) fn of(command: &[Vec<u8>]) -> Option<&'static Exception> {
     })
 }
 
-/// Whether two replies to a command agree, redis-server's first; if not, how they differ.
+/// Whether two replies to a command agree, the reference's first; if not, how they differ.
 pub(crate) fn judge(command: &[Vec<u8>], expected: &[u8], actual: &[u8]) -> Result<(), String> {
     match of(command) {
         Some(exception) => (exception.agree)(expected, actual),
@@ -102,12 +102,12 @@ pub(crate) fn judge(command: &[Vec<u8>], expected: &[u8], actual: &[u8]) -> Resu
     }
 }
 
-fn is(word: &[u8], name: &str) -> bool {
+pub(crate) fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
 }
 
 fn differ(expected: &[u8], actual: &[u8]) -> String {
-    format!("  redis-server: {}\n  Annulus:      {}", expected.escape_ascii(), actual.escape_ascii())
+    format!("  reference: {}\n  Annulus:   {}", expected.escape_ascii(), actual.escape_ascii())
 }
 
 fn integer(reply: &[u8]) -> Option<i64> {

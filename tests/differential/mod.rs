@@ -1,8 +1,9 @@
-//! The same long random sequence of commands, good and bad, to redis-server 7 and to Annulus, a node that is alone or
+//! The same long random sequence of commands, good and bad, to a reference and to Annulus, a node that is alone or
 //! two of a cluster: every reply must be the same, byte for byte, but for the exceptions in [`exceptions`], each with
-//! its reason.
+//! its reason. The references are Valkey 9 and redis-server 7, as far as they are installed; [`valkey`] lists where the
+//! two differ.
 //!
-//! `DIFFERENTIAL_SEED` chooses the sequence and `DIFFERENTIAL_COMMANDS` its length. Without redis-server the test says
+//! `DIFFERENTIAL_SEED` chooses the sequence and `DIFFERENTIAL_COMMANDS` its length. Without a reference the test says
 //! so and passes, unless `CI` is set: then it fails.
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
@@ -12,17 +13,18 @@ mod exceptions;
 mod scripts;
 mod servers;
 mod users;
+mod valkey;
 
 use std::collections::VecDeque;
 
 use commands::Generator;
 use scripts::for_reference;
-use servers::{Connection, Server};
+use servers::{Connection, Reference, Server};
 
-/// Commands of a run, unless the environment says otherwise.
-const COMMANDS: usize = 500_000;
+/// Commands of a run, unless the environment says otherwise. `.ci/deep replies` sends more.
+const COMMANDS: usize = 100_000;
 /// The same, through a cluster.
-const COMMANDS_CLUSTERED: usize = 100_000;
+const COMMANDS_CLUSTERED: usize = 20_000;
 /// Commands sent before their replies are read.
 const BATCH: usize = 250;
 /// Commands on a key that are told when a reply differs.
@@ -73,28 +75,31 @@ impl Recent {
 }
 
 #[test]
-fn every_reply_is_that_of_redis_server() {
-    compare(Server::annulus, COMMANDS, |_| true);
+fn every_reply_is_that_of_the_reference() {
+    for reference in Reference::installed() {
+        compare(reference, &Server::annulus(), COMMANDS, |_| true);
+    }
 }
 
 #[test]
-fn every_reply_through_a_cluster_is_that_of_redis_server() {
-    compare(Server::cluster, COMMANDS_CLUSTERED, exceptions::is_clustered);
+fn every_reply_through_a_cluster_is_that_of_the_reference() {
+    for reference in Reference::installed() {
+        compare(reference, &Server::cluster(), COMMANDS_CLUSTERED, exceptions::is_clustered);
+    }
 }
 
 /// Sends those of the random commands that are `offered` to both servers.
-fn compare(annulus: fn() -> Server, count: usize, offered: impl Fn(&[Vec<u8>]) -> bool) {
-    let Some(redis) = Server::redis() else { return };
-    let annulus = annulus();
+fn compare(kind: Reference, annulus: &Server, count: usize, offered: impl Fn(&[Vec<u8>]) -> bool) {
+    let server = Server::reference(kind);
     let seed = setting("DIFFERENTIAL_SEED").unwrap_or_else(|| fastrand::u64(..));
     let count = setting("DIFFERENTIAL_COMMANDS").map_or(count, |count| count as usize);
     println!("DIFFERENTIAL_SEED={seed} DIFFERENTIAL_COMMANDS={count}");
     let sessions = |server: &Server| [Connection::open(server, 2), Connection::open(server, 3)];
-    let (mut reference, mut candidate) = (sessions(&redis), sessions(&annulus));
+    let (mut reference, mut candidate) = (sessions(&server), sessions(annulus));
     let mut generator = Generator::new(seed);
     let mut next = || loop {
         let command = generator.command();
-        if offered(&command) {
+        if offered(&command) && !(kind == Reference::Valkey9 && valkey::has_changed(&command)) {
             break command;
         }
     };
@@ -103,7 +108,8 @@ fn compare(annulus: fn() -> Server, count: usize, offered: impl Fn(&[Vec<u8>]) -
     while sent < count {
         let batch: Vec<_> = (0..BATCH.min(count - sent)).map(|_| next()).collect();
         let session = sent / BATCH % 2;
-        reference[session].send(&batch.iter().map(|command| for_reference(command)).collect::<Vec<_>>());
+        reference[session]
+            .send(&batch.iter().map(|command| for_reference(kind, command)).collect::<Vec<_>>());
         candidate[session].send(&batch);
         for command in &batch {
             let (expected, actual) = (reference[session].receive(), candidate[session].receive());
@@ -164,14 +170,19 @@ fn what_is_not_offered_says_so() {
 const INTERNAL: &[&str] = &["pfdebug", "pfselftest", "restore-asking"];
 
 #[test]
-fn every_command_of_redis_server_is_offered_or_refused_with_a_reason() {
-    let Some(redis) = Server::redis() else { return };
+fn every_command_of_the_reference_is_offered_or_refused_with_a_reason() {
+    Reference::installed().into_iter().for_each(compare_lists_of_commands);
+}
+
+fn compare_lists_of_commands(kind: Reference) {
+    let reference = Server::reference(kind);
     let annulus = Server::annulus();
     let words = |text: &str| text.split(' ').map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>();
-    let listed = servers::bulks(&Connection::open(&redis, 2).ask(&words("COMMAND LIST")));
+    let listed = servers::bulks(&Connection::open(&reference, 2).ask(&words("COMMAND LIST")));
     let names = listed.iter().map(|name| std::str::from_utf8(name).unwrap());
     let (mut offered, mut refused, mut unexplained) = (0, 0, Vec::new());
-    for name in names.filter(|name| !name.contains('|') && !INTERNAL.contains(name)) {
+    let is_asked = |name: &&str| !INTERNAL.contains(name) && !valkey::ADDED_COMMANDS.contains(name);
+    for name in names.filter(|name| !name.contains('|')).filter(is_asked) {
         // A connection each, because some commands change or end theirs.
         let reply = Connection::open(&annulus, 2).ask(&words(name));
         match String::from_utf8(reply).unwrap() {

@@ -1,6 +1,7 @@
 //! What redis-server 7 lacks and what it is asked instead, and whole conversations that must be answered alike.
 
-use crate::differential::servers::{Connection, Server, bulks};
+use crate::differential::servers::{Connection, Reference, Server, bulks};
+use crate::differential::valkey::{ADDED_CLIENT_FIELDS, REWORDED_CONVERSATIONS};
 
 /// Something that redis-server 7 lacks, and a script that does the same there: `KEYS[1]` is the command's key, `ARGV`
 /// are the words behind it.
@@ -43,9 +44,10 @@ pub(crate) fn can_be_asked(command: &[Vec<u8>]) -> bool {
     !SCRIPTS.iter().any(|script| script.is_for(command) && script.words != command.len())
 }
 
-/// What redis-server is asked in the place of a command.
-pub(crate) fn for_reference(command: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let script = SCRIPTS.iter().find(|script| script.is_for(command) && script.words == command.len());
+/// What a reference is asked in the place of a command. Valkey has all of them itself.
+pub(crate) fn for_reference(reference: Reference, command: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    let scripts = if reference == Reference::Redis7 { SCRIPTS } else { &[] };
+    let script = scripts.iter().find(|script| script.is_for(command) && script.words == command.len());
     let words = |text: &str| text.as_bytes().to_vec();
     match script {
         Some(script) => {
@@ -113,20 +115,25 @@ fn answers(server: &Server, version: u8, conversation: &str) -> String {
 }
 
 #[test]
-fn a_connection_and_a_node_are_set_as_with_redis_server() {
-    let Some(redis) = Server::redis() else { return };
-    let annulus = Server::annulus();
-    for conversation in CONVERSATIONS {
-        for version in [2, 3] {
-            let expected = answers(&redis, version, conversation);
-            assert_eq!(answers(&annulus, version, conversation), expected, "RESP{version}: {conversation}");
+fn a_connection_and_a_node_are_set_as_with_the_reference() {
+    for kind in Reference::installed() {
+        let (reference, annulus) = (Server::reference(kind), Server::annulus());
+        let is_compared = |it: &&&str| kind == Reference::Redis7 || !REWORDED_CONVERSATIONS.contains(it);
+        for conversation in CONVERSATIONS.iter().filter(is_compared) {
+            for version in [2, 3] {
+                let expected = answers(&reference, version, conversation);
+                assert_eq!(
+                    answers(&annulus, version, conversation),
+                    expected,
+                    "RESP{version}: {conversation}"
+                );
+            }
         }
     }
 }
 
 #[test]
-fn a_client_is_listed_with_every_field_that_redis_server_has() {
-    let Some(redis) = Server::redis() else { return };
+fn a_client_is_listed_with_every_field_that_the_reference_has() {
     let fields = |server: &Server, command: &str| {
         let line = bulks(&Connection::open(server, 2).ask(&words(command))).remove(0);
         let line = String::from_utf8(line).expect("text");
@@ -134,10 +141,13 @@ fn a_client_is_listed_with_every_field_that_redis_server_has() {
         names.collect::<Vec<_>>()
     };
     let annulus = Server::annulus();
-    for command in ["CLIENT INFO", "CLIENT LIST"] {
-        let expected = fields(&redis, command);
-        // Redis 7.2 has told the client's library, too.
-        let actual = fields(&annulus, command);
-        assert_eq!(actual[..expected.len()], expected, "{command}");
+    for reference in Reference::installed().into_iter().map(Server::reference) {
+        for command in ["CLIENT INFO", "CLIENT LIST"] {
+            let mut expected = fields(&reference, command);
+            expected.retain(|field| !ADDED_CLIENT_FIELDS.contains(&field.as_str()));
+            // Redis 7.2 has told the client's library, too.
+            let actual = fields(&annulus, command);
+            assert_eq!(actual[..expected.len()], expected, "{command}");
+        }
     }
 }

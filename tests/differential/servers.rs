@@ -33,34 +33,63 @@ impl Drop for Alone {
     }
 }
 
-impl Server {
-    /// Starts redis-server 7, if it is installed.
-    pub(crate) fn redis() -> Option<Self> {
-        let version = Command::new("redis-server").arg("--version").output();
-        let version = version.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-        if !version.as_ref().is_ok_and(|version| version.contains("v=7.")) {
-            let found = version.unwrap_or_else(|error| error.to_string());
-            let text =
-                format!("NOT RUN: this test needs redis-server 7 (Debian: redis-server); found: {found}");
+/// A server whose replies are right by definition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Reference {
+    Valkey9,
+    /// It stands in where Valkey is missing, and decides what Valkey has changed since Redis 7.
+    Redis7,
+}
+
+impl Reference {
+    /// The references that are installed. Without any, the test is skipped, or fails if `CI` is set.
+    pub(crate) fn installed() -> Vec<Self> {
+        let installed: Vec<_> =
+            [Self::Valkey9, Self::Redis7].into_iter().filter(|it| it.is_installed()).collect();
+        if installed.is_empty() {
+            let text = "NOT RUN: this test needs valkey-server 9 or redis-server 7 on the PATH";
             assert!(std::env::var_os("CI").is_none(), "{text}");
             println!("{text}");
-            return None;
         }
+        installed
+    }
+
+    fn program(self) -> &'static str {
+        match self {
+            Self::Valkey9 => "valkey-server",
+            Self::Redis7 => "redis-server",
+        }
+    }
+
+    fn is_installed(self) -> bool {
+        let version = match self {
+            Self::Valkey9 => "Valkey server v=9.",
+            Self::Redis7 => "Redis server v=7.",
+        };
+        let output = Command::new(self.program()).arg("--version").output();
+        output.is_ok_and(|output| output.stdout.starts_with(version.as_bytes()))
+    }
+}
+
+impl Server {
+    /// Starts a reference that is installed.
+    pub(crate) fn reference(reference: Reference) -> Self {
+        println!("the reference is {reference:?}");
         let address = free_addresses(1).expect("there is a free port")[0];
         let port = address.port().to_string();
-        let process = Command::new("redis-server")
+        let process = Command::new(reference.program())
             .args(["--port", &port, "--bind", "127.0.0.1", "--save", "", "--databases", "1"])
             .stdout(Stdio::null())
             .spawn()
-            .expect("redis-server starts");
+            .expect("the reference starts");
         let server = Self { _processes: Processes::One(Alone(process)), addresses: vec![address] };
         let started = Instant::now();
         while TcpStream::connect(address).is_err() {
-            assert!(started.elapsed() < DEADLINE, "redis-server did not listen in time");
+            assert!(started.elapsed() < DEADLINE, "{reference:?} did not listen in time");
             // Polls until it listens, with the deadline above.
             std::thread::sleep(Duration::from_millis(5));
         }
-        Some(server)
+        server
     }
 
     /// Starts Annulus, with the limits that redis-server has.

@@ -1,12 +1,13 @@
-//! Random users with random rules: redis-server and Annulus must allow them the same.
+//! Random users with random rules: a reference and Annulus must allow them the same.
 
 use fastrand::Rng;
 
 use crate::differential::commands::Generator;
 use crate::differential::readable;
 use crate::differential::scripts::for_reference;
-use crate::differential::servers::{Connection, Server};
+use crate::differential::servers::{Connection, Reference, Server};
 use crate::differential::setting;
+use crate::differential::valkey::refuse_alike;
 
 const USERS: usize = 200;
 const COMMANDS_A_USER: usize = 100;
@@ -84,12 +85,16 @@ fn words(parts: &[&str]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn users_may_do_what_they_may_on_redis_server() {
-    let Some(redis) = Server::redis() else { return };
+fn users_may_do_what_they_may_on_the_reference() {
+    Reference::installed().into_iter().for_each(compare_users);
+}
+
+fn compare_users(kind: Reference) {
+    let server = Server::reference(kind);
     let annulus = Server::annulus();
     let seed = setting("DIFFERENTIAL_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("DIFFERENTIAL_SEED={seed}");
-    let (mut reference, mut candidate) = (Connection::open(&redis, 2), Connection::open(&annulus, 2));
+    let (mut reference, mut candidate) = (Connection::open(&server, 2), Connection::open(&annulus, 2));
     let (mut random, mut generator) = (Rng::with_seed(seed), Generator::new(seed));
     let (mut allowed, mut forbidden) = (0, 0);
     for number in 0..USERS {
@@ -108,8 +113,8 @@ fn users_may_do_what_they_may_on_redis_server() {
         }
         for _ in 0..COMMANDS_A_USER {
             let command = generator.command();
-            // Redis has no such command.
-            if for_reference(&command) != command {
+            // Redis has no such command. Valkey lets a user compare a value that the user may not read.
+            if for_reference(Reference::Redis7, &command) != command {
                 continue;
             }
             let command = [words(&["ACL", "DRYRUN", &name]), command].concat();
@@ -118,11 +123,13 @@ fn users_may_do_what_they_may_on_redis_server() {
             forbidden += usize::from(expected.starts_with(b"$"));
             // Subcommands have an arity of their own in Redis, which Annulus checks when they run.
             // For Redis 7.0 an empty key matches no pattern, not even `*`.
-            let same =
-                expected == actual || expected.starts_with(b"-") || expected.ends_with(b"the '' key\r\n");
+            let same = expected == actual
+                || expected.starts_with(b"-")
+                || expected.ends_with(b"the '' key\r\n")
+                || (kind == Reference::Valkey9 && refuse_alike(&expected, &actual));
             assert!(
                 same,
-                "seed {seed}: {}\nredis-server: {}\nannulus:      {}\nrules: {rules:?}",
+                "seed {seed}: {}\nreference: {}\nAnnulus:   {}\nrules: {rules:?}",
                 readable(&command),
                 expected.escape_ascii(),
                 actual.escape_ascii()

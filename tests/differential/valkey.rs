@@ -1,0 +1,64 @@
+//! What Valkey 9 has changed since Redis 7, whose replies Annulus keeps.
+//!
+//! Only the comparison with Valkey leaves these out. The comparison with redis-server 7 covers them.
+
+use crate::differential::exceptions::is;
+
+/// Commands that Valkey has added, and for which Annulus gives no reason when it refuses them.
+pub(crate) const ADDED_COMMANDS: &[&str] = &[
+    "clusterscan",
+    "commandlog",
+    "hexpire",
+    "hexpireat",
+    "hexpiretime",
+    "hgetdel",
+    "hgetex",
+    "hpersist",
+    "hpexpire",
+    "hpexpireat",
+    "hpexpiretime",
+    "hpttl",
+    "hsetex",
+    "httl",
+    "msetex",
+    "waitaof",
+];
+
+/// Fields that Valkey has added to the description of a client.
+pub(crate) const ADDED_CLIENT_FIELDS: &[&str] = &["capa", "watch", "tot-net-in", "tot-net-out", "tot-cmds"];
+
+/// Conversations in which Valkey words an error differently.
+pub(crate) const REWORDED_CONVERSATIONS: &[&str] = &["CLIENT LIST ID x", "CONFIG SET loglevel loud"];
+
+/// Whether Valkey may reply to this command differently.
+pub(crate) fn has_changed(command: &[Vec<u8>]) -> bool {
+    let word_is = |place: usize, name: &str| command.get(place).is_some_and(|word| is(word, name));
+    match command[0].to_ascii_lowercase().as_slice() {
+        // A user has more flags, and rules for databases.
+        b"acl" => word_is(1, "list") || (word_is(1, "getuser") && word_is(2, "default")),
+        // The end of the range is optional, and the unit is checked before the numbers.
+        b"bitcount" => {
+            command.len() == 3 || (command.len() == 5 && !word_is(4, "bit") && !word_is(4, "byte"))
+        }
+        // A name is checked only up to its first zero byte.
+        b"client" => word_is(1, "setname") && command.get(2).is_some_and(|name| name.contains(&0)),
+        // A command without arguments is looked up, instead of being refused as too short.
+        b"command" => word_is(1, "getkeys") && command.len() == 3,
+        // An unknown type is an error, instead of matching no key.
+        b"scan" => (1..command.len()).any(|place| word_is(place, "type") && !word_is(place + 1, "string")),
+        _ => false,
+    }
+}
+
+/// Whether two replies to `ACL DRYRUN` refuse for the same reason. Valkey names the user, and all bytes of a key.
+pub(crate) fn refuse_alike(expected: &[u8], actual: &[u8]) -> bool {
+    let reason = |reply: &[u8]| {
+        let text = String::from_utf8_lossy(reply);
+        let reason = text.split_once(" has no permissions to ")?.1;
+        Some(match reason.split_once('\0') {
+            Some((start_of_key, _)) => format!("{start_of_key}' key\r\n"),
+            None => reason.to_owned(),
+        })
+    };
+    reason(expected).is_some() && reason(expected) == reason(actual)
+}
