@@ -80,8 +80,9 @@ fn only_keys_that_expire_are_evicted_if_the_policy_says_so() {
     assert_eq!(fill(&mut client, "kept", 2000, 2000, &[]), []);
     assert_eq!(fill(&mut client, "brief", 20_000, 2000, &["EX", "1000"]), []);
     assert_eq!(existing(&mut client, "quorum", "kept", 0..2000).len(), 2000);
-    let errors = fill(&mut client, "lasting", 15_000, 2000, &[]);
-    assert!(errors.iter().any(|error| format!("{error:?}").contains("OOM")), "{:?}", errors.first());
+    // A refusal is expensive, because it follows a search for keys to evict, so the test ends at the first one.
+    let mut errors = (0..150).flat_map(|part| fill(&mut client, &format!("lasting{part}"), 100, 2000, &[]));
+    assert!(errors.any(|error| format!("{error:?}").contains("OOM")), "no write was refused for memory");
 }
 
 #[test]

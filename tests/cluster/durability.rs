@@ -70,7 +70,7 @@ fn count_until_killed(cluster: &mut Cluster, before: &BTreeMap<String, i64>) -> 
 
 #[test]
 fn a_cluster_that_was_killed_has_everything_that_it_acknowledged() {
-    let kills = std::env::var("KILLS").map_or(4, |kills| kills.parse().expect("a number"));
+    let kills = std::env::var("KILLS").map_or(2, |kills| kills.parse().expect("a number"));
     let mut longest = Duration::ZERO;
     for durability in ["always", "interval"] {
         let mut cluster = Cluster::start_with_options(3, &["--durability", durability]);

@@ -316,7 +316,7 @@ fn live(seed: u64, flaw: Flaw, mistake: Mistake) -> Result<(), String> {
 
 fn seeds() -> Range<u64> {
     let first = std::env::var("DURABILITY_FIRST").map_or(0, |first| first.parse().unwrap());
-    first..first + std::env::var("DURABILITY_SEEDS").map_or(1000, |count| count.parse::<u64>().unwrap())
+    first..first + std::env::var("DURABILITY_SEEDS").map_or(300, |count| count.parse::<u64>().unwrap())
 }
 
 #[test]

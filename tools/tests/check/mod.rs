@@ -1,4 +1,4 @@
-//! `annulus-check`: three short runs with faults of every kind, and a check of a cluster that somebody else runs.
+//! `annulus-check`: two short runs with faults of every kind, and a check of a cluster that somebody else runs.
 
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -19,14 +19,14 @@ fn scratch(name: &str) -> PathBuf {
 }
 
 #[test]
-fn three_runs_with_faults_break_no_promise() {
+fn two_runs_with_faults_break_no_promise() {
     let results = scratch("results");
     let file = results.to_str().expect("a path of words");
     let node = program("annulus");
     let node = node.to_str().expect("a path of words");
     let arguments = ["faults", "--seconds", "15", "--program", node, "--results", file];
-    // The third run goes on where the first two ended.
-    for runs in ["2", "3"] {
+    // The second call finds the result of the first run, and adds one. `.ci/deep faults` makes more and longer runs.
+    for runs in ["1", "2"] {
         let output = check(&[&arguments[..], &["--runs", runs]].concat());
         let told = told(&output);
         println!("{told}");
@@ -34,7 +34,7 @@ fn three_runs_with_faults_break_no_promise() {
     }
     let lines = std::fs::read_to_string(&results).expect("there are results");
     std::fs::remove_file(&results).expect("it is there");
-    assert_eq!(lines.lines().count(), 3, "{lines}");
+    assert_eq!(lines.lines().count(), 2, "{lines}");
 }
 
 #[test]
