@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
-use support::harness::{Client, Process, Reply, assert_serves, program, request, wait_until};
+use support::harness::{Client, Process, Reply, StopOnDrop, assert_serves, program, request, wait_until};
 
 const IDLE: usize = 10_000;
 const DRIPPING: usize = 1_000;
@@ -95,9 +95,10 @@ impl Crowd {
     fn drip_beside<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
+            let stops = StopOnDrop(&done);
             scope.spawn(|| self.drip(&done));
             let result = work();
-            done.store(true, Ordering::Relaxed);
+            drop(stops);
             result
         })
     }

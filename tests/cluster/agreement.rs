@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use annulus::client::Operations;
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client, Reply, kill, request};
+use support::harness::{Client, Reply, StopOnDrop, kill, request};
 
 use crate::cluster::nodes::Cluster;
 
@@ -131,6 +131,7 @@ fn increments_are_accounted_for_while_nodes_are_killed() {
     let stop = AtomicBool::new(false);
     let (cluster_then, stop_then) = (&mut cluster, &stop);
     let told = thread::scope(|scope| {
+        let stops = StopOnDrop(&stop);
         let crowd: Vec<_> = (0..CONNECTIONS)
             .map(|connection| {
                 // Two of three are clients of the nodes that stay.
@@ -169,7 +170,7 @@ fn increments_are_accounted_for_while_nodes_are_killed() {
         kill(cluster_then.nodes[2].child.id(), Signal::KILL);
         // And this is how long it is counted without the node.
         thread::sleep(PHASE);
-        stop.store(true, Ordering::Relaxed);
+        drop(stops);
         crowd.into_iter().map(|client| client.join().expect("it counts")).collect::<Vec<_>>()
     });
     let mut client = cluster.native(0, Level::Linearizable);

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use annulus::client::Operations;
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client, Reply};
+use support::harness::{Client, Reply, StopOnDrop};
 
 use crate::cluster::moves::{KEYS, fill};
 use crate::cluster::nodes::Cluster;
@@ -74,6 +74,7 @@ fn a_backup_beside_writers_has_what_was_there_and_is_restored_into_one_node_and_
         (0..MOVING).map(|key| number_at(client, &format!("moving:{key}"))).collect()
     };
     let (before, after) = std::thread::scope(|scope| {
+        let stops = StopOnDrop(&stop);
         let writer = scope.spawn(|| {
             let mut client = cluster.resp(1);
             let running = |_: &usize| !stop.load(Ordering::Relaxed);
@@ -82,7 +83,7 @@ fn a_backup_beside_writers_has_what_was_there_and_is_restored_into_one_node_and_
         let before = moving(&mut client);
         annulus(&["backup", &file, "--target", &target]);
         let after = moving(&mut client);
-        stop.store(true, Ordering::Relaxed);
+        drop(stops);
         writer.join().expect("it is served");
         (before, after)
     });

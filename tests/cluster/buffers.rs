@@ -9,7 +9,7 @@ use annulus::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
 use annulus::protocol::handshake::{HANDSHAKE_BYTES, Handshake, Purpose, decode_handshake, encode_handshake};
 use annulus::protocol::peer::encode_replica_request;
 use annulus::types::{Epoch, NodeNumber};
-use support::harness::{Client, DEADLINE, Reply, assert_serves, request, wait_until};
+use support::harness::{Client, DEADLINE, Reply, StopOnDrop, assert_serves, request, wait_until};
 
 use crate::cluster::nodes::Cluster;
 
@@ -223,6 +223,7 @@ fn many_keys_at_once_are_asked_for_in_turns_and_neighbours_find_room() {
     served(&first.call(&set), &Reply::ok());
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let stops = StopOnDrop(&done);
         let neighbours: Vec<_> = (0..4)
             .map(|neighbour| {
                 let (mut client, done) = (cluster.resp(0), &done);
@@ -253,7 +254,7 @@ fn many_keys_at_once_are_asked_for_in_turns_and_neighbours_find_room() {
             })
             .collect();
         hogs.into_iter().for_each(|hog| hog.join().unwrap());
-        done.store(true, Ordering::Relaxed);
+        drop(stops);
         for neighbour in neighbours {
             assert!(neighbour.join().unwrap() > 0);
         }

@@ -8,7 +8,7 @@ use annulus::client::Operations;
 use annulus::message::description::{Cluster as Description, ClusterNode};
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Process, Reply, kill, wait_until};
+use support::harness::{Process, Reply, StopOnDrop, kill, wait_until};
 
 use crate::cluster::load::{judge, work_beside};
 use crate::cluster::moves::{KEYS, assert_full, fill, kill_and_wait, operate};
@@ -34,15 +34,6 @@ fn ask_once_each(cluster: &Cluster, node: usize, stop: &AtomicBool) -> usize {
         count += 1;
     }
     count
-}
-
-/// Ends the client, also when the test fails.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 #[test]

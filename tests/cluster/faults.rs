@@ -8,7 +8,7 @@ use annulus::client::Error;
 use annulus::client::Operations;
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Reply, kill, request, wait_until};
+use support::harness::{Reply, kill, request, wait_for_count, wait_until};
 
 use crate::cluster::load::{judge, work_beside};
 use crate::cluster::nodes::Cluster;
@@ -34,6 +34,9 @@ fn a_node_that_is_killed_is_not_missed() {
         a_while();
         kill(pid, Signal::KILL);
         a_while();
+        // A busy machine takes longer for the operations that the verdict needs.
+        let requests = |node: usize| cluster.resp(node).info("total_commands_processed");
+        wait_for_count("the clients have asked enough", 3_000, || requests(0) + requests(2));
     });
     println!("{} done, longest gap {:?}", served.done, served.longest_gap);
     judge(&served.history);

@@ -15,7 +15,7 @@ use annulus::tls::Identity;
 use annulus::tls::authority::{Authority, Holder, Validity};
 use annulus::types::{NodeNumber, ProcessId};
 use rustix::process::Signal;
-use support::harness::{Reply, assert_serves, wait_until};
+use support::harness::{Reply, StopOnDrop, assert_serves, wait_until};
 
 use crate::cluster::nodes::{Cluster, joining, name};
 
@@ -168,7 +168,7 @@ fn a_node_is_who_its_certificate_says() {
 fn exchange_identities(cluster: &mut Cluster, write_files: impl Fn(usize)) {
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let _ending = Ending(&done);
+        let _ending = StopOnDrop(&done);
         scope.spawn(|| {
             let mut client = cluster.resp(0);
             for written in (1..).take_while(|_| !done.load(Ordering::Relaxed)) {
@@ -229,15 +229,6 @@ fn a_secret_is_exchanged_while_clients_write() {
     joining.wait().unwrap();
 }
 
-/// Ends the threads of a test, also after a failure.
-struct Ending<'a>(&'a AtomicBool);
-
-impl Drop for Ending<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 #[test]
 fn passwords_and_rights_are_exchanged_while_users_work() {
     let cluster = Cluster::start(3);
@@ -259,7 +250,7 @@ fn passwords_and_rights_are_exchanged_while_users_work() {
     let (done, is_exchanged) = (AtomicBool::new(false), AtomicBool::new(false));
     let sessions: [AtomicU64; 3] = Default::default();
     std::thread::scope(|scope| {
-        let ending = Ending(&done);
+        let ending = StopOnDrop(&done);
         for node in 0..3 {
             let (cluster, done, is_exchanged, sessions) = (&cluster, &done, &is_exchanged, &sessions[node]);
             scope.spawn(move || {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use annulus::client::Operations;
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, kill, request, wait_until};
+use support::harness::{Client, Process, Reply, StopOnDrop, kill, request, wait_until};
 
 use crate::cluster::nodes::Cluster;
 
@@ -114,6 +114,7 @@ fn neighbours_of_long_values_are_served() {
     let cluster = Cluster::start(3);
     let done = AtomicBool::new(false);
     std::thread::scope(|threads| {
+        let stops = StopOnDrop(&done);
         let neighbours: Vec<_> = (0..3)
             .map(|node| {
                 let (mut client, done) = (cluster.resp(node), &done);
@@ -144,7 +145,7 @@ fn neighbours_of_long_values_are_served() {
             .collect();
         // The neighbours end also when a writer has failed.
         let written: Vec<_> = writers.into_iter().map(std::thread::ScopedJoinHandle::join).collect();
-        done.store(true, Ordering::Relaxed);
+        drop(stops);
         written.into_iter().for_each(Result::unwrap);
         let asked: Vec<usize> = neighbours.into_iter().map(|neighbour| neighbour.join().unwrap()).collect();
         println!("neighbours asked {asked:?} times");

@@ -11,6 +11,7 @@ use annulus::client::{Client, ClientOptions, Error, Operations};
 use annulus::history::linearizability::{self, SearchLimits};
 use annulus::history::{Answer, ClientId, History, Invocation, Key, Verdict, VersionRank, regularity};
 use annulus::types::{Level, Version};
+use support::harness::StopOnDrop;
 
 use crate::cluster::nodes::Cluster;
 
@@ -46,15 +47,6 @@ pub(crate) struct Workload {
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) options: ClientOptions,
     pub(crate) pause: Duration,
-}
-
-/// Ends the clients, also when the test fails.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// The same as [`work_beside`], with clients of any kind.

@@ -21,7 +21,7 @@ use annulus::protocol::peer::{PeerMessage, decode_peer, encode_proposal, encode_
 use annulus::types::{NodeNumber, Stamp, Timestamp, Token, Version, WriterId};
 use fastrand::Rng;
 use support::MESSAGE_KINDS;
-use support::harness::{Reply, wait_until};
+use support::harness::{Reply, StopOnDrop, wait_until};
 
 use crate::cluster::forged::{Forger, assert_unharmed, introduction, join_request, message};
 use crate::cluster::machine_clocks::now;
@@ -213,6 +213,7 @@ fn mutated_messages_of_a_known_node_end_nothing_and_lose_nothing() {
     // Of a counter and of numbered values: the last that was acknowledged, and the last that was tried.
     let (mut counted, mut written) = ((0, 0), (0, 0));
     std::thread::scope(|scope| {
+        let stops = StopOnDrop(&done);
         let (cluster, known, done) = (&cluster, &known, &done);
         let storms = (1..=3_u16).map(|to| {
             let random = Rng::with_seed(seed.wrapping_add(to.into()));
@@ -235,7 +236,7 @@ fn mutated_messages_of_a_known_node_end_nothing_and_lose_nothing() {
             (counted, written)
         });
         let links: Vec<_> = storms.into_iter().map(std::thread::ScopedJoinHandle::join).collect();
-        done.store(true, Ordering::Relaxed);
+        drop(stops);
         (counted, written) = client.join().unwrap();
         let links: usize = links.into_iter().map(Result::unwrap).sum();
         println!("{count} messages on {links} links, beside {} of {} requests done", counted.0, counted.1);

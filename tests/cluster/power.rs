@@ -2,10 +2,10 @@
 //! a client was told is done is there afterwards.
 
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use rustix::process::Signal;
-use support::harness::{Reply, program, wait_until};
+use support::harness::{Reply, StopOnDrop, program, wait_for_count, wait_until};
 use support::power::{KeyHistory, Recording, has_lasted, now_us, recorder, try_states};
 
 use crate::cluster::nodes::{Cluster, name};
@@ -37,16 +37,16 @@ fn lose_power(durability: &str) {
     }
     let (stop, begun_us) = (&AtomicBool::new(false), now_us());
     let (ended_us, histories) = std::thread::scope(|scope| {
+        let stops = StopOnDrop(stop);
         let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.address).collect();
         let write = |writer: usize| {
             let address = addresses[writer % addresses.len()];
             scope.spawn(move || KeyHistory::write(address, format!("key{writer}"), &[], stop))
         };
         let writers: Vec<_> = (0..WRITERS).map(write).collect();
-        wait_until("many writes are done", || {
-            has_lasted(begun_us) && cluster.resp(0).info("total_commands_processed") > 1_000
-        });
-        stop.store(true, Ordering::Relaxed);
+        wait_for_count("many writes are done", 1_000, || cluster.resp(0).info("total_commands_processed"));
+        wait_until("the recording is long enough", || has_lasted(begun_us));
+        drop(stops);
         let ended_us = now_us();
         let histories = writers.into_iter().map(|writer| writer.join().expect("it is served"));
         (ended_us, histories.collect::<Vec<_>>())

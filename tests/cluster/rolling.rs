@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use annulus::client::{Client, ClusterClient, Error, Operations};
 use annulus::types::Level;
 use rustix::process::Signal;
-use support::harness::{Client as RespClient, Reply, request, wait_until};
+use support::harness::{Client as RespClient, Reply, StopOnDrop, request, wait_until};
 
 use crate::cluster::guide::run_rolling_restart;
 use crate::cluster::moves::fill;
@@ -52,6 +52,7 @@ pub(crate) fn restart_each(cluster: &mut Cluster) {
     let (stop, done) = (AtomicBool::new(false), AtomicU64::new(0));
     let started = std::time::Instant::now();
     let failures: Vec<String> = std::thread::scope(|scope| {
+        let stops = StopOnDrop(&stop);
         let work = |number: usize| {
             let (stop, done, addresses) = (&stop, &done, &addresses);
             scope.spawn(move || {
@@ -90,7 +91,7 @@ pub(crate) fn restart_each(cluster: &mut Cluster) {
                 (0..3).all(|other| whole(other) && cluster.links(other) == 4)
             });
         }
-        stop.store(true, Ordering::Relaxed);
+        drop(stops);
         clients.into_iter().flat_map(|client| client.join().expect("no client panics")).collect()
     });
     println!("{} rounds of a write and a read", done.load(Ordering::Relaxed));

@@ -68,7 +68,7 @@ fn one_key_given_twice_is_changed_once_by_what_was_given_last() {
     }
     assert_eq!(client.call(&["EXISTS", "k", "k"]), Reply::Integer(2));
     // Whoever proposes for a key is asked once: the paused one must be known not to answer.
-    wait_until("it is given up", || cluster.described(0, 2).number("links") == 0);
+    wait_until("it is given up", || (0..2).all(|node| cluster.described(node, 2).number("links") == 0));
     assert_eq!(client.call(&["DEL", "k", "k", "other", "none"]), Reply::Integer(2));
 }
 

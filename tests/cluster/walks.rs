@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use annulus::client::{Client as NativeClient, Operations};
 use annulus::message;
 use rustix::process::Signal;
-use support::harness::{Client, Reply, request, wait_until};
+use support::harness::{Client, Reply, StopOnDrop, request, wait_until};
 
 use crate::cluster::nodes::Cluster;
 
@@ -129,6 +129,7 @@ fn flushall_beside_writers_removes_what_was_there_before() {
         assert_eq!(client.call(&[&["MSET"], pairs.as_slice()].concat()), Reply::ok());
         let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
+            let stops = StopOnDrop(&done);
             for node in [1, 2] {
                 let (names, done, cluster) = (&names, &done, &cluster);
                 scope.spawn(move || {
@@ -143,7 +144,7 @@ fn flushall_beside_writers_removes_what_was_there_before() {
                 });
             }
             let flushed = client.call(&["FLUSHALL"]);
-            done.store(true, Ordering::Relaxed);
+            drop(stops);
             assert_eq!(flushed, Reply::ok(), "round {round}");
         });
         let mut asks = cluster.resp(1);

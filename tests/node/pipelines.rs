@@ -6,7 +6,7 @@ use annulus::message::{Condition, ExpiryChange, Outcome, Reply as NativeReply, R
 use annulus::protocol::client::decode_response;
 use annulus::protocol::frame::{Split, split_frame};
 use annulus::protocol::preamble::{Greeting, Preamble, encode_preamble};
-use support::harness::{Client, Reply, frame, node, request};
+use support::harness::{Client, Reply, StopOnDrop, frame, node, request};
 
 /// Takes `count` frames and returns their ids with whether each was done.
 fn outcomes(client: &mut Client, count: usize) -> Vec<(u32, bool)> {
@@ -155,15 +155,8 @@ fn requests_that_arrive_while_info_is_gathered_wait_for_it() {
     let address = node.address();
     let done = std::sync::atomic::AtomicBool::new(false);
     let long = request(&[vec!["DEL"], vec!["k"; 20_000]].concat());
-    /// Ends the others however this one ends.
-    struct EndOthers<'a>(&'a std::sync::atomic::AtomicBool);
-    impl Drop for EndOthers<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, std::sync::atomic::Ordering::Relaxed);
-        }
-    }
     std::thread::scope(|scope| {
-        let _end = EndOthers(&done);
+        let _end = StopOnDrop(&done);
         // Both workers are busy with long requests, so that an answer takes its time.
         for _ in 0..4 {
             scope.spawn(|| {

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use rustix::process::Signal;
-use support::harness::{Client, Process, Reply, wait_until};
+use support::harness::{Client, Process, Reply, StopOnDrop, wait_for_count, wait_until};
 use support::power::{KeyHistory, Recording, has_lasted, now_us, recorder, try_states};
 
 const WRITERS: usize = 6;
@@ -50,15 +50,15 @@ fn lose_power(durability: &str, prefix: &[&str]) {
     }
     let (stop, begun_us) = (&AtomicBool::new(false), now_us());
     let (ended_us, histories) = std::thread::scope(|scope| {
+        let stops = StopOnDrop(stop);
         let address = process.address;
         let write =
             |writer| scope.spawn(move || KeyHistory::write(address, format!("key{writer}"), prefix, stop));
         let writers: Vec<_> = (0..WRITERS).map(write).collect();
         let mut client = Client::connect(address);
-        wait_until("many writes are done", || {
-            has_lasted(begun_us) && client.info("total_commands_processed") > 3_000
-        });
-        stop.store(true, Ordering::Relaxed);
+        wait_for_count("many writes are done", 3_000, || client.info("total_commands_processed"));
+        wait_until("the recording is long enough", || has_lasted(begun_us));
+        drop(stops);
         let ended_us = now_us();
         let histories = writers.into_iter().map(|writer| writer.join().expect("it is served"));
         (ended_us, histories.collect::<Vec<_>>())

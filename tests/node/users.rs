@@ -8,7 +8,7 @@ use annulus::config::{Config, Password, WorkerCount};
 use annulus::message::{Refusal, Request};
 use annulus::protocol::preamble::{Preamble, encode_preamble};
 use annulus::server::RunningNode;
-use support::harness::{Client, Reply, frame, node, request, wait_until};
+use support::harness::{Client, Reply, StopOnDrop, frame, node, request, wait_until};
 
 /// A client of `node` that is logged in.
 fn client(node: &RunningNode, user: &str, password: &str) -> Client {
@@ -315,6 +315,7 @@ fn a_user_can_log_in_while_its_rights_change() {
     done(&mut admin, "ACL SETUSER app on >secret ~app:* +ping");
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let stops = StopOnDrop(&is_done);
         scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {
                 ["+get", "-get"]
@@ -332,7 +333,7 @@ fn a_user_can_log_in_while_its_rights_change() {
         });
         let log_in = |_| Client::connect(node.address()).call(&["AUTH", "app", "secret"]);
         let refused = (0..20).map(log_in).filter(|reply| *reply != Reply::ok()).count();
-        is_done.store(true, Ordering::Relaxed);
+        drop(stops);
         assert_eq!(refused, 0);
     });
 }

@@ -9,6 +9,7 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use annulus::config::{Config, WorkerCount};
@@ -21,6 +22,10 @@ use annulus::server::RunningNode;
 
 /// How long a test waits for anything before it fails.
 pub const DEADLINE: Duration = Duration::from_secs(20);
+
+/// The bounds of the pause between two looks at a condition.
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(2);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// A node in this process: two workers, a port of the kernel's choice, and what `change` does to the defaults.
 pub fn node(change: impl FnOnce(&mut Config)) -> RunningNode {
@@ -39,7 +44,7 @@ pub fn node(change: impl FnOnce(&mut Config)) -> RunningNode {
 pub fn program(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("it runs");
     let program = test.parent().and_then(Path::parent).expect("it is in deps").join(name);
-    assert!(program.is_file(), "{} is missing: cargo build --bins", program.display());
+    assert!(program.is_file(), "{} is missing: cargo test --no-run builds it", program.display());
     program
 }
 
@@ -68,12 +73,29 @@ fn threads(pid: u32) -> Vec<char> {
 }
 
 /// Waits until `holds`, and fails the test if that takes too long.
+///
+/// The pauses grow with the wait, because most conditions ask nodes for `INFO`, and asking all the time would take the
+/// processor from the nodes that are waited for.
 pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let started = Instant::now();
     while !holds() {
         assert!(started.elapsed() < DEADLINE, "waited too long until {what}");
         // Polls a condition, with the deadline above.
-        std::thread::sleep(Duration::from_millis(2));
+        std::thread::sleep((started.elapsed() / 8).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX));
+    }
+}
+
+/// Waits until `count` exceeds `goal`. Each tenth of the way has its own deadline, because a busy machine is only slow.
+pub fn wait_for_count(what: &str, goal: u64, mut count: impl FnMut() -> u64) {
+    (1..=10).for_each(|tenth| wait_until(what, || count() > goal * tenth / 10));
+}
+
+/// Tells the threads of a test to stop, also when the test fails. Otherwise their scope would wait for ever.
+pub struct StopOnDrop<'a>(pub &'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
     }
 }
 
