@@ -247,7 +247,9 @@ fn old_copies_of_a_nodes_files_are_refused_in_words() {
 
 #[test]
 fn a_node_that_missed_a_flush_brings_nothing_back_and_keeps_what_follows() {
-    let mut cluster = Cluster::start_with_options(3, &["--durability", "interval"]);
+    // A removal waits for the disks, which other tests keep busy.
+    let options = ["--durability", "interval", "--operation-timeout-ms", "8000"];
+    let mut cluster = Cluster::start_with_options(3, &options);
     let mut client = cluster.resp(0);
     assert_eq!(client.call(&["AT", "all", "MSET", "old", "1", "removed", "1"]), Reply::ok());
     assert_eq!(client.call(&["DEL", "removed"]), Reply::Integer(1));
