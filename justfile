@@ -6,11 +6,15 @@ default:
 
 # Run a cluster of three nodes until Ctrl-C
 run:
-    cargo run --release -- local
+    cargo run -- local
 
 # Run the tests
 test *ARGUMENTS:
     cargo test {{ARGUMENTS}}
+
+# Run the unit tests without optimization, which is quickest after an edit
+unit *ARGUMENTS:
+    cargo test --profile dev --lib {{ARGUMENTS}}
 
 # Run everything that a change must pass
 check:

@@ -218,7 +218,8 @@ fn unknown(command: &str, tree: &Tree) -> Option<String> {
     if program == "cargo" {
         return unknown_cargo(&arguments, tree);
     }
-    if let Some(built) = program.trim_start_matches("./").strip_prefix("target/release/") {
+    let below = |folder| program.trim_start_matches("./").strip_prefix(folder);
+    if let Some(built) = below("target/release/").or_else(|| below("target/debug/")) {
         let missing = !tree.programs.contains(built);
         return missing.then(|| format!("`{built}` is not built by Cargo.toml: mend the command"));
     }
@@ -313,6 +314,7 @@ mod tests {
             "./tests/gone.sh",
             "tests/gone/run 1",
             "target/release/gone",
+            "target/debug/gone",
             "frobnicate",
             "A=1 frobnicate",
         ] {
@@ -330,6 +332,7 @@ mod tests {
             "cargo run --release --bin annulus-load -- --bin gone",
             "cargo run --example hello",
             "cargo test --test tidy",
+            "target/debug/annulus demo",
             ".ci/run",
             "./target/release/annulus node --listen 127.0.0.1:0",
             "redis-cli -p 7400 set a b",
