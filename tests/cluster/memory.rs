@@ -1,7 +1,7 @@
 //! What a cluster keeps of what has expired or was removed, and what it refuses when its memory is full.
 
 use rustix::process::Signal;
-use support::harness::{Client, Reply, request, wait_until};
+use support::harness::{Client, Reply, request, wait_for_count, wait_until};
 
 use crate::cluster::nodes::Cluster;
 
@@ -113,6 +113,8 @@ fn what_a_paused_node_missed_is_repaired_without_a_read() {
         wait_until("it is removed", || matches!(client.call(&["DEL", &name]), Reply::Integer(_)));
     }
     cluster.nodes[2].signal(Signal::CONT);
+    // On a busy machine the repair gets only 3% of a thread's time.
+    wait_for_count("it is repaired", 2_000, || cluster.resp(2).info("cells"));
     wait_until("it has all that was written, and nothing that was removed", || {
         (0..3).all(|node| {
             cluster.resp(node).info("cells") == 2_001 && cluster.resp(node).info("dead_cells") == 0
