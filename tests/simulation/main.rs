@@ -1,7 +1,7 @@
 //! Deterministic simulation: the node's own code under seeded schedulers, in virtual time.
 //!
-//!     cargo test --test simulation                                           what the gate runs
-//!     MACHINES_SEED=7 cargo test --test simulation random -- --nocapture     one seed, and everything that happens
+//!     cargo test --test simulation                                             what the gate runs
+//!     MACHINES_SEED=7 cargo test --test simulation promises -- --nocapture     one seed, and everything that happens
 //!
 //! A run depends only on its seed. `machines` runs whole nodes. `scripted` delivers the messages of single state
 //! machines by hand, for interleavings that chance would rarely produce. The topology log and gossip also have
