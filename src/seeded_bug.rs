@@ -225,6 +225,8 @@ pub enum SeededBug {
     RecoveringIgnored,
     /// Cells that a cancelled rebalance has streamed count toward quorums.
     CalledOffVouched,
+    /// A rebalance ends while a node that leaves still votes, if the last two reports arrive together.
+    ReportsEndMoveTogether,
     /// A node that runs late does not extend its election timeout.
     LateAndImpatient,
     /// A restarted voter has forgotten its vote.

@@ -7,6 +7,7 @@ use super::{TopologyLog, convert};
 use crate::config::topology::TRANSFER_INTERVAL;
 use crate::message::consensus::{Change, VoterSet};
 use crate::message::topology::{Denial, RingMembers, Setting, TopologyChange};
+use crate::seeded_bug::seeded_bug;
 use crate::types::{NodeNumber, Timestamp};
 
 impl TopologyLog {
@@ -72,7 +73,7 @@ impl TopologyLog {
         self.raft.propose(Vec::new(), bytes).is_ok()
     }
 
-    /// As the leader, whether the report of the only pending node has to wait, because a node that leaves still votes.
+    /// As the leader, whether a report that may end the rebalance has to wait, because a node that leaves still votes.
     /// If its process ended as a voter, the others could lack a majority.
     pub(super) fn must_take_votes(&mut self) -> bool {
         let topology = self.topology();
@@ -80,8 +81,13 @@ impl TopologyLog {
         let since = last.map(|rebalance| rebalance.since);
         let VoterSet { voters, voters_outgoing, .. } = self.voter_set();
         let votes = voters.iter().chain(voters_outgoing).any(|voter| topology.is_leaving(*voter));
+        // Two reports that arrive together would each see the other node as pending, and end the rebalance together.
+        let unapplied = self.raft.raft.raft_log.last_index().saturating_sub(self.applied());
+        seeded_bug!(ReportsEndMoveTogether => let unapplied = 0);
+        let may_be_last =
+            topology.rebalance.as_ref().is_some_and(|it| it.pending.len() as u64 <= 1 + unapplied);
         self.ending = since;
-        since.is_some() && votes
+        may_be_last && votes
     }
 
     /// A leader that leaves the cluster passes leadership to a node that stays. Returns whether it does.

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use annulus::config::Durability;
+use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
 use super::{Scenario, ensure, fill, keys, saving};
@@ -92,4 +93,29 @@ fn a_node_that_was_removed_while_it_took_all_others_for_dead_learns_that_and_end
         cluster.wait_until("the node has ended", || cluster.ending(3).is_some())
     };
     Scenario(Layout { nodes: 4, ..Layout::default() }, remove_behind_its_back).holds();
+}
+
+/// A voter dies, and another one leaves before that is known.
+fn leave_beside_a_dead_voter(cluster: &Rc<Cluster>) -> Verdict {
+    cluster.sleep_ms(1_000);
+    let described = cluster.describe(0).ok_or("a node does not answer")?;
+    let follows = |node: &usize| described.leader != Some(name(*node));
+    let votes = |node: &usize| described.nodes.iter().any(|it| it.votes && it.name == name(*node));
+    let [dead, leaving] = (0..4).filter(follows).filter(votes).collect::<Vec<_>>()[..] else {
+        panic!("three vote")
+    };
+    let staying = (0..4).find(|node| !follows(node)).expect("one leads");
+    cluster.kill(dead);
+    cluster.call(staying, &["CLUSTER", "LEAVE", &name(leaving)]);
+    cluster.sleep_ms(4_000);
+    ensure(
+        cluster.describe(staying).is_some_and(|it| it.leader.is_some()),
+        "the leader has lost its majority",
+    )
+}
+
+#[test]
+fn a_node_that_leaves_takes_no_vote_with_it() {
+    let scenario = Scenario(Layout { nodes: 4, replicas: 2, ..Layout::default() }, leave_beside_a_dead_voter);
+    scenario.holds().finds(SeededBug::ReportsEndMoveTogether, "lost its majority");
 }
