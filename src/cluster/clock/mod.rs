@@ -3,8 +3,8 @@
 //! Invariants: one wrong machine clock moves no node's time. The time in use is slewed towards the median of the
 //! machines' clocks (Lundelius Welch and Lynch, "A New Fault-Tolerant Algorithm for Clock Synchronization", 1988). It
 //! steps in three cases only: before the node serves, to the time that other nodes use; forward, to the time that most
-//! other nodes use, or to one that it has missed at its start; and forward to the machines' time, when the topology log orders it for all nodes. It reads no
-//! clock.
+//! other nodes use, or to one that it has missed at its start; and forward to the machines' time, when the topology log
+//! orders it for all nodes. It reads no clock.
 //!
 //! A reading of another node's clock is an interval, because the answer took time (Cristian, "Probabilistic Clock
 //! Synchronization", 1989). If this node's time lies in the interval, the clocks agree.

@@ -1,6 +1,6 @@
 //! The parts of a mailbox: a queue, a flag and a waker.
 //!
-//! Invariant: each method is safe to call from several threads. `tests/mailbox.rs` replaces the parts by those of a
+//! Invariant: each method is safe to call from several threads. `tests/mailbox` replaces the parts by those of a
 //! model checker, which runs the mailbox through every interleaving of threads.
 
 use std::io;

@@ -109,7 +109,10 @@ fn nothing_told_is_passed_over(key: &KeyHistory<'_>) -> Verdict {
 
 /// A version that was known, and that a read has then found missing, does not come back.
 fn expired_stays_expired(key: &KeyHistory<'_>) -> Verdict {
-    let is_absent = |read: &&Operation| matches!(read.outcome, ObservedOutcome::Done { answer: Answer::Holds(value), .. } if key.values.length(value) == 0);
+    let is_absent = |read: &&Operation| match read.outcome {
+        ObservedOutcome::Done { answer: Answer::Holds(value), .. } => key.values.length(value) == 0,
+        _ => false,
+    };
     let told = told(key);
     for (version, _, known) in &told {
         let after =

@@ -63,7 +63,12 @@ pub(crate) struct Sink {
 impl Sink {
     /// Whether a request for an acceptance waits to be delivered.
     pub(crate) fn asks_to_accept(&self) -> bool {
-        let accepts = |bytes| matches!(next_message(bytes), Some((PeerMessage::ReplicaRequest(request), _)) if matches!(request.task, ReplicaTask::Accept { .. }));
+        let accepts = |bytes| match next_message(bytes) {
+            Some((PeerMessage::ReplicaRequest(request), _)) => {
+                matches!(request.task, ReplicaTask::Accept { .. })
+            }
+            _ => false,
+        };
         self.sent.iter().any(|(_, bytes)| accepts(bytes))
     }
 }

@@ -47,7 +47,7 @@ impl Scenario {
         self
     }
 
-    /// Asserts that with a seeded bug it fails, for a reason that has these words, and with a seed that holds otherwise.
+    /// Asserts that with a seeded bug it fails, for a reason with these words, and with a seed that holds otherwise.
     fn finds(&self, bug: SeededBug, words: &str) -> &Self {
         let fails = |seed| Some((seed, self.verdict(seed).err()?));
         match with_bug(bug, || Self::seeds(Self::SEEDS_MAX).find_map(fails)) {

@@ -159,7 +159,7 @@ fn a_floor_rises_only_above_what_was_compared() {
     assert!(!with_bug(SeededBug::FloorWithoutComparison, repairs));
 }
 
-/// Whether a floor rises in ten seconds of rounds in which the last replica, which has missed a removal, sends no digest.
+/// Whether a floor rises in ten seconds of rounds in which the replica that has missed a removal sends no digest.
 fn rises_without_one_digest() -> bool {
     let (stores, nodes) = ([REMOVED, REMOVED, OLD].map(store_with), [1, 2, 3].map(NodeNumber));
     let view = RoutingView::new(Epoch(1), ring(3, 3), nodes[0], nodes);

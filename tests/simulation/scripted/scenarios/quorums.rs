@@ -1,4 +1,4 @@
-//! Which answers count for a quorum: interleavings in which a read misses a write, or goes back, if one rule is omitted.
+//! Which answers count for a quorum: interleavings in which a read misses a write, or goes back, without a rule.
 
 use std::sync::Arc;
 

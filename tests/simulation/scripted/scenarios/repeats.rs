@@ -1,5 +1,5 @@
-//! Requests whose answers are lost: interleavings in which one is applied twice, or is refused and applied, if a rule is
-//! omitted.
+//! Requests whose answers are lost: interleavings in which one is applied twice, or is refused and applied, if a rule
+//! is omitted.
 
 use annulus::cluster::coordinator::{Action, Coordinator};
 use annulus::cluster::replica::Cells;
