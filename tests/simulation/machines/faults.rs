@@ -177,7 +177,7 @@ fn disturb(cluster: &Cluster, fault: Fault, node: MachineId, lasts_ms: u64) -> b
             cluster.sleep_ms(lasts_ms);
         }
         Fault::SlowMachine => {
-            meanwhile(&|machine, is_on| machine.lag_max = Duration::from_millis(if is_on { 40 } else { 0 }))
+            meanwhile(&|machine, is_on| machine.lag_max = Duration::from_millis(if is_on { 40 } else { 0 }));
         }
         Fault::ClockJump => {
             let by_ms = fastrand::i64(-3_000..3_000);
@@ -201,7 +201,7 @@ fn disturb(cluster: &Cluster, fault: Fault, node: MachineId, lasts_ms: u64) -> b
         }),
         Fault::Isolation => cut(cluster, lasts_ms, cuts_off(node)),
         Fault::ZoneCutOff => {
-            cut(cluster, lasts_ms, |from, to| (zones[from] == zones[node]) != (zones[to] == zones[node]))
+            cut(cluster, lasts_ms, |from, to| (zones[from] == zones[node]) != (zones[to] == zones[node]));
         }
         Fault::Cut => {
             let (other, is_mutual) = (cluster.any_member(), fastrand::bool());

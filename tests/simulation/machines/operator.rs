@@ -29,7 +29,7 @@ pub(crate) fn retire(cluster: &Cluster, node: MachineId, subcommand: &str) -> Ve
             None => _ = order(cluster, &["CLUSTER", subcommand, &name(node)]),
             // Another change may wait for the dead node.
             Some(other) if subcommand == "REMOVE" && !other.leaving.contains(&name(node)) => {
-                _ = order(cluster, &["CLUSTER", "CANCEL"])
+                _ = order(cluster, &["CLUSTER", "CANCEL"]);
             }
             Some(_) => {}
         }

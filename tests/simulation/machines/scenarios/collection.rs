@@ -101,8 +101,8 @@ fn lose_a_removal_that_was_compared(cluster: &Rc<Cluster>) -> Verdict {
     cluster.served(0, &["AT", "ALL", "DURABLE", "SET", "key", "old"])?;
     let stall_until = |until| {
         cluster.machine(2, |it| {
-            (it.disk.stalled_until, it.disk.stalled_name, it.disk.loses_all) = (until, "log", true)
-        })
+            (it.disk.stalled_until, it.disk.stalled_name, it.disk.loses_all) = (until, "log", true);
+        });
     };
     stall_until(Duration::from_secs(3_600));
     cluster.served(0, &["AT", "ALL", "DEL", "key"])?;

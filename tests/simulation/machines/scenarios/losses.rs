@@ -47,8 +47,8 @@ fn return_to_the_third(cluster: &Rc<Cluster>, end: impl FnOnce() -> Vec<String>)
 fn lose_the_last_writes(cluster: &Rc<Cluster>) -> Verdict {
     let stall_until = |time| {
         cluster.machine(1, |it| {
-            (it.disk.stalled_until, it.disk.stalled_name, it.disk.loses_all) = (time, "log", true)
-        })
+            (it.disk.stalled_until, it.disk.stalled_name, it.disk.loses_all) = (time, "log", true);
+        });
     };
     return_to_the_third(cluster, || {
         stall_until(Duration::from_secs(3_600));

@@ -16,7 +16,7 @@ const LOST: &str = "a durable write is not found";
 /// Lets the syncs of a node's commit log hang, so that a loss of power undoes all writes from now on.
 fn hang_log(cluster: &Cluster, node: usize) {
     cluster.machine(node, |it| {
-        (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log")
+        (it.disk.stalled_until, it.disk.stalled_name) = (Duration::from_secs(3_600), "log");
     });
 }
 
@@ -54,7 +54,7 @@ fn keep_writes_on_one_disk(cluster: &Rc<Cluster>) -> Verdict {
     cluster.kill(2);
     fill(cluster, 0, &["AT", "QUORUM", "DURABLE", "SET"])?;
     blackout(cluster, || {
-        std::fs::remove_dir_all(cluster.directory(1).join("values")).expect("it has values")
+        std::fs::remove_dir_all(cluster.directory(1).join("values")).expect("it has values");
     })?;
     cluster.kill(0);
     keys().try_for_each(|key| ensure(cluster.served(1, &["GET", &key])? == Reply::bulk("v"), LOST))
