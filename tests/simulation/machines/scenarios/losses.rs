@@ -116,3 +116,21 @@ fn a_node_with_damaged_files_counts_for_no_read() {
     scenario.holds();
     scenario.finds(SeededBug::DamagedTrusted, LOST);
 }
+
+#[test]
+// It fails: no later block proves that the last one was saved, so its damage is taken for a torn write.
+#[ignore = "the fault is not mended"]
+fn a_killed_node_whose_last_block_is_damaged_counts_for_no_read() {
+    let rot = |cluster: &Rc<Cluster>| {
+        return_to_the_third(cluster, || {
+            let keys = write(cluster, "SET", 20..21);
+            cluster.kill(1);
+            let log = cluster.directory(1).join("values/log-00000001");
+            let mut bytes = std::fs::read(&log).expect("it has a log");
+            *bytes.iter_mut().rfind(|byte| **byte != 0).expect("it has a block") ^= 0x10;
+            std::fs::write(log, bytes).expect("the disk works");
+            keys
+        })
+    };
+    Scenario(saving(Durability::Always), rot).holds();
+}
