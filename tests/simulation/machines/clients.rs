@@ -284,8 +284,11 @@ impl Clients {
 
     /// What a RESP reply says about each key of its request.
     fn outcomes_of(&self, reply: RespReply, asks: &[(Key, Invocation)]) -> Vec<ObservedOutcome> {
+        // The last one answers a flush through a node that has just left.
         let is_refusal = |text: &str| {
-            ["UNAVAILABLE", "OVERLOADED", "OOM", "LOADING"].iter().any(|it| text.starts_with(it))
+            ["UNAVAILABLE", "OVERLOADED", "OOM", "LOADING", "ERR stale incarnation"]
+                .iter()
+                .any(|it| text.starts_with(it))
         };
         let replies = if let RespReply::List(replies) = reply { replies } else { vec![reply; asks.len()] };
         let outcome = |(reply, &(_, ask)): (RespReply, &(Key, Invocation))| {
