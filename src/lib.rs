@@ -62,6 +62,8 @@ pub mod client;
 pub mod message;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod protocol;
+#[doc(hidden)]
+pub mod space;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod types;
 

@@ -23,13 +23,14 @@ use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Content, Kind};
 use crate::protocol::resp::RespVersion;
+use crate::space::Space;
 use crate::types::{Version, WallTime};
 
 /// Encodes the update of one key that a RESP request contains, as it is sent to the proposer; `None` if the request
 /// does anything else or is invalid. Expiry times are relative to `now`.
 #[must_use]
 pub fn encode_update(request: &[u8], now: WallTime, value_bytes_max: usize) -> Option<Vec<u8>> {
-    let bounds = Bounds { now, key_bytes_max: KEY_BYTES_MAX, value_bytes_max };
+    let bounds = Bounds { now, key_bytes_max: KEY_BYTES_MAX, value_bytes_max, space: Space::DEFAULT };
     let command = OwnedCommand::decode(request)?;
     let Command::Update { update, .. } = command.parse(&bounds)?.ok()? else { return None };
     Some(encode(&update, false))
@@ -61,7 +62,7 @@ pub fn decide(
 ) -> CellAction {
     let ChangeInput { key, change, current, version, wall } = *input;
     let found = current.and_then(|cell| live(cell.version, cell.content));
-    let bounds = Bounds { now: wall, key_bytes_max: KEY_BYTES_MAX, value_bytes_max };
+    let bounds = Bounds { now: wall, key_bytes_max: KEY_BYTES_MAX, value_bytes_max, space: Space::DEFAULT };
     let mut replies = std::mem::take(&mut evaluated.reply);
     let mut overlay = Overlay { found, action: CellAction::Keep, version, share, evaluated };
     let (mut count, mut all_combinable) = (0, true);

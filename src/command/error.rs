@@ -71,6 +71,10 @@ pub(crate) enum CommandError {
     SourcesChanged,
     #[error("ERR key is longer than the limit of {0} bytes")]
     KeyTooLarge(usize),
+    #[error(
+        "ERR in database 0 a key cannot begin with the bytes ff df c0 de 5a dc f5 dd: they mark other databases"
+    )]
+    ReservedKey,
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     ValueTooLarge,
     #[error("ERR the reply is longer than the limit of {0} bytes: ask for less at once")]

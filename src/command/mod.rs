@@ -28,6 +28,7 @@ pub(crate) mod subcommand;
 pub(crate) mod unsupported;
 pub(crate) mod update;
 pub(crate) mod users;
+pub(crate) mod words;
 
 use crate::protocol::resp::request::Arguments;
 

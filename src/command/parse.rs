@@ -8,6 +8,7 @@ use crate::command::string;
 use crate::command::{Command, MultiKey, PerKey, Read, Update};
 use crate::config::work::KEYS_LOCKED_MAX;
 use crate::protocol::resp::request::Arguments;
+use crate::space::Space;
 use crate::types::WallTime;
 
 /// Limits and time for parsing.
@@ -19,6 +20,22 @@ pub(crate) struct Bounds {
     pub(crate) key_bytes_max: usize,
     /// Maximum length of a value.
     pub(crate) value_bytes_max: usize,
+    /// The database of the request. The keys among its arguments are stored keys of this space.
+    pub(crate) space: Space,
+}
+
+impl Bounds {
+    /// Refuses a stored key whose name is too long, or that would belong to another space.
+    #[inline(always)]
+    pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), CommandError> {
+        match Space::of(key) {
+            (space, _) if space != self.space => Err(CommandError::ReservedKey),
+            (_, name) if name.len() > self.key_bytes_max => {
+                Err(CommandError::KeyTooLarge(self.key_bytes_max))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// The result of parsing.
@@ -45,9 +62,7 @@ fn check_sizes(command: &Command<'_>, bounds: &Bounds) -> Result<(), CommandErro
             return Ok(());
         }
     };
-    if key.len() > bounds.key_bytes_max {
-        return Err(CommandError::KeyTooLarge(bounds.key_bytes_max));
-    }
+    bounds.check_key(key)?;
     if value_bytes > bounds.value_bytes_max { Err(CommandError::ValueTooLarge) } else { Ok(()) }
 }
 
@@ -68,13 +83,10 @@ pub(crate) fn bit_offset(argument: &[u8], value_bytes_max: usize) -> Result<u64,
     offset.filter(|&offset| offset < 8 * value_bytes_max as u64).ok_or(CommandError::BitOffset)
 }
 
-/// Refuses every database but 0.
-pub(crate) fn database(argument: &[u8]) -> Result<(), CommandError> {
-    match i32::try_from(integer(argument)?) {
-        Ok(0) => Ok(()),
-        Ok(_) => Err(CommandError::NoSuchDatabase),
-        Err(_) => Err(CommandError::DatabaseNumber),
-    }
+/// Parses the number of a database.
+pub(crate) fn database(argument: &[u8]) -> Result<Space, CommandError> {
+    let number = i32::try_from(integer(argument)?).map_err(|_| CommandError::DatabaseNumber)?;
+    Space::database(number.into()).ok_or(CommandError::NoSuchDatabase)
 }
 
 /// A read of the key in the first argument.
@@ -94,14 +106,11 @@ pub(super) fn update<'a>(arguments: &Arguments<'a>, update: Update<'a>) -> Parse
 /// # Errors
 /// A key has no value, or a key or value is too long.
 pub(super) fn each<'a>(each: PerKey, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    let Bounds { key_bytes_max, value_bytes_max, .. } = *bounds;
-    let step = each.step();
+    let (step, value_bytes_max) = (each.step(), bounds.value_bytes_max);
     if !(arguments.len() - 1).is_multiple_of(step) {
         return Err(CommandError::Arity);
     }
-    if arguments.iter_from(1, step).any(|key| key.len() > key_bytes_max) {
-        return Err(CommandError::KeyTooLarge(key_bytes_max));
-    }
+    arguments.iter_from(1, step).try_for_each(|key| bounds.check_key(key))?;
     if each == PerKey::Put && arguments.iter_from(2, step).any(|value| value.len() > value_bytes_max) {
         return Err(CommandError::ValueTooLarge);
     }
@@ -123,9 +132,7 @@ pub(super) fn multi_key<'a>(
         if before == KEYS_LOCKED_MAX {
             return Err(CommandError::TooManyKeys(KEYS_LOCKED_MAX));
         }
-        if key.len() > bounds.key_bytes_max {
-            return Err(CommandError::KeyTooLarge(bounds.key_bytes_max));
-        }
+        bounds.check_key(key)?;
     }
     Ok(Command::MultiKey { multi_key, arguments: *arguments })
 }

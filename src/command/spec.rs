@@ -3,7 +3,9 @@
 //! Invariant: the row has everything that must be known before a command runs. The arity is checked and the first key
 //! hashed by it, so code can index the arguments that the arity guarantees. Nothing runs here.
 
+use std::iter::StepBy;
 use std::num::NonZeroUsize;
+use std::ops::Range;
 
 use crate::command::keyspace::{parse as keyspace, scan};
 use crate::command::parse::Parser;
@@ -181,22 +183,25 @@ impl Spec {
         matches!(self.subject, Subject::Keys(_))
     }
 
+    /// The indexes of its keys among `arguments`, in ascending order.
+    pub(crate) fn key_places(&self, arguments: &Arguments<'_>) -> StepBy<Range<usize>> {
+        let (count, Keys { first, last, step }) = (arguments.len(), self.keys);
+        let end = if last < 0 { count } else { count.min(last as usize + 1) };
+        (first.map_or(end, NonZeroUsize::get)..end).step_by(usize::from(step).max(1))
+    }
+
     /// Its keys among `arguments`, each with what is done with its value.
     pub(crate) fn accessed_keys<'a>(
         &self,
         arguments: &Arguments<'a>,
     ) -> impl Iterator<Item = (KeyAccess, &'a [u8])> + Clone + use<'a> {
-        let (whole, Keys { first, last, step }) = (*arguments, self.keys);
-        let end = if last < 0 { whole.len() } else { whole.len().min(last as usize + 1) };
-        let first = first.map_or(end, NonZeroUsize::get);
         let [of_first, of_others] = match self.subject {
             Subject::Keys(_) if self.name == "set" && tells_value(arguments) => BOTH,
             _ => self.accesses,
         };
-        let access = move |index| if index == first { of_first } else { of_others };
-        (first..end)
-            .step_by(usize::from(step).max(1))
-            .filter_map(move |index| Some((access(index), whole.get(index)?)))
+        let (whole, access) = (*arguments, move |number| if number == 0 { of_first } else { of_others });
+        let places = self.key_places(arguments).enumerate();
+        places.filter_map(move |(number, index)| Some((access(number), whole.get(index)?)))
     }
 
     /// Whether an unauthenticated client may send it.

@@ -8,10 +8,11 @@ use crate::Violation;
 use crate::source::{Source, is_word, line_of, word_offsets};
 
 /// Who may import whom. A new module gets a row here, with as little in it as will do.
-const LAYERS: [(&str, &[&str]); 20] = [
+const LAYERS: [(&str, &[&str]); 21] = [
     (SEEDED_BUG, &[]),
     ("cfg_if", &[]),
     ("types", &[]),
+    (SPACE, &[]),
     ("tls", &[]),
     ("cell_size", &[]),
     ("config", &["types", "message", "tls"]),
@@ -48,6 +49,9 @@ const SERVER_LAYERS: [(&str, &[&str]); 11] = [
 
 /// The module that imports nothing and that every layer may import, because any rule can have a seeded bug.
 const SEEDED_BUG: &str = "seeded_bug";
+
+/// The module that tells the space of a key, which every layer may import too.
+const SPACE: &str = "space";
 
 /// Modules that put everything together, and so may import everything.
 const ASSEMBLERS: [&str; 4] = ["server", "cli", "main", "lib"];
@@ -211,7 +215,11 @@ pub(crate) fn forbidden_imports(path: &str, source: &Source) -> Vec<Violation> {
     let is_own = |name: &str| name == module || (module == "tools" && name == "self");
     names_under(&source.code, root)
         .into_iter()
-        .filter(|(_, name)| !is_own(name) && name != SEEDED_BUG && !allowed.contains(&name.as_str()))
+        .filter(|(_, name)| {
+            !is_own(name)
+                && ![SEEDED_BUG, SPACE].contains(&name.as_str())
+                && !allowed.contains(&name.as_str())
+        })
         .map(|(line, name)| {
             let list = if allowed.is_empty() { "nothing".to_owned() } else { allowed.join(", ") };
             let what = format!(
@@ -313,7 +321,8 @@ mod tests {
             let root = if tool { "annulus" } else { "crate" };
             for other in &modules {
                 let caught = !imports(&path, &format!("use {root}::{other}::Thing;")).is_empty();
-                let is_allowed = module == *other || *other == SEEDED_BUG || allowed.contains(other);
+                let is_allowed =
+                    module == *other || [SEEDED_BUG, SPACE].contains(other) || allowed.contains(other);
                 assert_eq!(caught, !is_allowed, "{module} imports {other}");
             }
         }

@@ -79,6 +79,15 @@ pub struct Argument {
     length: u32,
 }
 
+impl Argument {
+    /// The argument in this range of an input that is not longer than [`REQUEST_BYTES_BOUND`].
+    #[inline]
+    #[must_use]
+    pub const fn of_input(range: std::ops::Range<usize>) -> Self {
+        Self { start: range.start as u32, length: (range.end - range.start) as u32 }
+    }
+}
+
 /// Marks an argument in the scratch buffer.
 const SCRATCH: u32 = 1 << 31;
 

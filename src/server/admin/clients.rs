@@ -68,7 +68,7 @@ pub(super) fn reset(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Re
 }
 
 pub(super) fn select(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    database(&arguments[1])?;
+    context.session.select(database(&arguments[1])?);
     reply::ok(context.out.bytes());
     Ok(())
 }

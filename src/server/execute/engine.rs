@@ -13,6 +13,7 @@ use crate::command::budget::Budget;
 use crate::command::counted::OPERATIONS;
 use crate::command::owned::OwnedCommand;
 use crate::command::parse::Bounds;
+use crate::command::spec::Spec;
 use crate::config::turn::TIMES_ALL_BELOW_US;
 use crate::config::{Durability, Limits, work};
 use crate::hybrid_clock::HybridClock;
@@ -24,8 +25,9 @@ use crate::server::shared::Shared;
 use crate::server::shared::collection::Forget;
 use crate::server::shared::key_samples::KeySamples;
 use crate::server::shared::slow_log::SlowLog;
+use crate::space::Space;
 use crate::store::Shareable;
-use crate::types::Timestamp;
+use crate::types::{KeyHash, Timestamp, WallTime};
 
 /// The state of one worker.
 pub(crate) struct Engine {
@@ -139,21 +141,28 @@ impl Engine {
         OwnedCommand::of(arguments, |input| self.shareable().share(input))
     }
 
-    /// The limits and the time for parsing commands.
+    /// The hash of a command's first key; 0 if it has none.
+    pub(crate) fn first_hash(&self, spec: &Spec, arguments: &Arguments<'_>) -> KeyHash {
+        let key = spec.keys.first.and_then(|first| arguments.get(first.get()));
+        key.map_or(KeyHash(0), |key| self.shared.store.hash(key))
+    }
+
+    /// The limits and the time for parsing commands in a database.
     #[inline]
-    pub(crate) fn bounds(&self) -> Bounds {
+    pub(crate) fn bounds(&self, space: Space) -> Bounds {
         Bounds {
             now: self.clock.wall(),
             key_bytes_max: self.shared.limits.key_bytes_max,
             value_bytes_max: self.shared.settings.value_bytes_max(),
+            space,
         }
     }
 
-    /// Refuses a key that is too long.
+    /// Refuses a key of database 0 that is too long or reserved.
     #[inline(always)]
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), CommandError> {
-        let bytes_max = self.shared.limits.key_bytes_max;
-        if key.len() > bytes_max { Err(CommandError::KeyTooLarge(bytes_max)) } else { Ok(()) }
+        let key_bytes_max = self.shared.limits.key_bytes_max;
+        Bounds { now: WallTime(0), key_bytes_max, value_bytes_max: 0, space: Space::DEFAULT }.check_key(key)
     }
 
     /// Refuses a key or value that is too long.

@@ -22,6 +22,7 @@ use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::LongCommand;
 use crate::server::net::output::Output;
+use crate::space::Space;
 use crate::store::{self, LiveCell, Shareable, Store, is_long};
 use crate::types::{KeyHash, Version};
 
@@ -101,8 +102,10 @@ pub(super) fn run(
             reply: Reply::Nil,
         }),
         MultiKey::Copy { .. } | MultiKey::Move { .. } => {
-            let (command, bounds) =
-                (Command::MultiKey { multi_key, arguments: *arguments }, local.engine.bounds());
+            let (command, bounds) = (
+                Command::MultiKey { multi_key, arguments: *arguments },
+                local.engine.bounds(Space::of(&arguments[1]).0),
+            );
             let hashes = [1, 2].map(|place| local.engine.shared.store.hash(&arguments[place]));
             let reply =
                 with_locked(local.engine, hashes.into_iter(), |cells| command.evaluate(cells, &bounds))?;

@@ -15,6 +15,7 @@ use crate::protocol::resp::RespVersion;
 use crate::server::session::last_write::LastWrite;
 use crate::server::session::password::Account;
 use crate::server::session::tracking::Tracking;
+use crate::space::Space;
 use crate::types::{KeyHash, Level, RequestContext, Timestamp};
 
 /// The protocol, determined by the first byte.
@@ -59,6 +60,8 @@ pub(crate) struct Session {
     pub(crate) resp: RespVersion,
     /// The context of requests that do not change it.
     pub(crate) context: RequestContext,
+    /// The selected database.
+    database: Space,
     pub(crate) name: Box<[u8]>,
     pub(crate) library_name: Box<[u8]>,
     pub(crate) library_version: Box<[u8]>,
@@ -104,6 +107,7 @@ impl Session {
             protocol: Protocol::Unknown,
             resp: RespVersion::Two,
             context: RequestContext::default(),
+            database: Space::DEFAULT,
             name: Box::default(),
             library_name: Box::default(),
             library_version: Box::default(),
@@ -189,6 +193,17 @@ impl Session {
         }
     }
 
+    /// The selected database.
+    #[inline]
+    pub(crate) const fn database(&self) -> Space {
+        self.database
+    }
+
+    pub(crate) fn select(&mut self, database: Space) {
+        self.database = database;
+        self.update_plain();
+    }
+
     /// What happens to replies.
     pub(crate) const fn replies(&self) -> Replies {
         self.replies
@@ -247,6 +262,7 @@ impl Session {
 
     fn update_plain(&mut self) {
         let unguarded = self.replies == Replies::All && !self.refuses_transaction && !self.tracking.refuses();
+        let unguarded = unguarded && self.database == Space::DEFAULT;
         self.plain = self.authenticated && !self.replicated && !self.restricted && unguarded;
     }
 
@@ -256,7 +272,7 @@ impl Session {
         self.user.clone_from(&self.first_user);
         self.restricted = self.user.as_ref().is_some_and(|account| !account.user.is_unrestricted());
         self.refuses_transaction = false;
-        self.tracking = Tracking::Off;
+        (self.tracking, self.database) = (Tracking::Off, Space::DEFAULT);
         // The reply to RESET itself may have to be skipped.
         self.set_replies(if self.replies == Replies::SkipThis { self.replies } else { Replies::All });
         self.resp = RespVersion::Two;

@@ -9,6 +9,7 @@ use crate::command::counted::{operation_name, tells_secrets};
 use crate::command::level::Leveled;
 use crate::command::parse::parse;
 use crate::command::spec::{CommandId, GET, SET, Subject, entry, named};
+use crate::command::words::Words;
 use crate::command::{CommandError, Dialect};
 use crate::message::control::SlowEntry;
 use crate::protocol::FrameLimits;
@@ -23,6 +24,7 @@ use crate::server::execute::{native, reads, updates};
 use crate::server::net::output::Output;
 use crate::server::session::Session;
 use crate::server::shared::slow_log::{cut, excerpt};
+use crate::space::Space;
 use crate::types::{KeyHash, Timestamp};
 
 const AT: CommandId = named("at");
@@ -37,6 +39,8 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
         Err(CommandError::Arity)
     } else if context.engine.times_all {
         run_timed(context, arguments)
+    } else if context.session.database() != Space::DEFAULT && !spec.may_take_long() {
+        run(context, arguments)
     } else if id == GET {
         let Context { engine, session, out, hash, .. } = context;
         reads::get(engine, *hash, &arguments[1], session.resp, out)
@@ -77,11 +81,17 @@ pub(super) fn execute_short(
 }
 
 fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    match entry(context.id).subject {
+    let spec = entry(context.id);
+    match spec.subject {
         Subject::Node(command) => admin::run(context, arguments, command),
         Subject::AtLevel => run_at_level(context, arguments),
         Subject::Keys(parser) => {
-            let command = parse(parser, arguments, &context.engine.bounds())?;
+            let (space, mut words) = (context.session.database(), Words::default());
+            let arguments = &words.in_space(space, spec, arguments);
+            if space != Space::DEFAULT {
+                context.hash = context.engine.first_hash(spec, arguments);
+            }
+            let command = parse(parser, arguments, &context.engine.bounds(space))?;
             context.standalone().run(command)
         }
     }
@@ -100,9 +110,7 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
         context.engine.check_durable()?;
         context.session.awaits_sync = true;
     }
-    if let Some(key) = leveled.key() {
-        context.hash = context.engine.shared.store.hash(key);
-    }
+    context.hash = context.engine.first_hash(spec, arguments);
     // If every command is timed, this one already is.
     if spec.may_take_long() && !context.engine.times_all {
         run_timed(context, arguments)

@@ -117,7 +117,7 @@ fn long_values_that_are_held_are_not_copied_under_the_locks() {
 fn a_command_of_any_kind_is_sent_and_then_evaluated_against_cells() {
     let (store, mut clock) = (store(None), clock());
     let mut cells = locked(&store, &mut clock, &[b"a", b"b", b"c"]);
-    let bounds = Bounds { now: NOW, key_bytes_max: 1, value_bytes_max: 4 };
+    let bounds = Bounds { now: NOW, key_bytes_max: 1, value_bytes_max: 4, space: Default::default() };
     for (line, expected) in [
         ("SET a 1 PX 500", "+OK "),
         ("INCRBY a 41", ":42 "),

@@ -7,6 +7,7 @@ use crate::command::codec::OVERHEAD_BYTES_MAX;
 use crate::command::level::Leveled;
 use crate::command::parse::parse;
 use crate::command::spec::{CommandId, Spec, Subject, entry};
+use crate::command::words::Words;
 use crate::command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
 use crate::message::topology::{Denial, ProtocolVersions};
 use crate::protocol::resp::request::Arguments;
@@ -22,6 +23,7 @@ use crate::server::replication::clients::scans::ClusterScans;
 use crate::server::replication::coordinating::operations::{Operations, Owner};
 use crate::server::replication::coordinating::waiting::Waiting;
 use crate::server::session::Session;
+use crate::space::Space;
 use crate::types::{KeyHash, Level, RequestContext, Timestamp};
 
 /// The state of a request.
@@ -85,8 +87,8 @@ impl Dispatcher<'_, '_> {
             return self.begin_other();
         }
         let Ok(leveled) = Leveled::of(arguments) else { return self.begin_other() };
-        let hash = leveled.key().map_or(KeyHash(0), |key| self.engine.shared.store.hash(key));
         let Leveled { level, durable, id, spec, ref arguments } = leveled;
+        let hash = self.engine.first_hash(spec, arguments);
         let (operation, context) = (u16::from(id.0), context.with(Some(level), durable));
         let given = Given { operation, dialect, hash, context, explicit: true };
         match self.check(context) {
@@ -98,19 +100,36 @@ impl Dispatcher<'_, '_> {
     /// Checks that a request can be carried out in its `context`.
     #[inline]
     pub(crate) fn check(&self, context: RequestContext) -> Result<(), CommandError> {
-        match context.durable {
-            false => Ok(()),
-            // A node that has no ring yet does not know the protocol either, and its coordinator refuses everything.
-            true if self.operations.view.ring.replicas() == 0 => Ok(()),
-            true if self.operations.view.protocol >= ProtocolVersions::V13 => self.engine.check_durable(),
-            true => Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V13))),
+        if !context.durable || self.operations.view.ring.replicas() == 0 {
+            return Ok(());
+        }
+        self.check_protocol(ProtocolVersions::V13).and_then(|()| self.engine.check_durable())
+    }
+
+    /// Checks that all nodes have this version of the protocol.
+    pub(crate) fn check_protocol(&self, version: u8) -> Result<(), CommandError> {
+        let view = &self.operations.view;
+        // A node that has no ring yet does not know the protocol either, and its coordinator refuses everything.
+        if view.protocol >= version || view.ring.replicas() == 0 {
+            Ok(())
+        } else {
+            Err(CommandError::Denied(Denial::NeedsUpgrade(version)))
         }
     }
 
-    fn begin_command(&mut self, spec: &Spec, arguments: &Arguments<'_>, given: Given) -> Dispatch {
+    fn begin_command(&mut self, spec: &Spec, arguments: &Arguments<'_>, mut given: Given) -> Dispatch {
+        let (space, mut words) = (self.client.session.database(), Words::default());
         let parsed = match spec.subject {
             _ if !spec.fits(arguments.len()) => Err(CommandError::Arity),
-            Subject::Keys(parser) => parse(parser, arguments, &self.engine.bounds()),
+            Subject::Keys(parser) if space == Space::DEFAULT => {
+                parse(parser, arguments, &self.engine.bounds(space))
+            }
+            Subject::Keys(parser) => {
+                let arguments = words.in_space(space, spec, arguments);
+                given.hash = self.engine.first_hash(spec, &arguments);
+                self.check_protocol(ProtocolVersions::V15)
+                    .and_then(|()| parse(parser, &arguments, &self.engine.bounds(space)))
+            }
             Subject::Node(_) | Subject::AtLevel => return self.begin_other(),
         };
         parsed
