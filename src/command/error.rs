@@ -2,6 +2,7 @@
 //!
 //! Invariant: arguments of clients are quoted only up to a limit. Nothing is written here.
 
+use crate::command::channels::ChannelError;
 use crate::command::glob::Pattern;
 use crate::command::mutation::Rejection;
 use crate::command::users::error::{RuleError, UserError};
@@ -135,6 +136,8 @@ pub(crate) enum CommandError {
     #[error("ERR wrong number of arguments for '{command}|{given}' command")]
     SubcommandArity { command: &'static str, given: String },
 
+    #[error(transparent)]
+    Channel(#[from] ChannelError),
     #[error(transparent)]
     User(#[from] UserError),
     #[error("NOAUTH Authentication required.")]

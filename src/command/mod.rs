@@ -5,6 +5,7 @@
 
 pub mod budget;
 pub(crate) mod cells;
+pub(crate) mod channels;
 pub(crate) mod codec;
 pub(crate) mod counted;
 pub(crate) mod decide;

@@ -43,6 +43,8 @@ pub(crate) enum NodeCommand {
     Hello,
     Info,
     Latency,
+    /// Publishing and subscribing.
+    Messages,
     Ping,
     Quit,
     Readonly,
@@ -128,6 +130,7 @@ const SESSION: Categories = Categories::CONNECTION;
 const STRING: Categories = Categories::STRING;
 const BITMAP: Categories = Categories::BITMAP;
 const KEYSPACE: Categories = Categories::KEYSPACE;
+const PUBSUB: Categories = Categories::PUBSUB;
 const DANGEROUS: Categories = Categories::DANGEROUS;
 /// For commands that concern all keys.
 const SCANS: Categories = KEYSPACE.and(DANGEROUS);
@@ -158,7 +161,7 @@ const fn command(
 ) -> Spec {
     let further = match arity {
         0.. => 0,
-        _ if keys.last < 0 => usize::MAX / 2,
+        _ if keys.last < 0 || group.overlaps(PUBSUB) => usize::MAX / 2,
         _ => work::OPTIONS_MAX,
     };
     Spec { name, arity, further, flags, group, keys, accesses, subject }
@@ -264,6 +267,8 @@ const OOM_SLOW: Flags = Flags::WRITE;
 const CONNECTION: Flags = ADMIN.with(Flags::NOSCRIPT).with(Flags::FAST);
 /// For commands that unauthenticated clients may send.
 const PRE_AUTH: Flags = CONNECTION.with(Flags::NO_AUTH);
+const SUBSCRIBES: Flags = ADMIN.with(Flags::NOSCRIPT);
+const PUBLISHES: Flags = ADMIN.with(Flags::FAST);
 const ADMIN: Flags = Flags::LOADING.with(Flags::STALE);
 
 /// All commands, sorted by name.
@@ -293,7 +298,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("expireat",    -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::expireat)),
     command("expiretime",  2,  READ,       KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(keyspace::expiretime)),
     command("flushall",    -1, OOM_SLOW,   SCANS,     NO_KEYS,         NAMES,  Subject::Keys(scan::flushall)),
-    command("flushdb",     -1, OOM_SLOW,   SCANS,     NO_KEYS,         NAMES,  Subject::Keys(scan::flushall)),
+    command("flushdb",     -1, OOM_SLOW,   SCANS,     NO_KEYS,         NAMES,  Subject::Keys(scan::flushdb)),
     command("get",         2,  READ,       STRING,    ONE_KEY,         READS,  Subject::Keys(string::get)),
     command("getbit",      3,  READ,       BITMAP,    ONE_KEY,         READS,  Subject::Keys(string::getbit)),
     command("getdel",      2,  OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::getdel)),
@@ -318,7 +323,11 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("pexpiretime", 2,  READ,       KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(keyspace::pexpiretime)),
     command("ping",        -1, CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Ping)),
     command("psetex",      4,  WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::psetex)),
+    command("psubscribe",  -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
     command("pttl",        2,  READ,       KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(keyspace::pttl)),
+    command("publish",     3,  PUBLISHES,  PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("pubsub",      -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("punsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
     command("quit",        -1, PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Quit)),
     command("randomkey",   1,  READ_SLOW,  KEYSPACE,  NO_KEYS,         NAMES,  Subject::Keys(scan::randomkey)),
     command("readonly",    1,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Readonly)),
@@ -334,13 +343,18 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("setnx",       3,  WRITE,      STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setnx)),
     command("setrange",    4,  WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setrange)),
     command("slowlog",     -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Slowlog)),
+    command("spublish",    3,  PUBLISHES,  PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("ssubscribe",  -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
     command("strlen",      2,  READ,       STRING,    ONE_KEY,         NAMES,  Subject::Keys(string::strlen)),
+    command("subscribe",   -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
     command("substr",      4,  READ_SLOW,  STRING,    ONE_KEY,         READS,  Subject::Keys(string::getrange)),
+    command("sunsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
     command("time",        1,  CONNECTION, SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Time)),
     command("touch",       -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists)),
     command("ttl",         2,  READ,       KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(keyspace::ttl)),
     command("type",        2,  READ,       KEYSPACE,  ONE_KEY,         NAMES,  Subject::Keys(keyspace::kind)),
     command("unlink",      -2, OOM_OK,     KEYSPACE,  ALL_KEYS,        WRITES, Subject::Keys(keyspace::del)),
+    command("unsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
     command("wait",        3,  ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Wait)),
 ];
 const _: () = assert!(COMMANDS.len() < NOWHERE as usize);

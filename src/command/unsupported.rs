@@ -153,20 +153,6 @@ const FAMILIES: &[(&str, &[&str])] = &[
         &["discard", "exec", "multi", "unwatch", "watch"],
     ),
     (
-        "publishing and subscribing are not offered",
-        &[
-            "psubscribe",
-            "publish",
-            "pubsub",
-            "punsubscribe",
-            "spublish",
-            "ssubscribe",
-            "subscribe",
-            "sunsubscribe",
-            "unsubscribe",
-        ],
-    ),
-    (
         "scripts and functions are not offered: SET has conditions, and INCR, APPEND and their kin are atomic",
         &["eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro", "function", "script"],
     ),

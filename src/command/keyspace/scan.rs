@@ -82,6 +82,11 @@ pub(crate) fn randomkey<'a>(_: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
     about_all(Scan::Random)
 }
 
+/// FLUSHDB [ASYNC | SYNC]
+pub(crate) fn flushdb<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    flushall(arguments, bounds)
+}
+
 /// FLUSHALL [SYNC | ASYNC]
 pub(crate) fn flushall<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
     let known = |option: &[u8]| option.eq_ignore_ascii_case(b"SYNC") || option.eq_ignore_ascii_case(b"ASYNC");

@@ -41,6 +41,7 @@ impl Categories {
     const WRITE: Self = Self(1 << 2);
     pub(crate) const STRING: Self = Self(1 << 7);
     pub(crate) const BITMAP: Self = Self(1 << 8);
+    pub(crate) const PUBSUB: Self = Self(1 << 12);
     const ADMIN: Self = Self(1 << 13);
     const FAST: Self = Self(1 << 14);
     const SLOW: Self = Self(1 << 15);

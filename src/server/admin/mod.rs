@@ -11,6 +11,7 @@ mod cluster;
 mod command_docs;
 mod config;
 pub(crate) mod info;
+mod messages;
 mod node;
 mod ring;
 mod slots;
@@ -42,6 +43,7 @@ pub(crate) fn run(
         NodeCommand::Hello => clients::hello(context, arguments),
         NodeCommand::Info => info::ask(context, arguments),
         NodeCommand::Latency => node::latency(context, arguments),
+        NodeCommand::Messages => messages::run(context, arguments),
         NodeCommand::Ping => clients::ping(context, arguments),
         NodeCommand::Quit => clients::quit(context, arguments),
         NodeCommand::Readonly => node::any_node_serves(context, arguments),
