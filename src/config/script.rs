@@ -1,0 +1,35 @@
+//! The limits of scripts. They are fixed, so that a script behaves the same on every node.
+
+/// Maximum length of the source of a script, and of a chunk that a script loads.
+pub const SOURCE_BYTES_MAX: usize = 1 << 20;
+
+/// Maximum number of the words `and`, `or`, `elseif` and `break` in one source. Lua's compiler cannot be interrupted,
+/// and its time grows with the square of their number: this many take about a tenth of a second.
+pub const BRANCH_WORDS_MAX: usize = 10_000;
+
+/// Maximum memory of one run, beyond its arguments. Garbage counts until it is collected.
+pub const MEMORY_BYTES_MAX: usize = 128 << 20;
+
+/// Maximum length of the reply of one run.
+pub const REPLY_BYTES_MAX: usize = 128 << 20;
+
+/// Maximum nesting of a reply, of JSON, of MessagePack, and of the choices within a pattern.
+pub const DEPTH_MAX: usize = 1000;
+
+/// An interpreter forgets its compiled scripts when it has this many …
+pub const COMPILED_MAX: usize = 1024;
+/// … or when their sources are this long together.
+pub const COMPILED_SOURCE_BYTES_MAX: usize = 4 << 20;
+
+/// After a run that leaves more garbage than this, the interpreter collects all of it at once.
+pub const GARBAGE_BYTES_MAX: usize = 8 << 20;
+
+/// Units of work between two looks at the clock. A unit is a byte that is read or written, or a step of a search.
+pub const WORK_PER_CHECK: usize = 32 << 10;
+
+/// Maximum number of Lua instructions between two looks at the clock.
+pub const INSTRUCTIONS_PER_CHECK_MAX: usize = 1000;
+
+/// One instruction can read a whole string or table. The clock is read so often that the instructions between two
+/// looks can read about this many bytes.
+pub const SCANNED_BYTES_PER_CHECK: usize = 32 << 20;

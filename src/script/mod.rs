@@ -1,0 +1,229 @@
+//! Runs Lua 5.1 scripts, with the libraries and conversions of Valkey.
+//!
+//! Invariant: a run depends only on its script, its [`Call`] and the replies of its [`Host`], and leaves nothing behind
+//! for the next one. It ends with one reply, or is [`Stopped`] at a limit that the script cannot catch. Commands,
+//! the clock and the undoing of a stopped script are left to the host.
+
+mod base;
+mod bit;
+mod convert;
+mod json;
+mod message_pack;
+mod native;
+mod number;
+mod packing;
+mod pattern;
+mod run;
+mod sandbox;
+mod server;
+mod source;
+mod state;
+mod strings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+
+use crate::config::script::{
+    COMPILED_MAX, COMPILED_SOURCE_BYTES_MAX, DEPTH_MAX, GARBAGE_BYTES_MAX, MEMORY_BYTES_MAX, REPLY_BYTES_MAX,
+};
+use crate::protocol::resp::request::Arguments;
+use crate::protocol::resp::{RespVersion, reply};
+use native::{Kept, Raise, Slot};
+use state::{Stack, State};
+
+pub(crate) use source::{Script, ScriptFlags, Sha};
+
+/// The inputs of one run.
+pub(crate) struct Call<'a> {
+    /// `KEYS`, followed by `ARGV`.
+    pub(crate) keys: Arguments<'a>,
+    pub(crate) key_count: usize,
+    /// The protocol of the client.
+    pub(crate) resp: RespVersion,
+    /// The seed of `math.random`.
+    pub(crate) seed: u64,
+}
+
+/// The limit at which a run was ended. Its text is that of an error reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Stopped {
+    #[error("ERR script ran longer than its time limit and was stopped; nothing was changed")]
+    Time,
+    #[error(
+        "ERR script used more than {} MiB of memory and was stopped; nothing was changed",
+        MEMORY_BYTES_MAX >> 20
+    )]
+    Memory,
+    #[error(
+        "ERR script nested deeper than {DEPTH_MAX} levels of data, 200 calls through libraries or 20000 calls in Lua \
+         and was stopped; nothing was changed"
+    )]
+    Depth,
+    #[error(
+        "ERR script returned more than {} MiB and was stopped; nothing was changed",
+        REPLY_BYTES_MAX >> 20
+    )]
+    Reply,
+    #[error("ERR script was stopped by the server; nothing was changed")]
+    Host,
+}
+
+/// The host's decision to end a run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct HostStop;
+
+/// The server, as a script sees it.
+pub(crate) trait Host {
+    /// Runs a command, which has at least its name, and appends its one reply, which may be an error.
+    fn call(&mut self, command: &Arguments<'_>, resp: RespVersion, out: &mut Vec<u8>)
+    -> Result<(), HostStop>;
+
+    /// Whether the user may run the command; `None` if there is no such command.
+    fn may(&mut self, command: &Arguments<'_>) -> Option<bool>;
+
+    /// Logs a line at a level from 0 (debug) to 3 (warning).
+    fn log(&mut self, level: u8, text: &[u8]);
+
+    /// Whether the time of the run is over.
+    fn is_overdue(&mut self) -> bool;
+}
+
+/// Runs scripts, one at a time. It makes its Lua state at first use.
+#[derive(Default)]
+pub(crate) struct Interpreter {
+    state: Option<State>,
+    cache: Cache,
+}
+
+/// What is known about the contents of a state.
+#[derive(Default)]
+struct Cache {
+    /// The places of the functions in [`Kept::Compiled`].
+    places: HashMap<Sha, usize>,
+    source_bytes: usize,
+    /// The memory in use after the last full collection.
+    settled_bytes: usize,
+}
+
+impl Interpreter {
+    /// Compiles a script without running it. The error is the text of an error reply.
+    pub(crate) fn compile(&mut self, script: &Script) -> Result<(), Vec<u8>> {
+        self.enter(None, |stack, cache| Ok(cache.push_function(stack, script)?.map(drop)))
+            .unwrap_or_else(|stopped| Err(stopped.to_string().into_bytes()))
+    }
+
+    /// Runs a script and appends its one reply, which may be an error. If it is stopped, nothing is appended.
+    pub(crate) fn run(
+        &mut self,
+        script: &Script,
+        call: &Call<'_>,
+        host: &mut dyn Host,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Stopped> {
+        let start = out.len();
+        self.enter(Some(host), |stack, cache| {
+            let handler = stack.push_kept(Kept::Handler);
+            stack.run().begin(call.seed);
+            set_arguments(stack, call.key_count, &call.keys);
+            let function = match cache.push_function(stack, script)? {
+                Ok(function) => function,
+                Err(text) => {
+                    reply::error(out, text);
+                    return Ok(());
+                }
+            };
+            stack.limit_memory();
+            match stack.call(function, false, Some(handler)) {
+                // The handler has turned an error into a table that is an error reply.
+                Ok(()) | Err(Raise::Thrown) => convert::put_reply(stack, function, call.resp, out),
+                Err(stopped) => Err(stopped),
+            }
+        })
+        .inspect_err(|_| out.truncate(start))
+    }
+
+    fn enter<T>(
+        &mut self,
+        host: Option<&mut dyn Host>,
+        act: impl FnOnce(&Stack<'_>, &mut Cache) -> Result<T, Raise>,
+    ) -> Result<T, Stopped> {
+        let state = self.state.get_or_insert_with(sandbox::open);
+        let result = state.enter(host, |stack| {
+            let result = act(stack, &mut self.cache);
+            if stack.work(0).is_ok() {
+                self.cache.tidy(stack);
+            }
+            result
+        });
+        match result {
+            Ok(_) => {}
+            Err(Stopped::Host) => state.enter(None, |stack| {
+                self.cache.tidy(stack);
+                Ok(())
+            })?,
+            // Closing the state is the quickest way to free what the script has made.
+            Err(_) => *self = Self::default(),
+        }
+        result
+    }
+}
+
+impl Cache {
+    /// Pushes the function of `script`, or returns the text of its compile error.
+    fn push_function(&mut self, stack: &Stack<'_>, script: &Script) -> Result<Result<Slot, Vec<u8>>, Raise> {
+        if let Some(&place) = self.places.get(&script.sha()) {
+            return Ok(Ok(stack.push_element(stack.push_kept(Kept::Compiled), place)));
+        }
+        if self.places.len() >= COMPILED_MAX || self.source_bytes >= COMPILED_SOURCE_BYTES_MAX {
+            self.places.clear();
+            self.source_bytes = 0;
+            stack.push_table(0, 0);
+            stack.keep(Kept::Compiled);
+        }
+        let compiled = stack.push_kept(Kept::Compiled);
+        stack.limit_memory();
+        match stack.load(script.code(), c"@user_script") {
+            Err(Raise::Thrown) => {
+                let text =
+                    |problem: &[u8]| [b"ERR Error compiling script (new function): ", problem].concat();
+                return Ok(Err(stack.with_bytes(stack.top(), text).unwrap_or_default()));
+            }
+            other => other?,
+        }
+        let place = self.places.len() + 1;
+        stack.push_copy(stack.top());
+        stack.set_element(compiled, place);
+        self.places.insert(script.sha(), place);
+        self.source_bytes += script.source().len();
+        Ok(Ok(stack.top()))
+    }
+
+    /// Frees what a large run has left behind. Lua collects the garbage of small runs by itself, in steps.
+    fn tidy(&mut self, stack: &Stack<'_>) {
+        if stack.used_bytes() > self.settled_bytes + GARBAGE_BYTES_MAX {
+            stack.truncate(0);
+            set_arguments(stack, 0, &Arguments::new(&[], &[], &[]));
+            stack.push_nil();
+            stack.keep(Kept::Numbered);
+            stack.collect_garbage();
+            stack.forget_sizes();
+            self.settled_bytes = stack.used_bytes();
+        }
+    }
+}
+
+/// Sets `KEYS` and `ARGV`.
+fn set_arguments(stack: &Stack<'_>, key_count: usize, words: &Arguments<'_>) {
+    let globals = stack.push_kept(Kept::Globals);
+    let key_count = key_count.min(words.len());
+    for (name, places) in [("KEYS", 0..key_count), ("ARGV", key_count..words.len())] {
+        stack.push_bytes(name.as_bytes());
+        let table = stack.push_table(places.len(), 0);
+        for (index, place) in places.enumerate() {
+            stack.push_bytes(&words[place]);
+            stack.set_element(table, index + 1);
+        }
+        stack.set(globals).expect("a string is a valid key");
+    }
+}
