@@ -16,6 +16,9 @@ pub const REPLY_BYTES_MAX: usize = 128 << 20;
 /// Maximum nesting of a reply, of JSON, of MessagePack, and of the choices within a pattern.
 pub const DEPTH_MAX: usize = 1000;
 
+/// Maximum use of the thread's stack by one run. A build that is not optimized reaches this before [`DEPTH_MAX`].
+pub const STACK_BYTES_MAX: usize = 1 << 20;
+
 /// An interpreter forgets its compiled scripts when it has this many …
 pub const COMPILED_MAX: usize = 1024;
 /// … or when their sources are this long together.

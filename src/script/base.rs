@@ -42,10 +42,6 @@ pub(super) fn fill_math(stack: &Stack<'_>, table: Slot) {
     stack.set_functions(table, &[("random", random), ("randomseed", randomseed)]);
 }
 
-pub(super) fn fill_coroutine(stack: &Stack<'_>, table: Slot) {
-    guard(stack, table, &[("create", create), ("wrap", create), ("resume", resume)]);
-}
-
 pub(super) fn fill_os(stack: &Stack<'_>, table: Slot) {
     stack.set_functions(table, &[("clock", clock)]);
 }
@@ -61,7 +57,7 @@ fn reads_as_overflow(stack: &Stack<'_>, slot: Slot) -> bool {
 }
 
 /// Stops the run if `error` is Lua's error for deep recursion.
-fn check_depth(stack: &Stack<'_>, error: Slot) -> Result<(), Raise> {
+pub(super) fn check_depth(stack: &Stack<'_>, error: Slot) -> Result<(), Raise> {
     if reads_as_overflow(stack, error) && !stack.run().feigns_overflow {
         return Err(stack.stop(Stopped::Depth));
     }
@@ -88,9 +84,8 @@ pub(super) fn describe_error(stack: &Stack<'_>) -> Outcome {
         }
     };
     text.put(before_zero(message))?;
-    if let Some((chunk, line)) =
-        stack.position(1).filter(|(chunk, _)| chunk != b"=[C]").or_else(|| stack.position(2))
-    {
+    let mut callers = (1..=u8::MAX).map_while(|level| stack.position(level));
+    if let Some((chunk, line)) = callers.find(|(chunk, _)| chunk != b"=[C]") {
         text.put(b" script: on ")?;
         text.put(&chunk)?;
         text.put(format!(":{line}.").as_bytes())?;
@@ -147,24 +142,6 @@ fn handle(stack: &Stack<'_>) -> Outcome {
         other => other?,
     }
     Ok(1)
-}
-
-fn create(stack: &Stack<'_>) -> Outcome {
-    stack.prepare_coroutine();
-    stack.delegate()
-}
-
-fn resume(stack: &Stack<'_>) -> Outcome {
-    if stack.kind(1) != Kind::Thread {
-        return stack.delegate();
-    }
-    stack.push_upvalue(1);
-    stack.insert(1);
-    stack.call(1, true, None)?;
-    if !stack.is_true(1) {
-        check_depth(stack, 2)?;
-    }
-    Ok(stack.top())
 }
 
 fn loadstring(stack: &Stack<'_>) -> Outcome {

@@ -174,7 +174,7 @@ impl Writer<'_> {
         {
             let mut prefix = *b"   :";
             stack.with_bytes(format, |name| {
-                prefix[..3].iter_mut().zip(name).for_each(|(to, from)| *to = *from)
+                prefix[..3].iter_mut().zip(name).for_each(|(to, from)| *to = *from);
             });
             self.text(text, |out, text| {
                 reply::verbatim_head(out, resp, text.len());

@@ -7,6 +7,7 @@
 mod base;
 mod bit;
 mod convert;
+mod coroutine;
 mod json;
 mod message_pack;
 mod native;

@@ -81,9 +81,17 @@ pub(super) enum Kept {
     Handler,
     /// Maps the values that `tostring` has numbered in this run to their numbers.
     Numbered,
+    /// Strings that must never need to be allocated.
+    Interned,
 }
 
 impl Stack<'_> {
+    /// Makes an error of `text`, without the position of the caller.
+    pub(super) fn throw(&self, text: &str) -> Raise {
+        self.push_bytes(text.as_bytes());
+        Raise::Thrown
+    }
+
     pub(super) fn bad_argument(&self, slot: Slot, problem: &str) -> Raise {
         let (name, is_method) = self.called_as().unwrap_or(("?".into(), false));
         match slot - Slot::from(is_method) {
@@ -186,6 +194,7 @@ impl Stack<'_> {
         if depth > DEPTH_MAX {
             return Err(self.stop(Stopped::Depth));
         }
+        self.check_recursion()?;
         self.reserve(8)?;
         self.work(16)
     }

@@ -65,6 +65,7 @@ impl<'a> Matcher<'a> {
         if depth > DEPTH_MAX {
             return Err(self.stack.stop(Stopped::Depth));
         }
+        self.stack.check_recursion()?;
         loop {
             self.stack.work(4)?;
             let step = match pattern {

@@ -7,7 +7,7 @@
 use crate::config::script::MEMORY_BYTES_MAX;
 use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot};
 use crate::script::state::{Stack, State};
-use crate::script::{Stopped, base, bit, json, message_pack, packing, server, strings};
+use crate::script::{Stopped, base, bit, coroutine, json, message_pack, packing, server, strings};
 
 const READ_ONLY: &str = "Attempt to modify a readonly table";
 
@@ -21,7 +21,7 @@ const LIBRARIES: [(&str, Fill); 10] = [
     ("string", strings::fill),
     ("table", fill_table),
     ("math", base::fill_math),
-    ("coroutine", base::fill_coroutine),
+    ("coroutine", coroutine::fill),
     ("os", base::fill_os),
     ("redis", server::fill),
     ("cjson", json::fill),
@@ -168,8 +168,7 @@ fn read(stack: &Stack<'_>) -> Outcome {
 
 fn write(stack: &Stack<'_>) -> Outcome {
     if push_contents(stack) {
-        stack.push_bytes(READ_ONLY.as_bytes());
-        return Err(Raise::Thrown);
+        return Err(stack.throw(READ_ONLY));
     }
     stack.delegate()
 }

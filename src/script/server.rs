@@ -44,7 +44,7 @@ pub(super) fn fill(stack: &Stack<'_>, table: Slot) {
         ("REPL_SLAVE", 2),
         ("REPL_REPLICA", 2),
         ("REPL_ALL", 3),
-        ("REDIS_VERSION_NUM", 0x07_02_04),
+        ("REDIS_VERSION_NUM", 0x07_02_00),
         ("VALKEY_VERSION_NUM", 0x09_01_00),
     ];
     for (name, number) in numbers {
@@ -53,7 +53,7 @@ pub(super) fn fill(stack: &Stack<'_>, table: Slot) {
     }
     stack.set_texts(
         table,
-        &[("REDIS_VERSION", "7.2.4"), ("VALKEY_VERSION", "9.1.0"), ("SERVER_NAME", "annulus")],
+        &[("REDIS_VERSION", "7.2.0"), ("VALKEY_VERSION", "9.1.0"), ("SERVER_NAME", "annulus")],
     );
 }
 

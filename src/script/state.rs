@@ -18,7 +18,8 @@ use std::ptr::{self, NonNull};
 use mlua_sys::{self as ffi, lua_State};
 
 use crate::config::script::{
-    INSTRUCTIONS_PER_CHECK_MAX, MEMORY_BYTES_MAX, SCANNED_BYTES_PER_CHECK, WORK_PER_CHECK,
+    GARBAGE_BYTES_MAX, INSTRUCTIONS_PER_CHECK_MAX, MEMORY_BYTES_MAX, SCANNED_BYTES_PER_CHECK,
+    STACK_BYTES_MAX, WORK_PER_CHECK,
 };
 use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot};
 use crate::script::run::Run;
@@ -41,8 +42,12 @@ struct Context {
     may_refuse: Cell<bool>,
     used_bytes: Cell<usize>,
     allowed_bytes: Cell<usize>,
+    /// Above this, the hook collects all garbage. Lua's own steps fall behind a script that makes long strings.
+    crowded_bytes: Cell<usize>,
     largest_bytes: Cell<usize>,
     work: Cell<usize>,
+    /// The address of the thread's stack at the start of [`State::enter`].
+    stack_start: Cell<usize>,
     run: RefCell<Run>,
 }
 
@@ -66,8 +71,18 @@ impl Context {
         Some(result)
     }
 
+    fn is_crowded(&self) -> bool {
+        self.used_bytes.get() > self.crowded_bytes.get()
+    }
+
+    /// Plans the next full collection for when a quarter of the memory that is left has been used.
+    fn plan_collection(&self) {
+        let left = self.allowed_bytes.get().saturating_sub(self.used_bytes.get());
+        self.crowded_bytes.set(self.used_bytes.get() + (left / 4).max(GARBAGE_BYTES_MAX));
+    }
+
     fn interval(&self) -> c_int {
-        if self.stopped.get().is_some() {
+        if self.stopped.get().is_some() || self.is_crowded() {
             return 1;
         }
         (SCANNED_BYTES_PER_CHECK / self.largest_bytes.get().max(1)).clamp(2, INSTRUCTIONS_PER_CHECK_MAX)
@@ -127,6 +142,9 @@ unsafe extern "C" fn allocate(
         }
     }
     context.used_bytes.set(context.used_bytes.get() - old + new);
+    if context.is_crowded() {
+        context.arm();
+    }
     let layout =
         |bytes| Layout::from_size_align(bytes, 8).expect("a block is smaller than the address space");
     // SAFETY: Lua passes the size with which it allocated `block`, and zero for a null pointer.
@@ -167,6 +185,10 @@ unsafe extern "C-unwind" fn hook(lua: *mut lua_State, _: *mut ffi::lua_Debug) {
     unsafe {
         let context = Context::of(lua);
         unwind_if_stopped(lua, context, WORK_PER_CHECK);
+        if context.is_crowded() {
+            ffi::lua_gc(lua, ffi::LUA_GCCOLLECT, 0);
+            context.plan_collection();
+        }
         if context.main.get() == NonNull::new(lua) {
             context.arm();
         }
@@ -275,8 +297,9 @@ impl State {
         };
         visit.0.allowed_bytes.set(usize::MAX);
         visit.0.work.set(0);
+        visit.0.stack_start.set((&raw const visit).addr());
         visit.0.stopped.set(None);
-        visit.0.arm();
+        visit.0.plan_collection();
         let result = act(&stack);
         // Outside native functions, the only other failure is a full stack.
         visit.0.stopped.get().map_or(result.map_err(|_| Stopped::Depth), Err)
@@ -364,6 +387,16 @@ impl<'a> Stack<'a> {
         if self.context.stopped.get().is_some() { Err(Raise::Stopped) } else { Ok(()) }
     }
 
+    /// Fails if the run has used too much of the thread's stack.
+    #[inline]
+    pub(super) fn check_recursion(&self) -> Result<(), Raise> {
+        let here = 0_u8;
+        if self.context.stack_start.get().abs_diff((&raw const here).addr()) > STACK_BYTES_MAX {
+            return Err(self.stop(Stopped::Depth));
+        }
+        Ok(())
+    }
+
     pub(super) fn used_bytes(&self) -> usize {
         self.context.used_bytes.get()
     }
@@ -371,6 +404,8 @@ impl<'a> Stack<'a> {
     /// Starts the limit of memory from what is in use now.
     pub(super) fn limit_memory(&self) {
         self.context.allowed_bytes.set(self.used_bytes() + MEMORY_BYTES_MAX);
+        self.context.plan_collection();
+        self.context.arm();
     }
 
     /// Counts memory outside Lua against the limit, until it is released.
@@ -399,6 +434,16 @@ impl<'a> Stack<'a> {
     pub(super) fn prepare_coroutine(&self) {
         // SAFETY: the thread is live.
         unsafe { ffi::lua_sethook(self.lua, Some(hook), ffi::LUA_MASKCOUNT, COROUTINE_INTERVAL) };
+    }
+
+    /// Makes room for `count` values in the coroutine in `slot`, and returns whether it can hold them.
+    ///
+    /// Lua's `resume` does this outside any protected call of that coroutine, where a refused allocation would end
+    /// the process.
+    pub(super) fn prepare_resume(&self, slot: Slot, count: Slot) -> bool {
+        assert!(self.kind(slot) == Kind::Thread, "the slot holds a coroutine");
+        // SAFETY: the coroutine is live, and growing its stack raises only if an allocation is refused.
+        unsafe { ffi::lua_checkstack(ffi::lua_tothread(self.lua, slot), count) != 0 }
     }
 
     #[inline]
@@ -683,9 +728,9 @@ impl<'a> Stack<'a> {
     pub(super) fn set(&self, table: Slot) -> Result<(), Raise> {
         let key = self.loose(self.top() - 1);
         match self.kind(key) {
-            Kind::Nil => return Err("table index is nil".into()),
+            Kind::Nil => return Err(self.throw("table index is nil")),
             Kind::Number if self.number(key).is_some_and(f64::is_nan) => {
-                return Err("table index is NaN".into());
+                return Err(self.throw("table index is NaN"));
             }
             // SAFETY: the slot holds a table, the key is one that does not raise, and neither slot is borrowed.
             _ => unsafe { ffi::lua_rawset(self.lua, self.table(table)) },
@@ -726,6 +771,7 @@ impl<'a> Stack<'a> {
     }
 
     fn protected(&self, act: impl FnOnce(*mut lua_State) -> c_int) -> Result<(), Raise> {
+        self.check_recursion()?;
         self.work(16)?;
         self.context.may_refuse.set(true);
         let status = act(self.lua);
