@@ -436,16 +436,6 @@ impl<'a> Stack<'a> {
         unsafe { ffi::lua_sethook(self.lua, Some(hook), ffi::LUA_MASKCOUNT, COROUTINE_INTERVAL) };
     }
 
-    /// Makes room for `count` values in the coroutine in `slot`, and returns whether it can hold them.
-    ///
-    /// Lua's `resume` does this outside any protected call of that coroutine, where a refused allocation would end
-    /// the process.
-    pub(super) fn prepare_resume(&self, slot: Slot, count: Slot) -> bool {
-        assert!(self.kind(slot) == Kind::Thread, "the slot holds a coroutine");
-        // SAFETY: the coroutine is live, and growing its stack raises only if an allocation is refused.
-        unsafe { ffi::lua_checkstack(ffi::lua_tothread(self.lua, slot), count) != 0 }
-    }
-
     #[inline]
     pub(super) fn top(&self) -> Slot {
         // SAFETY: the thread is live.

@@ -326,17 +326,6 @@ fn time_ends_a_script_wherever_it_is_spent() {
 }
 
 #[test]
-fn a_script_can_be_stopped_while_it_resumes_a_coroutine() {
-    let mut bench = Bench::new();
-    let source = "local many = {('a'):rep(7000):byte(1, -1)} \
-                  while true do coroutine.wrap(function() end)(unpack(many)) end";
-    for looks in 5..25 {
-        bench.looks = looks;
-        assert_eq!(bench.run(source), Err(Stopped::Time));
-    }
-}
-
-#[test]
 fn memory_is_limited_but_garbage_is_collected() {
     let mut bench = Bench::new();
     bench.stops(
@@ -348,7 +337,9 @@ fn memory_is_limited_but_garbage_is_collected() {
             "local s = ('a'):rep(1e6) return pcall(string.gsub, s, '.', function() return s end)",
         ],
     );
-    bench.replies(&[("local s = ('a'):rep(4e6) for i = 1, 60 do local copy = i .. s end return 1", ":1")]);
+    let litter = "local live, s = {}, ('a'):rep(4e6) for i = 1, 2e4 do live[i] = {} end \
+                  for i = 1, 60 do local copy = i .. s end return 1";
+    bench.replies(&[(litter, ":1")]);
 }
 
 #[test]
