@@ -4,7 +4,7 @@
 
 use crate::command::words::Words;
 use crate::protocol::resp::RespVersion;
-use crate::script::json::Settings;
+use crate::script::json::settings::Settings;
 
 /// The state of the running script.
 #[derive(Default)]

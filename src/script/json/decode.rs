@@ -3,7 +3,7 @@
 //! Invariant: it accepts what Valkey's library accepts, which is more than JSON: any bytes in strings, and by default
 //! the numbers that C reads. Its errors have the same texts and positions.
 
-use crate::script::json::{ON, Settings};
+use crate::script::json::settings::{ON, Settings};
 use crate::script::native::{Buffer, Outcome, Raise};
 use crate::script::state::Stack;
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the text is byte for byte that of Valkey's library, because scripts store and compare it.
 
-use crate::script::json::{OFF, ON, Settings};
+use crate::script::json::settings::{OFF, ON, Settings};
 use crate::script::native::{Buffer, Kind, Outcome, Raise, Slot};
 use crate::script::number;
 use crate::script::state::Stack;

@@ -1,45 +1,16 @@
-//! The library `cjson` and its settings.
+//! The library `cjson`, and the functions that change its settings.
 //!
 //! Invariant: settings belong to one run. Each function has the number of its library's settings as its upvalue.
 
 mod decode;
 mod encode;
+pub(super) mod settings;
 
+use crate::script::json::settings::{DEFAULTS, ON, SWITCH, Settings};
 use crate::script::native::{Kind, Native, Outcome, Raise, Slot};
 use crate::script::state::Stack;
 
-/// The values of a switch. Only `encode_invalid_numbers` has the third.
-const SWITCH: [&[u8]; 3] = [b"off", b"on", b"null"];
-const OFF: i64 = 0;
-const ON: i64 = 1;
-
 const INTEGER_MAX: i64 = i32::MAX as i64;
-
-/// The settings of one library. Switches are places in [`SWITCH`].
-#[derive(Clone, Copy)]
-pub(super) struct Settings {
-    sparse_convert: i64,
-    sparse_ratio: i64,
-    sparse_safe: i64,
-    encode_max_depth: i64,
-    decode_max_depth: i64,
-    precision: i64,
-    keep_buffer: i64,
-    encode_invalid_numbers: i64,
-    decode_invalid_numbers: i64,
-}
-
-const DEFAULTS: Settings = Settings {
-    sparse_convert: OFF,
-    sparse_ratio: 2,
-    sparse_safe: 10,
-    encode_max_depth: 1000,
-    decode_max_depth: 1000,
-    precision: 14,
-    keep_buffer: ON,
-    encode_invalid_numbers: OFF,
-    decode_invalid_numbers: ON,
-};
 
 /// The values that a setting takes.
 #[derive(Clone, Copy)]
