@@ -16,6 +16,7 @@ pub mod local;
 mod memory;
 pub mod metrics;
 pub mod process;
+pub mod script;
 pub(crate) mod settings;
 pub mod streaming;
 pub mod topology;

@@ -53,6 +53,8 @@ mod cell_size;
 mod cfg_if;
 #[cfg(feature = "node")]
 mod metrics;
+#[cfg(feature = "node")]
+mod script;
 
 // These are the deprecated first paths of the names below, so they are public and hidden.
 #[cfg(feature = "client")]

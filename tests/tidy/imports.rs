@@ -8,7 +8,7 @@ use crate::Violation;
 use crate::source::{Source, is_word, line_of, word_offsets};
 
 /// Who may import whom. A new module gets a row here, with as little in it as will do.
-const LAYERS: [(&str, &[&str]); 21] = [
+const LAYERS: [(&str, &[&str]); 22] = [
     (SEEDED_BUG, &[]),
     ("cfg_if", &[]),
     ("types", &[]),
@@ -22,6 +22,7 @@ const LAYERS: [(&str, &[&str]); 21] = [
     ("protocol", &["cfg_if", "message", "types", "config"]),
     ("command", &["cell_size", "cells", "protocol", "message", "metrics", "types", "config"]),
     ("store", &["cell_size", "cells", "command", "message", "protocol", "hybrid_clock", "types", "config"]),
+    ("script", &["command", "protocol", "config"]),
     ("durability", &["store", "types", "config"]),
     ("metrics", &["types", "config"]),
     ("client", &["protocol", "message", "types", "config", "cluster", "tls"]),
@@ -57,7 +58,7 @@ const SPACE: &str = "space";
 const ASSEMBLERS: [&str; 4] = ["server", "cli", "main", "lib"];
 
 /// Modules that decide or compute, and so never see a socket or a clock.
-const DECIDERS: [&str; 14] = [
+const DECIDERS: [&str; 15] = [
     SEEDED_BUG,
     "types",
     "cell_size",
@@ -67,6 +68,7 @@ const DECIDERS: [&str; 14] = [
     "message",
     "protocol",
     "command",
+    "script",
     "store",
     "durability",
     "metrics",
