@@ -104,6 +104,7 @@ pub(super) fn whole_or_none<S: Serializer>(value: &Option<&[u8]>, serializer: S)
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::string::comparison::Comparison;
     use crate::command::update::{ExpiryRule, SetReply};
     use crate::message::{Condition, ExpiryChange};
     use crate::types::{Stamp, Version, WallTime, WriterId};
@@ -138,6 +139,13 @@ mod tests {
             Update::GetAndRemove,
             Update::Remove { condition: Condition::Present },
             Update::RemoveIfEqual { value: &[7; 2 * OVERHEAD_BYTES_MAX] },
+            Update::SetIf {
+                value: b"v",
+                comparison: Comparison::ValueIsNot(&[7; 2 * OVERHEAD_BYTES_MAX]),
+                expiry: at,
+                reply: SetReply::Previous,
+            },
+            Update::RemoveIf { comparison: Comparison::DigestIs(*b"9555e8555c62dcfd") },
         ]
     }
 
@@ -175,6 +183,14 @@ mod tests {
         assert_eq!(encoded(&ChangeReply { version: None, reply: Ok(Reply::text("v")) }), encoded(&value));
         let refused = ChangeReply { version, reply: Err(Rejection::Overflow) };
         assert_eq!(encoded(&refused), [1, 7, 9, 1, 2]);
+    }
+
+    #[test]
+    fn updates_that_an_earlier_release_lacks_need_the_new_protocol() {
+        for update in updates() {
+            let is_new = encode(&update, false)[1] > 10;
+            assert_eq!(update.needs_protocol(), if is_new { 15 } else { 0 }, "{update:?}");
+        }
     }
 
     #[test]

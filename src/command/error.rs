@@ -5,6 +5,7 @@
 use crate::command::channels::ChannelError;
 use crate::command::glob::Pattern;
 use crate::command::mutation::Rejection;
+use crate::command::string::error::StringError;
 use crate::command::users::error::{RuleError, UserError};
 use crate::config::work::{
     CLIENT_NAME_BYTES_MAX, NAME_PATTERN_BYTES_MAX, NAMES_MAX, QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX,
@@ -60,6 +61,8 @@ pub(crate) enum CommandError {
     SameKey,
     #[error("ERR BITOP NOT must be called with a single source key.")]
     SeveralSources,
+    #[error(transparent)]
+    String(#[from] StringError),
     #[error("ERR NX and XX, GT or LT options at the same time are not compatible")]
     ExpiryOptions,
     #[error("ERR GT and LT options at the same time are not compatible")]
@@ -187,6 +190,8 @@ pub(crate) enum CommandError {
     NoKeys,
     #[error("ERR Invalid number of arguments specified for command")]
     CommandArguments,
+    #[error("ERR Invalid arguments specified for command")]
+    KeyArguments,
     #[error("ERR timeout is not an integer or out of range")]
     Timeout,
     #[error("ERR timeout is negative")]
@@ -418,6 +423,7 @@ impl CommandError {
             | Self::ValueTooLarge
             | Self::AnswerTooLarge(_)
             | Self::PatternTooLong(_)
+            | Self::String(StringError::TooManyFields | StringError::TooLongToCompare(..))
             | Self::TooManyKeys(_)
             | Self::TooManyNames(_) => ErrorKind::TooLarge,
             Self::OutOfMemory | Self::DiskFull => ErrorKind::OutOfMemory,

@@ -7,10 +7,12 @@
 
 use crate::command::budget::Budget;
 use crate::command::cells::Cells;
-use crate::command::multi_key::{put_if_none, transfer};
+use crate::command::multi_key::{put_if_none, relocate, same_name_in, transfer};
 use crate::command::mutation::Rejection;
 use crate::command::parse::Bounds;
 use crate::command::string::bitop::Combining;
+use crate::command::string::error::StringError;
+use crate::command::string::{fields, subsequence, versions};
 use crate::command::{Command, CommandError, Computed, MultiKey, PerKey, Reply, Update};
 
 impl Update<'_> {
@@ -33,7 +35,8 @@ impl Update<'_> {
 }
 
 impl Command<'_> {
-    /// Applies it to `cells`, and returns its reply. A scan names no keys, and is refused.
+    /// Applies it to `cells`, and returns its reply. A scan names no keys, and is refused; so is a command that
+    /// tells a version, because the cells may not have their final versions yet.
     pub(crate) fn evaluate(
         &self,
         cells: &mut impl Cells<Error = CommandError>,
@@ -41,8 +44,12 @@ impl Command<'_> {
     ) -> Result<Reply<'static>, CommandError> {
         let own = |reply: Reply<'_>| reply.detached().unwrap_or_else(Reply::text);
         match *self {
+            _ if self.tells_version() => Err(StringError::VersionInProgram.into()),
             Self::Read { key, read } => {
                 Ok(cells.read(key, |current| own(read.evaluate(current, bounds.now))))
+            }
+            Self::Update { key, update: update @ Update::Remove { .. } } => {
+                update.apply(key, cells, bounds, |reply| versions::delv_reply(&reply))
             }
             Self::Update { key, update } => update.apply(key, cells, bounds, own),
             Self::PerKey { each, keys, arguments } => {
@@ -57,7 +64,13 @@ impl Command<'_> {
                 }
             }
             Self::MultiKey { multi_key, arguments } => match multi_key {
-                MultiKey::Copy { replace } => transfer([&arguments[1], &arguments[2]], false, replace, cells),
+                MultiKey::Copy { replace, into } => {
+                    transfer([&arguments[1], &same_name_in(into, &arguments[2])], false, replace, cells)
+                }
+                MultiKey::Relocate { into } => relocate(&arguments[1], into, cells),
+                MultiKey::PutAll(put) => put.evaluate(&arguments, &[], cells, bounds.now),
+                MultiKey::Fields => fields::evaluate(&arguments, cells, bounds.value_bytes_max),
+                MultiKey::Compare(asked) => Ok(asked.reply(&subsequence::values(&arguments, cells)?)),
                 MultiKey::Move { replace } => transfer([&arguments[1], &arguments[2]], true, replace, cells),
                 MultiKey::PutIfNone => put_if_none(&arguments, &[], cells),
                 MultiKey::Combine { combination, negated } => {

@@ -12,6 +12,7 @@ pub(crate) mod decide;
 pub(crate) mod error;
 mod evaluate;
 pub mod glob;
+pub(crate) mod key_flags;
 pub mod keyspace;
 pub(crate) mod level;
 pub(crate) mod multi_key;
@@ -57,4 +58,15 @@ pub(crate) enum Command<'a> {
     MultiKey { multi_key: MultiKey, arguments: Arguments<'a> },
     /// Returns a help text.
     Help(&'static [&'static str]),
+}
+
+impl Command<'_> {
+    /// Whether its reply in RESP contains a version, which a transaction or a script cannot know.
+    pub(crate) const fn tells_version(&self) -> bool {
+        match self {
+            Self::Read { read, .. } => matches!(read, Read::Versioned),
+            Self::Update { update, .. } => update.tells_version(),
+            Self::PerKey { .. } | Self::Scan(_) | Self::MultiKey { .. } | Self::Help(_) => false,
+        }
+    }
 }

@@ -8,8 +8,8 @@
 use crate::cell_size::{SLOT_BYTES, cell_bytes};
 use crate::command::mutation::Current;
 use crate::command::reply::Reply;
-use crate::command::string;
 use crate::command::string::bits::{self, Unit};
+use crate::command::string::{self, comparison, versions};
 use crate::types::WallTime;
 
 /// Values up to this length are reported as `embstr`, longer ones as `raw`.
@@ -46,6 +46,10 @@ pub(crate) enum Read {
     Frequency,
     /// The memory that the key takes, in bytes.
     MemoryUsage { key_bytes: u32 },
+    /// The digest of the value.
+    Digest,
+    /// The value and its version.
+    Versioned,
 }
 
 impl Read {
@@ -53,10 +57,10 @@ impl Read {
     #[inline(always)]
     pub(crate) const fn looks_at_all(self) -> bool {
         match self {
-            Self::BitCount { .. } | Self::BitPosition { .. } => true,
+            Self::BitCount { .. } | Self::BitPosition { .. } | Self::Digest => true,
             Self::Value | Self::Range { .. } | Self::Length | Self::Bit { .. } | Self::Encoding => false,
             Self::Exists | Self::Type | Self::Expiry { .. } | Self::MemoryUsage { .. } => false,
-            Self::References | Self::IdleTime | Self::Frequency => false,
+            Self::References | Self::IdleTime | Self::Frequency | Self::Versioned => false,
         }
     }
 
@@ -91,7 +95,11 @@ impl Read {
                 Reply::Integer(current.expires_at.map_or(-1, |at| expiry(at, now, unit_ms, remaining)))
             }
             (Self::Value | Self::Encoding | Self::References | Self::Frequency, None) => Reply::Nil,
-            (Self::IdleTime | Self::MemoryUsage { .. }, None) => Reply::Nil,
+            (Self::IdleTime | Self::MemoryUsage { .. } | Self::Digest | Self::Versioned, None) => Reply::Nil,
+            (Self::Digest, _) => Reply::text(comparison::digest(value)),
+            (Self::Versioned, Some(current)) => {
+                Reply::array([Reply::text(value), Reply::text(versions::text(current.version))])
+            }
             (Self::Value, _) => Reply::Value(value),
             (Self::Encoding, _) => Reply::Value(encoding(value).as_bytes()),
             (Self::References, _) => Reply::Integer(1),

@@ -4,12 +4,12 @@
 //! hashed by it, so code can index the arguments that the arity guarantees. Nothing runs here.
 
 use std::iter::StepBy;
-use std::num::NonZeroUsize;
+use std::num::{NonZeroU8, NonZeroUsize};
 use std::ops::Range;
 
 use crate::command::keyspace::{parse as keyspace, scan};
 use crate::command::parse::Parser;
-use crate::command::string::parse as string;
+use crate::command::string::{fields, parse as string, parse_integer};
 use crate::command::users::categories::Categories;
 use crate::config::work;
 use crate::protocol::resp::request::Arguments;
@@ -62,16 +62,44 @@ pub(crate) struct Keys {
     /// If negative, counted from the end.
     pub(crate) last: i8,
     pub(crate) step: u8,
+    /// The index of an argument that says how many keys follow it. Such keys have no `first` and no `last`.
+    pub(crate) count_at: Option<NonZeroU8>,
 }
 
-const NO_KEYS: Keys = Keys { first: None, last: 0, step: 0 };
-const ONE_KEY: Keys = Keys { first: NonZeroUsize::new(1), last: 1, step: 1 };
-const ALL_KEYS: Keys = Keys { first: NonZeroUsize::new(1), last: -1, step: 1 };
-const TWO_KEYS: Keys = Keys { first: NonZeroUsize::new(1), last: 2, step: 1 };
-const FROM_SECOND: Keys = Keys { first: NonZeroUsize::new(2), last: -1, step: 1 };
-const KEY_VALUE_PAIRS: Keys = Keys { first: NonZeroUsize::new(1), last: -1, step: 2 };
+impl Keys {
+    /// Every `step`th argument from `first` to `last`.
+    const fn fixed(first: usize, last: i8, step: u8) -> Self {
+        Self { first: NonZeroUsize::new(first), last, step, count_at: None }
+    }
+
+    /// Every `step`th argument after the one at `count_at`, which says how many keys there are.
+    const fn counted(count_at: u8, step: u8) -> Self {
+        Self { first: None, last: 0, step, count_at: NonZeroU8::new(count_at) }
+    }
+
+    /// Their indexes among `arguments`. There are none if a count is invalid, or names more keys than there are.
+    fn places(self, arguments: &Arguments<'_>) -> StepBy<Range<usize>> {
+        let (given, step) = (arguments.len(), usize::from(self.step).max(1));
+        let Some(count_at) = self.count_at.map(|at| usize::from(at.get())) else {
+            let end = if self.last < 0 { given } else { given.min(self.last as usize + 1) };
+            return (self.first.map_or(end, NonZeroUsize::get)..end).step_by(step);
+        };
+        let (first, count) = (count_at + 1, arguments.get(count_at).and_then(parse_integer));
+        let count = count.and_then(|count| usize::try_from(count).ok());
+        let count = count.filter(|count| *count <= given.saturating_sub(first).div_ceil(step));
+        (first..first + count.unwrap_or(0) * step).step_by(step)
+    }
+}
+
+const NO_KEYS: Keys = Keys::fixed(0, 0, 0);
+const ONE_KEY: Keys = Keys::fixed(1, 1, 1);
+const ALL_KEYS: Keys = Keys::fixed(1, -1, 1);
+const TWO_KEYS: Keys = Keys::fixed(1, 2, 1);
+const FROM_SECOND: Keys = Keys::fixed(2, -1, 1);
+const KEY_VALUE_PAIRS: Keys = Keys::fixed(1, -1, 2);
+const COUNTED_PAIRS: Keys = Keys::counted(1, 2);
 /// The key after a subcommand.
-const SUBCOMMAND_KEY: Keys = Keys { first: NonZeroUsize::new(2), last: 2, step: 1 };
+const SUBCOMMAND_KEY: Keys = Keys::fixed(2, 2, 1);
 
 /// What a command does with the value of a key, or what a rule for users allows it to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -162,6 +190,8 @@ const fn command(
     let further = match arity {
         0.. => 0,
         _ if keys.last < 0 || group.overlaps(PUBSUB) => usize::MAX / 2,
+        // Their parsers limit the number of keys, and that of bit fields.
+        _ if keys.count_at.is_some() || group.overlaps(BITMAP) => usize::MAX / 2,
         _ => work::OPTIONS_MAX,
     };
     Spec { name, arity, further, flags, group, keys, accesses, subject }
@@ -188,9 +218,12 @@ impl Spec {
 
     /// The indexes of its keys among `arguments`, in ascending order.
     pub(crate) fn key_places(&self, arguments: &Arguments<'_>) -> StepBy<Range<usize>> {
-        let (count, Keys { first, last, step }) = (arguments.len(), self.keys);
-        let end = if last < 0 { count } else { count.min(last as usize + 1) };
-        (first.map_or(end, NonZeroUsize::get)..end).step_by(usize::from(step).max(1))
+        self.keys.places(arguments)
+    }
+
+    /// The names of its flags in Redis.
+    pub(crate) fn flag_names(&self) -> impl Iterator<Item = &'static str> {
+        self.flags.names().chain(self.keys.count_at.map(|_| "movablekeys"))
     }
 
     /// Its keys among `arguments`, each with what is done with its value.
@@ -198,8 +231,10 @@ impl Spec {
         &self,
         arguments: &Arguments<'a>,
     ) -> impl Iterator<Item = (KeyAccess, &'a [u8])> + Clone + use<'a> {
-        let [of_first, of_others] = match self.subject {
-            Subject::Keys(_) if self.name == "set" && tells_value(arguments) => BOTH,
+        let [of_first, of_others] = match self.name {
+            "set" | "setv" if tells_value(arguments) => BOTH,
+            "delex" if arguments.len() > 2 => BOTH,
+            "bitfield" if fields::only_reads(arguments) => READS,
             _ => self.accesses,
         };
         let (whole, access) = (*arguments, move |number| if number == 0 { of_first } else { of_others });
@@ -213,10 +248,11 @@ impl Spec {
     }
 }
 
-/// Whether the reply to a SET depends on the present value: it is that value with GET, and tells with IFEQ whether the
-/// client knows it.
+/// Whether the reply to a SET depends on the present value: it is that value with GET, and tells with a comparison
+/// whether the client knows it.
 fn tells_value(set: &Arguments<'_>) -> bool {
-    let tells = |option: &[u8]| [&b"get"[..], b"ifeq"].iter().any(|name| option.eq_ignore_ascii_case(name));
+    const OPTIONS: [&str; 6] = ["get", "ifeq", "ifne", "ifdeq", "ifdne", "ifv"];
+    let tells = |option: &[u8]| OPTIONS.iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()));
     set.iter_from(3, 1).any(tells)
 }
 
@@ -279,6 +315,8 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("at",          -3, CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::AtLevel),
     command("auth",        -2, PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Auth)),
     command("bitcount",    -2, READ_SLOW,  BITMAP,    ONE_KEY,         READS,  Subject::Keys(string::bitcount)),
+    command("bitfield",    -2, WRITE_SLOW, BITMAP,    ONE_KEY,         BOTH,   Subject::Keys(fields::bitfield)),
+    command("bitfield_ro", -2, READ,       BITMAP,    ONE_KEY,         READS,  Subject::Keys(fields::bitfield_ro)),
     command("bitop",       -4, WRITE_SLOW, BITMAP,    FROM_SECOND,     STORES, Subject::Keys(string::bitop)),
     command("bitpos",      -3, READ_SLOW,  BITMAP,    ONE_KEY,         READS,  Subject::Keys(string::bitpos)),
     command("client",      -2, ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Client)),
@@ -291,7 +329,10 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("decr",        2,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::decr)),
     command("decrby",      3,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::decrby)),
     command("del",         -2, OOM_SLOW,   KEYSPACE,  ALL_KEYS,        WRITES, Subject::Keys(keyspace::del)),
+    command("delex",       -2, OOM_OK,     STRING,    ONE_KEY,         WRITES, Subject::Keys(string::delex)),
     command("delifeq",     3,  OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::delifeq)),
+    command("delv",        3,  OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::delv)),
+    command("digest",      2,  READ,       STRING,    ONE_KEY,         READS,  Subject::Keys(string::digest)),
     command("echo",        2,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Echo)),
     command("exists",      -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists)),
     command("expire",      -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::expire)),
@@ -305,6 +346,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("getex",       -2, OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::getex)),
     command("getrange",    4,  READ_SLOW,  STRING,    ONE_KEY,         READS,  Subject::Keys(string::getrange)),
     command("getset",      3,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::getset)),
+    command("getv",        2,  READ,       STRING,    ONE_KEY,         READS,  Subject::Keys(string::getv)),
     command("hello",       -1, PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Hello)),
     command("incr",        2,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::incr)),
     command("incrby",      3,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::incrby)),
@@ -312,9 +354,12 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("info",        -1, ADMIN,      DANGEROUS, NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Info)),
     command("keys",        2,  READ_SLOW,  SCANS,     NO_KEYS,         NAMES,  Subject::Keys(scan::keys)),
     command("latency",     -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Latency)),
+    command("lcs",         -3, READ_SLOW,  STRING,    TWO_KEYS,        READS,  Subject::Keys(string::lcs)),
     command("memory",      -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  NAMES,  Subject::Keys(keyspace::memory)),
     command("mget",        -2, READ,       STRING,    ALL_KEYS,        READS,  Subject::Keys(string::mget)),
+    command("move",        3,  OOM_OK,     KEYSPACE,  ONE_KEY,         BOTH,   Subject::Keys(keyspace::relocate)),
     command("mset",        -3, WRITE_SLOW, STRING,    KEY_VALUE_PAIRS, WRITES, Subject::Keys(string::mset)),
+    command("msetex",      -4, WRITE_SLOW, STRING,    COUNTED_PAIRS,   WRITES, Subject::Keys(string::msetex)),
     command("msetnx",      -3, WRITE_SLOW, STRING,    KEY_VALUE_PAIRS, WRITES, Subject::Keys(string::msetnx)),
     command("object",      -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  NAMES,  Subject::Keys(keyspace::object)),
     command("persist",     2,  OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::persist)),
@@ -342,6 +387,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("setex",       4,  WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setex)),
     command("setnx",       3,  WRITE,      STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setnx)),
     command("setrange",    4,  WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setrange)),
+    command("setv",        -3, WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setv)),
     command("slowlog",     -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Slowlog)),
     command("spublish",    3,  PUBLISHES,  PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
     command("ssubscribe",  -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
@@ -359,7 +405,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
 ];
 const _: () = assert!(COMMANDS.len() < NOWHERE as usize);
 
-/// Names up to this length are packed into an integer and found by hashing; the few longer ones are searched.
+/// Names of up to so many letters are packed into an integer and found by hashing; the few others are searched.
 const PACKED_BYTES_MAX: usize = 8;
 const INDEX_SLOTS: usize = 256;
 const NOWHERE: u8 = u8::MAX;
@@ -372,7 +418,7 @@ const fn index() -> [(u64, u8); INDEX_SLOTS] {
     let mut number = 0;
     while number < COMMANDS.len() {
         let name = COMMANDS[number].name.as_bytes();
-        if name.len() <= PACKED_BYTES_MAX {
+        if name.len() <= PACKED_BYTES_MAX && has_only_letters(name) {
             let mut packed: u64 = 0;
             let mut at = 0;
             while at < name.len() {
@@ -390,6 +436,13 @@ const fn index() -> [(u64, u8); INDEX_SLOTS] {
     slots
 }
 
+const fn has_only_letters(mut name: &[u8]) -> bool {
+    while let [b'a'..=b'z', rest @ ..] = name {
+        name = rest;
+    }
+    name.is_empty()
+}
+
 #[inline]
 const fn slot_of(packed: u64) -> usize {
     (packed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 56) as usize
@@ -402,13 +455,16 @@ const SMALL: u64 = 0x2020_2020_2020_2020;
 #[inline]
 pub(crate) fn find(name: &[u8]) -> Option<CommandId> {
     let Some(packed) = pack(name) else { return search(name) };
-    // Names consist of letters, and only an upper-case letter becomes a lower-case one when this bit is set.
+    // The index has only letters, and only an upper-case letter becomes a lower-case one when this bit is set.
     let packed = packed | (SMALL >> (8 * (PACKED_BYTES_MAX - name.len())));
     let mut slot = slot_of(packed);
     loop {
         let (present, number) = INDEX[slot];
-        if present == packed || number == NOWHERE {
-            return (number != NOWHERE).then_some(CommandId(number));
+        if present == packed {
+            return Some(CommandId(number));
+        }
+        if number == NOWHERE {
+            return search(name);
         }
         slot = (slot + 1) % INDEX_SLOTS;
     }
@@ -432,7 +488,7 @@ fn pack(name: &[u8]) -> Option<u64> {
     }
 }
 
-/// Finds a command whose name is too long to be packed.
+/// Finds a command that is not in the index, because its name is long or has an underscore.
 #[cold]
 fn search(name: &[u8]) -> Option<CommandId> {
     let number = COMMANDS.iter().position(|command| command.name.as_bytes().eq_ignore_ascii_case(name))?;
@@ -476,10 +532,35 @@ mod tests {
             let id = Some(CommandId(number as u8));
             assert_eq!(find(entry.name.as_bytes()), id);
             assert_eq!(find(entry.name.to_uppercase().as_bytes()), id);
-            assert!(entry.name.bytes().all(|byte| byte.is_ascii_lowercase()), "{}", entry.name);
+            assert!(has_only_letters(entry.name.replace('_', "").as_bytes()), "{}", entry.name);
+            // These bytes differ from an underscore in one bit.
+            for other in ["\x7f", "\x1f"].into_iter().filter(|_| entry.name.contains('_')) {
+                assert_eq!(find(entry.name.replace('_', other).as_bytes()), None, "{}", entry.name);
+            }
         }
         for name in ["", "ge", "gett", "g\0t", "\u{7}et", "getgetgetgetgetget", "@et"] {
             assert_eq!(find(name.as_bytes()), None, "{name:?}");
+        }
+    }
+
+    #[test]
+    fn a_count_names_keys_only_if_all_of_them_are_there() {
+        let script = Keys::counted(2, 1);
+        for (keys, line, expected) in [
+            (script, "EVAL s 2 a b c", &[3, 4][..]),
+            (script, "EVAL s 2 a b", &[3, 4]),
+            (script, "EVAL s 0 a", &[]),
+            (script, "EVAL s 3 a b", &[]),
+            (script, "EVAL s -1 a", &[]),
+            (script, "EVAL s 9223372036854775807 a", &[]),
+            (script, "EVAL s", &[]),
+            (COUNTED_PAIRS, "MSETEX 2 a 1 b 2 EX 9", &[2, 4]),
+            (COUNTED_PAIRS, "MSETEX 2 a 1", &[]),
+            (COUNTED_PAIRS, "MSETEX x a 1", &[]),
+        ] {
+            let mut words = crate::command::words::Words::default();
+            line.split(' ').for_each(|word| words.push(word.as_bytes()));
+            assert_eq!(keys.places(&words.arguments()).collect::<Vec<_>>(), expected, "{line}");
         }
     }
 

@@ -1,9 +1,14 @@
 //! Commands that Redis has and Annulus does not, with the reason that the error reply gives.
 //!
-//! Commands that neither this list nor the command table has are unknown.
+//! Commands that neither these lists nor the command table have are unknown.
 
 /// Reasons, each with its commands.
-const FAMILIES: &[(&str, &[&str])] = &[
+type Families = &'static [(&'static str, &'static [&'static str])];
+
+const HASHES: &str = "hashes are not offered, a value here is a string";
+
+/// The commands of Redis 7.0.
+const FAMILIES: Families = &[
     (
         "lists are not offered, a value here is a string",
         &[
@@ -32,7 +37,7 @@ const FAMILIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "hashes are not offered, a value here is a string",
+        HASHES,
         &[
             "hdel",
             "hexists",
@@ -156,11 +161,9 @@ const FAMILIES: &[(&str, &[&str])] = &[
         "scripts and functions are not offered: SET has conditions, and INCR, APPEND and their kin are atomic",
         &["eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro", "function", "script"],
     ),
-    ("it is not offered: it takes time by the product of both lengths", &["lcs"]),
     ("sorting is not offered, a value here is a string", &["sort", "sort_ro"]),
-    ("bit fields are not offered; GETBIT, SETBIT, GETRANGE and SETRANGE are", &["bitfield", "bitfield_ro"]),
     ("any node takes any request, so that no client needs a map of the nodes", &["asking"]),
-    ("there is one database", &["move", "swapdb"]),
+    ("databases are not swapped; MOVE and COPY with DB take a key to another one", &["swapdb"]),
     (
         "values are not exported; GET and SET with PXAT copy them",
         &["dump", "migrate", "restore", "restore-asking"],
@@ -180,10 +183,44 @@ const FAMILIES: &[(&str, &[&str])] = &[
     ("it is not offered, alas", &["lolwut"]),
 ];
 
-/// Why the command with this name (in upper or lower case) is not supported; `None` if Redis does not have it either.
+/// The commands that Valkey 9 has added. They stand apart because a user's rule that names one is not stored: nodes of
+/// an earlier release could not read it.
+const LATER_FAMILIES: Families = &[
+    (
+        HASHES,
+        &[
+            "hexpire",
+            "hexpireat",
+            "hexpiretime",
+            "hgetdel",
+            "hgetex",
+            "hpersist",
+            "hpexpire",
+            "hpexpireat",
+            "hpexpiretime",
+            "hpttl",
+            "hsetex",
+            "httl",
+        ],
+    ),
+    ("it is not needed: SCAN on any node covers the whole cluster", &["clusterscan"]),
+    ("large requests and replies are not logged; SLOWLOG has the slow commands", &["commandlog"]),
+    ("it is not offered: AT level DURABLE before a command waits until that is on disk", &["waitaof"]),
+];
+
+/// Why the command of Redis 7.0 with this name (in upper or lower case) is not supported.
 pub(crate) fn reason(name: &[u8]) -> Option<&'static str> {
+    reason_among(FAMILIES, name)
+}
+
+/// The same for a command of Redis 7.0 or Valkey 9.
+pub(crate) fn reason_in_any_release(name: &[u8]) -> Option<&'static str> {
+    reason(name).or_else(|| reason_among(LATER_FAMILIES, name))
+}
+
+fn reason_among(families: Families, name: &[u8]) -> Option<&'static str> {
     let named = |names: &&[&str]| names.iter().any(|absent| name.eq_ignore_ascii_case(absent.as_bytes()));
-    FAMILIES.iter().find(|(_, names)| named(names)).map(|(reason, _)| *reason)
+    families.iter().find(|(_, names)| named(names)).map(|(reason, _)| *reason)
 }
 
 #[cfg(test)]
@@ -193,10 +230,10 @@ mod tests {
 
     #[test]
     fn what_is_absent_is_not_offered() {
-        for name in FAMILIES.iter().flat_map(|(_, names)| *names) {
+        for name in FAMILIES.iter().chain(LATER_FAMILIES).flat_map(|(_, names)| *names) {
             assert_eq!(find(name.as_bytes()), None, "{name}");
-            assert!(reason(name.to_uppercase().as_bytes()).is_some());
+            assert!(reason_in_any_release(name.to_uppercase().as_bytes()).is_some());
         }
-        assert_eq!(reason(b"frobnicate"), None);
+        assert_eq!((reason_in_any_release(b"frobnicate"), reason(b"httl")), (None, None));
     }
 }

@@ -12,7 +12,9 @@ use crate::command::codec::{whole, whole_or_none};
 use crate::command::keyspace;
 use crate::command::mutation::{Current, Mutation, Rejection};
 use crate::command::reply::Reply;
+use crate::command::string::comparison::Comparison;
 use crate::command::string::{self, bits};
+use crate::message::topology::ProtocolVersions;
 use crate::message::{Condition, ExpiryChange};
 use crate::types::WallTime;
 
@@ -63,6 +65,20 @@ pub(crate) enum Update<'a> {
         #[serde(serialize_with = "whole")]
         value: &'a [u8],
     },
+    /// Stores a value if the comparison holds.
+    SetIf {
+        #[serde(serialize_with = "whole")]
+        value: &'a [u8],
+        #[serde(borrow)]
+        comparison: Comparison<'a>,
+        expiry: ExpiryChange,
+        reply: SetReply,
+    },
+    /// Removes the key if the comparison holds.
+    RemoveIf {
+        #[serde(borrow)]
+        comparison: Comparison<'a>,
+    },
 }
 
 /// The reply to SET and similar commands.
@@ -74,6 +90,22 @@ pub(crate) enum SetReply {
     Flag,
     /// The previous value.
     Previous,
+    /// As `Status`, but the code that sends the reply puts the new version in the place of `OK`. A proposer gets
+    /// `Status` and is asked for the version, as for the native protocol.
+    Version,
+}
+
+impl SetReply {
+    /// The reply for a key whose cell was `current`.
+    #[inline(always)]
+    fn of(self, current: Option<Current<'_>>, is_stored: bool) -> Reply<'_> {
+        match self {
+            Self::Status | Self::Version if is_stored => Reply::Done,
+            Self::Status | Self::Version => Reply::NotMet { current: current.map(|current| current.version) },
+            Self::Flag => Reply::Integer(i64::from(is_stored)),
+            Self::Previous => previous(current),
+        }
+    }
 }
 
 /// When EXPIRE may replace the expiry time. A key without one counts as expiring at the end of time.
@@ -148,13 +180,12 @@ impl<'a> Update<'a> {
                     Some(value) if !is_equal(value) => None,
                     _ => string::put(current, value, condition, expiry, now).ok(),
                 };
-                let reply = match reply {
-                    SetReply::Status if mutation.is_some() => Reply::Done,
-                    SetReply::Status => Reply::NotMet { current: current.map(|current| current.version) },
-                    SetReply::Flag => Reply::Integer(i64::from(mutation.is_some())),
-                    SetReply::Previous => previous(current),
-                };
-                Ok((mutation.unwrap_or(Mutation::Keep), reply))
+                Ok((mutation.unwrap_or(Mutation::Keep), reply.of(current, mutation.is_some())))
+            }
+            Self::SetIf { value, comparison, expiry, reply } => {
+                let put = string::put(current, value, Condition::Always, expiry, now);
+                let mutation = put.ok().filter(|_| comparison.holds(current));
+                Ok((mutation.unwrap_or(Mutation::Keep), reply.of(current, mutation.is_some())))
             }
             Self::Add { delta } => {
                 let (mutation, sum) = string::increment(current, delta)?;
@@ -193,10 +224,8 @@ impl<'a> Update<'a> {
                 Ok(mutation) => (mutation, Reply::Removed(current.is_some())),
                 Err(_) => (Mutation::Keep, Reply::NotMet { current: current.map(|current| current.version) }),
             }),
-            Self::RemoveIfEqual { value } => {
-                let equal = current.is_some_and(|current| current.value == value);
-                Ok((if equal { Mutation::Remove } else { Mutation::Keep }, Reply::Removed(equal)))
-            }
+            Self::RemoveIfEqual { value } => Ok(remove_if(current.is_some_and(|it| it.value == value))),
+            Self::RemoveIf { comparison } => Ok(remove_if(current.is_some() && comparison.holds(current))),
         }
     }
 
@@ -216,8 +245,43 @@ impl<'a> Update<'a> {
             Self::Expire { .. } | Self::Remove { .. } => (None, 0, false, false),
             Self::GetAndExpire { .. } | Self::GetAndRemove => (None, 0, true, false),
             Self::RemoveIfEqual { value } => (None, value.len(), false, true),
+            Self::SetIf { value, comparison, reply, .. } => (
+                Some(value.len()),
+                value.len() + comparison.carried_bytes(),
+                reply == SetReply::Previous,
+                true,
+            ),
+            Self::RemoveIf { comparison } => (None, comparison.carried_bytes(), false, true),
         };
         Profile { added_bytes, carried_bytes, reads, is_short: !reads && !compares }
+    }
+
+    /// The version of the protocol between nodes that a proposer needs for it.
+    pub(crate) const fn needs_protocol(&self) -> u8 {
+        match self {
+            Self::SetIf { .. } | Self::RemoveIf { .. } => ProtocolVersions::V15,
+            Self::Set { .. } | Self::Append { .. } | Self::SetRange { .. } | Self::SetBit { .. } => 0,
+            Self::Add { .. } | Self::AddFloat { .. } | Self::Expire { .. } | Self::GetAndExpire { .. } => 0,
+            Self::GetAndRemove | Self::Remove { .. } | Self::RemoveIfEqual { .. } => 0,
+        }
+    }
+
+    /// Whether it may read every byte of the present value, however short the command is.
+    pub(crate) const fn looks_at_all(&self) -> bool {
+        matches!(self, Self::SetIf { .. } | Self::RemoveIf { .. })
+    }
+
+    /// Whether its reply in RESP is the new version.
+    pub(crate) const fn tells_version(&self) -> bool {
+        matches!(self, Self::Set { reply: SetReply::Version, .. })
+    }
+
+    /// The form in which a proposer gets it.
+    pub(crate) const fn for_proposer(mut self) -> Self {
+        if let Self::Set { reply: reply @ SetReply::Version, .. } = &mut self {
+            *reply = SetReply::Status;
+        }
+        self
     }
 
     /// The value and expiry time, if neither they nor the reply depend on the present value.
@@ -226,11 +290,15 @@ impl<'a> Update<'a> {
             return None;
         };
         match (reply, expiry) {
-            (SetReply::Status, ExpiryChange::Clear) => Some((value, None)),
-            (SetReply::Status, ExpiryChange::At(at)) => Some((value, Some(at))),
+            (SetReply::Status | SetReply::Version, ExpiryChange::Clear) => Some((value, None)),
+            (SetReply::Status | SetReply::Version, ExpiryChange::At(at)) => Some((value, Some(at))),
             _ => None,
         }
     }
+}
+
+const fn remove_if<'c, 'v>(holds: bool) -> (Mutation<'v>, Reply<'c>) {
+    (if holds { Mutation::Remove } else { Mutation::Keep }, Reply::Removed(holds))
 }
 
 #[inline(always)]

@@ -1,12 +1,14 @@
 //! Parses the commands about given keys of any type.
 
 use crate::command::error::{CommandError, WrongWord, capitals};
+use crate::command::multi_key::same_name_in;
 use crate::command::parse::{Bounds, Parsed, database, each, integer, moment, multi_key, read, update, word};
 use crate::command::subcommand::Subcommands;
 use crate::command::update::ExpiryRule;
 use crate::command::{Command, MultiKey, PerKey, Read, Update};
 use crate::message::ExpiryChange;
 use crate::protocol::resp::request::Arguments;
+use crate::space::Space;
 use crate::types::WallTime;
 
 /// EXISTS key [key …], TOUCH key [key …]
@@ -26,23 +28,37 @@ fn two_keys<'a>(arguments: &Arguments<'a>) -> impl Iterator<Item = &'a [u8]> + u
 
 /// COPY source destination [DB number] [REPLACE]
 pub(crate) fn copy<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    let mut replace = false;
+    let (mut replace, mut into) = (false, bounds.space);
     let mut index = 3;
     while let Some(option) = arguments.get(index) {
         match capitals(option).as_slice() {
             b"REPLACE" => replace = true,
             b"DB" => {
                 index += 1;
-                database(arguments.get(index).ok_or(CommandError::Syntax)?)?;
+                into = database(arguments.get(index).ok_or(CommandError::Syntax)?)?;
             }
             _ => return Err(CommandError::Syntax),
         }
         index += 1;
     }
-    if arguments[1] == arguments[2] {
+    check_destination(&arguments[1], &arguments[2], into, bounds)?;
+    multi_key(MultiKey::Copy { replace, into }, two_keys(arguments), arguments, bounds)
+}
+
+/// MOVE key number
+pub(crate) fn relocate<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    let (key, into) = (word(arguments, 1), database(&arguments[2])?);
+    check_destination(key, key, into, bounds)?;
+    multi_key(MultiKey::Relocate { into }, [key].into_iter(), arguments, bounds)
+}
+
+/// Checks that the name of the key `to` is valid in the database `into`, and is not the key `from` there.
+fn check_destination(from: &[u8], to: &[u8], into: Space, bounds: &Bounds) -> Result<(), CommandError> {
+    if from == to && into == bounds.space {
         return Err(CommandError::SameKey);
     }
-    multi_key(MultiKey::Copy { replace }, two_keys(arguments), arguments, bounds)
+    bounds.check_key(to)?;
+    Bounds { space: into, ..*bounds }.check_key(&same_name_in(into, to))
 }
 
 /// RENAME key newkey

@@ -5,8 +5,13 @@
 
 pub(crate) mod bitop;
 pub mod bits;
+pub(crate) mod comparison;
+pub(crate) mod error;
+pub(crate) mod fields;
 mod float;
 pub(super) mod parse;
+pub(crate) mod subsequence;
+pub(crate) mod versions;
 
 pub use float::increment_float;
 

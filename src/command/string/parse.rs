@@ -1,12 +1,18 @@
 //! Parses the commands about strings.
 
 use crate::command::error::{CommandError, capitals};
+use crate::command::multi_key::PutAll;
 use crate::command::parse::{
     Bounds, Parsed, bit_offset, each, integer, moment, multi_key, read, update, word,
 };
 use crate::command::string::bits::{Combination, Unit};
+use crate::command::string::comparison::Comparison;
+use crate::command::string::error::StringError;
+use crate::command::string::subsequence::Subsequence;
+use crate::command::string::{parse_integer, versions};
 use crate::command::update::SetReply;
 use crate::command::{MultiKey, PerKey, Read, Update};
+use crate::config::work::OPTIONS_MAX;
 use crate::message::{Condition, ExpiryChange};
 use crate::protocol::resp::request::Arguments;
 use crate::types::WallTime;
@@ -61,22 +67,30 @@ fn expiry_options<'a>(
     time.map_or(Ok(has_flag.then_some(of_flag)), |(unit, amount)| expiry_of(&unit, amount, now).map(Some))
 }
 
-/// SET key value [NX | XX | IFEQ value] [GET] [EX seconds | PX ms | EXAT seconds | PXAT ms | KEEPTTL]
+/// SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET]
+/// [EX seconds | PX ms | EXAT seconds | PXAT ms | KEEPTTL]
 pub(crate) fn set<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     let (mut condition, mut equal_to, mut reply) = (Condition::Always, None, SetReply::Status);
+    let mut comparison = None;
     let expiry = expiry_options(arguments, 3, (b"KEEPTTL", ExpiryChange::Keep), bounds.now, |name, rest| {
-        let conditional = condition != Condition::Always || equal_to.is_some();
+        let conditional = condition != Condition::Always || equal_to.is_some() || comparison.is_some();
         match name {
             b"NX" if !conditional || condition == Condition::Absent => condition = Condition::Absent,
             b"XX" if !conditional || condition == Condition::Present => condition = Condition::Present,
             b"IFEQ" if !conditional => equal_to = Some(rest.next()?),
+            b"IFNE" | b"IFDEQ" | b"IFDNE" if !conditional => {
+                comparison = Some(Comparison::parse(name, rest.next()?));
+            }
             b"GET" => reply = SetReply::Previous,
             _ => return None,
         }
         Some(())
     })?;
-    let expiry = expiry.unwrap_or(ExpiryChange::Clear);
-    update(arguments, Update::Set { value: word(arguments, 2), condition, equal_to, expiry, reply })
+    let (value, expiry) = (word(arguments, 2), expiry.unwrap_or(ExpiryChange::Clear));
+    match comparison.transpose()? {
+        None => update(arguments, Update::Set { value, condition, equal_to, expiry, reply }),
+        Some(comparison) => update(arguments, Update::SetIf { value, comparison, expiry, reply }),
+    }
 }
 
 /// A SET without conditions.
@@ -116,6 +130,24 @@ pub(crate) fn getdel<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
 /// DELIFEQ key value
 pub(crate) fn delifeq<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
     update(arguments, Update::RemoveIfEqual { value: word(arguments, 2) })
+}
+
+/// DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]
+pub(crate) fn delex<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    let (name, operand) = match arguments.len() {
+        2 => return each(PerKey::Remove, arguments, bounds),
+        4 => (capitals(&arguments[2]), word(arguments, 3)),
+        _ => return Err(CommandError::Arity),
+    };
+    match name.as_slice() {
+        b"IFEQ" => update(arguments, Update::RemoveIfEqual { value: operand }),
+        name => update(arguments, Update::RemoveIf { comparison: Comparison::parse(name, operand)? }),
+    }
+}
+
+/// DIGEST key
+pub(crate) fn digest<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    read(arguments, Read::Digest)
 }
 
 /// GETEX key [EX seconds | PX ms | EXAT seconds | PXAT ms | PERSIST]
@@ -195,6 +227,30 @@ pub(crate) fn msetnx<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'
     multi_key(MultiKey::PutIfNone, arguments.iter_from(1, 2), arguments, bounds)
 }
 
+/// MSETEX count key value [key value …] [NX | XX] [EX seconds | PX ms | EXAT seconds | PXAT ms | KEEPTTL]
+pub(crate) fn msetex<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    let count = parse_integer(&arguments[1]).filter(|count| (1..=i32::MAX.into()).contains(count));
+    let count = count.ok_or(StringError::KeyCount)? as usize;
+    let options = (arguments.len() - 2).checked_sub(2 * count).ok_or(CommandError::Syntax)?;
+    if options > OPTIONS_MAX {
+        return Err(CommandError::Syntax);
+    }
+    let (mut condition, keep) = (Condition::Always, (&b"KEEPTTL"[..], ExpiryChange::Keep));
+    let expiry = expiry_options(arguments, 2 + 2 * count, keep, bounds.now, |name, _| {
+        match name {
+            b"NX" if condition != Condition::Present => condition = Condition::Absent,
+            b"XX" if condition != Condition::Absent => condition = Condition::Present,
+            _ => return None,
+        }
+        Some(())
+    })?;
+    let put = PutAll { count, condition, expiry: expiry.unwrap_or(ExpiryChange::Clear) };
+    if put.pairs(arguments).any(|(_, value)| value.len() > bounds.value_bytes_max) {
+        return Err(CommandError::ValueTooLarge);
+    }
+    multi_key(MultiKey::PutAll(put), put.pairs(arguments).map(|(key, _)| key), arguments, bounds)
+}
+
 /// `BIT` or `BYTE`.
 fn unit(argument: Option<&[u8]>) -> Result<Unit, CommandError> {
     match argument {
@@ -210,10 +266,11 @@ pub(crate) fn getbit<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'
     read(arguments, Read::Bit { offset: bit_offset(&arguments[2], bounds.value_bytes_max)? })
 }
 
-/// BITCOUNT key [start end [BYTE | BIT]]
+/// BITCOUNT key [start [end [BYTE | BIT]]]
 pub(crate) fn bitcount<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
     let (start, end) = match arguments.len() {
         2 => (0, -1),
+        3 => (integer(&arguments[2])?, -1),
         4 | 5 => (integer(&arguments[2])?, integer(&arguments[3])?),
         _ => return Err(CommandError::Syntax),
     };
@@ -248,4 +305,56 @@ pub(crate) fn bitop<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a
         _ => return Err(CommandError::Syntax),
     };
     multi_key(MultiKey::Combine { combination, negated }, arguments.iter_from(2, 1), arguments, bounds)
+}
+
+/// LCS key key [LEN] [IDX] [MINMATCHLEN bytes] [WITHMATCHLEN]
+pub(crate) fn lcs<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    let (mut length, mut indexes, mut with_lengths, mut bytes_min) = (false, false, false, 0);
+    let mut words = arguments.iter_from(3, 1);
+    while let Some(name) = words.next().map(capitals) {
+        match name.as_slice() {
+            b"LEN" => length = true,
+            b"IDX" => indexes = true,
+            b"WITHMATCHLEN" => with_lengths = true,
+            b"MINMATCHLEN" => {
+                bytes_min = usize::try_from(integer(words.next().ok_or(CommandError::Syntax)?)?).unwrap_or(0);
+            }
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    let asked = match (length, indexes) {
+        (true, true) => return Err(StringError::LengthAndIndexes.into()),
+        (true, false) => Subsequence::Length,
+        (false, true) => Subsequence::Runs { bytes_min, with_lengths },
+        (false, false) => Subsequence::Text,
+    };
+    multi_key(MultiKey::Compare(asked), [1, 2].map(|at| word(arguments, at)).into_iter(), arguments, bounds)
+}
+
+/// GETV key
+pub(crate) fn getv<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    read(arguments, Read::Versioned)
+}
+
+/// SETV key value [NX | XX | IFV version] [EX seconds | PX ms | EXAT seconds | PXAT ms | KEEPTTL]
+pub(crate) fn setv<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    let mut condition = None;
+    let expiry = expiry_options(arguments, 3, (b"KEEPTTL", ExpiryChange::Keep), bounds.now, |name, rest| {
+        let given = match name {
+            b"NX" => Ok(Condition::Absent),
+            b"XX" => Ok(Condition::Present),
+            b"IFV" => versions::condition(rest.next()?),
+            _ => return None,
+        };
+        condition.replace(given).is_none().then_some(())
+    })?;
+    let (condition, expiry) =
+        (condition.unwrap_or(Ok(Condition::Always))?, expiry.unwrap_or(ExpiryChange::Clear));
+    let value = word(arguments, 2);
+    update(arguments, Update::Set { value, condition, equal_to: None, expiry, reply: SetReply::Version })
+}
+
+/// DELV key version
+pub(crate) fn delv<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    update(arguments, Update::Remove { condition: versions::condition(&arguments[2])? })
 }

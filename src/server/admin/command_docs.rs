@@ -2,6 +2,7 @@
 
 use crate::command::Reply;
 use crate::command::error::{CommandError, capitals, check_names, name_pattern};
+use crate::command::key_flags::flagged_keys;
 use crate::command::spec::{COMMANDS, Spec, entry, find};
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::command::users::categories::Categories;
@@ -21,6 +22,8 @@ const HELP: &[&str] = &[
     "    Return the group of each.",
     "GETKEYS <command>",
     "    Return the keys of a whole command.",
+    "GETKEYSANDFLAGS <command>",
+    "    Return them with what the command does to each.",
     "HELP",
     "    Prints this help.",
 ];
@@ -30,6 +33,7 @@ enum Asked {
     Count,
     Docs,
     Keys,
+    KeysAndFlags,
     Help,
     Info,
     List,
@@ -41,6 +45,7 @@ const COMMAND: Subcommands<Asked> = Subcommands::new(
         ("count", 2..=2, Asked::Count),
         ("docs", ANY, Asked::Docs),
         ("getkeys", 4..=usize::MAX, Asked::Keys),
+        ("getkeysandflags", 3..=usize::MAX, Asked::KeysAndFlags),
         ("help", 2..=2, Asked::Help),
         ("info", ANY, Asked::Info),
         ("list", ANY, Asked::List),
@@ -59,7 +64,8 @@ pub(super) fn command(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
             context.reply(&Reply::array(arguments.iter_from(2, 1).map(describe)));
         }
         Asked::List => list(context, arguments)?,
-        Asked::Keys => get_keys(context, arguments)?,
+        Asked::Keys => get_keys(context, &arguments.behind(2), false)?,
+        Asked::KeysAndFlags => get_keys(context, &arguments.behind(2), true)?,
         Asked::Docs => {
             check_names(arguments.len() - 2)?;
             context.reply(&document(arguments));
@@ -102,23 +108,37 @@ fn list(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
     Ok(())
 }
 
-/// Replies with the keys among the arguments of a command.
-fn get_keys(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let id = find(&arguments[2]).ok_or(CommandError::NoSuchCommand)?;
-    let command = entry(id);
-    let given = arguments.len() - 2;
-    let Some(first) = command.keys.first else {
+/// Replies with the keys among the `arguments` of a command.
+fn get_keys(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+    with_flags: bool,
+) -> Result<(), CommandError> {
+    let command = entry(find(&arguments[0]).ok_or(CommandError::NoSuchCommand)?);
+    let is_counted = command.keys.count_at.is_some();
+    if command.keys.first.is_none() && !is_counted {
         return Err(CommandError::NoKeys);
-    };
-    if !command.fits(given) {
+    }
+    if !command.fits(arguments.len()) {
         return Err(CommandError::CommandArguments);
     }
-    let last = if command.keys.last < 0 { given - 1 } else { command.keys.last as usize };
-    let keys: Vec<usize> =
-        (first.get()..=last.min(given - 1)).step_by(usize::from(command.keys.step)).collect();
-    let out = context.out.bytes();
-    reply::array_head(out, keys.len());
-    keys.into_iter().for_each(|index| reply::bulk(out, &arguments[index + 2]));
+    let count = command.key_places(arguments).len();
+    // Only a script may have a count and no keys.
+    if count == 0 && is_counted && command.is_about_keys() {
+        return Err(CommandError::KeyArguments);
+    }
+    let (version, out) = (context.session.resp, context.out.bytes());
+    reply::array_head(out, count);
+    for (key, flags) in flagged_keys(command, arguments) {
+        if !with_flags {
+            reply::bulk(out, key);
+            continue;
+        }
+        reply::array_head(out, 2);
+        reply::bulk(out, key);
+        reply::set_head(out, version, flags.len());
+        flags.iter().for_each(|flag| reply::simple(out, flag));
+    }
     Ok(())
 }
 
@@ -138,10 +158,10 @@ fn describe(entry: &Spec) -> Reply<'static> {
     Reply::array([
         Reply::Value(entry.name.as_bytes()),
         Reply::Integer(entry.arity.into()),
-        Reply::Set(entry.flags.names().map(Reply::Status).collect()),
+        Reply::Set(entry.flag_names().map(Reply::Status).collect()),
         Reply::Integer(entry.keys.first.map_or(0, |first| first.get() as i64)),
         Reply::Integer(entry.keys.last.into()),
-        Reply::Integer(entry.keys.step.into()),
+        Reply::Integer(entry.keys.first.map_or(0, |_| entry.keys.step.into())),
         Reply::Set(Categories::of(entry).names().map(Reply::Status).collect()),
         // There are no tips, key specifications or subcommands.
         Reply::array([]),

@@ -9,13 +9,16 @@ use bytes::Bytes;
 use crate::cell_size::{INLINE_VALUE_BYTES_MAX, cell_bytes};
 use crate::command::budget::Progress;
 use crate::command::cells::{Cells, Held};
-use crate::command::multi_key::put_if_none;
+use crate::command::keyspace::holds;
+use crate::command::multi_key::{PutAll, put_if_none};
 use crate::command::mutation::{Current, Mutation};
 use crate::command::owned::OwnedCommand;
 use crate::command::string::bitop::Combining;
+use crate::command::string::subsequence;
 use crate::command::{self, Command, CommandError, MultiKey, Reply};
 use crate::config::work;
 use crate::hybrid_clock::HybridClock;
+use crate::message::{Condition, ExpiryChange};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Standalone;
@@ -86,6 +89,12 @@ fn with_locked<R>(
     result
 }
 
+/// The hashes of a command's keys.
+fn hashes_of(engine: &Engine, multi_key: MultiKey, arguments: &Arguments<'_>) -> std::vec::IntoIter<KeyHash> {
+    let hashes: Vec<_> = multi_key.keys(arguments).iter().map(|key| engine.shared.store.hash(key)).collect();
+    hashes.into_iter()
+}
+
 /// Runs a command that is atomic across its keys.
 pub(super) fn run(
     local: &mut Standalone<'_>,
@@ -96,19 +105,24 @@ pub(super) fn run(
         MultiKey::Combine { combination, negated } => {
             local.run_long(Combining::new(combination, negated, arguments))
         }
-        MultiKey::PutIfNone => local.run_long(Putting {
-            words: local.engine.own(arguments),
-            held: Vec::new(),
-            reply: Reply::Nil,
-        }),
-        MultiKey::Copy { .. } | MultiKey::Move { .. } => {
+        MultiKey::PutIfNone => local.run_long(Putting::new(local.engine.own(arguments), None)),
+        MultiKey::PutAll(put) => local.run_long(Putting::new(local.engine.own(arguments), Some(put))),
+        MultiKey::Compare(asked) => {
+            let hashes = hashes_of(local.engine, multi_key, arguments);
+            let values = with_locked(local.engine, hashes, |cells| subsequence::values(arguments, cells))?;
+            // The comparison takes much longer than the lookups, and needs no lock.
+            command::write(local.dialect, &asked.reply(&values), Version::default(), local.out.bytes());
+            local.engine.charge_value(subsequence::table_bits(values.map(|value| value.len())) / 8);
+            Ok(())
+        }
+        MultiKey::Copy { .. } | MultiKey::Move { .. } | MultiKey::Relocate { .. } | MultiKey::Fields => {
             let (command, bounds) = (
                 Command::MultiKey { multi_key, arguments: *arguments },
                 local.engine.bounds(Space::of(&arguments[1]).0),
             );
-            let hashes = [1, 2].map(|place| local.engine.shared.store.hash(&arguments[place]));
-            let reply =
-                with_locked(local.engine, hashes.into_iter(), |cells| command.evaluate(cells, &bounds))?;
+            let hashes = hashes_of(local.engine, multi_key, arguments);
+            let reply = with_locked(local.engine, hashes, |cells| command.evaluate(cells, &bounds))?;
+            local.engine.charge_bytes(arguments.len() * work::STEPS_PER_FOUND * work::BYTES_PER_STEP);
             command::write(local.dialect, &reply, Version::default(), local.out.bytes());
             Ok(())
         }
@@ -136,18 +150,31 @@ impl LongCommand for Combining {
     }
 }
 
-/// MSETNX in progress: long values are prepared before the keys are locked.
+/// MSETNX or MSETEX in progress: long values are prepared before the keys are locked.
 struct Putting {
     words: OwnedCommand,
+    /// The options of MSETEX.
+    options: Option<PutAll>,
     /// The long values, by their index.
     held: Vec<Bytes>,
     reply: Reply<'static>,
 }
 
+impl Putting {
+    const fn new(words: OwnedCommand, options: Option<PutAll>) -> Self {
+        Self { words, options, held: Vec::new(), reply: Reply::Nil }
+    }
+}
+
 impl LongCommand for Putting {
     fn resume(&mut self, engine: &mut Engine) -> Result<Progress, CommandError> {
         let words = self.words.arguments();
-        while let Some(value) = words.get(2 + 2 * self.held.len()) {
+        let of_msetnx =
+            PutAll { count: words.len() / 2, condition: Condition::Absent, expiry: ExpiryChange::Clear };
+        let (first, PutAll { count, condition, expiry }) =
+            self.options.map_or((1, of_msetnx), |put| (2, put));
+        let pairs = || words.iter_from(first, 2).zip(words.iter_from(first + 1, 2)).take(count);
+        for (_, value) in pairs().skip(self.held.len()) {
             if engine.budget.is_spent() {
                 return Ok(Progress::Unfinished);
             }
@@ -158,13 +185,17 @@ impl LongCommand for Putting {
             });
             engine.charge_value(value.len());
         }
-        let hashes: Vec<KeyHash> = words.iter_from(1, 2).map(|key| engine.shared.store.hash(key)).collect();
+        let hashes: Vec<KeyHash> = pairs().map(|(key, _)| engine.shared.store.hash(key)).collect();
         let (store, now) = (&engine.shared.store, engine.clock.wall());
-        let pairs = words.iter_from(1, 2).zip(words.iter_from(2, 2));
-        let bytes = pairs.map(|(key, value)| cell_bytes(key.len(), value.len(), false)).sum();
-        let is_new = |(key, &hash)| store.get(hash, key, now, |cell| cell.is_none());
-        store.make_room(bytes, || words.iter_from(1, 2).zip(&hashes).all(is_new))?;
-        self.reply = with_locked(engine, hashes.into_iter(), |cells| put_if_none(&words, &self.held, cells))?;
+        let expires = expiry != ExpiryChange::Clear;
+        let bytes = pairs().map(|(key, value)| cell_bytes(key.len(), value.len(), expires)).sum();
+        let allows =
+            |((key, _), &hash)| store.get(hash, key, now, |it| holds(condition, it.map(LiveCell::current)));
+        store.make_room(bytes, || pairs().zip(&hashes).all(allows))?;
+        self.reply = with_locked(engine, hashes.into_iter(), |cells| match self.options {
+            Some(put) => put.evaluate(&words, &self.held, cells, now),
+            None => put_if_none(&words, &self.held, cells),
+        })?;
         Ok(Progress::Done)
     }
 

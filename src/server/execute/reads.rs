@@ -4,8 +4,9 @@
 //! [`Read`] computes the reply.
 
 use crate::cell_size::INLINE_VALUE_BYTES_MAX;
+use crate::command::string::versions;
 use crate::command::{self, CommandError, Dialect, Read, Reply, begin_value, end_value, write_value};
-use crate::protocol::resp::RespVersion;
+use crate::protocol::resp::{RespVersion, reply};
 use crate::server::execute::engine::Engine;
 use crate::server::net::output::Output;
 use crate::store::{LiveCell, is_long};
@@ -69,6 +70,9 @@ pub(crate) fn read_one(
     dialect: impl Into<Dialect> + Copy,
     out: &mut Output,
 ) {
+    if matches!(read, Read::Versioned) {
+        return read_versioned(engine, hash, key, dialect.into(), out);
+    }
     let now = engine.clock.wall();
     let (found, bytes) = engine.shared.store.get_prefetched(hash, key, now, |view| {
         let dialect = dialect.into();
@@ -79,6 +83,22 @@ pub(crate) fn read_one(
     engine.recorder.found(found);
     if bytes > 0 {
         engine.charge_bytes(bytes);
+    }
+}
+
+/// GETV. Its reply is written in parts, so that a long value is shared as for GET.
+#[inline(never)]
+fn read_versioned(engine: &mut Engine, hash: KeyHash, key: &[u8], dialect: Dialect, out: &mut Output) {
+    let (found, copied_bytes) = engine.shared.store.get(hash, key, engine.clock.wall(), |view| {
+        let Some(cell) = view else { return (false, answer(out, dialect, &Reply::Nil, None)) };
+        reply::array_head(out.bytes(), 2);
+        let copied_bytes = answer(out, dialect, &Reply::Value(cell.value()), view);
+        reply::bulk(out.bytes(), versions::text(cell.version()).as_bytes());
+        (true, copied_bytes)
+    });
+    engine.recorder.found(found);
+    if copied_bytes > 0 {
+        engine.charge_bytes(copied_bytes);
     }
 }
 

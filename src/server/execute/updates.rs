@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::command::mutation::{Mutation, NewValue};
+use crate::command::string::versions;
 use crate::command::{self, CommandError, Computed, Dialect, Reply, Update};
 use crate::protocol::resp::reply;
 use crate::server::execute::context::Standalone;
@@ -54,10 +55,10 @@ pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -
     let Standalone { engine, out, dialect, hash, .. } = local;
     let (now, value_bytes_max) = (engine.clock.wall(), engine.shared.settings.value_bytes_max());
     let (dialect, mut computed) = (*dialect, Computed::default());
-    let (shareable, mut held, mut found) = (Shareable(engine.long_input.as_ref()), None, false);
+    let (shareable, mut held, mut found_bytes) = (Shareable(engine.long_input.as_ref()), None, None);
     let updated = engine.shared.store.update(*hash, key, &mut engine.clock, |view| {
         let current = view.map(LiveCell::current);
-        found = current.is_some();
+        found_bytes = current.map(|current| current.value.len());
         match update.evaluate(current, now, value_bytes_max, &mut computed) {
             Ok((mutation, reply)) => {
                 let detached = reply.detached();
@@ -72,12 +73,18 @@ pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -
     let Updated { answer, version, copied_bytes } = updated.map_err(CommandError::from)?;
     engine.charge_value(if held.is_some() { 0 } else { copied_bytes });
     if update.profile().reads {
-        engine.recorder.found(found);
+        engine.recorder.found(found_bytes.is_some());
+    }
+    if update.looks_at_all() {
+        engine.charge_bytes(found_bytes.unwrap_or(0));
     }
     match (dialect, answer?) {
         (_, None) => {}
         (Dialect::Native(_), Some(Reply::NotMet { current })) => {
             return Err(CommandError::ConditionFailed { current });
+        }
+        (Dialect::Resp(version), Some(reply)) if matches!(update, Update::Remove { .. }) => {
+            command::write_resp(&versions::delv_reply(&reply), version, out.bytes());
         }
         (_, Some(reply)) => {
             // If nothing was changed and the key does not exist, the reply gets a new version.
@@ -85,6 +92,7 @@ pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -
                 (None, Dialect::Native(_)) => engine.clock.issue_above(Stamp::default()),
                 _ => version.unwrap_or_default(),
             };
+            let reply = if update.tells_version() { versions::setv_reply(reply, version) } else { reply };
             command::write(dialect, &reply, version, out.bytes());
         }
     }

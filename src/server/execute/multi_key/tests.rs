@@ -136,6 +136,16 @@ fn a_command_of_any_kind_is_sent_and_then_evaluated_against_cells() {
         ("GET", "-ERR wrong number"),
         ("GET long", "-ERR key"),
         ("GET b", "$1 1 "),
+        ("MSETEX 2 a 21 c 3 NX PX 70", ":1 "),
+        ("LCS a b", "$1 1 "),
+        ("BITFIELD a INCRBY u8 8 1 GET u4 0", "*2 :50 :3 "),
+        ("PTTL a", ":70 "),
+        ("SET a 1 IFNE 22", "$-1 "),
+        ("DELEX a IFNE 1", ":1 "),
+        ("DELV b 0-0", ":0 "),
+        ("GETV b", "-ERR a transaction or a script cannot tell a version"),
+        ("SETV b 2", "-ERR a transaction or a script cannot tell a version"),
+        ("GET b", "$1 1 "),
     ] {
         let sent =
             postcard::to_stdvec(&OwnedCommand::decode(format!("{line}\r\n").as_bytes()).unwrap()).unwrap();
@@ -150,4 +160,28 @@ fn a_command_of_any_kind_is_sent_and_then_evaluated_against_cells() {
         let reply = String::from_utf8(out).unwrap().replace("\r\n", " ");
         assert!(reply.starts_with(expected), "{line}: {reply}");
     }
+}
+
+#[test]
+fn msetex_replaces_all_values_or_none_whatever_the_memory() {
+    let (store, mut clock) = (store(Some(8_000)), clock());
+    let bounds = Bounds { now: NOW, key_bytes_max: 1, value_bytes_max: 9_000, space: Default::default() };
+    let (mut random, mut model, mut outcomes) = (fastrand::Rng::with_seed(7), BTreeMap::new(), [0, 0]);
+    for _ in 0..2_000 {
+        let pair = |_| (vec![random.u8(b'a'..b'i')], vec![random.u8(b'a'..b'z'); random.usize(1..2_500)]);
+        let pairs: Vec<Pair> = (0..4).map(pair).collect();
+        let words = pairs.iter().map(|(key, value)| [b" ", &key[..], b" ", value].concat());
+        let line = [b"MSETEX 4", &words.collect::<Vec<_>>().concat()[..], b"\r\n"].concat();
+        let (command, keys) = (OwnedCommand::decode(&line).unwrap(), pairs.iter().map(|(key, _)| &key[..]));
+        let mut cells = locked(&store, &mut clock, &keys.collect::<Vec<_>>());
+        let reply = command.parse(&bounds).unwrap().unwrap().evaluate(&mut cells, &bounds);
+        drop(cells);
+        outcomes[usize::from(reply.is_ok())] += 1;
+        match reply {
+            Ok(_) => model.extend(pairs),
+            Err(error) => assert_eq!(error, CommandError::OutOfMemory),
+        }
+        assert_eq!(content(&store), model);
+    }
+    assert!(outcomes.iter().all(|count| *count > 100), "{outcomes:?}");
 }

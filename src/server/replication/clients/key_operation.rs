@@ -43,8 +43,8 @@ impl<'a> KeyOperation<'a> {
             }
             // Consensus is right for every update.
             _ => {
-                let returns_version = matches!(dialect, Dialect::Native(_));
-                let change = encode(update, returns_version);
+                let returns_version = matches!(dialect, Dialect::Native(_)) || update.tells_version();
+                let change = encode(&update.for_proposer(), returns_version);
                 Self::Change {
                     change,
                     reads: update.profile().reads,
@@ -106,9 +106,28 @@ mod tests {
     use crate::command::PerKey;
     use crate::command::codec::updates;
     use crate::command::decide::encode_update;
+    use crate::message::{ExpiryChange, Request, RequestId};
     use crate::protocol::resp::RespVersion;
     use crate::types::Level::{Linearizable, Quorum};
     use crate::types::WallTime;
+
+    #[test]
+    fn a_proposer_gets_setv_as_it_gets_a_put_of_the_native_protocol() {
+        let change = |command, dialect| match KeyOperation::of(&command, Quorum, dialect) {
+            Some((_, KeyOperation::Change { change, is_combinable, .. })) => (change, is_combinable),
+            _ => panic!("a condition takes consensus"),
+        };
+        let setv = encode_update(b"SETV k v NX\r\n", WallTime(1), 100).unwrap();
+        let setv = Command::Update { key: b"k", update: updates(&setv).next().unwrap().unwrap().1 };
+        let put = Request::Put {
+            key: b"k",
+            value: b"v",
+            condition: Condition::Absent,
+            expiry: ExpiryChange::Clear,
+        };
+        let put = Command::of(&put, WallTime(1)).unwrap();
+        assert_eq!(change(setv, RespVersion::Two.into()), change(put, RequestId(1).into()));
+    }
 
     #[test]
     fn what_depends_on_what_a_key_holds_takes_agreement_and_nothing_else_does_below_linearizable() {

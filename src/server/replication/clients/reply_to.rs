@@ -8,8 +8,10 @@ use bytes::Bytes;
 
 use crate::command::keyspace::scan::Listing;
 use crate::command::mutation::Current;
+use crate::command::string::versions;
 use crate::command::{self, CommandError, Dialect, Read, Reply, begin_value, end_value, refuse, write_value};
 use crate::metrics::ErrorKind;
+use crate::protocol::resp::reply;
 use crate::server::execute::walk::write_keys;
 use crate::server::net::output::Output;
 use crate::store::is_long;
@@ -88,6 +90,8 @@ impl ReplyTo {
 pub(crate) enum KeptReply {
     /// A value, or a part of one. A long one is shared; a short one is in a common buffer.
     Value { version: Version, expires_at: Option<WallTime>, held: Option<Bytes> },
+    /// The reply to GETV for a key that exists.
+    Versioned { version: Version, value: Bytes },
     /// Any other reply; `version` is that of the key.
     Plain { reply: Reply<'static>, version: Version },
     /// A list of keys.
@@ -120,6 +124,7 @@ impl KeptReply {
     pub(crate) fn held_bytes(&self) -> usize {
         let beside = match self {
             Self::Value { held, .. } => held.as_ref().map_or(0, Bytes::len),
+            Self::Versioned { value, .. } => value.len(),
             Self::Keys(listing) => listing.held_bytes(),
             Self::Plain { .. } | Self::Failed(_) => 0,
         };
@@ -140,11 +145,25 @@ impl KeptReply {
                 held.into_iter().for_each(|value| out.share(value));
                 end_value(dialect, out.bytes());
             }
+            Self::Versioned { version, value } => write_versioned(version, value, out),
             Self::Plain { reply, version } => command::write(dialect, &reply, version, out.bytes()),
             Self::Keys(listing) => write_keys(*listing, out),
             Self::Failed(error) => refuse(dialect, "", &error, out.bytes()),
         }
     }
+}
+
+#[inline(never)]
+fn write_versioned(version: Version, value: Bytes, out: &mut Output) {
+    reply::array_head(out.bytes(), 2);
+    if is_long(&value) {
+        reply::bulk_head(out.bytes(), value.len());
+        out.share(value);
+        out.bytes().extend_from_slice(reply::END);
+    } else {
+        reply::bulk(out.bytes(), &value);
+    }
+    reply::bulk(out.bytes(), versions::text(version).as_bytes());
 }
 
 /// A reply that has arrived.

@@ -4,12 +4,18 @@
 
 use crate::command::codec::{ChangeReply, Unknown};
 use crate::command::mutation::Current;
+use crate::command::spec::named;
+use crate::command::string::versions;
 use crate::command::{CommandError, Dialect, Read, Reply};
 use crate::message;
 use crate::server::replication::clients::reply_to::{Finished, KeptReply, ReplyTo};
 use crate::server::replication::coordinating::turn::Turn;
 use crate::store::is_long;
 use crate::types::{Version, WallTime};
+
+/// The commands that are carried out as native requests are, and differ from them only in their replies.
+const SETV: u16 = named("setv").0 as u16;
+const DELV: u16 = named("delv").0 as u16;
 
 /// The replies of a turn, and their short values.
 #[derive(Default)]
@@ -33,6 +39,11 @@ impl Replies {
             }
             Ok((version, reply)) => {
                 let found = Some(matches!(reply, Reply::Value(_)));
+                let reply = match reply_to.operation {
+                    SETV => versions::setv_reply(reply, version),
+                    DELV => versions::delv_reply(&reply),
+                    _ => reply,
+                };
                 self.write_reply(reply_to, reply, (version, None), found, turn);
             }
             Err(error) => self.finish(reply_to, error.into(), turn),
@@ -43,11 +54,23 @@ impl Replies {
     #[inline]
     pub(super) fn reply(&mut self, reply_to: ReplyTo, done: &message::Reply<'_>, turn: &mut Turn) {
         let current = match *done {
+            message::Reply::Value { version, value, .. }
+                if matches!(reply_to.read, Some(Read::Versioned)) =>
+            {
+                let (reply, decided) =
+                    (Some(KeptReply::Versioned { version, value: turn.share(value) }), turn.now);
+                let finished =
+                    Finished { reply_to, reply, short: 0..0, found: Some(true), decided, answers: None };
+                return self.finished.push(finished);
+            }
             message::Reply::Value { version, expires_at, value } => {
                 Some(Current { version, expires_at, value })
             }
             message::Reply::Written { version } => {
-                return self.write_reply(reply_to, Reply::Done, (version, None), None, turn);
+                let tells_version = reply_to.operation == SETV;
+                let reply =
+                    if tells_version { versions::setv_reply(Reply::Done, version) } else { Reply::Done };
+                return self.write_reply(reply_to, reply, (version, None), None, turn);
             }
             message::Reply::Removed { existed } => {
                 return self.write_reply(reply_to, Reply::Removed(existed), Default::default(), None, turn);

@@ -1,0 +1,214 @@
+//! BITFIELD and BITFIELD_RO: integers of 1 to 64 bits at any bit offset of a value.
+//!
+//! Invariant: all fields of a command take effect in one mutation, or none does. Only the bytes from the first written
+//! field to the last one are copied.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::command::cells::Cells;
+use crate::command::error::{CommandError, capitals};
+use crate::command::mutation::Mutation;
+use crate::command::parse::{Bounds, Parsed, integer, multi_key, word};
+use crate::command::string::error::StringError;
+use crate::command::string::{parse_integer, set_range};
+use crate::command::{MultiKey, Reply};
+use crate::config::work::BIT_FIELDS_MAX;
+use crate::protocol::resp::request::Arguments;
+
+/// What is stored if a number does not fit its field.
+#[derive(Clone, Copy)]
+enum Overflow {
+    /// Its low bits.
+    Wrap,
+    /// The nearest number that fits.
+    Saturate,
+    /// Nothing.
+    Fail,
+}
+
+#[derive(Clone, Copy)]
+enum Action {
+    Get,
+    Set(i64, Overflow),
+    Add(i64, Overflow),
+}
+
+/// One field of a command, and what is done with it.
+#[derive(Clone, Copy)]
+struct Field {
+    is_signed: bool,
+    bits: u32,
+    offset_bits: u64,
+    action: Action,
+}
+
+impl Field {
+    /// Parses a type such as `i16`, and an offset in bits or, after `#`, in fields of that type.
+    fn parse(kind: &[u8], offset: &[u8], value_bytes_max: usize) -> Result<Self, CommandError> {
+        let (is_signed, bits) = match (kind.first(), kind.get(1..).and_then(parse_integer)) {
+            (Some(b'i'), Some(bits @ 1..=64)) => (true, bits),
+            (Some(b'u'), Some(bits @ 1..=63)) => (false, bits),
+            _ => return Err(StringError::FieldType.into()),
+        };
+        let (offset, unit_bits) = offset.strip_prefix(b"#").map_or((offset, 1), |number| (number, bits));
+        let offset =
+            parse_integer(offset).and_then(|offset| u64::try_from(offset.checked_mul(unit_bits)?).ok());
+        let offset_bits =
+            offset.filter(|offset| offset / 8 < value_bytes_max as u64).ok_or(CommandError::BitOffset)?;
+        Ok(Self { is_signed, bits: bits as u32, offset_bits, action: Action::Get })
+    }
+
+    const fn writes(&self) -> bool {
+        !matches!(self.action, Action::Get)
+    }
+
+    /// The bytes that hold it, at most nine.
+    const fn bytes(&self) -> Range<usize> {
+        (self.offset_bits / 8) as usize..(self.offset_bits + self.bits as u64).div_ceil(8) as usize
+    }
+
+    /// The number of its type that has the low bits of `number`.
+    const fn wrapped(&self, number: i128) -> i64 {
+        let unused = 128 - self.bits;
+        (if self.is_signed { number << unused >> unused } else { number & ((1 << self.bits) - 1) }) as i64
+    }
+
+    /// What is stored for `number`, if anything.
+    fn fitted(&self, number: i128, overflow: Overflow) -> Option<i64> {
+        let greatest = (1 << (self.bits - u32::from(self.is_signed))) - 1;
+        let nearest = number.clamp(if self.is_signed { -greatest - 1 } else { 0 }, greatest);
+        match overflow {
+            Overflow::Wrap => Some(self.wrapped(number)),
+            Overflow::Saturate => Some(nearest as i64),
+            Overflow::Fail => (nearest == number).then_some(nearest as i64),
+        }
+    }
+
+    /// Reads or changes it, and returns its element of the reply.
+    fn apply(&self, edit: &mut Edit<'_>) -> Option<i64> {
+        let word = self.bytes().fold(0, |word, index| word << 8 | i128::from(edit.byte(index)));
+        let shift = 8 * self.bytes().end as u64 - self.offset_bits - u64::from(self.bits);
+        let before = self.wrapped(word >> shift);
+        let after = match self.action {
+            Action::Get => return Some(before),
+            Action::Set(number, overflow) if self.is_signed => self.fitted(number.into(), overflow)?,
+            // As in Redis, a negative number counts as the unsigned one with the same 64 bits.
+            Action::Set(number, overflow) => self.fitted(number.cast_unsigned().into(), overflow)?,
+            Action::Add(delta, overflow) => self.fitted(i128::from(before) + i128::from(delta), overflow)?,
+        };
+        let mask = ((1 << self.bits) - 1) << shift;
+        let word = (word & !mask | i128::from(after) << shift & mask).to_be_bytes();
+        let (first, length) = (self.bytes().start - edit.offset, self.bytes().len());
+        edit.part[first..first + length].copy_from_slice(&word[word.len() - length..]);
+        Some(if let Action::Set(..) = self.action { before } else { after })
+    }
+}
+
+/// A value under a copy of the part that is written.
+struct Edit<'a> {
+    value: &'a [u8],
+    offset: usize,
+    part: &'a mut [u8],
+}
+
+impl Edit<'_> {
+    fn byte(&self, index: usize) -> u8 {
+        let written = index.checked_sub(self.offset).and_then(|index| self.part.get(index));
+        written.or(self.value.get(index)).copied().unwrap_or(0)
+    }
+}
+
+/// Parses the fields after the key.
+fn parse(arguments: &Arguments<'_>, value_bytes_max: usize) -> Result<Vec<Field>, CommandError> {
+    let (mut words, mut overflow, mut fields) = (arguments.iter_from(2, 1), Overflow::Wrap, Vec::new());
+    // A field has at most four words, and two for its OVERFLOW.
+    if arguments.len() > 2 + 6 * BIT_FIELDS_MAX {
+        return Err(StringError::TooManyFields.into());
+    }
+    while let Some(name) = words.next().map(capitals) {
+        let mut next = || words.next().ok_or(CommandError::Syntax);
+        match name.as_slice() {
+            b"OVERFLOW" => {
+                overflow = match capitals(next()?).as_slice() {
+                    b"WRAP" => Overflow::Wrap,
+                    b"SAT" => Overflow::Saturate,
+                    b"FAIL" => Overflow::Fail,
+                    _ => return Err(StringError::Overflow.into()),
+                };
+            }
+            b"GET" => fields.push(Field::parse(next()?, next()?, value_bytes_max)?),
+            b"SET" | b"INCRBY" => {
+                let (kind, offset, number) = (next()?, next()?, next()?);
+                let field = Field::parse(kind, offset, value_bytes_max)?;
+                let action = if name == b"SET" { Action::Set } else { Action::Add };
+                fields.push(Field { action: action(integer(number)?, overflow), ..field });
+            }
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    if fields.len() > BIT_FIELDS_MAX { Err(StringError::TooManyFields.into()) } else { Ok(fields) }
+}
+
+/// Whether the arguments of BITFIELD, valid or not, have nothing but GET and OVERFLOW.
+pub(crate) fn only_reads(arguments: &Arguments<'_>) -> bool {
+    let mut place = 2;
+    while let Some(name) = arguments.get(place) {
+        place += match name {
+            _ if name.eq_ignore_ascii_case(b"get") => 3,
+            _ if name.eq_ignore_ascii_case(b"overflow") => 2,
+            _ => return false,
+        };
+    }
+    place == arguments.len()
+}
+
+/// BITFIELD key [GET type offset | SET type offset number | INCRBY type offset number | OVERFLOW WRAP | SAT | FAIL] …
+pub(crate) fn bitfield<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    parse(arguments, bounds.value_bytes_max)?;
+    multi_key(MultiKey::Fields, [word(arguments, 1)].into_iter(), arguments, bounds)
+}
+
+/// BITFIELD_RO key [GET type offset] …
+pub(crate) fn bitfield_ro<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    let command = bitfield(arguments, bounds)?;
+    if only_reads(arguments) { Ok(command) } else { Err(StringError::FieldsReadOnly.into()) }
+}
+
+/// Reads and changes the fields in their order. As in Redis, the value grows to hold each field that is to be written,
+/// even if its number does not fit. The expiry time stays.
+///
+/// # Errors
+/// The value would be too long, or there is not enough memory.
+pub(crate) fn evaluate(
+    arguments: &Arguments<'_>,
+    cells: &mut impl Cells<Error = CommandError>,
+    value_bytes_max: usize,
+) -> Result<Reply<'static>, CommandError> {
+    let (key, fields) = (&arguments[1], parse(arguments, value_bytes_max)?);
+    let written = fields.iter().filter(|field| field.writes()).map(Field::bytes);
+    let written = written.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end)).unwrap_or(0..0);
+    if written.end > value_bytes_max {
+        return Err(CommandError::ValueTooLarge);
+    }
+    let (offset, mut part, mut made) = (written.start, vec![0; written.len()], Bytes::new());
+    let (part, made) = (part.as_mut_slice(), &mut made);
+    let (mutation, reply) = cells.read(key, move |current| {
+        let value = current.map_or(&[][..], |current| current.value);
+        let before = &value[offset.min(value.len())..written.end.min(value.len())];
+        part[..before.len()].copy_from_slice(before);
+        let mut edit = Edit { value, offset, part: &mut *part };
+        let reply =
+            Reply::array(fields.iter().map(|it| it.apply(&mut edit).map_or(Reply::Nil, Reply::Integer)));
+        if before == part {
+            return Ok((Mutation::Keep, reply));
+        }
+        let (part, made) = (part, made);
+        set_range(current, offset, part, value_bytes_max, made).map(|(mutation, _)| (mutation, reply))
+    })?;
+    if mutation != Mutation::Keep {
+        cells.put(key, mutation)?;
+    }
+    Ok(reply)
+}
