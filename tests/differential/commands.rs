@@ -5,7 +5,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::differential::scripts::can_be_asked;
+use crate::differential::exceptions::is;
+use crate::differential::scripts::{can_be_asked, is_in_valkey};
 
 /// A part of a command.
 #[derive(Clone, Copy)]
@@ -29,6 +30,12 @@ enum Part {
     AtSeconds,
     AtMilliseconds,
     Pattern,
+    /// One of these words.
+    Text(&'static [&'static str]),
+    /// A count, and so many keys with their values.
+    CountedPairs,
+    /// A command about keys.
+    Command,
     /// One of these, or nothing.
     Maybe(&'static [&'static [Part]]),
     /// This, some times over.
@@ -36,8 +43,8 @@ enum Part {
 }
 
 use Part::{
-    AtMilliseconds, AtSeconds, Bit, BitOffset, Float, Index, Integer, Key, Maybe, Milliseconds, Offset,
-    Pattern, Seconds, Some, Value, Word,
+    AtMilliseconds, AtSeconds, Bit, BitOffset, Command, CountedPairs, Float, Index, Integer, Key, Maybe,
+    Milliseconds, Offset, Pattern, Seconds, Some, Text, Value, Word,
 };
 
 const EXPIRY: &[&[Part]] = &[
@@ -61,6 +68,62 @@ const CURSOR: &[&[Part]] =
     &[&[Word("0")], &[Word("0")], &[Word("1")], &[Word(" 1")], &[Word("x")], &[Word("18446744073709551616")]];
 const COMBINATION: &[&[Part]] = &[&[Word("AND")], &[Word("OR")], &[Word("XOR")], &[Word("NOT")]];
 const UNIT: &[&[Part]] = &[&[Word("BIT")], &[Word("BYTE")]];
+const DATABASE: Part = Text(&["0", "0", "0", "1", "1", "2", "15", "16", "-1", "2147483648", "x"]);
+const FIELD_TYPE: Part = Text(&[
+    "u1", "i1", "u4", "i5", "u8", "i8", "u8", "i8", "u13", "i16", "u32", "i33", "u63", "i63", "i64", "i64",
+    "u7", "i3", "u64", "I8",
+]);
+const FIELD_OFFSET: Part = Text(&[
+    "0",
+    "0",
+    "0",
+    "1",
+    "3",
+    "7",
+    "8",
+    "61",
+    "100",
+    "9000",
+    "#0",
+    "#1",
+    "#2",
+    "#3",
+    "#40",
+    "5",
+    "12",
+    "64",
+    "#-1",
+    "4294967296",
+]);
+const FIELD_NUMBER: Part = Text(&[
+    "0",
+    "1",
+    "-1",
+    "7",
+    "100",
+    "-100",
+    "127",
+    "128",
+    "255",
+    "256",
+    "-129",
+    "4294967295",
+    "4611686018427387904",
+    "9223372036854775807",
+    "-9223372036854775808",
+    "x",
+]);
+const GET_FIELD: &[Part] = &[Word("GET"), FIELD_TYPE, FIELD_OFFSET];
+const FIELD: &[Part] = &[
+    Maybe(&[&[Word("OVERFLOW"), Text(&["wrap", "SAT", "sat", "FAIL", "fail"])]]),
+    Maybe(&[
+        GET_FIELD,
+        &[Word("SET"), FIELD_TYPE, FIELD_OFFSET, FIELD_NUMBER],
+        &[Word("INCRBY"), FIELD_TYPE, FIELD_OFFSET, FIELD_NUMBER],
+    ]),
+];
+const LCS_OPTION: &[&[Part]] =
+    &[&[Word("IDX")], &[Word("IDX")], &[Word("LEN")], &[Word("WITHMATCHLEN")], &[Word("MINMATCHLEN"), Index]];
 
 /// The shapes; one that stands twice is drawn twice as often.
 const SHAPES: &[&[Part]] = &[
@@ -71,6 +134,10 @@ const SHAPES: &[&[Part]] = &[
     &[Word("APPEND"), Key, Value],
     &[Word("BITCOUNT"), Key],
     &[Word("BITCOUNT"), Key, Index, Index, Maybe(UNIT)],
+    &[Word("BITCOUNT"), Key, Index],
+    &[Word("BITFIELD"), Key, Some(FIELD)],
+    &[Word("BITFIELD"), Key, Some(FIELD), Some(FIELD)],
+    &[Word("BITFIELD_RO"), Key, Some(GET_FIELD), Maybe(&[FIELD])],
     &[Word("BITOP"), Maybe(COMBINATION), Key, Some(&[Key])],
     &[Word("BITOP"), Word("NOT"), Key, Key],
     &[Word("BITPOS"), Key, Bit],
@@ -83,11 +150,14 @@ const SHAPES: &[&[Part]] = &[
     &[Word("COMMAND"), Word("GETKEYS"), Word("GET"), Some(&[Key])],
     &[Word("COMMAND"), Word("GETKEYS"), Word("MSET"), Some(&[Key, Value])],
     &[Word("COMMAND"), Word("GETKEYS"), Word("PING")],
-    &[Word("COPY"), Key, Key, Maybe(&[&[Word("DB"), Integer]]), Maybe(&[&[Word("REPLACE")]])],
+    &[Word("COMMAND"), Word("GETKEYS"), Word("MSETEX"), CountedPairs],
+    &[Word("COMMAND"), Word("GETKEYSANDFLAGS"), Command],
+    &[Word("COPY"), Key, Key, Maybe(&[&[Word("DB"), DATABASE]]), Maybe(&[&[Word("REPLACE")]])],
     &[Word("DBSIZE")],
     &[Word("DECR"), Key],
     &[Word("DECRBY"), Key, Integer],
     &[Word("DEL"), Some(&[Key])],
+    &[Word("DELEX"), Key, Text(&["IFEQ", "ifne"]), Integer],
     &[Word("DELIFEQ"), Key, Integer],
     &[Word("ECHO"), Value],
     &[Word("EXISTS"), Some(&[Key])],
@@ -107,9 +177,13 @@ const SHAPES: &[&[Part]] = &[
     &[Word("INCRBYFLOAT"), Key, Float],
     &[Word("INCRBYFLOAT"), Key, Float],
     &[Word("KEYS"), Pattern],
+    &[Word("LCS"), Key, Key, Some(&[Maybe(LCS_OPTION)])],
     &[Word("MEMORY"), Word("USAGE"), Key, Maybe(&[&[Word("SAMPLES"), Integer]])],
     &[Word("MGET"), Some(&[Key])],
+    &[Word("MOVE"), Key, DATABASE],
     &[Word("MSET"), Some(&[Key, Value])],
+    &[Word("MSETEX"), CountedPairs, Maybe(SET_CONDITION), Maybe(EXPIRY)],
+    &[Word("MSETEX"), CountedPairs, Maybe(&[&[Word("KEEPTTL")]]), Maybe(SET_CONDITION)],
     &[Word("MSETNX"), Some(&[Key, Value])],
     &[Word("OBJECT"), Word("ENCODING"), Key],
     &[Word("OBJECT"), Word("FREQ"), Key],
@@ -134,12 +208,13 @@ const SHAPES: &[&[Part]] = &[
         Word("1000"),
         Maybe(&[&[Word("TYPE"), Word("STRING")], &[Word("TYPE"), Value], &[Word("COUNT"), Integer]]),
     ],
-    &[Word("SELECT"), Integer],
+    &[Word("SELECT"), Text(&["0", "16", "-1", "2147483648", "x"])],
     &[Word("SET"), Key, Float],
     &[Word("SET"), Key, Integer],
     &[Word("SET"), Key, Value],
     &[Word("SET"), Key, Value, Word("IFEQ"), Value],
     &[Word("SET"), Key, Integer, Word("IFEQ"), Integer],
+    &[Word("SET"), Key, Integer, Word("IFNE"), Integer],
     &[Word("SET"), Key, Value, Maybe(EXPIRY), Maybe(SET_CONDITION), Maybe(&[&[Word("GET")]])],
     &[Word("SET"), Key, Value, Maybe(SET_CONDITION), Maybe(&[&[Word("KEEPTTL")]]), Maybe(EXPIRY)],
     &[Word("SETBIT"), Key, BitOffset, Bit],
@@ -263,7 +338,9 @@ fn expires_soon(command: &[Vec<u8>]) -> bool {
         let amount = std::str::from_utf8(word).ok().and_then(|text| text.parse::<i64>().ok());
         amount.is_some_and(|amount| (1..1_000_000).contains(&amount))
     };
-    times.iter().any(|name| command[0].eq_ignore_ascii_case(name.as_bytes())) && command[1..].iter().any(soon)
+    // The first number of MSETEX is its count.
+    times.iter().any(|name| is(&command[0], name)) && command[1..].iter().any(soon)
+        || is(&command[0], "msetex") && command.iter().skip(2).any(soon)
 }
 
 pub(crate) struct Generator {
@@ -295,6 +372,22 @@ impl Generator {
         command
     }
 
+    /// A command that is not spoilt, and whose first argument is a key or the count of its keys.
+    fn command_about_keys(&mut self) -> Vec<Vec<u8>> {
+        loop {
+            let shape = self.one_of(SHAPES);
+            if !matches!(shape, [_, Key | CountedPairs | Some([Key, ..]), ..] | [Word("BITOP"), Word(_), ..])
+            {
+                continue;
+            }
+            let mut command = Vec::new();
+            shape.iter().for_each(|part| self.push(*part, &mut command));
+            if is_in_valkey(&command) {
+                return command;
+            }
+        }
+    }
+
     fn push(&mut self, part: Part, command: &mut Vec<Vec<u8>>) {
         let word = match part {
             Word(word) => self.in_some_case(word),
@@ -311,6 +404,13 @@ impl Generator {
             AtSeconds => self.moment(1),
             AtMilliseconds => self.moment(1000),
             Pattern => self.text_of(PATTERNS),
+            Text(choices) => self.text_of(choices),
+            Command => return command.extend(self.command_about_keys()),
+            CountedPairs => {
+                let count = self.random.usize(1..5);
+                command.push(count.to_string().into_bytes());
+                return [Key, Value].repeat(count).into_iter().for_each(|part| self.push(part, command));
+            }
             Maybe(choices) => {
                 if self.random.bool() {
                     for part in self.one_of(choices) {

@@ -60,6 +60,7 @@ const EXCEPTIONS: &[Exception] = &[
         agree: same_kind,
     },
     Exception { name: &["bitcount"], reason: ARGUMENTS_FIRST, agree: same_or_refused_first },
+    Exception { name: &["lcs"], reason: "the limit of the lengths is another one", agree: same_or_too_long },
     Exception { name: &["getex"], reason: ARGUMENTS_FIRST, agree: same_or_refused_first },
     Exception { name: &["bitpos"], reason: ARGUMENTS_FIRST, agree: same_or_refused_first },
     Exception {
@@ -75,7 +76,8 @@ const EXCEPTIONS: &[Exception] = &[
 ];
 
 /// Commands that a cluster refuses, because they are atomic across keys that need not live together.
-const ALONE_ONLY: &[&str] = &["bitop", "copy", "msetnx", "rename", "renamenx"];
+const ALONE_ONLY: &[&str] =
+    &["bitfield", "bitfield_ro", "bitop", "copy", "lcs", "move", "msetex", "msetnx", "rename", "renamenx"];
 
 /// What a cluster computes from what each node has at that moment; a replica may follow a moment later.
 const COMPUTED: &str = "dbsize";
@@ -83,6 +85,15 @@ const COMPUTED: &str = "dbsize";
 /// Whether a cluster offers a command, and must reply to it as the reference does.
 pub(crate) fn is_clustered(command: &[Vec<u8>]) -> bool {
     !ALONE_ONLY.iter().chain([&COMPUTED]).any(|name| is(&command[0], name))
+}
+
+/// Whether the references may store a wrong number: if BITFIELD sets a signed field to a number near -2^63, a
+/// subtraction overflows there, and the field saturates at its highest number instead of its lowest.
+pub(crate) fn is_miscalculated(command: &[Vec<u8>]) -> bool {
+    let sets_lowest = |words: &[Vec<u8>]| is(&words[0], "set") && words[3].starts_with(b"-922337203685477");
+    is(&command[0], "bitfield")
+        && command.iter().any(|word| is(word, "sat"))
+        && command.windows(4).any(sets_lowest)
 }
 
 /// The exception that applies to a command, if one does.
@@ -166,6 +177,12 @@ fn same_kind_or_no_cursor(expected: &[u8], actual: &[u8]) -> Result<(), String> 
 fn same_or_refused_first(expected: &[u8], actual: &[u8]) -> Result<(), String> {
     let of_absent_key: [&[u8]; 4] = [b":0\r\n", b":-1\r\n", b"$-1\r\n", b"_\r\n"];
     let same = expected == actual || actual.starts_with(b"-ERR ") && of_absent_key.contains(&expected);
+    if same { Ok(()) } else { Err(differ(expected, actual)) }
+}
+
+fn same_or_too_long(expected: &[u8], actual: &[u8]) -> Result<(), String> {
+    let same =
+        expected == actual || actual.starts_with(b"-ERR values of ") && expected.starts_with(b"-ERR Insuff");
     if same { Ok(()) } else { Err(differ(expected, actual)) }
 }
 

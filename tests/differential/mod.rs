@@ -88,6 +88,12 @@ fn every_reply_through_a_cluster_is_that_of_the_reference() {
     }
 }
 
+/// Whether this reference decides what the reply to a command is.
+fn is_comparable(kind: Reference, command: &[Vec<u8>]) -> bool {
+    let differs = if kind == Reference::Valkey9 { valkey::has_changed } else { valkey::has_added };
+    !differs(command) && !exceptions::is_miscalculated(command)
+}
+
 /// Sends those of the random commands that are `offered` to both servers.
 fn compare(kind: Reference, annulus: &Server, count: usize, offered: impl Fn(&[Vec<u8>]) -> bool) {
     let server = Server::reference(kind);
@@ -99,7 +105,7 @@ fn compare(kind: Reference, annulus: &Server, count: usize, offered: impl Fn(&[V
     let mut generator = Generator::new(seed);
     let mut next = || loop {
         let command = generator.command();
-        if offered(&command) && !(kind == Reference::Valkey9 && valkey::has_changed(&command)) {
+        if offered(&command) && is_comparable(kind, &command) {
             break command;
         }
     };
@@ -158,7 +164,7 @@ fn what_is_not_offered_says_so() {
         ("DISCARD", "transactions are not offered"),
         ("SUBSCRIBE c", "subscribing are not offered"),
         ("EVAL x 0", "scripts and functions are not offered"),
-        ("LCS a b", "the product of both lengths"),
+        ("HEXPIRE k 1 FIELDS 1 f", "hashes are not offered"),
     ] {
         let words: Vec<Vec<u8>> = command.split(' ').map(|word| word.as_bytes().to_vec()).collect();
         let reply = String::from_utf8(connection.ask(&words)).unwrap();
@@ -181,7 +187,7 @@ fn compare_lists_of_commands(kind: Reference) {
     let listed = servers::bulks(&Connection::open(&reference, 2).ask(&words("COMMAND LIST")));
     let names = listed.iter().map(|name| std::str::from_utf8(name).unwrap());
     let (mut offered, mut refused, mut unexplained) = (0, 0, Vec::new());
-    let is_asked = |name: &&str| !INTERNAL.contains(name) && !valkey::ADDED_COMMANDS.contains(name);
+    let is_asked = |name: &&str| !INTERNAL.contains(name);
     for name in names.filter(|name| !name.contains('|')).filter(is_asked) {
         // A connection each, because some commands change or end theirs.
         let reply = Connection::open(&annulus, 2).ask(&words(name));

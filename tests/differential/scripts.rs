@@ -1,4 +1,4 @@
-//! What redis-server 7 lacks and what it is asked instead, and whole conversations that must be answered alike.
+//! What a reference lacks and what it is asked instead, and whole conversations that must be answered alike.
 
 use crate::differential::servers::{Connection, Reference, Server, bulks};
 use crate::differential::valkey::{ADDED_CLIENT_FIELDS, REWORDED_CONVERSATIONS};
@@ -12,6 +12,8 @@ struct Script {
     /// The word that decides, and its place, if it is not the name alone.
     option: Option<(usize, &'static str)>,
     text: &'static str,
+    /// Whether Valkey has it. Otherwise only Redis 8 does, and Valkey gets the script too.
+    is_in_valkey: bool,
 }
 
 const SCRIPTS: &[Script] = &[
@@ -21,12 +23,30 @@ const SCRIPTS: &[Script] = &[
         option: Some((3, "IFEQ")),
         text: "if redis.call('GET', KEYS[1]) ~= ARGV[3] then return false end
                return redis.call('SET', KEYS[1], ARGV[1])",
+        is_in_valkey: true,
+    },
+    Script {
+        name: "SET",
+        words: 5,
+        option: Some((3, "IFNE")),
+        text: "if redis.call('GET', KEYS[1]) == ARGV[3] then return false end
+               return redis.call('SET', KEYS[1], ARGV[1])",
+        is_in_valkey: false,
+    },
+    Script {
+        name: "DELEX",
+        words: 4,
+        option: None,
+        text: "if (redis.call('GET', KEYS[1]) == ARGV[2]) ~= (ARGV[1] == 'IFEQ') then return 0 end
+               return redis.call('DEL', KEYS[1])",
+        is_in_valkey: false,
     },
     Script {
         name: "DELIFEQ",
         words: 3,
         option: None,
         text: "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0",
+        is_in_valkey: true,
     },
 ];
 
@@ -41,13 +61,20 @@ impl Script {
 
 /// Whether redis-server can be asked the same: a script is for so many words.
 pub(crate) fn can_be_asked(command: &[Vec<u8>]) -> bool {
-    !SCRIPTS.iter().any(|script| script.is_for(command) && script.words != command.len())
+    let compares = command.get(2).is_some_and(|word| word == b"IFEQ" || word == b"ifne");
+    (compares || !command[0].eq_ignore_ascii_case(b"DELEX"))
+        && !SCRIPTS.iter().any(|script| script.is_for(command) && script.words != command.len())
 }
 
-/// What a reference is asked in the place of a command. Valkey has all of them itself.
+/// Whether Valkey needs no script for a command.
+pub(crate) fn is_in_valkey(command: &[Vec<u8>]) -> bool {
+    SCRIPTS.iter().all(|script| script.is_in_valkey || !script.is_for(command))
+}
+
+/// What a reference is asked in the place of a command.
 pub(crate) fn for_reference(reference: Reference, command: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let scripts = if reference == Reference::Redis7 { SCRIPTS } else { &[] };
-    let script = scripts.iter().find(|script| script.is_for(command) && script.words == command.len());
+    let mut scripts = SCRIPTS.iter().filter(|script| reference == Reference::Redis7 || !script.is_in_valkey);
+    let script = scripts.find(|script| script.is_for(command) && script.words == command.len());
     let words = |text: &str| text.as_bytes().to_vec();
     match script {
         Some(script) => {

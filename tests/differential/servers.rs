@@ -78,7 +78,7 @@ impl Server {
         let address = free_addresses(1).expect("there is a free port")[0];
         let port = address.port().to_string();
         let process = Command::new(reference.program())
-            .args(["--port", &port, "--bind", "127.0.0.1", "--save", "", "--databases", "1"])
+            .args(["--port", &port, "--bind", "127.0.0.1", "--save", ""])
             .stdout(Stdio::null())
             .spawn()
             .expect("the reference starts");

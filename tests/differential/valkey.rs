@@ -1,28 +1,8 @@
-//! What Valkey 9 has changed since Redis 7, whose replies Annulus keeps.
+//! What Valkey 9 has changed since Redis 7, whose replies Annulus keeps, and what it has added.
 //!
-//! Only the comparison with Valkey leaves these out. The comparison with redis-server 7 covers them.
+//! Only the comparison with Valkey leaves the changes out, and only that with redis-server 7 the additions.
 
 use crate::differential::exceptions::is;
-
-/// Commands that Valkey has added, and for which Annulus gives no reason when it refuses them.
-pub(crate) const ADDED_COMMANDS: &[&str] = &[
-    "clusterscan",
-    "commandlog",
-    "hexpire",
-    "hexpireat",
-    "hexpiretime",
-    "hgetdel",
-    "hgetex",
-    "hpersist",
-    "hpexpire",
-    "hpexpireat",
-    "hpexpiretime",
-    "hpttl",
-    "hsetex",
-    "httl",
-    "msetex",
-    "waitaof",
-];
 
 /// Fields that Valkey has added to the description of a client.
 pub(crate) const ADDED_CLIENT_FIELDS: &[&str] = &["capa", "watch", "tot-net-in", "tot-net-out", "tot-cmds"];
@@ -36,16 +16,24 @@ pub(crate) fn has_changed(command: &[Vec<u8>]) -> bool {
     match command[0].to_ascii_lowercase().as_slice() {
         // A user has more flags, and rules for databases.
         b"acl" => word_is(1, "list") || (word_is(1, "getuser") && word_is(2, "default")),
-        // The end of the range is optional, and the unit is checked before the numbers.
-        b"bitcount" => {
-            command.len() == 3 || (command.len() == 5 && !word_is(4, "bit") && !word_is(4, "byte"))
-        }
+        // The unit is checked before the numbers.
+        b"bitcount" => command.len() == 5 && !word_is(4, "bit") && !word_is(4, "byte"),
         // A name is checked only up to its first zero byte.
         b"client" => word_is(1, "setname") && command.get(2).is_some_and(|name| name.contains(&0)),
         // A command without arguments is looked up, instead of being refused as too short.
         b"command" => word_is(1, "getkeys") && command.len() == 3,
         // An unknown type is an error, instead of matching no key.
         b"scan" => (1..command.len()).any(|place| word_is(place, "type") && !word_is(place + 1, "string")),
+        _ => false,
+    }
+}
+
+/// Whether Annulus replies to this command as Valkey does, and Redis 7 lacks it or replies differently.
+pub(crate) fn has_added(command: &[Vec<u8>]) -> bool {
+    match command[0].to_ascii_lowercase().as_slice() {
+        b"bitcount" => command.len() == 3,
+        b"command" => command[1..].iter().any(|word| is(word, "getkeysandflags") || is(word, "msetex")),
+        b"msetex" => true,
         _ => false,
     }
 }
