@@ -42,6 +42,12 @@ pub const LOCKED_BYTES_MAX: usize = 4 << 20;
 /// How often such a command restarts because its keys have changed.
 pub const COMBINE_TRIES: u32 = 8;
 
+/// Maximum number of fields that one BITFIELD reads or changes.
+pub const BIT_FIELDS_MAX: usize = 16 << 10;
+
+/// Maximum product of the lengths of the values that LCS compares. Its table takes a bit for each pair of bytes.
+pub const LCS_PRODUCT_MAX: usize = 1 << 27;
+
 /// Maximum length of a pattern: the longest key with each byte escaped.
 pub const PATTERN_BYTES_MAX: usize = 2 * KEY_BYTES_MAX;
 

@@ -36,4 +36,5 @@ mod sickness;
 mod strangers;
 mod topology;
 mod upgrade;
+mod versions;
 mod walks;

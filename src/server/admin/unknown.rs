@@ -43,7 +43,7 @@ pub(crate) fn refuse_unknown(
     engine.recorder.error(ErrorKind::Command, None);
     note_transaction(session, arguments);
     let name = &arguments[0];
-    if let Some(reason) = unsupported::reason(name) {
+    if let Some(reason) = unsupported::reason_in_any_release(name) {
         return refuse(session, out, &CommandError::name(WrongWord::CommandNotOffered(reason), name));
     }
     let mut listed = Vec::new();

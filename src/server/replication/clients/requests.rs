@@ -299,6 +299,9 @@ impl Dispatcher<'_, '_> {
                 Dispatch::Started
             }
             Command::Read { .. } | Command::Update { .. } => {
+                if let Command::Update { update, .. } = &command {
+                    self.check_protocol(update.needs_protocol())?;
+                }
                 let (key, key_operation) =
                     KeyOperation::of(&command, given.context.level, given.dialect).expect("it has one key");
                 let bytes_max = self.engine.shared.settings.value_bytes_max() + OVERHEAD_BYTES_MAX;
