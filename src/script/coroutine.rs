@@ -4,7 +4,7 @@
 //! would end the process if that allocation were refused.
 
 use crate::script::base::check_depth;
-use crate::script::native::{Kept, Kind, Outcome, Raise, Slot};
+use crate::script::native::{Kept, Kind, Outcome, Slot};
 use crate::script::sandbox::guard;
 use crate::script::state::Stack;
 
