@@ -12,3 +12,4 @@ mod reference;
 mod regularity;
 mod replicas;
 mod script;
+mod transactions;
