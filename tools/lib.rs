@@ -1,6 +1,7 @@
 //! The load generator's options and report format, shared with programs that run the generator or read its reports.
 
 pub mod report;
+pub mod socket;
 pub mod targets;
 
 use annulus::cli::{OutOfBounds, Size};

@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use crate::dialect::{Dialect, Malformed, Outcome, Reply};
 use crate::distribution::Stream;
-use crate::socket::Socket;
+use annulus_tools::socket::Socket;
 
 /// Maximum number of bytes per read.
 const READ_BYTES_MAX: usize = 256 * 1024;
@@ -290,7 +290,7 @@ mod tests {
     use super::*;
     use crate::dialect::{Native, Outcome, Request, Resp};
     use crate::distribution::{Distribution, Shape};
-    use crate::socket::BlockingSocket;
+    use annulus_tools::socket::BlockingSocket;
 
     fn connection<D: Dialect>(dialect: D) -> (Connection<D>, std::net::TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -15,7 +15,7 @@ use annulus_tools::targets::without_logins;
 
 use crate::dialect::{Dialect, Resp};
 use crate::settings::Settings;
-use crate::socket::BlockingSocket;
+use annulus_tools::socket::BlockingSocket;
 
 /// Timeout of the query to a server.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(500);

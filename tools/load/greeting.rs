@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use thiserror::Error;
 
 use crate::dialect::{Dialect, Malformed, Outcome};
-use crate::socket::{BlockingSocket, Socket};
+use annulus_tools::socket::{BlockingSocket, Socket};
 
 /// Timeout of connecting and of the greeting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -41,7 +41,6 @@ mod schedule;
 mod search;
 mod served;
 mod settings;
-mod socket;
 mod stage;
 mod stop;
 mod summary;

@@ -11,21 +11,24 @@ use annulus::tls::TlsOptions;
 use rustls::{ClientConnection, StreamOwned};
 
 /// A socket that blocks.
-pub(crate) enum BlockingSocket {
+pub enum BlockingSocket {
+    /// Without encryption.
     Plain(TcpStream),
+    /// With TLS, after the handshake.
     Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 
 /// A socket for an event loop.
 #[derive(Debug)]
-pub(crate) struct Socket {
-    pub(crate) stream: mio::net::TcpStream,
+pub struct Socket {
+    /// The stream to register with the event loop.
+    pub stream: mio::net::TcpStream,
     session: Option<Box<ClientConnection>>,
 }
 
 impl BlockingSocket {
     /// Connects. `timeout` is that of connecting, and of each read and write afterwards.
-    pub(crate) fn open(address: SocketAddr, timeout: Duration, tls: Option<&TlsOptions>) -> io::Result<Self> {
+    pub fn open(address: SocketAddr, timeout: Duration, tls: Option<&TlsOptions>) -> io::Result<Self> {
         let socket = TcpStream::connect_timeout(&address, timeout)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(timeout))?;
@@ -39,7 +42,7 @@ impl BlockingSocket {
     }
 
     /// The same connection for an event loop.
-    pub(crate) fn polled(self) -> io::Result<Socket> {
+    pub fn polled(self) -> io::Result<Socket> {
         let (socket, session) = match self {
             Self::Plain(socket) => (socket, None),
             Self::Tls(stream) => {
