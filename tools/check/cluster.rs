@@ -12,6 +12,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use crate::judge::{Judgement, judge};
 use crate::load::Load;
 use crate::options::ClusterOptions;
+use crate::transactions;
 
 pub(crate) fn check(options: &ClusterOptions) -> Result<Judgement, Box<dyn Error>> {
     let stop = Arc::new(AtomicBool::new(false));
@@ -26,6 +27,9 @@ pub(crate) fn check(options: &ClusterOptions) -> Result<Judgement, Box<dyn Error
         prefix: format!("{}{run}", options.prefix),
         options: options.load.clone(),
     };
+    if options.transactions {
+        return check_transactions(&load, &stop, options.json);
+    }
     let mut told = load.run(&stop);
     if told.done == 0 {
         return Err("no operation succeeded: look at `annulus cluster status`".into());
@@ -62,4 +66,32 @@ pub(crate) fn check(options: &ClusterOptions) -> Result<Judgement, Box<dyn Error
         }
     }
     Ok(judged.judgement)
+}
+
+fn check_transactions(load: &Load, stop: &AtomicBool, json: bool) -> Result<Judgement, Box<dyn Error>> {
+    transactions::try_out(load)?;
+    let mut recording = transactions::run(load, stop);
+    let report = recording.judge(&[]);
+    let left = recording.clean();
+    if json {
+        let value = json!({
+            "judged": report.judged, "done": report.done, "refused": report.refused, "unknown": report.unknown,
+            "longest_gap_ms": report.longest_gap_ms, "transactions": report.figures, "keys_left": left,
+        });
+        println!("{}", serde_json::to_string_pretty(&value)?);
+    } else {
+        println!(
+            "{} transactions done, {} refused, {} of unknown outcome",
+            report.done, report.refused, report.unknown
+        );
+        println!("{}", report.figures);
+        for finding in report.judged.violations.iter().chain(&report.figures.doubts) {
+            println!("\n{finding}\n");
+        }
+        println!("{}", report.judged.judgement);
+        if left > 0 {
+            println!("{left} keys below {} could not be removed", load.prefix);
+        }
+    }
+    Ok(report.judged.judgement)
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use annulus::local::{LocalError, Nodes, ask};
 use rustix::process::Signal;
@@ -61,11 +61,19 @@ pub(crate) struct FaultInjection<'n> {
     pub(crate) passages: &'n Passages,
     random: fastrand::Rng,
     pub(crate) made: BTreeMap<String, u64>,
+    /// When nodes were killed.
+    pub(crate) kills: Vec<Instant>,
 }
 
 impl<'n> FaultInjection<'n> {
     pub(crate) fn new(nodes: &'n mut Nodes, passages: &'n Passages, seed: u64) -> Self {
-        Self { nodes, passages, random: fastrand::Rng::with_seed(seed), made: BTreeMap::new() }
+        Self {
+            nodes,
+            passages,
+            random: fastrand::Rng::with_seed(seed),
+            made: BTreeMap::new(),
+            kills: Vec::new(),
+        }
     }
 
     /// Injects one fault, and ends it.
@@ -112,6 +120,7 @@ impl<'n> FaultInjection<'n> {
             return Err(LocalError::Late(self.nodes.directory().to_owned()));
         }
         if kind == Kind::Kill {
+            self.kills.push(Instant::now());
             self.nodes.kill(node)?;
         } else {
             self.nodes.terminate(node)?;

@@ -19,6 +19,7 @@ use crate::load::Load;
 use crate::options::{FaultsOptions, LoadOptions};
 use crate::proxy::{Passages, Proxy};
 use crate::results::{RunResult, append, read, summary};
+use crate::transactions;
 
 pub(crate) fn check(options: &FaultsOptions) -> Result<Judgement, Box<dyn Error>> {
     let stop = Arc::new(AtomicBool::new(false));
@@ -40,7 +41,8 @@ pub(crate) fn check(options: &FaultsOptions) -> Result<Judgement, Box<dyn Error>
             result.unknown,
             result.longest_gap_ms
         );
-        for finding in result.judged.violations.iter().chain(&result.ended) {
+        let doubts = result.transactions.iter().flat_map(|figures| &figures.doubts);
+        for finding in result.judged.violations.iter().chain(&result.ended).chain(doubts) {
             println!("{finding}");
         }
         if let Some(path) = &options.results {
@@ -65,30 +67,33 @@ fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResul
         // Its nodes have the default limit.
         options: LoadOptions { value_max: options.load.value_max.min(16 << 20), ..options.load.clone() },
     };
-    let started = Instant::now();
-    let mut fault_injection = FaultInjection::new(&mut nodes, &passages, seed);
-    let (mut told, made) = thread::scope(|scope| {
-        let told = scope.spawn(|| load.run(stop));
-        let mut made = Ok(());
-        while !told.is_finished() && made.is_ok() {
-            made = fault_injection.make();
-        }
-        (told.join().expect("clients do not panic"), made)
-    });
-    let faults = fault_injection.made;
-    passages.open();
-    let mut ended: Vec<String> = made.err().map(|error: LocalError| error.to_string()).into_iter().collect();
-    let healed = ask(WHOLE_WITHIN, || nodes.whole());
-    if healed.is_none() {
-        ended.push(format!("not whole again {} s after the last fault", WHOLE_WITHIN.as_secs()));
-    }
-    ended.extend(nodes.ended());
-    load.read_all(&mut told, started.elapsed());
-    let losses = healed.as_ref().map_or(0, |cluster: &Cluster| u64::from(cluster.losses));
-    let stopped = nodes.stop();
-    ended.extend(stopped.into_iter().map(|name| format!("{name} did not stop")));
+    let mut faults = FaultInjection::new(&mut nodes, &passages, seed);
+    let mut result = if options.transactions {
+        run_transactions(options, seed, &load, &mut faults, stop)?
+    } else {
+        run_operations(options, seed, &load, &mut faults, stop)
+    };
+    result.ended.extend(nodes.stop().into_iter().map(|name| format!("{name} did not stop")));
     drop(proxies);
-    let result = RunResult {
+    if result.judgement() == Judgement::Kept {
+        std::fs::remove_dir_all(&directory)?;
+    } else {
+        println!("the logs are in {}", directory.display());
+    }
+    Ok(result)
+}
+
+fn run_operations(
+    options: &FaultsOptions,
+    seed: u64,
+    load: &Load,
+    faults: &mut FaultInjection<'_>,
+    stop: &AtomicBool,
+) -> RunResult {
+    let started = Instant::now();
+    let (mut told, losses, ended) = under_faults(faults, || load.run(stop));
+    load.read_all(&mut told, started.elapsed());
+    RunResult {
         seed,
         seconds: options.load.seconds,
         nodes: options.nodes,
@@ -98,17 +103,64 @@ fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResul
         unknown: told.unknown,
         long_read: told.long_read,
         longest_gap_ms: told.longest_gap.as_millis() as u64,
-        troubles: faults.clone(),
-        faults,
+        troubles: faults.made.clone(),
+        faults: faults.made.clone(),
         losses,
         ended,
-    };
-    if result.judgement() == Judgement::Kept {
-        std::fs::remove_dir_all(&directory)?;
-    } else {
-        println!("the logs are in {}", directory.display());
+        transactions: None,
     }
-    Ok(result)
+}
+
+fn run_transactions(
+    options: &FaultsOptions,
+    seed: u64,
+    load: &Load,
+    faults: &mut FaultInjection<'_>,
+    stop: &AtomicBool,
+) -> Result<RunResult, Box<dyn Error>> {
+    transactions::try_out(load)?;
+    let (mut recording, losses, ended) = under_faults(faults, || transactions::run(load, stop));
+    let report = recording.judge(&faults.kills);
+    Ok(RunResult {
+        seed,
+        seconds: options.load.seconds,
+        nodes: options.nodes,
+        judged: report.judged,
+        done: report.done,
+        refused: report.refused,
+        unknown: report.unknown,
+        long_read: 0,
+        longest_gap_ms: report.longest_gap_ms,
+        troubles: faults.made.clone(),
+        faults: faults.made.clone(),
+        losses,
+        ended,
+        transactions: Some(report.figures),
+    })
+}
+
+/// Injects faults until `work` ends, and lets the cluster heal. Returns the result of `work`, the number of losses that
+/// the cluster has counted, and what went wrong with its nodes.
+fn under_faults<T: Send>(
+    faults: &mut FaultInjection<'_>,
+    work: impl FnOnce() -> T + Send,
+) -> (T, u64, Vec<String>) {
+    let (result, made) = thread::scope(|scope| {
+        let working = scope.spawn(work);
+        let mut made = Ok(());
+        while !working.is_finished() && made.is_ok() {
+            made = faults.make();
+        }
+        (working.join().expect("clients do not panic"), made)
+    });
+    faults.passages.open();
+    let mut ended: Vec<String> = made.err().map(|error: LocalError| error.to_string()).into_iter().collect();
+    let healed = ask(WHOLE_WITHIN, || faults.nodes.whole());
+    if healed.is_none() {
+        ended.push(format!("not whole again {} s after the last fault", WHOLE_WITHIN.as_secs()));
+    }
+    ended.extend(faults.nodes.ended());
+    (result, healed.map_or(0, |cluster| u64::from(cluster.losses)), ended)
 }
 
 /// A directory of this process for logs and metadata.

@@ -4,7 +4,8 @@
 //! with [`values`] of which some see their [`expiry`], [`judge`] what their history proves; [`cluster`] does both to a
 //! cluster that runs already. [`faults`] runs one of its own, whose nodes reach each other through a [`proxy`], and
 //! makes [`fault_injection`] meanwhile; [`results`] add up in a file. [`failover`] measures how long no client is
-//! served, [`saturated`] whether a busy machine is taken for a dead one.
+//! served, [`saturated`] whether a busy machine is taken for a dead one. [`transactions`] are another load, with
+//! judges of their own.
 //!
 //! Invariant: a verdict is told of everything that was recorded; what could not be judged is told too. No key is
 //! touched but those below the prefix. Exit codes: 0 if every promise was kept, 1 if one was not or nothing could be
@@ -25,6 +26,7 @@ mod options;
 mod proxy;
 mod results;
 mod saturated;
+mod transactions;
 mod values;
 
 use std::process::ExitCode;

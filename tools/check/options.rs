@@ -68,6 +68,10 @@ pub(crate) struct ClusterOptions {
     #[arg(long, default_value = "annulus-check:")]
     pub(crate) prefix: String,
 
+    /// Check transactions on several keys over RESP, instead of operations on single keys.
+    #[arg(long, conflicts_with_all = ["value_max", "durable"])]
+    pub(crate) transactions: bool,
+
     #[command(flatten)]
     pub(crate) load: LoadOptions,
 
@@ -163,6 +167,10 @@ pub(crate) struct FaultsOptions {
     /// Directory for the logs of failed runs [default: the temporary directory].
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) keep: Option<PathBuf>,
+
+    /// Check transactions on several keys over RESP, instead of operations on single keys.
+    #[arg(long, conflicts_with_all = ["value_max", "durable"])]
+    pub(crate) transactions: bool,
 
     #[command(flatten)]
     pub(crate) load: LoadOptions,

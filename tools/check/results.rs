@@ -12,6 +12,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::judge::{Judged, Judgement};
+use crate::transactions::Figures;
 
 /// What a run came to.
 #[derive(Debug, Serialize, Deserialize)]
@@ -37,6 +38,9 @@ pub(crate) struct RunResult {
     pub(crate) losses: u64,
     /// Nodes that ended by themselves.
     pub(crate) ended: Vec<String>,
+    /// What only a run with transactions measures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) transactions: Option<Figures>,
 }
 
 impl RunResult {
@@ -79,10 +83,23 @@ pub(crate) fn summary(results: &[RunResult]) -> String {
         *faults.entry(kind).or_default() += count;
     }
     let faults: Vec<String> = faults.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
+    let transactions = results.iter().filter_map(|result| result.transactions.clone()).reduce(Figures::and);
+    let verified = transactions.map_or_else(
+        || {
+            format!(
+                "{} keys verified as linearizable, {} by the guarantees of quorums; values of 1 MiB and more read {} \
+                 times",
+                sum(|result| result.judged.linearizable_keys),
+                sum(|result| result.judged.quorum_keys),
+                sum(|result| result.long_read),
+            )
+        },
+        |figures| figures.to_string(),
+    );
     format!(
         "runs: {}, with {} s of load; every guarantee held in {}, one was violated in {}, {} undecided\n\
          {} operations done, {} refused, {} of unknown outcome; longest time without one done {} ms\n\
-         {} keys verified as linearizable, {} by the guarantees of quorums; values of 1 MiB and more read {} times\n\
+         {verified}\n\
          faults: {}",
         results.len(),
         sum(|result| result.seconds),
@@ -93,9 +110,6 @@ pub(crate) fn summary(results: &[RunResult]) -> String {
         sum(|result| result.refused),
         sum(|result| result.unknown),
         results.iter().map(|result| result.longest_gap_ms).max().unwrap_or(0),
-        sum(|result| result.judged.linearizable_keys),
-        sum(|result| result.judged.quorum_keys),
-        sum(|result| result.long_read),
         faults.join(", ")
     )
 }

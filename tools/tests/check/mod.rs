@@ -1,5 +1,7 @@
 //! `annulus-check`: two short runs with faults of every kind, and a check of a cluster that somebody else runs.
 
+mod transactions;
+
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
