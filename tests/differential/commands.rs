@@ -208,7 +208,7 @@ const SHAPES: &[&[Part]] = &[
         Word("1000"),
         Maybe(&[&[Word("TYPE"), Word("STRING")], &[Word("TYPE"), Value], &[Word("COUNT"), Integer]]),
     ],
-    &[Word("SELECT"), Text(&["0", "16", "-1", "2147483648", "x"])],
+    &[Word("SELECT"), DATABASE],
     &[Word("SET"), Key, Float],
     &[Word("SET"), Key, Integer],
     &[Word("SET"), Key, Value],
@@ -231,7 +231,7 @@ const SHAPES: &[&[Part]] = &[
 ];
 
 /// Commands that would clear what the others need are rare.
-const FLUSH: &[Part] = &[Word("FLUSHALL"), Maybe(&[&[Word("SYNC")], &[Word("ASYNC")]])];
+const FLUSH: &[Part] = &[Text(&["FLUSHALL", "FLUSHDB"]), Maybe(&[&[Word("SYNC")], &[Word("ASYNC")]])];
 const FLUSH_ONE_IN: u32 = 500;
 
 /// One command in so many is spoilt.
@@ -373,7 +373,7 @@ impl Generator {
     }
 
     /// A command that is not spoilt, and whose first argument is a key or the count of its keys.
-    fn command_about_keys(&mut self) -> Vec<Vec<u8>> {
+    pub(crate) fn command_about_keys(&mut self) -> Vec<Vec<u8>> {
         loop {
             let shape = self.one_of(SHAPES);
             if !matches!(shape, [_, Key | CountedPairs | Some([Key, ..]), ..] | [Word("BITOP"), Word(_), ..])

@@ -75,16 +75,12 @@ const EXCEPTIONS: &[Exception] = &[
     },
 ];
 
-/// Commands that a cluster refuses, because they are atomic across keys that need not live together.
-const ALONE_ONLY: &[&str] =
-    &["bitfield", "bitfield_ro", "bitop", "copy", "lcs", "move", "msetex", "msetnx", "rename", "renamenx"];
-
 /// What a cluster computes from what each node has at that moment; a replica may follow a moment later.
 const COMPUTED: &str = "dbsize";
 
-/// Whether a cluster offers a command, and must reply to it as the reference does.
+/// Whether a cluster must reply to a command as the reference does.
 pub(crate) fn is_clustered(command: &[Vec<u8>]) -> bool {
-    !ALONE_ONLY.iter().chain([&COMPUTED]).any(|name| is(&command[0], name))
+    !is(&command[0], COMPUTED)
 }
 
 /// Whether the references may store a wrong number: if BITFIELD sets a signed field to a number near -2^63, a

@@ -1,7 +1,7 @@
-//! The same long random sequence of commands, good and bad, to a reference and to Annulus, a node that is alone or
-//! two of a cluster: every reply must be the same, byte for byte, but for the exceptions in [`exceptions`], each with
-//! its reason. The references are Valkey 9 and redis-server 7, as far as they are installed; [`valkey`] lists where the
-//! two differ.
+//! The same long random sequence of commands, transactions and scripts, good and bad, to a reference and to Annulus, a
+//! node that is alone or two of a cluster: every reply must be the same, byte for byte, but for the exceptions in
+//! [`exceptions`], each with its reason. The references are Valkey 9 and redis-server 7, as far as they are installed;
+//! [`valkey`] lists where the two differ.
 //!
 //! `DIFFERENTIAL_SEED` chooses the sequence and `DIFFERENTIAL_COMMANDS` its length. Without a reference the test says
 //! so and passes, unless `CI` is set: then it fails.
@@ -10,6 +10,7 @@
 
 mod commands;
 mod exceptions;
+mod programs;
 mod scripts;
 mod servers;
 mod users;
@@ -18,6 +19,7 @@ mod valkey;
 use std::collections::VecDeque;
 
 use commands::Generator;
+use programs::{Programs, Queue};
 use scripts::for_reference;
 use servers::{Connection, Reference, Server};
 
@@ -27,6 +29,8 @@ const COMMANDS: usize = 100_000;
 const COMMANDS_CLUSTERED: usize = 20_000;
 /// Commands sent before their replies are read.
 const BATCH: usize = 250;
+/// One in so many draws is a transaction or a script.
+const PROGRAM_ONE_IN: u8 = 8;
 /// Commands on a key that are told when a reply differs.
 const TOLD: usize = 12;
 
@@ -38,6 +42,8 @@ fn setting(name: &str) -> Option<u64> {
 /// A command as people read it.
 fn readable(command: &[Vec<u8>]) -> String {
     let word = |word: &Vec<u8>| match word.len() {
+        // A script is shown whole.
+        _ if word.windows(7).any(|part| part == b"return ") => format!("\"{}\"", word.escape_ascii()),
         0 => "\"\"".to_owned(),
         1..=60 => word.escape_ascii().to_string(),
         length => format!("<{length} bytes>"),
@@ -61,8 +67,9 @@ impl Recent {
     fn about(&self, command: &[Vec<u8>]) -> String {
         let key = command.get(1);
         let is_about = |other: &[Vec<u8>]| {
-            let flushes = other[0].eq_ignore_ascii_case(b"FLUSHALL");
-            flushes || key.is_none_or(|key| other[1..].contains(key))
+            let concerns_all =
+                ["flushall", "flushdb", "select"].iter().any(|it| exceptions::is(&other[0], it));
+            concerns_all || key.is_none_or(|key| other[1..].contains(key))
         };
         let related = self.0.iter().rev().filter(|(other, _)| is_about(other));
         let mut lines: Vec<String> = related
@@ -102,18 +109,26 @@ fn compare(kind: Reference, annulus: &Server, count: usize, offered: impl Fn(&[V
     println!("DIFFERENTIAL_SEED={seed} DIFFERENTIAL_COMMANDS={count}");
     let sessions = |server: &Server| [Connection::open(server, 2), Connection::open(server, 3)];
     let (mut reference, mut candidate) = (sessions(&server), sessions(annulus));
-    let mut generator = Generator::new(seed);
+    let (mut generator, mut programs) = (Generator::new(seed), Programs::new(kind, seed));
+    let (mut random, mut queue) = (fastrand::Rng::with_seed(seed.rotate_left(32)), Queue::default());
     let mut next = || loop {
+        if random.u8(..PROGRAM_ONE_IN) == 0 {
+            break programs.program();
+        }
         let command = generator.command();
         if offered(&command) && is_comparable(kind, &command) {
-            break command;
+            break vec![command];
         }
     };
     let mut recent = Recent::default();
     let (mut sent, mut errors, mut excepted) = (0, 0, 0);
+    let mut session = 1;
     while sent < count {
-        let batch: Vec<_> = (0..BATCH.min(count - sent)).map(|_| next()).collect();
-        let session = sent / BATCH % 2;
+        let mut batch = Vec::new();
+        while batch.len() < BATCH.min(count - sent) {
+            batch.extend(next());
+        }
+        session = 1 - session;
         reference[session]
             .send(&batch.iter().map(|command| for_reference(kind, command)).collect::<Vec<_>>());
         candidate[session].send(&batch);
@@ -121,7 +136,7 @@ fn compare(kind: Reference, annulus: &Server, count: usize, offered: impl Fn(&[V
             let (expected, actual) = (reference[session].receive(), candidate[session].receive());
             errors += usize::from(expected.starts_with(b"-"));
             excepted += usize::from(exceptions::of(command).is_some());
-            if let Err(why) = exceptions::judge(command, &expected, &actual) {
+            if let Err(why) = queue.judge(command, &expected, &actual) {
                 panic!(
                     "seed {seed}, command {sent}, RESP{}: {}\n{why}\nbefore it:\n{}",
                     session + 2,
@@ -135,10 +150,14 @@ fn compare(kind: Reference, annulus: &Server, count: usize, offered: impl Fn(&[V
     }
     println!("{sent} commands, {errors} of them errors, {excepted} compared by an exception's rule");
     assert!(errors > sent / 50 && errors < sent / 2, "the sequence is of good and bad commands");
-    same_content(&mut reference[0], &mut candidate[0]);
+    for database in 0..16 {
+        let select = [b"SELECT".to_vec(), database.to_string().into_bytes()];
+        assert_eq!(reference[0].ask(&select), candidate[0].ask(&select));
+        same_content(&mut reference[0], &mut candidate[0]);
+    }
 }
 
-/// Compares all that the servers hold, key by key: values, and when they expire.
+/// Compares all that the selected databases hold, key by key: values, and when they expire.
 fn same_content(reference: &mut Connection, candidate: &mut Connection) {
     let scanned = candidate.scan();
     assert_eq!(reference.scan(), scanned, "the same keys");
@@ -160,10 +179,6 @@ fn what_is_not_offered_says_so() {
     for (command, reason) in [
         ("LPUSH k v", "lists are not offered"),
         ("hset k f v", "hashes are not offered"),
-        ("MULTI", "transactions are not offered"),
-        ("DISCARD", "transactions are not offered"),
-        ("SUBSCRIBE c", "subscribing are not offered"),
-        ("EVAL x 0", "scripts and functions are not offered"),
         ("HEXPIRE k 1 FIELDS 1 f", "hashes are not offered"),
     ] {
         let words: Vec<Vec<u8>> = command.split(' ').map(|word| word.as_bytes().to_vec()).collect();

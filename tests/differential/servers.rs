@@ -166,27 +166,7 @@ impl Connection {
 
     /// The next reply, as bytes.
     pub(crate) fn receive(&mut self) -> Vec<u8> {
-        let mut reply = Vec::new();
-        let mut wanted = 1_i64;
-        while wanted > 0 {
-            wanted -= 1;
-            let start = reply.len();
-            self.stream.read_until(b'\n', &mut reply).expect("a reply in time");
-            assert!(reply.ends_with(b"\r\n"), "the server closed the connection: {}", reply.escape_ascii());
-            let line = reply[start + 1..reply.len() - 2].to_vec();
-            let count = || std::str::from_utf8(&line).unwrap().parse::<i64>().expect("a length");
-            match reply[start] {
-                b'$' | b'=' if count() >= 0 => {
-                    let from = reply.len();
-                    reply.resize(from + count() as usize + 2, 0);
-                    self.stream.read_exact(&mut reply[from..]).expect("a whole reply in time");
-                }
-                b'*' | b'~' | b'>' => wanted += count().max(0),
-                b'%' => wanted += 2 * count(),
-                _ => {}
-            }
-        }
-        reply
+        split_reply(&mut self.stream)
     }
 
     pub(crate) fn ask(&mut self, command: &[Vec<u8>]) -> Vec<u8> {
@@ -211,6 +191,31 @@ impl Connection {
         keys.dedup();
         keys
     }
+}
+
+/// Takes the next reply from `stream`.
+pub(crate) fn split_reply(stream: &mut impl BufRead) -> Vec<u8> {
+    let mut reply = Vec::new();
+    let mut wanted = 1_i64;
+    while wanted > 0 {
+        wanted -= 1;
+        let start = reply.len();
+        stream.read_until(b'\n', &mut reply).expect("a reply in time");
+        assert!(reply.ends_with(b"\r\n"), "the server closed the connection: {}", reply.escape_ascii());
+        let line = reply[start + 1..reply.len() - 2].to_vec();
+        let count = || std::str::from_utf8(&line).unwrap().parse::<i64>().expect("a length");
+        match reply[start] {
+            b'$' | b'=' if count() >= 0 => {
+                let from = reply.len();
+                reply.resize(from + count() as usize + 2, 0);
+                stream.read_exact(&mut reply[from..]).expect("a whole reply in time");
+            }
+            b'*' | b'~' | b'>' => wanted += count().max(0),
+            b'%' => wanted += 2 * count(),
+            _ => {}
+        }
+    }
+    reply
 }
 
 /// The bulk strings in a reply, however deep.
