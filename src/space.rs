@@ -15,6 +15,9 @@ pub const PREFIX_BYTES: usize = MARK.len() + 1;
 /// Number of databases.
 pub const DATABASES: u8 = 16;
 
+/// The cursor of a native scan has the number of its database above this many bits of its position.
+const POSITION_BITS: u32 = 56;
+
 /// A space of keys. The default is database 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Space(u8);
@@ -43,6 +46,28 @@ impl Space {
     #[must_use]
     pub const fn is_database(self) -> bool {
         self.0 < DATABASES
+    }
+
+    /// Its index in a table of [`Spaces::PLACES`] entries. The last entry stands for all higher numbers, which no
+    /// release uses.
+    #[must_use]
+    pub fn place(self) -> usize {
+        usize::from(self.0).min(Spaces::PLACES - 1)
+    }
+
+    /// The cursor with which a native scan of this database continues at `position`, which is 0 or the cursor of a
+    /// reply.
+    #[must_use]
+    pub const fn cursor(self, position: u64) -> u64 {
+        (self.0 as u64) << POSITION_BITS | position
+    }
+
+    /// Splits the cursor of a native scan into its database and its position. A cursor that names no database lies
+    /// beyond the end of database 0, as all cursors of other databases do for a release without databases.
+    #[must_use]
+    pub fn of_cursor(cursor: u64) -> (Self, u64) {
+        let space = Self::database((cursor >> POSITION_BITS).cast_signed()).unwrap_or_default();
+        (space, cursor - space.cursor(0))
     }
 
     /// Splits a stored key into its space and its name.
@@ -74,9 +99,90 @@ impl Space {
     }
 }
 
+/// A set of spaces.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Spaces(u32);
+
+impl Spaces {
+    /// Number of spaces that a set tells apart.
+    pub const PLACES: usize = u32::BITS as usize;
+    /// All spaces, the internal ones too.
+    pub const ALL: Self = Self(u32::MAX);
+    /// All databases.
+    pub const DATABASES: Self = Self((1 << DATABASES) - 1);
+
+    /// The set with bit `n` for the space with the number `n`.
+    #[must_use]
+    pub const fn from_bits(bits: u32) -> Self {
+        Self(bits)
+    }
+
+    /// The opposite of [`from_bits`](Self::from_bits).
+    #[must_use]
+    pub const fn bits(self) -> u32 {
+        self.0
+    }
+
+    /// Whether it has this space.
+    #[inline]
+    #[must_use]
+    pub fn contains(self, space: Space) -> bool {
+        !self.intersection(space.into()).is_empty()
+    }
+
+    /// Whether it has no space.
+    #[must_use]
+    pub const fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// The spaces that both sets have.
+    #[must_use]
+    pub const fn intersection(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+
+    /// The spaces that it does not have.
+    #[must_use]
+    pub const fn others(self) -> Self {
+        Self(!self.0)
+    }
+
+    /// Its spaces, in the order of their numbers.
+    pub fn iter(mut self) -> impl Iterator<Item = Space> {
+        std::iter::from_fn(move || {
+            let lowest = Space(self.0.trailing_zeros() as u8);
+            self.0 &= self.0.checked_sub(1)?;
+            Some(lowest)
+        })
+    }
+}
+
+impl From<Space> for Spaces {
+    #[inline]
+    fn from(space: Space) -> Self {
+        Self(1 << space.place())
+    }
+}
+
+impl FromIterator<Space> for Spaces {
+    fn from_iter<I: IntoIterator<Item = Space>>(spaces: I) -> Self {
+        Self(spaces.into_iter().fold(0, |bits, space| bits | Self::from(space).0))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_set_has_the_spaces_that_it_was_made_of() {
+        let spaces = [Space::DEFAULT, Space(15), Space::SCRIPTS];
+        let set = Spaces::from_iter(spaces);
+        assert!(set.iter().eq(spaces) && !set.contains(Space::RECORDS));
+        assert!(Spaces::DATABASES.iter().eq((0..DATABASES).map(Space)));
+        assert!(Spaces::ALL.contains(Space(u8::MAX)) && !Spaces::DATABASES.contains(Space(u8::MAX)));
+    }
 
     #[test]
     fn a_stored_key_tells_its_space_and_its_name() {

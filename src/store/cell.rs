@@ -27,6 +27,7 @@ use crate::cell_size::{
     EXPIRY_BYTES, HEADER_BYTES, INLINE_VALUE_BYTES_MAX, SLAB_BLOCK_BYTES_MAX, WIDE_BYTES,
 };
 use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::space::Space;
 use crate::store::sharing::Shareable;
 use crate::store::slabs;
 use crate::types::{Stamp, Version, WallTime, WriterId};
@@ -45,7 +46,9 @@ const HELD: u8 = 32;
 const EXPIRES_TAG: usize = 1;
 /// Low bit of the pointer: the cell has no value. If neither bit is set, the cell is always live.
 const DEAD_TAG: usize = 2;
-const TAGS: usize = EXPIRES_TAG | DEAD_TAG;
+/// Low bit of the pointer: the key does not belong to database 0.
+const PREFIXED_TAG: usize = 4;
+const TAGS: usize = EXPIRES_TAG | DEAD_TAG | PREFIXED_TAG;
 const _: () = assert!(TAGS < ALIGNMENT);
 
 /// Why a cell has no value.
@@ -113,6 +116,12 @@ fn layout(bytes: usize) -> Layout {
     Layout::from_size_align(bytes, ALIGNMENT).expect("lengths of 32 bits stay below isize::MAX")
 }
 
+/// The tag that tells the space of `key`.
+#[inline]
+fn space_tag(key: &[u8]) -> usize {
+    if Space::of(key).0 == Space::DEFAULT { 0 } else { PREFIXED_TAG }
+}
+
 /// One entry.
 pub(crate) struct Cell {
     tagged: NonNull<u8>,
@@ -164,7 +173,7 @@ impl Cell {
             value.add(kept.len()).copy_from_nonoverlapping(pointer_to(added), added.len());
         }
         let tag = if shape.expires { EXPIRES_TAG } else { 0 };
-        Self { tagged: base.map_addr(|address| address | tag) }
+        Self { tagged: base.map_addr(|address| address | tag | space_tag(key)) }
     }
 
     /// Creates a cell with a shared value.
@@ -196,7 +205,7 @@ impl Cell {
             base.add(shape.handle_offset()).cast::<Bytes>().write(value);
         }
         let tag = if shape.expires { EXPIRES_TAG } else { 0 };
-        Self { tagged: base.map_addr(|address| address | tag) }
+        Self { tagged: base.map_addr(|address| address | tag | space_tag(key)) }
     }
 
     /// Returns `part` of its value; a large part of a long value is not copied.
@@ -224,7 +233,7 @@ impl Cell {
         // SAFETY: a header begins every cell, and this one was just made: no other reference exists.
         unsafe { cell.base().cast::<Header>().as_mut() }.flags |= flag;
         // A hollow cell keeps its expiry time, but needs no further sweep.
-        cell.tagged = cell.base().map_addr(|address| address | DEAD_TAG);
+        cell.tagged = cell.base().map_addr(|address| address | DEAD_TAG | space_tag(key));
         cell
     }
 
@@ -250,7 +259,19 @@ impl Cell {
     /// Whether it has a value without an expiry time. Reads only the pointer.
     #[inline]
     pub(super) fn never_expires(&self) -> bool {
-        self.tagged.addr().get() & TAGS == 0
+        self.tagged.addr().get() & (EXPIRES_TAG | DEAD_TAG) == 0
+    }
+
+    /// Whether its key belongs to another space than database 0. Reads only the pointer.
+    #[inline]
+    pub(super) fn is_prefixed(&self) -> bool {
+        self.tagged.addr().get() & PREFIXED_TAG != 0
+    }
+
+    /// The space of its key. Reads only the pointer if that is database 0.
+    #[inline]
+    pub(super) fn space(&self) -> Space {
+        if self.is_prefixed() { Space::of(self.key()).0 } else { Space::DEFAULT }
     }
 
     #[inline]

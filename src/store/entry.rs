@@ -72,6 +72,11 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         let expiring = i32::from(cell.expires()) - i32::from(present.is_some_and(Cell::expires));
         let dead = i32::from(cell.is_dead()) - i32::from(present.is_some_and(Cell::is_dead));
         self.table.notes.count(self.index, expiring, dead);
+        if cell.is_prefixed() {
+            // In this order, a scan that reads the counts without the lock never misses the key.
+            self.table.notes.spaces.add(self.index, &cell);
+            present.into_iter().for_each(|present| self.table.notes.spaces.subtract(self.index, present));
+        }
         if let Some(present) = self.cell_mut() {
             return (Some(mem::replace(present, cell)), 0);
         }
@@ -127,6 +132,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
             self.table.journal.record_dropped(self.hash, cell.key(), stamp);
         }
         self.table.notes.count(self.index, -i32::from(cell.expires()), -i32::from(cell.is_dead()));
+        self.table.notes.spaces.subtract(self.index, &cell);
         let change = self.table.shrink_if_sparse(self.index, &mut self.shard);
         (Some(cell), change)
     }

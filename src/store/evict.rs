@@ -178,8 +178,8 @@ impl Evictor {
         mut take: impl FnMut(usize, usize, fn(&Cell) -> bool) -> Option<R>,
     ) -> Option<R> {
         let fit: fn(&Cell) -> bool = match volatile {
-            true => |cell| cell.dead_kind().is_none() && cell.expires(),
-            false => |cell| cell.dead_kind().is_none(),
+            true => |cell| cell.dead_kind().is_none() && cell.expires() && cell.space().is_database(),
+            false => |cell| cell.dead_kind().is_none() && cell.space().is_database(),
         };
         let (random, shards) = (self.random(), table.shards());
         let shards = (0..shards).map(|step| (random as usize).wrapping_add(step) % shards);

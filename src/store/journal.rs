@@ -24,6 +24,7 @@ use crate::config::store::DOMAINS;
 use crate::message::peer::Cell;
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
+use crate::space::Spaces;
 use crate::store::memory::{OutOfMemory, own_domain};
 use crate::store::sharing::{Shareable, is_long};
 use crate::types::{KeyHash, Stamp};
@@ -224,11 +225,11 @@ impl Journal {
         self.record(hash, number, &Record::Dropped { key, until, number }, Shareable(None));
     }
 
-    /// Records that the store is empty, under the locks of all shards.
-    pub(super) fn record_cleared(&self, until: Stamp) {
+    /// Records that these spaces are empty, under the locks of all shards.
+    pub(super) fn record_cleared(&self, until: Stamp, spaces: Spaces) {
         let number = self.next_removal();
-        self.record(KeyHash(0), number, &Record::Cleared { until, number }, Shareable(None));
-        // Every key is gone.
+        self.record(KeyHash(0), number, &Record::Cleared { until, number, spaces }, Shareable(None));
+        // Any key may be gone.
         let last = self.last();
         let buckets = self.buckets.get().into_iter().flatten();
         buckets.for_each(|bucket| _ = bucket.fetch_max(last, Ordering::Release));

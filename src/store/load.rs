@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use crate::cells::Source;
 use crate::message::peer::{Cell as PeerCell, Content};
 use crate::protocol::record::Record;
+use crate::space::{Space, Spaces};
 use crate::store::Store;
 use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::entry::Entry;
@@ -67,8 +68,8 @@ impl<'s> Loader<'s> {
 
     /// Applies the records of a group; `None` if one is malformed.
     pub fn apply(&mut self, group: &[u8]) -> Option<()> {
-        // The last removal of each key, and of all keys.
-        let (mut dropped, mut cleared) = (HashMap::new(), 0);
+        // The last removal of each key, and of all keys of each space.
+        let (mut dropped, mut cleared) = (HashMap::new(), [0; Spaces::PLACES]);
         for record in Record::all(group) {
             match record? {
                 Record::Dropped { key, until, number } => {
@@ -76,9 +77,9 @@ impl<'s> Loader<'s> {
                     let last = dropped.entry(key).or_insert(number);
                     *last = number.max(*last);
                 }
-                Record::Cleared { until, number } => {
-                    self.clear(until);
-                    cleared = number.max(cleared);
+                Record::Cleared { until, number, spaces } => {
+                    self.clear(until, spaces);
+                    spaces.iter().map(Space::place).for_each(|at| cleared[at] = number.max(cleared[at]));
                 }
                 Record::Stored { .. } | Record::Removals(_) => {}
             }
@@ -88,6 +89,7 @@ impl<'s> Loader<'s> {
             match record {
                 Record::Removals(number) => removals = number,
                 Record::Stored { key, cell } => {
+                    let cleared = cleared[Space::of(key).0.place()];
                     let last = dropped.get(key).map_or(cleared, |last| cleared.max(*last));
                     if let Some(hash) = self.own_hash(key).filter(|_| removals >= last) {
                         self.store.table.notes.note_changed(self.store.table.shard_of(hash.token()));
@@ -100,11 +102,14 @@ impl<'s> Loader<'s> {
         Some(())
     }
 
-    fn clear(&mut self, until: Stamp) {
+    fn clear(&mut self, until: Stamp, spaces: Spaces) {
         self.latest = self.latest.max(until);
         for shard in (self.part.0..self.store.table.shards()).step_by(self.part.1) {
+            if self.store.table.lacks(shard, spaces) {
+                continue;
+            }
             let mut keys: Vec<Box<[u8]>> = Vec::new();
-            self.store.table.for_each(shard, |cells| {
+            self.store.table.for_each_in(shard, spaces, |cells| {
                 let old = cells.filter(|(_, cell)| cell.version().stamp <= until);
                 keys.extend(old.map(|(_, cell)| cell.key().into()));
             });

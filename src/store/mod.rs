@@ -28,6 +28,7 @@ mod shard_notes;
 mod sharing;
 pub(crate) mod sharing_cells;
 mod slabs;
+mod space_counts;
 mod stream;
 mod sweep;
 mod table;
@@ -48,6 +49,7 @@ pub use locked_shards::LockedShards;
 pub use memory::OutOfMemory;
 pub use scan::{Around, ScannedPage};
 pub use sharing::{Shareable, is_long};
+pub use space_counts::CellCounts;
 pub use sweep::{Garbage, Sweeper};
 
 use crate::cell_size::cell_bytes;
@@ -56,6 +58,7 @@ use crate::command::mutation::{Current, Mutation, NewValue, spliced};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::{Eviction, PROMISES_MAX, StoreConfig};
 use crate::hybrid_clock::HybridClock;
+use crate::space::Spaces;
 use crate::types::{KeyHash, Stamp, Version, WallTime};
 use cell::Cell;
 use entry::Entry;
@@ -346,16 +349,28 @@ impl Store {
         (shard, cells, self.table.shards())
     }
 
-    /// Number of cells with values, including expired ones that were not swept yet.
+    /// The numbers of cells of these spaces.
     #[must_use]
-    pub fn live_len(&self) -> usize {
-        self.len().saturating_sub(self.table.dead_len())
+    pub fn counts(&self, spaces: impl Into<Spaces>) -> CellCounts {
+        self.table.counts(spaces.into())
     }
 
-    /// Number of keys with an expiry time, including expired ones that were not swept yet.
+    /// Number of dead cells.
+    #[must_use]
+    pub fn dead_len(&self) -> usize {
+        self.table.dead_len()
+    }
+
+    /// Number of keys in all databases, including expired ones that were not swept yet.
+    #[must_use]
+    pub fn live_len(&self) -> usize {
+        self.counts(Spaces::DATABASES).keys()
+    }
+
+    /// Number of those keys that have an expiry time.
     #[must_use]
     pub fn expiring_len(&self) -> usize {
-        self.table.expiring_len()
+        self.counts(Spaces::DATABASES).expiring
     }
 
     /// Whether there are no cells.

@@ -7,6 +7,7 @@
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::work::PASSED_OVER_MAX;
 use crate::message::peer::Cell as PeerCell;
+use crate::space::Spaces;
 use crate::store::cell::Cell;
 use crate::store::peer_cell::describe;
 use crate::store::{LiveCell, Store, is_live};
@@ -32,44 +33,65 @@ pub struct Around {
     cursor: u64,
     /// Whether it has passed the end of the token range.
     turned: bool,
+    spaces: Spaces,
 }
 
 impl Around {
-    /// Begins at `place`.
+    /// Begins a scan of all databases at `place`.
     #[must_use]
     pub const fn from(place: u64) -> Self {
         let start = place >> CURSOR_SHIFT;
-        Self { start, cursor: start, turned: false }
+        Self { start, cursor: start, turned: false, spaces: Spaces::DATABASES }
+    }
+
+    /// Returns the same scan of these spaces.
+    #[must_use]
+    pub const fn of(self, spaces: Spaces) -> Self {
+        Self { spaces, ..self }
     }
 }
 
 impl Store {
-    /// Visits about `count` live cells from `cursor` on, and at least one if there is any; 0 begins. `visit` returns
-    /// whether to continue.
+    /// Scans all databases; see [`scan_in`](Self::scan_in).
     pub fn scan(
         &self,
         cursor: u64,
         count: usize,
         now: WallTime,
-        mut visit: impl FnMut(LiveCell<'_>) -> bool,
+        visit: impl FnMut(LiveCell<'_>) -> bool,
     ) -> ScannedPage {
-        self.walk(cursor, count, |_, cell| is_live(cell, now), |cell| visit(LiveCell(cell)))
+        self.scan_in(Spaces::DATABASES, cursor, count, now, visit)
     }
 
-    /// Visits about `count` cells from `cursor` on whose tokens are wanted, including dead ones.
+    /// Visits about `count` live cells of these spaces from `cursor` on; 0 begins. `visit` returns whether to continue.
+    /// Shards without such cells are skipped, however many others they have.
+    pub fn scan_in(
+        &self,
+        spaces: Spaces,
+        cursor: u64,
+        count: usize,
+        now: WallTime,
+        mut visit: impl FnMut(LiveCell<'_>) -> bool,
+    ) -> ScannedPage {
+        self.walk(spaces, cursor, count, |_, cell| is_live(cell, now), |cell| visit(LiveCell(cell)))
+    }
+
+    /// Visits about `count` cells of these spaces from `cursor` on whose tokens are wanted, including dead ones.
     pub fn list(
         &self,
+        spaces: Spaces,
         cursor: u64,
         count: usize,
         wants: impl Fn(Token) -> bool,
         mut visit: impl FnMut(&[u8], PeerCell<'_>) -> bool,
     ) -> ScannedPage {
-        self.walk(cursor, count, |token, _| wants(token), |cell| visit(cell.key(), describe(cell)))
+        self.walk(spaces, cursor, count, |token, _| wants(token), |cell| visit(cell.key(), describe(cell)))
     }
 
     /// Visits about `count` of the cells from `cursor` on for which `wants` returns `true`.
     fn walk(
         &self,
+        spaces: Spaces,
         cursor: u64,
         count: usize,
         wants: impl Fn(Token, &Cell) -> bool,
@@ -82,13 +104,13 @@ impl Store {
             !enough
         };
         for _ in 0..SHARDS_PER_PAGE {
-            page.next = self.skip_vacant(page.next);
+            page.next = self.skip_vacant(spaces, page.next);
             if page.next == CURSOR_END || page.visited >= count.max(1) || page.passed_over >= PASSED_OVER_MAX
             {
                 break;
             }
             let wanted = count.max(1) - page.visited;
-            let (in_shard, more) = self.walk_shard(page.next, wanted, &wants, &mut visit);
+            let (in_shard, more) = self.walk_shard(spaces, page.next, wanted, &wants, &mut visit);
             let ScannedPage { next, visited, passed_over } = in_shard;
             page = ScannedPage {
                 next,
@@ -99,6 +121,8 @@ impl Store {
                 break;
             }
         }
+        // What was skipped counts too: its removal may not be saved yet.
+        self.journal().note_all_seen();
         if page.next == CURSOR_END { ScannedPage { next: 0, ..page } } else { page }
     }
 
@@ -112,7 +136,7 @@ impl Store {
         mut visit: impl FnMut(LiveCell<'_>),
     ) -> ScannedPage {
         let end = if around.turned { around.start } else { CURSOR_END };
-        let page = self.scan(around.cursor, wanted, now, |view| {
+        let page = self.scan_in(around.spaces, around.cursor, wanted, now, |view| {
             if self.hash(view.key()).token().0 >> CURSOR_SHIFT < end {
                 visit(view);
             }
@@ -126,10 +150,10 @@ impl Store {
         ScannedPage { next: if around.cursor >= end { 0 } else { around.cursor }, ..page }
     }
 
-    /// Skips shards without slots: returns `cursor`, or the start of the next shard that has some.
-    fn skip_vacant(&self, cursor: u64) -> u64 {
+    /// Skips shards without cells of these spaces: returns `cursor`, or the start of the next shard that may have some.
+    fn skip_vacant(&self, spaces: Spaces, cursor: u64) -> u64 {
         let mut cursor = cursor;
-        while cursor < CURSOR_END && self.table.is_vacant(self.shard_at(cursor)) {
+        while cursor < CURSOR_END && self.table.lacks(self.shard_at(cursor), spaces) {
             cursor = self.shard_end(self.shard_at(cursor));
         }
         cursor
@@ -151,17 +175,17 @@ impl Store {
     /// whether to continue.
     fn walk_shard(
         &self,
+        spaces: Spaces,
         cursor: u64,
         wanted: usize,
         wants: &impl Fn(Token, &Cell) -> bool,
         visit: &mut impl FnMut(&Cell) -> bool,
     ) -> (ScannedPage, bool) {
         let shard = self.shard_at(cursor);
-        let (mut visited, mut cells_seen, mut more) = (0, 0, true);
+        let (mut visited, mut more) = (0, true);
         let mut next = self.shard_end(shard);
-        self.table.for_each(shard, |cells| {
+        let cells_seen = self.table.for_each_in(shard, spaces, |cells| {
             let mut places: Vec<_> = cells
-                .inspect(|_| cells_seen += 1)
                 .filter(|&(token, cell)| token.0 >> CURSOR_SHIFT >= cursor && wants(token, cell))
                 .map(|(token, cell)| (token.0 >> CURSOR_SHIFT, cell))
                 .collect();

@@ -6,6 +6,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
+use crate::store::space_counts::SpaceCounts;
 use crate::types::Stamp;
 
 /// Address and number of a shard's slots in one atomic, to prefetch them and to skip empty shards. Never dereferenced.
@@ -33,6 +34,7 @@ impl Hint {
 /// The notes of all shards, each kind in an array of its own, so that what is only read stays in every core's cache.
 pub(super) struct ShardNotes {
     pub(super) hints: Box<[Hint]>,
+    pub(super) spaces: SpaceCounts,
     /// Number of cells with a value that may expire.
     expiring: Box<[AtomicU32]>,
     /// Whether any shard has ever had one.
@@ -56,6 +58,7 @@ impl ShardNotes {
         let flags = || (0..shards).map(|_| AtomicBool::new(false)).collect();
         Self {
             hints: (0..shards).map(|_| Hint::default()).collect(),
+            spaces: SpaceCounts::new(shards),
             expiring: counts(),
             had_expiring: AtomicBool::new(false),
             dead: counts(),
@@ -74,11 +77,6 @@ impl ShardNotes {
     /// Whether any value has ever had an expiry time.
     pub(super) fn had_expiring(&self) -> bool {
         self.had_expiring.load(Ordering::Relaxed)
-    }
-
-    /// Number of cells with a value that may expire, in all shards.
-    pub(super) fn all_expiring(&self) -> usize {
-        self.expiring.iter().map(|cells| cells.load(Ordering::Relaxed) as usize).sum()
     }
 
     /// Number of dead cells.
@@ -108,12 +106,6 @@ impl ShardNotes {
         }
     }
 
-    /// Records that all cells were detached.
-    pub(super) fn forget_cells(&self, shard: usize) {
-        self.expiring[shard].store(0, Ordering::Relaxed);
-        self.dead[shard].store(0, Ordering::Relaxed);
-    }
-
     /// The highest stamp of a removed cell.
     #[inline]
     pub(super) fn removed(&self, shard: usize) -> Stamp {
@@ -123,8 +115,14 @@ impl ShardNotes {
     /// Records the stamp of a removal.
     #[inline]
     pub(super) fn note_removed(&self, shard: usize, stamp: Stamp) {
-        self.removed[shard].fetch_max(stamp.0, Ordering::Relaxed);
+        self.note_issued(shard, stamp);
         self.note_changed(shard);
+    }
+
+    /// Has new keys of a shard get stamps above this one.
+    #[inline]
+    pub(super) fn note_issued(&self, shard: usize, stamp: Stamp) {
+        self.removed[shard].fetch_max(stamp.0, Ordering::Relaxed);
     }
 
     /// The highest stamp of a removed cell, in all shards.

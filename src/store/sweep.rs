@@ -6,12 +6,14 @@
 //! could reappear.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::config::store::FREED_AT_ONCE_MAX;
 use crate::seeded_bug::seeded_bug;
+use crate::space::{Space, Spaces};
 use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::memory::Memory;
-use crate::store::table::Taken;
+use crate::store::table::spaces::Taken;
 use crate::store::{Store, expired};
 use crate::types::{Stamp, WallTime};
 
@@ -52,6 +54,8 @@ pub(super) struct Step {
 pub struct Garbage {
     taken: Vec<Taken>,
     memory: Arc<Memory>,
+    /// Whether the store has reserved memory for the dead cells of its expiring values, as a replica does.
+    reserves: bool,
 }
 
 impl Garbage {
@@ -64,8 +68,8 @@ impl Garbage {
     /// Their size in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let bytes = |(live, dead): (i64, i64)| usize::try_from(live + dead).unwrap_or(0);
-        self.taken.iter().map(Taken::bytes).map(bytes).sum()
+        let bytes = self.taken.iter().map(Taken::bytes);
+        bytes.map(|bytes| usize::try_from(bytes.values + bytes.dead).unwrap_or(0)).sum()
     }
 }
 
@@ -76,11 +80,12 @@ impl Garbage {
         let (mut cells, mut freed_bytes) = (0, 0);
         while cells < cells_max && freed_bytes < bytes_max {
             let Some(taken) = self.taken.pop() else { return false };
-            let (bytes, dead_bytes) = taken.bytes();
-            self.memory.release(bytes);
-            self.memory.release_dead(dead_bytes);
+            let bytes = taken.bytes();
+            self.memory.release(bytes.values);
+            self.memory.release_dead(bytes.dead);
+            self.memory.release_reserved(if self.reserves { bytes.reserved } else { 0 });
             cells += taken.cells();
-            freed_bytes += usize::try_from(bytes + dead_bytes).unwrap_or(0);
+            freed_bytes += usize::try_from(bytes.values + bytes.dead).unwrap_or(0);
         }
         true
     }
@@ -162,23 +167,36 @@ impl Store {
         }
     }
 
-    /// Removes all cells of a store whose versions were all issued by [`update`](Self::update), in about 100 ns per
-    /// shard. Dropping the result takes long: do it on a thread that serves no clients.
+    /// Flushes all spaces.
     pub fn clear(&self) -> Garbage {
-        let taken = self.table.take_all();
-        self.memory.release_reserved(self.memory.reserved_bytes());
-        Garbage { taken, memory: Arc::clone(&self.memory) }
+        self.flush(Spaces::ALL)
+    }
+
+    /// A number that rises whenever this space is flushed, before any key of it is seen to be gone.
+    #[inline]
+    #[must_use]
+    pub fn flushes(&self, space: Space) -> u64 {
+        self.table.flushes[space.place()].load(Ordering::Acquire)
+    }
+
+    /// Atomically removes all cells of these spaces from a store whose versions were all issued by
+    /// [`update`](Self::update). A shard with cells of other spaces too is walked; any other one takes constant time.
+    /// Dropping the result takes long: do it on a thread that serves no clients.
+    pub fn flush(&self, spaces: Spaces) -> Garbage {
+        let taken = self.table.take(spaces);
+        Garbage { taken, memory: Arc::clone(&self.memory), reserves: self.memory.reserved_bytes() > 0 }
     }
 
     /// The same for a replica, which has no version beyond `latest`. It refuses all versions up to then, so that
     /// the versions of a key still rise. That includes repairs: a replica that was emptied earlier may have taken a
     /// lower version than this one has acknowledged since, and a read must have the key agreed on anew instead of
-    /// spreading it. When the journal is saved next, the removal survives a loss of power.
-    pub fn clear_replica(&self, latest: WallTime) -> Garbage {
+    /// spreading it. When the journal is saved next, the removal survives a loss of power. For the other spaces, the
+    /// refusals are those of a restart.
+    pub fn flush_replica(&self, spaces: Spaces, latest: WallTime) -> Garbage {
         self.table.note_issued(Stamp::last_of(latest));
         self.floors.raise_fence(Stamp::last_of(latest));
         self.raise_fence(Stamp::last_of(latest));
-        let garbage = self.clear();
+        let garbage = self.flush(spaces);
         self.journal().note_all_relied_on();
         garbage
     }

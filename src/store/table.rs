@@ -6,9 +6,9 @@
 #![allow(unsafe_code)]
 
 mod sampling;
+pub(super) mod spaces;
 
 use std::hash::{BuildHasherDefault, Hasher};
-use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dashmap::{DashMap, RwLock, RwLockWriteGuard, SharedValue};
@@ -17,6 +17,7 @@ use hashbrown::raw::{Bucket, RawTable};
 use crate::cell_size::SLOT_BYTES;
 use crate::config::store::{SAMPLED_CELLS, SHRINK_BUCKETS_MIN};
 use crate::seeded_bug::seeded_bug;
+use crate::space::Spaces;
 use crate::store::cell::Cell;
 use crate::store::entry::Entry;
 use crate::store::journal::Journal;
@@ -55,6 +56,8 @@ pub(super) struct Table {
     pub(super) journal: Journal,
     /// An upper bound of all stamps issued for cells. It is up to a millisecond ahead, so that it is rarely written.
     issued: AtomicU64,
+    /// How often each space was flushed.
+    pub(super) flushes: [AtomicU64; Spaces::PLACES],
     pub(super) seed: u64,
     shard_shift: u32,
 }
@@ -69,6 +72,7 @@ impl Table {
             notes: ShardNotes::new(shards),
             journal: Journal::default(),
             issued: AtomicU64::new(0),
+            flushes: Default::default(),
             seed,
             shard_shift: u64::BITS - shards.trailing_zeros(),
         }
@@ -220,6 +224,7 @@ impl Table {
                 if cell.is_dead() && gone(KeyHash::of(cell.key(), self.seed).token(), cell) {
                     swept.cells += 1;
                     swept.bytes -= signed(cell.charged_bytes());
+                    self.notes.spaces.subtract(index, cell);
                     shard.erase(bucket);
                 }
             }
@@ -244,6 +249,7 @@ impl Table {
                 if cell.expires() && gone(cell) {
                     swept.cells += 1;
                     self.notes.note_removed(index, cell.version().stamp);
+                    self.notes.spaces.subtract(index, cell);
                     swept.bytes -= signed(cell.charged_bytes());
                     shard.erase(bucket);
                 }
@@ -280,6 +286,8 @@ impl Table {
             swept.cells += 1;
             swept.bytes_before += signed(cell.charged_bytes());
             swept.bytes_after += signed(new.charged_bytes());
+            self.notes.spaces.add(index, &new);
+            self.notes.spaces.subtract(index, cell);
             *cell = new;
         }
         self.notes.count(index, -(swept.cells as i32), swept.cells as i32);
@@ -302,29 +310,12 @@ impl Table {
         let ((cell, _), _) = unsafe { shard.remove(oldest) };
         self.notes.note_removed(index, cell.version().stamp);
         self.notes.count(index, -i32::from(cell.expires()), 0);
+        self.notes.spaces.subtract(index, &cell);
         if self.journal.is_on() {
             let hash = KeyHash::of(cell.key(), self.seed);
             self.journal.record_dropped(hash, cell.key(), cell.version().stamp);
         }
         Some((cell, self.shrink_if_sparse(index, &mut shard)))
-    }
-
-    /// Detaches all cells without visiting them; the caller drops them after the locks are released.
-    pub(super) fn take_all(&self) -> Vec<Taken> {
-        let mut shards: Vec<_> = (0..self.shards()).map(|index| self.lock(index).write()).collect();
-        let until = Stamp(self.issued.load(Ordering::Relaxed));
-        if self.journal.is_on() {
-            self.journal.record_cleared(until);
-        }
-        let take = |(index, shard): (usize, &mut RwLockWriteGuard<'_, Shard>)| {
-            self.notes.note_removed(index, until);
-            let table_bytes = table_bytes(shard);
-            let cells = mem::replace(&mut **shard, RawTable::new());
-            self.publish(index, shard);
-            self.notes.forget_cells(index);
-            Taken { cells, table_bytes }
-        };
-        shards.iter_mut().enumerate().map(take).collect()
     }
 
     /// Bytes of the slots of all shards.
@@ -336,11 +327,6 @@ impl Table {
     pub(super) fn greatest(&self) -> (usize, usize) {
         let lengths = self.map.shards().iter().map(|shard| shard.read().len());
         lengths.enumerate().max_by_key(|(_, length)| *length).unwrap_or((0, 0))
-    }
-
-    /// Number of cells that may expire.
-    pub(super) fn expiring_len(&self) -> usize {
-        self.notes.all_expiring()
     }
 
     /// Number of dead cells.
@@ -382,6 +368,30 @@ impl Table {
     }
 }
 
+/// The cells of a table.
+fn cells_of(table: &Shard) -> impl Iterator<Item = &Cell> {
+    // SAFETY: the table is borrowed, and so neither changed nor dropped, as long as the iterator and its cells are.
+    unsafe { table.iter().map(|bucket| &bucket.as_ref().0) }
+}
+
+/// Removes the `count` cells that `fit` from a table.
+fn extract(table: &mut Shard, count: usize, fit: impl Fn(&Cell) -> bool) -> Vec<Cell> {
+    let mut cells = Vec::with_capacity(count);
+    // SAFETY: the table is borrowed exclusively, and removing the bucket just yielded is allowed while iterating.
+    unsafe {
+        let mut buckets = table.iter();
+        while cells.len() < count
+            && let Some(bucket) = buckets.next()
+        {
+            if fit(&bucket.as_ref().0) {
+                let ((cell, _), _) = table.remove(bucket);
+                cells.push(cell);
+            }
+        }
+    }
+    cells
+}
+
 /// The cells that `fit` in so many `slots`, from a slot on, with their slots.
 fn sample(
     shard: &Shard,
@@ -412,29 +422,6 @@ pub(super) struct Replaced {
     pub(super) cells: u32,
     pub(super) bytes_before: i64,
     pub(super) bytes_after: i64,
-}
-
-/// The former content of a shard.
-pub(super) struct Taken {
-    cells: Shard,
-    table_bytes: usize,
-}
-
-impl Taken {
-    pub(super) fn cells(&self) -> usize {
-        self.cells.len()
-    }
-
-    /// Bytes that are freed when it is dropped: of values and the table, and of dead cells.
-    pub(super) fn bytes(&self) -> (i64, i64) {
-        let (mut bytes, mut dead_bytes) = (self.table_bytes, 0);
-        // SAFETY: the table is owned and unchanged while it is iterated.
-        let cells = unsafe { self.cells.iter().map(|bucket| &bucket.as_ref().0) };
-        for cell in cells {
-            *(if cell.dead_kind().is_some() { &mut dead_bytes } else { &mut bytes }) += cell.charged_bytes();
-        }
-        (signed(bytes), signed(dead_bytes))
-    }
 }
 
 /// Several locked shards.

@@ -10,6 +10,7 @@ mod model;
 mod replica;
 mod scan;
 mod shards;
+mod spaces;
 mod threads;
 mod versions;
 
