@@ -131,6 +131,10 @@ pub enum SeededBug {
     WritesOutliveFlush,
     /// A replica serves the epoch of a flush before it has emptied its store.
     ServedBeforeFlushed,
+    /// A node that has missed several flushes empties only the spaces of the last one.
+    MissedFlushForgotten,
+    /// A node that has missed a flush also empties the spaces of earlier ones.
+    DoneFlushRepeated,
     /// A flush is acknowledged as soon as the log has it.
     FlushAnsweredEarly,
     /// A leader logs a flush although it may have lost its followers.

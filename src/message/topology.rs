@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::message::endpoint::Endpoint;
+use crate::space::{Space, Spaces};
 use crate::types::{ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Timestamp, WallTime, Zone};
 
 pub use crate::message::settings::{Setting, Settings};
@@ -215,7 +216,7 @@ pub struct Topology {
     pub greatest_loss: Option<Loss>,
     /// The users that operators have created or changed.
     pub users: UserTable,
-    /// The last removal of all keys. Since version 13.
+    /// The last removal of all keys of some spaces. Since version 13.
     #[serde(skip)]
     pub flush: Box<Flush>,
     /// The past of the nodes that have restarted or were revoked. Since version 14.
@@ -223,7 +224,7 @@ pub struct Topology {
     pub lineages: BTreeMap<NodeNumber, Lineage>,
 }
 
-/// A flush: an epoch that every node begins with an empty store.
+/// A flush: an epoch that every node begins without the keys of some spaces.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Flush {
     /// The epoch; 0 if there was no flush.
@@ -232,6 +233,18 @@ pub struct Flush {
     pub pending: BTreeSet<NodeNumber>,
     /// The latest request of each node that has led to a flush, so that a repeated one leads to no other.
     pub requests: BTreeMap<NodeNumber, (Incarnation, Timestamp)>,
+    /// Which spaces were flushed when. Since version 15.
+    #[serde(skip)]
+    pub spaces: FlushedSpaces,
+}
+
+/// What tells the flushes of different spaces apart. It is empty until the first [`TopologyChange::FlushSpaces`].
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct FlushedSpaces {
+    /// The epoch of the last flush of each space that has had one.
+    pub epochs: BTreeMap<Space, Epoch>,
+    /// For pending nodes, the epoch up to which they have carried out all flushes; 0 if it is missing.
+    pub done: BTreeMap<NodeNumber, Epoch>,
 }
 
 /// A loss of acknowledged writes.
@@ -376,7 +389,7 @@ pub enum TopologyChange {
         /// The epoch of the request.
         epoch: Epoch,
     },
-    /// Removes all keys.
+    /// Removes all keys. Since version 15, nodes request [`FlushSpaces`](Self::FlushSpaces) instead.
     Flush {
         /// The node whose client requests it.
         node: NodeNumber,
@@ -385,7 +398,7 @@ pub enum TopologyChange {
         /// Its monotonic time after the request had arrived.
         requested_at: Timestamp,
     },
-    /// A node has emptied its store, on disk too.
+    /// A node has emptied the flushed spaces of its store, on disk too.
     Flushed {
         /// The node.
         node: NodeNumber,
@@ -418,6 +431,17 @@ pub enum TopologyChange {
         /// The epoch of the request.
         epoch: Epoch,
     },
+    /// Removes all keys of some spaces.
+    FlushSpaces {
+        /// The node whose client requests it.
+        node: NodeNumber,
+        /// Its incarnation.
+        incarnation: Incarnation,
+        /// Its monotonic time after the request had arrived.
+        requested_at: Timestamp,
+        /// The spaces.
+        spaces: Spaces,
+    },
 }
 
 /// The change in words, for the log.
@@ -445,7 +469,7 @@ impl std::fmt::Display for TopologyChange {
             Self::Transferred { node, .. } => ("the end of the transfer to", node),
             Self::BoundStreamed { node, .. } => ("the bound on streamed cells of", node),
             Self::KeepsValues { node, .. } => ("the report of kept values of", node),
-            Self::Flush { node, .. } => ("a flush through", node),
+            Self::Flush { node, .. } | Self::FlushSpaces { node, .. } => ("a flush through", node),
             Self::Flushed { node, .. } => ("the end of a flush on", node),
         };
         write!(out, "{what} node {node}")
@@ -460,6 +484,7 @@ impl TopologyChange {
             Self::Flush { .. } | Self::Flushed { .. } | Self::ChangeZone { .. } => ProtocolVersions::V13,
             Self::Set(setting) | Self::SetForced(setting) => setting.parts().0.since,
             Self::KeepsValues { .. } | Self::LeaveOut { .. } => ProtocolVersions::V14,
+            Self::FlushSpaces { .. } => ProtocolVersions::V15,
             _ => 0,
         }
     }

@@ -14,6 +14,7 @@ use crate::config::streaming::HELD_SPANS_MAX;
 use crate::message::peer::{
     Cell, CollectionFloor, Fetch, HeldSpan, Kind, List, OperationId, RangeRequest, RangeStep, SliceDigest,
 };
+use crate::space::Space;
 use crate::types::{Epoch, Stamp, Token, TokenSpan, WallTime};
 
 /// Message kinds.
@@ -107,7 +108,7 @@ pub fn encode_fetch(fetch: &Fetch, held: impl IntoIterator<Item = HeldSpan>, out
 /// Appends a frame with `list` to `out`.
 pub fn encode_list(list: &List, out: &mut Vec<u8>) {
     let start = begin_frame(out);
-    put_head(LIST, 0, 0, list.operation, out);
+    put_head(LIST, list.space.number(), 0, list.operation, out);
     out.extend_from_slice(&list.epoch.0.to_le_bytes());
     out.extend_from_slice(&list.cursor.to_le_bytes());
     out.extend_from_slice(&list.count.to_le_bytes());
@@ -191,6 +192,7 @@ pub(super) fn decode<'a>(
 ) -> Result<PeerMessage<'a>, Malformed> {
     match kind {
         RANGE | DIGESTS | INVENTORY => return decode_round(kind, detail, operation, reader, limits),
+        LIST => {}
         _ if detail != 0 => return Err(Malformed::new(Field::Header, Fault::Undefined)),
         PAGE => return Ok(PeerMessage::Page(page(operation, reader, limits)?)),
         LISTING => return Ok(PeerMessage::Listing(listing(operation, reader, limits)?)),
@@ -205,8 +207,14 @@ pub(super) fn decode<'a>(
             HeldSpans::decode(reader.rest(), from)?,
         ));
     }
-    let message =
-        PeerMessage::List(List { operation, epoch, cursor: from, count: reader.u32(Field::Operands)? });
+    let space = Space::database(detail.into()).ok_or(Malformed::new(Field::Header, Fault::Undefined))?;
+    let message = PeerMessage::List(List {
+        operation,
+        epoch,
+        space,
+        cursor: from,
+        count: reader.u32(Field::Operands)?,
+    });
     reader.end()?;
     Ok(message)
 }

@@ -62,7 +62,18 @@ fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
                 .then(|| HeldSpan { last: Token(random.u64(from.0..)), digest: random.u64(..2) });
             return encode_fetch(&Fetch { operation, epoch, from }, held, out);
         }
-        7 => return encode_list(&List { operation, epoch, cursor: random.u64(..), count: 100 }, out),
+        7 => {
+            return encode_list(
+                &List {
+                    operation,
+                    epoch,
+                    space: annulus::space::Space::DEFAULT,
+                    cursor: random.u64(..),
+                    count: 100,
+                },
+                out,
+            );
+        }
         kind => {
             let proposed = match kind {
                 8 => Proposed::Confirm,

@@ -246,3 +246,17 @@ fn what_version_14_adds() {
     assert!(hex(&bytes).ends_with("01 01 01 04 82 02 01"), "{}", hex(&bytes));
     assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
 }
+
+#[test]
+fn what_version_15_adds() {
+    let (node, incarnation, spaces) =
+        (NodeNumber(1), Incarnation(1), annulus::space::Spaces::from_bits(1 << 3));
+    let flush = TopologyChange::FlushSpaces { node, incarnation, requested_at: Timestamp(5), spaces };
+    change_is(flush.clone(), "0D 00 00 00 42 00 00 00 00 00 00 00 15 01 01 05 08");
+    let mut topology = persistent_state().snapshot.topology;
+    topology.protocol = 15;
+    topology.apply(&flush).expect("it is possible");
+    let bytes = postcard::to_stdvec(&topology).expect("it can be written");
+    assert!(hex(&bytes).ends_with("01 03 03 01 01 00"), "{}", hex(&bytes));
+    assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
+}

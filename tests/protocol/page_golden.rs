@@ -45,7 +45,16 @@ fn recovery() {
 #[test]
 fn listings() {
     let mut out = Vec::new();
-    encode_list(&List { operation: OPERATION, epoch: Epoch(5), cursor: 0x0706, count: 9 }, &mut out);
+    encode_list(
+        &List {
+            operation: OPERATION,
+            epoch: Epoch(5),
+            space: annulus::space::Space::DEFAULT,
+            cursor: 0x0706,
+            count: 9,
+        },
+        &mut out,
+    );
     assert_eq!(
         hex(&out),
         "20 00 00 00 0A 00 00 00 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 06 07 00 00 00 00 00 00 \

@@ -31,9 +31,10 @@ impl TopologyLog {
         out: &mut Vec<RaftEffect>,
     ) -> ChangeStatus {
         let topology = self.topology();
-        let is_new_flush = matches!(command, TopologyChange::Flush { .. })
-            && !topology.has(command)
-            && topology.judge(command).is_ok();
+        let is_new_flush =
+            matches!(command, TopologyChange::Flush { .. } | TopologyChange::FlushSpaces { .. })
+                && !topology.has(command)
+                && topology.judge(command).is_ok();
         seeded_bug!(FlushNotConfirmed => return self.ask(now, command, out));
         if !is_new_flush || !self.leads() {
             return self.ask(now, command, out);

@@ -117,11 +117,17 @@ impl Topology {
             TopologyChange::StepClocks { .. } => self.epoch.0 += 1,
             TopologyChange::Users { .. } if self.has(command) => {}
             TopologyChange::Users { changes, .. } => change_users(&mut self.users, changes),
-            TopologyChange::Flush { .. } | TopologyChange::Flushed { .. } if self.has(command) => {}
+            TopologyChange::Flush { .. }
+            | TopologyChange::FlushSpaces { .. }
+            | TopologyChange::Flushed { .. }
+                if self.has(command) => {}
             TopologyChange::Flush { node, incarnation, requested_at } => {
                 self.begin_flush(*node, (*incarnation, *requested_at));
             }
-            TopologyChange::Flushed { node, .. } => _ = self.flush.pending.remove(node),
+            TopologyChange::FlushSpaces { node, incarnation, requested_at, spaces } => {
+                self.begin_flush_of(*spaces, *node, (*incarnation, *requested_at));
+            }
+            TopologyChange::Flushed { node, .. } => self.flush.end_on(*node),
             TopologyChange::Recover { .. } if self.has(command) => {}
             TopologyChange::Recover { node, .. } => self.begin_recovery(*node),
         }
@@ -146,7 +152,12 @@ impl Topology {
             _ if command.protocol() > self.protocol => Err(Denial::NeedsUpgrade(command.protocol())),
             TopologyChange::Join(join_request) => self.judge_entrance(join_request),
             TopologyChange::Set(setting) | TopologyChange::SetForced(setting) => judge_setting(*setting),
+            // Its node has not seen the upgrade yet, and its client may have meant database 0 alone.
+            TopologyChange::Flush { .. } if self.protocol >= ProtocolVersions::V15 && !self.has(command) => {
+                Err(Denial::JustUpgraded)
+            }
             TopologyChange::BoundStreamed { node, incarnation, .. }
+            | TopologyChange::FlushSpaces { node, incarnation, .. }
             | TopologyChange::KeepsValues { node, incarnation }
             | TopologyChange::Flush { node, incarnation, .. }
             | TopologyChange::Flushed { node, incarnation, .. } => match self.nodes.get(node) {
@@ -245,7 +256,8 @@ impl Topology {
                     present.incarnation == *incarnation && present.state != NodeState::Revoked
                 })
             }
-            TopologyChange::Flush { node, incarnation, requested_at } => {
+            TopologyChange::Flush { node, incarnation, requested_at }
+            | TopologyChange::FlushSpaces { node, incarnation, requested_at, .. } => {
                 self.flush.requests.get(node) >= Some(&(*incarnation, *requested_at))
             }
             TopologyChange::Flushed { node, epoch, .. } => {

@@ -178,7 +178,7 @@ impl Topology {
             ("places on the ring", distinct(of(|node| u64::from(node.token_owner.0)))),
             ("zones", zones.len() == self.zones.len() && zones.len() <= ZONES_MAX),
             ("users", are_few_users(&self.users) && have_known_revisions(&self.users)),
-            ("flushes", self.flush.epoch <= self.epoch),
+            ("flushes", self.flush.epoch <= self.epoch && self.flush.has_possible_spaces()),
             ("flushes", self.flush.pending.len().max(self.flush.requests.len()) <= usize::from(NODES_MAX)),
             ("lineages", self.lineages.keys().all(|node| *node < self.next_node)),
             ("lineages", self.lineages.values().all(|it| it.predecessors.len() <= PREDECESSORS_MAX)),

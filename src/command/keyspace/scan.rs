@@ -1,4 +1,4 @@
-//! Commands about all keys: SCAN, KEYS, DBSIZE, RANDOMKEY and FLUSHALL, and the lists of keys in replies.
+//! Commands about all keys: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB and FLUSHALL, and the lists of keys in replies.
 //!
 //! Invariant: patterns are matched against copies of the keys, so no lock is held and a search can continue in another
 //! turn. A pattern is compiled when its first key is matched. This file reads no keys: a standalone node passes those
@@ -14,28 +14,31 @@ use crate::config::{KEY_BYTES_MAX, turn, work};
 use crate::protocol::client::{encode_page_head, encode_page_key};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
+use crate::space::{Space, Spaces};
 
 /// The commands about all keys.
 #[derive(Debug)]
 pub(crate) enum Scan {
     /// Returns a page of matching keys: about `count` keys from the cursor on are matched.
-    Page { filter: KeyFilter, count: usize, cursor: u64 },
+    Page { space: Space, filter: KeyFilter, count: usize, cursor: u64 },
     /// Returns all matching keys.
-    Keys(KeyFilter),
+    Keys(Space, KeyFilter),
     /// Returns the number of keys.
-    Count,
+    Count(Space),
     /// Returns a random key.
-    Random,
-    /// Removes all keys.
-    Flush,
+    Random(Space),
+    /// Removes all keys of these spaces.
+    Flush(Spaces),
 }
 
 impl Scan {
     /// The pattern of the requested keys; empty for all keys.
     pub(crate) fn pattern(&self) -> &[u8] {
         match self {
-            Self::Page { filter, .. } | Self::Keys(filter) => filter.pattern.as_deref().unwrap_or_default(),
-            Self::Count | Self::Random | Self::Flush => &[],
+            Self::Page { filter, .. } | Self::Keys(_, filter) => {
+                filter.pattern.as_deref().unwrap_or_default()
+            }
+            Self::Count(_) | Self::Random(_) | Self::Flush(_) => &[],
         }
     }
 }
@@ -46,7 +49,7 @@ fn about_all<'a>(scan: Scan) -> Parsed<'a> {
 }
 
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
-pub(crate) fn scan<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+pub(crate) fn scan<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
     let cursor = std::str::from_utf8(&arguments[1]).ok().and_then(|text| text.parse().ok());
     let cursor = cursor.ok_or(CommandError::Cursor)?;
     let (mut filter, mut count) = (KeyFilter::default(), work::SCAN_KEYS);
@@ -64,36 +67,40 @@ pub(crate) fn scan<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
         }
         index += 2;
     }
-    about_all(Scan::Page { filter, count, cursor })
+    about_all(Scan::Page { space: bounds.space, filter, count, cursor })
 }
 
 /// KEYS pattern
-pub(crate) fn keys<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
-    about_all(Scan::Keys(KeyFilter::matching(&arguments[1])?))
+pub(crate) fn keys<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    about_all(Scan::Keys(bounds.space, KeyFilter::matching(&arguments[1])?))
 }
 
 /// DBSIZE
-pub(crate) fn dbsize<'a>(_: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
-    about_all(Scan::Count)
+pub(crate) fn dbsize<'a>(_: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    about_all(Scan::Count(bounds.space))
 }
 
 /// RANDOMKEY
-pub(crate) fn randomkey<'a>(_: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
-    about_all(Scan::Random)
+pub(crate) fn randomkey<'a>(_: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    about_all(Scan::Random(bounds.space))
 }
 
 /// FLUSHDB [ASYNC | SYNC]
 pub(crate) fn flushdb<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
-    flushall(arguments, bounds)
+    flush(arguments, bounds.space.into())
 }
 
 /// FLUSHALL [SYNC | ASYNC]
 pub(crate) fn flushall<'a>(arguments: &Arguments<'a>, _: &Bounds) -> Parsed<'a> {
+    flush(arguments, Spaces::DATABASES)
+}
+
+fn flush<'a>(arguments: &Arguments<'a>, spaces: Spaces) -> Parsed<'a> {
     let known = |option: &[u8]| option.eq_ignore_ascii_case(b"SYNC") || option.eq_ignore_ascii_case(b"ASYNC");
     if arguments.len() > 2 || !arguments.get(1).is_none_or(known) {
         return Err(CommandError::Syntax);
     }
-    about_all(Scan::Flush)
+    about_all(Scan::Flush(spaces))
 }
 
 /// Keys that were not matched yet.
@@ -272,9 +279,9 @@ impl Listing {
         self.missing
     }
 
-    /// Adds a key; returns whether more should be added before matching.
+    /// Adds the name of a stored key; returns whether more should be added before matching.
     pub(crate) fn add(&mut self, key: &[u8]) -> bool {
-        self.page.push(key);
+        self.page.push(Space::of(key).1);
         !self.page.is_full()
     }
 

@@ -149,6 +149,9 @@ pub enum Denial {
         "nothing was changed: this needs version {0} of the protocol between nodes: upgrade all nodes first"
     )]
     NeedsUpgrade(u8),
+    /// The command belongs to the version of the protocol that the cluster has just left.
+    #[error("nothing was changed: the cluster has just completed its upgrade, try again")]
+    JustUpgraded,
 }
 
 impl Denial {

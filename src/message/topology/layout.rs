@@ -50,6 +50,7 @@ impl Serialize for Topology {
             match version {
                 ProtocolVersions::V13 => parts.serialize_element(&(&self.flush, other_zone))?,
                 ProtocolVersions::V14 => parts.serialize_element(&self.lineages)?,
+                ProtocolVersions::V15 => parts.serialize_element(&self.flush.spaces)?,
                 _ => {}
             }
             self.settings.write(version, &mut parts)?;
@@ -84,6 +85,7 @@ impl<'de> Visitor<'de> for Parts {
                     (topology.flush, other_zone) = parts.next_element()?.ok_or_else(missing)?;
                 }
                 ProtocolVersions::V14 => topology.lineages = parts.next_element()?.ok_or_else(missing)?,
+                ProtocolVersions::V15 => topology.flush.spaces = parts.next_element()?.ok_or_else(missing)?,
                 _ => {}
             }
             topology.settings.read(version, &mut parts)?;

@@ -11,6 +11,7 @@ use crate::protocol::record::Record;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
+use crate::space::Space;
 use crate::store::Records;
 use crate::types::Token;
 
@@ -39,7 +40,9 @@ pub(super) fn cells(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
         Token(from.ok_or(CommandError::NotAnInteger)?),
         |_| true,
         |key, cell| {
-            records.push(&Record::Stored { key, cell });
+            if Space::of(key).0.is_database() {
+                records.push(&Record::Stored { key, cell });
+            }
             records.bytes() < PAGE_BYTES
         },
     );

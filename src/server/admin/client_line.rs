@@ -42,9 +42,10 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     let flags = if session.tracking() == Tracking::Off { "N" } else { "t" };
     let events = if *output_bytes > 0 { "rw" } else { "r" };
     // Writing to a string cannot fail.
+    let _ = write!(line, " flags={flags} db={}", session.database().number());
     let _ = write!(
         line,
-        " flags={flags} db=0 sub=0 psub=0 ssub=0 multi=-1 qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 \
+        " sub=0 psub=0 ssub=0 multi=-1 qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 \
          rbp=0 obl={output_bytes} oll=0 omem={} tot-mem={} events={events}",
         traffic.output_held_bytes, traffic.held_bytes
     );

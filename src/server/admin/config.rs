@@ -29,6 +29,7 @@ use crate::server::machine::log_level::{log_level, set_log_level};
 use crate::server::machine::{memory, process};
 use crate::server::shared::collection::Forget;
 use crate::server::shared::saving::Saving;
+use crate::space::DATABASES;
 
 fn help() -> String {
     let names = |nodes| {
@@ -286,7 +287,7 @@ fn settings(engine: &Engine) -> Vec<(&'static str, String)> {
         ("appendfsync", if durability == Durability::Always { "always" } else { "everysec" }.into()),
         ("appendonly", if durability == Durability::None { "no" } else { "yes" }.into()),
         ("bind", shared.address.ip().to_string()),
-        ("databases", "1".into()),
+        ("databases", DATABASES.to_string()),
         ("durability", durability.name().into()),
         ("io-threads", shared.mailboxes.len().to_string()),
         ("loglevel", log_level().redis_name().into()),

@@ -23,6 +23,7 @@ use crate::server::machine::process::CpuTime;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterTime;
 use crate::server::shared::description::survey::durability_in_effect;
+use crate::space::Spaces;
 use crate::types::Timestamp;
 
 /// The Redis version whose commands are supported. Clients use it to choose their commands.
@@ -190,7 +191,7 @@ pub(crate) fn stats_counters(shared: &Shared, now: Timestamp, merged: &Recorder)
         ("buffered_bytes", totals.buffered_bytes),
         ("unfinished_commands", totals.unfinished_commands),
         ("keys", shared.store.live_len() as u64),
-        ("dead_cells", shared.store.len().saturating_sub(shared.store.live_len()) as u64),
+        ("dead_cells", shared.store.dead_len() as u64),
         ("memory_used_bytes", shared.store.used_bytes()),
         ("memory_dead_bytes", shared.store.dead_bytes()),
         ("memory_resident_bytes", memory::resident_bytes().unwrap_or(0)),
@@ -412,14 +413,16 @@ fn rounds(text: &mut String, rounds: &RoundsDescription) {
 
 fn keyspace(text: &mut String, engine: &Engine, _merged: &Recorder) {
     let store = &engine.shared.store;
-    let keys = store.live_len();
-    if keys > 0 {
-        let expires = store.expiring_len().min(keys);
-        // Redis too returns 0 if it has no average.
-        let _ = write!(text, "db0:keys={keys},expires={expires},avg_ttl=0\r\n");
+    for space in Spaces::DATABASES.iter() {
+        let counts = store.counts(space);
+        let (number, keys, expires) = (space.number(), counts.keys(), counts.expiring.min(counts.keys()));
+        if keys > 0 {
+            // Redis too returns 0 if it has no average.
+            let _ = write!(text, "db{number}:keys={keys},expires={expires},avg_ttl=0\r\n");
+        }
     }
     // Tombstones and expired cells.
-    line(text, "dead_cells", store.len().saturating_sub(keys));
+    line(text, "dead_cells", store.dead_len());
     line(text, "cells", store.len());
 }
 

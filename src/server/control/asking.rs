@@ -49,7 +49,10 @@ impl Pending {
 
 /// Whether a command that the log has is complete: a flush waits for the nodes.
 fn has_taken_effect(core: &Core, command: &TopologyChange) -> bool {
-    let (TopologyChange::Flush { node, .. }, topology) = (command, core.log.topology()) else { return true };
+    let (TopologyChange::Flush { node, .. } | TopologyChange::FlushSpaces { node, .. }) = command else {
+        return true;
+    };
+    let topology = core.log.topology();
     // A request from the future is forged, and says nothing about this one.
     topology.flush.requests.get(node).is_some_and(|(_, requested_at)| *requested_at <= core.clock.now())
         && topology.is_flushed(|node| core.suspected_or_dead.contains_key(node))

@@ -1,4 +1,4 @@
-//! This node's part in a flush: it empties its store, and reports that to the topology log.
+//! This node's part in a flush: it empties the flushed spaces of its store, and reports that to the topology log.
 //!
 //! Invariant: the store is emptied while no worker serves it, and the report waits until no restart can undo that.
 
@@ -8,6 +8,7 @@ use crate::config::control::FLUSH_PAUSE;
 use crate::message::topology::TopologyChange;
 use crate::server::control::asking::Wanted;
 use crate::server::control::core::Core;
+use crate::space::{Space, Spaces};
 use crate::types::{Epoch, Timestamp, WallTime};
 
 /// The progress.
@@ -44,8 +45,15 @@ impl Flushing {
         let epoch = topology.flush.epoch;
         if self.emptied != epoch {
             self.fence = core.cluster.wanted_clock_bound();
-            let garbage = store.clear_replica(self.fence);
-            tracing::info!(epoch = epoch.0, cells = garbage.cells(), "removed all keys for FLUSHALL");
+            let spaces = topology.flush.owed_by(node);
+            let garbage = store.flush_replica(spaces, self.fence);
+            let cells = garbage.cells();
+            if spaces.intersection(Spaces::DATABASES) == Spaces::DATABASES {
+                tracing::info!(epoch = epoch.0, cells, "removed all keys for FLUSHALL");
+            } else {
+                let spaces: Vec<u8> = spaces.iter().map(Space::number).collect();
+                tracing::info!(epoch = epoch.0, cells, ?spaces, "removed all keys of flushed spaces");
+            }
             (self.emptied, self.group) = (epoch, store.journal().last());
             core.shared.saving.wake();
             core.shared.free(garbage);

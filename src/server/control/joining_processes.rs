@@ -127,6 +127,7 @@ impl JoiningProcesses {
             TopologyChange::Recover { node, .. }
             | TopologyChange::KeepsValues { node, .. }
             | TopologyChange::Flush { node, .. }
+            | TopologyChange::FlushSpaces { node, .. }
             | TopologyChange::Flushed { node, .. } => {
                 judge_report(core, speaker, *node, WallTime(0))?;
                 Ok(true)

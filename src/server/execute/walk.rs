@@ -8,13 +8,14 @@ use crate::command::keyspace::scan::{Listing, Needs};
 use crate::command::{self, CommandError, Dialect, Reply, Scan};
 use crate::config::work::{self, DRAWN_FROM};
 use crate::message::failure::{Cause, Failure};
-use crate::message::topology::TopologyChange;
+use crate::message::topology::{ProtocolVersions, TopologyChange};
 use crate::protocol::resp::reply;
 use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::LongCommand;
 use crate::server::execute::query::Query;
 use crate::server::net::output::Output;
+use crate::space::{Space, Spaces};
 use crate::store::{Around, ScannedPage};
 use crate::types::Version;
 
@@ -26,7 +27,7 @@ fn steps_of(page: &ScannedPage, key_bytes: usize) -> usize {
 }
 
 /// KEYS, or a page of SCAN.
-struct FromStore(Option<Listing>);
+struct FromStore(Option<Listing>, Space);
 
 impl LongCommand for FromStore {
     fn resume(&mut self, engine: &mut Engine) -> Result<Progress, CommandError> {
@@ -38,10 +39,11 @@ impl LongCommand for FromStore {
                 Needs::Keys(_) | Needs::Turn => return Ok(Progress::Unfinished),
             };
             let (count, mut bytes) = (listing.missing().unwrap_or(usize::MAX), 0);
-            let page = engine.shared.store.scan(cursor, count, engine.clock.wall(), |view| {
-                bytes += view.key().len();
-                listing.add(view.key())
-            });
+            let page =
+                engine.shared.store.scan_in(self.1.into(), cursor, count, engine.clock.wall(), |view| {
+                    bytes += view.key().len();
+                    listing.add(view.key())
+                });
             engine.budget.charge(steps_of(&page, bytes));
             listing.end_page(page.next, page.visited);
         }
@@ -67,19 +69,19 @@ pub(crate) fn write_keys(listing: Listing, out: &mut Output) {
 pub(super) fn run(local: &mut Standalone<'_>, scan: Scan) -> Result<(), CommandError> {
     let dialect = local.dialect;
     match scan {
-        Scan::Page { filter, count, cursor } => {
-            local.run_long(FromStore(Some(Listing::of_page(dialect, filter, cursor, count))))
+        Scan::Page { space, filter, count, cursor } => {
+            local.run_long(FromStore(Some(Listing::of_page(dialect, filter, cursor, count)), space))
         }
-        Scan::Keys(filter) => {
+        Scan::Keys(space, filter) => {
             let bytes_max = local.engine.shared.settings.output_bytes_max();
-            local.run_long(FromStore(Some(Listing::of_all(dialect, filter, bytes_max))))
+            local.run_long(FromStore(Some(Listing::of_all(dialect, filter, bytes_max)), space))
         }
-        Scan::Count => count(local),
-        Scan::Random => {
-            let around = Around::from(fastrand::u64(..));
+        Scan::Count(space) => count(local, space),
+        Scan::Random(space) => {
+            let around = Around::from(fastrand::u64(..)).of(space.into());
             local.run_long(Drawing { dialect, around, seen: 0, drawn: Vec::new() })
         }
-        Scan::Flush => flush(local),
+        Scan::Flush(spaces) => flush(local, spaces),
     }
 }
 
@@ -104,7 +106,7 @@ impl LongCommand for Drawing {
                 self.seen += 1;
                 if fastrand::usize(..self.seen) == 0 {
                     self.drawn.clear();
-                    self.drawn.extend_from_slice(view.key());
+                    self.drawn.extend_from_slice(Space::of(view.key()).1);
                 }
             });
             engine.budget.charge(steps_of(&page, 0));
@@ -125,24 +127,30 @@ impl LongCommand for Drawing {
     }
 }
 
-fn count(local: &mut Standalone<'_>) -> Result<(), CommandError> {
-    let count = local.engine.shared.store.len();
+fn count(local: &mut Standalone<'_>, space: Space) -> Result<(), CommandError> {
+    let count = local.engine.shared.store.counts(space).cells;
     local.engine.ends_turn = true;
     reply::integer(local.out.bytes(), count as i64);
     Ok(())
 }
 
-fn flush(local: &mut Standalone<'_>) -> Result<(), CommandError> {
+fn flush(local: &mut Standalone<'_>, spaces: Spaces) -> Result<(), CommandError> {
     let shared = &local.engine.shared;
     if let Some(cluster) = &shared.cluster {
         let (node, requested_at) = (cluster.own.node, local.engine.time.now());
-        let incarnation = cluster.snapshot().topology.nodes.get(&node).map(|own| own.incarnation);
+        let topology = &cluster.snapshot().topology;
+        let incarnation = topology.nodes.get(&node).map(|own| own.incarnation);
         let incarnation = incarnation.ok_or(Failure::Refused(Cause::NotOpen))?;
-        *local.query =
-            Some(Box::new(Query::ChangeTopology(TopologyChange::Flush { node, incarnation, requested_at })));
+        // Before there are spaces, database 0 has all keys.
+        let change = if topology.protocol < ProtocolVersions::V15 && spaces.contains(Space::DEFAULT) {
+            TopologyChange::Flush { node, incarnation, requested_at }
+        } else {
+            TopologyChange::FlushSpaces { node, incarnation, requested_at, spaces }
+        };
+        *local.query = Some(Box::new(Query::ChangeTopology(change)));
         return Ok(());
     }
-    shared.free(shared.store.clear());
+    shared.free(shared.store.flush(spaces));
     local.engine.ends_turn = true;
     reply::ok(local.out.bytes());
     Ok(())

@@ -110,6 +110,7 @@ pub(crate) fn lost_agreement(world: &World) -> Option<String> {
         | TopologyChange::LeaveOut { .. }
         | TopologyChange::KeepsValues { .. }
         | TopologyChange::Flush { .. }
+        | TopologyChange::FlushSpaces { .. }
         | TopologyChange::Flushed { .. }
         | TopologyChange::ChangeZone { .. }
         | TopologyChange::Recover { .. } => false,

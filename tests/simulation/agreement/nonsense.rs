@@ -54,7 +54,12 @@ fn some_command(random: &mut Rng) -> TopologyChange {
         8 => TopologyChange::PauseRebalances(random.bool()),
         7 => TopologyChange::Recover { node, incarnation, epoch },
         9 => TopologyChange::RevokeReplica { node, epoch },
-        10 => TopologyChange::Flush { node, incarnation, requested_at: Timestamp(near(random, 3)) },
+        10 => TopologyChange::FlushSpaces {
+            node,
+            incarnation,
+            requested_at: Timestamp(near(random, 3)),
+            spaces: annulus::space::Spaces::from_bits(random.u32(..)),
+        },
         11 => TopologyChange::Flushed { node, incarnation, epoch },
         12 => TopologyChange::ChangeZone { epoch, node, zone: "other".parse().expect("a name") },
         6 => {

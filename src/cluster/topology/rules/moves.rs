@@ -262,6 +262,7 @@ impl Topology {
             }
             TopologyChange::BoundStreamed { incarnation, .. }
             | TopologyChange::KeepsValues { incarnation, .. }
+            | TopologyChange::FlushSpaces { incarnation, .. }
             | TopologyChange::Flush { incarnation, .. } => (*incarnation, self.epoch),
             _ => return false,
         };

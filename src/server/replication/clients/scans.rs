@@ -13,6 +13,7 @@ use crate::command::{CommandError, Reply, Scan, ScanEnd};
 use crate::config::link::TICK_INTERVAL;
 use crate::config::work;
 use crate::message::peer::{List, OperationId};
+use crate::message::topology::ProtocolVersions;
 use crate::protocol::page::{self, encode_list};
 use crate::protocol::peer::PeerMessage;
 use crate::server::replication::clients::reply_to::{KeptReply, ReplyTo};
@@ -22,6 +23,7 @@ use crate::server::replication::serving::pages::list;
 use crate::server::replication::serving::requests::next_message;
 use crate::server::session::Presence;
 use crate::server::shared::Shared;
+use crate::space::Space;
 use crate::store::Store;
 use crate::types::{CURSOR_SHIFT, NodeNumber, Timestamp, Version, WallTime};
 
@@ -50,6 +52,7 @@ impl Purpose {
 struct Task {
     reply_to: ReplyTo,
     purpose: Purpose,
+    space: Space,
     page_in_progress: PageInProgress,
     /// Distinguishes its pages from those of earlier scans in the same slot.
     round: u32,
@@ -131,24 +134,28 @@ impl ClusterScans {
         reply_to: ReplyTo,
         scan: Scan,
     ) {
-        let (purpose, cursor) = match scan {
-            Scan::Page { filter, count, cursor } => {
+        let (space, purpose, cursor) = match scan {
+            Scan::Page { space, filter, count, cursor } => {
                 // Clients may send any cursor; one beyond the ring means its end.
                 let cursor = cursor.min(u64::MAX >> CURSOR_SHIFT);
-                (Purpose::List(Box::new(Listing::of_page(reply_to.dialect, filter, cursor, count))), cursor)
+                let listing = Listing::of_page(reply_to.dialect, filter, cursor, count);
+                (space, Purpose::List(Box::new(listing)), cursor)
             }
-            Scan::Keys(filter) => {
+            Scan::Keys(space, filter) => {
                 let bytes_max = shared.settings.output_bytes_max();
-                (Purpose::List(Box::new(Listing::of_all(reply_to.dialect, filter, bytes_max))), 0)
+                (space, Purpose::List(Box::new(Listing::of_all(reply_to.dialect, filter, bytes_max))), 0)
             }
-            Scan::Count => (Purpose::Count, 0),
-            Scan::Random => (Purpose::Draw { turned: false }, fastrand::u64(..) >> CURSOR_SHIFT),
-            Scan::Flush => unreachable!("the topology log carries it out"),
+            Scan::Count(space) => (space, Purpose::Count, 0),
+            Scan::Random(space) => {
+                (space, Purpose::Draw { turned: false }, fastrand::u64(..) >> CURSOR_SHIFT)
+            }
+            Scan::Flush(_) => unreachable!("the topology log carries it out"),
         };
         let page_in_progress = PageInProgress::begin(&operations.view, cursor);
         let task = Task {
             reply_to,
             purpose,
+            space,
             page_in_progress,
             round: 0,
             asked: reply_to.begun,
@@ -177,9 +184,15 @@ impl ClusterScans {
         task.since = if again { task.since } else { now };
         (task.page_in_progress, task.round, task.asked, task.next) =
             (PageInProgress::begin(&operations.view, cursor), round, now, None);
+        let (view, space) = (&operations.view, task.space);
+        if space != Space::DEFAULT && view.protocol < ProtocolVersions::V15 && view.ring.replicas() > 0 {
+            // Such keys cannot exist yet, and nodes of the former release would not understand the request.
+            let page = ClusterPage { next: 0, keys: Vec::new(), total: 0 };
+            return self.take_page(operations, shared, slot, &page, now);
+        }
         let operation = OperationId::Keys { slot: slot as u32, round };
         let (epoch, count) = (operations.view.epoch, task.purpose.page_keys().max(task.cells_min) as u32);
-        let asks = List { operation, epoch, cursor, count };
+        let asks = List { operation, epoch, space, cursor, count };
         let own = operations.view.own;
         for &node in task.page_in_progress.expected().iter().filter(|node| **node != own) {
             encode_list(&asks, operations.outbox.messages.staged[usize::from(node.0)].urgent());
@@ -362,7 +375,7 @@ impl ClusterScans {
                 [] => return self.finish(operations, slot, Reply::Nil),
                 keys => {
                     let drawn = &keys[fastrand::usize(..keys.len())];
-                    return self.finish(operations, slot, Reply::Value(drawn));
+                    return self.finish(operations, slot, Reply::Value(Space::of(drawn).1));
                 }
             },
         };

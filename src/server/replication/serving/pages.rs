@@ -118,12 +118,12 @@ fn page_for(
 
 /// Appends the list of keys that another node has requested to `out`.
 pub(crate) fn list(list: &List, holds: impl Fn(Token) -> bool, store: &Store, out: &mut Vec<u8>) {
-    let mut listing = PageWriter::begin_listing(list.operation, store.live_len() as u64, out);
+    let mut listing = PageWriter::begin_listing(list.operation, store.counts(list.space).keys() as u64, out);
     if list.count == 0 {
         return listing.finish_listing(0);
     }
     let count = (list.count as usize).min(turn::PAGE_KEYS_MAX);
-    let page = store.list(list.cursor, count, holds, |key, cell| {
+    let page = store.list(list.space.into(), list.cursor, count, holds, |key, cell| {
         listing.push_key(key, &cell);
         listing.bytes() < PAGE_BYTES
     });

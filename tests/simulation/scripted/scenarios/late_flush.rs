@@ -39,7 +39,12 @@ fn takes_effect(paused_ms: u64) -> bool {
     voters.run(3_000);
     let (node, requested_at) = (NodeNumber(1), voters.now);
     let incarnation = disk.snapshot.topology.nodes[&node].incarnation;
-    let flush = TopologyChange::Flush { node, incarnation, requested_at };
+    let flush = TopologyChange::FlushSpaces {
+        node,
+        incarnation,
+        requested_at,
+        spaces: annulus::space::Spaces::DATABASES,
+    };
     let leader = voters.logs.iter_mut().find(|log| log.leads()).expect("one was elected");
     leader.ask_in_time(requested_at, &flush, &mut voters.sent);
     voters.now.0 += paused_ms * MS;
