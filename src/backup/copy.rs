@@ -17,6 +17,7 @@ use crate::durability::{CellFileWriter, DiskFile};
 use crate::message::peer::{Cell, Content};
 use crate::message::{Reply, Request};
 use crate::protocol::record::Record;
+use crate::space::{Space, Spaces};
 use crate::store::Records;
 
 /// The size of a backup.
@@ -60,8 +61,9 @@ pub fn back_up<F: DiskFile>(
     description: &BackupDescription,
     done: KeysDone<'_>,
 ) -> Result<Copied, BackupError> {
-    let mut file = description.begin(file)?;
-    let (keys, _) = copy_keys(client, &mut Unmet::default(), &mut file, done)?;
+    let databases = used_databases(client)?;
+    let mut file = description.begin(file, databases)?;
+    let (keys, _) = copy_keys(client, databases, &mut Unmet::default(), &mut file, done)?;
     let bytes = file.end()?;
     Ok(Copied { keys, bytes, written_bytes: bytes })
 }
@@ -76,7 +78,8 @@ pub fn back_up_keys<F: DiskFile>(
     description: &BackupDescription,
     done: KeysDone<'_>,
 ) -> Result<Copied, BackupError> {
-    let (mut file, mut records) = (description.begin(file)?, Records::default());
+    let databases = keys.iter().map(|saved| Space::of(&saved.key).0).collect();
+    let (mut file, mut records) = (description.begin(file, databases)?, Records::default());
     for (count, SavedKey { key, value, expires_at, version }) in (1..).zip(keys) {
         let content = Content::Value { value, expires_at: *expires_at };
         records.push(&Record::Stored { key, cell: Cell { version: version.unwrap_or_default(), content } });
@@ -92,30 +95,41 @@ pub fn back_up_keys<F: DiskFile>(
     Ok(Copied { keys: keys.len() as u64, bytes, written_bytes: bytes })
 }
 
-/// Writes all keys but those that `earlier` has as they are. Returns how many exist, and how many were written.
+/// Database 0, and the others that have a key. One that is empty now has no key that exists during the whole copy.
+pub(super) fn used_databases(client: &mut ClusterClient) -> Result<Spaces, Error> {
+    let mut used = vec![Space::DEFAULT];
+    for database in Spaces::DATABASES.iter().skip(1) {
+        used.extend(client.scan().of_database(database).next().transpose()?.map(|_| database));
+    }
+    Ok(used.into_iter().collect())
+}
+
+/// Writes all keys of these databases but those that `earlier` has as they are. Returns how many exist, and how many
+/// were written.
 pub(super) fn copy_keys<F: DiskFile>(
     client: &mut ClusterClient,
+    databases: Spaces,
     earlier: &mut Unmet,
     file: &mut CellFileWriter<F>,
     done: KeysDone<'_>,
 ) -> Result<(u64, u64), BackupError> {
     let mut copy = Copier { earlier, records: Records::default(), unchanged: 0, written: 0 };
-    let mut cursor = 0;
-    loop {
-        let Reply::Page { cursor: next, keys } = client.call(Request::Scan { cursor, count: PAGE_KEYS })?
-        else {
-            return Err(Error::UnexpectedAnswer.into());
-        };
-        let keys: Vec<Vec<u8>> = keys.list().map(<[u8]>::to_vec).collect();
-        copy.page(client, &keys, file)?;
-        if done(copy.unchanged + copy.written).is_break() {
-            return Err(BackupError::Interrupted);
+    for database in databases.iter() {
+        let mut next = Some(0);
+        while let Some(position) = next {
+            let request = Request::Scan { cursor: database.cursor(position), count: PAGE_KEYS };
+            let Reply::Page { cursor, keys } = client.call(request)? else {
+                return Err(Error::UnexpectedAnswer.into());
+            };
+            let keys: Vec<Vec<u8>> = keys.list().map(|name| database.key(name)).collect();
+            copy.page(client, &keys, file)?;
+            if done(copy.unchanged + copy.written).is_break() {
+                return Err(BackupError::Interrupted);
+            }
+            next = (cursor != 0).then_some(cursor);
         }
-        if next == 0 {
-            return Ok((copy.unchanged + copy.written, copy.written));
-        }
-        cursor = next;
     }
+    Ok((copy.unchanged + copy.written, copy.written))
 }
 
 /// A copy in progress.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::durability::{CellFileError, CellFileReader, CellFileWriter, DiskFile};
 use crate::message::topology::UserRules;
+use crate::space::{Space, Spaces};
 
 /// The rules of each user as ACL LIST shows them, with the hashes of its passwords.
 pub type SavedUsers = BTreeMap<String, UserRules>;
@@ -30,10 +31,20 @@ pub struct BackupDescription {
     pub missing_permille: u16,
 }
 
+/// Whether a backup of these databases needs the format that releases without databases refuse.
+pub(super) fn exceeds_default(databases: Spaces) -> bool {
+    databases.iter().any(|database| database != Space::DEFAULT)
+}
+
 impl BackupDescription {
-    /// Begins a backup in an empty file.
-    pub(super) fn begin<F: DiskFile>(&self, file: F) -> io::Result<CellFileWriter<F>> {
-        CellFileWriter::begin_backup(file, fastrand::u64(..), &serde_json::to_vec(self)?)
+    /// Begins a backup of these databases in an empty file.
+    pub(super) fn begin<F: DiskFile>(&self, file: F, databases: Spaces) -> io::Result<CellFileWriter<F>> {
+        CellFileWriter::begin_backup(
+            file,
+            fastrand::u64(..),
+            &serde_json::to_vec(self)?,
+            exceeds_default(databases),
+        )
     }
 
     /// Reads it from a file that was just opened; `None` if its format has no description.

@@ -11,6 +11,7 @@ use super::layers::Layers;
 use super::rdb::{RdbError, RdbReader};
 use super::saved_key::SavedKey;
 use crate::durability::{CellFileError, CellFileReader, DiskFile, NO_SEGMENT};
+use crate::space::Space;
 
 /// An entry of a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,7 +22,7 @@ pub enum Found {
     LeftOut(LeftOut),
 }
 
-/// Why a key of an RDB file is left out.
+/// Why a key of a file is left out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
 pub enum LeftOut {
     /// Its type, which is not that of a string.
@@ -30,6 +31,23 @@ pub enum LeftOut {
     /// Its database.
     #[error("database {0}")]
     Database(u64),
+    /// Its name, which would make it a key of another database.
+    #[error("reserved name")]
+    Reserved,
+}
+
+impl SavedKey {
+    /// Turns a key that has only its name into an entry of this database.
+    #[must_use]
+    pub fn placed_in(self, database: Space) -> Found {
+        if database != Space::DEFAULT {
+            Found::Key(Self { key: database.key(&self.key), ..self })
+        } else if Space::of(&self.key).0 == database {
+            Found::Key(self)
+        } else {
+            Found::LeftOut(LeftOut::Reserved)
+        }
+    }
 }
 
 /// Why a file cannot be read.
@@ -114,11 +132,12 @@ pub enum KeyFile<F> {
 }
 
 impl<F: DiskFile + Read> KeyFile<F> {
-    /// Opens a file from its beginning. Of an RDB file, the keys of one database are returned.
+    /// Opens a file from its beginning. Of an RDB file, only the keys of `database` are returned, if there is one; see
+    /// [`RdbReader::open`].
     ///
     /// # Errors
     /// [`KeyFileError`], here and below.
-    pub fn open(file: F, database: u64) -> Result<Self, KeyFileError> {
+    pub fn open(file: F, database: Option<u64>) -> Result<Self, KeyFileError> {
         let mut beginning =
             vec![0; file.length().map_err(CellFileError::Io)?.min(BEGINNING_BYTES as u64) as usize];
         DiskFile::read(&file, 0, &mut beginning).map_err(CellFileError::Io)?;

@@ -13,8 +13,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::copy::{BackupError, Copied, KeysDone, copy_keys};
-use super::description::BackupDescription;
+use super::copy::{BackupError, Copied, KeysDone, copy_keys, used_databases};
+use super::description::{BackupDescription, exceeds_default};
 use super::draft::{Draft, create_new, directory_of};
 use super::file::{Found, KeyFile, KeyFileError};
 use super::layers::{Layers, Unmet};
@@ -148,8 +148,14 @@ pub fn back_up_changes(
 ) -> Result<Copied, BackupError> {
     let part = Part::new(earlier.parts.len() as u64 + 1, 1, fastrand::u64(..));
     let changes = Draft::create(directory_of(path))?;
-    let mut file = CellFileWriter::begin(changes.file()?, part.id, part.snapshot)?;
-    let (keys, written) = copy_keys(client, &mut earlier.keys, &mut file, done)?;
+    let databases = used_databases(client)?;
+    let mut file = CellFileWriter::begin_backup_part(
+        changes.file()?,
+        part.id,
+        part.snapshot,
+        exceeds_default(databases),
+    )?;
+    let (keys, written) = copy_keys(client, databases, &mut earlier.keys, &mut file, done)?;
     let cells = written + earlier.write_removals(&mut file)?;
     let mut written_bytes = file.end()?;
     // A directory cannot be without a name, so it is made when the long work is done.
@@ -162,7 +168,7 @@ pub fn back_up_changes(
     } else {
         written_bytes = 0;
     }
-    description.begin(create_new(&directory.join(DESCRIPTION))?)?.end()?;
+    description.begin(create_new(&directory.join(DESCRIPTION))?, databases)?.end()?;
     list.write(create_new(&directory.join(LIST))?, fastrand::u64(..))?;
     draft.publish(path)?;
     Ok(Copied { keys, bytes: list.bytes(), written_bytes })

@@ -3,7 +3,7 @@
 //! Invariant: of the cells of a key the one with the highest version counts, also if it is a tombstone or has expired.
 //! The order of the sources does not matter. Two kinds of removal leave no cell, and are told from the topologies:
 //!
-//! - A node that has missed a flush has only flushed keys, so it is left out.
+//! - A node that has missed a flush has only flushed keys in those databases, so they are left out.
 //! - Tombstones are collected without nodes that were revoked, removed or replaced, or that no longer own the key. So a
 //!   key that only such an outdated node has counts as removed if an up-to-date replica of it is among the sources.
 //!   Between up-to-date replicas absence proves nothing: one of them may just have missed the write.
@@ -14,8 +14,9 @@ use std::collections::hash_map::Entry;
 use super::saved_key::SavedKey;
 use crate::cluster::ring::Ring;
 use crate::message::peer::{Cell, Content, Rank};
-use crate::message::topology::{NodeState, Topology};
-use crate::types::{Epoch, KeyHash, NodeNumber, WallTime};
+use crate::message::topology::{Flush, NodeState, Topology};
+use crate::space::{Space, Spaces};
+use crate::types::{KeyHash, NodeNumber, WallTime};
 
 /// What a node of a cluster knew about that cluster.
 #[derive(Clone, Debug)]
@@ -58,11 +59,12 @@ pub struct DifferentClusters(pub usize, pub usize);
 pub enum Standing {
     /// It has every write and every removal that it has acknowledged.
     UpToDate,
-    /// Its cells count, but it may lack some: it was recovering, or its files are damaged.
+    /// Its cells count, but it may lack some: it was recovering, its files are damaged, or it has missed the flush of
+    /// some databases.
     Incomplete,
     /// It may have keys whose removal the others have forgotten.
     Outdated,
-    /// It has missed a flush.
+    /// It has missed a flush of every database.
     Flushed,
 }
 
@@ -82,6 +84,8 @@ pub struct Merge {
     newest: Option<(Topology, Ring, Option<Ring>)>,
     /// The standing of each source, and its number if it is a node of that topology.
     sources: Vec<(Standing, Option<NodeNumber>)>,
+    /// The databases whose last flush each source has missed.
+    missed: Vec<Spaces>,
     cells: HashMap<Vec<u8>, NewestCell>,
 }
 
@@ -112,7 +116,12 @@ impl Merge {
         // `--force-new-cluster` keeps the hash seed, changes the id and skips epochs. The old cluster has the keys.
         let Some((first, oldest)) = members().min_by_key(|(_, member)| member.latest.epoch) else {
             let sources = origins.iter().map(|origin| (standing_alone(origin, origins), None)).collect();
-            return Ok(Self { newest: None, sources, cells: HashMap::new() });
+            return Ok(Self {
+                newest: None,
+                sources,
+                missed: vec![Spaces::default(); origins.len()],
+                cells: HashMap::new(),
+            });
         };
         if let Some((other, _)) = members().find(|(_, it)| it.latest.hash_seed != oldest.latest.hash_seed) {
             return Err(DifferentClusters(first, other));
@@ -121,15 +130,22 @@ impl Merge {
         let all: Vec<&MemberOrigin> = members().map(|(_, member)| member).filter(is_of_cluster).collect();
         let known = all.iter().map(|member| &member.committed);
         let newest = known.max_by_key(|it| (it.epoch, it.users.revision)).unwrap_or(&oldest.committed);
-        let source = |origin: &CellOrigin| match origin.member() {
-            Some(member) if has_missed(newest.flush.epoch, member, &all) => (Standing::Flushed, None),
-            Some(member) if is_of_cluster(&member) => {
-                (standing_in(newest, member, &all), Some(member.number))
-            }
+        let missed_by = |member| {
+            Spaces::DATABASES.iter().filter(|it| has_missed(&newest.flush, *it, member, &all)).collect()
+        };
+        let missed: Vec<Spaces> =
+            origins.iter().map(|origin| origin.member().map(missed_by).unwrap_or_default()).collect();
+        let source = |(origin, missed): (&CellOrigin, &Spaces)| match origin.member() {
+            Some(_) if *missed == Spaces::DATABASES => (Standing::Flushed, None),
+            Some(member) if is_of_cluster(&member) => match standing_in(newest, member, &all) {
+                Standing::UpToDate if !missed.is_empty() => (Standing::Incomplete, Some(member.number)),
+                standing => (standing, Some(member.number)),
+            },
             _ => (Standing::Incomplete, None),
         };
         Ok(Self {
-            sources: origins.iter().map(source).collect(),
+            sources: origins.iter().zip(&missed).map(source).collect(),
+            missed,
             newest: Some((newest.clone(), newest.ring(), newest.next_ring())),
             cells: HashMap::new(),
         })
@@ -143,10 +159,13 @@ impl Merge {
         }
     }
 
-    /// Adds a cell of a source.
+    /// Adds a cell of a source, unless it belongs to an internal space or was flushed.
     pub fn add(&mut self, source: usize, key: &[u8], cell: Cell<'_>) {
+        let (space, _) = Space::of(key);
+        if !space.is_database() || self.missed[source].contains(space) {
+            return;
+        }
         let is_doubtful = match (self.sources[source], &self.newest) {
-            ((Standing::Flushed, _), _) => return,
             ((Standing::Outdated, _), _) => true,
             ((_, Some(node)), Some((topology, ring, next))) => {
                 let token = KeyHash::of(key, topology.hash_seed).token();
@@ -175,7 +194,7 @@ impl Merge {
     /// Ends the merge. Keys that have expired by `now` are left out.
     #[must_use]
     pub fn finish(self, now: WallTime) -> MergedKeys {
-        let Self { newest, sources, cells } = self;
+        let Self { newest, sources, cells, .. } = self;
         let is_up_to_date = |node: &&NodeNumber| sources.contains(&(Standing::UpToDate, Some(**node)));
         let replicas = |list: &[NodeNumber]| list.iter().filter(is_up_to_date).count();
         let is_covered = |key: &[u8]| match &newest {
@@ -212,17 +231,18 @@ impl Merge {
     }
 }
 
-/// Whether a node has not emptied its store for the flush of this epoch.
-fn has_missed(flush: Epoch, member: &MemberOrigin, all: &[&MemberOrigin]) -> bool {
-    // A node reports after it has emptied its store, so an entry that is not committed shows that too.
-    let has_reported = |known: &MemberOrigin| {
-        known.latest.flush.epoch >= flush && !known.latest.flush.pending.contains(&member.number)
-            || known.committed.flush.epoch >= flush && !known.committed.flush.pending.contains(&member.number)
-    };
+/// Whether a node has not emptied a database for the last flush of it that `newest` knows.
+fn has_missed(newest: &Flush, database: Space, member: &MemberOrigin, all: &[&MemberOrigin]) -> bool {
+    let flush = newest.epoch_of(database);
+    let shows_report =
+        |known: &Flush| known.epoch >= flush && !known.owed_by(member.number).contains(database);
+    // A node reports after it has emptied the database, so an entry that is not committed shows that too.
+    let has_reported =
+        |known: &MemberOrigin| shows_report(&known.latest.flush) || shows_report(&known.committed.flush);
     member.latest.flush.epoch < flush || !(has_reported(member) || all.iter().copied().any(has_reported))
 }
 
-/// The standing of a node that has missed no flush.
+/// The standing of a node, apart from flushes.
 fn standing_in(newest: &Topology, member: &MemberOrigin, all: &[&MemberOrigin]) -> Standing {
     let nodes = (newest.nodes.get(&member.number), member.latest.nodes.get(&member.number));
     let (Some(last), Some(own)) = nodes else { return Standing::Outdated };

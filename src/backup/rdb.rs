@@ -12,6 +12,7 @@ use std::io::{self, Read};
 use super::crc64::Checksummed;
 use super::file::{Found, LeftOut};
 use super::saved_key::SavedKey;
+use crate::space::Space;
 use crate::types::WallTime;
 
 /// Why an RDB file cannot be read.
@@ -70,20 +71,21 @@ pub struct RdbReader<R> {
     /// Valkey uses a number for another type than Redis.
     is_valkey: bool,
     version: u32,
-    /// The database of the present key, and the one whose keys are returned.
+    /// The database of the present key, and the only one whose keys are returned.
     database: u64,
-    wanted: u64,
+    wanted: Option<u64>,
     /// The number of fields of each template of hashes, by its id.
     templates: HashMap<u64, u64>,
 }
 
 impl<R: Read> RdbReader<R> {
-    /// Reads the beginning of a file. Keys of the database `wanted` will be returned.
+    /// Reads the beginning of a file. If one database is `wanted`, its keys will be returned as those of database 0;
+    /// otherwise those of databases 0 to 15, each in its own.
     ///
     /// # Errors
     /// [`RdbError`], here and below.
-    pub fn open(input: R, wanted: u64) -> Result<Self, RdbError> {
-        let input = Checksummed::new(input);
+    pub fn open(input: R, wanted: impl Into<Option<u64>>) -> Result<Self, RdbError> {
+        let (input, wanted) = (Checksummed::new(input), wanted.into());
         let mut reader =
             Self { input, is_valkey: false, version: 0, database: 0, wanted, templates: HashMap::new() };
         let begin: [u8; 9] = reader.bytes()?;
@@ -134,18 +136,25 @@ impl<R: Read> RdbReader<R> {
                 253 => expires_at = Some(WallTime(1000 * u64::from(u32::from_le_bytes(self.bytes()?)))),
                 254 => self.database = self.number()?,
                 255 => return self.end(),
-                0 if self.database == self.wanted => {
-                    let (key, value) = (self.string()?, self.string()?);
-                    return Ok(Some(Found::Key(SavedKey { key, value, expires_at, version: None })));
-                }
-                _ => {
-                    let named = self.skip(kind)?;
-                    let is_wanted = self.database == self.wanted;
-                    let why = if is_wanted { LeftOut::Type(named) } else { LeftOut::Database(self.database) };
-                    return Ok(Some(Found::LeftOut(why)));
-                }
+                _ => return self.read_key(kind, expires_at).map(Some),
             }
         }
+    }
+
+    /// Reads a key with a value of this kind.
+    fn read_key(&mut self, kind: u8, expires_at: Option<WallTime>) -> Result<Found, RdbError> {
+        let space = match self.wanted {
+            Some(wanted) => (wanted == self.database).then_some(Space::DEFAULT),
+            None => Space::database(self.database.cast_signed()),
+        };
+        let (0, Some(space)) = (kind, space) else {
+            let named = self.skip(kind)?;
+            return Ok(Found::LeftOut(
+                space.map_or(LeftOut::Database(self.database), |_| LeftOut::Type(named)),
+            ));
+        };
+        let (name, value) = (self.string()?, self.string()?);
+        Ok(SavedKey { key: name, value, expires_at, version: None }.placed_in(space))
     }
 
     /// Reads a property of the file.

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use super::saved_key::SavedKey;
 use crate::client::{ClusterClient, Error, Operations, is_absent};
 use crate::message::{Condition, ExpiryChange, Refusal, Request};
+use crate::space::Space;
 use crate::types::WallTime;
 
 /// Number of keys that are sent together.
@@ -62,13 +63,19 @@ impl Restored {
 
 /// Why a key was not written.
 #[derive(Debug, thiserror::Error)]
-#[error("the key {key:?} was not restored: {error}")]
+#[error("the key {key:?}{} was not restored: {error}", place_of(*.database))]
 pub struct RestoreError {
     /// The key, as text.
     pub key: String,
+    /// Its database.
+    pub database: Space,
     /// The last error.
     #[source]
     pub error: Error,
+}
+
+fn place_of(database: Space) -> String {
+    if database == Space::DEFAULT { String::new() } else { format!(" of database {}", database.number()) }
 }
 
 /// Writes keys to a cluster, many at a time.
@@ -157,8 +164,8 @@ impl<'c> Restorer<'c> {
             }
         }
         if let Some((index, error)) = failed {
-            let key = String::from_utf8_lossy(&waiting[index].key).into_owned();
-            return Err(RestoreError { key, error });
+            let (database, name) = Space::of(&waiting[index].key);
+            return Err(RestoreError { key: String::from_utf8_lossy(name).into_owned(), database, error });
         }
         waiting.clear();
         self.waiting_bytes = 0;

@@ -10,7 +10,7 @@ pub(super) const LONG_BYTES: usize = 64 << 10;
 /// A key in a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SavedKey {
-    /// The key.
+    /// The stored key, which tells its database.
     pub key: Vec<u8>,
     /// Its value.
     pub value: Vec<u8>,

@@ -21,6 +21,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use serde_json::json;
 
+use super::database::Database;
 use super::output::CliError;
 use super::output::{EXIT_NO, print};
 use super::target::Target;
@@ -79,6 +80,9 @@ pub enum ClusterCommand {
     Explain {
         /// The key.
         key: OsString,
+        /// Its database.
+        #[command(flatten)]
+        database: Database,
         /// Which node to ask.
         #[command(flatten)]
         target: Target,
@@ -248,7 +252,9 @@ impl ClusterCommand {
             Self::Wait { nodes, target } => wait::settled(target, nodes),
             Self::OkToStop { nodes, waiting } => wait::ok_to_stop(waiting, nodes),
             Self::Ring { target } => placement::ring(target),
-            Self::Explain { key, target } => placement::explain(key.as_bytes(), target),
+            Self::Explain { key, database, target } => {
+                placement::explain(&database.key(key.as_bytes(), target)?, target)
+            }
             Self::Leader { target } => {
                 let cluster = describe(target)?;
                 let value = json!({ "leader": cluster.leader, "term": cluster.term });

@@ -14,6 +14,7 @@ use crate::backup::{Found, SavedKey};
 use crate::message::peer::Content;
 use crate::protocol::resp::reply::{array_head, bulk};
 use crate::server::{adopt_values, read_values};
+use crate::space::Space;
 use crate::store::Store;
 use crate::types::WallTime;
 
@@ -39,8 +40,32 @@ pub struct Inspect {
     json: bool,
 }
 
-/// Appends a key with its value and expiry time.
-type KeyFormat = fn(&mut Vec<u8>, &[u8], &[u8], Option<WallTime>);
+/// How keys are printed.
+#[derive(Clone, Copy)]
+enum KeyFormat {
+    /// As commands; it has the database that they have selected.
+    Commands(Space),
+    Lines,
+}
+
+impl KeyFormat {
+    /// Appends a stored key with its value and expiry time, unless it belongs to an internal space.
+    fn put(&mut self, out: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<WallTime>) {
+        let (database, name) = Space::of(key);
+        match self {
+            _ if !database.is_database() => {}
+            Self::Lines => put_line(out, database, name, value, expires_at),
+            Self::Commands(selected) => {
+                if std::mem::replace(selected, database) != database {
+                    array_head(out, 2);
+                    bulk(out, b"SELECT");
+                    bulk(out, database.number().to_string().as_bytes());
+                }
+                put_command(out, name, value, expires_at);
+            }
+        }
+    }
+}
 
 /// How much is written at once.
 const PART_BYTES: usize = 1 << 20;
@@ -48,7 +73,11 @@ const PART_BYTES: usize = 1 << 20;
 impl Inspect {
     /// How keys are printed, if they are.
     fn format(&self) -> Option<KeyFormat> {
-        if self.dump { Some(put_line) } else { self.commands.then_some(put_command) }
+        if self.dump {
+            Some(KeyFormat::Lines)
+        } else {
+            self.commands.then_some(KeyFormat::Commands(Space::DEFAULT))
+        }
     }
 
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
@@ -64,8 +93,8 @@ impl Inspect {
         if self.adopt {
             adopt_values(&self.path).map_err(|error| failed(&error))?;
         }
-        if let Some(put) = self.format() {
-            print_keys(&store, put)?;
+        if let Some(format) = self.format() {
+            print_keys(&store, format)?;
             return Ok(ExitCode::SUCCESS);
         }
         let (keys, expiring) = (store.live_len(), store.expiring_len());
@@ -91,15 +120,15 @@ impl Inspect {
         if self.adopt {
             return Err(CliError::Usage("--adopt is for the --data-dir of a node".into()));
         }
-        let source = KeySource::of_file(&self.path, 0)?;
-        let contents = source.check(self.json)?;
-        let Some(put) = self.format() else {
+        let source = KeySource::of_file(&self.path)?;
+        let contents = source.check(None, self.json)?;
+        let Some(mut format) = self.format() else {
             return print(self.json, &contents.json(), || format!("{contents}\nthe file is intact"));
         };
         let mut out = Vec::new();
-        for found in source.keys()? {
+        for found in source.keys(None)? {
             if let Found::Key(SavedKey { key, value, expires_at, .. }) = found? {
-                put(&mut out, &key, &value, expires_at);
+                format.put(&mut out, &key, &value, expires_at);
             }
             if out.len() >= PART_BYTES {
                 write(&out)?;
@@ -122,17 +151,21 @@ fn put_command(out: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<W
 }
 
 /// Appends a line of JSON.
-fn put_line(out: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<WallTime>) {
+fn put_line(out: &mut Vec<u8>, database: Space, key: &[u8], value: &[u8], expires_at: Option<WallTime>) {
     let shown = |bytes| str::from_utf8(bytes).map_or_else(|_| json!(bytes), |text| json!(text));
-    let line = json!({ "key": shown(key), "value": shown(value), "expires_ms": expires_at.map(|at| at.0) });
+    let mut line =
+        json!({ "key": shown(key), "value": shown(value), "expires_ms": expires_at.map(|at| at.0) });
+    if database != Space::DEFAULT {
+        line["database"] = database.number().into();
+    }
     out.extend_from_slice(format!("{line}\n").as_bytes());
 }
 
-fn print_keys(store: &Store, put: KeyFormat) -> io::Result<()> {
+fn print_keys(store: &Store, mut format: KeyFormat) -> io::Result<()> {
     let mut out = Vec::new();
     each_cell(store, |key, cell| {
         if let Content::Value { value, expires_at } = cell.content {
-            put(&mut out, key, value, expires_at);
+            format.put(&mut out, key, value, expires_at);
         }
         if out.len() >= PART_BYTES { write(&std::mem::take(&mut out)) } else { Ok(()) }
     })?;

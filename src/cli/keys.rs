@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
+use super::database::Database;
 use super::output::CliError;
 use super::output::{EXIT_NO, bytes_as_json, escaped, print, write};
 use super::target::Target;
@@ -22,6 +23,9 @@ use crate::types::{Level, Version};
 pub struct RequestOptions {
     #[command(flatten)]
     target: Target,
+
+    #[command(flatten)]
+    database: Database,
 
     /// Consistency level: one, quorum, all or linearizable [default: quorum]. `incr`, `cas` and `--if-absent` are
     /// always linearizable.
@@ -95,12 +99,15 @@ pub enum KeyCommand {
         #[command(flatten)]
         options: RequestOptions,
     },
-    /// Prints all keys of the cluster, one per line.
+    /// Prints all keys of a database, one per line.
     #[command(after_help = "Example:\n  annulus scan --prefix user:")]
     Scan {
         /// Only keys with this prefix.
         #[arg(long, default_value = "")]
         prefix: OsString,
+        /// Which database to list.
+        #[command(flatten)]
+        database: Database,
         /// Which node to ask.
         #[command(flatten)]
         target: Target,
@@ -112,6 +119,11 @@ fn parse_level(text: &str) -> Result<Level, &'static str> {
 }
 
 impl RequestOptions {
+    /// The stored key of a name.
+    fn key(&self, name: &OsString) -> Result<Vec<u8>, CliError> {
+        self.database.key(name.as_bytes(), &self.target)
+    }
+
     fn connect(&self) -> Result<ClusterClient, CliError> {
         let mut client = self.target.connect()?;
         client.set_level(self.level);
@@ -122,26 +134,26 @@ impl RequestOptions {
 impl KeyCommand {
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
         match self {
-            Self::Get { key, options } => get(key.as_bytes(), options),
+            Self::Get { key, options } => get(&options.key(key)?, options),
             Self::Put { key, value, ttl_ms, if_absent, options } => {
                 let condition = if *if_absent { Condition::Absent } else { Condition::Always };
                 let expiry = ttl_ms.map_or(ExpiryChange::Clear, |ttl| ExpiryChange::AfterMs(ttl.get()));
-                put(key.as_bytes(), value, condition, expiry, options)
+                put(&options.key(key)?, value, condition, expiry, options)
             }
             Self::Cas { key, expected, value, options } => {
-                put(key.as_bytes(), value, Condition::VersionIs(*expected), ExpiryChange::Keep, options)
+                put(&options.key(key)?, value, Condition::VersionIs(*expected), ExpiryChange::Keep, options)
             }
             Self::Remove { key, options } => {
-                let existed = options.connect()?.remove(key.as_bytes())?;
+                let existed = options.connect()?.remove(&options.key(key)?)?;
                 let words = if existed { "removed" } else { "there was no such key" };
                 print(options.target.json, &json!({ "existed": existed }), || words.into())?;
                 Ok(if existed { ExitCode::SUCCESS } else { EXIT_NO.into() })
             }
             Self::Incr { key, delta, options } => {
-                let sum = options.connect()?.increment(key.as_bytes(), *delta)?;
+                let sum = options.connect()?.increment(&options.key(key)?, *delta)?;
                 print(options.target.json, &json!({ "value": sum }), || sum.to_string())
             }
-            Self::Scan { prefix, target } => scan(prefix.as_bytes(), target),
+            Self::Scan { prefix, database, target } => scan(prefix.as_bytes(), database, target),
         }
     }
 }
@@ -214,10 +226,10 @@ fn read_value() -> Result<Vec<u8>, CliError> {
     Ok(bytes)
 }
 
-fn scan(prefix: &[u8], target: &Target) -> Result<ExitCode, CliError> {
+fn scan(prefix: &[u8], database: &Database, target: &Target) -> Result<ExitCode, CliError> {
     let mut client = target.connect()?;
     let (mut page, is_terminal) = (Vec::new(), io::stdout().is_terminal());
-    for key in client.scan() {
+    for key in client.scan().of_database(database.space(target)?) {
         let key = key?;
         if !key.starts_with(prefix) {
             continue;

@@ -26,6 +26,7 @@
 //! ```
 
 use crate::config::client::BUFFER_BYTES_KEPT;
+use crate::space::Space;
 
 mod cluster;
 #[cfg(feature = "cli")]
@@ -333,7 +334,7 @@ impl Client {
         };
         let limits = &self.options.limits;
         let frame_bytes = REQUEST_OVERHEAD_BYTES_MAX as usize + key.len() + value.len();
-        let field = if key.len() > limits.key_bytes_max as usize {
+        let field = if Space::of(key).1.len() > limits.key_bytes_max as usize {
             Field::Key
         } else if value.len() > limits.value_bytes_max as usize && !matches!(request, Request::Batch(_)) {
             Field::Value

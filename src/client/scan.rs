@@ -6,11 +6,13 @@
 use super::{Error, Operations, wrong_kind};
 use crate::config::client::PAGE_KEYS;
 use crate::message::{Reply, Request};
+use crate::space::Space;
 
 /// An iterator over keys. An error ends it.
 #[derive(Debug)]
 pub struct Scan<'c, C> {
     client: &'c mut C,
+    database: Space,
     /// Where the next page begins; `None` after the last.
     cursor: Option<u64>,
     page: std::vec::IntoIter<Vec<u8>>,
@@ -18,11 +20,17 @@ pub struct Scan<'c, C> {
 
 impl<'c, C: Operations> Scan<'c, C> {
     pub(super) fn new(client: &'c mut C) -> Self {
-        Self { client, cursor: Some(0), page: Vec::new().into_iter() }
+        Self { client, database: Space::DEFAULT, cursor: Some(0), page: Vec::new().into_iter() }
+    }
+
+    /// Returns a scan of the names in another database than 0.
+    #[must_use]
+    pub fn of_database(self, database: Space) -> Self {
+        Self { database, ..Self::new(self.client) }
     }
 
     fn turn_page(&mut self, cursor: u64) -> Result<(), Error> {
-        match self.client.call(Request::Scan { cursor, count: PAGE_KEYS })? {
+        match self.client.call(Request::Scan { cursor: self.database.cursor(cursor), count: PAGE_KEYS })? {
             Reply::Page { cursor, keys } => {
                 self.cursor = Some(cursor).filter(|&cursor| cursor != 0);
                 self.page = keys.list().map(<[u8]>::to_vec).collect::<Vec<_>>().into_iter();

@@ -11,14 +11,16 @@ use clap::Args;
 use serde_json::json;
 
 use super::progress::Progress;
-use super::source::KeySource;
+use super::source::{Chosen, Entries, KeySource};
 use super::users::{UserRestoration, are_initial};
 use crate::backup::{Existing, Found, KEYS_AT_ONCE, Restored, Restorer, count_absent};
 use crate::cli::clock::wall_time;
+use crate::cli::database::{check_offered, parse_database};
 use crate::cli::output::{CliError, EXIT_PART, print};
 use crate::cli::target::Target;
 use crate::client::{self, ClusterClient, CommandReply};
 use crate::message::Refusal;
+use crate::space::Space;
 use crate::types::Level;
 
 /// Options of the `restore` command.
@@ -34,9 +36,13 @@ pub struct Restore {
     /// Restore the users too, with their passwords.
     #[arg(long)]
     users: bool,
-    /// The database of an RDB file whose keys are restored.
-    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
-    database: u64,
+    /// Restore only the keys of this database of the source, into database 0. Without this option, each of the
+    /// databases 0 to 15 is restored into itself.
+    #[arg(long, short = 'n', value_name = "NUMBER")]
+    database: Option<u64>,
+    /// Restore the keys of `--database` into this database instead of 0.
+    #[arg(long, value_name = "NUMBER", requires = "database", value_parser = parse_database)]
+    into: Option<Space>,
     /// Exit with 0 although keys of other types or databases were left out.
     #[arg(long)]
     skip_other: bool,
@@ -49,9 +55,16 @@ pub struct Restore {
 }
 
 impl Restore {
+    fn chosen(&self) -> Option<Chosen> {
+        self.database.map(|from| Chosen { from, into: self.into.unwrap_or_default() })
+    }
+
     pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
-        let source = KeySource::of(&self.file, self.database, self.accept_loss, self.target.json)?;
-        let contents = source.check(self.target.json)?;
+        let source = KeySource::of(&self.file, self.accept_loss, self.target.json)?;
+        let contents = source.check(self.chosen(), self.target.json)?;
+        if contents.has_databases() {
+            check_offered(&self.target)?;
+        }
         let (users, missing_permille, mut remarks) = match &source {
             KeySource::Directories { users, missing_permille, remarks, .. } => {
                 (users.as_ref(), *missing_permille, remarks.clone())
@@ -111,7 +124,7 @@ impl Restore {
         let existing = if self.replace { Existing::Replace } else { Existing::Keep };
         let mut restorer = Restorer::new(&mut client, existing, wall_time());
         let mut write_all = || -> Result<(), Box<dyn Error>> {
-            for found in source.keys()? {
+            for found in source.keys(self.chosen())? {
                 let Found::Key(key) = found? else { continue };
                 restorer.add(key)?;
                 let Restored { written, kept, expired, too_large, .. } = restorer.restored();
@@ -122,8 +135,13 @@ impl Restore {
             Ok(restorer.finish()?)
         };
         let (written, restored) = (write_all(), restorer.restored());
-        let absent = written
-            .and_then(|()| if may_evict { absent_keys(source, &mut client, &mut progress) } else { Ok(0) });
+        let absent = written.and_then(|()| {
+            if may_evict {
+                absent_keys(source.keys(self.chosen())?, &mut client, &mut progress)
+            } else {
+                Ok(0)
+            }
+        });
         let absent = absent.map_err(|error| match restored.written {
             0 if !restored.in_doubt => CliError::NotDone(error.to_string()),
             done => {
@@ -156,11 +174,11 @@ fn info_field(target: &Target, section: &str, name: &str) -> Option<String> {
 
 /// Counts the keys of a source that the cluster lacks. A cache accepts every write, and evicts earlier ones for it.
 fn absent_keys(
-    source: &KeySource,
+    entries: Entries<'_>,
     client: &mut ClusterClient,
     progress: &mut Progress,
 ) -> Result<u64, Box<dyn Error>> {
-    let (mut entries, mut absent, mut checked) = (source.keys()?.peekable(), 0, 0);
+    let (mut entries, mut absent, mut checked) = (entries.peekable(), 0, 0);
     while entries.peek().is_some() {
         let (mut keys, mut expiring) = (Vec::new(), Vec::new());
         for found in entries.by_ref().take(KEYS_AT_ONCE) {

@@ -35,7 +35,7 @@ impl Worth {
     /// Adds the keys of a backup, up to an error.
     fn add(&mut self, path: &Path) -> Result<(), CliError> {
         let now = wall_time();
-        for found in KeySource::of_file(path, 0)?.keys()? {
+        for found in KeySource::of_file(path)?.keys(None)? {
             if let Found::Key(saved) = found?
                 && saved.expires_at.is_none_or(|at| at > now)
             {

@@ -21,17 +21,37 @@ use crate::backup::{
 };
 use crate::cli::output::CliError;
 use crate::message::peer::Cell;
+use crate::space::Space;
 use crate::store::Store;
 use crate::types::Token;
 
 /// Something with keys.
 pub(crate) enum KeySource {
-    /// A backup or an RDB file, of which one database is read. The draft is the copy of a pipe.
-    File { path: PathBuf, file: File, database: u64, _copy: Option<Draft> },
+    /// A backup or an RDB file. The draft is the copy of a pipe.
+    File { path: PathBuf, file: File, _copy: Option<Draft> },
     /// The directory of an incremental backup.
     Incremental(PathBuf),
     /// What was merged from the directories of nodes.
     Directories { keys: Vec<SavedKey>, users: Option<SavedUsers>, missing_permille: u16, remarks: String },
+}
+
+/// The only database of a source that is read, and the one that its keys are moved to.
+#[derive(Clone, Copy)]
+pub(crate) struct Chosen {
+    pub(crate) from: u64,
+    pub(crate) into: Space,
+}
+
+impl Chosen {
+    fn apply(self, found: Found) -> Found {
+        let Found::Key(saved) = found else { return found };
+        match Space::of(&saved.key) {
+            (database, name) if u64::from(database.number()) == self.from => {
+                SavedKey { key: name.to_vec(), ..saved }.placed_in(self.into)
+            }
+            (database, _) => Found::LeftOut(LeftOut::Database(database.number().into())),
+        }
+    }
 }
 
 /// The entries of a source, until its end or an error.
@@ -102,15 +122,10 @@ fn copy_of(path: &Path, mut pipe: File) -> Result<Draft, CliError> {
 
 impl KeySource {
     /// Opens one file or backup, or reads the directories of any number of nodes.
-    pub(super) fn of(
-        paths: &[PathBuf],
-        database: u64,
-        accepts_loss: bool,
-        json: bool,
-    ) -> Result<Self, CliError> {
+    pub(super) fn of(paths: &[PathBuf], accepts_loss: bool, json: bool) -> Result<Self, CliError> {
         match (paths, paths.iter().find(|path| !is_data_dir(path))) {
             (_, None) => survivors::read_directories(paths, accepts_loss, &mut Progress::new(json)),
-            ([path], _) if !accepts_loss => Self::of_file(path, database),
+            ([path], _) if !accepts_loss => Self::of_file(path),
             (_, Some(path)) => {
                 path.metadata().map_err(|error| unreadable(path, &error))?;
                 Err(CliError::Usage(format!(
@@ -122,7 +137,7 @@ impl KeySource {
     }
 
     /// Opens a backup or an RDB file; `-` is standard input.
-    pub(crate) fn of_file(path: &Path, database: u64) -> Result<Self, CliError> {
+    pub(crate) fn of_file(path: &Path) -> Result<Self, CliError> {
         let failed = |error: io::Error| unreadable(path, &error);
         if is_incremental(path) {
             return Ok(Self::Incremental(path.into()));
@@ -145,43 +160,58 @@ impl KeySource {
         };
         let file = file.map_err(failed)?;
         if file.metadata().map_err(failed)?.is_file() {
-            return Ok(Self::File { path: path.into(), file, database, _copy: None });
+            return Ok(Self::File { path: path.into(), file, _copy: None });
         }
         let copy = copy_of(path, file)?;
-        Ok(Self::File { path: path.into(), file: copy.file().map_err(failed)?, database, _copy: Some(copy) })
+        Ok(Self::File { path: path.into(), file: copy.file().map_err(failed)?, _copy: Some(copy) })
     }
 
     /// Begins to read it. Only one reading may be in progress.
-    fn open(&self) -> Result<(Entries<'_>, Option<BackupDescription>), CliError> {
+    fn open(&self, chosen: Option<Chosen>) -> Result<(Entries<'_>, Option<BackupDescription>), CliError> {
+        let choose =
+            |chosen: Option<Chosen>| move |found| chosen.into_iter().fold(found, |found, it| it.apply(found));
         let (path, opened) = match self {
             Self::Directories { keys, .. } => {
-                return Ok((Box::new(keys.iter().cloned().map(Found::Key).map(Ok)), None));
+                return Ok((
+                    Box::new(keys.iter().cloned().map(Found::Key).map(choose(chosen)).map(Ok)),
+                    None,
+                ));
             }
             Self::Incremental(path) => (path, open_incremental(path)),
-            Self::File { path, file, database, .. } => {
+            Self::File { path, file, .. } => {
                 let file = file.try_clone().and_then(|mut file| file.rewind().map(|()| file));
-                (path, KeyFile::open(file.map_err(|error| unreadable(path, &error))?, *database))
+                (
+                    path,
+                    KeyFile::open(file.map_err(|error| unreadable(path, &error))?, chosen.map(|it| it.from)),
+                )
             }
         };
         let file = opened.map_err(|error| unreadable(path, &error))?;
+        // An RDB file can have more than 16 databases, so its reader has chosen already, and returns database 0.
+        let is_rdb = matches!(file, KeyFile::Rdb(_));
+        let choose = choose(chosen.map(|it| if is_rdb { Chosen { from: 0, ..it } } else { it }));
         let description = file.description().cloned();
-        Ok((Box::new(file.map(|found| found.map_err(|error| unreadable(path, &error)))), description))
+        Ok((
+            Box::new(file.map(move |found| found.map(choose).map_err(|error| unreadable(path, &error)))),
+            description,
+        ))
     }
 
     /// Its entries.
-    pub(crate) fn keys(&self) -> Result<Entries<'_>, CliError> {
-        Ok(self.open()?.0)
+    pub(crate) fn keys(&self, chosen: Option<Chosen>) -> Result<Entries<'_>, CliError> {
+        Ok(self.open(chosen)?.0)
     }
 
     /// Reads all of it, and so checks it.
-    pub(crate) fn check(&self, json: bool) -> Result<FileContents, CliError> {
-        let ((entries, description), mut progress) = (self.open()?, Progress::new(json));
+    pub(crate) fn check(&self, chosen: Option<Chosen>, json: bool) -> Result<FileContents, CliError> {
+        let ((entries, description), mut progress) = (self.open(chosen)?, Progress::new(json));
         let mut contents = FileContents { description, ..FileContents::default() };
         let mut left_out = BTreeMap::<LeftOut, u64>::new();
         for found in entries {
             match found? {
                 Found::Key(key) => {
                     contents.keys += 1;
+                    *contents.databases.entry(Space::of(&key.key).0.number()).or_default() += 1;
                     contents.keys_expiring += u64::from(key.expires_at.is_some());
                 }
                 Found::LeftOut(why) => *left_out.entry(why).or_default() += 1,
@@ -198,16 +228,28 @@ impl KeySource {
 pub(crate) struct FileContents {
     pub(super) keys: u64,
     keys_expiring: u64,
+    /// The number of keys in each database that has any.
+    databases: BTreeMap<u8, u64>,
     /// The types of the keys that cannot be restored, and how many have each.
     pub(super) left_out: BTreeMap<String, u64>,
     pub(super) description: Option<BackupDescription>,
 }
 
 impl FileContents {
-    /// The keys that cannot be restored, and where the others come from, in lines that follow a first one.
+    /// Whether it has keys outside database 0.
+    pub(super) fn has_databases(&self) -> bool {
+        self.databases.keys().any(|number| *number > 0)
+    }
+
+    /// The databases of the keys, those that cannot be restored, and their origin, in lines that follow a first one.
     pub(super) fn remarks(&self) -> String {
         let left_out: Vec<_> = self.left_out.iter().map(|(why, count)| format!("{why}: {count}")).collect();
         let mut text = String::new();
+        if self.has_databases() {
+            let counts: Vec<_> =
+                self.databases.iter().map(|(number, keys)| format!("{number}: {keys}")).collect();
+            text += &format!("\nkeys by database: {}", counts.join(", "));
+        }
         if !left_out.is_empty() {
             text += &format!("\nleft out: {}", left_out.join(", "));
         }
@@ -234,6 +276,7 @@ impl FileContents {
         json!({
             "keys": self.keys,
             "keys_expiring": self.keys_expiring,
+            "databases": self.databases,
             "left_out": self.left_out,
             "made_at": description.map(|it| &it.made_at),
             "cluster": description.map(|it| &it.cluster),

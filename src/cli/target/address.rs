@@ -71,7 +71,9 @@ impl FromStr for TargetAddress {
         }
         let (host, database) = place.split_once('/').unwrap_or((place, ""));
         if !["", "0"].contains(&database) {
-            return Err("a node has only the database 0: end the URL with its port, or with /0");
+            return Err(
+                "a URL names only the database 0: end it with its port, and name another one with --database",
+            );
         }
         let lacks_port = !host.is_empty() && (!host.contains(':') || host.ends_with(']'));
         let host_and_port = if lacks_port { format!("{host}:{URL_PORT}") } else { host.into() };
