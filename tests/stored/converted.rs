@@ -87,8 +87,8 @@ fn a_damaged_file_is_not_converted() {
 
 #[test]
 fn a_later_file_whose_version_is_damaged_is_not_converted() {
-    // One bit tells version 12 from 4, 13 from 5, and 14 from 6, and the checksum does not cover it.
-    for name in ["f2b99e03", "6f197314", "protocol-14"] {
+    // One bit tells version 12 from 4, 13 from 5 and so on, and the checksum does not cover it.
+    for name in ["f2b99e03", "6f197314", "protocol-14", "protocol-15"] {
         let mut later = fs::read(samples().join(name).join("n1/metadata")).unwrap();
         later[8] ^= 8;
         assert_eq!(decode_metadata(&later), Err(MetadataError::Damaged), "{name}");

@@ -3,6 +3,7 @@
 use std::fs;
 
 use annulus::message::topology::ProtocolVersions;
+use annulus::space::Space;
 use support::harness::{Client, Process, Reply, wait_until};
 
 use crate::stored::sample::{CONVERTED, NODES, Sample, metadata, samples};
@@ -13,6 +14,7 @@ enum Stores {
     Settings,
     Users,
     Values,
+    Databases,
 }
 
 fn assert_keys(node: &Process) {
@@ -31,6 +33,16 @@ fn assert_keys(node: &Process) {
     assert_eq!(client.call(&["GET", "removed"]), Reply::Null);
 }
 
+fn assert_databases(node: &Process) {
+    let mut client = Client::connect(node.address);
+    for (database, expected) in
+        [("1", Reply::bulk("one")), ("2", Reply::Null), ("15", Reply::bulk("fifteen"))]
+    {
+        assert_eq!(client.call(&["SELECT", database]), Reply::ok());
+        assert_eq!(client.call(&["GET", "plain"]), expected, "database {database}");
+    }
+}
+
 fn assert_user(node: &Process) {
     let mut client = Client::connect(node.address);
     assert_eq!(client.call(&["AUTH", "reader", "sample-password"]), Reply::ok());
@@ -45,6 +57,9 @@ fn assert_contents(node: &Process, stores: Stores) {
     }
     if stores >= Stores::Values {
         assert_keys(node);
+    }
+    if stores >= Stores::Databases {
+        assert_databases(node);
     }
 }
 
@@ -68,19 +83,22 @@ fn cluster_opens(sample: &Sample, stores: Stores) {
         wait_until("it uses the newest protocol", || {
             client.info("protocol") == u64::from(ProtocolVersions::OWN.newest)
         });
-        if stores == Stores::Values {
+        if stores >= Stores::Values {
             // Otherwise the other replicas would hide that a node has not read its files.
             assert_eq!((client.info("recovery_cells"), client.info("losses")), (0, 0));
         }
     }
 }
 
-fn backups_are_restored(sample: &Sample) {
+fn backups_are_restored(sample: &Sample, stores: Stores) {
     let incremental = fs::read_dir(sample.directory.join("incremental")).unwrap().next().unwrap().unwrap();
     for backup in ["whole.backup", incremental.path().to_str().unwrap()] {
         let node = sample.start(&[]);
         sample.run(&["restore", backup, "--target", &node.address.to_string()]);
         assert_keys(&node);
+        if stores >= Stores::Databases {
+            assert_databases(&node);
+        }
     }
 }
 
@@ -90,8 +108,8 @@ fn opens(name: &str, version: u8, stores: Stores) {
     assert_eq!(stored[8], version, "the version in the header");
     standalone_node_opens(&sample, stores);
     cluster_opens(&sample, stores);
-    if stores == Stores::Values {
-        backups_are_restored(&sample);
+    if stores >= Stores::Values {
+        backups_are_restored(&sample, stores);
     }
 }
 
@@ -118,6 +136,27 @@ fn the_files_of_6f197314_open() {
 #[test]
 fn the_files_of_protocol_14_open() {
     opens("protocol-14", 14, Stores::Values);
+}
+
+#[test]
+fn the_files_of_protocol_15_open() {
+    opens("protocol-15", 15, Stores::Databases);
+    let flush =
+        |node| metadata(&samples().join("protocol-15"), node).persistent_state.latest_topology().flush;
+    let is_flushed = |number| flush(1).epoch_of(Space::database(number).unwrap()).0 > 0;
+    assert_eq!([0, 1, 2, 3].map(is_flushed), [false, false, true, true]);
+    // The snapshot of the node that has joined last has the first flush.
+    assert_eq!(
+        metadata(&samples().join("protocol-15"), 4)
+            .persistent_state
+            .snapshot
+            .topology
+            .flush
+            .spaces
+            .epochs
+            .len(),
+        1
+    );
 }
 
 #[test]
