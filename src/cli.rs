@@ -8,6 +8,7 @@ mod backup;
 mod cert;
 mod clock;
 mod cluster;
+mod database;
 mod demo;
 mod diagnosis;
 mod file;

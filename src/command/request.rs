@@ -5,6 +5,7 @@ use crate::command::update::{ExpiryRule, SetReply};
 use crate::command::{Command, Read, Scan, Update};
 use crate::config::turn;
 use crate::message::{ExpiryChange, Request};
+use crate::space::Space;
 use crate::types::WallTime;
 
 impl<'a> Command<'a> {
@@ -23,7 +24,8 @@ impl<'a> Command<'a> {
             }
             Request::Scan { cursor, count } => {
                 let (filter, count) = (KeyFilter::default(), (count as usize).clamp(1, turn::PAGE_KEYS_MAX));
-                return Some(Self::Scan(Box::new(Scan::Page { filter, count, cursor })));
+                let (space, cursor) = Space::of_cursor(cursor);
+                return Some(Self::Scan(Box::new(Scan::Page { space, filter, count, cursor })));
             }
             Request::Put { key, value, condition, expiry } => {
                 let (expiry, reply) = (absolute(expiry), SetReply::Status);

@@ -28,10 +28,12 @@ pub(super) enum Format {
     Manifest,
     /// A page that describes a backup, and then its pages of records.
     Backup,
+    /// A backup, or a part of an incremental one, that may have keys outside database 0.
+    BackupOfDatabases,
 }
 
 impl Format {
-    const ALL: [Self; 3] = [Self::Records, Self::Manifest, Self::Backup];
+    const ALL: [Self; 4] = [Self::Records, Self::Manifest, Self::Backup, Self::BackupOfDatabases];
 
     /// What a file begins with.
     const fn magic(self) -> &'static [u8] {
@@ -39,6 +41,7 @@ impl Format {
             Self::Records => b"ANNULUS1",
             Self::Manifest => b"ANNULUS2",
             Self::Backup => b"ANNULUS3",
+            Self::BackupOfDatabases => b"ANNULUS5",
         }
     }
 }

@@ -28,12 +28,23 @@ impl<F: DiskFile> CellFileWriter<F> {
         Ok(Self { file: BlockFile::begin(file, Format::Records, id, segment)?, pages: 0 })
     }
 
-    /// Begins a backup, whose first page is `description`.
+    /// Begins the part with this number of an incremental backup.
     ///
     /// # Errors
     /// An I/O error.
-    pub fn begin_backup(file: F, id: u64, description: &[u8]) -> io::Result<Self> {
-        let mut file = BlockFile::begin(file, Format::Backup, id, NO_SEGMENT)?;
+    pub fn begin_backup_part(file: F, id: u64, number: u64, has_databases: bool) -> io::Result<Self> {
+        let format = if has_databases { Format::BackupOfDatabases } else { Format::Records };
+        Ok(Self { file: BlockFile::begin(file, format, id, number)?, pages: 0 })
+    }
+
+    /// Begins a backup, whose first page is `description`. `has_databases` says whether it may have keys outside
+    /// database 0.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn begin_backup(file: F, id: u64, description: &[u8], has_databases: bool) -> io::Result<Self> {
+        let format = if has_databases { Format::BackupOfDatabases } else { Format::Backup };
+        let mut file = BlockFile::begin(file, format, id, NO_SEGMENT)?;
         file.write(BlockHead { kind: BlockKind::Records, number: 1, saved: 0 }, &[description])?;
         Ok(Self { file, pages: 1 })
     }
@@ -109,7 +120,7 @@ impl<F: DiskFile> CellFileReader<F> {
 
     /// Whether its first page is the description of a backup.
     pub fn is_described(&self) -> bool {
-        self.file.format == Format::Backup
+        matches!(self.file.format, Format::Backup | Format::BackupOfDatabases) && self.segment == NO_SEGMENT
     }
 
     /// The random id of the file.

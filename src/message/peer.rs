@@ -9,6 +9,7 @@ mod anti_entropy;
 mod splice;
 
 use crate::message::Refusal;
+use crate::space::Space;
 use crate::types::{Epoch, Stamp, Token, Version, WallTime};
 
 pub use anti_entropy::{CollectionFloor, RangeRequest, RangeStep, SliceDigest};
@@ -433,6 +434,8 @@ pub struct List {
     pub operation: OperationId,
     /// The sender's epoch.
     pub epoch: Epoch,
+    /// The database whose keys are listed; before version 15 always 0.
+    pub space: Space,
     /// The cursor at which the list begins.
     pub cursor: u64,
     /// Approximate number of keys; 0 requests only the total.

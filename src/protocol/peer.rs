@@ -509,7 +509,13 @@ mod tests {
 
     fn requests_about_ranges() -> impl Iterator<Item = PeerMessage<'static>> {
         let fetch = Fetch { operation: OPERATION, epoch: Epoch(3), from: Token(0x0102) };
-        let list = List { operation: OPERATION, epoch: Epoch(3), cursor: 0x0304, count: 5 };
+        let list = List {
+            operation: OPERATION,
+            epoch: Epoch(3),
+            space: crate::space::Space::DEFAULT,
+            cursor: 0x0304,
+            count: 5,
+        };
         let (span, above) = (TokenSpan { first: Token(0x0102), last: Token(0x0304_0506) }, Stamp(0x0708));
         let steps = [
             RangeStep::Fence,

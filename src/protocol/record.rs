@@ -6,9 +6,11 @@ use super::codec::{Reader, wire_length};
 use super::page::{cell, put_cell};
 use crate::message::peer::Cell;
 use crate::protocol::Field;
+use crate::space::Spaces;
 use crate::types::Stamp;
 
 /// The content numbers of records without a cell.
+const FLUSHED: u8 = 252;
 const REMOVALS: u8 = 253;
 const DROPPED: u8 = 254;
 const CLEARED: u8 = 255;
@@ -34,8 +36,10 @@ pub enum Record<'a> {
         /// The number of the removal.
         number: u64,
     },
-    /// The store has dropped all cells.
+    /// The store has dropped all cells of some spaces.
     Cleared {
+        /// The spaces. Unless these are all, the record has a content number that release 0.4 does not know.
+        spaces: Spaces,
         /// Cells up to this stamp are gone.
         until: Stamp,
         /// The number of the removal.
@@ -46,6 +50,7 @@ pub enum Record<'a> {
 impl<'a> Record<'a> {
     /// Appends the record without its value, which must follow and is returned.
     pub fn encode(&self, out: &mut Vec<u8>) -> &'a [u8] {
+        let bits;
         let (content, key, until, number) = match *self {
             Record::Stored { key, cell } => {
                 let value = cell.content.value();
@@ -54,7 +59,11 @@ impl<'a> Record<'a> {
             }
             Record::Removals(number) => (REMOVALS, &[][..], Stamp(0), number),
             Record::Dropped { key, until, number } => (DROPPED, key, until, number),
-            Record::Cleared { until, number } => (CLEARED, &[][..], until, number),
+            Record::Cleared { until, number, spaces: Spaces::ALL } => (CLEARED, &[][..], until, number),
+            Record::Cleared { until, number, spaces } => {
+                bits = spaces.bits().to_le_bytes();
+                (FLUSHED, &bits[..], until, number)
+            }
         };
         out.push(content);
         out.extend_from_slice(&wire_length(key.len()).to_le_bytes());
@@ -69,7 +78,7 @@ impl<'a> Record<'a> {
     pub fn decode(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let mut reader = Reader::new(bytes);
         let content = *bytes.first()?;
-        if content < REMOVALS {
+        if content < FLUSHED {
             let (key, cell) = cell(&mut reader).ok()?;
             return Some((Record::Stored { key, cell }, reader.rest()));
         }
@@ -80,7 +89,12 @@ impl<'a> Record<'a> {
         let record = match content {
             REMOVALS => Record::Removals(number),
             DROPPED => Record::Dropped { key, until, number },
-            _ => Record::Cleared { until, number },
+            CLEARED => Record::Cleared { until, number, spaces: Spaces::ALL },
+            _ => Record::Cleared {
+                until,
+                number,
+                spaces: Spaces::from_bits(u32::from_le_bytes(key.try_into().ok()?)),
+            },
         };
         Some((record, reader.rest()))
     }
@@ -116,7 +130,8 @@ mod tests {
             Record::Removals(7),
             Record::Dropped { key: b"", until: Stamp(8), number: 1 },
             Record::Dropped { key: b"key", until: Stamp(8), number: 2 },
-            Record::Cleared { until: Stamp(u64::MAX), number: 3 },
+            Record::Cleared { until: Stamp(u64::MAX), number: 3, spaces: Spaces::ALL },
+            Record::Cleared { until: Stamp(9), number: 4, spaces: Spaces::DATABASES },
         ];
         let mut all = Vec::new();
         for record in &records {

@@ -12,6 +12,7 @@ mod backups;
 mod buffers;
 mod cache;
 mod clients;
+mod databases;
 mod departures;
 mod durability;
 mod faults;

@@ -370,7 +370,7 @@ fn of_request(user: &User, envelope: &Envelope<'_>, level: Level, budget: &mut B
         Request::Append { .. } => (named("append"), KeyAccess::WRITE),
         Request::Expire { .. } => (named("pexpire"), KeyAccess::WRITE),
     };
-    let keys = envelope.request.key().map(|key| (access, key)).into_iter();
+    let keys = envelope.request.key().map(|key| (access, crate::space::Space::of(key).1)).into_iter();
     user.check_keys(command, None, &keys, envelope.level.unwrap_or(level), budget).err()
 }
 

@@ -9,6 +9,7 @@ use crate::protocol::codec::{Malformed, Reader, version_bytes, wire_length};
 use crate::protocol::frame::{Frame, REQUEST_OVERHEAD_BYTES_MAX, begin_frame, finish_frame, holds_frames};
 use crate::protocol::preamble::{level_from_number, level_number};
 use crate::protocol::{Fault, Field, FrameLimits, ProtocolError};
+use crate::space::{MARK, Space};
 use crate::types::{Level, VERSION_BYTES};
 
 /// Length of a request's header, without the length field.
@@ -239,8 +240,9 @@ impl<'a> Fields<'a, '_> {
 
     #[inline]
     fn key(&mut self) -> Result<&'a [u8], Malformed> {
-        if self.key_bytes > self.limits.key_bytes_max {
-            return Err(Malformed::new(Field::Key, Fault::TooLarge));
+        let (rest, bytes_max) = (self.reader.rest(), self.limits.key_bytes_max);
+        if self.key_bytes > bytes_max || rest.starts_with(&MARK) {
+            check_stored_key(rest, self.key_bytes, bytes_max)?;
         }
         self.reader.bytes(self.key_bytes, Field::Key)
     }
@@ -261,6 +263,17 @@ impl<'a> Fields<'a, '_> {
         }
         Ok(value)
     }
+}
+
+/// Refuses the key of `bytes` bytes that begins `rest` if its name is too long, or if its space is no database.
+#[cold]
+fn check_stored_key(rest: &[u8], bytes: u32, bytes_max: u32) -> Result<(), Malformed> {
+    let key = &rest[..rest.len().min(bytes as usize)];
+    let (space, name) = Space::of(key);
+    if bytes as usize - (key.len() - name.len()) > bytes_max as usize {
+        return Err(Malformed::new(Field::Key, Fault::TooLarge));
+    }
+    if space.is_database() { Ok(()) } else { Err(Malformed::new(Field::Key, Fault::Undefined)) }
 }
 
 /// The encoded parts of a request.

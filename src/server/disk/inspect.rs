@@ -15,6 +15,7 @@ use crate::protocol::record::Record;
 use crate::server::disk::ValuesError;
 use crate::server::disk::files::Directory;
 use crate::server::machine::files::VALUES;
+use crate::space::Space;
 use crate::store::{Loader, Store};
 use crate::types::Stamp;
 
@@ -156,7 +157,10 @@ impl<F: FnMut(&[u8], Stamp)> Removals<F> {
         for record in Record::all(records).flatten() {
             match record {
                 Record::Dropped { key, until, .. } => (self.removed)(key, until),
-                Record::Cleared { until, .. } => self.keys.iter().for_each(|key| (self.removed)(key, until)),
+                Record::Cleared { until, spaces, .. } => {
+                    let flushed = self.keys.iter().filter(|key| spaces.contains(Space::of(key).0));
+                    flushed.for_each(|key| (self.removed)(key, until));
+                }
                 _ => {}
             }
         }

@@ -192,7 +192,8 @@ impl Saver {
         let mut is_blocked = false;
         loop {
             // FLUSHALL needs a little space before it frees any, also after removals have used up the rest.
-            let kept_bytes = if is_blocked && self.shared.store.is_empty() { 0 } else { RESERVE_BYTES_LEAST };
+            let is_flushed = || self.shared.store.counts(crate::space::Spaces::DATABASES).cells == 0;
+            let kept_bytes = if is_blocked && is_flushed() { 0 } else { RESERVE_BYTES_LEAST };
             match self.disk.reserve().spend(kept_bytes, || self.log.file.write(group, &self.records)) {
                 Err(error) if is_full(&error) && !self.shared.saving.ends() => {
                     is_blocked = true;

@@ -14,6 +14,7 @@ use crate::metrics::Latencies;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::collection::{Collected, Sought, search};
 use crate::server::shared::slow_log::cut;
+use crate::space::Space;
 use crate::store::{Around, Store};
 use crate::types::{CURSOR_SHIFT, KeyHash, WallTime};
 
@@ -97,7 +98,10 @@ fn largest(store: &Store, wall: WallTime) -> Value {
     }
     let mut largest: Vec<(Vec<u8>, usize)> = largest.into_iter().collect();
     largest.sort_unstable_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
-    let key = |(key, bytes): &(Vec<u8>, usize)| json!({ "key": text(&cut(key)), "bytes": bytes });
+    let key = |(key, bytes): &(Vec<u8>, usize)| {
+        let database = Space::of(key).0.number();
+        json!({ "key": text(&cut(key)), "database": database, "bytes": bytes })
+    };
     json!({
         "sampled_keys": sampled,
         "of_keys": store.live_len(),
@@ -113,8 +117,10 @@ fn most_used(store: &Store, wall: WallTime, samples: &[KeyHash]) -> Value {
     let mut counts: Vec<(KeyHash, usize)> = counts.into_iter().filter(|(_, count)| *count > 1).collect();
     counts.sort_unstable_by_key(|(hash, count)| (std::cmp::Reverse(*count), hash.0));
     let key = |&(hash, count): &(KeyHash, usize)| {
+        let key = name(store, wall, hash);
         json!({
-            "key": name(store, wall, hash).map(|key| text(&cut(&key))),
+            "key": key.as_ref().map(|key| text(&cut(key))),
+            "database": key.as_ref().map(|key| Space::of(key).0.number()),
             "token": format!("{:016x}", hash.token().0),
             "share": count as f64 / samples.len() as f64,
         })

@@ -17,6 +17,7 @@ use crate::server::machine::process::CpuTime;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::description::survey::{health_of, survey};
+use crate::space::{Space, Spaces};
 use crate::types::Timestamp;
 
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -204,8 +205,15 @@ fn encode_as_redis(shared: &Shared, now: Timestamp, merged: &Recorder) -> String
     ] {
         samples.add(name, value);
     }
-    for (name, value) in [("db_keys", store.live_len()), ("db_keys_expiring", store.expiring_len())] {
-        samples.add_labelled(name, vec![("db", "db0".to_owned())], Value::Whole(value as u64));
+    let databases = Spaces::DATABASES.iter().map(|space| (space, store.counts(space)));
+    for (space, counts) in databases.filter(|(space, counts)| *space == Space::DEFAULT || counts.keys() > 0) {
+        for (name, value) in [("db_keys", counts.keys()), ("db_keys_expiring", counts.expiring)] {
+            samples.add_labelled(
+                name,
+                vec![("db", format!("db{}", space.number()))],
+                Value::Whole(value as u64),
+            );
+        }
     }
     let CpuTime { system, user } = CpuTime::of_process();
     for (name, time) in [("cpu_sys_seconds", system), ("cpu_user_seconds", user)] {

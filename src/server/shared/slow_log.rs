@@ -13,6 +13,7 @@ use crate::config::work::{
 };
 use crate::message::control::SlowEntry;
 use crate::protocol::resp::request::Arguments;
+use crate::space::Space;
 
 /// The entries of one worker, the newest last.
 #[derive(Default)]
@@ -94,11 +95,12 @@ pub(crate) fn cut(argument: &[u8]) -> Vec<u8> {
     shown(&argument[..argument.len().min(SLOW_ARGUMENT_BYTES_MAX)], argument.len())
 }
 
-/// The text for an argument of `bytes` bytes of which `kept` are left.
+/// The text for an argument of `bytes` bytes of which `kept` are left. A stored key is shown as its name.
 pub(crate) fn shown(kept: &[u8], bytes: usize) -> Vec<u8> {
+    let (_, name) = Space::of(kept);
     match bytes - kept.len() {
-        0 => kept.to_vec(),
-        rest => [kept, format!("... ({rest} more bytes)").as_bytes()].concat(),
+        0 => name.to_vec(),
+        rest => [name, format!("... ({rest} more bytes)").as_bytes()].concat(),
     }
 }
 

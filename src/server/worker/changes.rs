@@ -18,6 +18,7 @@ use crate::server::shared::events::audit::AuditedChange;
 use crate::server::shared::messages::{Requester, ToControl};
 use crate::server::shared::users::{Actor, UserCommand};
 use crate::server::worker::connections::Connections;
+use crate::space::Spaces;
 use crate::types::NodeNumber;
 
 /// A survey under way.
@@ -191,7 +192,13 @@ fn in_words(snapshot: &ClusterSnapshot, command: &TopologyChange) -> String {
         TopologyChange::Revoke { nodes } => {
             format!("recover --accept-loss {}", nodes.iter().map(name).collect::<Vec<_>>().join(" "))
         }
-        TopologyChange::Flush { .. } => "flushall".into(),
+        TopologyChange::Flush { .. } | TopologyChange::FlushSpaces { spaces: Spaces::DATABASES, .. } => {
+            "flushall".into()
+        }
+        TopologyChange::FlushSpaces { spaces, .. } => match spaces.iter().find(|space| space.is_database()) {
+            Some(database) => format!("flushdb {}", database.number()),
+            None => "script flush".into(),
+        },
         // Clients request no other.
         other => format!("{other:?}"),
     }

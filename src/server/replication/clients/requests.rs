@@ -315,7 +315,7 @@ impl Dispatcher<'_, '_> {
                     given.context.with(Some(each.level(given.context.level, given.explicit)), false);
                 self.begin_each(Given { context, ..*given }, each, keys, &arguments)
             }
-            Command::Scan(scan) if matches!(*scan, Scan::Flush) => self.begin_flush()?,
+            Command::Scan(scan) if matches!(*scan, Scan::Flush(_)) => self.begin_flush()?,
             Command::Scan(scan) => self.begin_scan(*given, *scan),
             // It would have to be atomic across keys, and a weaker guarantee under the same name would be worse.
             Command::MultiKey { .. } => return Err(CommandError::NotInCluster),

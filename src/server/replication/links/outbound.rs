@@ -28,6 +28,7 @@ use crate::server::replication::upkeep::anti_entropy::Rounds;
 use crate::server::replication::upkeep::recovery::Recoveries;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::published_view::PublishedView;
+use crate::space::PREFIX_BYTES;
 use crate::store::{Shareable, Store};
 use crate::tls::Principal;
 use crate::types::{NodeNumber, Timestamp, WallTime};
@@ -39,12 +40,14 @@ pub(crate) type LinkEvents = Vec<(NodeNumber, LinkEvent)>;
 pub(crate) fn frame_limits(limits: &Limits) -> FrameLimits {
     let bounded = |bytes: usize| u32::try_from(bytes).unwrap_or(u32::MAX);
     FrameLimits {
-        key_bytes_max: bounded(limits.key_bytes_max),
+        key_bytes_max: bounded(PREFIX_BYTES + limits.key_bytes_max),
         // The cluster's `value-max` may change while messages are in transfer.
         value_bytes_max: bounded(VALUE_BYTES_MAX_BOUND),
         // A page may exceed its size by its last cell.
-        frame_bytes_max: bounded(limits.key_bytes_max + VALUE_BYTES_MAX_BOUND + QUIET_PAGE_BYTES)
-            .saturating_add(PEER_OVERHEAD_BYTES_MAX + OVERHEAD_BYTES_MAX as u32),
+        frame_bytes_max: bounded(
+            PREFIX_BYTES + limits.key_bytes_max + VALUE_BYTES_MAX_BOUND + QUIET_PAGE_BYTES,
+        )
+        .saturating_add(PEER_OVERHEAD_BYTES_MAX + OVERHEAD_BYTES_MAX as u32),
         batch_count_max: 0,
     }
 }

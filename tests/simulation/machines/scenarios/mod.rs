@@ -3,6 +3,7 @@
 mod all_keys;
 mod clocks;
 mod collection;
+mod databases;
 mod delays;
 mod losses;
 mod power;
