@@ -6,12 +6,14 @@
 //! separately, and put it back.
 
 mod anti_entropy;
+mod relay;
 mod splice;
 
 use crate::message::Refusal;
 use crate::types::{Epoch, Stamp, Token, Version, WallTime};
 
 pub use anti_entropy::{CollectionFloor, RangeRequest, RangeStep, SliceDigest};
+pub use relay::{Publication, Receipt, Relayed, StreamId, Subscription};
 pub use splice::Splice;
 
 /// Identifies a request to other nodes. The worker that sends it chooses the id, and the answer repeats it. `slot` is

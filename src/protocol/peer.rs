@@ -4,6 +4,8 @@
 //! such a peer are not reliable. The order of fields is fixed: kind, content, operation, fields of the kind, key,
 //! value.
 
+mod relay;
+
 use super::acknowledgement::Acknowledgement;
 use super::cell::{cell, content, content_of, put_summary, summary};
 use super::codec::{Malformed, Reader, version_bytes, wire_length};
@@ -16,10 +18,12 @@ use super::{Fault, Field, FrameLimits, ProtocolError};
 use crate::message::Refusal;
 use crate::message::peer::{
     Cell, Content, Fetch, LastAcceptance, List, OperationId, Promise, Proposal, ProposalOutcome,
-    RangeRequest, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask, Room, Splice,
-    Supersession,
+    RangeRequest, Relayed, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask, Room,
+    Splice, Supersession,
 };
 use crate::types::{Epoch, Version};
+
+pub use relay::encode_relayed;
 
 /// A message on a link between nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +56,8 @@ pub enum PeerMessage<'a> {
     Acknowledgement(Acknowledgement<'a>),
     /// A heartbeat on an idle link.
     Heartbeat(Heartbeat),
+    /// A frame of a stream for subscribers, or the answer to some.
+    Relayed(Relayed<'a>),
 }
 
 /// A heartbeat or the response to it.
@@ -92,6 +98,8 @@ pub(super) mod kind {
     pub(crate) const TOLD: u8 = 23;
     pub(crate) const PROMISED: u8 = 26;
     pub(crate) const LAST_ACCEPTANCE: u8 = 27;
+    /// In both directions. Since version 15.
+    pub(crate) const RELAYED: u8 = 48;
 }
 
 /// Appends the header; `remaining_ms` is 0 except in requests.
@@ -214,6 +222,9 @@ fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, M
         kind::LAST_ACCEPTANCE => {
             let acceptance = proposal::decode_last_acceptance(detail, reader, limits)?;
             Ok(PeerMessage::LastAcceptance(operation, acceptance))
+        }
+        kind::RELAYED if operation == NO_OPERATION => {
+            relay::decode(detail, reader, limits).map(PeerMessage::Relayed)
         }
         kind::HEARTBEAT_CALL | kind::HEARTBEAT_RESPONSE => {
             if (detail, operation) != (0, NO_OPERATION) {
@@ -618,6 +629,7 @@ mod tests {
                 many.answers().for_each(|answer| writer.write(&answer, &mut out));
             }
             PeerMessage::Heartbeat(heartbeat) => encode_heartbeat(*heartbeat, &mut out),
+            PeerMessage::Relayed(relayed) => encode_relayed(relayed, &mut out),
         }
         out
     }

@@ -90,6 +90,14 @@ pub fn set_head(out: &mut Vec<u8>, version: RespVersion, length: usize) {
     }
 }
 
+/// The header of `length` replies that no request waits for, such as a published message; in RESP2 an array.
+pub fn push_head(out: &mut Vec<u8>, version: RespVersion, length: usize) {
+    match version {
+        RespVersion::Two => line(out, b'*', length as i64),
+        RespVersion::Three => line(out, b'>', length as i64),
+    }
+}
+
 /// A floating-point number with these digits; in RESP2 a bulk string.
 pub fn double(out: &mut Vec<u8>, version: RespVersion, digits: &[u8]) {
     match version {
