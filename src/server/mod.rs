@@ -148,6 +148,7 @@ impl RunningNode {
             background,
             client_buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
             identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
+            channels: shared::channels::Channels::new(count),
             users,
             password: NodePassword::new(config.password.clone()),
             wrong_passwords: WrongPasswords::default(),

@@ -181,6 +181,12 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
     ("memory", READER, &["usage"]),
     ("object", PLAIN.and(Categories::KEYSPACE), &["help"]),
     ("object", KEYSPACE_READER, &["encoding", "freq", "idletime", "refcount"]),
+    ("pubsub", PLAIN, &["help"]),
+    (
+        "pubsub",
+        PLAIN.and(Categories::PUBSUB),
+        &["channels", "numpat", "numsub", "shardchannels", "shardnumsub"],
+    ),
     ("slowlog", PLAIN, &["help"]),
     ("slowlog", OPERATOR, &["get", "len", "reset"]),
 ];

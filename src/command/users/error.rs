@@ -39,7 +39,7 @@ pub(crate) enum RuleError {
         "levels= is followed by consistency levels: one, quorum, all or linearizable, separated by commas"
     )]
     Levels,
-    #[error("a node has only the database 0, and these rules forbid it: use `off` or `-@all` instead")]
+    #[error("The provided database ID is out of range")]
     Database,
 }
 
@@ -55,6 +55,16 @@ pub(crate) enum Forbidden {
          send fewer at once"
     )]
     ManyKeys,
+    #[error("No permissions to access a channel")]
+    Channel(Vec<u8>),
+    #[error(
+        "this user has patterns for channels, and comparing all channels of this request with them takes too long: \
+         send fewer at once"
+    )]
+    ManyChannels,
+    /// With the number that an argument names, or else the name of the command.
+    #[error("No permissions to access database")]
+    Database(String),
     #[error("this user has no permissions to use the consistency level '{0}'")]
     Level(&'static str),
 }

@@ -21,6 +21,16 @@ const SUBCOMMANDS: &str = "\
     client|capa client|import-source cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations \
     cluster|migrateslots cluster|migration cluster|myshardid cluster|slot-stats cluster|syncslots";
 
+/// Commands that earlier releases refused. They stored any rule about one, also with a subcommand that does not exist.
+const ONCE_REFUSED: &str = "\
+    bitfield bitfield_ro discard eval eval_ro evalsha evalsha_ro exec lcs move multi psubscribe publish pubsub \
+    punsubscribe script spublish ssubscribe subscribe sunsubscribe unsubscribe unwatch watch";
+
+/// Whether a stored user may have any rule about this command, so that none is an error.
+pub(super) fn was_refused(command: &str) -> bool {
+    ONCE_REFUSED.split(' ').any(|name| name == command)
+}
+
 /// Whether this `@category`, `command` or `command|subcommand`, in lower case, is one of them.
 pub(super) fn is_foreign(name: &str) -> bool {
     let has = |names: &str, name: &str| names.split(' ').any(|known| known == name);

@@ -5,25 +5,30 @@
 //! only the `users` thread does them. A malformed request needs no permission, because it fails without an effect.
 
 pub(crate) mod categories;
+pub(crate) mod databases;
 pub(crate) mod error;
 mod foreign;
 pub(crate) mod password;
 pub(crate) mod selector;
 
 use crate::command::budget::Budget;
+use crate::command::channels::ChannelUse;
 use crate::command::error::{CommandError, WrongWord};
 use crate::command::level::Leveled;
 use crate::command::spec::{CommandId, KeyAccess, Subject, entry, named};
+use crate::command::users::databases::NeededDatabases;
 use crate::command::users::error::{Forbidden, RuleError, UserError};
 use crate::command::users::password::{PasswordHash, Salt};
-use crate::command::users::selector::Selector;
+use crate::command::users::selector::{Needs, Selector};
 use crate::config::PASSWORD_BYTES_MAX;
 use crate::config::users::{CLEAR_PASSWORDS_MAX, PASSWORDS_MAX, SELECTORS_MAX};
+use crate::message::peer::Subscription;
 use crate::message::{Condition, Envelope, Request};
 use crate::protocol::FrameLimits;
 use crate::protocol::client::decode_request;
 use crate::protocol::frame::{Split, split_frame};
 use crate::protocol::resp::request::Arguments;
+use crate::space::Space;
 use crate::types::Level;
 
 /// The user of clients that name none.
@@ -103,9 +108,19 @@ impl User {
         self.enabled
     }
 
-    /// Whether it may do everything.
+    /// Whether it may do everything, apart from what [`Self::limits_channels`] tells.
     pub(crate) fn is_unrestricted(&self) -> bool {
         self.levels == Levels::ALL && self.selectors.iter().any(Selector::is_unrestricted)
+    }
+
+    /// Whether its commands about channels must be checked.
+    pub(crate) fn limits_channels(&self) -> bool {
+        !self.selectors.iter().any(|selector| selector.has_all_channels() && selector.is_unrestricted())
+    }
+
+    /// Whether a subscription that was made earlier may stay: some selector has its channel or pattern.
+    pub(crate) fn may_keep(&self, kind: Subscription, name: &[u8]) -> bool {
+        self.selectors.iter().any(|selector| selector.has_channel(kind, name, &mut Budget::unlimited()))
     }
 
     /// Whether it may GET every key.
@@ -122,7 +137,9 @@ impl User {
             self.needs_no_password || !self.passwords.is_empty() || &*self.name == DEFAULT_USER;
         self.enabled
             && has_password
-            && self.check_keys(named("acl"), Some(b"setuser"), &keys, Level::default(), budget).is_ok()
+            && self
+                .check_keys(named("acl"), Some(b"setuser"), &keys, Needs::NOTHING, Level::default(), budget)
+                .is_ok()
     }
 
     /// Whether `password` is right; takes long.
@@ -157,9 +174,6 @@ impl User {
         for rule in join_selectors(rules)? {
             let applied = self.apply_one(&rule, salt);
             applied.map_err(|error| CommandError::word(WrongWord::UserRule(error), rule.as_bytes()))?;
-        }
-        if self.selectors.iter().any(|selector| selector.forbids_database) {
-            return Err(CommandError::word(WrongWord::UserRule(RuleError::Database), b"db="));
         }
         Ok(())
     }
@@ -231,8 +245,8 @@ impl User {
         Ok(())
     }
 
-    /// Checks whether the user may run a command with these arguments, at this consistency level. The keys are compared
-    /// with its patterns within the budget.
+    /// Checks whether the user may run a command with these arguments, in this database and at this consistency level.
+    /// The keys and channels are compared with its patterns within the budget.
     ///
     /// # Errors
     /// What the user may not do.
@@ -240,10 +254,18 @@ impl User {
         &self,
         command: CommandId,
         arguments: &Arguments<'_>,
+        space: Space,
         level: Level,
         budget: &mut Budget,
     ) -> Result<(), Forbidden> {
-        self.check_keys(command, arguments.get(1), &entry(command).accessed_keys(arguments), level, budget)
+        let spec = entry(command);
+        let channels = match ChannelUse::of(command) {
+            Some(ChannelUse::Subscribe(kind)) => Some((kind, *arguments, usize::MAX)),
+            Some(ChannelUse::Publish { .. }) => Some((Subscription::Channel, *arguments, 1)),
+            Some(ChannelUse::Unsubscribe(_)) | None => None,
+        };
+        let needs = Needs { databases: NeededDatabases::of(spec, arguments, space), channels };
+        self.check_keys(command, arguments.get(1), &spec.accessed_keys(arguments), needs, level, budget)
     }
 
     /// The same for a command with these keys, whose first argument is `argument`.
@@ -255,12 +277,13 @@ impl User {
         command: CommandId,
         argument: Option<&[u8]>,
         keys: &(impl Iterator<Item = (KeyAccess, &'a [u8])> + Clone),
+        needs: Needs<'_>,
         level: Level,
         budget: &mut Budget,
     ) -> Result<(), Forbidden> {
         let mut closest = None;
         for selector in &self.selectors {
-            match selector.check(command, argument, keys.clone(), budget) {
+            match selector.check(command, argument, keys.clone(), needs, budget) {
                 Ok(()) if entry(command).is_about_keys() && !self.levels.has(level) => {
                     return Err(Forbidden::Level(level.name()));
                 }
@@ -313,11 +336,13 @@ impl User {
     }
 }
 
-/// What `user` may not do of a command.
+/// What `user` may not do of a command in the database `space`. The arguments have the names of keys, not the
+/// stored keys.
 pub(crate) fn forbidden_of_command(
     user: &User,
     id: CommandId,
     arguments: &Arguments<'_>,
+    space: Space,
     level: Level,
     budget: &mut Budget,
 ) -> Option<Forbidden> {
@@ -328,9 +353,13 @@ pub(crate) fn forbidden_of_command(
     match spec.subject {
         Subject::AtLevel => {
             let Leveled { level, id, spec, arguments, .. } = Leveled::of(arguments).ok()?;
-            if spec.fits(arguments.len()) { user.check(id, &arguments, level, budget).err() } else { None }
+            if spec.fits(arguments.len()) {
+                user.check(id, &arguments, space, level, budget).err()
+            } else {
+                None
+            }
         }
-        _ => user.check(id, arguments, level, budget).err(),
+        _ => user.check(id, arguments, space, level, budget).err(),
     }
 }
 
@@ -370,8 +399,14 @@ fn of_request(user: &User, envelope: &Envelope<'_>, level: Level, budget: &mut B
         Request::Append { .. } => (named("append"), KeyAccess::WRITE),
         Request::Expire { .. } => (named("pexpire"), KeyAccess::WRITE),
     };
-    let keys = envelope.request.key().map(|key| (access, key)).into_iter();
-    user.check_keys(command, None, &keys, envelope.level.unwrap_or(level), budget).err()
+    let (selected, name) = envelope.request.key().map(Space::of).unzip();
+    let databases = match envelope.request {
+        // Its pages have stored keys, of any database.
+        Request::Scan { .. } => NeededDatabases::All,
+        _ => NeededDatabases::Some { selected, named: None },
+    };
+    let (keys, needs) = (name.map(|name| (access, name)).into_iter(), Needs { databases, channels: None });
+    user.check_keys(command, None, &keys, needs, envelope.level.unwrap_or(level), budget).err()
 }
 
 /// The access that a native write needs. If a condition does not hold, the error contains the present version.
@@ -423,8 +458,15 @@ mod tests {
         request::parse(line.as_bytes(), line.len(), &mut list, &mut scratch).expect("it is a request");
         let arguments = Arguments::new(line.as_bytes(), &scratch, &list);
         let id = crate::command::spec::find(&arguments[0]).expect("it is a command");
-        forbidden_of_command(user, id, &arguments, Level::Quorum, &mut Budget::new(STEPS_OF_PERMISSION))
-            .map(|forbidden| forbidden.to_string())
+        forbidden_of_command(
+            user,
+            id,
+            &arguments,
+            Space::DEFAULT,
+            Level::Quorum,
+            &mut Budget::new(STEPS_OF_PERMISSION),
+        )
+        .map(|forbidden| forbidden.to_string())
     }
 
     #[test]
@@ -442,6 +484,12 @@ mod tests {
             ),
             ("+@all levels=quorum,one", "off levels=one,quorum resetchannels +@all"),
             ("%R~* %W~*", "off %RW~* resetchannels -@all"),
+            (
+                "db=3,1,3 (resetdbs) (db=2 alldbs)",
+                "off resetchannels db=1,3 -@all (resetchannels resetdbs -@all) (resetchannels -@all)",
+            ),
+            // An earlier release stored such rules.
+            ("+pubsub|nosuch -publish|a", "off resetchannels -@all +pubsub|nosuch -publish|a"),
             ("+select|0", "off resetchannels -@all +select|0"),
         ] {
             let text = user(rules).describe();
@@ -510,7 +558,7 @@ mod tests {
         let forbidden = |rules: &str, keys| {
             let (user, key) = (user(&format!("{rules} +mget")), (KeyAccess::READ, &b"x63"[..]));
             let (keys, budget) = (std::iter::repeat_n(key, keys), &mut Budget::new(10_000));
-            user.check_keys(named("mget"), None, &keys, Level::Quorum, budget).err()
+            user.check_keys(named("mget"), None, &keys, Needs::NOTHING, Level::Quorum, budget).err()
         };
         let many = (0..64).map(|number| format!("~*x{number}*")).collect::<Vec<_>>().join(" ");
         assert_eq!(

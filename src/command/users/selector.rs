@@ -1,4 +1,4 @@
-//! A selector: which commands may be run with which keys.
+//! A selector: which commands may be run with which keys, channels and databases.
 //!
 //! Invariant: a selector can be written as rules, and these rules give the same selector.
 
@@ -10,12 +10,15 @@ use crate::command::glob::{Pattern, Search};
 use crate::command::spec::{CommandId, KeyAccess, entry, find, named};
 use crate::command::unsupported;
 use crate::command::users::categories::{Action, Actions, Categories, has_subcommands};
+use crate::command::users::databases::{AllowedDatabases, NeededDatabases};
 use crate::command::users::error::{Forbidden, RuleError};
-use crate::command::users::foreign::is_foreign;
+use crate::command::users::foreign::{is_foreign, was_refused};
 use crate::config::users::{PATTERNS_MAX, RULE_BYTES_MAX};
 use crate::config::work::STEPS_PER_PATTERN;
+use crate::message::peer::Subscription;
+use crate::protocol::resp::request::Arguments;
 
-/// A pattern of keys, and what may be done with their values.
+/// A pattern of keys, and what may be done with their values; or a pattern of channels.
 #[derive(Clone, Debug)]
 struct KeyPattern {
     access: KeyAccess,
@@ -31,6 +34,24 @@ impl PartialEq for KeyPattern {
 
 impl Eq for KeyPattern {}
 
+impl KeyPattern {
+    fn new(access: KeyAccess, text: &str) -> Self {
+        Self { access, text: text.into(), pattern: Arc::new(Pattern::new(text.as_bytes(), usize::MAX)) }
+    }
+}
+
+/// What a request needs besides its command and its keys.
+#[derive(Clone, Copy)]
+pub(crate) struct Needs<'a> {
+    pub(super) databases: NeededDatabases,
+    /// The kind of the channels that it names, its arguments, and how many of them follow the command as channels.
+    pub(super) channels: Option<(Subscription, Arguments<'a>, usize)>,
+}
+
+impl Needs<'_> {
+    pub(super) const NOTHING: Self = Self { databases: NeededDatabases::NONE, channels: None };
+}
+
 /// Permissions of a user.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Selector {
@@ -44,9 +65,8 @@ pub(crate) struct Selector {
     all_keys: bool,
     keys: Vec<KeyPattern>,
     all_channels: bool,
-    channels: Vec<Box<str>>,
-    /// Whether the rules of Valkey about databases forbid the only one. Such a selector is never stored.
-    pub(super) forbids_database: bool,
+    channels: Vec<KeyPattern>,
+    databases: AllowedDatabases,
 }
 
 impl Selector {
@@ -61,22 +81,39 @@ impl Selector {
             keys: Vec::new(),
             all_channels: false,
             channels: Vec::new(),
-            forbids_database: false,
+            databases: AllowedDatabases::ALL,
         }
     }
 
-    /// Whether everything is allowed.
+    /// Whether everything is allowed, apart from channels.
     pub(crate) fn is_unrestricted(&self) -> bool {
-        self.starts_with_all && self.all_keys && self.command_rules.is_empty()
+        self.starts_with_all && self.all_keys && self.command_rules.is_empty() && self.databases.are_all()
     }
 
-    /// Whether GET is allowed for every key.
+    /// Whether every channel is allowed.
+    pub(crate) const fn has_all_channels(&self) -> bool {
+        self.all_channels
+    }
+
+    /// Whether a channel or pattern is allowed. As in Valkey, a pattern must be one of the rules, letter by letter.
+    pub(super) fn has_channel(&self, kind: Subscription, name: &[u8], budget: &mut Budget) -> bool {
+        budget.charge(STEPS_PER_PATTERN * self.channels.len());
+        let fits = |KeyPattern { text, pattern, .. }: &KeyPattern| match kind {
+            Subscription::Pattern => text.as_bytes() == name,
+            _ => pattern.search(name, &mut Search::default(), budget) == Some(true),
+        };
+        self.all_channels || self.channels.iter().any(fits)
+    }
+
+    /// Whether GET is allowed for every key of every database.
     pub(crate) fn reads_all_keys(&self) -> bool {
         let is_all = |pattern: &KeyPattern| &*pattern.text == "*" && pattern.access.has(KeyAccess::READ);
-        self.allowed.has(Action::of(named("get"))) && (self.all_keys || self.keys.iter().any(is_all))
+        self.allowed.has(Action::of(named("get")))
+            && self.databases.are_all()
+            && (self.all_keys || self.keys.iter().any(is_all))
     }
 
-    /// Applies a rule about commands, keys or channels.
+    /// Applies a rule about commands, keys, channels or databases.
     ///
     /// # Errors
     /// [`RuleError`]; nothing was changed.
@@ -88,11 +125,11 @@ impl Selector {
             "resetchannels" => (self.all_channels, self.channels) = (false, Vec::new()),
             "allcommands" | "+@all" => self.start_anew(true),
             "nocommands" | "-@all" => self.start_anew(false),
-            "alldbs" => self.forbids_database = false,
-            "resetdbs" => self.forbids_database = true,
+            "alldbs" => self.databases = AllowedDatabases::ALL,
+            "resetdbs" => self.databases = AllowedDatabases::NONE,
             lower if let Some(numbers) = lower.strip_prefix("db=") => {
-                let numbers = numbers.split(',').map(str::parse).collect::<Result<Vec<u32>, _>>();
-                self.forbids_database = !numbers.map_err(|_| RuleError::Syntax)?.contains(&0);
+                check_text(numbers)?;
+                self.databases = AllowedDatabases::parse(numbers)?;
             }
             lower => match rule.as_bytes() {
                 [b'~', ..] => self.add_keys(KeyAccess::BOTH, &rule[1..])?,
@@ -128,8 +165,7 @@ impl Selector {
         if self.keys.len() == PATTERNS_MAX {
             return Err(RuleError::TooMany(PATTERNS_MAX));
         }
-        let pattern = Arc::new(Pattern::new(text.as_bytes(), usize::MAX));
-        self.keys.push(KeyPattern { access, text: text.into(), pattern });
+        self.keys.push(KeyPattern::new(access, text));
         Ok(())
     }
 
@@ -141,8 +177,8 @@ impl Selector {
         if self.channels.len() == PATTERNS_MAX {
             return Err(RuleError::TooMany(PATTERNS_MAX));
         }
-        if !self.channels.iter().any(|present| **present == *text) {
-            self.channels.push(text.into());
+        if !self.channels.iter().any(|present| *present.text == *text) {
+            self.channels.push(KeyPattern::new(KeyAccess::NONE, text));
         }
         Ok(())
     }
@@ -158,8 +194,10 @@ impl Selector {
             self.allowed.change_category(category, allowed);
             let changed = |(command, _): &(CommandId, _)| Categories::of(entry(*command)).overlaps(category);
             self.first_arguments.retain(|argument| !changed(argument));
-        } else {
-            self.change_command(name, allowed)?;
+        } else if let Err(error) = self.change_command(name, allowed)
+            && !name.split_once('|').is_some_and(|(command, _)| was_refused(command))
+        {
+            return Err(error);
         }
         self.note_rule(name, allowed);
         Ok(())
@@ -197,13 +235,14 @@ impl Selector {
         self.command_rules.push(format!("{}{name}", if allowed { '+' } else { '-' }).into());
     }
 
-    /// Checks a command with its keys, which are compared within the budget. The error has the number of the refused
-    /// key, or none if the command is refused.
+    /// Checks a command with its keys and channels, which are compared within the budget. The error has the number of
+    /// the refused key or channel, or none if the command or a database is refused.
     pub(crate) fn check<'a>(
         &self,
         command: CommandId,
         argument: Option<&[u8]>,
         keys: impl Iterator<Item = (KeyAccess, &'a [u8])>,
+        needs: Needs<'_>,
         budget: &mut Budget,
     ) -> Result<(), (Option<usize>, Forbidden)> {
         let spec = entry(command);
@@ -217,6 +256,18 @@ impl Selector {
             || self.first_arguments.iter().any(is_allowed);
         if !allowed {
             return Err((None, Forbidden::Command(action.described().0)));
+        }
+        self.databases.check(spec.name, needs.databases).map_err(|forbidden| (None, forbidden))?;
+        if let Some((kind, arguments, count)) = needs.channels.filter(|_| !self.all_channels) {
+            for (place, name) in arguments.iter_from(1, 1).take(count).enumerate() {
+                let is_allowed = self.has_channel(kind, name, budget);
+                if budget.is_spent() {
+                    return Err((Some(usize::MAX), Forbidden::ManyChannels));
+                }
+                if !is_allowed {
+                    return Err((Some(place), Forbidden::Channel(name.into())));
+                }
+            }
         }
         if self.all_keys {
             return Ok(());
@@ -255,8 +306,13 @@ impl Selector {
 
     /// The rules about channels.
     pub(crate) fn channels(&self) -> String {
-        let patterns = self.channels.iter().map(|pattern| format!("&{pattern}"));
+        let patterns = self.channels.iter().map(|pattern| format!("&{}", pattern.text));
         if self.all_channels { "&*".into() } else { patterns.collect::<Vec<_>>().join(" ") }
+    }
+
+    /// The rule about databases; `None` if all are allowed without one.
+    pub(crate) fn databases(&self) -> Option<String> {
+        self.databases.rule()
     }
 
     /// All rules, as ACL LIST shows them.
@@ -265,8 +321,9 @@ impl Selector {
         let space = if keys.is_empty() { "" } else { " " };
         let reset = if self.all_channels { "" } else { "resetchannels " };
         let behind = if channels.is_empty() { "" } else { " " };
+        let databases = self.databases().map_or(String::new(), |rule| rule + " ");
         // Writing to a string cannot fail.
-        let _ = write!(out, "{keys}{space}{reset}{channels}{behind}{}", self.commands());
+        let _ = write!(out, "{keys}{space}{reset}{channels}{behind}{databases}{}", self.commands());
     }
 }
 

@@ -13,6 +13,7 @@ use crate::command::spec::{Spec, Subject, entry, find};
 use crate::command::string;
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::command::users::categories::{Action, Categories, has_subcommands};
+use crate::command::users::databases::limits_databases;
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::users::selector::Selector;
 use crate::command::users::{DEFAULT_USER, User};
@@ -115,6 +116,9 @@ pub(super) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
             if name.contains(|c: char| c.is_ascii_whitespace() || c == '\0') {
                 return Err(CommandError::User(UserError::Name));
             }
+            if rules.iter().any(|rule| limits_databases(rule)) {
+                context.engine.check_channels()?;
+            }
             // ACL LIST shows this rule, here as in Redis, and it changes nothing.
             if name == DEFAULT_USER && !context.engine.shared.password.is_set() {
                 rules.retain(|rule| !rule.eq_ignore_ascii_case("nopass"));
@@ -169,8 +173,14 @@ fn describe(engine: &Engine, user: &User) -> Reply<'static> {
         flags.insert(1, "nopass".into());
     }
     let rules = |selector: &Selector| {
-        [("commands", selector.commands()), ("keys", selector.keys()), ("channels", selector.channels())]
+        let always =
+            [("commands", selector.commands()), ("keys", selector.keys()), ("channels", selector.channels())];
+        let databases = selector.databases().map(|rule| ("databases", rule));
+        always
+            .into_iter()
+            .chain(databases)
             .map(|(name, rules)| (name, Reply::text(rules)))
+            .collect::<Vec<_>>()
     };
     let [first, others @ ..] = user.selectors() else { unreachable!("a user has a selector") };
     let flags = ("flags", Reply::Set(flags.iter().map(Reply::text).collect()));
@@ -213,12 +223,25 @@ fn dry_run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
     }
     let out = context.out.bytes();
     let mut budget = Budget::new(STEPS_OF_PERMISSION);
-    match account.user.check(id, &command, level, &mut budget) {
+    match account.user.check(id, &command, context.session.database(), level, &mut budget) {
         Ok(()) => reply::ok(out),
         Err(Forbidden::Key(key)) => {
             let key = quoted(&key, usize::MAX);
             let text = [b"This user has no permissions to access the '", key, b"' key"].concat();
             reply::bulk(out, &text);
+        }
+        Err(Forbidden::Channel(channel)) => {
+            let channel = quoted(&channel, usize::MAX);
+            reply::bulk(
+                out,
+                &[b"User ", name, b" has no permissions to access the '", channel, b"' channel"].concat(),
+            );
+        }
+        Err(Forbidden::Database(object)) => {
+            reply::bulk(
+                out,
+                &[b"User ", name, b" has no permissions to access database ", object.as_bytes()].concat(),
+            );
         }
         Err(forbidden) => reply::bulk(out, format!("T{}", &forbidden.to_string()[1..]).as_bytes()),
     }

@@ -15,8 +15,10 @@ use crate::server::admin::{info, tracking};
 use crate::server::execute::context::Context;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::login;
+use crate::server::execute::publishing::ChannelQuery;
 use crate::server::execute::query::Query;
 use crate::server::session::client_filter::ClientFilter;
+use crate::server::session::subscriptions::SubscriptionCounts;
 use crate::server::session::{Replies, Session};
 use crate::server::shared::users::LoginReply;
 use crate::store::is_long;
@@ -36,6 +38,11 @@ pub(super) fn consistency(context: &mut Context<'_>, arguments: &Arguments<'_>) 
 
 pub(super) fn ping(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match arguments.len() {
+        1 | 2 if context.session.only_listens() => {
+            reply::array_head(context.out.bytes(), 2);
+            reply::bulk(context.out.bytes(), b"pong");
+            reply::bulk(context.out.bytes(), arguments.get(1).unwrap_or_default());
+        }
         1 => reply::simple(context.out.bytes(), "PONG"),
         2 => return echo(context, arguments),
         _ => return Err(CommandError::Arity),
@@ -63,7 +70,12 @@ pub(super) fn quit(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Res
 
 pub(super) fn reset(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {
     context.session.reset();
-    reply::simple(context.out.bytes(), "RESET");
+    if context.session.is_subscriber() {
+        context.session.set_subscriptions(SubscriptionCounts::default());
+        context.ask(Query::Channels(ChannelQuery::Reset));
+    } else {
+        reply::simple(context.out.bytes(), "RESET");
+    }
     Ok(())
 }
 

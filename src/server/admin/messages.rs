@@ -1,10 +1,155 @@
 //! SUBSCRIBE, PUBLISH and their kin.
+//!
+//! Invariant: a command that fails has changed no subscription and sent no message. The worker changes subscriptions,
+//! between two messages, so these commands only check their arguments and ask a query.
 
+use bytes::Bytes;
+
+use crate::cluster::link::Backlog;
 use crate::command::CommandError;
-use crate::command::channels::ChannelError;
+use crate::command::budget::Budget;
+use crate::command::channels::{ChannelError, ChannelUse, check_name, subscription_bytes};
+use crate::command::glob::Pattern;
+use crate::command::subcommand::{ANY, Subcommands};
+use crate::command::users::forbidden_of_command;
+use crate::config::channels::{CONNECTION_BYTES_MAX, NAME_BYTES_MAX};
+use crate::config::work::{STEPS_OF_PERMISSION, STEPS_PER_KEY};
+use crate::message::peer::Subscription;
+use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
+use crate::server::execute::publishing::ChannelQuery;
+use crate::server::execute::query::Query;
 
-pub(super) fn run(_: &mut Context<'_>, _: &Arguments<'_>) -> Result<(), CommandError> {
-    Err(ChannelError::NotOffered.into())
+pub(super) fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    context.engine.check_channels()?;
+    let Some(channel_use) = ChannelUse::of(context.id) else { return describe(context, arguments) };
+    // The requests of a user that lacks nothing but channels run without a check, so that its GET costs no more.
+    let Context { session, id, .. } = context;
+    let forbidden = session.restricted_user().and_then(|user| {
+        let budget = &mut Budget::new(STEPS_OF_PERMISSION);
+        forbidden_of_command(user, *id, arguments, session.database(), session.context.level, budget)
+    });
+    let query = match (forbidden, channel_use) {
+        (Some(forbidden), _) => ChannelQuery::Forbidden(forbidden),
+        (None, ChannelUse::Subscribe(kind)) => ChannelQuery::Subscribe(kind, names(kind, arguments)?),
+        (None, ChannelUse::Unsubscribe(kind)) => ChannelQuery::Unsubscribe(kind, names(kind, arguments)?),
+        (None, ChannelUse::Publish { sharded }) => {
+            let (engine, channel, message) = (&mut *context.engine, &arguments[1], &arguments[2]);
+            engine.check_message(channel, message)?;
+            let route = engine.shared.channels.route(channel, sharded, &mut engine.budget);
+            // Each waiting publisher has added one message, so many of them with long ones can fill a backlog.
+            if engine.any_backlog(&route, Backlog::is_full) {
+                return Err(ChannelError::Overloaded.into());
+            }
+            engine.publish_along(&route, channel, message, sharded);
+            if !engine.any_backlog(&route, Backlog::is_congested) {
+                reply::integer(context.out.bytes(), route.receivers as i64);
+                return Ok(());
+            }
+            ChannelQuery::Published(route)
+        }
+    };
+    context.ask(Query::Channels(query));
+    Ok(())
+}
+
+/// Refuses names that are too long, or more of them than a connection can subscribe to.
+fn check_names(kind: Subscription, arguments: &Arguments<'_>, first: usize) -> Result<(), ChannelError> {
+    let mut bytes = 0;
+    for name in arguments.iter_from(first, 1) {
+        check_name(kind, name)?;
+        bytes += subscription_bytes(name);
+        if bytes > CONNECTION_BYTES_MAX {
+            return Err(ChannelError::ConnectionFull);
+        }
+    }
+    Ok(())
+}
+
+/// Copies the channels or patterns that a command names.
+fn names(kind: Subscription, arguments: &Arguments<'_>) -> Result<Vec<Bytes>, ChannelError> {
+    check_names(kind, arguments, 1)?;
+    Ok(arguments.iter_from(1, 1).map(Bytes::copy_from_slice).collect())
+}
+
+#[derive(Clone, Copy)]
+enum Asked {
+    Channels(Subscription),
+    Help,
+    Patterns,
+    Subscribers(Subscription),
+}
+
+const PUBSUB: Subcommands<Asked> = Subcommands::new(
+    "pubsub",
+    &[
+        ("channels", ANY, Asked::Channels(Subscription::Channel)),
+        ("help", 2..=2, Asked::Help),
+        ("numpat", 2..=2, Asked::Patterns),
+        ("numsub", ANY, Asked::Subscribers(Subscription::Channel)),
+        ("shardchannels", ANY, Asked::Channels(Subscription::ShardChannel)),
+        ("shardnumsub", ANY, Asked::Subscribers(Subscription::ShardChannel)),
+    ],
+);
+
+const HELP: &[&str] = &[
+    "PUBSUB <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "CHANNELS [<pattern>], SHARDCHANNELS [<pattern>]",
+    "    Return the channels that have subscribers on any node.",
+    "NUMSUB [<channel> ...], SHARDNUMSUB [<channel> ...]",
+    "    Return how many subscribers have named each channel.",
+    "NUMPAT",
+    "    Return the number of different patterns that have subscribers.",
+    "HELP",
+    "    Prints this help.",
+];
+
+/// PUBSUB
+fn describe(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    let channels = &context.engine.shared.channels;
+    let looked_at = match PUBSUB.choose(arguments)? {
+        Asked::Help => {
+            context.help(HELP);
+            0
+        }
+        Asked::Patterns => {
+            let patterns = channels.names(Subscription::Pattern).len();
+            reply::integer(context.out.bytes(), patterns as i64);
+            patterns
+        }
+        Asked::Subscribers(kind) => {
+            check_names(kind, arguments, 2)?;
+            let out = context.out.bytes();
+            reply::array_head(out, 2 * (arguments.len() - 2));
+            for name in arguments.iter_from(2, 1) {
+                reply::bulk(out, name);
+                reply::integer(out, channels.subscribers(kind, name) as i64);
+            }
+            arguments.len()
+        }
+        Asked::Channels(_) if arguments.len() > 3 => {
+            return Err(ChannelError::Arguments(String::from_utf8_lossy(&arguments[1]).into()).into());
+        }
+        Asked::Channels(kind) => list(context, kind, arguments.get(2).unwrap_or(b"*"))?,
+    };
+    context.engine.budget.charge(looked_at * STEPS_PER_KEY);
+    context.engine.ends_turn |= context.engine.budget.is_spent();
+    Ok(())
+}
+
+/// Replies with the channels that match a pattern; returns how many were compared with it.
+fn list(context: &mut Context<'_>, kind: Subscription, pattern: &[u8]) -> Result<usize, CommandError> {
+    check_name(Subscription::Pattern, pattern)?;
+    let (pattern, mut names) =
+        (Pattern::new(pattern, NAME_BYTES_MAX), context.engine.shared.channels.names(kind));
+    let (compared, bytes_max) = (names.len(), context.engine.limits.output_bytes_max);
+    names.retain(|name| pattern.matches(name));
+    if names.iter().map(Bytes::len).sum::<usize>() > bytes_max {
+        return Err(CommandError::AnswerTooLarge(bytes_max));
+    }
+    let out = context.out.bytes();
+    reply::array_head(out, names.len());
+    names.iter().for_each(|name| reply::bulk(out, name));
+    Ok(compared)
 }

@@ -20,6 +20,7 @@ use crate::hybrid_clock::HybridClock;
 use crate::metrics::Recorder;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::client_waits::ClientWaits;
+use crate::server::execute::publishing::Publishing;
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
 use crate::server::shared::collection::Forget;
@@ -57,6 +58,7 @@ pub(crate) struct Engine {
     pub(crate) times_all: bool,
     pub(crate) slow_log: SlowLog,
     pub(crate) key_samples: KeySamples,
+    pub(crate) publishing: Publishing,
     /// Whether the node is standalone: then its store has all keys.
     pub(crate) standalone: bool,
 }
@@ -81,6 +83,7 @@ impl Engine {
             times_all: false,
             slow_log: SlowLog::default(),
             key_samples: KeySamples::default(),
+            publishing: Publishing::default(),
         }
     }
 
@@ -181,6 +184,7 @@ impl Engine {
             Forget::Statistics => {
                 self.recorder = Recorder::new(OPERATIONS);
                 self.shared.store.evictor().forget();
+                self.shared.channels.forget_counts();
             }
             Forget::SlowLog => self.slow_log.clear(),
         }

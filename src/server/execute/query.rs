@@ -3,6 +3,7 @@
 use crate::message::RequestId;
 use crate::message::topology::TopologyChange;
 use crate::server::execute::long_running::Unfinished;
+use crate::server::execute::publishing::ChannelQuery;
 use crate::server::session::client_filter::ClientFilter;
 use crate::server::shared::collection::Forget;
 use crate::server::shared::users::{Login, LoginReply, UserCommand};
@@ -31,6 +32,8 @@ pub(crate) enum Query {
     ForceTopology(TopologyChange),
     /// Ask all nodes for their states.
     Survey,
+    /// Change subscriptions, or wait for room for messages.
+    Channels(ChannelQuery),
     /// Check a password, and log the client in if it is right.
     Login(Box<Login>),
     /// Change users.
@@ -55,6 +58,7 @@ impl Query {
             | Self::Forget(_)
             | Self::ChangeTopology(_)
             | Self::ForceTopology(_)
+            | Self::Channels(_)
             | Self::Login(_)
             | Self::ChangeUsers(_)
             | Self::Denied { .. }

@@ -64,6 +64,7 @@ use coordinating::replies::Replies;
 use links::inbound_link::{Host, ReplicaRequests};
 use links::inbound_links::{InboundLinks, InboundMessages};
 use links::outbound::{LinkEvents, Links, Listeners};
+use links::relay::Relay;
 use upkeep::anti_entropy::{RoundContext, Rounds, floor_at};
 use upkeep::recovery::Recoveries;
 
@@ -84,6 +85,7 @@ pub(crate) struct Replication {
     inbound_links: InboundLinks,
     /// Messages of inbound links for the coordinator.
     received: InboundMessages,
+    relay: Relay,
     recoveries: Recoveries,
     rounds: Rounds,
     next_tick_at: Timestamp,
@@ -137,6 +139,7 @@ impl Replication {
             links: Links::default(),
             inbound_links: InboundLinks::new(listener),
             received: InboundMessages::default(),
+            relay: Relay::default(),
             recoveries: Recoveries::default(),
             rounds: Rounds::new(index),
             next_tick_at: Timestamp::default(),
@@ -462,6 +465,7 @@ impl Replication {
             wall,
             budget,
             pages: 0,
+            receipts: &mut self.relay.receipts,
         };
         let mut changes = LinkEvents::new();
         self.links.attend(now, registry, &mut listeners, &mut changes);
@@ -479,6 +483,7 @@ impl Replication {
             let up = change == LinkEvent::Up;
             self.operations.view.set_reachable(node, up);
             self.cluster.note_link(node, up);
+            self.relay.link_changes.push((node, up));
             self.operations.adopt_view();
             if up {
                 self.rounds.note_return(self.operations.turn_at);

@@ -19,8 +19,9 @@ pub(crate) struct ClientFilter {
     user: Option<Vec<u8>>,
     /// An excluded id.
     except: Option<u64>,
-    /// Whether nothing matches: a type was requested that no connection has.
-    matches_none: bool,
+    /// Whether connections without subscriptions are left out, and those with some.
+    skips_normal: bool,
+    skips_subscribers: bool,
 }
 
 impl ClientFilter {
@@ -31,7 +32,8 @@ impl ClientFilter {
                 address.is_some_and(|address| address.to_string().as_bytes() == wanted.as_slice())
             })
         };
-        !self.matches_none
+        let is_skipped = if session.is_subscriber() { self.skips_subscribers } else { self.skips_normal };
+        !is_skipped
             && (self.ids.is_empty() || self.ids.binary_search(&id).is_ok())
             && self.except != Some(id)
             && self.user.as_ref().is_none_or(|user| session.user_name().as_bytes() == user.as_slice())
@@ -49,7 +51,7 @@ impl ClientFilter {
         let mut filter = Self::default();
         match (arguments.get(2).map(capitals).as_deref(), arguments.get(3)) {
             (None, _) => {}
-            (Some(b"TYPE"), Some(kind)) if arguments.len() == 4 => filter.matches_none = !is_normal(kind)?,
+            (Some(b"TYPE"), Some(kind)) if arguments.len() == 4 => filter.keep_type(kind)?,
             (Some(b"ID"), Some(_)) => {
                 check_names(arguments.len() - 3)?;
                 for id in arguments.iter_from(3, 1) {
@@ -86,7 +88,7 @@ impl ClientFilter {
                 }
                 b"ADDR" => filter.address = Some(value.to_vec()),
                 b"LADDR" => filter.local_address = Some(value.to_vec()),
-                b"TYPE" => filter.matches_none |= !is_normal(value)?,
+                b"TYPE" => filter.keep_type(value)?,
                 b"USER" if is_user(value) => filter.user = Some(value.to_vec()),
                 b"USER" => return Err(CommandError::word(WrongWord::User, value)),
                 b"SKIPME" if value.eq_ignore_ascii_case(b"yes") => spare_self = true,
@@ -99,17 +101,19 @@ impl ClientFilter {
         filter.except = spare_self.then_some(own);
         Ok((filter, true))
     }
+
+    /// Leaves out the connections of other types.
+    fn keep_type(&mut self, kind: &[u8]) -> Result<(), CommandError> {
+        let name = small_letters(kind);
+        if !["normal", "pubsub", "master", "replica", "slave"].contains(&name.as_str()) {
+            return Err(CommandError::word(WrongWord::ClientType, kind));
+        }
+        self.skips_normal |= name != "normal";
+        self.skips_subscribers |= name != "pubsub";
+        Ok(())
+    }
 }
 
 fn id_of(text: &[u8]) -> Option<u64> {
     string::parse_integer(text).and_then(|id| u64::try_from(id).ok())
-}
-
-/// Whether `kind` is the type that all connections have.
-fn is_normal(kind: &[u8]) -> Result<bool, CommandError> {
-    match small_letters(kind).as_str() {
-        "normal" => Ok(true),
-        "master" | "replica" | "slave" | "pubsub" => Ok(false),
-        _ => Err(CommandError::word(WrongWord::ClientType, kind)),
-    }
 }

@@ -5,6 +5,7 @@
 pub(crate) mod client_filter;
 pub(crate) mod last_write;
 pub(crate) mod password;
+pub(crate) mod subscriptions;
 pub(crate) mod tracking;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use crate::command::users::{DEFAULT_USER, User};
 use crate::protocol::resp::RespVersion;
 use crate::server::session::last_write::LastWrite;
 use crate::server::session::password::Account;
+use crate::server::session::subscriptions::SubscriptionCounts;
 use crate::server::session::tracking::Tracking;
 use crate::space::Space;
 use crate::types::{KeyHash, Level, RequestContext, Timestamp};
@@ -74,7 +76,7 @@ pub(crate) struct Session {
     user: Option<Arc<Account>>,
     /// The user that the client is without a login.
     first_user: Option<Arc<Account>>,
-    /// Whether the user's permissions must be checked.
+    /// Whether the user's permissions must be checked for other things than channels.
     restricted: bool,
     /// The last command.
     pub(crate) command: Option<CommandId>,
@@ -88,6 +90,9 @@ pub(crate) struct Session {
     refuses_transaction: bool,
     /// The mode of client-side caching.
     tracking: Tracking,
+    subscriptions: SubscriptionCounts,
+    /// Published messages wait until the replies to earlier requests are complete.
+    pub(crate) holds_messages: bool,
     /// Whether requests run without further checks: computed from the fields above.
     plain: bool,
     /// The connection is closed after earlier requests are answered.
@@ -123,6 +128,8 @@ impl Session {
             replicated,
             refuses_transaction: false,
             tracking: Tracking::Off,
+            subscriptions: SubscriptionCounts::default(),
+            holds_messages: false,
             plain: trusted && !replicated,
             closing: false,
             waiting: false,
@@ -163,7 +170,8 @@ impl Session {
 
     fn set_user(&mut self, account: Arc<Account>) {
         let is_plain = account.user.is_unrestricted();
-        self.user = Some(account).filter(|account| !is_plain || account.user.name() != DEFAULT_USER);
+        let may_do_all = is_plain && !account.user.limits_channels();
+        self.user = Some(account).filter(|account| !may_do_all || account.user.name() != DEFAULT_USER);
         self.restricted = !is_plain;
         self.update_plain();
     }
@@ -181,7 +189,10 @@ impl Session {
     /// The user, if its permissions must be checked.
     #[inline]
     pub(crate) fn restricted_user(&self) -> Option<&User> {
-        self.user.as_ref().filter(|_| self.restricted).map(|account| &account.user)
+        self.user
+            .as_ref()
+            .map(|account| &account.user)
+            .filter(|user| self.restricted || user.limits_channels())
     }
 
     /// Adopts the present rules of its user. RESET will make it `first`, as [`Self::begin_as`] does.
@@ -262,7 +273,7 @@ impl Session {
 
     fn update_plain(&mut self) {
         let unguarded = self.replies == Replies::All && !self.refuses_transaction && !self.tracking.refuses();
-        let unguarded = unguarded && self.database == Space::DEFAULT;
+        let unguarded = unguarded && self.database == Space::DEFAULT && !self.is_subscriber();
         self.plain = self.authenticated && !self.replicated && !self.restricted && unguarded;
     }
 

@@ -42,6 +42,8 @@ pub(crate) enum ToWorker {
     LoggedIn { login: Box<Login>, requester: Requester, outcome: Result<Arc<Account>, Timestamp> },
     /// Changes that a reply of yours waits for are saved.
     Saved,
+    /// Your inbox has published messages, or that of another worker has room again.
+    Channels,
     /// Users have changed.
     UsersChanged,
     /// Check whether the node is stopping.

@@ -1,8 +1,9 @@
 //! State that all threads of a node share, and messages between them.
 //!
-//! Invariant: the state is lock-free or constant; the few locks are for rare events.
+//! Invariant: the state is lock-free or constant; the few locks are for rare events, and for channels.
 
 pub(crate) mod background;
+pub(crate) mod channels;
 pub(crate) mod cluster;
 pub(crate) mod collection;
 pub(crate) mod description;
@@ -36,6 +37,7 @@ use crate::tls::CurrentIdentity;
 use crate::types::Timestamp;
 
 use background::BackgroundBudget;
+use channels::Channels;
 use cluster::ClusterHandle;
 use freeing::Freeing;
 use messages::ToWorker;
@@ -55,6 +57,7 @@ pub(crate) struct Shared {
     pub(crate) background: Arc<BackgroundBudget>,
     /// The memory account of clients' buffers.
     pub(crate) client_buffers: LinkBuffers,
+    pub(crate) channels: Channels,
     pub(crate) users: UserRegistry,
     /// The password of the default user.
     pub(crate) password: NodePassword,

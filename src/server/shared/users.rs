@@ -365,6 +365,9 @@ pub(crate) fn refused(forbidden: &Forbidden) -> (&'static str, &[u8]) {
         Forbidden::Command(name) => ("command", name.as_bytes()),
         Forbidden::Key(key) => ("key", key),
         Forbidden::ManyKeys => ("key", b"too many keys"),
+        Forbidden::Channel(channel) => ("channel", channel),
+        Forbidden::ManyChannels => ("channel", b"too many channels"),
+        Forbidden::Database(object) => ("database", object.as_bytes()),
         Forbidden::Level(level) => ("level", level.as_bytes()),
     }
 }

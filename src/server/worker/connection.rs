@@ -118,6 +118,11 @@ impl Connection {
             || self.pending_replies.as_ref().is_some_and(|pending_replies| !pending_replies.is_empty())
     }
 
+    /// Whether its output may end inside a reply, where no published message must be put.
+    pub(crate) fn is_within_reply(&self) -> bool {
+        self.pending_replies.as_ref().is_some_and(|pending_replies| !pending_replies.is_empty())
+    }
+
     /// Whether its password is being checked, or the error for a wrong one is due later.
     pub(crate) const fn awaits_login(&self) -> bool {
         self.session.waiting && self.login.is_some()
@@ -223,6 +228,7 @@ impl Connection {
         let deaf = self.waiting_bytes() > 0 && longer(self.active_at, limits.stalled_timeout);
         let half_said =
             !self.input.is_empty() && !self.has_requests() && longer(self.active_at, limits.stalled_timeout);
+        let idle_timeout = idle_timeout.filter(|_| !self.session.is_subscriber());
         let idle = idle_timeout.is_some_and(|timeout| longer(self.active_at, timeout));
         // A client that has closed its sending side may be gone, and its guess would delay the logins of others.
         let abandoned = self.awaits_login() && self.read_closed && longer(self.active_at, work::AFTER_CLOSE);

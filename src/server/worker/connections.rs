@@ -26,6 +26,7 @@ use crate::server::net::input::Input;
 use crate::server::net::link::LimitedLog;
 use crate::server::net::output::Output;
 use crate::server::session::{Presence, Protocol};
+use crate::server::worker::channels::WorkerChannels;
 use crate::server::worker::connection::{Connection, Received};
 use crate::server::worker::saving::HeldReplies;
 use crate::tls::KEYS;
@@ -52,6 +53,7 @@ pub(super) struct Connections {
     written_bytes: usize,
     /// Those whose replies wait until changes are saved.
     pub(super) held: HeldReplies,
+    pub(super) channels: WorkerChannels,
     /// Log lines about closed connections.
     pub(super) limited_log: LimitedLog,
 }
@@ -68,6 +70,7 @@ impl Connections {
             buffered_bytes: 0,
             written_bytes: 0,
             held: HeldReplies::default(),
+            channels: WorkerChannels::default(),
             limited_log: LimitedLog::default(),
         }
     }
@@ -83,7 +86,8 @@ impl Connections {
         }
     }
 
-    /// If users have changed, gives the sessions their new rules, and closes the connections of deleted users.
+    /// If users have changed, gives the sessions their new rules, and closes the connections of deleted users, and
+    /// those of subscribers that have lost a channel.
     #[inline]
     pub(super) fn adopt_users(&mut self, engine: &Engine) {
         if engine.shared.users.version() != self.users_version {
@@ -95,11 +99,18 @@ impl Connections {
     fn adopt_changed_users(&mut self, engine: &Engine) {
         self.users_version = engine.shared.users.version();
         let users = engine.shared.users.current();
-        for (_, connection) in &mut self.slab {
+        for (slot, connection) in &mut self.slab {
             let (first, trusted) = connection.first_user(&users, &engine.shared);
             let present = users.get(connection.session.user_name().as_bytes());
             match present.filter(|present| connection.session.is_user(present)) {
-                Some(present) => connection.session.adopt_rules(present, first, trusted),
+                Some(present) => {
+                    let session = &mut connection.session;
+                    let is_same =
+                        session.restricted_user().is_some_and(|user| std::ptr::eq(user, &present.user));
+                    session.closing |=
+                        !is_same && !self.channels.subscribers.are_allowed(slot, &present.user);
+                    session.adopt_rules(present, first, trusted);
+                }
                 // What its client has not sent yet is not executed; a reply that it waits for is sent.
                 None => connection.session.closing = true,
             }
@@ -339,6 +350,7 @@ impl Connections {
 
     /// Closes the sending side to a client that has all its replies, and waits for the client to close.
     pub(super) fn half_close(&mut self, engine: &Engine, slot: usize) {
+        self.channels.forget(engine, slot);
         let connection = &mut self.slab[slot];
         self.buffered_bytes -= mem::take(&mut connection.charged_bytes);
         connection.input = Input::default();
@@ -371,6 +383,7 @@ impl Connections {
 
     /// Closes a connection.
     pub(super) fn close(&mut self, engine: &Engine, slot: usize) {
+        self.channels.forget(engine, slot);
         // Closing the descriptor also removes it from the poll.
         let connection = self.slab.remove(slot);
         let Connection { stream, session, peer, .. } = &connection;

@@ -6,6 +6,7 @@ use std::mem;
 use std::ops::Range;
 
 use crate::command::budget::Budget;
+use crate::command::channels::refusal_of_subscriber;
 use crate::command::spec::Flags;
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::users::{forbidden_of_command, forbidden_of_frame};
@@ -164,9 +165,10 @@ impl Ran<'_> {
         let in_transaction =
             connection.session.refuses_transaction() && !self.is_allowed_unauthenticated(request);
         let forbidden = self.forbidden(engine, &connection.session, request);
-        let caches = connection.session.would_cache(self.read_key(request));
-        let refused = in_transaction || forbidden.is_some() || caches;
-        let begun = if refused && self.is_under_way(connection) {
+        let barred = self.barred(&mut connection.session, request);
+        let refused = in_transaction || forbidden.is_some() || barred.is_some();
+        // Held messages would never be sent to a client that always has a request under way.
+        let begun = if (refused || connection.session.holds_messages) && self.is_under_way(connection) {
             Dispatch::Deferred
         } else if refused {
             Dispatch::Local
@@ -194,10 +196,9 @@ impl Ran<'_> {
         } else if let Some(forbidden) = forbidden {
             self.refuse_forbidden(engine, connection, output, request, forbidden);
             None
-        } else if refused {
+        } else if let Some(error) = barred {
             engine.recorder.error(ErrorKind::Command, None);
-            let dialect = Dialect::Resp(connection.session.resp);
-            refuse(dialect, "", &CommandError::NoTracking, output.bytes());
+            refuse(Dialect::Resp(connection.session.resp), "", &error, output.bytes());
             None
         } else if connection.session.is_authenticated() || self.is_allowed_unauthenticated(request) {
             self.run_one(engine, connection, output, request)
@@ -246,6 +247,17 @@ impl Ran<'_> {
         Arguments::new(&self.input[request.start..], &self.batch.scratch, list)
     }
 
+    /// The error for a request that the mode of its session rules out: it only listens, or would cache the reply.
+    #[inline]
+    fn barred(&self, session: &mut Session, request: &Request) -> Option<CommandError> {
+        match request.kind {
+            Kind::Command(id) if session.only_listens() => {
+                refusal_of_subscriber(id, &self.arguments(request)).map(CommandError::from)
+            }
+            _ => session.would_cache(self.read_key(request)).then_some(CommandError::NoTracking),
+        }
+    }
+
     /// The hash of the key, if the request is a read.
     fn read_key(&self, request: &Request) -> Option<KeyHash> {
         match request.kind {
@@ -261,7 +273,8 @@ impl Ran<'_> {
         let mut budget = Budget::new(STEPS_OF_PERMISSION);
         let forbidden = match request.kind {
             Kind::Command(id) => {
-                forbidden_of_command(user, id, &self.arguments(request), session.context.level, &mut budget)
+                let (space, level) = (session.database(), session.context.level);
+                forbidden_of_command(user, id, &self.arguments(request), space, level, &mut budget)
             }
             Kind::Frame => {
                 let input = &self.input[request.start..];

@@ -6,11 +6,13 @@
 //!
 //! ```text
 //! poll -> read (parse, hash) -> execute (prefetch ahead, run in order) -> write -> other nodes -> messages -> accept
+//!      -> subscribers
 //! ```
 
 mod accept;
 mod batch;
 mod changes;
+mod channels;
 mod connection;
 mod connections;
 mod dispatch;
@@ -74,10 +76,11 @@ impl Worker {
         index: usize,
         poll: Poll,
         listeners: Vec<(PortKind, TcpListener)>,
-        engine: Engine,
+        mut engine: Engine,
         replication: Option<Box<Replication>>,
         spin: Duration,
     ) -> Self {
+        engine.publishing.worker = index;
         Self {
             index,
             poll,
@@ -141,6 +144,9 @@ impl Worker {
             }
             let (queries, mut context) = self.queries_with_context();
             queries.attend(&mut context);
+            if self.engine.publishing.is_due() {
+                self.connections.attend_channels(&mut self.engine, self.peers.get_mut());
+            }
             if self.engine.shared.stopping.load(Ordering::Relaxed) && self.has_stopped() {
                 // Delayed messages to other nodes are sent before the worker ends.
                 self.peers.attend(&mut self.engine, &mut self.connections, self.poll.registry());
@@ -249,6 +255,7 @@ impl Worker {
             ToWorker::LoggedIn { login, requester, outcome } => {
                 self.queries.finish_login(engine, connections, login, requester, outcome);
             }
+            ToWorker::Channels => engine.publishing.set_due(true),
             // These only wake the loop, which checks queries, users, what is saved and `stopping` in every turn.
             ToWorker::Collected | ToWorker::Saved | ToWorker::Stop | ToWorker::UsersChanged => {}
         }
@@ -266,6 +273,8 @@ impl Worker {
         self.housekeeping.keep(engine, connections, frees);
         self.acceptors.iter_mut().for_each(Acceptor::try_again);
         self.queries.answer_denied(engine, connections);
+        // A wake-up for published messages is lost if the mailbox is full.
+        engine.publishing.set_due(true);
     }
 
     /// Stops accepting, and answers the requests that were read. Returns `true` when all are answered, or at the

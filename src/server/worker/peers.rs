@@ -94,6 +94,9 @@ fn attend_cluster(
         let held = replication.held_by_scans();
         held.into_iter().for_each(|(slot, session, bytes)| charge_walk(connections, slot, session, bytes));
     }
+    if replication.has_relayed() {
+        engine.publishing.set_due(true);
+    }
     engine.client_waits.note_other_work(std::mem::take(&mut replication.other_work));
     let (mut finished, bytes) = replication.take_finished();
     let searching = replication.take_unscanned();

@@ -71,6 +71,7 @@ impl PendingQuery {
             }
             Query::Forget(what) => wanted.forgets.push(*what),
             Query::Denied { .. }
+            | Query::Channels(_)
             | Query::Login(_)
             | Query::ChangeUsers(_)
             | Query::ChangeTopology(_)
@@ -174,6 +175,7 @@ impl Queries {
                     self.changes.expect(requester, audited);
                 }
             }
+            Query::Channels(query) => connections.channels.ask(engine, connection, session, query),
             Query::Rest(rest) => unfinished.add(connection, session, rest),
             Query::ChangeTopology(command) => {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, false);
@@ -470,6 +472,7 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
             | Query::ChangeTopology(_)
             | Query::ForceTopology(_)
             | Query::Survey
+            | Query::Channels(_)
             | Query::Rest(_),
             _,
         ) => {}

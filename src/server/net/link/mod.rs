@@ -79,6 +79,8 @@ pub(crate) enum LinkError {
     Encrypted,
     #[error("it sent a message that is not allowed on this link")]
     Misplaced,
+    #[error("its stream for subscribers is out of order, replaced by a later one, or beyond the limits")]
+    Stream,
     #[error("the limit of {0} links is reached")]
     TooMany(usize),
     #[error("it did not ask to join in time")]

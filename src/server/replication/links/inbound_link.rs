@@ -27,7 +27,7 @@ use crate::protocol::chunk::operation_of;
 use crate::protocol::handshake::{
     HANDSHAKE_BYTES, Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake,
 };
-use crate::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat};
+use crate::protocol::peer::{Heartbeat, PeerMessage, decode_peer, encode_heartbeat, encode_relayed};
 use crate::protocol::range_copy::CopyStep;
 use crate::protocol::{Field, ProtocolError};
 use crate::seeded_bug::seeded_bug;
@@ -89,6 +89,8 @@ pub(crate) struct Said {
     pub(crate) fetch: Option<(Fetch, Vec<HeldSpan>)>,
     /// Answers of the other node's replica to last acceptances.
     pub(crate) answers: Vec<ReplicaResponse<'static>>,
+    /// Frames of the stream for subscribers.
+    pub(crate) relayed: Vec<u8>,
 }
 
 /// The state that is needed to serve an inbound link.
@@ -407,6 +409,7 @@ fn serve(
         PeerMessage::RangeCopy(copy) if copy.head.step != CopyStep::Response => {
             answers.add_frame(output, |out| answer_copy(copy, replica, host.old, store, out));
         }
+        PeerMessage::Relayed(relayed) => encode_relayed(relayed, &mut said.relayed),
         PeerMessage::Heartbeat(Heartbeat::Call) => encode_heartbeat(Heartbeat::Response, output.short()),
         PeerMessage::ReplicaResponse(ReplicaResponse {
             operation: operation @ OperationId::Proposal { .. },

@@ -22,6 +22,7 @@ use crate::server::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
 use crate::server::net::stream::Stream;
 use crate::server::replication::coordinating::waiting::Destination;
 use crate::server::replication::links::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Welcome};
+use crate::server::replication::links::relay::Carrier;
 use crate::server::replication::serving::pages::{WantedPage, WantedPages};
 use crate::server::shared::messages::ToControl;
 use crate::store::Journal;
@@ -50,6 +51,8 @@ pub(crate) struct InboundLinks {
     limited_log: LimitedLog,
     /// Counters of their requests.
     pub(crate) replica_requests: ReplicaRequests,
+    /// Whether a link has ended since the streams for subscribers last asked.
+    pub(crate) has_closed_any: bool,
 }
 
 /// Messages of inbound links for other parts of the worker.
@@ -63,6 +66,8 @@ pub(crate) struct InboundMessages {
     pub(crate) newcomers: Vec<NodeNumber>,
     /// Requests for pages.
     pub(crate) wanted_pages: WantedPages,
+    /// Frames of the streams for subscribers.
+    pub(crate) relayed: Vec<(Carrier, Vec<u8>)>,
 }
 
 impl InboundLinks {
@@ -78,6 +83,7 @@ impl InboundLinks {
             unsaved: Vec::new(),
             limited_log: LimitedLog::default(),
             replica_requests: ReplicaRequests::default(),
+            has_closed_any: false,
         }
     }
 
@@ -177,6 +183,9 @@ impl InboundLinks {
                     received.wanted_pages.add(node, WantedPage { slot, serial, fetch, held });
                 }
                 received.answers.extend(said.answers.into_iter().map(|answer| (node, answer)));
+                if !said.relayed.is_empty() {
+                    received.relayed.push((Carrier { serial, slot, node }, said.relayed));
+                }
             }
             inbound_link.charge(&mut self.held_bytes);
             match attended {
@@ -297,6 +306,11 @@ impl InboundLinks {
         greatest.map(|(slot, inbound_link)| (slot, inbound_link.charged_bytes))
     }
 
+    /// Whether the link with this serial number is still in its slot.
+    pub(crate) fn is_open(&self, slot: usize, serial: u64) -> bool {
+        self.inbound_links.get(slot).is_some_and(|inbound_link| inbound_link.serial == serial)
+    }
+
     /// Closes a link, and logs the reason unless the other end closed it.
     pub(crate) fn close(&mut self, now: Timestamp, slot: usize, why: &LinkError) {
         let inbound_link = self.remove(slot);
@@ -313,6 +327,7 @@ impl InboundLinks {
     fn remove(&mut self, slot: usize) -> InboundLink {
         let inbound_link = self.inbound_links.remove(slot);
         self.held_bytes -= inbound_link.charged_bytes;
+        self.has_closed_any = true;
         inbound_link
     }
 }

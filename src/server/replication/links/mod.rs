@@ -4,4 +4,5 @@ pub(super) mod buffers;
 pub(super) mod inbound_link;
 pub(super) mod inbound_links;
 pub(super) mod outbound;
+pub(super) mod relay;
 pub(super) mod unsaved;

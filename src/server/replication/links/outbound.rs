@@ -14,7 +14,7 @@ use crate::command::budget::Budget;
 use crate::command::codec::OVERHEAD_BYTES_MAX;
 use crate::config::background::QUIET_PAGE_BYTES;
 use crate::config::{Limits, VALUE_BYTES_MAX_BOUND};
-use crate::message::peer::{OperationId, ReplicaResponse};
+use crate::message::peer::{OperationId, Receipt, Relayed, ReplicaResponse};
 use crate::protocol::FrameLimits;
 use crate::protocol::handshake::{Handshake, LinkRefusal, encode_handshake};
 use crate::protocol::peer::{Heartbeat, PEER_OVERHEAD_BYTES_MAX, PeerMessage, decode_peer};
@@ -67,6 +67,8 @@ pub(crate) struct Listeners<'l> {
     pub(crate) budget: &'l mut Budget,
     /// Number of received pages.
     pub(crate) pages: usize,
+    /// Answers to the streams for subscribers.
+    pub(crate) receipts: &'l mut Vec<(NodeNumber, Receipt)>,
 }
 
 impl Listeners<'_> {
@@ -97,6 +99,7 @@ impl Listeners<'_> {
             PeerMessage::LastAcceptance(operation, acceptance) => {
                 coordinator.accept_last(node, operation, &acceptance, outbox);
             }
+            PeerMessage::Relayed(Relayed::Receipt(receipt)) => self.receipts.push((node, receipt)),
             // This only shows that the node is alive.
             PeerMessage::Heartbeat(Heartbeat::Response) => {}
             PeerMessage::Page(page) => {

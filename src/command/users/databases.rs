@@ -1,0 +1,99 @@
+//! The databases that a selector allows, and those that a command needs.
+//!
+//! Invariant: a selector without a rule about databases allows all of them, and is written without one. Users that an
+//! earlier release has stored therefore keep their rights and their text.
+
+use crate::command::parse::database;
+use crate::command::spec::Spec;
+use crate::command::users::error::{Forbidden, RuleError};
+use crate::protocol::resp::request::Arguments;
+use crate::space::{DATABASES, Space};
+
+/// The numbers of the allowed databases, in ascending order; `None` allows all. As in Valkey, a number need not be that
+/// of a database.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct AllowedDatabases(Option<Vec<u32>>);
+
+impl AllowedDatabases {
+    pub(super) const ALL: Self = Self(None);
+    pub(super) const NONE: Self = Self(Some(Vec::new()));
+
+    /// Parses what follows `db=`.
+    pub(super) fn parse(text: &str) -> Result<Self, RuleError> {
+        let number = |text: &str| {
+            u32::try_from(text.parse::<i64>().map_err(|_| RuleError::Syntax)?)
+                .map_err(|_| RuleError::Database)
+        };
+        let mut numbers = text.split(',').map(number).collect::<Result<Vec<_>, _>>()?;
+        numbers.sort_unstable();
+        numbers.dedup();
+        Ok(Self(Some(numbers)))
+    }
+
+    /// Whether every database is allowed.
+    pub(super) fn are_all(&self) -> bool {
+        self.0.as_ref().is_none_or(|numbers| (0..DATABASES).all(|number| numbers.contains(&number.into())))
+    }
+
+    fn has(&self, space: Space) -> bool {
+        self.0.as_ref().is_none_or(|numbers| space.is_database() && numbers.contains(&space.number().into()))
+    }
+
+    /// The rule that gives these databases; `None` if none is needed.
+    pub(super) fn rule(&self) -> Option<String> {
+        let numbers: Vec<String> = self.0.as_ref()?.iter().map(u32::to_string).collect();
+        Some(if numbers.is_empty() { "resetdbs".into() } else { format!("db={}", numbers.join(",")) })
+    }
+
+    /// Checks the databases that the command `name` needs.
+    pub(super) fn check(&self, name: &str, needed: NeededDatabases) -> Result<(), Forbidden> {
+        match needed {
+            NeededDatabases::All if !self.are_all() => Err(Forbidden::Database(name.into())),
+            NeededDatabases::Some { selected: Some(space), .. } if !self.has(space) => {
+                Err(Forbidden::Database(name.into()))
+            }
+            NeededDatabases::Some { named: Some(space), .. } if !self.has(space) => {
+                Err(Forbidden::Database(space.number().to_string()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The databases that a request uses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NeededDatabases {
+    /// That of its keys, and one that an argument names.
+    Some {
+        selected: Option<Space>,
+        named: Option<Space>,
+    },
+    All,
+}
+
+impl NeededDatabases {
+    pub(super) const NONE: Self = Self::Some { selected: None, named: None };
+
+    /// Those of a command in the database `selected`. A wrong number needs no permission, because the command fails.
+    pub(super) fn of(spec: &Spec, arguments: &Arguments<'_>, selected: Space) -> Self {
+        let named = match spec.name {
+            "flushall" => return Self::All,
+            "select" => arguments.get(1),
+            "move" => arguments.get(2),
+            // If COPY has the option several times, the last one counts.
+            "copy" => {
+                let last = (3..arguments.len()).rfind(|place| arguments[*place].eq_ignore_ascii_case(b"db"));
+                last.and_then(|place| arguments.get(place + 1))
+            }
+            _ => None,
+        };
+        let uses_keys = spec.is_about_keys() || spec.keys.first.is_some() || spec.name.starts_with("eval");
+        Self::Some { selected: uses_keys.then_some(selected), named: named.and_then(|it| database(it).ok()) }
+    }
+}
+
+/// Whether a word of ACL SETUSER has a rule that limits databases, which nodes of earlier releases would not enforce.
+pub(crate) fn limits_databases(word: &str) -> bool {
+    let limits = |rule: &str| rule.starts_with("db=") || rule.trim_end_matches(')') == "resetdbs";
+    !word.starts_with(['>', '<']) && word.to_ascii_lowercase().trim_start_matches('(').split(' ').any(limits)
+}

@@ -1,0 +1,131 @@
+//! Publishes messages, and names what a command about channels leaves to its worker.
+//!
+//! Invariant: a message is only queued here, for workers of this node and for links to other nodes. Each worker handles
+//! its queues at the end of a turn, so a message never lands inside a reply, not even that of its own publisher.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use crate::cluster::link::{Backlog, StreamSender};
+use crate::command::CommandError;
+use crate::command::channels::check_name;
+use crate::command::users::error::Forbidden;
+use crate::message::peer::{Publication, Subscription};
+use crate::message::topology::{Denial, ProtocolVersions};
+use crate::server::execute::engine::Engine;
+use crate::server::shared::channels::Route;
+use crate::server::shared::messages::ToWorker;
+use crate::types::NodeNumber;
+
+/// A request about channels that the worker answers at the end of a turn.
+#[derive(Debug)]
+pub(crate) enum ChannelQuery {
+    Subscribe(Subscription, Vec<Bytes>),
+    /// Without names, all subscriptions of the kind end.
+    Unsubscribe(Subscription, Vec<Bytes>),
+    /// All subscriptions end, because the client has sent RESET.
+    Reset,
+    /// A message was queued, and its publisher waits until there is room for another one on its route.
+    Published(Route),
+    /// The client's user may not use a channel.
+    Forbidden(Forbidden),
+}
+
+/// What the publishers of one worker share.
+#[derive(Default)]
+pub(crate) struct Publishing {
+    /// Index of the worker.
+    pub(crate) worker: usize,
+    /// The streams to the nodes that the worker has a link to.
+    pub(crate) streams: BTreeMap<NodeNumber, StreamSender>,
+    /// Whether the worker must attend to channels at the end of this turn.
+    is_due: Cell<bool>,
+    /// Whether the cluster was seen to have the protocol for messages, which it never loses.
+    is_offered: Cell<bool>,
+}
+
+impl Publishing {
+    /// Has the worker attend to channels at the end of this turn.
+    #[inline]
+    pub(crate) fn set_due(&self, is_due: bool) {
+        self.is_due.set(is_due);
+    }
+
+    #[inline]
+    pub(crate) const fn is_due(&self) -> bool {
+        self.is_due.get()
+    }
+}
+
+impl Engine {
+    /// Checks that all nodes have the protocol for messages and databases.
+    pub(crate) fn check_channels(&self) -> Result<(), CommandError> {
+        let Some(cluster) = self.shared.cluster.as_ref().filter(|_| !self.publishing.is_offered.get()) else {
+            return Ok(());
+        };
+        if cluster.snapshot().topology.protocol < ProtocolVersions::V15 {
+            return Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V15)));
+        }
+        self.publishing.is_offered.set(true);
+        Ok(())
+    }
+
+    /// Checks that a message may be published.
+    ///
+    /// # Errors
+    /// The message or its channel's name is too long, or the cluster is not upgraded yet.
+    pub(crate) fn check_message(&self, channel: &[u8], message: &[u8]) -> Result<(), CommandError> {
+        self.check_channels()?;
+        check_name(Subscription::Channel, channel)?;
+        if message.len() > self.shared.settings.value_bytes_max() {
+            return Err(CommandError::ValueTooLarge);
+        }
+        Ok(())
+    }
+
+    /// Publishes a message that has passed [`Self::check_message`]; returns the number of its receivers.
+    pub(crate) fn publish(&mut self, channel: &[u8], message: &[u8], sharded: bool) -> usize {
+        let route = self.shared.channels.route(channel, sharded, &mut self.budget);
+        self.publish_along(&route, channel, message, sharded);
+        route.receivers
+    }
+
+    /// Publishes a message whose route is known.
+    pub(crate) fn publish_along(&mut self, route: &Route, channel: &[u8], message: &[u8], sharded: bool) {
+        let channels = &self.shared.channels;
+        channels.counts.published.fetch_add(1, Ordering::Relaxed);
+        if route.workers.is_empty() && route.nodes.is_empty() {
+            // The comparisons with patterns may have spent the budget.
+            return self.charge_bytes(0);
+        }
+        let publication = Publication::new(channel, message, sharded);
+        for node in &route.nodes {
+            let stream = self.publishing.streams.get_mut(node);
+            if !stream.is_some_and(|stream| stream.backlog.push(&publication)) {
+                channels.note_dropped(1);
+            }
+        }
+        self.wake_for_messages(channels.post(&route.workers, &publication));
+        self.publishing.set_due(true);
+        self.charge_bytes(publication.bytes.len());
+    }
+
+    /// Whether the backlog of some worker or link on a route has this property.
+    pub(crate) fn any_backlog(&self, route: &Route, has: fn(&Backlog) -> bool) -> bool {
+        let mut streams = route.nodes.iter().filter_map(|node| self.publishing.streams.get(node));
+        route.workers.iter().any(|worker| has(&self.shared.channels.inbox(usize::from(*worker)).backlog))
+            || streams.any(|stream| has(&stream.backlog))
+    }
+
+    /// Has those of these workers that run on other threads attend to channels.
+    pub(crate) fn wake_for_messages(&self, workers: impl IntoIterator<Item = u16>) {
+        for worker in workers.into_iter().map(usize::from).filter(|worker| *worker != self.publishing.worker)
+        {
+            // If the mailbox is full nothing is lost: each round of housekeeping attends to channels too.
+            let _ = self.shared.mailboxes[worker].send(ToWorker::Channels);
+        }
+    }
+}

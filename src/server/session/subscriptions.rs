@@ -1,0 +1,33 @@
+//! What a session knows of its subscriptions: only their numbers. Its worker has their names.
+
+use crate::message::peer::Subscription;
+use crate::protocol::resp::RespVersion;
+use crate::server::session::Session;
+
+/// The numbers of a client's subscriptions, by their kind.
+pub(crate) type SubscriptionCounts = [u32; Subscription::ALL.len()];
+
+impl Session {
+    /// The numbers of its subscriptions.
+    pub(crate) const fn subscriptions(&self) -> SubscriptionCounts {
+        self.subscriptions
+    }
+
+    pub(crate) fn set_subscriptions(&mut self, subscriptions: SubscriptionCounts) {
+        self.subscriptions = subscriptions;
+        self.update_plain();
+    }
+
+    /// Whether the client has a subscription.
+    #[inline]
+    pub(crate) const fn is_subscriber(&self) -> bool {
+        let [channels, patterns, shard_channels] = self.subscriptions;
+        channels | patterns | shard_channels != 0
+    }
+
+    /// Whether the client may send only the few commands whose replies RESP2 tells from messages.
+    #[inline]
+    pub(crate) fn only_listens(&self) -> bool {
+        self.is_subscriber() && self.resp == RespVersion::Two
+    }
+}

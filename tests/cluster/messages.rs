@@ -1,0 +1,107 @@
+//! Publishing and subscribing through any node of a cluster.
+
+use annulus::message::topology::ProtocolVersions;
+use annulus::protocol::metadata::{decode_metadata, encode_metadata};
+use rustix::process::Signal;
+use support::harness::{Client, Reply, request, wait_until};
+
+use crate::cluster::nodes::{Cluster, metadata_path};
+use crate::node::messages::{assert_burst_arrives, says};
+
+/// Three nodes of two workers, each with links to both other nodes.
+fn linked() -> Cluster {
+    let cluster = Cluster::start_patient(3, 2);
+    wait_until("all are linked", || (0..3).all(|node| cluster.links(node) == 4));
+    cluster
+}
+
+fn subscriber(cluster: &Cluster, node: usize) -> Client {
+    let mut client = cluster.resp(node);
+    says(&mut client, "SUBSCRIBE c", "*3 $9 subscribe $1 c :1");
+    client
+}
+
+#[test]
+fn every_node_knows_a_subscription_when_it_is_answered_and_again_after_a_restart() {
+    let mut cluster = linked();
+    let [a, b, c] = &mut [0, 1, 2].map(|node| cluster.resp(node));
+    for _ in 0..20 {
+        says(a, "SSUBSCRIBE s", "*3 $10 ssubscribe $1 s :1");
+        says(b, "SPUBLISH s m", ":1");
+        says(a, "", "*3 $8 smessage $1 s $1 m");
+        says(a, "SUNSUBSCRIBE", "*3 $12 sunsubscribe $1 s :0");
+        says(c, "SPUBLISH s m", ":0");
+    }
+    says(a, "PSUBSCRIBE c*", "*3 $10 psubscribe $2 c* :1");
+    says(b, "SUBSCRIBE c", "*3 $9 subscribe $1 c :1");
+    says(c, "PUBSUB CHANNELS;PUBSUB NUMSUB c;PUBSUB NUMPAT;PUBLISH c m", "*1 $1 c *2 $1 c :1 :1 :2");
+    says(a, "", "*4 $8 pmessage $2 c* $1 c $1 m");
+    says(b, "", "*3 $7 message $1 c $1 m");
+    cluster.nodes[1].signal(Signal::KILL);
+    cluster.nodes[1].exit();
+    wait_until("its subscriber is forgotten", || c.call(&["PUBSUB", "CHANNELS"]) == Reply::List(Vec::new()));
+    cluster.restart(1);
+    wait_until("it knows the pattern", || cluster.resp(1).call(&["PUBSUB", "NUMPAT"]) == Reply::Integer(1));
+    wait_until("it is linked", || cluster.links(1) == 4);
+    says(&mut cluster.resp(1), "PUBLISH c n", ":1");
+    says(a, "", "*4 $8 pmessage $2 c* $1 c $1 n");
+}
+
+#[test]
+fn a_burst_reaches_the_subscribers_of_all_nodes_in_its_order() {
+    let cluster = linked();
+    assert_burst_arrives(cluster.resp(0), [0, 1, 1, 2].map(|node| subscriber(&cluster, node)).into());
+}
+
+#[test]
+fn a_node_that_hangs_holds_up_publishers_only_until_its_link_is_closed() {
+    let cluster = linked();
+    let _unreached = subscriber(&cluster, 2);
+    cluster.nodes[2].signal(Signal::STOP);
+    let (mut publisher, message) = (cluster.resp(0), "m".repeat(600_000));
+    (0..20).for_each(|_| assert!(matches!(publisher.call(&["PUBLISH", "c", &message]), Reply::Integer(_))));
+    assert_eq!(publisher.info("messages_dropped"), 20, "the publisher has waited for the end of the link");
+    subscriber(&cluster, 0);
+    cluster.nodes[2].signal(Signal::CONT);
+}
+
+#[test]
+fn pushes_arrive_between_the_replies_of_a_pipeline() {
+    const ROUNDS: usize = 100;
+    let cluster = linked();
+    let (mut client, mut publisher) = (cluster.resp(0), cluster.resp(1));
+    client.call(&["HELLO", "3"]);
+    says(&mut client, "SUBSCRIBE c", ">3 $9 subscribe $1 c :1");
+    let keys: Vec<String> =
+        ["MGET".to_owned()].into_iter().chain((0..50).map(|key| key.to_string())).collect();
+    client.send(&request(&keys).repeat(ROUNDS));
+    (0..ROUNDS).for_each(|_| says(&mut publisher, "PUBLISH c m", ":1"));
+    let replies: Vec<Reply> = (0..2 * ROUNDS).map(|_| client.reply()).collect();
+    for expected in [vec![Reply::Null; 50], ["message", "c", "m"].map(Reply::bulk).into()].map(Reply::List) {
+        assert_eq!(replies.iter().filter(|reply| **reply == expected).count(), ROUNDS);
+    }
+}
+
+#[test]
+fn channels_and_rules_about_databases_are_refused_until_the_cluster_is_upgraded() {
+    let mut cluster = linked();
+    for node in &mut cluster.nodes {
+        node.signal(Signal::TERM);
+        node.exit();
+    }
+    // Without the other nodes, this one stays at the version that it finds.
+    let path = metadata_path(&cluster, 0);
+    let (mut metadata, sequence) = decode_metadata(&std::fs::read(&path).unwrap()).unwrap();
+    metadata.persistent_state.snapshot.topology.protocol = ProtocolVersions::V14;
+    for path in [path.with_extension("copy"), path] {
+        std::fs::write(path, encode_metadata(&metadata, sequence)).unwrap();
+    }
+    cluster.restart(0);
+    let mut client = cluster.resp(0);
+    for line in
+        ["SUBSCRIBE c", "PUBLISH c m", "PUBSUB NUMPAT", "ACL SETUSER a db=1", "ACL SETUSER a (resetdbs)"]
+    {
+        let error = client.call(&line.split(' ').collect::<Vec<_>>()).error();
+        assert!(error.contains("version 15"), "{line}: {error}");
+    }
+}
