@@ -6,6 +6,7 @@
 pub mod anti_entropy;
 pub mod background;
 pub mod cache;
+pub mod channels;
 pub mod client;
 pub mod control;
 pub mod coordinator;

@@ -283,6 +283,10 @@ pub enum SeededBug {
     StrangersBelieved,
     /// A suspected node is never declared dead.
     VerdictSkipped,
+    /// SUBSCRIBE is answered before other nodes know of it.
+    SubscribedBeforeKnown,
+    /// A node is not told the subscriptions again after its link broke.
+    SubscriptionsNotToldAgain,
     /// Dead nodes are not probed.
     DeadNotSought,
 }

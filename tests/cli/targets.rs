@@ -236,7 +236,7 @@ fn lines_of_acl_list_of_later_servers_are_accepted_and_mistakes_are_not() {
         assert_eq!(set(line), Reply::ok(), "{line}");
     }
     for (line, why) in
-        [("a db=1", "database 0"), ("a resetdbs", "database 0"), ("a -flushal", "Unknown command")]
+        [("a db=-1", "out of range"), ("a db=1,", "Syntax error"), ("a -flushal", "Unknown command")]
     {
         assert!(set(line).error().contains(why), "{line}");
     }

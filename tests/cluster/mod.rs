@@ -24,6 +24,7 @@ mod late_requests;
 mod load;
 mod machine_clocks;
 mod memory;
+mod messages;
 mod metrics;
 mod moves;
 mod mutated;

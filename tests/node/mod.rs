@@ -12,6 +12,7 @@ mod garbage;
 mod http;
 mod limits;
 mod long_commands;
+pub(crate) mod messages;
 mod password;
 mod pipelines;
 mod power;

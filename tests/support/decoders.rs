@@ -200,6 +200,9 @@ pub fn peer_message(bytes: &[u8]) {
             let mut writer = AnswerWriter::default();
             many.answers().for_each(|answer| writer.write(&answer, out));
         }),
+        Ok(PeerMessage::Relayed(relayed)) => {
+            is_canonical(frame, |out| annulus::protocol::peer::encode_relayed(&relayed, out));
+        }
         Ok(PeerMessage::Heartbeat(heartbeat)) => {
             is_canonical(frame, |out| encode_heartbeat(heartbeat, out));
         }

@@ -171,7 +171,7 @@ impl Reply {
             b'$' | b'*' if number() == -1 => Some((Self::Null, at)),
             b'$' => counted(number()).map(|(bytes, end)| (Self::Bulk(bytes), end)),
             b'=' => counted(number()).map(|(bytes, end)| (Self::Bulk(bytes[4..].to_vec()), end)),
-            b'*' | b'~' => list(number()),
+            b'*' | b'~' | b'>' => list(number()),
             b'%' => list(2 * number()),
             other => panic!("no reply begins with {:?}", char::from(other)),
         }

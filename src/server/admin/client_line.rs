@@ -1,7 +1,7 @@
 //! A line of CLIENT LIST.
 //!
 //! Invariant: the line has every field of Redis 7.2, in its order. Fields of features that do not exist here, such as
-//! subscriptions, have the values of a client that does not use them.
+//! read buffers, have the values of a client that does not use them.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -39,14 +39,20 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
         session.id,
         text(&session.name)
     );
-    let flags = if session.tracking() == Tracking::Off { "N" } else { "t" };
+    let flags = match (session.is_subscriber(), session.tracking() != Tracking::Off) {
+        (false, false) => "N",
+        (false, true) => "t",
+        (true, false) => "P",
+        (true, true) => "Pt",
+    };
+    let [sub, psub, ssub] = session.subscriptions();
     let events = if *output_bytes > 0 { "rw" } else { "r" };
     // Writing to a string cannot fail.
     let _ = write!(line, " flags={flags} db={}", session.database().number());
     let _ = write!(
         line,
-        " sub=0 psub=0 ssub=0 multi=-1 qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 \
-         rbp=0 obl={output_bytes} oll=0 omem={} tot-mem={} events={events}",
+        " sub={sub} psub={psub} ssub={ssub} multi=-1 qbuf={input_bytes} qbuf-free=0 \
+         argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={output_bytes} oll=0 omem={} tot-mem={} events={events}",
         traffic.output_held_bytes, traffic.held_bytes
     );
     let _ = writeln!(

@@ -127,6 +127,7 @@ fn clients(text: &mut String, engine: &Engine, merged: &Recorder) {
     line(text, "maxclients", engine.shared.settings.connections_max());
     // No command blocks.
     line(text, "blocked_clients", 0);
+    line(text, "pubsub_clients", engine.shared.channels.counts.subscribers.load(Ordering::Relaxed));
     line(text, "buffered_bytes", merged.totals.buffered_bytes);
     line(text, "unfinished_commands", merged.totals.unfinished_commands);
     for (worker, load) in engine.shared.loads.iter().enumerate() {
@@ -202,6 +203,7 @@ pub(crate) fn stats_counters(shared: &Shared, now: Timestamp, merged: &Recorder)
         ("workers", shared.mailboxes.len() as u64),
     ];
     counters.extend(ErrorKind::ALL.map(|kind| (error_counter(kind), merged.errors(kind))));
+    counters.extend(shared.channels.named());
     counters.extend(&merged.counters);
     counters.extend(shared.background.read(Background::counters));
     let cluster = shared.cluster.as_ref();
@@ -240,6 +242,8 @@ fn stats(text: &mut String, engine: &Engine, merged: &Recorder) {
     line(text, "keyspace_misses", totals.misses);
     line(text, "expired_keys", totals.expired);
     line(text, "evicted_keys", engine.shared.store.evictor().evicted());
+    engine.shared.channels.sizes().into_iter().for_each(|(name, size)| line(text, name, size));
+    engine.shared.channels.named().into_iter().for_each(|(name, value)| line(text, name, value));
     line(text, "event_loop_turns", totals.turns);
     line(text, "total_error_replies", ErrorKind::ALL.map(|kind| merged.errors(kind)).iter().sum::<u64>());
 }

@@ -11,6 +11,7 @@ pub(crate) mod long_running;
 pub(crate) mod multi_key;
 pub(crate) mod native;
 pub(crate) mod per_key;
+pub(crate) mod publishing;
 pub(crate) mod query;
 pub(crate) mod reads;
 mod standalone;

@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 101] = [
+pub(super) static FAMILIES: [Family; 106] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -88,6 +88,12 @@ pub(super) static FAMILIES: [Family; 101] = [
     counter("read_bytes", "Bytes read from clients."),
     counter("written_bytes", "Bytes written to clients."),
     gauge("buffered_bytes", "Bytes in the buffers of all connections of clients."),
+    // Publishing and subscribing.
+    gauge("subscribers", "Connections of this node that have subscribed to a channel or pattern."),
+    gauge("subscription_bytes", "Bytes that are charged for the subscriptions of these connections."),
+    counter("messages_published", "Messages that clients have published through this node."),
+    counter("messages_delivered", "Messages written to subscribers of this node, once for each."),
+    counter("messages_dropped", "Messages given up at a broken link, a full queue or a closed subscriber."),
     // Keys and memory.
     gauge("keys", "Keys that exist on this node."),
     gauge("keys_expiring", "Keys on this node that have an expiry time."),

@@ -89,7 +89,8 @@ impl Connection {
         self.reply()
     }
 
-    fn reply(&mut self) -> io::Result<Reply> {
+    /// Returns the next reply or published message.
+    pub(crate) fn reply(&mut self) -> io::Result<Reply> {
         let line = loop {
             match self.received.windows(2).position(|pair| pair == b"\r\n") {
                 Some(end) => break self.take(end + 2)?,

@@ -6,6 +6,7 @@ mod collection;
 mod databases;
 mod delays;
 mod losses;
+mod messages;
 mod power;
 mod random;
 mod ring;
