@@ -37,8 +37,14 @@ fn evaluate(criterion: &mut Criterion) {
         let change = encode_update(&request, NOW, VALUE_BYTES_MAX).expect("it is a change of one key");
         let content = Content::Value { value, expires_at: None };
         let current = Some(Cell { version: Version::default(), content });
-        let input =
-            ChangeInput { key: b"k", change: &change, current, version: Version::default(), wall: NOW };
+        let input = ChangeInput {
+            key: b"k",
+            change: &change,
+            current,
+            version: Version::default(),
+            wall: NOW,
+            known: Default::default(),
+        };
         group.bench_function(name, |bencher| {
             let mut decision = Evaluated::default();
             bencher.iter(|| {

@@ -214,8 +214,9 @@ pub enum ExpiryChange {
 
 impl ExpiryChange {
     /// Expiry at `at`. A time that has passed becomes 0, so that the key is dead at once on every node, also where the
-    /// clock is behind `now`.
+    /// clock is behind `now`. The times that mark locks become the end of time.
     pub(crate) fn until(at: WallTime, now: WallTime) -> Self {
+        let at = if at.marks_lock() { WallTime(u64::MAX) } else { at };
         Self::At(if at <= now { WallTime(0) } else { at })
     }
 }

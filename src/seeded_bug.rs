@@ -289,4 +289,30 @@ pub enum SeededBug {
     SubscriptionsNotToldAgain,
     /// Dead nodes are not probed.
     DeadNotSought,
+    /// A lock of unknown outcome is sent again by the same attempt.
+    LockSentAgain,
+    /// A read gets the value under a lock instead of waiting.
+    ReadsPassLocks,
+    /// An attempt does not check that it still has its locks before it commits.
+    LocksNotValidated,
+    /// An attempt does not check that the keys which it has only read are unchanged.
+    ReadsNotValidated,
+    /// A commit is evaluated under a ballot above its deadline.
+    CommittedAfterTheDeadline,
+    /// An attempt whose commit has an unknown outcome is unlocked and repeated.
+    UnknownCommitUnlocked,
+    /// A transaction's value is applied to a key that no longer has its lock.
+    AppliedWithoutLock,
+    /// Whoever resolves a lock reads the record, and does not keep it from being stored later.
+    RecordOnlyRead,
+    /// A record is removed although one of its keys may still have the lock.
+    RecordRemovedEarly,
+    /// The values of a durable transaction are applied without waiting for the disk.
+    AppliedBeforeSynced,
+    /// Locks, records and their releases are refused when memory is full.
+    TransactionsWithoutReserve,
+    /// A script begins before the earlier writes of its connection have ended.
+    ProgramsOvertakeWrites,
+    /// A key that was absent twice counts as unchanged.
+    AbsencesAreAlike,
 }

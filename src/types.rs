@@ -84,6 +84,18 @@ impl Timestamp {
 pub struct WallTime(pub u64);
 
 impl WallTime {
+    /// The expiry time of a cell that has a lock over a value.
+    pub const LOCKED: Self = Self(u64::MAX - 1);
+    /// The expiry time of a cell that has a lock, and no value under it.
+    pub const LOCKED_ABSENCE: Self = Self(u64::MAX - 2);
+
+    /// Whether it is the expiry time of a locked cell.
+    #[inline]
+    #[must_use]
+    pub const fn marks_lock(self) -> bool {
+        matches!(self, Self::LOCKED | Self::LOCKED_ABSENCE)
+    }
+
     /// The time `later` after this one; saturates.
     #[inline]
     #[must_use]
@@ -213,7 +225,7 @@ impl std::str::FromStr for Version {
 pub const VERSION_BYTES: usize = 12;
 
 /// The consistency level: how many replicas an operation waits for. A standalone node meets every level.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub enum Level {
     /// One replica.
     One,

@@ -21,6 +21,19 @@ pub struct ChangeInput<'a> {
     pub version: Version,
     /// The time by which expiry is judged.
     pub wall: WallTime,
+    /// What the proposer knows beyond the present cell.
+    pub known: Known,
+}
+
+/// What a proposer knows of a key from the replicas that have promised.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Known {
+    /// The version of the newest cell, also of a dead one; `None` if no cell is stored.
+    pub stored: Option<Version>,
+    /// Whether the key gets the new version even if the change keeps its cell.
+    pub is_stored_anew: bool,
+    /// Bytes of the largest cell that a majority has memory for; `None` if they have ample memory.
+    pub room_bytes: Option<u32>,
 }
 
 /// The result of evaluating a change.
@@ -38,6 +51,8 @@ pub struct Evaluated {
     pub must_store_version: bool,
     /// The reply contains a version, so no later change can share this round: the key has only one version after it.
     pub ends_round: bool,
+    /// The new cell may take the memory that replicas reserve for repairs.
+    pub uses_reserve: bool,
 }
 
 impl Evaluated {
@@ -46,6 +61,7 @@ impl Evaluated {
         self.reply.clear();
         self.value.clear();
         (self.long, self.changed, self.must_store_version, self.ends_round) = (None, None, false, false);
+        self.uses_reserve = false;
     }
 
     /// Takes the new value, or an empty one.
@@ -75,4 +91,9 @@ pub enum CellAction {
     Keep,
     /// The key gets a cell of this kind, with the new value.
     Store(Kind),
+    /// The cell has a lock, and the change is evaluated again when that is gone.
+    Wait {
+        /// Whether the change asks for the next lock.
+        locks: bool,
+    },
 }

@@ -3,6 +3,7 @@
 //! Both sides import these types, so neither imports the other.
 
 pub mod change;
+pub mod lock;
 
 use crate::message::peer::{Cell, CollectionFloor, Room, SliceDigest, Splice, Supersession};
 use crate::types::{Stamp, Token, TokenSpan, Version, WallTime};

@@ -16,7 +16,7 @@ use crate::cluster::ring::Ring;
 use crate::cluster::view::RoutingView;
 use crate::message::peer::{Kind, Rank};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{CURSOR_SHIFT, Epoch, NodeNumber, Token, WallTime};
+use crate::types::{CURSOR_SHIFT, Epoch, NodeNumber, Token, Version, WallTime};
 
 /// A key as one node reports it.
 #[derive(Clone, Debug)]
@@ -54,6 +54,9 @@ pub struct ClusterPage {
     pub keys: Vec<Box<[u8]>>,
     /// Total number of keys in the cluster: exact if replicas agree and all owners have answered.
     pub total: u64,
+    /// The keys that a transaction holds, each with the version of its lock. They are among the live keys if they had a
+    /// value before.
+    pub locked: Vec<(Box<[u8]>, Version)>,
 }
 
 /// A page while nodes answer.
@@ -150,9 +153,13 @@ impl PageInProgress {
                 *known = (entry.rank, entry.kind);
             }
         }
-        let alive = newest.into_iter().filter(|(_, (_, kind))| kind.is_live(now));
+        let is_lock = |kind: &Kind| matches!(kind, Kind::Value { expires_at: Some(at) } if at.marks_lock());
+        let locked = newest.iter().filter(|(_, (_, kind))| is_lock(kind));
+        let locked = locked.map(|((_, key), (rank, _))| (key.clone(), rank.version)).collect();
+        let absence = Kind::Value { expires_at: Some(WallTime::LOCKED_ABSENCE) };
+        let alive = newest.into_iter().filter(|(_, (_, kind))| kind.is_live(now) && *kind != absence);
         let keys = alive.map(|((_, key), _)| key).collect();
-        Some(Ok(ClusterPage { next: if end == u64::MAX { 0 } else { end }, keys, total }))
+        Some(Ok(ClusterPage { next: if end == u64::MAX { 0 } else { end }, keys, total, locked }))
     }
 
     /// Returns the first invariant that a page up to `end` violates.

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::cells::change::{CellAction, ChangeInput, Evaluated};
 use crate::command::cells::Cells;
 use crate::command::codec::{ChangeReply, encode, encode_reply, replies, updates};
-use crate::command::mutation::{self, Current, Mutation, NewValue, Rejection};
+use crate::command::mutation::{Current, Mutation, NewValue, Rejection};
 use crate::command::owned::OwnedCommand;
 use crate::command::parse::Bounds;
 use crate::command::{self, Command, CommandError, Dialect, Reply, Update};
@@ -60,7 +60,7 @@ pub fn decide(
     share: impl Fn(&[u8]) -> Bytes,
     evaluated: &mut Evaluated,
 ) -> CellAction {
-    let ChangeInput { key, change, current, version, wall } = *input;
+    let ChangeInput { key, change, current, version, wall, .. } = *input;
     let found = current.and_then(|cell| live(cell.version, cell.content));
     let bounds = Bounds { now: wall, key_bytes_max: KEY_BYTES_MAX, value_bytes_max, space: Space::DEFAULT };
     let mut replies = std::mem::take(&mut evaluated.reply);
@@ -132,7 +132,7 @@ impl<S: Fn(&[u8]) -> Bytes> Cells for Overlay<'_, S> {
     fn read<R>(&mut self, _: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R {
         let Evaluated { long, value, .. } = &*self.evaluated;
         read(match self.action {
-            CellAction::Keep => self.found,
+            CellAction::Keep | CellAction::Wait { .. } => self.found,
             CellAction::Store(kind) => live(self.version, kind.with(long.as_deref().unwrap_or(value))),
         })
     }
@@ -155,7 +155,7 @@ impl<S: Fn(&[u8]) -> Bytes> Cells for Overlay<'_, S> {
                     evaluated.changed = changed;
                 } else {
                     let mut made = evaluated.take_value();
-                    apply(value, &mut made);
+                    value.apply_to(&mut made);
                     evaluated.set_value(made);
                     evaluated.changed = evaluated.changed.take().zip(changed).map(|(a, b)| join(a, b));
                 }
@@ -198,27 +198,10 @@ fn write_new_value(
                 made.reserve_exact(bytes);
                 made.extend_from_slice(before);
             }
-            apply(value, &mut made);
+            value.apply_to(&mut made);
             evaluated.set_value(made);
         }
     }
-}
-
-/// Changes `value` into the new value.
-fn apply(new: NewValue<'_>, value: &mut Vec<u8>) {
-    let whole = match new {
-        NewValue::Unchanged => return,
-        NewValue::Appended(suffix) => return value.extend_from_slice(suffix),
-        NewValue::Spliced { offset, part } => return mutation::splice(value, offset, part),
-        NewValue::Held(whole) => whole,
-        NewValue::Bytes(whole) => whole,
-        NewValue::Integer(number) => {
-            value.clear();
-            return value.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
-        }
-    };
-    value.clear();
-    value.extend_from_slice(whole);
 }
 
 #[cfg(test)]
@@ -236,8 +219,14 @@ mod tests {
         let content = |value| Content::Value { value, expires_at: None };
         let current = current.map(|value| Cell { version: BEFORE, content: content(value) });
         let (change, mut evaluated) = (encode(update, false), Evaluated::default());
-        let input =
-            ChangeInput { key: b"k", change: &change, current, version: VERSION, wall: WallTime(1000) };
+        let input = ChangeInput {
+            key: b"k",
+            change: &change,
+            current,
+            version: VERSION,
+            wall: WallTime(1000),
+            known: Default::default(),
+        };
         let decided = decide(&input, 1000, Bytes::copy_from_slice, &mut evaluated);
         (decided, resp_reply(&evaluated.reply), evaluated.value)
     }
@@ -334,7 +323,14 @@ mod tests {
                 version: BEFORE,
                 content: Content::Value { value, expires_at },
             });
-            let input = ChangeInput { key: b"k", change, current, version: VERSION, wall: WallTime(1000) };
+            let input = ChangeInput {
+                key: b"k",
+                change,
+                current,
+                version: VERSION,
+                wall: WallTime(1000),
+                known: Default::default(),
+            };
             let decided = decide(&input, 2 * LONG, Bytes::copy_from_slice, &mut evaluated);
             (decided, resp_reply(&evaluated.reply), evaluated.changed.take(), evaluated.take_value())
         };
@@ -379,7 +375,14 @@ mod tests {
         let value = Content::Value { value: b"41", expires_at: None };
         let decided = |change: &[u8]| {
             let current = Some(Cell { version: BEFORE, content: value });
-            let input = ChangeInput { key: b"k", change, current, version: VERSION, wall: WallTime(1000) };
+            let input = ChangeInput {
+                key: b"k",
+                change,
+                current,
+                version: VERSION,
+                wall: WallTime(1000),
+                known: Default::default(),
+            };
             let mut evaluated = Evaluated::default();
             let decided = decide(&input, 1000, Bytes::copy_from_slice, &mut evaluated);
             assert_eq!(decided == CellAction::Keep, resp_reply(&evaluated.reply).starts_with(b"-ERR "));
@@ -406,6 +409,7 @@ mod tests {
             current: None,
             version: VERSION,
             wall: WallTime(1),
+            known: Default::default(),
         };
         assert_eq!(decide(&input, 1000, Bytes::copy_from_slice, &mut evaluated), CellAction::Keep);
         assert!(resp_reply(&evaluated.reply).starts_with(b"-ERR "));
@@ -418,8 +422,14 @@ mod tests {
             let (condition, reply) = (Condition::Always, SetReply::Status);
             let put = Update::Set { value: b"v", condition, equal_to: None, expiry, reply };
             let (change, mut evaluated) = (encode(&put, true), Evaluated::default());
-            let input =
-                ChangeInput { key: b"k", change: &change, current, version: VERSION, wall: WallTime(1000) };
+            let input = ChangeInput {
+                key: b"k",
+                change: &change,
+                current,
+                version: VERSION,
+                wall: WallTime(1000),
+                known: Default::default(),
+            };
             (decide(&input, 1000, Bytes::copy_from_slice, &mut evaluated), evaluated)
         };
         let (stored, evaluated) = ask(ExpiryChange::Clear, None);

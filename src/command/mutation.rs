@@ -56,6 +56,21 @@ impl NewValue<'_> {
         }
     }
 
+    /// Changes the present `value` into the new one.
+    pub(crate) fn apply_to(self, value: &mut Vec<u8>) {
+        let mut digits = itoa::Buffer::new();
+        let whole = match self {
+            Self::Unchanged => return,
+            Self::Appended(suffix) => return value.extend_from_slice(suffix),
+            Self::Spliced { offset, part } => return splice(value, offset, part),
+            Self::Held(whole) => whole,
+            Self::Bytes(whole) => whole,
+            Self::Integer(number) => digits.format(number).as_bytes(),
+        };
+        value.clear();
+        value.extend_from_slice(whole);
+    }
+
     /// The only range in which it differs from a present value of `present_bytes` bytes, if that is known.
     pub(crate) fn changed(self, present_bytes: usize) -> Option<Range<usize>> {
         match self {

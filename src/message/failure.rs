@@ -47,6 +47,8 @@ pub enum Cause {
     ProposerUnreachable,
     #[error("other changes of the key took all its time")]
     OtherChanges,
+    #[error("a transaction has held the key all the time: try again")]
+    Locked,
     #[error(
         "the memory limit of the key's replicas is reached, or their disk is full or too slow: remove keys, raise \
          --memory-max or free space on the disk"

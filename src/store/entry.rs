@@ -80,6 +80,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         if let Some(present) = self.cell_mut() {
             return (Some(mem::replace(present, cell)), 0);
         }
+        self.table.absences.note_created(self.hash);
         let before = table_bytes(&self.shard);
         let seed = self.table.seed;
         let element = (cell, SharedValue::new(()));

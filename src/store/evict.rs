@@ -74,6 +74,12 @@ impl Evictor {
         Eviction::ALL.get(policy).copied().unwrap_or_default()
     }
 
+    /// Whether any keys may be removed to make room.
+    #[must_use]
+    pub fn evicts(&self) -> bool {
+        self.policy() != Eviction::Never
+    }
+
     /// Sets which keys may be removed to make room.
     pub fn set_policy(&self, policy: Eviction) {
         self.policy.store(policy as u8, Ordering::Relaxed);
@@ -178,8 +184,8 @@ impl Evictor {
         mut take: impl FnMut(usize, usize, fn(&Cell) -> bool) -> Option<R>,
     ) -> Option<R> {
         let fit: fn(&Cell) -> bool = match volatile {
-            true => |cell| cell.dead_kind().is_none() && cell.expires() && cell.space().is_database(),
-            false => |cell| cell.dead_kind().is_none() && cell.space().is_database(),
+            true => |cell| is_evictable(cell) && cell.expires(),
+            false => is_evictable,
         };
         let (random, shards) = (self.random(), table.shards());
         let shards = (0..shards).map(|step| (random as usize).wrapping_add(step) % shards);
@@ -196,4 +202,9 @@ impl Evictor {
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }
+}
+
+/// Whether a cell is a value of a client that no transaction holds.
+fn is_evictable(cell: &Cell) -> bool {
+    cell.dead_kind().is_none() && cell.space().is_database() && !super::replica::is_locked(Some(cell))
 }

@@ -17,6 +17,7 @@ use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::entry::Entry;
 use crate::store::memory::{Exchange, OutOfMemory, hollow_bytes};
 use crate::store::peer_cell::rank;
+use crate::store::unresolved::is_unresolved;
 use crate::types::{KeyHash, Stamp};
 
 /// A store that is being loaded.
@@ -132,6 +133,9 @@ impl<'s> Loader<'s> {
         }
         entry.note_written();
         let new = cell_of(key, cell);
+        if !new.is_dead() && is_unresolved(key, new.expires_at()) {
+            store.unresolved.note_stored(key);
+        }
         let growth = store.charge_loaded(&entry, &new, self.reserves).expect("there is no limit");
         store.put_cell(entry, new, growth);
     }

@@ -3,10 +3,16 @@
 //! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them takes no
 //! other lock of the store.
 
+use bytes::Bytes;
+
+use crate::cell_size::{SLOT_BYTES, cell_bytes};
+use crate::cells::lock::Expiring;
 use crate::command::mutation::Mutation;
+use crate::store::cell::Cell;
+use crate::store::memory::Exchange;
 use crate::store::table::Locked;
-use crate::store::{HybridClock, LiveCell, OutOfMemory, Store, Updated, live};
-use crate::types::{KeyHash, WallTime};
+use crate::store::{HybridClock, LiveCell, OutOfMemory, Store, Updated, is_long, live};
+use crate::types::{KeyHash, Token, WallTime};
 
 /// The locked shards of several keys.
 pub struct LockedShards<'s> {
@@ -20,6 +26,12 @@ impl Store {
         let locked = self.table.lock_all(hashes);
         self.table.journal.begin_together();
         LockedShards { store: self, locked }
+    }
+
+    /// Locks all shards.
+    pub fn lock_all_shards(&self) -> LockedShards<'_> {
+        let shards = self.table.shards() as u64;
+        self.lock_shards((0..shards).map(|shard| Token(shard * (u64::MAX / shards + 1)).hash()))
     }
 }
 
@@ -43,6 +55,64 @@ impl LockedShards<'_> {
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> R {
         read(live(self.locked.entry(hash, key).cell(), now))
+    }
+
+    /// Whether the shard of this hash is locked.
+    #[must_use]
+    pub fn covers(&self, hash: KeyHash) -> bool {
+        self.locked.covers(hash)
+    }
+
+    /// The key's live cell.
+    #[must_use]
+    pub fn cell(&self, hash: KeyHash, key: &[u8], now: WallTime) -> Option<LiveCell<'_>> {
+        live(self.locked.cell(hash, key), now)
+    }
+
+    /// Stores or removes all of these keys, or none. `None` removes a key.
+    ///
+    /// # Errors
+    /// Together they need more memory than is free: the reason, and how many bytes they need.
+    pub fn write_all<'w>(
+        &mut self,
+        writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<Expiring<'w>>)> + Clone,
+        clock: &mut HybridClock,
+    ) -> Result<(), (OutOfMemory, usize)> {
+        let Self { store, locked } = self;
+        let growth = writes.clone().map(|(hash, key, new)| {
+            let size = |(value, expiry): Expiring<'_>| {
+                cell_bytes(key.len(), value.len(), expiry.is_some()) + SLOT_BYTES
+            };
+            let before = locked.cell(hash, key).map_or(0, |cell| cell.charged_bytes() + SLOT_BYTES);
+            new.map_or(0, size) as i64 - before as i64
+        });
+        let growth = growth.sum::<i64>().max(0);
+        let stores = writes.clone().any(|(_, _, new)| new.is_some());
+        let space = if stores { store.journal().check_space() } else { Ok(()) };
+        space.and_then(|()| store.memory.charge(growth)).map_err(|full| (full, growth as usize))?;
+        for (hash, key, new) in writes {
+            let mut entry = locked.entry(hash, key);
+            let version = clock.issue_above(entry.last_stamp());
+            let Some((value, expires_at)) = new else {
+                store.remove(entry, version.stamp);
+                continue;
+            };
+            store.table.note_issued(version.stamp);
+            if entry.cell_mut().is_some_and(|cell| cell.change_in_place(version, expires_at, 0, value)) {
+                entry.record_change();
+                continue;
+            }
+            let (bytes, grows) =
+                (cell_bytes(key.len(), value.len(), expires_at.is_some()), entry.growth_bytes());
+            store.memory.exchange_anyway(&Exchange::new(entry.cell(), bytes, false, grows));
+            let cell = match is_long(value) {
+                true => Cell::holding(version, expires_at, key, Bytes::copy_from_slice(value)),
+                false => Cell::new(version, expires_at, key, &[], value),
+            };
+            store.put_cell(entry, cell, grows);
+        }
+        store.memory.release(growth);
+        Ok(())
     }
 
     /// Changes a key as [`Store::update`] does.

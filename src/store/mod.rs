@@ -9,6 +9,7 @@
 //! overlap: [`Store::prefetch_slot`] for each key, then [`Store::prefetch_cell`] for each, then the operations in
 //! order.
 
+mod absences;
 mod allocator;
 mod cell;
 mod compare;
@@ -32,12 +33,14 @@ mod space_counts;
 mod stream;
 mod sweep;
 mod table;
+mod unresolved;
 
 use std::ops::DerefMut;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use absences::Absence;
 pub use allocator::Allocator;
 pub use cell::SharedCell;
 pub use evict::{Evictor, Pressure, Victim};
@@ -66,6 +69,7 @@ use floors::Floors;
 use memory::{Exchange, Memory};
 use promises::Promises;
 use table::{Shard, Table};
+use unresolved::Unresolved;
 
 /// A store of cells, shared by all workers.
 pub struct Store {
@@ -77,6 +81,7 @@ pub struct Store {
     floors: Floors,
     seed: u64,
     evictor: Evictor,
+    unresolved: Unresolved,
 }
 
 /// A live cell, borrowed under its shard's lock.
@@ -155,6 +160,7 @@ impl Store {
             floors: Floors::default(),
             seed: config.hash_seed,
             evictor: Evictor::new(config.eviction),
+            unresolved: Unresolved::default(),
         }
     }
 

@@ -18,6 +18,7 @@ use crate::store::peer_cell::{describe, rank};
 use crate::store::promises::Bounds;
 use crate::store::sharing::{Shareable, is_long};
 use crate::store::table::Shard;
+use crate::store::unresolved::is_unresolved;
 use crate::store::{Store, is_live};
 use crate::types::{KeyHash, Version, WallTime};
 
@@ -240,6 +241,10 @@ impl Store {
         {
             return Ok(Merged::Bound(Superseded { by, what: Supersession::Promise }));
         }
+        // The write is proposed instead, and waits there for the lock.
+        if from == Source::Client && is_locked(entry.cell()) {
+            return Ok(Merged::Bound(Superseded { by: present.version, what: Supersession::Promise }));
+        }
         let existed = self.put(entry, key, (cell, shareable), from, now, || ())?;
         Ok(Merged::Stored { existed })
     }
@@ -319,6 +324,15 @@ impl Store {
         now: WallTime,
         sure: impl FnOnce(),
     ) -> Result<bool, OutOfMemory> {
+        let is_unresolved =
+            matches!(cell.content, Content::Value { expires_at, .. } if is_unresolved(key, expires_at));
+        // A transaction checks the memory before its commit. Afterwards nothing may keep it from ending.
+        let uses_reserve = is_unresolved || is_locked(entry.cell());
+        seeded_bug!(TransactionsWithoutReserve => let uses_reserve = false);
+        let from = if uses_reserve { Source::Repair } else { from };
+        if is_unresolved {
+            self.unresolved.note_stored(key);
+        }
         if from == Source::Client && !matches!(cell.content, Content::Tombstone) {
             self.journal().check_space()?;
         }
@@ -353,6 +367,11 @@ impl Store {
         self.put_cell(entry, cell, growth);
         Ok(existed)
     }
+}
+
+#[inline]
+pub(super) fn is_locked(cell: Option<&Cell>) -> bool {
+    cell.and_then(Cell::expires_at).is_some_and(WallTime::marks_lock)
 }
 
 /// Why `version` is refused, if it is. `present` is the present version if that is a reason.

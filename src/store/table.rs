@@ -9,6 +9,7 @@ mod sampling;
 pub(super) mod spaces;
 
 use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use dashmap::{DashMap, RwLock, RwLockWriteGuard, SharedValue};
@@ -18,6 +19,7 @@ use crate::cell_size::SLOT_BYTES;
 use crate::config::store::{SAMPLED_CELLS, SHRINK_BUCKETS_MIN};
 use crate::seeded_bug::seeded_bug;
 use crate::space::Spaces;
+use crate::store::absences::Absences;
 use crate::store::cell::Cell;
 use crate::store::entry::Entry;
 use crate::store::journal::Journal;
@@ -54,6 +56,7 @@ pub(super) struct Table {
     map: DashMap<Cell, (), BuildHasherDefault<NoHasher>>,
     pub(super) notes: ShardNotes,
     pub(super) journal: Journal,
+    pub(super) absences: Arc<Absences>,
     /// An upper bound of all stamps issued for cells. It is up to a millisecond ahead, so that it is rarely written.
     issued: AtomicU64,
     /// How often each space was flushed.
@@ -71,6 +74,7 @@ impl Table {
             map: DashMap::with_capacity_and_hasher_and_shard_amount(0, hasher, shards),
             notes: ShardNotes::new(shards),
             journal: Journal::default(),
+            absences: Arc::default(),
             issued: AtomicU64::new(0),
             flushes: Default::default(),
             seed,
@@ -223,6 +227,7 @@ impl Table {
                 let cell = &bucket.as_ref().0;
                 if cell.is_dead() && gone(KeyHash::of(cell.key(), self.seed).token(), cell) {
                     swept.cells += 1;
+                    self.notes.note_removed(index, cell.version().stamp);
                     swept.bytes -= signed(cell.charged_bytes());
                     self.notes.spaces.subtract(index, cell);
                     shard.erase(bucket);
@@ -432,12 +437,27 @@ pub(super) struct Locked<'t> {
 }
 
 impl Locked<'_> {
+    fn place(&self, hash: KeyHash) -> Option<usize> {
+        self.shards.binary_search_by_key(&self.table.shard_of(hash.token()), |(index, _)| *index).ok()
+    }
+
+    /// Whether the shard of this hash is locked.
+    pub(super) fn covers(&self, hash: KeyHash) -> bool {
+        self.place(hash).is_some()
+    }
+
+    /// The cell of the key, whose shard must be locked.
+    pub(super) fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<&Cell> {
+        self.table.journal.note_seen(hash);
+        let (_, shard) = &self.shards[self.place(hash).expect("locked by the caller")];
+        shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell)
+    }
+
     /// The slot of the key, whose shard must be locked.
     pub(super) fn entry(&mut self, hash: KeyHash, key: &[u8]) -> Entry<'_, &mut Shard> {
-        let index = self.table.shard_of(hash.token());
-        let at = self.shards.binary_search_by_key(&index, |(index, _)| *index);
-        let (_, shard) = &mut self.shards[at.expect("locked by the caller")];
-        Entry::find(self.table, &mut **shard, index, hash, key)
+        let place = self.place(hash).expect("locked by the caller");
+        let (index, shard) = &mut self.shards[place];
+        Entry::find(self.table, &mut **shard, *index, hash, key)
     }
 }
 

@@ -27,12 +27,14 @@ pub struct Counts {
     pub changes_combined: u64,
     /// Rounds that failed because of other versions, promises or missing answers.
     pub rounds_lost: u64,
+    /// Requests that have waited at this proposer for the lock of a transaction.
+    pub requests_parked: u64,
 }
 
 impl Counts {
     /// All counters with their names in reports.
     #[must_use]
-    pub fn named(&self) -> [(&'static str, u64); 11] {
+    pub fn named(&self) -> [(&'static str, u64); 12] {
         [
             ("reads_divergent", self.reads_divergent),
             ("reads_written_back", self.reads_written_back),
@@ -45,6 +47,7 @@ impl Counts {
             ("rounds_fast_path", self.rounds_fast_path),
             ("changes_combined", self.changes_combined),
             ("rounds_lost", self.rounds_lost),
+            ("requests_parked", self.requests_parked),
         ]
     }
 }

@@ -63,7 +63,8 @@ impl Operation {
             buffer.extend_from_slice(carried);
         }
         let state = match ask.action {
-            Action::Get | Action::Repair => State::Read(Read::new(repairs)),
+            Action::Get => State::Read(Read::new(repairs)),
+            Action::Repair => State::Read(Read::for_repair()),
             Action::Put { expires_at, .. } => State::Write(Write::new(Kind::Value { expires_at })),
             Action::Remove => State::Write(Write::new(Kind::Tombstone)),
             // These are proposed: see `forward`.

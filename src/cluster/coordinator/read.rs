@@ -4,6 +4,7 @@
 //! expired value is reported as absent only after as many replicas hold its expiry mark. A read changes no client's
 //! data, so a failed read is always *refused*.
 
+use crate::cells::lock::Lock;
 use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
@@ -32,6 +33,8 @@ pub(super) struct Read {
     /// Whether all replicas are asked, to repair those that are behind.
     repairs: bool,
     confirmed: Confirmed,
+    /// Whether nobody needs its reply, so that a locked cell is repaired like any other.
+    passes_locks: bool,
 }
 
 /// What this operation had confirmed by consensus before: wherever that is held, it counts.
@@ -48,7 +51,13 @@ impl Read {
     pub(super) fn new(repairs: bool) -> Self {
         let [answered, asked, whole, refusing] = [Set::default(); 4];
         let newest = Newest::default();
-        Self { newest, answered, asked, whole, refusing, held: None, repairs, confirmed: Confirmed::Nothing }
+        let (held, confirmed, passes_locks) = (None, Confirmed::Nothing, false);
+        Self { newest, answered, asked, whole, refusing, held, repairs, confirmed, passes_locks }
+    }
+
+    /// A read that only repairs.
+    pub(super) fn for_repair() -> Self {
+        Self { passes_locks: true, ..Self::new(false) }
     }
 
     /// A read after a confirmation.
@@ -195,6 +204,12 @@ impl Read {
             }
             return Step::Wait;
         }
+        // The proposer answers when the lock is gone.
+        let waits = context.level() != Level::One && lock_of(newest, context).is_some();
+        seeded_bug!(ReadsPassLocks => let waits = false);
+        if waits && !self.passes_locks {
+            return Step::Agree;
+        }
         let expired = newest.kind.is_unmarked(wall);
         seeded_bug!(MarkSkipped => if expired { return self.finish(Some(newest), context, env) });
         // At level `one` there is no consensus, and this node's clock alone decides about expiry.
@@ -303,13 +318,24 @@ impl Read {
 /// Replies with the newest cell. Its value is in the buffer, and was live when replicas confirmed it, so this node's
 /// clock is not consulted again.
 pub(super) fn reply<O: Effects>(newest: Option<Summary>, context: &OperationContext, env: &mut Env<'_, O>) {
-    let outcome = match newest {
-        Some(Summary { rank, kind: Kind::Value { expires_at } }) => {
-            Reply::Value { version: rank.version, expires_at, value: context.value() }
-        }
-        _ => Reply::Absent,
+    let Some(newest @ Summary { rank: Rank { version, .. }, kind: Kind::Value { expires_at } }) = newest
+    else {
+        return context.reply(env, Ok(Reply::Absent));
     };
+    // A read at level `one` does not wait for a lock, and gets what is under it.
+    let found = lock_of(newest, context).map_or(Some((context.value(), expires_at)), |lock| {
+        lock.under.filter(|(_, expires_at)| expires_at.is_none_or(|at| at > env.clock.wall()))
+    });
+    let outcome =
+        found.map_or(Reply::Absent, |(value, expires_at)| Reply::Value { version, expires_at, value });
     context.reply(env, Ok(outcome));
+}
+
+/// The lock in the newest cell, whose value is in the buffer.
+#[inline]
+fn lock_of(newest: Summary, context: &OperationContext) -> Option<Lock<'_>> {
+    let Kind::Value { expires_at } = newest.kind else { return None };
+    Lock::of(context.value(), expires_at)
 }
 
 /// What remains of a read after the reply: repairing replicas that answer late.

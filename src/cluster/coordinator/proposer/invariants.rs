@@ -19,7 +19,7 @@ impl Proposers {
         let (proposers_max, changes_max) = (config.proposers_max, config.operations_max);
         first_violation!([
             (
-                acted.is_none_or(|acted| acted.is_idle() == (waiting.0 == 0)),
+                acted.is_none_or(|acted| acted.is_unused() == (waiting.0 == 0)),
                 "a proposer is idle only without waiting changes"
             ),
             (waiting.0 <= *count && waiting.1 <= *bytes, "the totals include this proposer's changes"),

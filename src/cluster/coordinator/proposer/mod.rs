@@ -65,6 +65,9 @@ struct Change {
     deadline: Timestamp,
     /// The deadline is never extended beyond this time.
     latest: Timestamp,
+    /// Whether it has met a lock, and whether it then asked for the next one.
+    has_waited: bool,
+    locks: bool,
 }
 
 impl Change {
@@ -157,15 +160,17 @@ impl Proposers {
             durable: wanted.context.durable,
             deadline: wanted.deadline,
             latest: wanted.deadline.after(EXTENSION_MAX),
+            has_waited: false,
+            locks: false,
         };
-        let was_idle = self.with(slot, env, |proposer, env| {
-            let was_idle = proposer.is_idle();
+        let was_unused = self.with(slot, env, |proposer, env| {
+            let was_unused = proposer.is_unused();
             proposer.enqueue(change, env);
-            was_idle
+            was_unused
         });
-        if was_idle == Some(true)
+        if was_unused == Some(true)
             && let Some(proposer) = self.proposers.get(slot as usize)
-            && !proposer.is_idle()
+            && !proposer.is_unused()
         {
             let at = env.now.after(env.config.hedge_after_for(proposer.value_bytes()));
             self.timers.push((at, slot, proposer.busy()));
@@ -214,7 +219,7 @@ impl Proposers {
             }
             self.with(slot, env, Proposer::hedge);
             let proposer = self.proposers.get(slot as usize);
-            if let Some(proposer) = proposer.filter(|one| one.busy() == busy && !one.is_idle()) {
+            if let Some(proposer) = proposer.filter(|one| one.busy() == busy && !one.is_unused()) {
                 let at = env.now.after(env.config.hedge_after_for(proposer.value_bytes()));
                 self.timers.push((at, slot, busy));
             }
@@ -239,7 +244,7 @@ impl Proposers {
         let result = act(proposer, env);
         self.count = self.count + proposer.waiting() - waiting;
         self.bytes = self.bytes + proposer.waiting_bytes() - waiting_bytes;
-        if proposer.is_idle() && !proposer.is_listed() {
+        if proposer.is_unused() && !proposer.is_listed() {
             proposer.list();
             self.idle.push_back((slot, proposer.busy()));
             self.forget(env.config);
@@ -253,7 +258,7 @@ impl Proposers {
         if self.idle.len() > 2 * proposers_max + 16 {
             let proposers = &self.proposers;
             let idle = |&(slot, busy): &(u32, u32)| {
-                proposers.get(slot as usize).is_some_and(|one| one.is_idle() && one.busy() == busy)
+                proposers.get(slot as usize).is_some_and(|one| one.is_unused() && one.busy() == busy)
             };
             self.idle.retain(idle);
         }
@@ -269,7 +274,7 @@ impl Proposers {
     fn vacate(&mut self, config: &CoordinatorConfig) -> Option<u32> {
         while let Some((slot, busy)) = self.idle.pop_front() {
             let idle = self.proposers.get(slot as usize);
-            let Some(idle) = idle.filter(|one| one.is_idle() && one.busy() == busy) else { continue };
+            let Some(idle) = idle.filter(|one| one.is_unused() && one.busy() == busy) else { continue };
             self.places.remove(&idle.hash());
             if let Some(promised_ballot) = idle.promised_ballot() {
                 self.promised_ballots.keep(idle.hash(), promised_ballot, config.promised_ballots_max);

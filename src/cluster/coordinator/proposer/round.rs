@@ -19,6 +19,7 @@ mod acceptances;
 mod decide;
 mod invariants;
 mod late;
+mod parked;
 mod promises;
 mod timeout;
 
@@ -105,9 +106,13 @@ pub(super) struct Proposer {
     replicas: Replicas,
     quorum: Quorum,
     queue: VecDeque<Change>,
-    /// Bytes of the queue.
+    /// Requests that wait for a lock.
+    parked: Vec<Change>,
+    /// Number of requests at the front of the queue that arrived before the replicas were last asked to promise.
+    prepared_for: usize,
+    /// Bytes of the queue and of the parked requests.
     queue_bytes: usize,
-    /// Number of durable changes in it. While there is one, all requests are durable: a round may decide many.
+    /// Number of durable ones. While there is one, all requests are durable: a round may decide many.
     durable: usize,
     /// Number of the present busy period, unique in this slot; and the period after which the proposer was put on the
     /// idle list.
@@ -144,6 +149,8 @@ impl Proposer {
             replicas,
             quorum: replicas.quorum(Level::Linearizable),
             queue: VecDeque::new(),
+            parked: Vec::new(),
+            prepared_for: 0,
             queue_bytes: 0,
             durable: 0,
             busy: 0,
@@ -192,8 +199,14 @@ impl Proposer {
         self.queue.front().map(|front| front.client)
     }
 
-    pub(super) fn is_idle(&self) -> bool {
+    /// Whether no round is in progress.
+    fn is_idle(&self) -> bool {
         self.phase == Phase::Idle
+    }
+
+    /// Whether it is idle, and no request waits for a lock either.
+    pub(super) fn is_unused(&self) -> bool {
+        self.is_idle() && self.parked.is_empty()
     }
 
     pub(super) fn busy(&self) -> u32 {
@@ -210,7 +223,7 @@ impl Proposer {
 
     /// Number of changes that wait or are being agreed on.
     pub(super) fn waiting(&self) -> usize {
-        self.queue.len()
+        self.queue.len() + self.parked.len()
     }
 
     pub(super) fn waiting_bytes(&self) -> usize {
@@ -220,6 +233,7 @@ impl Proposer {
     /// Takes the change at this place of the queue; the present one is at 0.
     fn take(&mut self, place: usize) -> Option<Change> {
         let change = self.queue.remove(place)?;
+        self.prepared_for -= usize::from(place < self.prepared_for);
         self.queue_bytes -= change.bytes.len();
         self.durable -= usize::from(change.durable);
         Some(change)
@@ -231,7 +245,7 @@ impl Proposer {
     }
 
     pub(super) fn enqueue<O: Effects>(&mut self, change: Change, env: &mut Env<'_, O>) {
-        if self.is_idle() {
+        if self.is_unused() {
             self.busy = env.next_round();
             if self.epoch != env.view.epoch {
                 self.move_to_epoch(env);

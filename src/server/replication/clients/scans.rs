@@ -4,6 +4,8 @@
 //! so a large scan does not delay others. [`PageInProgress`] merges the answers of nodes into a page. The client's
 //! worker does the matching; other nodes send all their keys. If the client is gone, the scan is cancelled.
 
+use std::collections::BTreeSet;
+
 use slab::Slab;
 
 use crate::cluster::scan::{ClusterPage, PageInProgress, ScanEntry, ScanPart, TooFew};
@@ -61,10 +63,27 @@ struct Task {
     since: Timestamp,
     /// The least number of cells that are requested; it doubles after each page without a live key.
     cells_min: usize,
+    /// The locks that its page had when it was first answered, and when to ask for the page again.
+    locks: Vec<(Box<[u8]>, Version)>,
+    ask_again_at: Option<Timestamp>,
     /// The cursor of the next page.
     next: Option<u64>,
     /// When the client was first seen to have closed its sending side.
     closed_since: Option<Timestamp>,
+}
+
+impl Task {
+    /// Whether a page still has a lock that it had at first. Its transaction may have been acknowledged before the scan
+    /// began. What is under any later lock was true during the scan.
+    fn waits_for_locks(&mut self, page: &ClusterPage) -> bool {
+        if self.locks.is_empty() {
+            self.locks.clone_from(&page.locked);
+        } else {
+            let locked: BTreeSet<_> = page.locked.iter().collect();
+            self.locks.retain(|lock| locked.contains(lock));
+        }
+        !self.locks.is_empty()
+    }
 }
 
 /// The scans of one worker.
@@ -162,6 +181,8 @@ impl ClusterScans {
             since: reply_to.begun,
             next: None,
             cells_min: 0,
+            locks: Vec::new(),
+            ask_again_at: None,
             closed_since: None,
         };
         let slot = self.tasks.insert(task);
@@ -187,7 +208,7 @@ impl ClusterScans {
         let (view, space) = (&operations.view, task.space);
         if space != Space::DEFAULT && view.protocol < ProtocolVersions::V15 && view.ring.replicas() > 0 {
             // Such keys cannot exist yet, and nodes of the former release would not understand the request.
-            let page = ClusterPage { next: 0, keys: Vec::new(), total: 0 };
+            let page = ClusterPage { next: 0, keys: Vec::new(), total: 0, locked: Vec::new() };
             return self.take_page(operations, shared, slot, &page, now);
         }
         let operation = OperationId::Keys { slot: slot as u32, round };
@@ -282,7 +303,10 @@ impl ClusterScans {
         if task.next.is_some() {
             return self.resume_listing(operations, shared, slot, now, budget);
         }
-        if task.page_in_progress.is_outdated(&operations.view) {
+        if task.ask_again_at.is_some_and(|at| now < at) {
+            return;
+        }
+        if task.ask_again_at.take().is_some() || task.page_in_progress.is_outdated(&operations.view) {
             let cursor = task.page_in_progress.cursor();
             return self.turn_page(operations, shared, slot, cursor, now);
         }
@@ -290,7 +314,16 @@ impl ClusterScans {
         let overdue =
             now.nanos_since(task.since) > u64::from(operations.coordinator.timeout_ms()) * 1_000_000;
         match task.page_in_progress.conclude(&operations.view, accept_majority, wall) {
-            Some(Ok(page)) => self.take_page(operations, shared, slot, &page, now),
+            Some(Ok(page)) if !task.waits_for_locks(&page) => {
+                self.take_page(operations, shared, slot, &page, now)
+            }
+            Some(Ok(_)) if overdue => self.refuse(operations, slot, ScanEnd::Locked),
+            // Most locks are gone after one more round trip. Others are looked for at each tick.
+            Some(Ok(_)) => {
+                let is_first = task.asked == task.since;
+                task.ask_again_at = Some(if is_first { now } else { now.after(TICK_INTERVAL / 10) });
+                self.ready.extend(is_first.then_some(slot));
+            }
             None if !overdue => {}
             Some(Err(TooFew)) if accept_majority && !overdue => {
                 let cursor = task.page_in_progress.cursor();

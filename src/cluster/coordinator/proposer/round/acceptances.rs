@@ -240,5 +240,6 @@ impl Proposer {
         self.round.before = self.round.number;
         self.ride(next, promised_by, env);
         self.catch_up(asked, env);
+        self.wake_if_unlocked(env);
     }
 }

@@ -8,6 +8,7 @@ use super::acceptances::Acceptances;
 use super::promises::is_ample;
 use super::{Attempt, Next, Phase, Proposer, Replies};
 use crate::cell_size::cell_bytes;
+use crate::cells::change::Known;
 use crate::cluster::coordinator::effects::{CellAction, ChangeInput, Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
@@ -51,10 +52,17 @@ impl Proposer {
         let live = self.base.filter(|base| base.kind.is_live(wall));
         let expired = self.base.is_some_and(|base| base.kind.is_unmarked(wall));
         seeded_bug!(ExpiryByTwoClocks => let expired = false);
-        // The reader has found replicas that differ, so all that promise get the same cell.
-        let settles = !front.changes() && self.base.is_some();
+        // The reader has found replicas that differ, so all that promise get the same cell, unless they have it by now.
+        let agree = self.round.pending.is_empty()
+            && self.replicas.reachable(env.view).is_within(self.promises.newest.holders);
+        let settles = !front.changes() && self.base.is_some() && !agree;
+        let is_locked = self.is_locked();
+        seeded_bug!(ReadsPassLocks => let is_locked = false);
         let is_change = matches!(front.proposed, Proposed::Change(_));
         let (decided, replies) = match &front.proposed {
+            Proposed::Confirm | Proposed::Write { .. } if is_locked => {
+                (CellAction::Wait { locks: false }, Replies::default())
+            }
             Proposed::Confirm => (CellAction::Keep, Replies::default()),
             Proposed::Write { content, .. } => {
                 self.evaluated.clear();
@@ -64,7 +72,10 @@ impl Proposer {
                     Replies { first: vec![u8::from(live.is_some())], others: Vec::new() },
                 )
             }
-            Proposed::Change(_) => self.evaluate(most, live, env),
+            Proposed::Change(_) => {
+                let known = self.known(expired, promises_next, env.view);
+                self.evaluate(most, live, known, env)
+            }
         };
         // A replica may have accepted an earlier attempt, which a later round would find unless this ballot is above
         // it.
@@ -77,6 +88,7 @@ impl Proposer {
         let is_recalled = self.round.recalled.is_some();
         seeded_bug!(RecalledWordSuffices => let is_recalled = false);
         match decided {
+            CellAction::Wait { locks } => self.park(locks, promises_next, env),
             CellAction::Keep if promises_next => self.prepare(env),
             // The other replicas have not reported their cells.
             CellAction::Keep if is_recalled => self.prepare(env),
@@ -102,12 +114,30 @@ impl Proposer {
         }
     }
 
+    /// What the replicas have reported beyond the present cell, which may have `expired` without a mark.
+    fn known(&self, expired: bool, promises_next: bool, view: &RoutingView) -> Known {
+        let stored = self.base.map(|base| base.rank.version);
+        // A change that keeps the cell is evaluated again after a prepare.
+        if promises_next {
+            return Known { stored, ..Known::default() };
+        }
+        let room = |place: usize| match self.promises.rooms[place] {
+            Some(Room::Bytes(bytes)) => bytes,
+            Some(Room::NoNewKeys) | None => 0,
+        };
+        let rooms = self.promises.given.iter().map(room);
+        let room_bytes = rooms.filter(|bytes| self.quorum.is_met(self.with_room_for(*bytes))).max();
+        let is_stored_anew = expired || !self.attempts.is_empty() || !self.is_settled(view);
+        Known { stored, is_stored_anew, room_bytes: Some(room_bytes.unwrap_or(0)) }
+    }
+
     /// Evaluates up to `most` of the waiting changes, each on the result of the one before, beginning with the `live`
     /// value. One round decides them all; `evaluated` has the final value.
     fn evaluate<O: Effects>(
         &mut self,
         most: usize,
         live: Option<Summary>,
+        mut known: Known,
         env: &mut Env<'_, O>,
     ) -> (CellAction, Replies) {
         let (wall, version) = (env.clock.wall(), self.round.ballot);
@@ -115,7 +145,7 @@ impl Proposer {
         let has_time = u128::from(env.remaining_ms) >= env.config.timeout.as_millis() / 4;
         let most = if has_time { most } else { 1 };
         let (mut all, mut replies, mut made) = (CellAction::Keep, Replies::default(), Vec::new());
-        let mut must_store_version = false;
+        let (mut must_store_version, mut uses_reserve) = (false, true);
         for (place, change) in self.queue.iter().take(most).enumerate() {
             let Change { proposed: Proposed::Change(_), bytes: change, .. } = change else { break };
             let so_far = all;
@@ -130,10 +160,16 @@ impl Proposer {
                 }
             };
             self.evaluated.clear();
-            let input = ChangeInput { key: &self.key, change, current, version, wall };
+            let input = ChangeInput { key: &self.key, change, current, version, wall, known };
             let decided = env.out.decide(&input, &mut self.evaluated);
-            if place > 0 && self.evaluated.long.is_some() {
-                // A long value takes time, and gets a round of its own.
+            let waits = matches!(decided, CellAction::Wait { .. });
+            if place == 0 && waits {
+                return (decided, replies);
+            }
+            // A long value takes time, and gets a round of its own. So does a cell that may take the reserve: it must
+            // not be refused with others, nor bring theirs in.
+            let is_other = all != CellAction::Keep && self.evaluated.uses_reserve != uses_reserve;
+            if place > 0 && (waits || is_other || self.evaluated.long.is_some()) {
                 self.evaluated.clear();
                 break;
             }
@@ -146,7 +182,8 @@ impl Proposer {
             }
             must_store_version |= self.evaluated.must_store_version;
             if decided != CellAction::Keep {
-                all = decided;
+                (all, uses_reserve) = (decided, self.evaluated.uses_reserve);
+                known.stored = Some(version);
                 std::mem::swap(&mut made, &mut self.evaluated.value);
             }
             // A long value is not copied for each of its changes.
@@ -160,7 +197,7 @@ impl Proposer {
             self.evaluated.changed = None;
         }
         self.evaluated.value = made;
-        self.evaluated.must_store_version = must_store_version;
+        (self.evaluated.must_store_version, self.evaluated.uses_reserve) = (must_store_version, uses_reserve);
         (all, replies)
     }
 
@@ -175,14 +212,20 @@ impl Proposer {
             _ => return false,
         };
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.attempts.is_empty()
+            && !self.evaluated.uses_reserve
+            && !self.quorum.is_met(self.with_room_for(bytes))
+    }
+
+    /// The replicas that have promised and have memory for a cell of `bytes` bytes.
+    fn with_room_for(&self, bytes: u32) -> Set {
         let takes = |place: &usize| self.promises.rooms[*place].is_some_and(|room| room.takes(bytes));
-        let willing = self.promises.given.iter().filter(takes).fold(Set::default(), Set::with);
-        self.attempts.is_empty() && !self.quorum.is_met(willing)
+        self.promises.given.iter().filter(takes).fold(Set::default(), Set::with)
     }
 
     /// The replicas that have promised and have ample memory. A fast-path round does not ask for memory, so the others
     /// do not take part in the next one.
-    fn with_ample_room(&self) -> Set {
+    pub(super) fn with_ample_room(&self) -> Set {
         let ample = |place: &usize| self.promises.rooms[*place].is_some_and(is_ample);
         self.promises.given.iter().filter(ample).fold(Set::default(), Set::with)
     }
@@ -266,19 +309,12 @@ impl Proposer {
                 let version = base.expect("what was written is there").rank.version;
                 Effect::Reply { client, outcome: Ok(Reply::Written { version }) }
             }
-            (Proposed::Confirm, base) => {
-                let outcome = match base {
-                    // The value was live when the decision was made.
-                    Some(Summary { rank, kind: Kind::Value { expires_at } }) => {
-                        self.value.announce_shareable(env.out);
-                        Reply::Value { version: rank.version, expires_at, value: self.value.bytes() }
-                    }
-                    _ => Reply::Absent,
-                };
-                Effect::Reply { client, outcome: Ok(outcome) }
-            }
+            (Proposed::Confirm, _) => Effect::Reply { client, outcome: Ok(self.confirmed(env)) },
         };
         env.out.emit(effect);
+        if !front.changes() {
+            self.reply_to_reads(self.prepared_for, env);
+        }
         for reply in &replies.others {
             let Some(Change { client, .. }) = self.take(0) else { return };
             env.out.emit(Effect::ChangeDone { client, reply });

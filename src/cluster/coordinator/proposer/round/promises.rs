@@ -35,6 +35,7 @@ pub(super) struct Promises {
 impl Proposer {
     pub(super) fn prepare<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         env.counts.rounds_prepared += 1;
+        self.prepared_for = self.queue.len();
         self.forget_promises();
         (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
         (self.base, self.held) = (None, None);

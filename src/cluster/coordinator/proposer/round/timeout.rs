@@ -27,9 +27,10 @@ impl Proposer {
             let outcome = Err(Failure::of(Cause::OtherChanges, late.traces.touched));
             env.out.emit(Effect::Reply { client: late.client, outcome });
         }
-        if in_transfer && !gives_up {
+        if in_transfer && !gives_up && !self.is_idle() {
             return;
         }
+        self.look_at_parked(env);
         self.round.hedges += 1;
         let asked = matches!(self.phase, Phase::Preparing | Phase::Accepting);
         env.counts.operations_hedged += u64::from(asked && self.round.hedges == 1);

@@ -1,0 +1,106 @@
+//! Requests that wait for a lock on the proposer's key.
+//!
+//! Invariant: a parked request has had no effect in this proposer, and is outside its queue, so the change that removes
+//! the lock can pass it. When the lock is gone, the parked requests run first, and those that ask for the next lock
+//! after the others. Another proposer or a plain write may remove the lock too, so they are also tried at each timer.
+
+use super::{Change, Phase, Proposer};
+use crate::cells::lock::Lock;
+use crate::cluster::coordinator::effects::{Effect, Effects};
+use crate::cluster::coordinator::env::Env;
+use crate::message::Reply;
+use crate::message::failure::{Cause, Failure};
+use crate::message::peer::{Kind, Proposed, Summary};
+
+impl Proposer {
+    /// Whether the cell on which the next decision is based has a lock.
+    pub(super) fn is_locked(&self) -> bool {
+        let Some(Summary { kind: Kind::Value { expires_at }, .. }) = self.base else { return false };
+        Lock::of(self.value.bytes(), expires_at).is_some()
+    }
+
+    /// Parks the present change, which `locks` the key if it runs, and the reads and plain writes behind it. The ballot
+    /// stays promised for the next change; if it `promises_next`, the promise came with the last acceptance.
+    pub(super) fn park<O: Effects>(&mut self, locks: bool, promises_next: bool, env: &mut Env<'_, O>) {
+        // A replica may have accepted an earlier attempt, so the change cannot be evaluated again later.
+        if !self.attempts.is_empty() {
+            return self.give_up(env);
+        }
+        if promises_next {
+            self.next.ballot = Some(self.round.ballot);
+        } else if self.round.recalled.is_none() {
+            self.ride(Some(self.round.ballot), self.with_ample_room(), env);
+        }
+        (self.phase, self.prepared_for) = (Phase::Idle, 0);
+        let Some(front) = self.queue.pop_front() else { return };
+        env.counts.requests_parked += u64::from(!front.has_waited);
+        self.parked.push(Change { locks, has_waited: true, ..front });
+        for _ in 0..self.queue.len() {
+            let Some(next) = self.queue.pop_front() else { break };
+            match next.proposed {
+                Proposed::Change(_) => self.queue.push_back(next),
+                Proposed::Confirm | Proposed::Write { .. } => self.parked.push(next),
+            }
+        }
+    }
+
+    /// Continues with the parked requests if the cell that a majority has just accepted has no lock. Reads get that
+    /// cell: another round for each would give the key a new version every time.
+    #[inline]
+    pub(super) fn wake_if_unlocked<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        if self.parked.is_empty() || self.is_locked() {
+            return;
+        }
+        let parked = self.parked.len();
+        self.unpark();
+        if !self.base.is_some_and(|base| base.kind.is_unmarked(env.clock.wall())) {
+            self.reply_to_reads(parked, env);
+        }
+    }
+
+    /// Refuses the parked requests whose time is over. If nothing else is going on, the others ask the replicas again.
+    pub(super) fn look_at_parked<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        let now = env.now;
+        for late in self.parked.extract_if(.., |parked| parked.deadline <= now) {
+            self.queue_bytes -= late.bytes.len();
+            self.durable -= usize::from(late.durable);
+            let outcome = Err(Failure::of(Cause::Locked, late.traces.touched));
+            env.out.emit(Effect::Reply { client: late.client, outcome });
+        }
+        if self.phase == Phase::Idle && !self.parked.is_empty() {
+            self.forget_promises();
+            self.unpark();
+        }
+    }
+
+    /// Puts the parked requests at the front of the queue. No round may be in progress.
+    fn unpark(&mut self) {
+        self.parked.sort_by_key(|parked| parked.locks);
+        self.prepared_for = 0;
+        while let Some(last) = self.parked.pop() {
+            self.queue.push_front(last);
+        }
+    }
+
+    /// Replies with the present cell to the reads among the first `count` requests of the queue. A majority must have
+    /// held that cell at some time after they arrived.
+    pub(super) fn reply_to_reads<O: Effects>(&mut self, count: usize, env: &mut Env<'_, O>) {
+        for place in (0..count.min(self.queue.len())).rev() {
+            if !self.queue[place].changes()
+                && let Some(Change { client, .. }) = self.take(place)
+            {
+                let outcome = Ok(self.confirmed(env));
+                env.out.emit(Effect::Reply { client, outcome });
+            }
+        }
+    }
+
+    /// The reply to a read. A value was live when the decision was made.
+    pub(super) fn confirmed<O: Effects>(&self, env: &mut Env<'_, O>) -> Reply<'_> {
+        let Some(Summary { rank, kind: Kind::Value { expires_at } }) = self.base else {
+            return Reply::Absent;
+        };
+        self.value.announce_shareable(env.out);
+        Reply::Value { version: rank.version, expires_at, value: self.value.bytes() }
+    }
+}
