@@ -17,6 +17,7 @@ pub mod local;
 mod memory;
 pub mod metrics;
 pub mod process;
+pub mod program;
 pub mod script;
 pub(crate) mod settings;
 pub mod streaming;

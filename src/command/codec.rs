@@ -6,7 +6,7 @@
 
 use std::marker::PhantomData;
 
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::command::mutation::Rejection;
 use crate::command::reply::Reply;
@@ -94,6 +94,16 @@ impl Serialize for Whole<'_> {
 /// Encodes a value.
 pub(super) fn whole<S: Serializer>(value: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
     Whole(value).serialize(serializer)
+}
+
+/// Encodes owned bytes.
+pub(crate) fn owned_whole<S: Serializer>(value: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    Whole(value).serialize(serializer)
+}
+
+/// Decodes them with one copy.
+pub(crate) fn owned_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    <&[u8]>::deserialize(deserializer).map(<[u8]>::to_vec)
 }
 
 /// Encodes an optional value.

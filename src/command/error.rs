@@ -5,6 +5,7 @@
 use crate::command::channels::ChannelError;
 use crate::command::glob::Pattern;
 use crate::command::mutation::Rejection;
+use crate::command::program_error::ProgramError;
 use crate::command::string::error::StringError;
 use crate::command::users::error::{RuleError, UserError};
 use crate::config::work::{
@@ -112,11 +113,6 @@ pub(crate) enum CommandError {
         "ERR in a cluster, a batch asks nothing else about a key that it changes: ask in a request of its own"
     )]
     TwiceInBatch,
-    /// A cluster refuses commands that are atomic across keys: a weaker guarantee under the same name would be worse.
-    #[error(
-        "UNAVAILABLE a cluster has no commands that change several keys atomically: use commands for single keys"
-    )]
-    NotInCluster,
     #[error("UNAVAILABLE nothing was changed: DURABLE needs a node that saves its values, with --durability")]
     NotDurable,
     #[error("OOM command not allowed when used memory > 'maxmemory': remove keys or raise --memory-max")]
@@ -141,6 +137,8 @@ pub(crate) enum CommandError {
 
     #[error(transparent)]
     Channel(#[from] ChannelError),
+    #[error(transparent)]
+    Program(#[from] ProgramError),
     #[error(transparent)]
     User(#[from] UserError),
     #[error("NOAUTH Authentication required.")]
@@ -227,12 +225,6 @@ pub(crate) enum CommandError {
     )]
     RecoverUnconfirmed(String),
 
-    #[error(
-        "EXECABORT Transaction discarded: transactions are not offered, and nothing of it was carried out"
-    )]
-    NoTransactions,
-    #[error("ERR not carried out: it stands behind a MULTI, which was refused, and before EXEC or DISCARD")]
-    InTransaction,
     #[error("ERR {0}")]
     Denied(Denial),
     #[error("UNAVAILABLE nothing was changed: {0}")]
@@ -357,6 +349,8 @@ pub(crate) enum ScanEnd {
     GivenUp,
     #[error("too few owners of some keys can be reached")]
     TooFewReachable,
+    #[error("a transaction has held one of the keys all the time: try again")]
+    Locked,
 }
 
 /// The error code for RESP clients.
@@ -430,12 +424,13 @@ impl CommandError {
             Self::DoneInPart { .. } | Self::DoneAtReplicas { .. } | Self::Replicas(Failure::Unknown(_)) => {
                 ErrorKind::Unknown
             }
-            Self::NotInCluster | Self::NotDurable | Self::ScanEnded(_) => ErrorKind::Unavailable,
+            Self::NotDurable | Self::ScanEnded(_) => ErrorKind::Unavailable,
             Self::Replicas(Failure::Refused(cause)) => match cause.refusal() {
                 Refusal::OutOfMemory | Refusal::DeadCells => ErrorKind::OutOfMemory,
                 Refusal::Overloaded => ErrorKind::Overloaded,
                 _ => ErrorKind::Unavailable,
             },
+            Self::Program(error) => error.kind(),
             _ => ErrorKind::Command,
         }
     }
@@ -450,9 +445,7 @@ impl CommandError {
             Self::ValueTooLarge => Refusal::ValueTooLarge,
             Self::AnswerTooLarge(_) => Refusal::AnswerTooLarge,
             Self::OutOfMemory | Self::DiskFull => Refusal::OutOfMemory,
-            Self::NotInCluster | Self::NotDurable | Self::Unknown | Self::ScanEnded(_) => {
-                Refusal::Unavailable
-            }
+            Self::NotDurable | Self::Unknown | Self::ScanEnded(_) => Refusal::Unavailable,
             Self::Replicas(Failure::Refused(cause)) => cause.refusal(),
             Self::NoRequest(error) => error.refusal(),
             Self::NotAuthenticated => Refusal::AuthenticationRequired,

@@ -20,6 +20,7 @@ pub mod mutation;
 pub(crate) mod owned;
 pub(crate) mod parse;
 mod per_key;
+pub(crate) mod program_error;
 mod read;
 mod render;
 mod reply;

@@ -25,8 +25,26 @@ pub(crate) enum Subject {
     Node(NodeCommand),
     /// Keys; this function parses its arguments.
     Keys(Parser),
+    /// A transaction or a script.
+    Program(ProgramCommand),
     /// Another command, run at a consistency level.
     AtLevel,
+}
+
+/// Commands about transactions and scripts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ProgramCommand {
+    Discard,
+    Eval { by_sha: bool, read_only: bool },
+    Exec,
+    Multi,
+    Script,
+    Unwatch,
+    Watch,
+}
+
+const fn eval(by_sha: bool, read_only: bool) -> Subject {
+    Subject::Program(ProgramCommand::Eval { by_sha, read_only })
 }
 
 /// Commands about the connection, the node or the cluster.
@@ -98,6 +116,8 @@ const TWO_KEYS: Keys = Keys::fixed(1, 2, 1);
 const FROM_SECOND: Keys = Keys::fixed(2, -1, 1);
 const KEY_VALUE_PAIRS: Keys = Keys::fixed(1, -1, 2);
 const COUNTED_PAIRS: Keys = Keys::counted(1, 2);
+/// The keys after a script and their number.
+const SCRIPT_KEYS: Keys = Keys::counted(2, 1);
 /// The key after a subcommand.
 const SUBCOMMAND_KEY: Keys = Keys::fixed(2, 2, 1);
 
@@ -159,6 +179,8 @@ const STRING: Categories = Categories::STRING;
 const BITMAP: Categories = Categories::BITMAP;
 const KEYSPACE: Categories = Categories::KEYSPACE;
 const PUBSUB: Categories = Categories::PUBSUB;
+const MULTI: Categories = Categories::TRANSACTION;
+const SCRIPTING: Categories = Categories::SCRIPTING;
 const DANGEROUS: Categories = Categories::DANGEROUS;
 /// For commands that concern all keys.
 const SCANS: Categories = KEYSPACE.and(DANGEROUS);
@@ -208,7 +230,22 @@ impl Spec {
     /// Whether it may take long, because it concerns many keys.
     #[inline(always)]
     pub(crate) const fn may_take_long(&self) -> bool {
-        self.keys.last < 0 || self.keys.first.is_none() && self.is_about_keys()
+        self.keys.last < 0 || self.keys.first.is_none() && (self.is_about_keys() || self.runs_program())
+    }
+
+    const fn runs_program(&self) -> bool {
+        matches!(self.subject, Subject::Program(ProgramCommand::Eval { .. } | ProgramCommand::Exec))
+    }
+
+    /// Whether it handles several keys one by one, unless AT asks for it to be linearizable.
+    pub(crate) fn is_atomic_if_linearizable(&self, arguments: &Arguments<'_>) -> bool {
+        matches!(self.name, "del" | "exists" | "mget" | "mset" | "touch" | "unlink")
+            && self.key_places(arguments).len() > 1
+    }
+
+    /// Whether it may change keys.
+    pub(crate) const fn writes(&self) -> bool {
+        self.flags.has(Flags::WRITE)
     }
 
     /// Whether it concerns keys.
@@ -305,6 +342,9 @@ const CONNECTION: Flags = ADMIN.with(Flags::NOSCRIPT).with(Flags::FAST);
 const PRE_AUTH: Flags = CONNECTION.with(Flags::NO_AUTH);
 const SUBSCRIBES: Flags = ADMIN.with(Flags::NOSCRIPT);
 const PUBLISHES: Flags = ADMIN.with(Flags::FAST);
+const EVAL: Flags = Flags::NOSCRIPT.with(Flags::STALE);
+const EVAL_RO: Flags = EVAL.with(Flags::READONLY);
+const EXEC: Flags = ADMIN.with(Flags::NOSCRIPT);
 const ADMIN: Flags = Flags::LOADING.with(Flags::STALE);
 
 /// All commands, sorted by name.
@@ -333,7 +373,13 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("delifeq",     3,  OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::delifeq)),
     command("delv",        3,  OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::delv)),
     command("digest",      2,  READ,       STRING,    ONE_KEY,         READS,  Subject::Keys(string::digest)),
+    command("discard",     1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  Subject::Program(ProgramCommand::Discard)),
     command("echo",        2,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Echo)),
+    command("eval",        -3, EVAL,       SCRIPTING, SCRIPT_KEYS,     BOTH,   eval(false, false)),
+    command("eval_ro",     -3, EVAL_RO,    SCRIPTING, SCRIPT_KEYS,     READS,  eval(false, true)),
+    command("evalsha",     -3, EVAL,       SCRIPTING, SCRIPT_KEYS,     BOTH,   eval(true, false)),
+    command("evalsha_ro",  -3, EVAL_RO,    SCRIPTING, SCRIPT_KEYS,     READS,  eval(true, true)),
+    command("exec",        1,  EXEC,       MULTI,     NO_KEYS,         NAMES,  Subject::Program(ProgramCommand::Exec)),
     command("exists",      -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists)),
     command("expire",      -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::expire)),
     command("expireat",    -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::expireat)),
@@ -361,6 +407,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("mset",        -3, WRITE_SLOW, STRING,    KEY_VALUE_PAIRS, WRITES, Subject::Keys(string::mset)),
     command("msetex",      -4, WRITE_SLOW, STRING,    COUNTED_PAIRS,   WRITES, Subject::Keys(string::msetex)),
     command("msetnx",      -3, WRITE_SLOW, STRING,    KEY_VALUE_PAIRS, WRITES, Subject::Keys(string::msetnx)),
+    command("multi",       1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  Subject::Program(ProgramCommand::Multi)),
     command("object",      -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  NAMES,  Subject::Keys(keyspace::object)),
     command("persist",     2,  OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::persist)),
     command("pexpire",     -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::pexpire)),
@@ -381,6 +428,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("renamenx",    3,  OOM_OK,     KEYSPACE,  TWO_KEYS,        MOVES,  Subject::Keys(keyspace::renamenx)),
     command("reset",       1,  PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Reset)),
     command("scan",        -2, READ_SLOW,  KEYSPACE,  NO_KEYS,         NAMES,  Subject::Keys(scan::scan)),
+    command("script",      -2, EVAL,       SERVER,    NO_KEYS,         NAMES,  Subject::Program(ProgramCommand::Script)),
     command("select",      2,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Select)),
     command("set",         -3, WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::set)),
     command("setbit",      4,  WRITE_SLOW, BITMAP,    ONE_KEY,         BOTH,   Subject::Keys(string::setbit)),
@@ -401,7 +449,9 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("type",        2,  READ,       KEYSPACE,  ONE_KEY,         NAMES,  Subject::Keys(keyspace::kind)),
     command("unlink",      -2, OOM_OK,     KEYSPACE,  ALL_KEYS,        WRITES, Subject::Keys(keyspace::del)),
     command("unsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("unwatch",     1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  Subject::Program(ProgramCommand::Unwatch)),
     command("wait",        3,  ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Wait)),
+    command("watch",       -2, CONNECTION, MULTI,     ALL_KEYS,        NAMES,  Subject::Program(ProgramCommand::Watch)),
 ];
 const _: () = assert!(COMMANDS.len() < NOWHERE as usize);
 

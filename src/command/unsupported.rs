@@ -153,14 +153,7 @@ const FAMILIES: Families = &[
         "sketches are not offered, a value here is a string",
         &["pfadd", "pfcount", "pfdebug", "pfmerge", "pfselftest"],
     ),
-    (
-        "transactions are not offered: SET has conditions, and INCR, APPEND and their kin are atomic for their key",
-        &["discard", "exec", "multi", "unwatch", "watch"],
-    ),
-    (
-        "scripts and functions are not offered: SET has conditions, and INCR, APPEND and their kin are atomic",
-        &["eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro", "function", "script"],
-    ),
+    ("functions are not offered; scripts are, with EVAL", &["fcall", "fcall_ro", "function"]),
     ("sorting is not offered, a value here is a string", &["sort", "sort_ro"]),
     ("any node takes any request, so that no client needs a map of the nodes", &["asking"]),
     ("databases are not swapped; MOVE and COPY with DB take a key to another one", &["swapdb"]),

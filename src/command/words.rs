@@ -3,6 +3,7 @@
 //! Invariant: the words are copied, so they outlive their source. The buffers can be reused.
 
 use crate::command::spec::Spec;
+use crate::config::program::KEPT_BYTES_MAX;
 use crate::protocol::resp::request::{Argument, Arguments};
 use crate::space::Space;
 
@@ -52,5 +53,56 @@ impl Words {
             self.push_key(places.next_if_eq(&place).map_or(Space::DEFAULT, |_| space), word);
         }
         self.arguments()
+    }
+}
+
+/// A sequence of commands.
+#[derive(Default, Debug)]
+pub(crate) struct Commands {
+    words: Words,
+    /// For each command, the number of words up to its end.
+    ends: Vec<usize>,
+}
+
+impl Commands {
+    pub(crate) const fn len(&self) -> usize {
+        self.ends.len()
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.ends.is_empty()
+    }
+
+    /// Bytes of memory that the commands take.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.words.bytes.len() + self.words.list.len() * size_of::<Argument>()
+    }
+
+    /// Bytes of memory that a command with these words would take.
+    pub(crate) fn bytes_of<'w>(words: impl Iterator<Item = &'w [u8]>) -> usize {
+        words.map(|word| word.len() + size_of::<Argument>()).sum()
+    }
+
+    pub(crate) fn push<'w>(&mut self, words: impl IntoIterator<Item = &'w [u8]>) {
+        words.into_iter().for_each(|word| self.words.push(word));
+        self.ends.push(self.words.list.len());
+    }
+
+    pub(crate) fn get(&self, index: usize) -> Option<Arguments<'_>> {
+        let start = index.checked_sub(1).map_or(Some(&0), |before| self.ends.get(before))?;
+        Some(Arguments::new(&self.words.bytes, &[], &self.words.list[*start..*self.ends.get(index)?]))
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Arguments<'_>> {
+        (0..self.len()).filter_map(|index| self.get(index))
+    }
+
+    /// Removes all commands, and frees large buffers.
+    pub(crate) fn clear(&mut self) {
+        if self.bytes() + self.len() > KEPT_BYTES_MAX {
+            *self = Self::default();
+        }
+        self.words.clear();
+        self.ends.clear();
     }
 }

@@ -47,6 +47,8 @@ impl Categories {
     const SLOW: Self = Self(1 << 15);
     pub(crate) const DANGEROUS: Self = Self(1 << 17);
     pub(crate) const CONNECTION: Self = Self(1 << 18);
+    pub(crate) const TRANSACTION: Self = Self(1 << 19);
+    pub(crate) const SCRIPTING: Self = Self(1 << 20);
 
     pub(crate) const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -68,6 +70,7 @@ impl Categories {
         // The command itself concerns no keys if it has subcommands.
         let access = match command.flags {
             _ if has_subcommands(command.name) => Self::NONE,
+            _ if command.group == Self::SCRIPTING => Self::NONE,
             flags if flags.has(Flags::READONLY) => Self::READ,
             flags if flags.has(Flags::WRITE) => Self::WRITE,
             _ => Self::NONE,
@@ -186,6 +189,11 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
         "pubsub",
         PLAIN.and(Categories::PUBSUB),
         &["channels", "numpat", "numsub", "shardchannels", "shardnumsub"],
+    ),
+    (
+        "script",
+        PLAIN.and(Categories::SCRIPTING),
+        &["debug", "exists", "flush", "help", "kill", "load", "show"],
     ),
     ("slowlog", PLAIN, &["help"]),
     ("slowlog", OPERATOR, &["get", "len", "reset"]),

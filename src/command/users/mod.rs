@@ -401,7 +401,9 @@ fn of_request(user: &User, envelope: &Envelope<'_>, level: Level, budget: &mut B
     };
     let (selected, name) = envelope.request.key().map(Space::of).unzip();
     let databases = match envelope.request {
-        Request::Scan { cursor, .. } => NeededDatabases::Some { selected: Some(Space::of_cursor(cursor).0), named: None },
+        Request::Scan { cursor, .. } => {
+            NeededDatabases::Some { selected: Some(Space::of_cursor(cursor).0), named: None }
+        }
         _ => NeededDatabases::Some { selected, named: None },
     };
     let (keys, needs) = (name.map(|name| (access, name)).into_iter(), Needs { databases, channels: None });

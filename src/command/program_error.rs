@@ -1,0 +1,92 @@
+//! Errors of transactions and scripts.
+
+use crate::config::program::{COMMANDS_MAX, KEYS_MAX, LOADED_SCRIPTS_MAX, PASSES_MAX};
+use crate::metrics::ErrorKind;
+
+/// Why a program, or a command in it, failed. The texts that Valkey has too are the same as there.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum ProgramError {
+    #[error("ERR {0} without MULTI")]
+    NoTransaction(&'static str),
+    #[error("ERR Command '{0}' not allowed inside a transaction")]
+    InTransaction(&'static str),
+    #[error("EXECABORT Transaction discarded because of previous errors.")]
+    EarlierErrors,
+    /// EXEC itself was refused, with this text.
+    #[error("EXECABORT Transaction discarded because of: {0}")]
+    Discarded(String),
+    #[error("EXECABORT Transaction discarded: its MULTI was refused, and nothing of it was carried out")]
+    MultiRefused,
+    #[error("ERR not carried out: it stands behind a MULTI, which was refused, and before EXEC or DISCARD")]
+    BehindRefusedMulti,
+    #[error("ERR a transaction takes at most {COMMANDS_MAX} commands and {0} bytes: send fewer at once")]
+    TooLong(usize),
+    #[error("ERR at most {KEYS_MAX} keys with {0} bytes can be watched: send UNWATCH")]
+    TooManyWatched(usize),
+    #[error("ERR nothing was changed: a transaction or script writes at most {0} bytes: write less at once")]
+    WritesTooMuch(usize),
+    #[error(
+        "ERR nothing was changed: a transaction or script uses at most {KEYS_MAX} keys: use fewer at once"
+    )]
+    TooManyKeys,
+    #[error("ERR nothing was changed: the reply is longer than the limit of {0} bytes: ask for less at once")]
+    ReplyTooLong(usize),
+    #[error(
+        "ERR nothing was changed: the transaction or script has run for more than {0} ms: do less at once"
+    )]
+    TooSlow(u64),
+    #[error(
+        "ERR nothing was changed: the script has found further keys or pages in each of {PASSES_MAX} passes: pass \
+         its keys in KEYS"
+    )]
+    TooManyPasses,
+    /// The interpreter has ended a script at a limit, with this text.
+    #[error("{0}")]
+    Stopped(String),
+    #[error("UNAVAILABLE nothing was changed: other transactions on its keys took all its time: try again")]
+    Contended,
+    #[error("ERR the version of a key is not known inside a transaction or script: ask for it outside")]
+    NoVersion,
+
+    #[error("ERR Number of keys can't be negative")]
+    NegativeKeyCount,
+    #[error("ERR Number of keys can't be greater than number of args")]
+    KeyCount,
+    #[error("NOSCRIPT No matching script.")]
+    NoScript,
+    #[error("NOTBUSY No scripts in execution right now.")]
+    NotBusy,
+    #[error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")]
+    FlushOption,
+    #[error("ERR {LOADED_SCRIPTS_MAX} scripts are loaded, which is the limit: remove them with SCRIPT FLUSH")]
+    TooManyScripts,
+    #[error("ERR scripts cannot be debugged: each may be evaluated several times, on any node")]
+    NoDebugger,
+    #[error("ERR Can not execute a script with write flag using *_ro command.")]
+    ScriptWrites,
+    #[error("ERR Write commands are not allowed from read-only scripts.")]
+    ReadOnly,
+    #[error("ERR Unknown command called from script")]
+    UnknownInScript,
+    #[error("ERR Wrong number of args calling command from script")]
+    ArityInScript,
+    #[error("ERR This Valkey command is not allowed from script")]
+    NotInScript,
+    #[error("ERR ACL failure in script: {0}")]
+    ForbiddenInScript(String),
+}
+
+impl ProgramError {
+    pub(crate) const fn kind(&self) -> ErrorKind {
+        match self {
+            Self::TooLong(_)
+            | Self::TooManyWatched(_)
+            | Self::WritesTooMuch(_)
+            | Self::TooManyKeys
+            | Self::ReplyTooLong(_)
+            | Self::TooManyScripts => ErrorKind::TooLarge,
+            Self::Contended => ErrorKind::Unavailable,
+            _ => ErrorKind::Command,
+        }
+    }
+}

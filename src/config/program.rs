@@ -1,0 +1,82 @@
+//! Limits of programs (transactions and scripts), and the timing of transactions in a cluster.
+
+use std::time::Duration;
+
+/// Maximum number of commands between MULTI and EXEC.
+pub const COMMANDS_MAX: usize = 1 << 20;
+
+/// Maximum number of keys that a program writes, that a connection watches, or that a program uses in a cluster.
+pub const KEYS_MAX: usize = 128 << 10;
+
+/// Maximum number of bytes that a program writes and publishes, whatever the limit of requests is. The record of a
+/// transaction is one value, and must fit into a message between nodes.
+pub const WRITTEN_BYTES_BOUND: usize = 500 << 20;
+
+/// How long a program may run on a standalone node. Other clients of its worker and of its keys wait meanwhile.
+pub const TIME_MAX_STANDALONE: Duration = Duration::from_secs(1);
+
+/// The same in a cluster, in tenths of the operation timeout. It is below the time after which a proposer counts as
+/// hanging.
+pub const TIME_MAX_TENTHS: u32 = 2;
+const _: () = assert!(TIME_MAX_TENTHS < super::link::UNANSWERED_TENTHS);
+
+/// Additional time for each command of a transaction.
+pub const TIME_PER_COMMAND: Duration = Duration::from_micros(20);
+
+/// How often a program may ask for keys or listings that earlier passes of its evaluation did not know of.
+pub const PASSES_MAX: usize = 256;
+
+/// After so many passes a standalone node locks all shards.
+pub const PASSES_BEFORE_ALL_SHARDS: usize = 3;
+
+/// Maximum number of scripts that SCRIPT LOAD stores.
+pub const LOADED_SCRIPTS_MAX: usize = 10_000;
+
+/// Maximum number and bytes of the scripts that a node keeps at hand.
+pub const CACHED_SCRIPTS_MAX: usize = 2000;
+/// See [`CACHED_SCRIPTS_MAX`].
+pub const CACHED_SCRIPT_BYTES_MAX: usize = 32 << 20;
+
+/// How long the other nodes of a cluster can find a script that was sent with EVAL.
+pub const EVALUATED_SCRIPT_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// Buffers up to this size are kept for the next program.
+pub const KEPT_BYTES_MAX: usize = 4 << 10;
+
+/// The time in which an attempt must commit, in tenths of the operation timeout. Those who wait for its locks are then
+/// still answered if its node dies.
+pub const DEADLINE_TENTHS: u32 = 3;
+
+/// How often that time is doubled for a transaction whose attempts were too slow.
+pub const DOUBLINGS_MAX: u32 = 3;
+
+/// Additional time of an attempt for each key, and for each KiB that it writes.
+pub const TIME_PER_KEY: Duration = Duration::from_micros(200);
+/// See [`TIME_PER_KEY`].
+pub const TIME_PER_KIB: Duration = Duration::from_micros(100);
+
+/// No attempt of a transaction begins after so many operation timeouts.
+pub const TIMEOUTS_MAX: u32 = 2;
+
+/// How often a transaction is tried again after replicas have failed it.
+pub const FAILURES_MAX: u32 = 3;
+
+/// Pause before it is.
+pub const FAILURE_PAUSE: Duration = Duration::from_millis(10);
+
+/// Maximum number of attempts of one worker at the same time, and of attempts that it resolves for others.
+pub const ATTEMPTS_MAX: usize = 256;
+
+/// Maximum number of programs that share an attempt, and of the keys that they declare.
+pub const BATCH_PROGRAMS_MAX: usize = 64;
+/// See [`BATCH_PROGRAMS_MAX`].
+pub const BATCH_KEYS_MAX: usize = 256;
+
+/// After a conflict, so many keys of a program are added to those that are locked one after the other.
+pub const ORDERED_KEYS: usize = 8;
+
+/// Maximum number of steps of one attempt that are under way.
+pub const STEPS_MAX: usize = 128;
+
+/// Pause before a lock or record that is still there is resolved again.
+pub const RESOLVE_PAUSE: Duration = Duration::from_millis(200);

@@ -1,0 +1,338 @@
+//! Evaluates the commands of a program, one after the other, on an overlay.
+//!
+//! Invariant: an error of a command is its reply, and does not undo earlier commands. A limit ends the whole program,
+//! and its writes are then dropped. The rules of the user are checked for every command, also for those of scripts.
+
+use std::sync::Arc;
+
+use crate::command::level::Leveled;
+use crate::command::parse::{Bounds, database, parse};
+use crate::command::program_error::ProgramError;
+use crate::command::spec::{CommandId, NodeCommand, ProgramCommand, Spec, Subject, entry, find};
+use crate::command::users::error::{Forbidden, UserError};
+use crate::command::words::Words;
+use crate::command::{Command, CommandError, Scan, write_resp};
+use crate::program::overlay::{Overlay, Source, Writes};
+use crate::program::{Effect, Outcome, Program};
+use crate::protocol::resp::request::Arguments;
+use crate::protocol::resp::{RespVersion, reply};
+use crate::script::{Interpreter, Script, Sha};
+use crate::space::Space;
+use crate::types::Level;
+
+/// The limits of a program.
+#[derive(Clone, Copy)]
+pub(crate) struct ProgramLimits {
+    pub(crate) key_bytes_max: usize,
+    pub(crate) value_bytes_max: usize,
+    pub(crate) written_bytes_max: usize,
+    pub(crate) reply_bytes_max: usize,
+    pub(crate) hash_seed: u64,
+}
+
+/// What an evaluation needs from its node.
+pub(crate) trait Environment {
+    /// Begins the evaluation of a program with so many commands, and returns its limits.
+    fn begin(&mut self, commands: usize) -> ProgramLimits;
+
+    /// The time limit in milliseconds, if the evaluation has exceeded it.
+    fn exceeded_ms(&mut self) -> Option<u64>;
+
+    /// Whether the evaluation has taken so long that others should not wait for it again.
+    fn is_slow(&self) -> bool;
+
+    /// A script that the node has at hand.
+    fn script(&self, sha: Sha) -> Option<Arc<Script>>;
+
+    /// Keeps a script at hand.
+    fn keep_script(&self, script: &Arc<Script>);
+
+    /// Number of loaded scripts that the node stores.
+    fn loaded_scripts(&self) -> usize;
+
+    /// What a user may not do of a command. If the command `was_sent`, and not only asked about, that is logged.
+    fn forbidden(&mut self, user: &str, asked: Asked<'_>, was_sent: bool) -> Option<Forbidden>;
+
+    /// Number of subscribers that would get a message.
+    fn receivers(&self, channel: &[u8], sharded: bool) -> usize;
+
+    /// Logs a line of a script.
+    fn log(&mut self, level: u8, text: &[u8]);
+}
+
+/// A command whose permission is checked.
+#[derive(Clone, Copy)]
+pub(crate) struct Asked<'a> {
+    pub(crate) id: CommandId,
+    pub(crate) arguments: Arguments<'a>,
+    pub(crate) level: Level,
+    pub(crate) space: Space,
+}
+
+/// Why an evaluation has no result. Its writes must be dropped.
+#[derive(Debug)]
+pub(crate) enum Unfinished {
+    /// The program needs the reply to this scan, in RESP2, among its listings under this name.
+    Listing(Vec<u8>, Box<Scan>),
+    /// The program has exceeded a limit.
+    Failed(ProgramError),
+}
+
+/// The interpreter and the buffers of one worker.
+#[derive(Default)]
+pub(crate) struct Evaluator {
+    pub(crate) interpreter: Interpreter,
+    /// What the last program has written.
+    pub(crate) writes: Writes,
+    words: Words,
+}
+
+impl Evaluator {
+    /// Evaluates a program. Its reply is appended to that of `outcome`, and its writes are in [`Self::writes`].
+    ///
+    /// # Errors
+    /// [`Unfinished`]; `outcome` is then incomplete.
+    pub(crate) fn evaluate(
+        &mut self,
+        program: &Program,
+        source: &mut dyn Source,
+        environment: &mut dyn Environment,
+        outcome: &mut Outcome,
+    ) -> Result<(), Unfinished> {
+        let Self { interpreter, writes, words } = self;
+        writes.clear();
+        let (setting, limits) = (&program.setting, environment.begin(program.commands.len()));
+        let ProgramLimits { hash_seed, written_bytes_max: bytes_max, .. } = limits;
+        let cells = Overlay { source, writes, hash_seed, now: setting.now, bytes_max, exceeded: None };
+        let Outcome { reply: out, effects, selected, .. } = outcome;
+        let (start, space) = (out.len(), setting.space);
+        let mut run = Run {
+            program,
+            cells,
+            environment,
+            limits,
+            words,
+            space,
+            effects,
+            at: 0,
+            scripts: 0,
+            unfinished: None,
+        };
+        if setting.is_block {
+            reply::array_head(out, program.commands.len());
+        }
+        for (number, arguments) in program.commands.iter().enumerate() {
+            run.at = out.len() - start;
+            run.command_of_client(interpreter, &arguments, out);
+            if out.len() - start > limits.reply_bytes_max {
+                run.end(ProgramError::ReplyTooLong(limits.reply_bytes_max));
+            }
+            // The clock is not read for the few commands of most transactions.
+            if number % 8 == 7 {
+                run.check_time();
+            }
+            if run.has_ended() {
+                break;
+            }
+        }
+        *selected = Some(run.space).filter(|selected| *selected != space);
+        run.unfinished.or(run.cells.exceeded.map(Unfinished::Failed)).map_or(Ok(()), Err)
+    }
+}
+
+/// Whether a command is evaluated as a part of its program. The connection runs the others after the commit.
+pub(crate) fn is_evaluated(spec: &Spec, arguments: &Arguments<'_>) -> bool {
+    match spec.subject {
+        Subject::Keys(_) | Subject::Node(NodeCommand::Select) => true,
+        Subject::Program(ProgramCommand::Script) => super::scripts::concerns_cells(arguments),
+        Subject::Program(_) => true,
+        Subject::Node(_) | Subject::AtLevel => false,
+    }
+}
+
+/// One evaluation of a program.
+pub(super) struct Run<'a> {
+    pub(super) program: &'a Program,
+    pub(super) cells: Overlay<'a>,
+    pub(super) environment: &'a mut dyn Environment,
+    pub(super) limits: ProgramLimits,
+    words: &'a mut Words,
+    /// The selected database.
+    pub(super) space: Space,
+    effects: &'a mut Vec<(usize, Effect)>,
+    /// The offset of the present command's reply.
+    at: usize,
+    /// Number of scripts that have begun.
+    pub(super) scripts: u64,
+    pub(super) unfinished: Option<Unfinished>,
+}
+
+impl Run<'_> {
+    pub(super) const fn has_ended(&self) -> bool {
+        self.unfinished.is_some() || self.cells.exceeded.is_some()
+    }
+
+    /// Ends the program, unless it has ended for another reason.
+    pub(super) fn end(&mut self, error: ProgramError) {
+        if !self.has_ended() {
+            self.unfinished = Some(Unfinished::Failed(error));
+        }
+    }
+
+    pub(super) fn check_time(&mut self) {
+        if let Some(limit_ms) = self.environment.exceeded_ms() {
+            self.end(ProgramError::TooSlow(limit_ms));
+        }
+    }
+
+    pub(super) const fn bounds(&self, space: Space) -> Bounds {
+        let ProgramLimits { key_bytes_max, value_bytes_max, .. } = self.limits;
+        Bounds { now: self.program.setting.now, key_bytes_max, value_bytes_max, space }
+    }
+
+    /// What the user may not do of a command.
+    pub(super) fn forbidden(
+        &mut self,
+        id: CommandId,
+        arguments: &Arguments<'_>,
+        was_sent: bool,
+    ) -> Option<Forbidden> {
+        let user = self.program.user.as_deref()?;
+        let asked = Asked { id, arguments: *arguments, level: self.program.setting.level, space: self.space };
+        self.environment.forbidden(user, asked, was_sent)
+    }
+
+    /// Evaluates a command of the program itself.
+    fn command_of_client(
+        &mut self,
+        interpreter: &mut Interpreter,
+        arguments: &Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) {
+        let Some(name) = arguments.get(0) else { return self.effects.push((self.at, Effect::Command)) };
+        // The node of the client has checked name and arity, but it may run another release.
+        let Some(id) = find(name).filter(|id| entry(*id).fits(arguments.len())) else {
+            return reply::error(out, CommandError::Unknown.text(""));
+        };
+        let (spec, resp) = (entry(id), self.program.setting.resp);
+        // The rules may have changed since the command was queued.
+        let forbidden =
+            if self.program.setting.is_block { self.forbidden(id, arguments, true) } else { None };
+        let result = match (forbidden, spec.subject) {
+            (Some(forbidden), _) => Err(UserError::Forbidden(forbidden).into()),
+            (None, Subject::Program(ProgramCommand::Eval { by_sha, read_only })) => {
+                self.eval(interpreter, arguments, (by_sha, read_only), out)
+            }
+            (None, Subject::Program(ProgramCommand::Script)) => self.script(interpreter, arguments, out),
+            (None, Subject::Program(ProgramCommand::Unwatch)) => {
+                reply::ok(out);
+                Ok(())
+            }
+            (None, _) => self.command(spec, arguments, resp, out),
+        };
+        if let Err(error) = result {
+            reply::error(out, error.text(spec.name));
+        }
+    }
+
+    /// Evaluates a command that a script calls.
+    pub(super) fn command_of_script(
+        &mut self,
+        arguments: &Arguments<'_>,
+        (resp, read_only): (RespVersion, bool),
+        out: &mut Vec<u8>,
+    ) {
+        let mut name = "";
+        let result = self.checked(arguments, read_only).and_then(|(spec, arguments)| {
+            name = spec.name;
+            self.command(spec, &arguments, resp, out)
+        });
+        if let Err(error) = result {
+            reply::error(out, error.text(name));
+        }
+    }
+
+    /// The command that a script calls, after AT if that stands before it.
+    fn checked<'w>(
+        &mut self,
+        arguments: &Arguments<'w>,
+        read_only: bool,
+    ) -> Result<(&'static Spec, Arguments<'w>), CommandError> {
+        let id = arguments.get(0).and_then(find).ok_or(ProgramError::UnknownInScript)?;
+        let (id, arguments) = match entry(id) {
+            spec if matches!(spec.subject, Subject::AtLevel) && spec.fits(arguments.len()) => {
+                Leveled::of(arguments).map(|leveled| (leveled.id, leveled.arguments))?
+            }
+            _ => (id, *arguments),
+        };
+        let spec = entry(id);
+        if !spec.fits(arguments.len()) {
+            return Err(ProgramError::ArityInScript.into());
+        }
+        if let Some(forbidden) = self.forbidden(id, &arguments, true) {
+            return Err(ProgramError::ForbiddenInScript(forbidden.to_string()).into());
+        }
+        if read_only && (spec.writes() || spec.name.ends_with("publish")) {
+            return Err(ProgramError::ReadOnly.into());
+        }
+        Ok((spec, arguments))
+    }
+
+    /// Evaluates a command whose arity and permission were checked. After an error nothing was appended to `out`.
+    fn command(
+        &mut self,
+        spec: &Spec,
+        arguments: &Arguments<'_>,
+        resp: RespVersion,
+        out: &mut Vec<u8>,
+    ) -> Result<(), CommandError> {
+        let parser = match spec.subject {
+            Subject::Keys(parser) => parser,
+            Subject::Node(command) => return self.command_without_keys(command, spec, arguments, out),
+            Subject::Program(_) | Subject::AtLevel => return Err(ProgramError::NotInScript.into()),
+        };
+        let bounds = self.bounds(self.space);
+        match parse(parser, &self.words.in_space(self.space, spec, arguments), &bounds)? {
+            Command::Scan(scan) => self.scan(spec, scan, arguments, (resp, out)),
+            command if command.tells_version() => Err(ProgramError::NoVersion.into()),
+            command => command.evaluate(&mut self.cells, &bounds).map(|said| write_resp(&said, resp, out)),
+        }
+    }
+
+    /// Evaluates one of the few commands about the connection or the node that scripts may call.
+    fn command_without_keys(
+        &mut self,
+        command: NodeCommand,
+        spec: &Spec,
+        arguments: &Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), CommandError> {
+        match (command, arguments.len()) {
+            (NodeCommand::Select, _) => {
+                self.space = database(&arguments[1])?;
+                reply::ok(out);
+            }
+            (NodeCommand::Ping, 1) => reply::simple(out, "PONG"),
+            (NodeCommand::Ping | NodeCommand::Echo, 2) => reply::bulk(out, &arguments[1]),
+            (NodeCommand::Ping, _) => return Err(CommandError::Arity),
+            (NodeCommand::Time, _) => {
+                let (ms, micros) = (self.program.setting.now.0, u64::from(self.program.setting.micros));
+                reply::array_head(out, 2);
+                for number in [ms / 1000, ms % 1000 * 1000 + micros] {
+                    reply::bulk(out, itoa::Buffer::new().format(number).as_bytes());
+                }
+            }
+            // No replica has the program's writes yet.
+            (NodeCommand::Wait, _) => reply::integer(out, 0),
+            (NodeCommand::Messages, _) if spec.name.ends_with("publish") => {
+                let (channel, message, sharded) = (&arguments[1], &arguments[2], spec.name == "spublish");
+                self.cells.charge(size_of::<Effect>() + channel.len() + message.len());
+                reply::integer(out, self.environment.receivers(channel, sharded) as i64);
+                let (channel, message) = (channel.to_vec(), message.to_vec());
+                self.effects.push((self.at, Effect::Publish { channel, message, sharded }));
+            }
+            _ => return Err(ProgramError::NotInScript.into()),
+        }
+        Ok(())
+    }
+}

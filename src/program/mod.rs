@@ -1,0 +1,123 @@
+//! Programs: a transaction (MULTI … EXEC), a script, or a command that is atomic across keys.
+//!
+//! Invariant: evaluating a program changes nothing. It yields a reply, a new value for each key that it writes, and
+//! effects that follow its commit. The time and the random numbers are fixed when the program arrives, so it can be
+//! evaluated again on other cells, or on another node. A standalone node stores the result under the locks of the
+//! shards; in a cluster [`crate::transaction`] does.
+
+pub(crate) mod evaluate;
+pub(crate) mod library;
+mod listings;
+pub(crate) mod overlay;
+pub(crate) mod scripts;
+pub(crate) mod watch;
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::spec::{Subject, entry, find};
+use crate::command::words::Commands;
+use crate::protocol::resp::RespVersion;
+use crate::protocol::resp::request::Arguments;
+use crate::space::Space;
+use crate::types::{Level, WallTime};
+use watch::Watch;
+
+pub(crate) use listings::Listings;
+
+/// A program with everything that its evaluation depends on, except cells.
+#[derive(Default, Debug)]
+pub(crate) struct Program {
+    /// A command without words stands for one that the connection runs itself, after the commit.
+    pub(crate) commands: Commands,
+    pub(crate) setting: Setting,
+    /// The name of the user, if its rules must be checked.
+    pub(crate) user: Option<String>,
+    /// In a cluster, the keys that must be unchanged.
+    pub(crate) watches: Vec<Watch>,
+    pub(crate) listings: Listings,
+}
+
+/// The circumstances in which a program has arrived.
+#[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Setting {
+    /// Whether it is a transaction: its reply is then the array of its commands' replies.
+    pub(crate) is_block: bool,
+    pub(crate) space: Space,
+    pub(crate) resp: RespVersion,
+    /// The level by which the rules of the user are judged. A program itself is always linearizable.
+    pub(crate) level: Level,
+    pub(crate) durable: bool,
+    pub(crate) now: WallTime,
+    /// The microseconds within that millisecond.
+    pub(crate) micros: u16,
+    /// The seed of its random numbers.
+    pub(crate) seed: u64,
+}
+
+impl Program {
+    /// Makes it empty. Small buffers are kept.
+    pub(crate) fn clear(&mut self) {
+        self.commands.clear();
+        (self.setting, self.user, self.watches, self.listings) = Default::default();
+    }
+
+    /// Passes the stored keys that its commands name to `visit`. Scripts may use others.
+    pub(crate) fn for_each_declared(&self, buffer: &mut Vec<u8>, mut visit: impl FnMut(&[u8])) {
+        let mut space = self.setting.space;
+        for arguments in self.commands.iter() {
+            let Some(spec) = arguments.get(0).and_then(find).map(entry) else { continue };
+            if let (Subject::Node(_), Some(selected)) = (spec.subject, selected(&arguments)) {
+                space = selected;
+            }
+            for name in spec.key_places(&arguments).filter_map(|place| arguments.get(place)) {
+                if space == Space::DEFAULT {
+                    visit(name);
+                    continue;
+                }
+                buffer.clear();
+                space.put_prefix(buffer);
+                buffer.extend_from_slice(name);
+                visit(buffer);
+            }
+        }
+    }
+}
+
+/// The database that a valid SELECT chooses.
+fn selected(arguments: &Arguments<'_>) -> Option<Space> {
+    let number = arguments.get(1).filter(|_| arguments[0].eq_ignore_ascii_case(b"select"))?;
+    crate::command::parse::database(number).ok()
+}
+
+/// What a program gives its client.
+#[derive(Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Outcome {
+    /// The reply in RESP, without the replies of the commands that the connection runs itself.
+    #[serde(serialize_with = "crate::command::codec::owned_whole")]
+    #[serde(deserialize_with = "crate::command::codec::owned_bytes")]
+    pub(crate) reply: Vec<u8>,
+    /// What follows the commit, in order, each with its offset in the reply.
+    pub(crate) effects: Vec<(usize, Effect)>,
+    /// The database that a transaction has selected.
+    pub(crate) selected: Option<Space>,
+    /// What WATCH has found in a cluster.
+    #[serde(skip)]
+    pub(crate) watched: Vec<Watch>,
+}
+
+impl Outcome {
+    /// The outcome of a transaction that has not run, because a watched key has changed.
+    pub(crate) fn aborted(resp: RespVersion) -> Self {
+        let nil: &[u8] = if resp == RespVersion::Two { b"*-1\r\n" } else { b"_\r\n" };
+        Self { reply: nil.to_vec(), ..Self::default() }
+    }
+}
+
+/// What a connection does once, after the commit of its program.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Effect {
+    /// Runs the next of the transaction's commands that concern the connection or the node.
+    Command,
+    /// Sends a message that a script has published.
+    Publish { channel: Vec<u8>, message: Vec<u8>, sharded: bool },
+}

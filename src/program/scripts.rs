@@ -1,0 +1,199 @@
+//! EVAL, EVALSHA and SCRIPT as parts of a program.
+//!
+//! Invariant: a loaded script is a cell in [`Space::SCRIPTS`], which these commands read and write like any other key.
+//! So it is replicated and saved like one, and a node that lacks it fetches it like one.
+
+use std::sync::Arc;
+
+use crate::command::CommandError;
+use crate::command::cells::Cells;
+use crate::command::mutation::{Mutation, NewValue};
+use crate::command::parse::integer;
+use crate::command::program_error::ProgramError;
+use crate::command::spec::{entry, find};
+use crate::command::subcommand::{ANY, Subcommands};
+use crate::config::program::LOADED_SCRIPTS_MAX;
+use crate::program::evaluate::Run;
+use crate::protocol::resp::request::Arguments;
+use crate::protocol::resp::{RespVersion, reply};
+use crate::script::{Call, Host, HostStop, Interpreter, Script, Sha, Stopped};
+use crate::space::Space;
+
+/// The subcommands of SCRIPT.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ScriptCommand {
+    Debug,
+    Exists,
+    Flush,
+    Help,
+    Kill,
+    Load,
+    Show,
+}
+
+pub(crate) const SCRIPT: Subcommands<ScriptCommand> = Subcommands::new(
+    "script",
+    &[
+        ("debug", 3..=4, ScriptCommand::Debug),
+        ("exists", 3..=usize::MAX, ScriptCommand::Exists),
+        ("flush", ANY, ScriptCommand::Flush),
+        ("help", 2..=2, ScriptCommand::Help),
+        ("kill", 2..=2, ScriptCommand::Kill),
+        ("load", 3..=3, ScriptCommand::Load),
+        ("show", 3..=3, ScriptCommand::Show),
+    ],
+);
+
+/// Whether this SCRIPT command reads or writes the cells of scripts, and so is a program.
+pub(crate) fn concerns_cells(arguments: &Arguments<'_>) -> bool {
+    matches!(SCRIPT.choose(arguments), Ok(ScriptCommand::Exists | ScriptCommand::Load | ScriptCommand::Show))
+}
+
+/// The key of a script's cell.
+pub(crate) fn key_of(sha: Sha) -> Vec<u8> {
+    Space::SCRIPTS.key(sha.bytes())
+}
+
+/// Checks a source and compiles it.
+///
+/// # Errors
+/// The text of the error reply.
+pub(crate) fn compile(interpreter: &mut Interpreter, source: &[u8]) -> Result<Arc<Script>, Vec<u8>> {
+    let script = Script::new(source)?;
+    interpreter.compile(&script).map(|()| Arc::new(script))
+}
+
+impl Run<'_> {
+    /// The script with this SHA-1 in hexadecimal digits.
+    fn script_named(&mut self, hex: &[u8]) -> Option<Arc<Script>> {
+        let sha = Sha::parse(hex)?;
+        self.environment.script(sha).or_else(|| {
+            let stored = self.cells.read(&key_of(sha), |cell| Script::new(cell?.value).ok());
+            stored.map(Arc::new).inspect(|script| self.environment.keep_script(script))
+        })
+    }
+
+    /// EVAL, EVALSHA and their read-only forms.
+    pub(super) fn eval(
+        &mut self,
+        interpreter: &mut Interpreter,
+        arguments: &Arguments<'_>,
+        (by_sha, read_only): (bool, bool),
+        out: &mut Vec<u8>,
+    ) -> Result<(), CommandError> {
+        if by_sha && arguments[1].len() != 40 {
+            return Err(ProgramError::NoScript.into());
+        }
+        let key_count = match usize::try_from(integer(&arguments[2])?) {
+            Ok(count) if count <= arguments.len() - 3 => count,
+            Ok(_) => return Err(ProgramError::KeyCount.into()),
+            Err(_) => return Err(ProgramError::NegativeKeyCount.into()),
+        };
+        let script = if by_sha {
+            self.script_named(&arguments[1]).ok_or(ProgramError::NoScript)?
+        } else {
+            let Some(script) = self.script_of(interpreter, &arguments[1], out) else { return Ok(()) };
+            script
+        };
+        let flags = script.flags();
+        if read_only && flags.has_shebang && !flags.no_writes {
+            return Err(ProgramError::ScriptWrites.into());
+        }
+        let (setting, space) = (self.program.setting, self.space);
+        // Each script of a transaction gets other random numbers.
+        let seed = setting.seed.wrapping_add(self.scripts);
+        self.scripts += 1;
+        let call = Call { keys: arguments.behind(3), key_count, resp: setting.resp, seed };
+        let host = &mut ScriptHost { run: self, read_only: read_only || flags.no_writes };
+        match interpreter.run(&script, &call, host, out) {
+            Ok(()) | Err(Stopped::Host) => {}
+            Err(stopped) => self.end(ProgramError::Stopped(stopped.to_string())),
+        }
+        // SELECT in a script holds only for that script.
+        self.space = space;
+        Ok(())
+    }
+
+    /// The script with this source, which is kept at hand. If it does not compile, the error is appended to `out`.
+    fn script_of(
+        &mut self,
+        interpreter: &mut Interpreter,
+        source: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Option<Arc<Script>> {
+        self.environment.script(Sha::of(source)).or_else(|| {
+            let script = compile(interpreter, source).map_err(|text| reply::error(out, text)).ok()?;
+            self.environment.keep_script(&script);
+            Some(script)
+        })
+    }
+
+    /// SCRIPT LOAD, EXISTS and SHOW.
+    pub(super) fn script(
+        &mut self,
+        interpreter: &mut Interpreter,
+        arguments: &Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), CommandError> {
+        match SCRIPT.choose(arguments)? {
+            ScriptCommand::Exists => {
+                reply::array_head(out, arguments.len() - 2);
+                for hex in arguments.iter_from(2, 1) {
+                    reply::integer(out, self.script_named(hex).is_some().into());
+                }
+            }
+            ScriptCommand::Show => {
+                reply::bulk(out, self.script_named(&arguments[2]).ok_or(ProgramError::NoScript)?.source());
+            }
+            ScriptCommand::Load => {
+                let Some(script) = self.script_of(interpreter, &arguments[2], out) else { return Ok(()) };
+                let key = key_of(script.sha());
+                // The cell of a script that was only evaluated expires.
+                if self.cells.read(&key, |cell| cell.is_none_or(|cell| cell.expires_at.is_some())) {
+                    if self.environment.loaded_scripts() >= LOADED_SCRIPTS_MAX {
+                        return Err(ProgramError::TooManyScripts.into());
+                    }
+                    let value = NewValue::Bytes(script.source());
+                    self.cells.put(&key, Mutation::Store { value, expires_at: None })?;
+                }
+                reply::bulk(out, &script.sha().hex());
+            }
+            ScriptCommand::Debug | ScriptCommand::Flush | ScriptCommand::Help | ScriptCommand::Kill => {
+                return Err(CommandError::Unknown);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// What a running script can reach.
+struct ScriptHost<'r, 'a> {
+    run: &'r mut Run<'a>,
+    read_only: bool,
+}
+
+impl Host for ScriptHost<'_, '_> {
+    fn call(
+        &mut self,
+        command: &Arguments<'_>,
+        resp: RespVersion,
+        out: &mut Vec<u8>,
+    ) -> Result<(), HostStop> {
+        self.run.command_of_script(command, (resp, self.read_only), out);
+        if self.run.has_ended() { Err(HostStop) } else { Ok(()) }
+    }
+
+    fn may(&mut self, command: &Arguments<'_>) -> Option<bool> {
+        let id = find(command.get(0)?)?;
+        Some(!entry(id).fits(command.len()) || self.run.forbidden(id, command, false).is_none())
+    }
+
+    fn log(&mut self, level: u8, text: &[u8]) {
+        self.run.environment.log(level, text);
+    }
+
+    fn is_overdue(&mut self) -> bool {
+        self.run.check_time();
+        self.run.has_ended()
+    }
+}
