@@ -54,7 +54,11 @@ mod cfg_if;
 #[cfg(feature = "node")]
 mod metrics;
 #[cfg(feature = "node")]
+mod program;
+#[cfg(feature = "node")]
 mod script;
+#[cfg(feature = "node")]
+mod transaction;
 
 // These are the deprecated first paths of the names below, so they are public and hidden.
 #[cfg(feature = "client")]

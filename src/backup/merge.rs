@@ -8,14 +8,16 @@
 //!   key that only such an outdated node has counts as removed if an up-to-date replica of it is among the sources.
 //!   Between up-to-date replicas absence proves nothing: one of them may just have missed the write.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 
 use super::saved_key::SavedKey;
+use crate::cells::lock::Lock;
 use crate::cluster::ring::Ring;
 use crate::message::peer::{Cell, Content, Rank};
 use crate::message::topology::{Flush, NodeState, Topology};
 use crate::space::{Space, Spaces};
+use crate::transaction::step::committed_values;
 use crate::types::{KeyHash, NodeNumber, WallTime};
 
 /// What a node of a cluster knew about that cluster.
@@ -159,10 +161,10 @@ impl Merge {
         }
     }
 
-    /// Adds a cell of a source, unless it belongs to an internal space or was flushed.
+    /// Adds a cell of a source, unless it is a script or was flushed.
     pub fn add(&mut self, source: usize, key: &[u8], cell: Cell<'_>) {
         let (space, _) = Space::of(key);
-        if !space.is_database() || self.missed[source].contains(space) {
+        if space == Space::SCRIPTS || self.missed[source].contains(space) {
             return;
         }
         let is_doubtful = match (self.sources[source], &self.newest) {
@@ -194,7 +196,8 @@ impl Merge {
     /// Ends the merge. Keys that have expired by `now` are left out.
     #[must_use]
     pub fn finish(self, now: WallTime) -> MergedKeys {
-        let Self { newest, sources, cells, .. } = self;
+        let Self { newest, sources, mut cells, .. } = self;
+        settle_locks(&mut cells);
         let is_up_to_date = |node: &&NodeNumber| sources.contains(&(Standing::UpToDate, Some(**node)));
         let replicas = |list: &[NodeNumber]| list.iter().filter(is_up_to_date).count();
         let is_covered = |key: &[u8]| match &newest {
@@ -272,4 +275,19 @@ fn standing_alone(origin: &CellOrigin, all: &[CellOrigin]) -> Standing {
         _ => false,
     };
     if all.iter().any(is_later) { Standing::Outdated } else { Standing::UpToDate }
+}
+
+/// Gives each locked key the value from its transaction's record, or the one under the lock if there is no record, and
+/// drops the records.
+fn settle_locks(cells: &mut HashMap<Vec<u8>, NewestCell>) {
+    let records: Vec<_> = cells.extract_if(|key, _| Space::of(key).0 == Space::RECORDS).collect();
+    let records = records.iter().filter_map(|(key, record)| Some((key, &record.value.as_ref()?.0)));
+    let committed: BTreeMap<_, _> = records.flat_map(|(key, record)| committed_values(key, record)).collect();
+    for (key, cell) in cells {
+        let Some(lock) = cell.value.as_ref().and_then(|(value, expiry)| Lock::of(value, *expiry)) else {
+            continue;
+        };
+        let settled = committed.get(&(lock.attempt, &key[..])).copied().unwrap_or(lock.under);
+        cell.value = settled.map(|(value, expires_at)| (value.to_vec(), expires_at));
+    }
 }

@@ -8,7 +8,7 @@ use crate::Violation;
 use crate::source::{Source, is_word, line_of, word_offsets};
 
 /// Who may import whom. A new module gets a row here, with as little in it as will do.
-const LAYERS: [(&str, &[&str]); 22] = [
+const LAYERS: [(&str, &[&str]); 24] = [
     (SEEDED_BUG, &[]),
     ("cfg_if", &[]),
     ("types", &[]),
@@ -23,10 +23,29 @@ const LAYERS: [(&str, &[&str]); 22] = [
     ("command", &["cell_size", "cells", "protocol", "message", "metrics", "types", "config"]),
     ("store", &["cell_size", "cells", "command", "message", "protocol", "hybrid_clock", "types", "config"]),
     ("script", &["command", "protocol", "config"]),
+    ("program", &["cells", "command", "script", "protocol", "types", "config"]),
+    (
+        "transaction",
+        &["cell_size", "cells", "command", "program", "script", "protocol", "message", "types", "config"],
+    ),
     ("durability", &["store", "types", "config"]),
     ("metrics", &["types", "config"]),
     ("client", &["protocol", "message", "types", "config", "cluster", "tls"]),
-    ("backup", &["client", "cluster", "durability", "store", "protocol", "message", "types", "config"]),
+    (
+        "backup",
+        &[
+            "cells",
+            "transaction",
+            "client",
+            "cluster",
+            "durability",
+            "store",
+            "protocol",
+            "message",
+            "types",
+            "config",
+        ],
+    ),
     ("history", &["types"]),
     ("local", &["client", "message", "config"]),
     ("cluster", &["cell_size", "cells", "message", "protocol", "hybrid_clock", "types", "config"]),
@@ -58,7 +77,7 @@ const SPACE: &str = "space";
 const ASSEMBLERS: [&str; 4] = ["server", "cli", "main", "lib"];
 
 /// Modules that decide or compute, and so never see a socket or a clock.
-const DECIDERS: [&str; 15] = [
+const DECIDERS: [&str; 17] = [
     SEEDED_BUG,
     "types",
     "cell_size",
@@ -69,6 +88,8 @@ const DECIDERS: [&str; 15] = [
     "protocol",
     "command",
     "script",
+    "program",
+    "transaction",
     "store",
     "durability",
     "metrics",

@@ -1,0 +1,287 @@
+//! Programs in a cluster: a change at the proposer if they use one key, otherwise a transaction across their keys.
+//!
+//! Invariant: this is a state machine without sockets or clocks. Every step of a transaction is an ordinary change of
+//! one cell, so the coordinator and the replicas know nothing of it but locks. Each program gets one reply: done,
+//! refused (nothing was changed) or unknown.
+//!
+//! ```text
+//! evaluate on what is at hand ─► lock what it writes, read the rest ─► evaluate ─► validate all
+//!                                  ─► commit: write the record ─► apply to each key ─► reply ─► remove the record
+//! ```
+//!
+//! The worker of the client makes the attempts. Programs that wait there at the same time share one attempt, and
+//! attempts on other keys run beside it. The driving order is: [`Transactions::begin`], [`Transactions::resolve`] and
+//! the answers at any time; then [`Transactions::advance`]; then the outputs.
+//!
+//! Sources: Peng and Dabek, "Large-scale Incremental Processing Using Distributed Transactions and Notifications"
+//! (2010), for locks in cells that one record decides; Kung and Robinson, "On Optimistic Methods for Concurrency
+//! Control" (1981), for the validation.
+
+mod attempt;
+mod batches;
+pub(crate) mod decide;
+mod job;
+mod resolution;
+mod shipped;
+pub(crate) mod step;
+mod window;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use slab::Slab;
+
+use crate::cells::lock::AttemptId;
+use crate::command::mutation::Current;
+use crate::command::program_error::ProgramError;
+use crate::command::{CommandError, Scan};
+use crate::config::program::{ATTEMPTS_MAX, PASSES_MAX, RESOLVE_PAUSE};
+use crate::message::failure::{Doubt, Failure};
+use crate::program::evaluate::{Environment, Evaluator};
+use crate::program::{Outcome, Program};
+use crate::types::{Epoch, Timestamp, Version, WallTime};
+use attempt::Attempt;
+use batches::Batches;
+use job::Job;
+use resolution::Resolution;
+use shipped::Shipped;
+use step::Answer;
+
+/// Where the reply to a program goes, chosen by the caller.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ProgramTag(pub(crate) usize);
+
+/// Where the answer to a step goes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Ticket {
+    task: u32,
+    /// The index of the key within its task.
+    key: u32,
+}
+
+/// What the caller must do.
+pub(crate) enum Output {
+    /// Propose a change, and pass its outcome to [`Transactions::answer`] if there is a ticket. In cache mode, a
+    /// change that `adds` data waits for room.
+    Change { ticket: Option<Ticket>, key: Vec<u8>, change: Vec<u8>, durable: bool, adds: bool },
+    /// Scan the keys for a program, and pass the reply in RESP2 to [`Transactions::add_listing`].
+    Scan { task: usize, tag: ProgramTag, scan: Box<Scan> },
+    /// Repair the key at all its replicas.
+    Repair { key: Vec<u8> },
+    /// Reply to the client.
+    Reply { tag: ProgramTag, result: Result<Outcome, CommandError> },
+}
+
+/// The replica of this node, which may be behind or may not hold a key at all.
+pub(crate) trait LocalCells {
+    /// Passes the key's live value to `read`.
+    fn guess(&self, key: &[u8], read: &mut dyn FnMut(Current<'_>));
+}
+
+/// What the machine needs from its worker in a turn.
+pub(crate) struct Surroundings<'a> {
+    pub(crate) now: Timestamp,
+    /// The latest time of any version that the worker knows, or the wall time if that is later.
+    pub(crate) wall: WallTime,
+    pub(crate) timeout: Duration,
+    pub(crate) flushed: Epoch,
+    pub(crate) hash_seed: u64,
+    /// Whether keys are evicted, so that memory which is lacking will soon be there.
+    pub(crate) evicts: bool,
+    /// The number of the last attempt. No other worker has its writer.
+    pub(crate) last_number: &'a mut Version,
+    pub(crate) evaluator: &'a mut Evaluator,
+    pub(crate) environment: &'a mut dyn Environment,
+    pub(crate) local: &'a dyn LocalCells,
+}
+
+/// Number of events of each kind.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Counts {
+    /// Programs that were evaluated at the proposer of their only key.
+    pub(crate) programs_at_proposer: u64,
+    pub(crate) attempts: u64,
+    pub(crate) attempts_committed: u64,
+    /// Attempts that ended without effect, because of another transaction, a write or their deadline.
+    pub(crate) attempts_conflicting: u64,
+    /// Attempts whose locks or record were still there after their deadline, and that this worker has finished.
+    pub(crate) attempts_resolved: u64,
+}
+
+/// What tasks leave behind in a turn.
+#[derive(Default)]
+struct Sink {
+    outputs: Vec<Output>,
+    /// Programs that need another attempt.
+    again: Vec<Job>,
+    /// Programs that need a listing first.
+    listings: Vec<(Job, Vec<u8>, Box<Scan>)>,
+    counts: Counts,
+}
+
+impl Sink {
+    fn reply(&mut self, job: &Job, result: Result<Outcome, CommandError>) {
+        self.outputs.push(Output::Reply { tag: job.tag, result });
+    }
+}
+
+enum Task {
+    Shipped(Shipped),
+    Attempt(Box<Attempt>),
+    Resolution(Resolution),
+    /// A program that waits for the listing with this name.
+    Listing(Job, Vec<u8>),
+}
+
+/// Whether a task goes on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Waits,
+    Ended,
+}
+
+/// The programs of one worker's clients, and the attempts of others that it resolves.
+#[derive(Default)]
+pub(crate) struct Transactions {
+    tasks: Slab<Task>,
+    /// Tasks that may be able to go on.
+    ready: Vec<usize>,
+    batches: Batches,
+    /// The attempts that are being resolved, and until when those are left alone that were just tried.
+    resolving: BTreeMap<AttemptId, Timestamp>,
+    sink: Sink,
+}
+
+impl Transactions {
+    /// Begins a program. One without commands is a WATCH: its outcome has what was found of its keys.
+    pub(crate) fn begin(&mut self, tag: ProgramTag, program: Program, surroundings: &Surroundings<'_>) {
+        let (job, only_key) = Job::new(tag, program, surroundings);
+        match only_key {
+            _ if job.is_watch() => self.start(Task::Attempt(Box::new(Attempt::new(vec![job])))),
+            Some(key) => self.start(Task::Shipped(Shipped::new(job, key))),
+            None => self.batches.add(job),
+        }
+    }
+
+    /// Finishes or undoes an attempt whose deadline has passed. The local replica has its lock at each of the `locked`
+    /// keys, or its record.
+    pub(crate) fn resolve(&mut self, now: Timestamp, attempt: AttemptId, locked: Vec<Vec<u8>>) {
+        self.resolving.retain(|_, until| *until > now);
+        if self.resolving.len() < ATTEMPTS_MAX && !self.resolving.contains_key(&attempt) {
+            self.resolving.insert(attempt, Timestamp(u64::MAX));
+            self.start(Task::Resolution(Resolution::new(attempt, locked)));
+        }
+    }
+
+    fn start(&mut self, task: Task) {
+        self.ready.push(self.tasks.insert(task));
+    }
+
+    /// Handles the outcome of a change.
+    pub(crate) fn answer(&mut self, ticket: Ticket, outcome: Result<&[u8], Failure>) {
+        let answer = outcome.and_then(|reply| Answer::decode(reply).ok_or(Failure::Unknown(Doubt::Untold)));
+        let (slot, key) = (ticket.task as usize, ticket.key as usize);
+        match self.tasks.get_mut(slot) {
+            Some(Task::Shipped(shipped)) => shipped.answer(answer),
+            Some(Task::Attempt(attempt)) => attempt.answer(key, answer),
+            Some(Task::Resolution(resolution)) => resolution.answer(answer),
+            Some(Task::Listing(..)) | None => return,
+        }
+        if self.ready.last() != Some(&slot) {
+            self.ready.push(slot);
+        }
+    }
+
+    /// Handles the reply to a scan.
+    pub(crate) fn add_listing(&mut self, task: usize, reply: Result<Vec<u8>, CommandError>, now: Timestamp) {
+        let Some(Task::Listing(mut job, name)) = self.tasks.try_remove(task) else { return };
+        match reply {
+            Ok(reply) => {
+                job.program.listings.add(name, reply);
+                job.begun = now;
+                self.batches.add(job);
+            }
+            Err(error) => self.sink.reply(&job, Err(error)),
+        }
+    }
+
+    /// Whether [`advance`](Self::advance) has something to do at once.
+    #[inline]
+    pub(crate) fn is_ready(&self, now: Timestamp) -> bool {
+        !self.ready.is_empty()
+            || !self.sink.outputs.is_empty()
+            || self.next_timeout().is_some_and(|at| at <= now)
+    }
+
+    /// When programs that wait may begin.
+    #[inline]
+    pub(crate) const fn next_timeout(&self) -> Option<Timestamp> {
+        self.batches.next_timeout()
+    }
+
+    /// Lets the tasks go on that can, and begins attempts. It stops early when `is_late` says so, because evaluations
+    /// may take long.
+    pub(crate) fn advance(&mut self, surroundings: &mut Surroundings<'_>, is_late: impl Fn() -> bool) {
+        for _ in 0..2 {
+            let mut ready = std::mem::take(&mut self.ready).into_iter();
+            for slot in ready.by_ref() {
+                self.advance_task(slot, surroundings);
+                if is_late() {
+                    break;
+                }
+            }
+            self.ready.extend(ready);
+            if !self.ready.is_empty() {
+                return;
+            }
+            for (jobs, claim) in self.batches.form(surroundings.now) {
+                self.start(Task::Attempt(Box::new(Attempt::claiming(jobs, claim))));
+            }
+        }
+    }
+
+    fn advance_task(&mut self, slot: usize, surroundings: &mut Surroundings<'_>) {
+        let (sink, task) = (&mut self.sink, slot as u32);
+        let progress = match self.tasks.get_mut(slot) {
+            Some(Task::Shipped(shipped)) => shipped.advance(task, surroundings, sink),
+            Some(Task::Attempt(attempt)) => attempt.advance(task, surroundings, sink),
+            Some(Task::Resolution(resolution)) => resolution.advance(task, sink),
+            Some(Task::Listing(..)) | None => return,
+        };
+        if progress == Progress::Ended {
+            match self.tasks.remove(slot) {
+                Task::Attempt(attempt) => {
+                    attempt.claim.into_iter().for_each(|claim| self.batches.release(&claim))
+                }
+                Task::Resolution(resolution) => {
+                    self.resolving.insert(resolution.attempt, surroundings.now.after(RESOLVE_PAUSE));
+                }
+                Task::Shipped(_) | Task::Listing(..) => {}
+            }
+        }
+        self.sink.again.drain(..).rev().for_each(|job| self.batches.add_first(job));
+        let bytes_max = || surroundings.environment.begin(0).reply_bytes_max;
+        let bytes_max = (!self.sink.listings.is_empty()).then(bytes_max).unwrap_or_default();
+        for (job, name, scan) in std::mem::take(&mut self.sink.listings) {
+            if job.program.listings.len() >= PASSES_MAX || job.program.listings.bytes() > bytes_max {
+                self.sink.reply(&job, Err(ProgramError::TooManyPasses.into()));
+                continue;
+            }
+            let (tag, task) = (job.tag, self.tasks.insert(Task::Listing(job, name)));
+            self.sink.outputs.push(Output::Scan { task, tag, scan });
+        }
+    }
+
+    /// Takes what the caller must do.
+    pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
+        std::mem::take(&mut self.sink.outputs)
+    }
+
+    pub(crate) const fn counts(&self) -> &Counts {
+        &self.sink.counts
+    }
+
+    pub(crate) fn forget_counts(&mut self) {
+        self.sink.counts = Counts::default();
+    }
+}

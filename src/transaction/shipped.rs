@@ -1,0 +1,99 @@
+//! A program that names one key: it is sent to the key's proposer as a change.
+//!
+//! Invariant: it is sent again, or becomes a transaction, only after the proposer has answered that nothing was done.
+
+use crate::command::CommandError;
+use crate::command::spec::{ProgramCommand, Subject, entry, find};
+use crate::message::failure::Failure;
+use crate::program::Outcome;
+use crate::script::Sha;
+use crate::transaction::job::Job;
+use crate::transaction::step::{Answer, Blob, ShippedProgram, Step};
+use crate::transaction::{Output, Progress, Sink, Surroundings, Ticket};
+
+enum State {
+    Unsent { with_sources: bool },
+    Sent,
+    NeedsTransaction,
+    Ended(Result<Outcome, CommandError>),
+}
+
+pub(super) struct Shipped {
+    job: Option<Job>,
+    key: Vec<u8>,
+    state: State,
+}
+
+impl Shipped {
+    pub(super) const fn new(job: Job, key: Vec<u8>) -> Self {
+        Self { job: Some(job), key, state: State::Unsent { with_sources: false } }
+    }
+
+    pub(super) fn answer(&mut self, answer: Result<Answer<'_>, Failure>) {
+        self.state = match answer {
+            Ok(Answer::Ran(outcome)) => State::Ended(Ok(outcome)),
+            Ok(Answer::NeedsScripts) => State::Unsent { with_sources: true },
+            Ok(Answer::NeedsMore) => State::NeedsTransaction,
+            Ok(_) => State::Ended(Err(CommandError::Unknown)),
+            Err(failure) => State::Ended(Err(failure.into())),
+        };
+    }
+
+    pub(super) fn advance(
+        &mut self,
+        task: u32,
+        surroundings: &Surroundings<'_>,
+        sink: &mut Sink,
+    ) -> Progress {
+        let Some(job) = &self.job else { return Progress::Ended };
+        match std::mem::replace(&mut self.state, State::Sent) {
+            State::Sent => return Progress::Waits,
+            State::Unsent { with_sources } => {
+                if let Some(change) = encode(job, with_sources, surroundings) {
+                    let (ticket, durable) = (Some(Ticket { task, key: 0 }), job.program.setting.durable);
+                    sink.outputs.push(Output::Change {
+                        ticket,
+                        key: self.key.clone(),
+                        change,
+                        durable,
+                        adds: true,
+                    });
+                    return Progress::Waits;
+                }
+                sink.again.extend(self.job.take());
+            }
+            State::NeedsTransaction => sink.again.extend(self.job.take()),
+            State::Ended(result) => {
+                sink.counts.programs_at_proposer += 1;
+                sink.reply(job, result);
+            }
+        }
+        Progress::Ended
+    }
+}
+
+/// The change; `None` if the sources of its scripts are wanted and this node lacks one too.
+fn encode(job: &Job, with_sources: bool, surroundings: &Surroundings<'_>) -> Option<Vec<u8>> {
+    let (program, mut scripts) = (&job.program, Vec::new());
+    for command in program.commands.iter().filter(|_| with_sources) {
+        let subject = command.get(0).and_then(find).map(|id| entry(id).subject);
+        if let Some(Subject::Program(ProgramCommand::Eval { by_sha: true, .. })) = subject {
+            let script = surroundings.environment.script(Sha::parse(&command[1])?)?;
+            if !scripts.iter().any(|known| std::sync::Arc::ptr_eq(known, &script)) {
+                scripts.push(script);
+            }
+        }
+    }
+    if with_sources && scripts.is_empty() {
+        return None;
+    }
+    let shipped = ShippedProgram {
+        setting: program.setting,
+        user: program.user.as_deref(),
+        watched: program.watches.first().and_then(|watch| watch.seen),
+        lengths: program.commands.iter().map(|command| command.len() as u32).collect(),
+        words: program.commands.iter().flat_map(|command| command.iter_from(0, 1)).map(Blob).collect(),
+        sources: scripts.iter().map(|script| Blob(script.source())).collect(),
+    };
+    Some(Step::Run(shipped).encode())
+}

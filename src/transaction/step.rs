@@ -1,0 +1,165 @@
+//! The changes that programs and transactions make to single cells, and their answers, as types and as bytes.
+//!
+//! Invariant: a step begins with a byte that no update begins with. The numbers of steps and answers are their
+//! positions in the enums, and records are stored in files, so new variants and fields are added at the end.
+
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::cells::lock::{ATTEMPT_BYTES, AttemptId, Expiring};
+use crate::program::watch::Seen;
+use crate::program::{Outcome, Setting};
+use crate::space::{PREFIX_BYTES, Space};
+use crate::types::WallTime;
+
+/// The first byte of a step.
+const MARK: u8 = 2;
+
+/// Bytes that are serialized as a whole, not one by one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+pub(crate) struct Blob<'a>(pub(crate) &'a [u8]);
+
+impl Serialize for Blob<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
+
+/// A value and its expiry time; `None` for an absent key.
+pub(crate) type Value<'a> = Option<(Blob<'a>, Option<WallTime>)>;
+
+pub(super) fn value_of(value: Option<Expiring<'_>>) -> Value<'_> {
+    value.map(|(value, expires_at)| (Blob(value), expires_at))
+}
+
+pub(super) fn expiring(value: Value<'_>) -> Option<Expiring<'_>> {
+    value.map(|(value, expires_at)| (value.0, expires_at))
+}
+
+/// A change of one cell.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Step<'a> {
+    /// Evaluates a program that uses only this key.
+    Run(#[serde(borrow)] ShippedProgram<'a>),
+    /// Reads the key. If it is locked, the step `waits`, or else tells the lock.
+    Read { waits: bool, wants_value: bool },
+    /// Locks and reads the key, unless it has changed since `watched`.
+    Lock { attempt: AttemptId, waits: bool, watched: Option<Seen> },
+    /// Removes the attempt's lock, if the key still has it, and gives the key a `new` value if there is one.
+    Release { attempt: AttemptId, new: Option<Value<'a>> },
+    /// Stores the attempt's record. One that `grows` the data is refused when memory is full.
+    Commit { attempt: AttemptId, record: Blob<'a>, grows: bool },
+    /// Returns the attempt's record, and keeps it from being stored later if there is none.
+    Ask { attempt: AttemptId },
+    /// Removes a record.
+    Forget,
+}
+
+/// A program on its way to the proposer of its key.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ShippedProgram<'a> {
+    pub(super) setting: Setting,
+    pub(super) user: Option<&'a str>,
+    pub(super) watched: Option<Seen>,
+    /// The number of words of each command, and all words.
+    pub(super) lengths: Vec<u32>,
+    pub(super) words: Vec<Blob<'a>>,
+    /// The sources of its scripts, if the proposer has asked for them.
+    pub(super) sources: Vec<Blob<'a>>,
+}
+
+/// The answer to a step.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Answer<'a> {
+    /// To `Run`: it was done.
+    Ran(Outcome),
+    /// To `Run`: nothing was done, because the proposer lacks a script.
+    NeedsScripts,
+    /// To `Run`: nothing was done, because the program needs more than this key.
+    NeedsMore,
+    /// To `Read` and `Lock`: what the key had, and how it counts from now on if this read gave it a new version.
+    Found {
+        seen: Seen,
+        kept: Seen,
+        #[serde(borrow)]
+        value: Value<'a>,
+    },
+    /// To `Lock`: it is locked. `room_bytes` is the largest cell that its replicas take, unless their memory is ample.
+    Locked { seen: Seen, value: Value<'a>, room_bytes: Option<u32> },
+    /// To `Read` and `Lock`: this attempt holds the key.
+    Held(AttemptId),
+    /// To `Release`: how the key counts from now on, if it had the lock.
+    Released(Option<Seen>),
+    /// To `Commit` and `Forget`: it was done.
+    Done,
+    /// To `Commit`: the deadline has passed, or there was a flush. To `Ask`: the deadline has not passed.
+    Untimely,
+    /// To `Ask`: the record, if the attempt has committed and has not been finished.
+    Record(Option<Blob<'a>>),
+    /// To `Lock`: the value is too long to take a lock. To any step: it is unknown.
+    Impossible,
+}
+
+impl<'a> Step<'a> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(96);
+        bytes.push(MARK);
+        postcard::to_extend(self, bytes).expect("a vector takes all")
+    }
+
+    /// Whether a change is a step, and not a sequence of updates.
+    #[inline]
+    pub(crate) fn is_one(change: &[u8]) -> bool {
+        change.first() == Some(&MARK)
+    }
+
+    pub(crate) fn decode(change: &'a [u8]) -> Option<Self> {
+        postcard::from_bytes(change.strip_prefix(&[MARK])?).ok()
+    }
+}
+
+impl<'a> Answer<'a> {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        *out = postcard::to_extend(self, std::mem::take(out)).expect("a vector takes all");
+    }
+
+    pub(super) fn decode(reply: &'a [u8]) -> Option<Self> {
+        postcard::from_bytes(reply).ok()
+    }
+}
+
+/// The keys that an attempt has locked, each with its new value unless it keeps the one that it has.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Record<'a>(#[serde(borrow)] pub(super) Vec<(Blob<'a>, Option<Value<'a>>)>);
+
+impl<'a> Record<'a> {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        postcard::to_stdvec(self).expect("a vector takes all")
+    }
+
+    pub(super) fn decode(value: &'a [u8]) -> Option<Self> {
+        postcard::from_bytes(value).ok()
+    }
+}
+
+/// The key of an attempt's record.
+pub(super) fn record_key(attempt: &AttemptId) -> Vec<u8> {
+    let mut key = Vec::with_capacity(PREFIX_BYTES + ATTEMPT_BYTES);
+    Space::RECORDS.put_prefix(&mut key);
+    attempt.put(&mut key);
+    key
+}
+
+/// The attempt whose record has this key.
+pub(crate) fn attempt_of_record(key: &[u8]) -> Option<AttemptId> {
+    let (Space::RECORDS, name) = Space::of(key) else { return None };
+    AttemptId::take(name).map(|(attempt, _)| attempt)
+}
+
+/// The new values in the record with this key, each with the attempt and the key that it is for.
+pub(crate) fn committed_values<'a>(
+    key: &[u8],
+    record: &'a [u8],
+) -> impl Iterator<Item = ((AttemptId, &'a [u8]), Option<Expiring<'a>>)> + use<'a> {
+    let (attempt, keys) = (attempt_of_record(key), Record::decode(record).map(|record| record.0));
+    keys.into_iter().flatten().filter_map(move |(key, new)| Some(((attempt?, key.0), expiring(new?))))
+}

@@ -1,0 +1,50 @@
+//! The steps of one task that are under way or wait for their turn.
+//!
+//! Invariant: each step is sent once, and only a bounded number at a time, so that a transaction with many keys does
+//! not take all operations of its worker.
+
+use std::collections::VecDeque;
+
+use crate::config::program::STEPS_MAX;
+use crate::transaction::step::Step;
+use crate::transaction::{Output, Sink, Ticket};
+
+#[derive(Default)]
+pub(super) struct Window {
+    /// The index of each step's key, the key, and the change.
+    unsent: VecDeque<(u32, Vec<u8>, Vec<u8>)>,
+    under_way: usize,
+}
+
+impl Window {
+    /// Adds a step for the key with this index.
+    pub(super) fn add(&mut self, place: usize, key: &[u8], step: &Step<'_>) {
+        self.unsent.push_back((place as u32, key.to_vec(), step.encode()));
+    }
+
+    pub(super) fn note_answer(&mut self) {
+        self.under_way -= 1;
+    }
+
+    /// Drops the steps that were not sent, and returns the indexes of their keys.
+    pub(super) fn cancel(&mut self) -> impl Iterator<Item = usize> {
+        self.unsent.drain(..).map(|(place, ..)| place as usize)
+    }
+
+    /// Sends as many steps as may be under way; returns whether any is.
+    pub(super) fn send(&mut self, task: u32, durable: bool, sink: &mut Sink) -> bool {
+        while self.under_way < STEPS_MAX
+            && let Some((place, key, change)) = self.unsent.pop_front()
+        {
+            self.under_way += 1;
+            sink.outputs.push(Output::Change {
+                ticket: Some(Ticket { task, key: place }),
+                key,
+                change,
+                durable,
+                adds: false,
+            });
+        }
+        self.under_way > 0
+    }
+}
