@@ -161,6 +161,13 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} requests a second to {{ $labels.job }} may or may not have taken effect."
           action: Replicas answer too late. Look for an overloaded machine.
+      - alert: AnnulusTransactionStays
+        expr: annulus_transaction_overdue_ms > 30000
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a lock or record of a transaction that is not resolved."
+          action: Its keys are not served. Bring back the replicas that `annulus cluster status` names.
 
       # The machine.
       - alert: AnnulusClockWrong

@@ -143,6 +143,7 @@ impl RunningNode {
             settings: NodeSettings::new(limits),
             address,
             unused_bytes: AtomicU64::new(0),
+            programs: Default::default(),
             freeing: Freeing::new(count),
             saving: saving(config, membership.as_ref()),
             background,

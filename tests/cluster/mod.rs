@@ -31,6 +31,7 @@ mod mutated;
 mod nodes;
 mod operating;
 mod power;
+mod programs;
 mod restarts;
 mod rolling;
 mod serving;

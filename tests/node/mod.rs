@@ -17,6 +17,7 @@ mod password;
 mod pipelines;
 mod power;
 mod process;
+pub(crate) mod programs;
 mod redis_rs;
 mod saving;
 mod serving;

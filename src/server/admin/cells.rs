@@ -40,7 +40,8 @@ pub(super) fn cells(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
         Token(from.ok_or(CommandError::NotAnInteger)?),
         |_| true,
         |key, cell| {
-            if Space::of(key).0.is_database() {
+            // The records of transactions tell what becomes of locked keys.
+            if Space::of(key).0 != Space::SCRIPTS {
                 records.push(&Record::Stored { key, cell });
             }
             records.bytes() < PAGE_BYTES

@@ -395,6 +395,7 @@ fn cluster(text: &mut String, engine: &Engine, merged: &Recorder) {
     }
     rounds(text, &cluster.rounds);
     line(text, "operations_under_way", merged.totals.operations_under_way);
+    engine.shared.programs.gauges().into_iter().for_each(|(name, value)| line(text, name, value));
     let buffered = engine.shared.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
     line(text, "peer_buffered_bytes", buffered);
     let events = engine.shared.cluster.iter().flat_map(|cluster| cluster.events.named());

@@ -1,16 +1,19 @@
 //! Requests that are refused whatever their arguments: unknown commands, and those of a refused transaction.
 //!
-//! Invariant: MULTI is refused, but clients pipeline the rest of a transaction without waiting for the reply. Until
-//! EXEC or DISCARD no command is carried out, so a client that reports a failure has changed nothing.
+//! Invariant: clients pipeline the rest of a transaction without waiting for the reply to MULTI. If that is refused, no
+//! command is carried out until EXEC or DISCARD, so a client that reports a failure has changed nothing.
 
 use crate::command::error::{WrongWord, quoted};
+use crate::command::program_error::ProgramError;
 use crate::command::{self, CommandError, Dialect, unsupported};
 use crate::config::work::QUOTED_BYTES_MAX;
 use crate::metrics::ErrorKind;
+use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::engine::Engine;
 use crate::server::net::output::Output;
 use crate::server::session::Session;
+use crate::server::session::transaction::Stage;
 
 fn is(arguments: &Arguments<'_>, name: &str) -> bool {
     arguments.get(0).is_some_and(|given| given.eq_ignore_ascii_case(name.as_bytes()))
@@ -41,7 +44,7 @@ pub(crate) fn refuse_unknown(
     arguments: &Arguments<'_>,
 ) {
     engine.recorder.error(ErrorKind::Command, None);
-    note_transaction(session, arguments);
+    session.doom_transaction();
     let name = &arguments[0];
     if let Some(reason) = unsupported::reason_in_any_release(name) {
         return refuse(session, out, &CommandError::name(WrongWord::CommandNotOffered(reason), name));
@@ -66,7 +69,7 @@ fn refuse(session: &Session, out: &mut Output, error: &CommandError) {
 pub(crate) fn note_transaction(session: &mut Session, arguments: &Arguments<'_>) {
     let arguments = &behind_levels(arguments);
     if is(arguments, "multi") {
-        session.refuse_transaction(true);
+        session.refuse_transaction(session.stage() == Stage::None);
     } else if (is(arguments, "exec") || is(arguments, "discard")) && arguments.len() == 1 {
         session.refuse_transaction(false);
     }
@@ -81,15 +84,12 @@ pub(crate) fn refuse_in_transaction(
     arguments: &Arguments<'_>,
 ) {
     let arguments = &behind_levels(arguments);
-    if is(arguments, "exec") && arguments.len() == 1 {
-        note_transaction(session, arguments);
-        engine.recorder.error(ErrorKind::Command, None);
-        return refuse(session, out, &CommandError::NoTransactions);
-    }
-    let known = ["multi", "watch", "unwatch", "discard"].iter().any(|name| is(arguments, name));
-    if known {
-        return refuse_unknown(engine, session, out, arguments);
+    note_transaction(session, arguments);
+    if is(arguments, "discard") && arguments.len() == 1 {
+        return reply::ok(out.bytes());
     }
     engine.recorder.error(ErrorKind::Command, None);
-    refuse(session, out, &CommandError::InTransaction);
+    let has_ended = !session.refuses_transaction();
+    let error = if has_ended { ProgramError::MultiRefused } else { ProgramError::BehindRefusedMulti };
+    refuse(session, out, &error.into());
 }

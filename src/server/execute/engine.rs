@@ -20,6 +20,7 @@ use crate::hybrid_clock::HybridClock;
 use crate::metrics::Recorder;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::client_waits::ClientWaits;
+use crate::server::execute::programs::Workbench;
 use crate::server::execute::publishing::Publishing;
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
@@ -57,6 +58,7 @@ pub(crate) struct Engine {
     /// Whether every command is timed, because the threshold of the slow log is low.
     pub(crate) times_all: bool,
     pub(crate) slow_log: SlowLog,
+    pub(crate) workbench: Box<Workbench>,
     pub(crate) key_samples: KeySamples,
     pub(crate) publishing: Publishing,
     /// Whether the node is standalone: then its store has all keys.
@@ -82,6 +84,7 @@ impl Engine {
             time,
             times_all: false,
             slow_log: SlowLog::default(),
+            workbench: Box::default(),
             key_samples: KeySamples::default(),
             publishing: Publishing::default(),
         }

@@ -6,11 +6,13 @@
 pub(crate) mod client_waits;
 pub(crate) mod context;
 pub(crate) mod engine;
+pub(crate) mod environment;
 pub(crate) mod login;
 pub(crate) mod long_running;
 pub(crate) mod multi_key;
 pub(crate) mod native;
 pub(crate) mod per_key;
+pub(crate) mod programs;
 pub(crate) mod publishing;
 pub(crate) mod query;
 pub(crate) mod reads;

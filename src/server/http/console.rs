@@ -189,6 +189,9 @@ fn state(
     let counters = counters.into_iter().map(|(name, value)| (name.to_owned(), value.into()));
     state["counters"] = counters.collect::<Map<_, _>>().into();
     state["counters"]["memory_dead_reserved_bytes"] = shared.store.reserved_dead_bytes().into();
+    for (name, value) in shared.programs.gauges() {
+        state["counters"][name] = value.into();
+    }
     state["requests_per_second"] = merged.totals.requests_per_second.into();
     let added = history.add(&merged);
     let (mut levels, mut operations) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());

@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 106] = [
+pub(super) static FAMILIES: [Family; 115] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -180,6 +180,21 @@ pub(super) static FAMILIES: [Family; 106] = [
     counter("rounds_fast_path", "Rounds of consensus that took one round trip."),
     counter("rounds_lost", "Rounds of consensus that failed."),
     counter("changes_combined", "Changes that shared the round of an earlier change of their key."),
+    counter("requests_parked", "Requests that waited at their key's proposer for the lock of a transaction."),
+    counter("programs_at_proposer", "Transactions and scripts with one key, which its proposer evaluated."),
+    counter("transaction_attempts", "Attempts of transactions and scripts that locked keys."),
+    counter("transaction_commits", "Attempts that committed; several transactions may share one."),
+    counter(
+        "transaction_conflicts",
+        "Attempts that ended for another transaction, a write, or their deadline.",
+    ),
+    counter("transactions_resolved", "Attempts that this node finished or undid after their deadline."),
+    gauge("transaction_locks", "Keys of this node that a transaction holds."),
+    gauge("transaction_records", "Records of committed transactions on this node that are not finished."),
+    gauge(
+        "transaction_overdue_ms",
+        "How long the oldest of these locks and records has outlived its deadline.",
+    ),
     counter("replica_requests", "Requests of other nodes that the replica of this node answered."),
     counter(
         "replica_requests_refused",

@@ -86,6 +86,7 @@ fn encode(shared: &Shared, now: Timestamp, merged: &Recorder, health: &Health) -
     add_latencies(&mut samples, merged);
     if let (Some(handle), Some(cluster)) = (&shared.cluster, shared.described(now)) {
         samples.add("operations_under_way", merged.totals.operations_under_way);
+        shared.programs.gauges().into_iter().for_each(|(name, value)| samples.add(name, value));
         add_cluster(&mut samples, handle, &cluster);
         add_rounds(&mut samples, &cluster.rounds);
     }

@@ -47,6 +47,12 @@ fn system_time() -> SystemTime {
     SystemTime::now()
 }
 
+/// The time in which this thread has run.
+pub(crate) fn thread_time() -> std::time::Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    time.try_into().unwrap_or_default()
+}
+
 /// Sleeps. Only for a thread that has nothing else to do.
 pub(crate) fn pause(duration: std::time::Duration) {
     simulate!(kernel => kernel.sleep(duration));

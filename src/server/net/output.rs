@@ -197,6 +197,15 @@ impl Output {
         self.charged_bytes = self.shared.iter().map(|shared| shared.charged_bytes).sum();
     }
 
+    /// All bytes that wait.
+    pub(crate) fn into_bytes(mut self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(self.waiting_bytes());
+        while self.waiting_bytes() > 0 {
+            self.write_to(&mut bytes, usize::MAX).expect("a vector takes all");
+        }
+        bytes
+    }
+
     /// Writes to the socket, at most `bytes_max` bytes; returns the number of bytes written. A full socket is not an
     /// error.
     ///

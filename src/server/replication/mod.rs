@@ -51,10 +51,11 @@ use crate::types::{Epoch, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
 
 pub(crate) use clients::native::begin as begin_native;
 pub(crate) use clients::pending_replies::{PartReply, PendingReplies};
-pub(crate) use clients::reply_to::{Finished, ReplyTo};
+pub(crate) use clients::reply_to::{Finished, KeptReply, ReplyTo};
 pub(crate) use clients::requests::{Client, Dispatch};
 pub(crate) use coordinating::operations::Owner;
 
+use clients::programs::Programs;
 use clients::requests::Dispatcher;
 use clients::scans::ClusterScans;
 use coordinating::local::LocalReplica;
@@ -67,6 +68,10 @@ use links::outbound::{LinkEvents, Links, Listeners};
 use links::relay::Relay;
 use upkeep::anti_entropy::{RoundContext, Rounds, floor_at};
 use upkeep::recovery::Recoveries;
+use upkeep::unresolved::resolve_overdue;
+
+/// How often the programs of a worker go on in one turn.
+const PROGRAM_PASSES_PER_TURN: usize = 2;
 
 /// The replication state of one worker.
 pub(crate) struct Replication {
@@ -76,6 +81,7 @@ pub(crate) struct Replication {
     operations: Operations,
     /// Scans of all keys.
     scans: ClusterScans,
+    programs: Programs,
     replica: Replica,
     grace: ExpiryGrace,
     /// The wall time of the last turn, and the steps of the cluster's time that it includes.
@@ -126,6 +132,7 @@ impl Replication {
                 links::outbound::frame_limits(limits),
             ),
             scans: ClusterScans::default(),
+            programs: Programs::default(),
             replica: Replica {
                 epoch: Epoch(0),
                 role: ReplicaRole::Absent,
@@ -148,6 +155,11 @@ impl Replication {
         }
     }
 
+    /// Gives it the node of its worker, before the first turn.
+    pub(crate) fn attach(&mut self, engine: &Engine) {
+        self.operations.outbox.evaluation.attach(Arc::clone(&engine.shared), engine.time);
+    }
+
     /// Adopts a new view of the cluster.
     pub(crate) fn adopt(&mut self, now: Timestamp, cluster_view: &PublishedView, store: &Store) {
         if let Some(fence) = cluster_view.fence.filter(|_| cluster_view.role == ReplicaRole::Active) {
@@ -160,6 +172,7 @@ impl Replication {
             let writer = WriterId::new(incarnation, worker);
             let writer = writer.expect("the log gives no incarnation beyond the bound");
             operations.coordinator.become_writer(writer);
+            self.programs.become_writer(writer);
         }
         operations.coordinator.set_times(cluster_view.operation_timeout, cluster_view.drift_max);
         operations.outbox.set_value_bytes_max(cluster_view.value_bytes_max);
@@ -199,7 +212,13 @@ impl Replication {
         engine: &'w mut Engine,
         client: &'w mut Client<'c>,
     ) -> Dispatcher<'w, 'c> {
-        Dispatcher { engine, operations: &mut self.operations, scans: &mut self.scans, client }
+        Dispatcher {
+            engine,
+            operations: &mut self.operations,
+            scans: &mut self.scans,
+            programs: &mut self.programs,
+            client,
+        }
     }
 
     /// Starts operations on further keys of a connection's multi-key request.
@@ -279,13 +298,14 @@ impl Replication {
     pub(crate) fn idle_for(&self, now: Timestamp) -> Duration {
         let ready =
             self.operations.has_more() || self.scans.is_ready() || !self.received.proposals.is_empty();
-        let ready = ready || self.recoveries.has_more();
+        let ready = ready || self.recoveries.has_more() || self.programs.is_ready(&self.operations, now);
         if ready || self.inbound_links.has_more() || self.links.has_more() {
             return Duration::ZERO;
         }
         let operations = self.operations.coordinator.next_timeout();
         let next = operations.map_or(self.next_tick_at, |at| at.min(self.next_tick_at));
         let next = self.operations.outbox.messages.next_timeout().map_or(next, |at| at.min(next));
+        let next = self.programs.transactions.next_timeout().map_or(next, |at| at.min(next));
         // An unreachable source must not keep the worker busy.
         let next = self.recoveries.next_timeout().map_or(next, |at| at.max(now.after(RETRY_PAUSE)).min(next));
         let next = self.rounds.next_timeout().map_or(next, |at| at.max(now.after(RETRY_PAUSE)).min(next));
@@ -342,14 +362,22 @@ impl Replication {
             self.other_work.peers_waited_ns = self.operations.outbox.turn.now.nanos_since(now);
         }
         self.attend_links(now, clock, registry, store, wall, peer_budget);
-        let Self { operations, scans, replica, cluster, .. } = self;
+        let Self { operations, scans, programs, replica, cluster, .. } = self;
         operations.coordinator.handle_timeout(now, &mut operations.outbox);
         if operations.coordinator.take_waits_for_clock_bound() {
             cluster.request_clock_bound_now(operations.coordinator.latest());
         }
         scans.resume(operations, shared, now, wall, budget);
-        let proposals =
-            LocalReplica { cluster, replica, store, wall }.answer_all(operations, clock, peer_budget);
+        let local = LocalReplica { cluster, replica, store, wall };
+        let mut proposals = local.answer_all(operations, clock, peer_budget);
+        // An answer of the local replica may end a step, and the next steps may ask it again.
+        for _ in 0..PROGRAM_PASSES_PER_TURN {
+            if !programs.is_ready(operations, now) {
+                break;
+            }
+            programs.attend(operations, scans, shared, clock);
+            proposals.append(&mut local.answer_all(operations, clock, peer_budget));
+        }
         operations.local_is_behind =
             operations.outbox.messages.asks_here() || replica.role == ReplicaRole::Flushing;
         operations.pass_on(shared, &proposals);
@@ -370,6 +398,9 @@ impl Replication {
             self.next_tick_at = now.after(TICK_INTERVAL);
             self.inbound_links.dismiss_late(now);
             self.scans.look_at_all();
+            if self.index == 0 {
+                resolve_overdue(&mut self.programs.transactions, shared, now, wall);
+            }
             self.rounds.describe(now, &self.cluster, &self.operations.view, store);
         }
         self.recoveries.attend(now, &mut self.operations, &self.cluster, store);
@@ -402,17 +433,20 @@ impl Replication {
             ("replica_requests_refused", self.inbound_links.replica_requests.refused),
         ];
         let rounds = self.rounds.counters();
-        self.operations.coordinator.counts().named().into_iter().chain(replica).chain(rounds).collect()
+        let counts = self.operations.coordinator.counts().named().into_iter();
+        counts.chain(replica).chain(rounds).chain(self.programs.counters()).collect()
     }
 
     /// Resets the counters.
     pub(crate) fn forget_counts(&mut self) {
         self.operations.coordinator.forget_counts();
+        self.programs.transactions.forget_counts();
         self.inbound_links.replica_requests = ReplicaRequests::default();
     }
 
     /// Takes the replies that have arrived, with their bytes.
     pub(crate) fn take_finished(&mut self) -> (Vec<Finished>, Vec<u8>) {
+        self.programs.take_listings(&mut self.operations);
         let Replies { finished, bytes } = std::mem::take(&mut self.operations.outbox.replies);
         (finished, bytes)
     }
@@ -496,8 +530,9 @@ impl Replication {
         }
     }
 
-    /// Adopts the limits of link buffers.
-    pub(crate) fn bound_links(&self, limits: &Limits) {
+    /// Adopts the limits of link buffers and of programs.
+    pub(crate) fn bound_links(&mut self, limits: &Limits) {
+        self.operations.outbox.evaluation.request_bytes_max = limits.request_bytes_max;
         self.cluster.link_buffers.set_bytes_max(limits.peer_buffered_bytes_max);
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod last_write;
 pub(crate) mod password;
 pub(crate) mod subscriptions;
 pub(crate) mod tracking;
+pub(crate) mod transaction;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use crate::server::session::last_write::LastWrite;
 use crate::server::session::password::Account;
 use crate::server::session::subscriptions::SubscriptionCounts;
 use crate::server::session::tracking::Tracking;
+use crate::server::session::transaction::{Stage, Transaction};
 use crate::space::Space;
 use crate::types::{KeyHash, Level, RequestContext, Timestamp};
 
@@ -86,6 +88,9 @@ pub(crate) struct Session {
     replies: Replies,
     /// Whether the node belongs to a cluster.
     replicated: bool,
+    /// Its watches and its transaction, once it has had any.
+    pub(crate) transaction: Option<Box<Transaction>>,
+    stage: Stage,
     /// A MULTI was refused, and neither EXEC nor DISCARD has followed.
     refuses_transaction: bool,
     /// The mode of client-side caching.
@@ -126,6 +131,8 @@ impl Session {
             last_write: LastWrite::None,
             replies: Replies::All,
             replicated,
+            transaction: None,
+            stage: Stage::None,
             refuses_transaction: false,
             tracking: Tracking::Off,
             subscriptions: SubscriptionCounts::default(),
@@ -242,6 +249,30 @@ impl Session {
         is_sent
     }
 
+    /// How far its transaction is.
+    #[inline]
+    pub(crate) const fn stage(&self) -> Stage {
+        self.stage
+    }
+
+    pub(crate) fn set_stage(&mut self, stage: Stage) {
+        self.stage = stage;
+        self.update_plain();
+    }
+
+    /// Forgets the transaction and the watches.
+    pub(crate) fn end_transaction(&mut self) {
+        self.transaction.iter_mut().for_each(|transaction| transaction.clear());
+        self.set_stage(Stage::None);
+    }
+
+    /// Notes that a command was refused. If commands are being queued, none of them will run.
+    pub(crate) fn doom_transaction(&mut self) {
+        if let Some(transaction) = self.transaction.as_mut().filter(|_| self.stage == Stage::Queuing) {
+            transaction.is_broken = true;
+        }
+    }
+
     /// Whether a MULTI was refused, so that following commands are refused too.
     pub(crate) const fn refuses_transaction(&self) -> bool {
         self.refuses_transaction
@@ -274,6 +305,7 @@ impl Session {
     fn update_plain(&mut self) {
         let unguarded = self.replies == Replies::All && !self.refuses_transaction && !self.tracking.refuses();
         let unguarded = unguarded && self.database == Space::DEFAULT && !self.is_subscriber();
+        let unguarded = unguarded && self.stage == Stage::None;
         self.plain = self.authenticated && !self.replicated && !self.restricted && unguarded;
     }
 
@@ -282,7 +314,7 @@ impl Session {
         self.authenticated = self.trusted;
         self.user.clone_from(&self.first_user);
         self.restricted = self.user.as_ref().is_some_and(|account| !account.user.is_unrestricted());
-        self.refuses_transaction = false;
+        (self.refuses_transaction, self.transaction, self.stage) = (false, None, Stage::None);
         (self.tracking, self.database) = (Tracking::Off, Space::DEFAULT);
         // The reply to RESET itself may have to be skipped.
         self.set_replies(if self.replies == Replies::SkipThis { self.replies } else { Replies::All });

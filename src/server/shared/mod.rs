@@ -11,6 +11,7 @@ pub(crate) mod events;
 pub(crate) mod freeing;
 pub(crate) mod key_samples;
 pub(crate) mod messages;
+pub(crate) mod programs;
 pub(crate) mod published_view;
 pub(crate) mod saving;
 pub(crate) mod slow_log;
@@ -53,6 +54,7 @@ pub(crate) struct Shared {
     /// Unused memory of the allocator at the last measurement, in bytes.
     pub(crate) unused_bytes: AtomicU64,
     pub(crate) freeing: Freeing,
+    pub(crate) programs: programs::Programs,
     pub(crate) saving: Saving,
     pub(crate) background: Arc<BackgroundBudget>,
     /// The memory account of clients' buffers.

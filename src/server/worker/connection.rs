@@ -17,6 +17,7 @@ use crate::server::net::output::Output;
 use crate::server::net::stream::{Read, Stream};
 use crate::server::replication::PendingReplies;
 use crate::server::session::password::Account;
+use crate::server::session::transaction::Stage;
 use crate::server::session::{Presence, Protocol, Session};
 use crate::server::shared::Shared;
 use crate::server::shared::users::Users;
@@ -120,7 +121,8 @@ impl Connection {
 
     /// Whether its output may end inside a reply, where no published message must be put.
     pub(crate) fn is_within_reply(&self) -> bool {
-        self.pending_replies.as_ref().is_some_and(|pending_replies| !pending_replies.is_empty())
+        self.session.stage() == Stage::Replying
+            || self.pending_replies.as_ref().is_some_and(|pending_replies| !pending_replies.is_empty())
     }
 
     /// Whether its password is being checked, or the error for a wrong one is due later.
@@ -171,6 +173,7 @@ impl Connection {
         pending_replies
             + self.input.held_bytes()
             + self.working_bytes
+            + self.session.transaction.as_ref().map_or(0, |transaction| transaction.held_bytes())
             + output_bytes
             + self.stream.held_bytes()
     }

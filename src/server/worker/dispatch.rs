@@ -20,14 +20,16 @@ use crate::server::execute::context::Context;
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::query::Query;
-use crate::server::execute::{native, reads, updates};
+use crate::server::execute::{native, programs, reads, updates};
 use crate::server::net::output::Output;
 use crate::server::session::Session;
 use crate::server::shared::slow_log::{cut, excerpt};
+use crate::server::worker::transactions::refusal;
 use crate::space::Space;
-use crate::types::{KeyHash, Timestamp};
+use crate::types::{KeyHash, Level, Timestamp};
 
 const AT: CommandId = named("at");
+const WATCH: CommandId = named("watch");
 
 /// Runs a command, which writes exactly one reply.
 #[inline(always)]
@@ -56,6 +58,7 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
         context.out.rewind(mark);
         // After AT this is another command.
         let Context { engine, session, out, id, .. } = context;
+        let error = if *id == WATCH { refusal(session, *id, error) } else { error };
         fail(engine, out, Dialect::Resp(session.resp), u16::from(id.0), &error);
     }
 }
@@ -84,6 +87,7 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
     let spec = entry(context.id);
     match spec.subject {
         Subject::Node(command) => admin::run(context, arguments, command),
+        Subject::Program(command) => programs::run(context, arguments, command),
         Subject::AtLevel => run_at_level(context, arguments),
         Subject::Keys(parser) => {
             let (space, mut words) = (context.session.database(), Words::default());
@@ -100,7 +104,7 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
 /// Runs the command after AT; a standalone node meets every level.
 fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let leveled = Leveled::of(arguments).inspect_err(|_| note_transaction(context.session, arguments))?;
-    let Leveled { id, spec, durable, ref arguments, .. } = leveled;
+    let Leveled { id, spec, durable, level, ref arguments } = leveled;
     context.engine.recorder.recount(u16::from(AT.0), u16::from(id.0));
     context.id = id;
     if !spec.fits(arguments.len()) {
@@ -111,6 +115,9 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
         context.session.awaits_sync = true;
     }
     context.hash = context.engine.first_hash(spec, arguments);
+    if level == Level::Linearizable && spec.is_atomic_if_linearizable(arguments) {
+        return programs::run_alone(context, arguments);
+    }
     // If every command is timed, this one already is.
     if spec.may_take_long() && !context.engine.times_all {
         run_timed(context, arguments)

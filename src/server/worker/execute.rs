@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use crate::command::budget::Budget;
 use crate::command::channels::refusal_of_subscriber;
-use crate::command::spec::Flags;
+use crate::command::spec::{CommandId, Flags};
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::users::{forbidden_of_command, forbidden_of_frame};
 use crate::command::{CommandError, Dialect, refuse, spec};
@@ -24,11 +24,12 @@ use crate::server::execute::native;
 use crate::server::execute::query::Query;
 use crate::server::net::output::Output;
 use crate::server::replication::{Client, Dispatch, Replication, begin_native};
+use crate::server::session::transaction::Stage;
 use crate::server::session::{Replies, Session};
 use crate::server::shared::users::refused;
 use crate::server::worker::batch::{Batch, Failure, Kind, Request};
 use crate::server::worker::connection::Connection;
-use crate::server::worker::dispatch;
+use crate::server::worker::{dispatch, transactions};
 use crate::store::{LiveCell, is_long};
 use crate::types::{KeyHash, Level};
 
@@ -143,6 +144,9 @@ impl Ran<'_> {
                 }
             };
             if query.is_some() || mem::take(&mut engine.ends_turn) {
+                if connection.session.stage() == Stage::Replying {
+                    return (Some(request.start), query);
+                }
                 let next = (index + 1 < self.requests.end).then(|| requests[index + 1].start);
                 return (next, query);
             }
@@ -161,16 +165,20 @@ impl Ran<'_> {
         output: &mut Output,
         request: &Request,
     ) -> Result<Option<Box<Query>>, Later> {
+        if connection.session.stage() == Stage::Replying {
+            return Ok(transactions::reply_to_exec(engine, &mut connection.session, output));
+        }
         // As in Redis, commands about the connection itself still run.
         let in_transaction =
             connection.session.refuses_transaction() && !self.is_allowed_unauthenticated(request);
         let forbidden = self.forbidden(engine, &connection.session, request);
         let barred = self.barred(&mut connection.session, request);
         let refused = in_transaction || forbidden.is_some() || barred.is_some();
+        let queued = if refused { None } else { self.to_queue(&connection.session, request) };
         // Held messages would never be sent to a client that always has a request under way.
         let begun = if (refused || connection.session.holds_messages) && self.is_under_way(connection) {
             Dispatch::Deferred
-        } else if refused {
+        } else if refused || queued.is_some() {
             Dispatch::Local
         } else if let Some(replication) = replication.filter(|_| connection.session.is_authenticated()) {
             let silent = connection.session.replies() != Replies::All;
@@ -196,7 +204,11 @@ impl Ran<'_> {
         } else if let Some(forbidden) = forbidden {
             self.refuse_forbidden(engine, connection, output, request, forbidden);
             None
+        } else if let Some(id) = queued {
+            transactions::queue(engine, &mut connection.session, output, id, &self.arguments(request));
+            None
         } else if let Some(error) = barred {
+            connection.session.doom_transaction();
             engine.recorder.error(ErrorKind::Command, None);
             refuse(Dialect::Resp(connection.session.resp), "", &error, output.bytes());
             None
@@ -207,6 +219,9 @@ impl Ran<'_> {
             self.refuse_unauthenticated(engine, output, request);
             None
         };
+        if connection.session.stage() == Stage::Replying {
+            return Ok(transactions::reply_to_exec(engine, &mut connection.session, output));
+        }
         if connection.session.end_command() {
             return Ok(query);
         }
@@ -215,6 +230,13 @@ impl Ran<'_> {
         let query = query.filter(|query| query.has_effect());
         connection.session.drops_answer = query.is_some();
         Ok(query)
+    }
+
+    /// The command of a request, if it becomes a part of a transaction.
+    #[inline]
+    fn to_queue(&self, session: &Session, request: &Request) -> Option<CommandId> {
+        let (Stage::Queuing, Kind::Command(id)) = (session.stage(), request.kind) else { return None };
+        Some(id).filter(|id| !transactions::runs_at_once(*id, &self.arguments(request)))
     }
 
     /// Starts a request at the replicas of its keys, if it concerns keys.
@@ -292,14 +314,18 @@ impl Ran<'_> {
     fn refuse_forbidden(
         &self,
         engine: &mut Engine,
-        connection: &Connection,
+        connection: &mut Connection,
         output: &mut Output,
         request: &Request,
         forbidden: Forbidden,
     ) {
         engine.recorder.error(ErrorKind::Command, None);
         connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
-        let error = CommandError::User(UserError::Forbidden(forbidden));
+        let mut error = CommandError::User(UserError::Forbidden(forbidden));
+        if let Kind::Command(id) = request.kind {
+            unknown::note_transaction(&mut connection.session, &self.arguments(request));
+            error = transactions::refusal(&mut connection.session, id, error);
+        }
         refuse(self.dialect(request, connection.session.resp), "", &error, output.bytes());
     }
 
@@ -370,6 +396,17 @@ impl Ran<'_> {
             }
         }
     }
+}
+
+/// What the user of a session may not do of a command.
+pub(super) fn forbidden_for(
+    session: &Session,
+    id: CommandId,
+    arguments: &Arguments<'_>,
+) -> Option<Forbidden> {
+    let (space, level, budget) =
+        (session.database(), session.context.level, &mut Budget::new(STEPS_OF_PERMISSION));
+    forbidden_of_command(session.restricted_user()?, id, arguments, space, level, budget)
 }
 
 /// Sends the reason, and closes the connection.

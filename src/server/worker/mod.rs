@@ -22,6 +22,7 @@ mod intake;
 mod peers;
 mod queries;
 mod saving;
+mod transactions;
 mod unfinished;
 
 use std::io;
@@ -84,7 +85,7 @@ impl Worker {
         Self {
             index,
             poll,
-            peers: Peers::new(replication),
+            peers: Peers::new(replication, &engine),
             acceptors: listeners
                 .into_iter()
                 .map(|(port, listener)| Acceptor::new(index, port, listener))

@@ -15,13 +15,15 @@ use crate::server::shared::published_view::PublishedView;
 use crate::server::shared::slow_log::disk_note;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
+use crate::server::worker::transactions::conclude;
 use crate::types::{Level, Timestamp};
 
 /// The replication state of a worker; `None` on a standalone node.
 pub(super) struct Peers(Option<Box<Replication>>);
 
 impl Peers {
-    pub(super) const fn new(replication: Option<Box<Replication>>) -> Self {
+    pub(super) fn new(mut replication: Option<Box<Replication>>, engine: &Engine) -> Self {
+        replication.iter_mut().for_each(|replication| replication.attach(engine));
         Self(replication)
     }
 
@@ -110,6 +112,7 @@ fn attend_cluster(
         searching.iter().filter(|owner| is_there(owner)).map(|owner| owner.slot).collect();
     for reply in &mut finished {
         let slot = reply.reply_to.connection;
+        conclude(engine, connections, reply);
         let slow = slow_request(engine, connections, reply);
         let told = deliver(connections, reply, &bytes[reply.short.clone()], engine.limits.output_bytes_max);
         if let (Some((duration_us, arguments)), Some(_)) = (slow, reply.answers) {

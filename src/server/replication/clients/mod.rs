@@ -5,6 +5,7 @@ pub(super) mod key_operation;
 pub(super) mod multi_key;
 pub(super) mod native;
 pub(super) mod pending_replies;
+pub(super) mod programs;
 pub(super) mod reply_to;
 pub(super) mod requests;
 pub(super) mod scans;

@@ -11,6 +11,7 @@ use crate::command::mutation::Current;
 use crate::command::string::versions;
 use crate::command::{self, CommandError, Dialect, Read, Reply, begin_value, end_value, refuse, write_value};
 use crate::metrics::ErrorKind;
+use crate::program::Outcome;
 use crate::protocol::resp::reply;
 use crate::server::execute::walk::write_keys;
 use crate::server::net::output::Output;
@@ -96,6 +97,10 @@ pub(crate) enum KeptReply {
     Plain { reply: Reply<'static>, version: Version },
     /// A list of keys.
     Keys(Box<Listing>),
+    /// The outcome of a program, until the worker has done what follows it.
+    Program(Box<Result<Outcome, CommandError>>),
+    /// A reply in RESP.
+    Resp(Vec<u8>),
     /// An error.
     Failed(CommandError),
 }
@@ -126,7 +131,8 @@ impl KeptReply {
             Self::Value { held, .. } => held.as_ref().map_or(0, Bytes::len),
             Self::Versioned { value, .. } => value.len(),
             Self::Keys(listing) => listing.held_bytes(),
-            Self::Plain { .. } | Self::Failed(_) => 0,
+            Self::Resp(reply) => reply.len(),
+            Self::Plain { .. } | Self::Program(_) | Self::Failed(_) => 0,
         };
         size_of::<Self>() + beside
     }
@@ -148,6 +154,9 @@ impl KeptReply {
             Self::Versioned { version, value } => write_versioned(version, value, out),
             Self::Plain { reply, version } => command::write(dialect, &reply, version, out.bytes()),
             Self::Keys(listing) => write_keys(*listing, out),
+            Self::Program(_) => unreachable!("the worker has concluded the program"),
+            Self::Resp(reply) if is_long(&reply) => out.give(reply),
+            Self::Resp(reply) => out.bytes().extend_from_slice(&reply),
             Self::Failed(error) => refuse(dialect, "", &error, out.bytes()),
         }
     }

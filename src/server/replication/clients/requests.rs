@@ -18,6 +18,7 @@ use crate::server::net::output::Output;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::multi_key::{KeyParts, Parts, Rest};
 use crate::server::replication::clients::pending_replies::{Combine, PendingReplies, Until};
+use crate::server::replication::clients::programs::Programs;
 use crate::server::replication::clients::reply_to::{DiskWait, ReplyTo};
 use crate::server::replication::clients::scans::ClusterScans;
 use crate::server::replication::coordinating::operations::{Operations, Owner};
@@ -40,7 +41,7 @@ pub(crate) enum Dispatch {
 /// The client of a request.
 pub(crate) struct Client<'w> {
     pub(crate) slot: usize,
-    pub(crate) session: &'w Session,
+    pub(crate) session: &'w mut Session,
     /// Its requests in progress.
     pub(crate) pending_replies: &'w mut Option<Box<PendingReplies>>,
     /// When the request was read.
@@ -69,6 +70,7 @@ pub(crate) struct Dispatcher<'w, 'c> {
     pub(crate) engine: &'w mut Engine,
     pub(crate) operations: &'w mut Operations,
     pub(crate) scans: &'w mut ClusterScans,
+    pub(crate) programs: &'w mut Programs,
     pub(crate) client: &'w mut Client<'c>,
 }
 
@@ -120,6 +122,10 @@ impl Dispatcher<'_, '_> {
     fn begin_command(&mut self, spec: &Spec, arguments: &Arguments<'_>, mut given: Given) -> Dispatch {
         let (space, mut words) = (self.client.session.database(), Words::default());
         let parsed = match spec.subject {
+            Subject::Program(command) if spec.fits(arguments.len()) => {
+                return self.begin_program_command(command, arguments, given);
+            }
+            Subject::Program(_) => return self.begin_other(),
             _ if !spec.fits(arguments.len()) => Err(CommandError::Arity),
             Subject::Keys(parser) if space == Space::DEFAULT => {
                 parse(parser, arguments, &self.engine.bounds(space))
@@ -132,9 +138,23 @@ impl Dispatcher<'_, '_> {
             }
             Subject::Node(_) | Subject::AtLevel => return self.begin_other(),
         };
-        parsed
-            .and_then(|command| self.run(command, &given))
-            .unwrap_or_else(|error| self.refuse(given, &error))
+        let started = parsed.and_then(|command| match command {
+            Command::MultiKey { .. } => Ok(self.begin_alone(arguments, given)),
+            Command::PerKey { .. } if self.is_atomic(spec, arguments, &given) => {
+                Ok(self.begin_alone(arguments, given))
+            }
+            command => self.run(command, &given),
+        });
+        started.unwrap_or_else(|error| self.refuse(given, &error))
+    }
+
+    /// Whether a command that does the same with each of its keys is to be atomic. Before all nodes have transactions,
+    /// it is linearizable key by key.
+    fn is_atomic(&self, spec: &Spec, arguments: &Arguments<'_>, given: &Given) -> bool {
+        given.explicit
+            && given.context.level == Level::Linearizable
+            && self.operations.view.protocol >= ProtocolVersions::V15
+            && spec.is_atomic_if_linearizable(arguments)
     }
 
     /// Replies with an error, after all earlier requests are answered.
@@ -203,13 +223,18 @@ impl Dispatcher<'_, '_> {
             && self.operations.coordinator.reads_alone(hash)
     }
 
-    /// Answers a read from the local store.
-    fn read_here(&mut self, given: Given, key: &[u8], read: Read) {
+    /// Answers a read from the local store; returns `false` if it has not, because the key may be locked.
+    fn read_here(&mut self, given: Given, key: &[u8], read: Read) -> bool {
         let Self { engine, client, .. } = self;
         let Given { operation, dialect, hash, .. } = given;
-        engine.recorder.count_at_one(operation);
-        let mark = client.out.mark();
+        let (mark, unlocked) = (client.out.mark(), engine.shared.store.unlocked(hash, key));
+        let Some(unlocked) = unlocked else { return false };
         read_one(engine, hash, key, read, dialect, client.out);
+        if !engine.shared.store.is_still(unlocked) {
+            client.out.rewind(mark);
+            return false;
+        }
+        engine.recorder.count_at_one(operation);
         if client.silent {
             client.out.rewind(mark);
         }
@@ -217,12 +242,13 @@ impl Dispatcher<'_, '_> {
             let (context, read) = (given.context, KeyOperation::Read(read));
             self.operations.begin(None, Waiting::Comparison, key, hash, context, &read);
         }
+        true
     }
 
     /// The client, for new operations.
     pub(crate) fn owner(&self) -> Owner {
-        let Client { slot, session, received, .. } = *self.client;
-        Owner { slot, session: session.id, received, begun: self.engine.batch_at }
+        let Client { slot, received, .. } = *self.client;
+        Owner { slot, session: self.client.session.id, received, begun: self.engine.batch_at }
     }
 
     /// Starts a command that does the same with each key, after all earlier requests. As many keys are started as the
@@ -293,9 +319,9 @@ impl Dispatcher<'_, '_> {
             Command::Read { key, read }
                 if given.context.level == Level::One
                     && !given.context.durable
-                    && self.reads_alone(given.hash) =>
+                    && self.reads_alone(given.hash)
+                    && self.read_here(*given, key, read) =>
             {
-                self.read_here(*given, key, read);
                 Dispatch::Started
             }
             Command::Read { .. } | Command::Update { .. } => {
@@ -317,8 +343,7 @@ impl Dispatcher<'_, '_> {
             }
             Command::Scan(scan) if matches!(*scan, Scan::Flush(_)) => self.begin_flush()?,
             Command::Scan(scan) => self.begin_scan(*given, *scan),
-            // It would have to be atomic across keys, and a weaker guarantee under the same name would be worse.
-            Command::MultiKey { .. } => return Err(CommandError::NotInCluster),
+            Command::MultiKey { .. } => unreachable!("it is a program, and no native request is one"),
             Command::Help(_) => self.begin_other(),
         })
     }

@@ -1,5 +1,6 @@
 //! Runs this worker's coordinator: the operations in progress, their effects, and who waits for them.
 
+pub(super) mod evaluation;
 pub(super) mod local;
 pub(super) mod messages;
 pub(super) mod operations;

@@ -107,6 +107,8 @@ impl Operations {
 
     /// Passes the present view to the coordinator.
     pub(crate) fn adopt_view(&mut self) {
+        let timeout = Duration::from_millis(self.coordinator.timeout_ms().into());
+        self.outbox.evaluation.adopt(&self.view, timeout);
         self.coordinator.adopt(Arc::new(self.view.clone()), &mut self.outbox);
     }
 
@@ -180,7 +182,7 @@ impl Operations {
 
     /// Starts an operation of clients, unless it must wait for room.
     #[inline]
-    fn begin_or_postpone(
+    pub(crate) fn begin_or_postpone(
         &mut self,
         store: &Store,
         waiting: Waiting,
@@ -242,7 +244,7 @@ impl Operations {
         let begun = match &waiting {
             Waiting::Client(reply_to) => reply_to.begun,
             Waiting::Clients { begun, .. } | Waiting::Own { begun, .. } => *begun,
-            Waiting::Requester(_) | Waiting::Comparison => self.turn_at,
+            Waiting::Requester(_) | Waiting::Comparison | Waiting::Step(_) => self.turn_at,
         };
         let client = self.outbox.expect(waiting);
         let ask = Ask { client, key, hash, context, action };

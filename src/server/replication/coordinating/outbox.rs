@@ -14,6 +14,7 @@ use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::{OperationId, ProposalOutcome, ReplicaResponse, ReplicaResult};
 use crate::protocol::peer::{encode_answer, encode_last_acceptance};
 use crate::server::replication::clients::reply_to::ReplyTo;
+use crate::server::replication::coordinating::evaluation::Evaluation;
 use crate::server::replication::coordinating::messages::Messages;
 use crate::server::replication::coordinating::replies::Replies;
 use crate::server::replication::coordinating::turn::Turn;
@@ -21,6 +22,8 @@ use crate::server::replication::coordinating::waiting::{
     Destination, OwnOperation, ProposalRequester, Waiting,
 };
 use crate::store::is_long;
+use crate::transaction::step::Step;
+use crate::transaction::{self, Ticket};
 use crate::types::NodeNumber;
 
 /// The receiver of the effects.
@@ -38,6 +41,9 @@ pub(crate) struct Outbox {
     value_bytes_max: usize,
     /// Ended operations of the worker itself, and whether each has removed its key; `None` if it has failed.
     pub(crate) ended: Vec<(OwnOperation, Option<bool>)>,
+    /// The outcomes of the steps that programs of this worker have made.
+    pub(crate) step_answers: Vec<(Ticket, Result<Vec<u8>, Failure>)>,
+    pub(crate) evaluation: Evaluation,
     /// Operations for which the local replica was asked in this batch.
     pub(crate) served: Vec<ClientTag>,
 }
@@ -58,6 +64,7 @@ impl Outbox {
         !self.answers.is_empty()
             || !self.replies.finished.is_empty()
             || !self.ended.is_empty()
+            || !self.step_answers.is_empty()
             || self.messages.has_more()
     }
 
@@ -79,6 +86,16 @@ impl Outbox {
                 _ => self.ended.push((operation, None)),
             },
             Waiting::Comparison => {}
+            Waiting::Step(ticket) => {
+                let outcome = match *result {
+                    ReplicaResult::Proposal(ProposalOutcome::Done(reply)) => Ok(reply.to_vec()),
+                    ReplicaResult::Proposal(ProposalOutcome::Refused(reason)) => {
+                        Err(Failure::Refused(reason.into()))
+                    }
+                    _ => Err(Failure::Unknown(Doubt::Untold)),
+                };
+                self.step_answers.push((ticket, outcome));
+            }
             Waiting::Client(_) | Waiting::Clients { .. } => match *result {
                 ReplicaResult::Proposal(ProposalOutcome::Done(reply)) => self.reply_to_all(waiting, reply),
                 ReplicaResult::Proposal(ProposalOutcome::Refused(reason)) => {
@@ -97,7 +114,9 @@ impl Outbox {
                 let (first, others) = self.combined.remove(place);
                 (Some(first), others)
             }
-            Waiting::Requester(_) | Waiting::Comparison | Waiting::Own { .. } => (None, Vec::new()),
+            Waiting::Requester(_) | Waiting::Comparison | Waiting::Step(_) | Waiting::Own { .. } => {
+                (None, Vec::new())
+            }
         };
         first.into_iter().chain(others)
     }
@@ -187,6 +206,14 @@ impl Effects for Outbox {
                 let answer = effect.as_answer().map(|(_, result)| answer_to(&requester, result));
                 self.answers.extend(answer.map(|answer| (requester.destination, answer)));
             }
+            (Waiting::Step(ticket), effect) => {
+                let outcome = match effect {
+                    Effect::ChangeDone { reply, .. } => Ok(reply.to_vec()),
+                    Effect::Reply { outcome: Err(failure), .. } => Err(*failure),
+                    _ => Err(Failure::Unknown(Doubt::Untold)),
+                };
+                self.step_answers.push((ticket, outcome));
+            }
             (Waiting::Own { operation, .. }, effect) => {
                 let removed = match effect {
                     Effect::ChangeDone { reply, .. } => Some(has_removed(reply)),
@@ -223,6 +250,13 @@ impl Effects for Outbox {
         self.turn.note_work(
             input.current.map(|cell| cell.value()).filter(|it| is_long(it)).map_or(0, <[u8]>::len),
         );
+        if Step::is_one(input.change) {
+            let (evaluator, mut node) = self.evaluation.parts();
+            return transaction::decide::decide(input, (evaluator, &mut node), evaluated);
+        }
+        if transaction::decide::lock_of(input).is_some() {
+            return CellAction::Wait { locks: false };
+        }
         decide(input, self.value_bytes_max, |value| self.turn.share(value), evaluated)
     }
 }

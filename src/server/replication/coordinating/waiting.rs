@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::cluster::coordinator::ClientTag;
 use crate::message::peer::{OperationId, ReplicaResponse};
 use crate::server::replication::clients::reply_to::ReplyTo;
+use crate::transaction::Ticket;
 use crate::types::{KeyHash, NodeNumber, Timestamp};
 
 /// The requester of a proposal.
@@ -37,8 +38,10 @@ pub(crate) enum Waiting {
     Clients { place: usize, begun: Timestamp },
     /// Another node or worker.
     Requester(ProposalRequester),
-    /// No client: replicas are compared after the reply to a read.
+    /// Nobody, as when replicas are compared after the reply to a read.
     Comparison,
+    /// A program of this worker, which has made a step.
+    Step(Ticket),
     /// This worker itself.
     Own { operation: OwnOperation, begun: Timestamp },
 }
@@ -67,7 +70,7 @@ impl Waiting {
         match self {
             Self::Client(reply_to) => Self::Client(ReplyTo { begun, ..reply_to }),
             Self::Clients { place, .. } => Self::Clients { place, begun },
-            Self::Own { .. } | Self::Requester(_) | Self::Comparison => self,
+            Self::Own { .. } | Self::Step(_) | Self::Requester(_) | Self::Comparison => self,
         }
     }
 }

@@ -3,3 +3,4 @@
 pub(super) mod anti_entropy;
 pub(super) mod cache;
 pub(super) mod recovery;
+pub(super) mod unresolved;

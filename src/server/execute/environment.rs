@@ -1,0 +1,159 @@
+//! What a program gets from the node on which it is evaluated: limits, scripts, users, and a clock.
+//!
+//! Invariant: a program's time is the time in which its thread has run. A node that is suspended, or that waits for a
+//! core, does not make a program fail.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::command::budget::Budget;
+use crate::command::spec::entry;
+use crate::command::users::error::Forbidden;
+use crate::command::users::forbidden_of_command;
+use crate::config::program::{TIME_PER_COMMAND, WRITTEN_BYTES_BOUND};
+use crate::config::work::STEPS_OF_PERMISSION;
+use crate::program::evaluate::{Asked, Environment, ProgramLimits};
+use crate::script::{Script, Sha};
+use crate::server::machine::clock::{Clock, thread_time};
+use crate::server::shared::Shared;
+use crate::server::shared::users::{Users, refused};
+use crate::space::Space;
+use crate::transaction::decide::Proposing;
+use crate::types::{Epoch, Stamp, Timestamp};
+
+/// A program that has run for longer ends the turn of its worker.
+const SLOW: Duration = Duration::from_millis(1);
+
+/// Maximum length of a line that a script logs.
+const LOGGED_BYTES_MAX: usize = 1024;
+
+/// The node, for the programs that one worker evaluates.
+pub(crate) struct Node<'a> {
+    shared: &'a Shared,
+    clock: Clock,
+    request_bytes_max: usize,
+    /// The time limit of a program, and that of the present one with its commands.
+    time_max: Duration,
+    allowed: Duration,
+    /// When the present program first asked for the time, and how long it has taken since.
+    started: Option<Timestamp>,
+    elapsed: Duration,
+    /// The time of the thread when the program became slow. Reading that clock is a system call.
+    thread_started: Option<Duration>,
+    users: Option<Arc<Users>>,
+    /// In a cluster, the present epoch and that of the last flush.
+    pub(crate) epochs: (Epoch, Epoch),
+}
+
+impl<'a> Node<'a> {
+    pub(crate) fn new(
+        shared: &'a Shared,
+        clock: Clock,
+        request_bytes_max: usize,
+        time_max: Duration,
+    ) -> Self {
+        Self {
+            shared,
+            clock,
+            request_bytes_max,
+            time_max,
+            allowed: time_max,
+            started: None,
+            elapsed: Duration::ZERO,
+            thread_started: None,
+            users: None,
+            epochs: (Epoch(0), Epoch(0)),
+        }
+    }
+}
+
+impl Environment for Node<'_> {
+    fn begin(&mut self, commands: usize) -> ProgramLimits {
+        (self.started, self.thread_started, self.elapsed) = (None, None, Duration::ZERO);
+        self.allowed = self.time_max + TIME_PER_COMMAND * commands as u32;
+        let Shared { limits, settings, store, .. } = self.shared;
+        ProgramLimits {
+            key_bytes_max: limits.key_bytes_max,
+            value_bytes_max: settings.value_bytes_max(),
+            written_bytes_max: self.request_bytes_max.min(WRITTEN_BYTES_BOUND),
+            reply_bytes_max: settings.output_bytes_max().min(WRITTEN_BYTES_BOUND),
+            hash_seed: store.seed(),
+        }
+    }
+
+    fn exceeded_ms(&mut self) -> Option<u64> {
+        let now = self.clock.now();
+        self.elapsed = Duration::from_nanos(now.nanos_since(*self.started.get_or_insert(now)));
+        if self.elapsed < SLOW {
+            return None;
+        }
+        let since = *self.thread_started.get_or_insert_with(thread_time);
+        let is_over = self.elapsed > self.allowed && thread_time() - since > self.allowed;
+        is_over.then_some(self.allowed.as_millis() as u64)
+    }
+
+    fn is_slow(&self) -> bool {
+        self.elapsed >= SLOW
+    }
+
+    fn script(&self, sha: Sha) -> Option<Arc<Script>> {
+        self.shared.programs.library.get(sha, self.shared.store.flushes(Space::SCRIPTS))
+    }
+
+    fn keep_script(&self, script: &Arc<Script>) {
+        self.shared.programs.library.add(script, self.shared.store.flushes(Space::SCRIPTS));
+    }
+
+    fn loaded_scripts(&self) -> usize {
+        let counts = self.shared.store.counts(Space::SCRIPTS);
+        counts.cells.saturating_sub(counts.dead + counts.expiring)
+    }
+
+    fn forbidden(&mut self, user: &str, asked: Asked<'_>, was_sent: bool) -> Option<Forbidden> {
+        let Asked { id, arguments, level, space } = asked;
+        let (registry, budget) = (&self.shared.users, &mut Budget::new(STEPS_OF_PERMISSION));
+        let forbidden = match self.users.get_or_insert_with(|| registry.current()).get(user.as_bytes()) {
+            Some(account) => forbidden_of_command(&account.user, id, &arguments, space, level, budget)?,
+            None => Forbidden::Command(entry(id).name.into()),
+        };
+        if was_sent {
+            let client = || "a transaction or script".to_owned();
+            registry.note_refusal(self.clock.now(), user, None, refused(&forbidden), client);
+        }
+        Some(forbidden)
+    }
+
+    fn receivers(&self, channel: &[u8], sharded: bool) -> usize {
+        self.shared.receivers(channel, sharded)
+    }
+
+    fn log(&mut self, level: u8, text: &[u8]) {
+        if !self.shared.programs.may_log(self.clock.now()) {
+            return;
+        }
+        let text = String::from_utf8_lossy(&text[..text.len().min(LOGGED_BYTES_MAX)]);
+        match level {
+            0 | 1 => tracing::debug!(?text, "a script says"),
+            2 => tracing::info!(?text, "a script says"),
+            _ => tracing::warn!(?text, "a script says"),
+        }
+    }
+}
+
+impl Proposing for Node<'_> {
+    fn epochs(&self) -> (Epoch, Epoch) {
+        self.epochs
+    }
+
+    fn dropped(&self, key: &[u8]) -> Stamp {
+        self.shared.store.last_stamp(key)
+    }
+
+    fn has_disk_space(&self) -> bool {
+        self.shared.store.takes_writes()
+    }
+
+    fn has_user(&self, name: &str) -> bool {
+        self.shared.users.current().get(name.as_bytes()).is_some()
+    }
+}

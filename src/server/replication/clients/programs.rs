@@ -1,0 +1,352 @@
+//! Starts clients' programs in a cluster, and carries out what their transactions ask for.
+//!
+//! Invariant: a program begins when all earlier requests of its connection are answered, and later ones wait for it.
+//! [`Transactions`] decides; this file connects it with the coordinator, the scans and the replies.
+
+use std::time::Duration;
+
+use slab::Slab;
+
+use crate::cells::lock::Lock;
+use crate::cluster::coordinator::{Action, Ask};
+use crate::command::codec::encode;
+use crate::command::mutation::Current;
+use crate::command::spec::{ProgramCommand, Subject, entry, find};
+use crate::command::update::SetReply;
+use crate::command::words::Words;
+use crate::command::{CommandError, Dialect, Update};
+use crate::config::program::{EVALUATED_SCRIPT_LIFETIME, LOADED_SCRIPTS_MAX};
+use crate::message::failure::{Cause, Failure};
+use crate::message::topology::ProtocolVersions;
+use crate::message::{Condition, ExpiryChange};
+use crate::program::Program;
+use crate::program::evaluate::Environment;
+use crate::program::scripts::{compile, concerns_cells, key_of};
+use crate::program::watch::Watch;
+use crate::protocol::resp::RespVersion;
+use crate::protocol::resp::request::Arguments;
+use crate::script::Sha;
+use crate::seeded_bug::seeded_bug;
+use crate::server::execute::programs::{keys_to_watch, obstacle, prepare};
+use crate::server::machine::clock::Clock;
+use crate::server::net::output::Output;
+use crate::server::replication::clients::key_operation::KeyOperation;
+use crate::server::replication::clients::pending_replies::{Combine, Until};
+use crate::server::replication::clients::reply_to::{DiskWait, Finished, KeptReply, ReplyTo};
+use crate::server::replication::clients::requests::{Dispatch, Dispatcher, Given};
+use crate::server::replication::clients::scans::ClusterScans;
+use crate::server::replication::coordinating::operations::{Operations, Owner};
+use crate::server::replication::coordinating::waiting::Waiting;
+use crate::server::session::transaction::Stage;
+use crate::server::shared::Shared;
+use crate::space::Space;
+use crate::store::{LiveCell, Store};
+use crate::transaction::{self, LocalCells, ProgramTag, Surroundings, Transactions};
+use crate::types::{Level, RequestContext, Timestamp, Version, WallTime, WriterId};
+
+/// The part of a request that stands for a scan inside a program.
+const LISTING: u32 = u32::MAX;
+
+/// How long the transactions of a worker are advanced in one turn.
+const TURN_MAX: Duration = Duration::from_millis(2);
+
+/// The programs of one worker.
+#[derive(Default)]
+pub(crate) struct Programs {
+    pub(crate) transactions: Transactions,
+    clients: Slab<ReplyTo>,
+    /// The number of the last attempt; `None` until the worker knows its writer.
+    last_number: Option<Version>,
+    /// Number of scans in progress for programs.
+    listings: usize,
+}
+
+impl Dispatcher<'_, '_> {
+    /// Starts EXEC, WATCH, EVAL and their kin, if they need replicas.
+    pub(super) fn begin_program_command(
+        &mut self,
+        command: ProgramCommand,
+        arguments: &Arguments<'_>,
+        given: Given,
+    ) -> Dispatch {
+        match command {
+            ProgramCommand::Eval { .. } => self.begin_alone(arguments, given),
+            ProgramCommand::Script if concerns_cells(arguments) => self.begin_alone(arguments, given),
+            _ if self.waits_for_all() => Dispatch::Deferred,
+            ProgramCommand::Exec if obstacle(self.client.session).is_ok() => self.begin_exec(given),
+            ProgramCommand::Watch => self.begin_watch(arguments, given),
+            _ => Dispatch::Local,
+        }
+    }
+
+    /// Starts one command as a program.
+    pub(super) fn begin_alone(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
+        let waits = self.waits_for_all();
+        seeded_bug!(ProgramsOvertakeWrites => let waits = false);
+        if waits {
+            return Dispatch::Deferred;
+        }
+        let mut program = Program::default();
+        program.commands.push(arguments.iter_from(0, 1));
+        let started = self.start(program, given, false, self.client.silent);
+        started.map_or_else(|error| self.refuse(given, &error), |()| Dispatch::Started)
+    }
+
+    fn begin_watch(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
+        let mut words = Words::default();
+        let started =
+            keys_to_watch((self.engine, self.client.session), &mut words, arguments).and_then(|keys| {
+                let watches = keys.iter_from(0, 1).map(|key| Watch { key: key.into(), seen: None }).collect();
+                self.start(Program { watches, ..Program::default() }, given, false, self.client.silent)
+            });
+        let Err(error) = started else { return Dispatch::Started };
+        self.client.session.transaction.get_or_insert_default().misses_watch = true;
+        self.refuse(given, &error)
+    }
+
+    fn begin_exec(&mut self, given: Given) -> Dispatch {
+        let transaction = self.client.session.transaction.get_or_insert_default();
+        let (program, has_own) = (transaction.take_program(), !transaction.own_commands.is_empty());
+        let started = self.start(program, given, true, self.client.silent || has_own);
+        if started.is_ok() && has_own {
+            // The reply is written when EXEC runs again.
+            self.client.session.set_stage(Stage::Running);
+            self.client.pending_replies.get_or_insert_default().wait_until(Until::Empty);
+            return Dispatch::Deferred;
+        }
+        self.client.session.end_transaction();
+        started.map_or_else(|error| self.refuse(given, &error), |()| Dispatch::Started)
+    }
+
+    fn start(
+        &mut self,
+        mut program: Program,
+        given: Given,
+        is_block: bool,
+        silent: bool,
+    ) -> Result<(), CommandError> {
+        program.setting.durable |= given.context.durable;
+        prepare(&mut program, self.engine, self.client.session, is_block);
+        program.setting.level = given.context.level;
+        self.check_protocol(ProtocolVersions::V15)?;
+        self.check(given.context.with(None, program.setting.durable))?;
+        if self.programs.last_number.is_none() || self.operations.view.ring.replicas() == 0 {
+            return Err(Failure::Refused(Cause::NotOpen).into());
+        }
+        let Owner { slot, session, received, begun } = self.owner();
+        let pending_replies = self.client.pending_replies.get_or_insert_default();
+        let sequence = pending_replies.add(None, Combine::One, 1, silent);
+        let first = program.commands.get(0).and_then(|command| command.get(1));
+        pending_replies.note_about(first.unwrap_or_default());
+        pending_replies.note_begun(sequence, program.commands.bytes());
+        let reply_to = ReplyTo {
+            connection: slot,
+            session,
+            sequence,
+            part: 0,
+            operation: given.operation,
+            level: Some(Level::Linearizable),
+            received,
+            begun,
+            local_ns: 0,
+            disk: DiskWait::default(),
+            dialect: given.dialect,
+            read: None,
+        };
+        spread_scripts(&program, self.operations, &self.engine.shared);
+        let tag = ProgramTag(self.programs.clients.insert(reply_to));
+        self.programs.with(self.operations, &self.engine.shared, |transactions, surroundings| {
+            transactions.begin(tag, program, surroundings);
+        });
+        Ok(())
+    }
+}
+
+/// Keeps the scripts of EVAL commands that are new to this node, and lets other nodes find them for a while: clients
+/// go on with EVALSHA, perhaps on another connection. Nothing waits for that.
+fn spread_scripts(program: &Program, operations: &mut Operations, shared: &Shared) {
+    for command in program.commands.iter() {
+        let subject = command.get(0).and_then(find).map(|id| entry(id).subject);
+        let Some(Subject::Program(ProgramCommand::Eval { by_sha: false, .. })) = subject else { continue };
+        let (evaluator, node) = operations.outbox.evaluation.parts();
+        let is_new = node.script(Sha::of(&command[1])).is_none();
+        let new = is_new.then(|| compile(&mut evaluator.interpreter, &command[1]).ok()).flatten();
+        new.iter().for_each(|script| node.keep_script(script));
+        if let Some(script) = new.filter(|_| shared.store.counts(Space::SCRIPTS).cells < LOADED_SCRIPTS_MAX) {
+            let expiry = ExpiryChange::At(program.setting.now.after(EVALUATED_SCRIPT_LIFETIME));
+            let (value, condition, reply) = (script.source(), Condition::Absent, SetReply::Flag);
+            let change = encode(&Update::Set { value, condition, equal_to: None, expiry, reply }, false);
+            propose(
+                operations,
+                &shared.store,
+                Waiting::Comparison,
+                (&key_of(script.sha()), change),
+                false,
+                true,
+            );
+        }
+    }
+}
+
+/// Proposes a change. In cache mode, one that `adds` data waits until there is room.
+fn propose(
+    operations: &mut Operations,
+    store: &Store,
+    waiting: Waiting,
+    (key, change): (&[u8], Vec<u8>),
+    durable: bool,
+    adds: bool,
+) {
+    let (hash, context) = (store.hash(key), RequestContext { level: Level::Linearizable, durable });
+    let change = KeyOperation::Change { change, reads: false, is_combinable: false };
+    if adds {
+        operations.begin_or_postpone(store, waiting, (key, hash), context, &change);
+    } else {
+        operations.begin(Some(store), waiting, key, hash, context, &change);
+    }
+}
+
+/// The local replica at a time.
+struct Local<'a>(&'a Store, WallTime);
+
+impl LocalCells for Local<'_> {
+    fn guess(&self, key: &[u8], read: &mut dyn FnMut(Current<'_>)) {
+        self.0.get(self.0.hash(key), key, self.1, |cell| {
+            let Some(current) = cell.map(LiveCell::current) else { return };
+            match Lock::of(current.value, current.expires_at) {
+                None => read(current),
+                Some(lock) => lock.under.into_iter().for_each(|(value, expires_at)| {
+                    read(Current { value, expires_at, ..current });
+                }),
+            }
+        });
+    }
+}
+
+impl Programs {
+    /// Numbers attempts as `writer` from now on.
+    pub(crate) fn become_writer(&mut self, writer: WriterId) {
+        self.last_number = Some(Version { writer, ..self.last_number.unwrap_or_default() });
+    }
+
+    /// Whether [`attend`](Self::attend) has something to do.
+    #[inline]
+    pub(crate) fn is_ready(&self, operations: &Operations, now: Timestamp) -> bool {
+        !operations.outbox.step_answers.is_empty()
+            || self.transactions.is_ready(now)
+            || self.has_listing(operations)
+    }
+
+    fn has_listing(&self, operations: &Operations) -> bool {
+        self.listings > 0 && operations.outbox.replies.finished.iter().any(|it| it.reply_to.part == LISTING)
+    }
+
+    fn with(
+        &mut self,
+        operations: &mut Operations,
+        shared: &Shared,
+        act: impl FnOnce(&mut Transactions, &mut Surroundings<'_>),
+    ) {
+        let (now, wall, store) = (operations.turn_at, operations.coordinator.latest(), &shared.store);
+        let timeout = Duration::from_millis(operations.coordinator.timeout_ms().into());
+        let (flushed, local) = (operations.view.flushed, &Local(store, wall));
+        // Without a writer it only resolves the attempts of others.
+        let mut unused = Version::default();
+        let last_number = self.last_number.as_mut().unwrap_or(&mut unused);
+        let (evaluator, environment) = &mut operations.outbox.evaluation.parts();
+        let (hash_seed, evicts) = (store.seed(), store.evictor().evicts());
+        let surroundings = &mut Surroundings {
+            now,
+            wall,
+            timeout,
+            flushed,
+            hash_seed,
+            evicts,
+            last_number,
+            evaluator,
+            environment,
+            local,
+        };
+        act(&mut self.transactions, surroundings);
+    }
+
+    /// Passes the answers of this turn to the transactions, and carries out their next steps.
+    pub(crate) fn attend(
+        &mut self,
+        operations: &mut Operations,
+        scans: &mut ClusterScans,
+        shared: &Shared,
+        clock: Clock,
+    ) {
+        for (ticket, outcome) in operations.outbox.step_answers.drain(..) {
+            self.transactions.answer(ticket, outcome.as_deref().map_err(|failure| *failure));
+        }
+        self.take_listings(operations);
+        let until = clock.now().after(TURN_MAX);
+        self.with(operations, shared, |transactions, surroundings| {
+            transactions.advance(surroundings, || clock.now() > until);
+        });
+        let (store, begun) = (&shared.store, operations.turn_at);
+        for output in self.transactions.take_outputs() {
+            match output {
+                transaction::Output::Change { ticket, key, change, durable, adds } => {
+                    let waiting = ticket.map_or(Waiting::Comparison, Waiting::Step);
+                    propose(operations, store, waiting, (&key, change), durable, adds);
+                }
+                transaction::Output::Repair { key } => {
+                    let (client, context) =
+                        (operations.outbox.expect(Waiting::Comparison), RequestContext::at(Level::All));
+                    let ask =
+                        Ask { client, key: &key, hash: store.hash(&key), context, action: Action::Repair };
+                    operations.coordinator.begin(begun, &ask, &mut operations.outbox);
+                }
+                transaction::Output::Scan { task, tag, scan } => {
+                    let (sequence, dialect) = (task as u64, Dialect::Resp(RespVersion::Two));
+                    let reply_to = ReplyTo { sequence, part: LISTING, dialect, begun, ..self.clients[tag.0] };
+                    self.listings += 1;
+                    scans.begin(operations, shared, reply_to, *scan);
+                }
+                transaction::Output::Reply { tag, result } => {
+                    let (outbox, reply) = (&mut operations.outbox, KeptReply::Program(Box::new(result)));
+                    outbox.replies.finish(self.clients.remove(tag.0), reply, &outbox.turn);
+                }
+            }
+        }
+    }
+
+    /// Takes the replies of scans that programs have asked for, before they would go to clients.
+    pub(crate) fn take_listings(&mut self, operations: &mut Operations) {
+        if self.listings == 0 {
+            return;
+        }
+        let replies = &mut operations.outbox.replies;
+        for Finished { reply_to, reply, short, .. } in
+            replies.finished.extract_if(.., |it| it.reply_to.part == LISTING)
+        {
+            let mut out = Output::default();
+            let reply = match reply {
+                Some(KeptReply::Failed(error)) => Err(error),
+                reply => {
+                    reply
+                        .into_iter()
+                        .for_each(|it| it.write(reply_to.dialect, &replies.bytes[short.clone()], &mut out));
+                    Ok(out.into_bytes())
+                }
+            };
+            self.listings -= 1;
+            self.transactions.add_listing(reply_to.sequence as usize, reply, operations.turn_at);
+        }
+    }
+
+    /// The counters, with their names in reports.
+    pub(crate) fn counters(&self) -> [(&'static str, u64); 5] {
+        let counts = self.transactions.counts();
+        [
+            ("programs_at_proposer", counts.programs_at_proposer),
+            ("transaction_attempts", counts.attempts),
+            ("transaction_commits", counts.attempts_committed),
+            ("transaction_conflicts", counts.attempts_conflicting),
+            ("transactions_resolved", counts.attempts_resolved),
+        ]
+    }
+}

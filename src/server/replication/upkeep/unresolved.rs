@@ -1,0 +1,42 @@
+//! Looks for locks and records in the local replica whose deadline has passed, and has them resolved.
+//!
+//! Invariant: every lock that a request can meet is at some replica that looks for it here, so what a dead node has left
+//! is resolved whether a client asks or not.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use crate::cells::lock::{AttemptId, Lock};
+use crate::message::peer::Content;
+use crate::server::shared::Shared;
+use crate::transaction::Transactions;
+use crate::transaction::step::attempt_of_record;
+use crate::types::{Timestamp, WallTime};
+
+/// Counts the locks and records, and begins to resolve those that are overdue at `wall`.
+pub(crate) fn resolve_overdue(
+    transactions: &mut Transactions,
+    shared: &Shared,
+    now: Timestamp,
+    wall: WallTime,
+) {
+    let mut overdue: BTreeMap<AttemptId, Vec<Vec<u8>>> = BTreeMap::new();
+    let (mut locks, mut records) = (0, 0);
+    shared.store.for_each_unresolved(|key, cell| {
+        let Content::Value { value, expires_at } = cell.content else { return };
+        let lock = Lock::of(value, expires_at);
+        let Some(attempt) = lock.map(|lock| lock.attempt).or_else(|| attempt_of_record(key)) else { return };
+        *(if lock.is_some() { &mut locks } else { &mut records }) += 1;
+        if wall > attempt.deadline {
+            overdue.entry(attempt).or_default().extend(lock.map(|_| key.to_vec()));
+        }
+    });
+    let overdue_ms = overdue.keys().map(|attempt| wall.0 - attempt.deadline.0).max().unwrap_or(0);
+    let figures = &shared.programs;
+    for (figure, value) in
+        [(&figures.locks, locks), (&figures.records, records), (&figures.overdue_ms, overdue_ms)]
+    {
+        figure.store(value, Ordering::Relaxed);
+    }
+    overdue.into_iter().for_each(|(attempt, locked)| transactions.resolve(now, attempt, locked));
+}

@@ -1,0 +1,168 @@
+//! The transaction of a connection: the keys that it watches, the commands after its MULTI, and the reply to its EXEC.
+//!
+//! Invariant: nothing of a transaction runs before its EXEC, and nothing runs then if any of its commands or watches
+//! was refused. Commands about the connection or the node are kept apart from the program, because the connection runs
+//! them itself, after the commit.
+
+use std::collections::BTreeMap;
+
+use crate::command::program_error::ProgramError;
+use crate::command::words::Commands;
+use crate::config::program::{COMMANDS_MAX, KEYS_MAX};
+use crate::program::watch::{Seen, Watch};
+use crate::program::{Outcome, Program};
+use crate::protocol::resp::request::Arguments;
+use crate::store::Absence;
+use crate::types::Version;
+
+/// Bytes of memory that a watch takes beside its key, approximately.
+const WATCH_BYTES: usize = 96;
+
+/// What a watched key was like.
+pub(crate) enum Watched {
+    /// On a standalone node.
+    Version(Version),
+    Absent(Absence),
+    /// In a cluster.
+    Seen(Seen),
+}
+
+/// What a connection does with its requests.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Stage {
+    /// It runs them.
+    #[default]
+    None,
+    /// It queues them, since a MULTI.
+    Queuing,
+    /// Its EXEC stays in the input until the program has ended, and then until the reply is complete.
+    Running,
+    Replying,
+}
+
+/// The part of the reply to EXEC that was not sent yet.
+#[derive(Default)]
+pub(crate) struct Unsent {
+    pub(crate) outcome: Outcome,
+    /// Number of the reply's bytes, of the effects, and of the connection's commands that are done.
+    pub(crate) bytes: usize,
+    pub(crate) effects: usize,
+    pub(crate) commands: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct Transaction {
+    pub(crate) program: Program,
+    /// The commands that the connection runs itself.
+    pub(crate) own_commands: Commands,
+    /// Whether a command was refused since MULTI.
+    pub(crate) is_broken: bool,
+    pub(crate) watched: BTreeMap<Box<[u8]>, Watched>,
+    watched_bytes: usize,
+    /// Whether a WATCH has failed, so that EXEC must fail too: clients send both at once.
+    pub(crate) misses_watch: bool,
+    pub(crate) unsent: Unsent,
+}
+
+impl std::fmt::Debug for Transaction {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter
+            .debug_struct("Transaction")
+            .field("commands", &self.program.commands.len())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Transaction {
+    /// Queues a command, as a part of the program if it `is_evaluated`.
+    ///
+    /// # Errors
+    /// The transaction would take more than `bytes_max` bytes, or too many commands.
+    pub(crate) fn queue(
+        &mut self,
+        arguments: &Arguments<'_>,
+        is_evaluated: bool,
+        bytes_max: usize,
+    ) -> Result<(), ProgramError> {
+        // It will not run, so it need not be kept.
+        if self.is_broken {
+            return Ok(());
+        }
+        let words = || arguments.iter_from(0, 1);
+        let bytes = self.program.commands.bytes() + self.own_commands.bytes() + Commands::bytes_of(words());
+        if self.program.commands.len() == COMMANDS_MAX || bytes > bytes_max {
+            self.forget_commands();
+            return Err(ProgramError::TooLong(bytes_max));
+        }
+        if is_evaluated {
+            self.program.commands.push(words());
+        } else {
+            self.program.commands.push([]);
+            self.own_commands.push(words());
+        }
+        Ok(())
+    }
+
+    /// Checks that these keys can be watched too.
+    ///
+    /// # Errors
+    /// They are too many, or would take more than `bytes_max` bytes.
+    pub(crate) fn check_watches<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k [u8]>,
+        bytes_max: usize,
+    ) -> Result<(), ProgramError> {
+        let (count, bytes) = keys.fold((self.watched.len(), self.watched_bytes), |(count, bytes), key| {
+            (count + 1, bytes + key.len() + WATCH_BYTES)
+        });
+        if count > KEYS_MAX || bytes > bytes_max {
+            Err(ProgramError::TooManyWatched(bytes_max))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Watches a key, unless it is watched already.
+    pub(crate) fn watch(&mut self, key: Box<[u8]>, found: impl FnOnce(&[u8]) -> Watched) {
+        self.watched.entry(key).or_insert_with_key(|key| {
+            self.watched_bytes += key.len() + WATCH_BYTES;
+            found(key)
+        });
+    }
+
+    pub(crate) fn unwatch(&mut self) {
+        self.watched.clear();
+        (self.watched_bytes, self.misses_watch) = (0, false);
+    }
+
+    /// Takes the program for a cluster, with its watches.
+    pub(crate) fn take_program(&mut self) -> Program {
+        let watch = |(key, watched)| match watched {
+            Watched::Seen(seen) => Some(Watch { key, seen: Some(seen) }),
+            Watched::Version(_) | Watched::Absent(_) => None,
+        };
+        let watches = std::mem::take(&mut self.watched).into_iter().filter_map(watch).collect();
+        self.unwatch();
+        Program { watches, ..std::mem::take(&mut self.program) }
+    }
+
+    fn forget_commands(&mut self) {
+        self.program.clear();
+        self.own_commands.clear();
+    }
+
+    /// Forgets commands and watches. Small buffers are kept for the next transaction.
+    pub(crate) fn clear(&mut self) {
+        self.forget_commands();
+        self.unwatch();
+        (self.is_broken, self.unsent) = (false, Unsent::default());
+    }
+
+    /// Bytes of memory that it takes.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.program.commands.bytes()
+            + self.own_commands.bytes()
+            + self.watched_bytes
+            + self.unsent.outcome.reply.len()
+    }
+}

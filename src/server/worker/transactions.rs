@@ -1,0 +1,243 @@
+//! The requests of a connection between MULTI and the end of the reply to EXEC.
+//!
+//! Invariant: commands about the connection or the node run after the commit, in their order, and their replies stand
+//! at their places in that of EXEC. One of them may wait for a query, so EXEC stays in the input, and runs again until
+//! its reply is complete.
+
+use crate::command::level::Leveled;
+use crate::command::program_error::ProgramError;
+use crate::command::spec::{CommandId, NodeCommand, ProgramCommand, Subject, entry, find};
+use crate::command::users::categories::{Action, has_subcommands};
+use crate::command::users::error::UserError;
+use crate::command::{CommandError, Dialect, error::WrongWord};
+use crate::program::evaluate::is_evaluated;
+use crate::program::{Effect, Outcome};
+use crate::protocol::resp::reply;
+use crate::protocol::resp::request::Arguments;
+use crate::server::execute::context::{Context, fail};
+use crate::server::execute::engine::Engine;
+use crate::server::execute::programs::publish;
+use crate::server::execute::query::Query;
+use crate::server::net::output::Output;
+use crate::server::replication::{Finished, KeptReply};
+use crate::server::session::last_write::LastWrite;
+use crate::server::session::transaction::{Stage, Transaction, Watched};
+use crate::server::session::{Replies, Session};
+use crate::server::worker::connections::Connections;
+use crate::server::worker::dispatch;
+use crate::server::worker::execute::forbidden_for;
+use crate::types::Level;
+
+/// The command of a request, after AT if that stands before it, and whether it is durable.
+fn behind_level<'a>(
+    id: CommandId,
+    arguments: &Arguments<'a>,
+) -> Result<(CommandId, Arguments<'a>, bool), CommandError> {
+    if !matches!(entry(id).subject, Subject::AtLevel) || !entry(id).fits(arguments.len()) {
+        return Ok((id, *arguments, false));
+    }
+    Leveled::of(arguments).map(|leveled| (leveled.id, leveled.arguments, leveled.durable))
+}
+
+/// Whether a command runs at once although commands are being queued.
+pub(super) fn runs_at_once(id: CommandId, arguments: &Arguments<'_>) -> bool {
+    behind_level(id, arguments).is_ok_and(|(id, arguments, _)| {
+        let ends = matches!(
+            entry(id).subject,
+            Subject::Program(ProgramCommand::Exec | ProgramCommand::Discard)
+                | Subject::Node(NodeCommand::Quit | NodeCommand::Reset)
+        );
+        ends && entry(id).fits(arguments.len())
+    })
+}
+
+/// Queues a command. If it is refused, EXEC will be refused too.
+pub(super) fn queue(
+    engine: &mut Engine,
+    session: &mut Session,
+    out: &mut Output,
+    id: CommandId,
+    arguments: &Arguments<'_>,
+) {
+    let (transaction, mut id) = (session.transaction.get_or_insert_default(), id);
+    let queued = behind_level(id, arguments).and_then(|(inner, arguments, durable)| {
+        id = inner;
+        transaction.program.setting.durable |= durable;
+        check(inner, &arguments)?;
+        Ok(transaction.queue(
+            &arguments,
+            is_evaluated(entry(id), &arguments),
+            engine.limits.request_bytes_max,
+        )?)
+    });
+    // The commands that the connection runs itself are counted then.
+    if queued.is_err() || !matches!(entry(id).subject, Subject::Node(_)) {
+        engine.recorder.count(id.0.into());
+    }
+    match queued {
+        Ok(()) => reply::simple(out.bytes(), "QUEUED"),
+        Err(error) => {
+            let error = refusal(session, id, error);
+            fail(engine, out, Dialect::Resp(session.resp), id.0.into(), &error);
+        }
+    }
+}
+
+/// What can be said against a command before it runs.
+fn check(id: CommandId, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    let spec = entry(id);
+    if !spec.fits(arguments.len()) {
+        return Err(CommandError::Arity);
+    }
+    match spec.subject {
+        Subject::Program(ProgramCommand::Multi | ProgramCommand::Watch) => {
+            Err(ProgramError::InTransaction(spec.name).into())
+        }
+        // A command about one key has no subcommands, which is quicker to see.
+        _ if spec.keys.first.is_some_and(|first| first.get() == 1) => Ok(()),
+        _ => match arguments.get(1).filter(|_| has_subcommands(spec.name)) {
+            Some(name) if Action::subcommand(id, name).is_none() => {
+                Err(CommandError::name(WrongWord::Subcommand(spec.name), name))
+            }
+            _ => Ok(()),
+        },
+    }
+}
+
+/// Notes that a command was refused with `error`, and returns what its client is told. A refused EXEC ends the
+/// transaction, any other command dooms it, and a refused WATCH dooms the next one.
+#[cold]
+pub(super) fn refusal(session: &mut Session, id: CommandId, error: CommandError) -> CommandError {
+    match entry(id).subject {
+        Subject::Program(ProgramCommand::Exec) if session.stage() == Stage::Queuing => {
+            session.end_transaction();
+            let text = String::from_utf8_lossy(&error.text("exec")).into_owned();
+            return ProgramError::Discarded(text.strip_prefix("ERR ").unwrap_or(&text).to_owned()).into();
+        }
+        Subject::Program(ProgramCommand::Watch) if session.stage() == Stage::None => {
+            session.transaction.get_or_insert_default().misses_watch = true;
+        }
+        _ => session.doom_transaction(),
+    }
+    error
+}
+
+/// Goes on with the reply to EXEC until it is complete, or until a command asks a query.
+#[cold]
+pub(super) fn reply_to_exec(
+    engine: &mut Engine,
+    session: &mut Session,
+    out: &mut Output,
+) -> Option<Box<Query>> {
+    let (mark, is_sent) = (out.mark(), session.replies() == Replies::All);
+    let mut transaction = session.transaction.take().unwrap_or_default();
+    let query = run_effects(engine, session, out, &mut transaction, is_sent);
+    session.transaction = Some(transaction);
+    if !is_sent {
+        out.rewind(mark);
+        session.drops_answer = query.is_some();
+    }
+    if query.is_none() {
+        session.end_transaction();
+        session.begin_command();
+        session.end_command();
+    }
+    query
+}
+
+fn run_effects(
+    engine: &mut Engine,
+    session: &mut Session,
+    out: &mut Output,
+    Transaction { unsent, own_commands, .. }: &mut Transaction,
+    is_sent: bool,
+) -> Option<Box<Query>> {
+    let Outcome { reply, effects, .. } = &unsent.outcome;
+    while let Some(entire @ (at, effect)) = effects.get(unsent.effects) {
+        out.bytes().extend_from_slice(reply.get(unsent.bytes..*at).unwrap_or_default());
+        (unsent.bytes, unsent.effects) = (*at, unsent.effects + 1);
+        let Effect::Command = effect else {
+            publish(engine, std::slice::from_ref(entire));
+            continue;
+        };
+        let Some(arguments) = own_commands.get(unsent.commands) else { continue };
+        let Some(id) = find(&arguments[0]) else { continue };
+        unsent.commands += 1;
+        // The rules may have changed since the command was queued.
+        if let Some(forbidden) = forbidden_for(session, id, &arguments) {
+            fail(
+                engine,
+                out,
+                Dialect::Resp(session.resp),
+                id.0.into(),
+                &UserError::Forbidden(forbidden).into(),
+            );
+            continue;
+        }
+        let hash = engine.first_hash(entry(id), &arguments);
+        let mut context = Context { engine, session, out, id, hash, query: None };
+        dispatch::execute(&mut context, &arguments);
+        if let Some(query) = context.query.filter(|query| is_sent || query.has_effect()) {
+            return Some(query);
+        }
+    }
+    out.bytes().extend_from_slice(reply.get(unsent.bytes..).unwrap_or_default());
+    None
+}
+
+/// Does what follows a program in a cluster, and leaves in `finished` what is to be written.
+pub(super) fn conclude(engine: &mut Engine, connections: &mut Connections, finished: &mut Finished) {
+    let Some(KeptReply::Program(result)) =
+        finished.reply.take_if(|reply| matches!(reply, KeptReply::Program(_)))
+    else {
+        return;
+    };
+    let (reply_to, mut result) = (finished.reply_to, *result);
+    let connection = connections.slab.get_mut(reply_to.connection);
+    let mut session =
+        connection.map(|connection| &mut connection.session).filter(|it| it.id == reply_to.session);
+    if let Some(session) = &mut session {
+        note_outcome(session, entry(CommandId(reply_to.operation as u8)).subject, &mut result);
+    }
+    finished.reply = Some(match (session.filter(|session| session.stage() == Stage::Running), result) {
+        (Some(session), result) => {
+            let kept =
+                result.as_ref().map_or_else(|error| error.clone().into(), |_| KeptReply::Resp(Vec::new()));
+            session.transaction.get_or_insert_default().unsent.outcome = result.unwrap_or_else(|error| {
+                let mut outcome = Outcome::default();
+                reply::error(&mut outcome.reply, error.text("exec"));
+                outcome
+            });
+            session.set_stage(Stage::Replying);
+            kept
+        }
+        (None, Ok(outcome)) => {
+            publish(engine, &outcome.effects);
+            KeptReply::Resp(outcome.reply)
+        }
+        (None, Err(error)) => error.into(),
+    });
+}
+
+fn note_outcome(session: &mut Session, subject: Subject, result: &mut Result<Outcome, CommandError>) {
+    match (subject, result) {
+        (Subject::Program(ProgramCommand::Watch), result) => {
+            let transaction = session.transaction.get_or_insert_default();
+            transaction.misses_watch |= result.is_err();
+            for watch in result.iter_mut().flat_map(|outcome| outcome.watched.drain(..)) {
+                watch
+                    .seen
+                    .into_iter()
+                    .for_each(|seen| transaction.watch(watch.key.clone(), |_| Watched::Seen(seen)));
+            }
+        }
+        (_, result) => {
+            let kind = result.as_ref().map(drop).map_err(CommandError::kind);
+            session.last_write = LastWrite::after(session.last_write, Some(Level::Linearizable), kind);
+            result
+                .iter()
+                .filter_map(|outcome| outcome.selected)
+                .for_each(|selected| session.select(selected));
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Transactions and scripts through a cluster.
+
+use rustix::process::Signal;
+use support::harness::{Reply, kill, request, wait_until};
+
+use crate::cluster::nodes::Cluster;
+use crate::node::programs::{
+    SCRIPTS, TRANSACTIONS, a_full_store_can_be_emptied, converse, messages_follow_the_commit,
+    rules_hold_inside, transaction, transfers_add_up, watches_notice_every_write,
+};
+
+/// A timeout that a busy machine meets. A script's time is a fifth of it.
+const PATIENT: [&str; 2] = ["--operation-timeout-ms", "4000"];
+
+fn wait_until_nothing_is_left(cluster: &Cluster, nodes: impl Iterator<Item = usize>) {
+    for mut client in nodes.map(|node| cluster.resp(node)) {
+        wait_until("no lock or record is left", || {
+            client.info("transaction_locks") + client.info("transaction_records") == 0
+        });
+    }
+}
+
+#[test]
+fn a_cluster_replies_as_a_standalone_node_does() {
+    let cluster = Cluster::start_with_options(5, &PATIENT);
+    converse(&mut cluster.resp(0), TRANSACTIONS);
+    converse(&mut cluster.resp(1), SCRIPTS);
+    watches_notice_every_write(&mut cluster.resp(2), &mut cluster.resp(3));
+    messages_follow_the_commit(&mut cluster.resp(3), &mut cluster.resp(4));
+    rules_hold_inside(&mut cluster.resp(4), &mut cluster.resp(4));
+    wait_until_nothing_is_left(&cluster, 0..5);
+}
+
+#[test]
+fn transfers_through_all_nodes_add_up() {
+    let cluster = Cluster::start_patient(3, 2);
+    transfers_add_up(&[0, 1, 2].map(|node| cluster.nodes[node].address), 30);
+    wait_until_nothing_is_left(&cluster, 0..3);
+}
+
+#[test]
+fn scripts_are_found_through_every_node_after_theirs_has_died() {
+    let cluster = Cluster::start_with_options(3, &PATIENT);
+    let (loaded, evaluated) = ("return redis.call('incr', KEYS[1])", "return 1");
+    let Reply::Bulk(sha) = cluster.resp(0).call(&["SCRIPT", "LOAD", loaded]) else { panic!("not loaded") };
+    cluster.resp(0).call(&["EVAL", evaluated, "0"]);
+    let by_sha = ["EVALSHA", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "0"];
+    wait_until("the evaluated script is found", || cluster.resp(1).call(&by_sha) == Reply::Integer(1));
+    kill(cluster.nodes[0].child.id(), Signal::KILL);
+    wait_until("the others have noticed", || cluster.links(1) == 1 && cluster.links(2) == 1);
+    for (number, node) in (0..20).zip([1, 2].into_iter().cycle()) {
+        let key = format!("key:{number}");
+        let reply = cluster.resp(node).call(&[b"EVALSHA", &sha[..], b"1", key.as_bytes()]);
+        assert_eq!(reply, Reply::Integer(1), "{key}");
+    }
+}
+
+#[test]
+fn a_program_sees_the_pipelined_writes_before_it_and_none_after_it() {
+    let cluster = Cluster::start_with_options(3, &PATIENT);
+    let mut client = cluster.resp(0);
+    let round = |number: usize| {
+        let read = ["EVAL", "return redis.call('mget', 'a', 'b')", "0"];
+        [request(&["SET", "a", &number.to_string()]), request(&["INCR", "b"]), request(&read)].concat()
+    };
+    client.send(&(1..=30).flat_map(round).collect::<Vec<_>>());
+    for number in 1..=30 {
+        let [_, _, read] = [(); 3].map(|()| client.reply());
+        assert_eq!(read, Reply::List(vec![Reply::bulk(number.to_string()); 2]));
+    }
+}
+
+#[test]
+fn large_transactions_commit() {
+    let cluster = Cluster::start_with_options(3, &PATIENT);
+    let mut client = cluster.resp(0);
+    let lines: Vec<_> = (0..3000).map(|number| format!("SET k{number} {number}")).collect();
+    let reply = transaction(&mut client, &lines.iter().map(String::as_str).collect::<Vec<_>>());
+    assert_eq!(reply, Reply::List(vec![Reply::ok(); 3000]));
+    let long = vec![b'v'; 16 << 20];
+    assert_eq!(client.call(&[&b"SET"[..], b"long", &long]), Reply::ok());
+    converse(&mut cluster.resp(1), &[("RENAME long k0", "+OK"), ("EXISTS long k2999", ":1")]);
+    assert!(cluster.resp(2).call(&["GET", "k0"]) == Reply::Bulk(long));
+}
+
+#[test]
+fn a_full_cluster_can_be_emptied_by_a_transaction() {
+    let cluster = Cluster::start_with_options(3, &[&PATIENT[..], &["--memory-max", "2MiB"]].concat());
+    a_full_store_can_be_emptied(&mut cluster.resp(0));
+    wait_until_nothing_is_left(&cluster, 0..3);
+}
