@@ -262,7 +262,10 @@ impl<F: DiskFile> BlockFile<F> {
     /// Cuts off what follows the last block that was read, and writes the rest again: a failed sync may have left it in
     /// the cache of the operating system only. Writing the same bytes cannot damage them.
     pub(super) fn restore(&mut self) -> io::Result<()> {
-        self.file.truncate(self.offset)?;
+        // Without its code the error is not taken for an unreadable sector, for which the files would be given up.
+        let unsaved =
+            |error: io::Error| io::Error::new(error.kind(), format!("cannot save it again: {error}"));
+        self.file.truncate(self.offset).map_err(unsaved)?;
         let mut bytes = vec![0; 1 << 20];
         let mut offset = 0;
         while offset < self.offset {
@@ -271,11 +274,11 @@ impl<F: DiskFile> BlockFile<F> {
             match self.file.write(offset, &[&bytes[..length]]) {
                 // Only a file system that copies on write needs space for this, and it caches nothing that has failed.
                 Err(error) if is_full(&error) => break,
-                written => written?,
+                written => written.map_err(unsaved)?,
             }
             offset += length as u64;
         }
-        self.file.sync()
+        self.file.sync().map_err(unsaved)
     }
 
     /// Waits until all blocks are on disk.

@@ -32,7 +32,7 @@ use crate::config::durability::PROGRESS_INTERVAL;
 use crate::durability::{CommitLog, Disk, LoadError, Manifest, newest_snapshot};
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
-use crate::server::machine::files::VALUES;
+use crate::server::machine::files::{VALUES, is_permanent};
 use crate::server::shared::Shared;
 use crate::server::shared::saving::Doubt;
 use crate::store::Loader;
@@ -163,6 +163,7 @@ pub(crate) fn open(
     let total = disk.bytes().map_err(failed)?;
     let loader = Loader::new(store, process.is_some());
     let loaded = loading::load_on_all_cores(&disk, loader, progress(clock, total, percent))
+        .inspect_err(|error| doubt_if_unsaved(&disk, error))
         .or_else(|error| damage::go_on(error, &disk, shared, remedies))
         .map_err(|source| ValuesError::Load { path: path.clone(), source })?;
     seeded_bug!(ExpiredDroppedAtLoad => store.sweep(&mut crate::store::Sweeper::new(0, 1), clock.wall(), usize::MAX));
@@ -193,6 +194,15 @@ pub(crate) fn open(
         store.journal().set_syncs_later();
     }
     Ok(Some(Opened { disk, log, snapshot: loaded.snapshot, kept, group: loaded.group }))
+}
+
+/// Loading syncs what a killed process has left in the system's cache. If that has failed, the system may drop it.
+fn doubt_if_unsaved(disk: &Directory, error: &LoadError) {
+    if let LoadError::Unusable { source, .. } = error
+        && !is_permanent(source)
+    {
+        switch::doubt(disk, source);
+    }
 }
 
 /// Whether a node's directory has files of values.

@@ -88,7 +88,7 @@ fn leave(disk: &Directory, shared: &Shared) -> io::Result<()> {
 
 /// Tells the next process that the last writes may be missing: after an error, the system may drop what it has not
 /// written. Under `always` these were not acknowledged.
-fn doubt(disk: &Directory, error: &io::Error) {
+pub(super) fn doubt(disk: &Directory, error: &io::Error) {
     // What found no space was neither written nor acknowledged.
     if !is_full(error)
         && let Err(error) = disk.doubt()

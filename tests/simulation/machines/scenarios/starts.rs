@@ -8,7 +8,7 @@ use annulus::config::{self, Config, Durability};
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
-use super::{Scenario, ensure, fill};
+use super::{Scenario, ensure, fill, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 
 const KEYS: u64 = 40;
@@ -123,4 +123,33 @@ fn a_node_that_has_not_joined_yet_tells_durable_requests_to_try_again() {
         )
     };
     Scenario(durable(3), start_alone).holds();
+}
+
+#[test]
+fn a_node_whose_sync_fails_while_it_loads_stops_and_does_not_take_its_files_for_damaged() {
+    let fail = |cluster: &Rc<Cluster>| {
+        fill(cluster, 0, &["SET"])?;
+        // The sync of the log waits, so that it is the one that fails.
+        let until = cluster.system.elapsed() + Duration::from_secs(1);
+        cluster.machine(1, |it| (it.disk.stalled_until, it.disk.stalled_name) = (until, "log"));
+        cluster.start(1);
+        cluster.sleep_ms(900);
+        cluster.machine(1, |it| it.disk.fails_next_sync = true);
+        cluster.sleep_ms(3_000);
+        let ending = cluster.ending(1);
+        let has_stopped = matches!(&ending, Some(Err(why)) if why.contains("log-00000001: cannot save it"));
+        ensure(has_stopped, &format!("the node has not stopped for its sync: {ending:?}"))?;
+        cluster.served(0, &["SET", "missed", "v"])?;
+        cluster.start(1);
+        cluster.wait_until_healthy()?;
+        ensure(!cluster.directory(1).join("damaged").exists(), "intact files were taken for damaged")?;
+        // Only under `interval` had the node acknowledged what the sync was to save.
+        let has_recovered = cluster.info(1, "recovery_cells") > Some(0);
+        ensure(
+            has_recovered == (cluster.layout.durability == Durability::Interval),
+            "the node recovers under `interval`, and only then",
+        )
+    };
+    Scenario(saving(Durability::Always), fail).holds();
+    Scenario(saving(Durability::Interval), fail).holds();
 }
