@@ -7,7 +7,7 @@ use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
 use super::{Scenario, ensure, saving};
-use crate::machines::cluster::{Cluster, Verdict};
+use crate::machines::cluster::{Cluster, Verdict, name};
 use crate::machines::faults::{cut, cuts_off};
 
 const REFUSED: &str = "a write is not taken by all replicas";
@@ -69,4 +69,42 @@ fn two_nodes_that_start_out_of_reach_of_the_third_take_its_time_when_they_hear_i
         takes_writes(cluster, 5)
     };
     Scenario(saving(Durability::Always), restart_two).holds().finds(SeededBug::MissedTimeIgnored, REFUSED);
+}
+
+#[test]
+fn nodes_follow_one_that_has_started_with_the_time_to_which_all_clocks_were_set() {
+    let start_ahead = |cluster: &Rc<Cluster>| {
+        (0..3).for_each(|node| cluster.machine(node, |machine| machine.clock_error_ms += 3_600_000));
+        cluster.kill(0);
+        // The second node hears the old time from the third, and waits for its clock bound.
+        cluster.start(1);
+        cluster.sleep_ms(400);
+        // So the first one hears no node that serves.
+        cluster.start(0);
+        cut(cluster, 3_000, cuts_off(2));
+        cluster.wait_until_healthy()?;
+        // A node reads the others' clocks once a second, and compares them a second later.
+        cluster.sleep_ms(2_100);
+        takes_writes(cluster, 5)
+    };
+    Scenario(saving(Durability::Always), start_ahead).holds().finds(SeededBug::NodeAheadLeftAlone, REFUSED);
+}
+
+#[test]
+fn a_node_that_recovers_while_the_leaders_time_is_behind_becomes_active() {
+    let recover_ahead = |cluster: &Rc<Cluster>| {
+        let leader = cluster.describe(0).and_then(|described| described.leader);
+        let leader = (0..3).find(|node| Some(name(*node)) == leader).ok_or("no node leads")?;
+        (0..3).for_each(|node| cluster.machine(node, |machine| machine.clock_error_ms += 3_600_000));
+        // The leader accepts no link meanwhile, so the others start without reading its time.
+        cluster.hold_a_worker(leader, fastrand::u64(500..1_500));
+        let others = [1, 2].map(|step| (leader + step) % 3);
+        cluster.kill(others[0]);
+        std::fs::remove_dir_all(cluster.directory(others[0]).join("values")).expect("it has values");
+        others.into_iter().for_each(|node| cluster.start(node));
+        cluster.wait_until_healthy()
+    };
+    Scenario(saving(Durability::Always), recover_ahead)
+        .holds()
+        .finds(SeededBug::DeniedReportDropped, "recovering");
 }
