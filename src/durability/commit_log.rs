@@ -7,7 +7,7 @@ use std::io;
 
 use crate::config::durability::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
 use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
-use crate::durability::disk::{Disk, is_full};
+use crate::durability::disk::{Disk, LogEnd, is_full};
 use crate::durability::load::Loaded;
 use crate::durability::names::segment_name;
 use crate::store::Records;
@@ -114,6 +114,12 @@ impl<D: Disk> CommitLog<D> {
     #[must_use]
     pub const fn synced(&self) -> u64 {
         self.synced
+    }
+
+    /// The present segment, and the last group that was written.
+    #[must_use]
+    pub const fn written(&self) -> LogEnd {
+        LogEnd { segment: self.segment, group: self.written }
     }
 
     /// Whether there are groups that may not be on disk.

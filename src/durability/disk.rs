@@ -6,6 +6,15 @@
 
 use std::io;
 
+/// A place in the commit log.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct LogEnd {
+    /// The segment that was being written.
+    pub segment: u64,
+    /// The last group, which may be in an earlier segment.
+    pub group: u64,
+}
+
 /// A directory of files.
 pub trait Disk {
     /// An open file.
@@ -40,6 +49,11 @@ pub trait Disk {
     /// # Errors
     /// An I/O error.
     fn remove(&self, name: &str) -> io::Result<()>;
+
+    /// How far the log reaches at least, if that was noted outside of it. The log cannot prove its own end.
+    fn noted_end(&self) -> LogEnd {
+        LogEnd::default()
+    }
 }
 
 /// An open file.

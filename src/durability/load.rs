@@ -1,7 +1,8 @@
 //! Loads a store from its last snapshot and the commit log since then.
 //!
 //! Invariant: if this succeeds, the store has everything that was saved. Only the end of the last segment may be
-//! incomplete: what follows its last whole group was never acknowledged, unless a later block proves the contrary.
+//! incomplete: what follows its last whole group was never acknowledged, unless a later block or
+//! [the noted end](Disk::noted_end) proves the contrary.
 
 use std::io;
 
@@ -10,6 +11,7 @@ use crate::durability::cell_file::{CellFileError, NO_SEGMENT};
 use crate::durability::disk::{Disk, DiskFile, is_unreadable};
 use crate::durability::manifest::{Manifest, Part, remove_replaced};
 use crate::durability::names::{PART, number_in, segment_name, snapshot_name};
+use crate::seeded_bug::seeded_bug;
 use crate::store::Loader;
 
 /// Where the commit log continues.
@@ -174,32 +176,43 @@ pub fn load_log<D: Disk>(
     let mut loaded = Loaded { segment: last, snapshot, ..Loaded::default() };
     // Without a snapshot the log begins with the first group.
     let mut expected = (first == NO_SEGMENT).then_some(1);
+    let noted = disk.noted_end();
+    // A note of an earlier segment is outdated: the next segment says where that one ends.
+    let last_group_min = if noted.segment == last { noted.group } else { 0 };
+    seeded_bug!(DamagedTailDropped => let last_group_min = 0);
     // A snapshot is begun after its first segment.
     for segment in first.max(1)..=last.max(first) {
         let name = segment_name(segment);
-        let next = load_segment(disk, &name, expected, segment == last, loader, &mut loaded);
+        let ends_from = (segment == last).then_some(last_group_min);
+        let next = load_segment(disk, &name, expected, ends_from, loader, &mut loaded);
         expected = Some(next.map_err(|error| LoadError::of(&name, error))?);
     }
     loaded.group = expected.map_or(0, |next| next - 1);
+    if noted.segment > last && noted.group > loaded.group {
+        return Err(LoadError::Missing(segment_name(last + 1)));
+    }
     // A process may have ended between the end of a snapshot and the removal of what it replaced.
     remove_replaced(disk, &loaded.snapshot)?;
     Ok(loaded)
 }
 
 /// Loads a segment; `expected` is the number of its first group, if that is known. Returns the number of the next one.
+///
+/// Only the last segment has `ends_from`: it may be cut off anywhere behind that group.
 fn load_segment<D: Disk>(
     disk: &D,
     name: &str,
     expected: Option<u64>,
-    is_last: bool,
+    ends_from: Option<u64>,
     loader: &mut impl Replay,
     loaded: &mut Loaded,
 ) -> Result<u64, CellFileError> {
-    let damaged = CellFileError::Damaged;
+    let (damaged, is_last) = (CellFileError::Damaged, ends_from.is_some());
+    let may_lack = |group: u64| ends_from.is_some_and(|acknowledged| group > acknowledged);
     let Some((mut file, first)) = BlockFile::open(disk.open(name)?)? else {
         // The process ended before the segment had begun: nothing follows its first block until that is on disk.
         let is_unused = is_last && disk.open(name)?.length()? <= SECTOR_BYTES;
-        let Some(next) = expected.filter(|_| is_unused) else { return Err(damaged(0)) };
+        let Some(next) = expected.filter(|next| is_unused && may_lack(*next)) else { return Err(damaged(0)) };
         disk.remove(name)?;
         loaded.segment -= 1;
         return Ok(next);
@@ -221,7 +234,7 @@ fn load_segment<D: Disk>(
                 break;
             }
             Some(_) => return Err(damaged(offset)),
-            None if is_last && !file.knows_saved(next)? => {
+            None if may_lack(next) && !file.knows_saved(next)? => {
                 file.restore()?;
                 break;
             }

@@ -24,7 +24,7 @@ mod snapshot;
 pub use block::bytes_on_disk;
 pub use cell_file::{CellFileError, CellFileReader, CellFileWriter, NO_SEGMENT};
 pub use commit_log::CommitLog;
-pub use disk::{Disk, DiskFile, is_full};
+pub use disk::{Disk, DiskFile, LogEnd, is_full};
 pub use load::{LoadError, Loaded, Replay, load, load_log, newest_snapshot, read_part};
 pub use manifest::{Manifest, Part};
 pub use salvage::salvage;

@@ -11,8 +11,9 @@ use std::time::UNIX_EPOCH;
 
 use crate::cluster::kept_values::{KeptValues, Owners};
 use crate::config::Durability;
-use crate::durability::{Disk, DiskFile, is_full};
+use crate::durability::{Disk, DiskFile, LogEnd, is_full};
 use crate::seeded_bug::seeded_bug;
+use crate::server::disk::acknowledged::Note;
 use crate::server::machine::files::{
     before_write, boot_id, check_format, create_directory, open_if_there, open_private, sync_data, sync_path,
 };
@@ -33,6 +34,9 @@ const VOID: &str = "void";
 
 /// The name of a mark that says that a standalone node has stopped to save its values, and has left the files.
 const PAUSED: &str = "paused";
+
+/// The name of the [note](Note) of how far the commit log reaches.
+pub(super) const ACKNOWLEDGED: &str = "acknowledged";
 
 /// The name of the directory that has those files while new ones are [`VOID`].
 pub(super) const PREVIOUS: &str = "previous";
@@ -99,6 +103,10 @@ impl Directory {
         &self.path
     }
 
+    pub(super) fn lock(&self) -> &File {
+        &self.lock
+    }
+
     /// Whether the files in a directory are not to be loaded.
     pub(super) fn is_void(path: &Path) -> bool {
         path.join(VOID).exists()
@@ -108,6 +116,7 @@ impl Directory {
     pub(super) fn void(&self) -> io::Result<()> {
         self.set(VOID)?;
         self.unmark()?;
+        self.unset(ACKNOWLEDGED)?;
         self.resume()?;
         self.names()?.iter().try_for_each(|name| self.remove(name))?;
         self.sync()
@@ -251,11 +260,8 @@ impl Directory {
         Ok(if is_whole { KeptValues::All(owners) } else { KeptValues::Most(owners) })
     }
 
-    /// The identity of the directory, which a copy does not share.
     fn identity(&self) -> io::Result<String> {
-        let lock = self.lock.metadata()?;
-        let created = lock.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        Ok(format!("{}:{}", lock.ino(), created.unwrap_or_default().as_nanos()))
+        identity_of(&self.lock)
     }
 
     /// Whether the directory is a copy of one that is marked.
@@ -283,6 +289,13 @@ impl Directory {
     }
 }
 
+/// The identity of the directory with this lock file, which a copy does not share.
+pub(super) fn identity_of(lock: &File) -> io::Result<String> {
+    let lock = lock.metadata()?;
+    let created = lock.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    Ok(format!("{}:{}", lock.ino(), created.unwrap_or_default().as_nanos()))
+}
+
 /// The text of a mark in a directory; `None` if it is missing.
 fn read_mark(directory: &Path, name: &str) -> io::Result<Option<String>> {
     open_if_there(&directory.join(name))?
@@ -294,7 +307,7 @@ fn read_mark(directory: &Path, name: &str) -> io::Result<Option<String>> {
 pub(super) fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name().into_string()));
     let names = names.collect::<io::Result<Vec<_>>>()?;
-    let others = [LOCK, MARK, UNFINISHED_MARK, VOID, PAUSED, PREVIOUS];
+    let others = [LOCK, MARK, UNFINISHED_MARK, VOID, PAUSED, PREVIOUS, ACKNOWLEDGED];
     Ok(names.into_iter().flatten().filter(|name| !others.contains(&name.as_str())).collect())
 }
 
@@ -326,6 +339,16 @@ impl Disk for Directory {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         fs::remove_file(self.path.join(name))
+    }
+
+    fn noted_end(&self) -> LogEnd {
+        let note = Note::read(&self.path, &self.lock);
+        // A node that will claim to have everything must have what it had not synced too.
+        if matches!(self.kept_values(false), Ok(KeptValues::All(_))) {
+            note.acknowledged()
+        } else {
+            note.synced()
+        }
     }
 }
 

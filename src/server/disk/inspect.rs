@@ -9,10 +9,12 @@ use std::path::{Path, PathBuf};
 
 use crate::config::StoreConfig;
 use crate::durability::{
-    Disk, DiskFile, LoadError, Loaded, Manifest, Replay, load, load_log, newest_snapshot, read_part, salvage,
+    Disk, DiskFile, LoadError, Loaded, LogEnd, Manifest, Replay, load, load_log, newest_snapshot, read_part,
+    salvage,
 };
 use crate::protocol::record::Record;
 use crate::server::disk::ValuesError;
+use crate::server::disk::acknowledged::Note;
 use crate::server::disk::files::Directory;
 use crate::server::machine::files::VALUES;
 use crate::store::{Loader, Store};
@@ -22,7 +24,7 @@ use crate::types::Stamp;
 struct ReadOnly {
     path: PathBuf,
     /// Keeps a node from starting on the files while they are read. A copy may have no lock file.
-    _lock: Option<File>,
+    lock: Option<File>,
 }
 
 impl ReadOnly {
@@ -41,7 +43,7 @@ impl ReadOnly {
         if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
             return Err(ValuesError::InUse(path));
         }
-        Ok(Self { path, _lock: lock })
+        Ok(Self { path, lock })
     }
 
     fn failed(&self, source: LoadError) -> ValuesError {
@@ -74,6 +76,10 @@ impl Disk for ReadOnly {
 
     fn remove(&self, _: &str) -> io::Result<()> {
         Ok(())
+    }
+
+    fn noted_end(&self) -> LogEnd {
+        self.lock.as_ref().map(|lock| Note::read(&self.path, lock).synced()).unwrap_or_default()
     }
 }
 

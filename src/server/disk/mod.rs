@@ -9,6 +9,7 @@
 //!    └── Saved ◄──────────┘
 //! ```
 
+mod acknowledged;
 mod aside;
 mod damage;
 mod files;
@@ -37,6 +38,7 @@ use crate::server::shared::Shared;
 use crate::server::shared::saving::Doubt;
 use crate::store::Loader;
 
+use acknowledged::Acknowledged;
 pub(crate) use damage::Remedies;
 use files::{Directory, names_in};
 pub use inspect::{adopt_values, read_values};
@@ -88,6 +90,7 @@ pub enum ValuesError {
 pub(crate) struct Opened {
     disk: Directory,
     log: CommitLog<Directory>,
+    acknowledged: Acknowledged,
     snapshot: Manifest,
     /// What a node of a cluster has of the values that it acknowledged.
     pub(crate) kept: KeptValues,
@@ -189,11 +192,13 @@ pub(crate) fn open(
     disk.mark(kept.loaded_by(process), durability).map_err(failed)?;
     let begin = || CommitLog::begin(disk.clone(), &loaded, fastrand::u64(..));
     let log = disk.reserve().spend(0, begin).map_err(failed)?;
+    let begin = || Acknowledged::begin(&disk, &log, process.is_some());
+    let acknowledged = disk.reserve().spend(0, begin).map_err(failed)?;
     store.journal().begin(loaded.group);
     if durability == Durability::Interval {
         store.journal().set_syncs_later();
     }
-    Ok(Some(Opened { disk, log, snapshot: loaded.snapshot, kept, group: loaded.group }))
+    Ok(Some(Opened { disk, log, acknowledged, snapshot: loaded.snapshot, kept, group: loaded.group }))
 }
 
 /// Loading syncs what a killed process has left in the system's cache. If that has failed, the system may drop it.

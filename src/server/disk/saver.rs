@@ -13,6 +13,7 @@ use crate::config::durability::{IDLE, RESERVE_BYTES_LEAST, SPACE_INTERVAL};
 use crate::config::store::DOMAINS;
 use crate::durability::is_full;
 use crate::server::disk::Opened;
+use crate::server::disk::acknowledged::Acknowledged;
 use crate::server::disk::files::Directory;
 use crate::server::disk::scrubs::Scrubs;
 use crate::server::disk::snapshots::Snapshots;
@@ -28,6 +29,7 @@ pub(super) struct Saver {
     clock: Clock,
     disk: Directory,
     log: SyncedLog,
+    acknowledged: Acknowledged,
     /// The setting that writers can rely on: `None` until the first snapshot, if saving began while the node ran.
     durability: Durability,
     /// The group that is being written.
@@ -38,10 +40,11 @@ pub(super) struct Saver {
 
 impl Saver {
     pub(super) fn new(shared: Arc<Shared>, clock: Clock, opened: Opened) -> Self {
-        let Opened { disk, log, snapshot: manifest, .. } = opened;
+        let Opened { disk, log, acknowledged, snapshot: manifest, .. } = opened;
         Self {
             durability: shared.saving.durability(),
             log: SyncedLog::new(log, Arc::clone(&shared), clock),
+            acknowledged,
             records: std::array::from_fn(|_| Records::default()),
             snapshots: Snapshots::new(Arc::clone(&shared), clock, disk.clone(), manifest),
             scrubs: Scrubs { running: None, ended_at: clock.now() },
@@ -82,6 +85,7 @@ impl Saver {
         self.snapshots.cancel();
         self.scrubs.running.take().into_iter().for_each(|thread| _ = thread.join());
         self.log.sync()?;
+        self.acknowledged.note(&self.log.file)?;
         self.log.file.end().map(|()| (!is_wanted).then_some(self.disk))
     }
 
@@ -125,6 +129,7 @@ impl Saver {
         } else {
             self.log.sync_beside()?;
         }
+        self.acknowledged.note(&self.log.file)?;
         if let Some(group) = group {
             self.shared.store.journal().set_saved(group);
             self.shared.saving.answer(&self.shared.mailboxes);

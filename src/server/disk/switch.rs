@@ -20,6 +20,7 @@ use crate::config::Durability;
 use crate::config::durability::{IDLE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE};
 use crate::durability::{CommitLog, Loaded, Manifest, is_full};
 use crate::server::disk::Opened;
+use crate::server::disk::acknowledged::Acknowledged;
 use crate::server::disk::aside::OUTDATED;
 use crate::server::disk::files::Directory;
 use crate::server::disk::saver::Saver;
@@ -144,12 +145,13 @@ fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Opened> {
     let journal = shared.store.journal();
     let group = journal.saved();
     let log = CommitLog::begin(disk.clone(), &Loaded { group, ..Loaded::default() }, fastrand::u64(..))?;
+    let acknowledged = Acknowledged::begin(&disk, &log, shared.cluster.is_some())?;
     journal.set_partial(true);
     journal.set_syncs_later();
     journal.begin(group);
     shared.saving.mark_again();
     tracing::info!("writing all values to {}: they are durable when that is done", path.display());
-    Ok(Opened { disk, log, snapshot: Manifest::default(), kept: KeptValues::Nothing, group })
+    Ok(Opened { disk, log, acknowledged, snapshot: Manifest::default(), kept: KeptValues::Nothing, group })
 }
 
 #[cfg(test)]

@@ -36,8 +36,7 @@ faults! {
     PowerLoss,
     /// The directory of values is removed while the node is down.
     ValuesLost,
-    /// A byte of the saved values changes after the node was stopped. After a kill, a changed byte in the last block of
-    /// the log is taken for a torn write: `scenarios::losses` has an ignored test of that.
+    /// A byte of the saved values changes after the node was stopped or killed.
     Rot,
     SyncFails,
     /// The node starts again with an empty directory, and `--replace`.
@@ -232,7 +231,8 @@ fn disturb(cluster: &Cluster, fault: Fault, node: MachineId, lasts_ms: u64) -> b
 fn restart(cluster: &Cluster, fault: Fault, nodes: &[MachineId], down_ms: u64) -> Verdict {
     for &node in nodes {
         match fault {
-            Fault::Stop | Fault::Rot => cluster.stop(node)?,
+            Fault::Stop => cluster.stop(node)?,
+            Fault::Rot if fastrand::bool() => cluster.stop(node)?,
             Fault::PowerLoss | Fault::Blackout => cluster.cut_power(node),
             Fault::SyncFails => {
                 cluster.machine(node, |machine| machine.disk.fails_next_sync = true);

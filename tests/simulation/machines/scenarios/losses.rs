@@ -117,20 +117,62 @@ fn a_node_with_damaged_files_counts_for_no_read() {
     scenario.finds(SeededBug::DamagedTrusted, LOST);
 }
 
+/// The second node is killed just after a write, and then its log is changed.
+fn kill_and_change_the_log(cluster: &Rc<Cluster>, change: fn(&mut Vec<u8>)) -> Verdict {
+    return_to_the_third(cluster, || {
+        let keys = write(cluster, "SET", 20..21);
+        cluster.kill(1);
+        let log = cluster.directory(1).join("values/log-00000001");
+        let mut bytes = std::fs::read(&log).expect("it has a log");
+        change(&mut bytes);
+        std::fs::write(log, bytes).expect("the disk works");
+        keys
+    })
+}
+
+fn last_written(log: &[u8]) -> usize {
+    log.iter().rposition(|byte| *byte != 0).expect("it has a block")
+}
+
 #[test]
-// It fails: no later block proves that the last one was saved, so its damage is taken for a torn write.
-#[ignore = "the fault is not mended"]
 fn a_killed_node_whose_last_block_is_damaged_counts_for_no_read() {
     let rot = |cluster: &Rc<Cluster>| {
-        return_to_the_third(cluster, || {
-            let keys = write(cluster, "SET", 20..21);
-            cluster.kill(1);
-            let log = cluster.directory(1).join("values/log-00000001");
-            let mut bytes = std::fs::read(&log).expect("it has a log");
-            *bytes.iter_mut().rfind(|byte| **byte != 0).expect("it has a block") ^= 0x10;
-            std::fs::write(log, bytes).expect("the disk works");
-            keys
+        kill_and_change_the_log(cluster, |log| {
+            let last = last_written(log);
+            log[last] ^= 0x10;
         })
     };
-    Scenario(saving(Durability::Always), rot).holds();
+    let cut_off = |cluster: &Rc<Cluster>| {
+        kill_and_change_the_log(cluster, |log| log.truncate(last_written(log) / 512 * 512))
+    };
+    Scenario(saving(Durability::Always), rot).holds().finds(SeededBug::DamagedTailDropped, LOST);
+    Scenario(saving(Durability::Interval), rot).holds().finds(SeededBug::DamagedTailDropped, LOST);
+    Scenario(saving(Durability::Always), cut_off).holds();
+}
+
+#[test]
+fn nodes_that_all_end_in_the_middle_of_a_write_have_lost_nothing() {
+    let tear = |cluster: &Rc<Cluster>| {
+        let keys = write(cluster, "SET", 0..20);
+        let loses_power = cluster.layout.durability == Durability::Always;
+        for node in 0..3 {
+            if loses_power {
+                cluster.cut_power(node)
+            } else {
+                cluster.kill(node)
+            }
+            let log = cluster.directory(node).join("values/log-00000001");
+            let mut bytes = std::fs::read(&log).expect("it has a log");
+            // What follows the last block is the beginning of another one.
+            bytes.resize((last_written(&bytes) + 1).next_multiple_of(512), 0);
+            bytes.extend([7; 512]);
+            std::fs::write(log, bytes).expect("the disk works");
+        }
+        (0..3).for_each(|node| cluster.start(node));
+        cluster.wait_until_healthy()?;
+        ensure(cluster.describe(0).is_some_and(|it| it.losses == 0), "a loss was declared")?;
+        keys.iter().try_for_each(|key| ensure(cluster.served(2, &["GET", key])? == Reply::bulk("v"), LOST))
+    };
+    Scenario(saving(Durability::Always), tear).holds();
+    Scenario(saving(Durability::Interval), tear).holds();
 }
