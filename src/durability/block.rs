@@ -28,10 +28,24 @@ pub(super) enum Format {
     Manifest,
     /// A page that describes a backup, and then its pages of records.
     Backup,
+    /// Like [`Records`](Self::Records), with [extended](crate::store::Records::are_extended) ones.
+    ExtendedRecords,
+    /// Like [`Backup`](Self::Backup), with such records.
+    ExtendedBackup,
 }
 
 impl Format {
-    const ALL: [Self; 3] = [Self::Records, Self::Manifest, Self::Backup];
+    const ALL: [Self; 5] =
+        [Self::Records, Self::Manifest, Self::Backup, Self::ExtendedRecords, Self::ExtendedBackup];
+
+    /// The same kind of file, with records that release 0.4.0 would misread.
+    pub(super) const fn extended(self) -> Self {
+        match self {
+            Self::Records => Self::ExtendedRecords,
+            Self::Backup => Self::ExtendedBackup,
+            Self::Manifest | Self::ExtendedRecords | Self::ExtendedBackup => self,
+        }
+    }
 
     /// What a file begins with.
     const fn magic(self) -> &'static [u8] {
@@ -39,6 +53,8 @@ impl Format {
             Self::Records => b"ANNULUS1",
             Self::Manifest => b"ANNULUS2",
             Self::Backup => b"ANNULUS3",
+            Self::ExtendedRecords => b"ANNULUS4",
+            Self::ExtendedBackup => b"ANNULUS5",
         }
     }
 }
@@ -123,6 +139,15 @@ impl<F: DiskFile> BlockFile<F> {
         Ok(file)
     }
 
+    /// Writes the first block again, with the extended format. That is safe only while the file is not on disk, and so
+    /// does not count yet.
+    pub(super) fn extend_format(&mut self, number: u64) -> io::Result<()> {
+        if self.format != self.format.extended() {
+            self.format = Self::begin(self.file.share()?, self.format.extended(), self.id, number)?.format;
+        }
+        Ok(())
+    }
+
     /// Opens a file; returns it with the number that it began with. `None` if its first block is invalid.
     pub(super) fn open(file: F) -> io::Result<Option<(Self, u64)>> {
         let mut file = Self { file, format: Format::Records, id: 0, offset: 0, zeros_until: 0 };
@@ -143,7 +168,7 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Refuses a file that has another format than its place requires.
     pub(super) fn require(&self, format: Format) -> io::Result<()> {
-        if self.format == format {
+        if self.format.extended() == format.extended() {
             return Ok(());
         }
         let [found, wanted] = [self.format, format].map(|format| format.magic().escape_ascii());

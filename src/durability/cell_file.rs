@@ -1,7 +1,8 @@
 //! Files of cells, in pages: the parts of snapshots, and backups.
 //!
 //! Invariant: pages have consecutive numbers, and the last block counts them. A file without it is incomplete, and
-//! reading it is an error.
+//! reading it is an error. A file gets the extended format with the first page that needs it, so that an earlier release
+//! reads all others.
 
 use std::io;
 
@@ -16,6 +17,7 @@ pub const NO_SEGMENT: u64 = 0;
 #[derive(Debug)]
 pub struct CellFileWriter<F> {
     file: BlockFile<F>,
+    segment: u64,
     pages: u64,
 }
 
@@ -25,7 +27,7 @@ impl<F: DiskFile> CellFileWriter<F> {
     /// # Errors
     /// An I/O error, here and below.
     pub fn begin(file: F, id: u64, segment: u64) -> io::Result<Self> {
-        Ok(Self { file: BlockFile::begin(file, Format::Records, id, segment)?, pages: 0 })
+        Ok(Self { file: BlockFile::begin(file, Format::Records, id, segment)?, segment, pages: 0 })
     }
 
     /// Begins a backup, whose first page is `description`.
@@ -33,9 +35,12 @@ impl<F: DiskFile> CellFileWriter<F> {
     /// # Errors
     /// An I/O error.
     pub fn begin_backup(file: F, id: u64, description: &[u8]) -> io::Result<Self> {
-        let mut file = BlockFile::begin(file, Format::Backup, id, NO_SEGMENT)?;
+        // The first block of a stream cannot be written again, so it must allow for whatever follows.
+        let is_stream = file.length().is_err_and(|error| error.kind() == io::ErrorKind::NotSeekable);
+        let format = if is_stream { Format::ExtendedBackup } else { Format::Backup };
+        let mut file = BlockFile::begin(file, format, id, NO_SEGMENT)?;
         file.write(BlockHead { kind: BlockKind::Records, number: 1, saved: 0 }, &[description])?;
-        Ok(Self { file, pages: 1 })
+        Ok(Self { file, segment: NO_SEGMENT, pages: 1 })
     }
 
     /// Writes a page.
@@ -45,6 +50,9 @@ impl<F: DiskFile> CellFileWriter<F> {
     pub fn write(&mut self, records: &Records) -> io::Result<()> {
         if records.is_empty() {
             return Ok(());
+        }
+        if records.are_extended() {
+            self.file.extend_format(self.segment)?;
         }
         self.pages += 1;
         let mut parts = Vec::new();
@@ -109,7 +117,7 @@ impl<F: DiskFile> CellFileReader<F> {
 
     /// Whether its first page is the description of a backup.
     pub fn is_described(&self) -> bool {
-        self.file.format == Format::Backup
+        matches!(self.file.format, Format::Backup | Format::ExtendedBackup)
     }
 
     /// The random id of the file.

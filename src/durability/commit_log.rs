@@ -1,7 +1,8 @@
 //! Writes the commit log: groups of changes in segments.
 //!
 //! Invariant: groups have consecutive numbers. A segment is on disk completely before the next one begins, so only the
-//! end of the last one can be missing after a loss of power. Only that one may end with zeros.
+//! end of the last one can be missing after a loss of power. Only that one may end with zeros. The first group that
+//! needs the extended format begins a segment of that format, so that an earlier release reads a log without any.
 
 use std::io;
 
@@ -19,6 +20,8 @@ pub struct CommitLog<D: Disk> {
     file: BlockFile<D::File>,
     /// The number of the present segment.
     segment: u64,
+    /// The format of the next segments.
+    format: Format,
     /// The next segment may be there already, so nothing is added to this one.
     must_begin: bool,
     /// The last group that was written, and the last one that is on disk.
@@ -40,11 +43,23 @@ impl<D: Disk> CommitLog<D> {
         let mut random = fastrand::Rng::with_seed(seed);
         let segment = loaded.segment + 1;
         let file = disk.create(&segment_name(segment))?;
-        let mut file = BlockFile::begin(file, Format::Records, random.u64(..), loaded.group + 1)?;
+        let format = Format::Records;
+        let mut file = BlockFile::begin(file, format, random.u64(..), loaded.group + 1)?;
         file.sync()?;
         let (written, synced) = (loaded.group, loaded.group);
         let bytes = loaded.log_bytes;
-        Ok(Self { disk, file, segment, must_begin: false, written, synced, group_bytes: 0, bytes, random })
+        Ok(Self {
+            disk,
+            file,
+            segment,
+            format,
+            must_begin: false,
+            written,
+            synced,
+            group_bytes: 0,
+            bytes,
+            random,
+        })
     }
 
     /// Writes a group; it is on disk after the next [`sync`](Self::sync).
@@ -56,7 +71,10 @@ impl<D: Disk> CommitLog<D> {
     /// If the number does not follow that of the last group.
     pub fn write(&mut self, group: u64, records: &[Records]) -> io::Result<()> {
         assert!(group == self.written + 1, "groups have consecutive numbers");
-        if self.must_begin || self.file.offset >= SEGMENT_BYTES {
+        if records.iter().any(Records::are_extended) {
+            self.format = Format::ExtendedRecords;
+        }
+        if self.must_begin || self.file.format != self.format || self.file.offset >= SEGMENT_BYTES {
             self.begin_segment()?;
         }
         let mut parts = Vec::new();
@@ -137,7 +155,7 @@ impl<D: Disk> CommitLog<D> {
         self.must_begin = true;
         let segment = self.segment + 1;
         let file = self.disk.create(&segment_name(segment))?;
-        let mut file = BlockFile::begin(file, Format::Records, self.random.u64(..), self.written + 1)?;
+        let mut file = BlockFile::begin(file, self.format, self.random.u64(..), self.written + 1)?;
         // A snapshot that begins with this segment relies on it.
         file.sync()?;
         self.bytes += self.file.offset;

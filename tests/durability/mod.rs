@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod damage;
+mod formats;
 mod golden;
 
 use std::array;

@@ -1,0 +1,84 @@
+//! A file has the extended format if, and only if, it has a record that release 0.4.0 would misread.
+
+use annulus::config::KEY_BYTES_MAX;
+use annulus::durability::{CellFileReader, CellFileWriter, CommitLog, Disk, Loaded, scrub};
+use annulus::message::peer::{Cell, Content};
+use annulus::protocol::record::Record;
+use annulus::space::Space;
+use annulus::store::Records;
+use annulus::types::{Stamp, Version, WallTime, WriterId};
+use support::disk::{Flaw, SimulatedDisk};
+
+use crate::durability::{content_of, loaded, write_snapshot};
+
+fn one(record: &Record<'_>) -> Records {
+    let mut records = Records::default();
+    records.push(record);
+    records
+}
+
+fn stored(key: &[u8], expires_at: Option<u64>) -> Records {
+    let version = Version { stamp: Stamp(1), writer: WriterId(1) };
+    let content = Content::Value { value: b"value", expires_at: expires_at.map(WallTime) };
+    one(&Record::Stored { key, cell: Cell { version, content } })
+}
+
+fn format_of(disk: &SimulatedDisk, name: &str) -> String {
+    String::from_utf8(disk.content(name)[40..48].to_vec()).unwrap()
+}
+
+#[test]
+fn the_log_changes_its_format_with_the_first_group_that_needs_that() {
+    let other = Space::database(15).unwrap().key(b"key");
+    let cases = [
+        (stored(b"key", Some(i64::MAX as u64)), false),
+        (one(&Record::Cleared { until: Stamp(0), number: 1 }), false),
+        (stored(&other, None), true),
+        (stored(&Space::SCRIPTS.key(b"key"), None), true),
+        (one(&Record::Dropped { key: &other, until: Stamp(1), number: 1 }), true),
+        (stored(b"locked", Some(u64::MAX - 1)), true),
+        (stored(b"locked", Some(u64::MAX - 2)), true),
+    ];
+    for (case, (records, is_extended)) in cases.into_iter().enumerate() {
+        let disk = SimulatedDisk::new(Flaw::None);
+        let mut log = CommitLog::begin(disk.clone(), &Loaded::default(), 1).unwrap();
+        log.write(1, &[stored(b"before", None)]).unwrap();
+        log.write(2, &[Records::default(), records]).unwrap();
+        log.write(3, &[stored(b"after", None)]).unwrap();
+        let formats: Vec<String> = disk.names().unwrap().iter().map(|name| format_of(&disk, name)).collect();
+        assert_eq!(formats, ["ANNULUS1", "ANNULUS4"][..=usize::from(is_extended)], "case {case}");
+        assert_eq!(loaded(&disk).1.group, 3);
+    }
+}
+
+#[test]
+fn only_the_part_with_a_key_of_another_database_is_extended_and_that_key_may_have_the_longest_name() {
+    let (disk, longest) =
+        (SimulatedDisk::new(Flaw::None), Space::database(1).unwrap().key(&vec![7; KEY_BYTES_MAX]));
+    let mut records: Vec<Records> = (0..1000_u32).map(|key| stored(&key.to_le_bytes(), None)).collect();
+    records.push(stored(&longest, None));
+    let mut log = CommitLog::begin(disk.clone(), &Loaded::default(), 1).unwrap();
+    log.write(1, &records).unwrap();
+    let segment = log.begin_segment().unwrap();
+    let (store, found) = loaded(&disk);
+    let parts = write_snapshot(&disk, &store, found.snapshot, segment).parts;
+    let extended = parts.iter().filter(|part| format_of(&disk, &part.name()) == "ANNULUS4").count();
+    assert!(extended == 1 && parts.len() > 1, "{extended} of {}", parts.len());
+    scrub(&disk, segment, || true).unwrap();
+    let content = content_of(&loaded(&disk).0);
+    assert_eq!((content.len(), &content[&longest][..]), (1001, &b"value"[..]));
+}
+
+#[test]
+fn a_backup_is_extended_if_any_of_its_pages_is() {
+    for (space, format) in [(0, "ANNULUS3"), (1, "ANNULUS5")] {
+        let (disk, key) = (SimulatedDisk::new(Flaw::None), Space::database(space).unwrap().key(b"key"));
+        let mut backup = CellFileWriter::begin_backup(disk.create("backup").unwrap(), 9, b"{}").unwrap();
+        [&b"before"[..], &key, b"after"].iter().for_each(|key| backup.write(&stored(key, None)).unwrap());
+        backup.end().unwrap();
+        assert_eq!(format_of(&disk, "backup"), format);
+        let mut backup = CellFileReader::open(disk.open("backup").unwrap()).unwrap();
+        assert!(backup.is_described());
+        assert_eq!(std::iter::from_fn(|| backup.page().unwrap()).count(), 4);
+    }
+}
