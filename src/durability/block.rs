@@ -28,12 +28,24 @@ pub(super) enum Format {
     Manifest,
     /// A page that describes a backup, and then its pages of records.
     Backup,
-    /// A backup, or a part of an incremental one, that may have keys outside database 0.
-    BackupOfDatabases,
+    /// Like [`Records`](Self::Records), with [extended](crate::store::Records::are_extended) ones.
+    ExtendedRecords,
+    /// A backup, or a part of an incremental one, that may have such records.
+    ExtendedBackup,
 }
 
 impl Format {
-    const ALL: [Self; 4] = [Self::Records, Self::Manifest, Self::Backup, Self::BackupOfDatabases];
+    const ALL: [Self; 5] =
+        [Self::Records, Self::Manifest, Self::Backup, Self::ExtendedRecords, Self::ExtendedBackup];
+
+    /// The same kind of file, with records that release 0.4.0 would misread.
+    pub(super) const fn extended(self) -> Self {
+        match self {
+            Self::Records => Self::ExtendedRecords,
+            Self::Backup => Self::ExtendedBackup,
+            Self::Manifest | Self::ExtendedRecords | Self::ExtendedBackup => self,
+        }
+    }
 
     /// What a file begins with.
     const fn magic(self) -> &'static [u8] {
@@ -41,7 +53,8 @@ impl Format {
             Self::Records => b"ANNULUS1",
             Self::Manifest => b"ANNULUS2",
             Self::Backup => b"ANNULUS3",
-            Self::BackupOfDatabases => b"ANNULUS5",
+            Self::ExtendedRecords => b"ANNULUS4",
+            Self::ExtendedBackup => b"ANNULUS5",
         }
     }
 }
@@ -126,6 +139,17 @@ impl<F: DiskFile> BlockFile<F> {
         Ok(file)
     }
 
+    /// Writes the first block again, with the extended format. That is safe only while the file is not on disk, and so
+    /// does not count yet.
+    pub(super) fn extend_format(&mut self, number: u64) -> io::Result<()> {
+        if self.format != self.format.extended() {
+            // This fails for a pipe, which would take the block for the next one.
+            self.file.length()?;
+            self.format = Self::begin(self.file.share()?, self.format.extended(), self.id, number)?.format;
+        }
+        Ok(())
+    }
+
     /// Opens a file; returns it with the number that it began with. `None` if its first block is invalid.
     pub(super) fn open(file: F) -> io::Result<Option<(Self, u64)>> {
         let mut file = Self { file, format: Format::Records, id: 0, offset: 0, zeros_until: 0 };
@@ -146,7 +170,7 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Refuses a file that has another format than its place requires.
     pub(super) fn require(&self, format: Format) -> io::Result<()> {
-        if self.format == format {
+        if self.format.extended() == format.extended() {
             return Ok(());
         }
         let [found, wanted] = [self.format, format].map(|format| format.magic().escape_ascii());
@@ -265,7 +289,10 @@ impl<F: DiskFile> BlockFile<F> {
     /// Cuts off what follows the last block that was read, and writes the rest again: a failed sync may have left it in
     /// the cache of the operating system only. Writing the same bytes cannot damage them.
     pub(super) fn restore(&mut self) -> io::Result<()> {
-        self.file.truncate(self.offset)?;
+        // Without its code the error is not taken for an unreadable sector, for which the files would be given up.
+        let unsaved =
+            |error: io::Error| io::Error::new(error.kind(), format!("cannot save it again: {error}"));
+        self.file.truncate(self.offset).map_err(unsaved)?;
         let mut bytes = vec![0; 1 << 20];
         let mut offset = 0;
         while offset < self.offset {
@@ -274,11 +301,11 @@ impl<F: DiskFile> BlockFile<F> {
             match self.file.write(offset, &[&bytes[..length]]) {
                 // Only a file system that copies on write needs space for this, and it caches nothing that has failed.
                 Err(error) if is_full(&error) => break,
-                written => written?,
+                written => written.map_err(unsaved)?,
             }
             offset += length as u64;
         }
-        self.file.sync()
+        self.file.sync().map_err(unsaved)
     }
 
     /// Waits until all blocks are on disk.

@@ -1,7 +1,8 @@
 //! Files of cells, in pages: the parts of snapshots, and backups.
 //!
 //! Invariant: pages have consecutive numbers, and the last block counts them. A file without it is incomplete, and
-//! reading it is an error.
+//! reading it is an error. A file gets the extended format with the first page that needs it, so that an earlier release
+//! reads all others.
 
 use std::io;
 
@@ -16,6 +17,7 @@ pub const NO_SEGMENT: u64 = 0;
 #[derive(Debug)]
 pub struct CellFileWriter<F> {
     file: BlockFile<F>,
+    segment: u64,
     pages: u64,
 }
 
@@ -25,7 +27,7 @@ impl<F: DiskFile> CellFileWriter<F> {
     /// # Errors
     /// An I/O error, here and below.
     pub fn begin(file: F, id: u64, segment: u64) -> io::Result<Self> {
-        Ok(Self { file: BlockFile::begin(file, Format::Records, id, segment)?, pages: 0 })
+        Ok(Self { file: BlockFile::begin(file, Format::Records, id, segment)?, segment, pages: 0 })
     }
 
     /// Begins the part with this number of an incremental backup.
@@ -33,20 +35,20 @@ impl<F: DiskFile> CellFileWriter<F> {
     /// # Errors
     /// An I/O error.
     pub fn begin_backup_part(file: F, id: u64, number: u64, has_databases: bool) -> io::Result<Self> {
-        let format = if has_databases { Format::BackupOfDatabases } else { Format::Records };
-        Ok(Self { file: BlockFile::begin(file, format, id, number)?, pages: 0 })
+        let format = if has_databases { Format::ExtendedBackup } else { Format::Records };
+        Ok(Self { file: BlockFile::begin(file, format, id, number)?, segment: number, pages: 0 })
     }
 
     /// Begins a backup, whose first page is `description`. `has_databases` says whether it may have keys outside
-    /// database 0.
+    /// database 0: the format of a pipe cannot be changed later.
     ///
     /// # Errors
     /// An I/O error.
     pub fn begin_backup(file: F, id: u64, description: &[u8], has_databases: bool) -> io::Result<Self> {
-        let format = if has_databases { Format::BackupOfDatabases } else { Format::Backup };
+        let format = if has_databases { Format::ExtendedBackup } else { Format::Backup };
         let mut file = BlockFile::begin(file, format, id, NO_SEGMENT)?;
         file.write(BlockHead { kind: BlockKind::Records, number: 1, saved: 0 }, &[description])?;
-        Ok(Self { file, pages: 1 })
+        Ok(Self { file, segment: NO_SEGMENT, pages: 1 })
     }
 
     /// Writes a page.
@@ -56,6 +58,9 @@ impl<F: DiskFile> CellFileWriter<F> {
     pub fn write(&mut self, records: &Records) -> io::Result<()> {
         if records.is_empty() {
             return Ok(());
+        }
+        if records.are_extended() {
+            self.file.extend_format(self.segment)?;
         }
         self.pages += 1;
         let mut parts = Vec::new();
@@ -120,7 +125,7 @@ impl<F: DiskFile> CellFileReader<F> {
 
     /// Whether its first page is the description of a backup.
     pub fn is_described(&self) -> bool {
-        matches!(self.file.format, Format::Backup | Format::BackupOfDatabases) && self.segment == NO_SEGMENT
+        matches!(self.file.format, Format::Backup | Format::ExtendedBackup) && self.segment == NO_SEGMENT
     }
 
     /// The random id of the file.
