@@ -110,6 +110,10 @@ pub enum SeededBug {
     StartsByItsMachine,
     /// A node that has started without hearing a serving node stays behind the time that this node uses.
     MissedTimeIgnored,
+    /// Nodes stay behind one that has started with the time to which all machines were set forward.
+    NodeAheadLeftAlone,
+    /// A node never repeats a report that the leader has denied because its own time was behind.
+    DeniedReportDropped,
     /// Versions are issued beyond the persisted clock bound.
     ClockBoundIgnored,
     /// A replica applies requests that had timed out while its process was suspended.
@@ -249,6 +253,8 @@ pub enum SeededBug {
     LostTailTrusted,
     /// A node counts toward quorums with what it could read of damaged files.
     DamagedTrusted,
+    /// Damage to the last acknowledged group of the log is taken for a torn write.
+    DamagedTailDropped,
     /// A node whose clock bound was lowered keeps the versions that are above it.
     VersionsLeftAhead,
     /// A node that may lack its last writes drops all of them.

@@ -4,9 +4,9 @@
 
 use super::codec::{Reader, wire_length};
 use super::page::{cell, put_cell};
-use crate::message::peer::Cell;
+use crate::message::peer::{Cell, Content};
 use crate::protocol::Field;
-use crate::space::Spaces;
+use crate::space::{Space, Spaces};
 use crate::types::Stamp;
 
 /// The content numbers of records without a cell.
@@ -48,6 +48,20 @@ pub enum Record<'a> {
 }
 
 impl<'a> Record<'a> {
+    /// Whether release 0.4.0 would misread it, so that its file needs a format which that release refuses.
+    #[must_use]
+    pub fn is_extended(&self) -> bool {
+        match *self {
+            Record::Stored {
+                cell: Cell { content: Content::Value { expires_at: Some(at), .. }, .. },
+                ..
+            } if at.marks_lock() => true,
+            Record::Stored { key, .. } | Record::Dropped { key, .. } => Space::of(key).0 != Space::DEFAULT,
+            Record::Cleared { spaces, .. } => spaces != Spaces::ALL,
+            Record::Removals(_) => false,
+        }
+    }
+
     /// Appends the record without its value, which must follow and is returned.
     pub fn encode(&self, out: &mut Vec<u8>) -> &'a [u8] {
         let bits;
@@ -114,7 +128,6 @@ impl<'a> Record<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::peer::Content;
     use crate::types::{Version, WallTime, WriterId};
 
     #[test]

@@ -51,6 +51,7 @@ pub struct Records {
     long_bytes: usize,
     /// The last removal before the latest record.
     removals: Option<u64>,
+    are_extended: bool,
 }
 
 impl Records {
@@ -69,6 +70,7 @@ impl Records {
 
     /// Adds a record whose value may be a part of `shareable`.
     pub(super) fn push_shared(&mut self, record: &Record<'_>, shareable: Shareable<'_>) {
+        self.are_extended |= record.is_extended();
         let value = record.encode(&mut self.short);
         if is_long(value) {
             self.long_bytes += value.len();
@@ -82,6 +84,12 @@ impl Records {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.short.is_empty()
+    }
+
+    /// Whether any of them [is extended](Record::is_extended).
+    #[must_use]
+    pub const fn are_extended(&self) -> bool {
+        self.are_extended
     }
 
     /// Their length in bytes.
@@ -105,7 +113,7 @@ impl Records {
         self.short.clear();
         self.short.shrink_to(KEPT_BYTES_MAX);
         self.long.clear();
-        (self.long_bytes, self.removals) = (0, None);
+        (self.long_bytes, self.removals, self.are_extended) = (0, None, false);
     }
 
     /// Adds a record that changes nothing.
@@ -120,6 +128,7 @@ impl Records {
         self.long.extend(others.long.iter().map(|(at, value)| (start + at, value.clone())));
         self.long_bytes += others.long_bytes;
         self.removals = others.removals;
+        self.are_extended |= others.are_extended;
     }
 }
 

@@ -335,9 +335,10 @@ fn the_clusters_setting_holds_on_every_node_also_after_restarts() {
 #[test]
 fn a_node_whose_files_were_set_back_in_place_recovers() {
     let mut cluster = Cluster::start_with_options(3, &["--durability", "always"]);
-    let log = cluster.directory.join(name(2)).join("values/log-00000001");
+    let files =
+        ["acknowledged", "log-00000001"].map(|it| cluster.directory.join(name(2)).join("values").join(it));
     assert_eq!(cluster.resp(0).call(&["AT", "all", "MSET", "changed", "old", "removed", "old"]), Reply::ok());
-    let earlier = std::fs::read(&log).expect("it is there");
+    let earlier = files.map(|file| (std::fs::read(&file).expect("it is there"), file));
     assert_eq!(cluster.resp(0).call(&["AT", "all", "SET", "changed", "new"]), Reply::ok());
     assert_eq!(cluster.resp(0).call(&["DEL", "removed"]), Reply::Integer(1));
     // Nothing shows that the others have learned the position, which is sent once a second.
@@ -345,7 +346,7 @@ fn a_node_whose_files_were_set_back_in_place_recovers() {
     wait_until("some seconds have passed", || cluster.resp(2).info("uptime_in_seconds") >= later);
     cluster.nodes[2].signal(Signal::KILL);
     cluster.nodes[2].exit();
-    std::fs::write(&log, earlier).expect("there is space");
+    earlier.iter().for_each(|(bytes, file)| std::fs::write(file, bytes).expect("there is space"));
     cluster.restart(2);
     cluster.logs(2, &["were set back"]);
     wait_until("it has recovered", || cluster.state(2) == "active");

@@ -3,6 +3,7 @@
 mod full_disk;
 mod kept_files;
 mod latency;
+mod log_end;
 
 use std::collections::BTreeMap;
 use std::io::Read;

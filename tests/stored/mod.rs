@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod converted;
+mod extended;
 mod files;
 mod layouts;
 mod names;

@@ -4,7 +4,7 @@
 //! machines' clocks (Lundelius Welch and Lynch, "A New Fault-Tolerant Algorithm for Clock Synchronization", 1988). It
 //! steps in three cases only: before the node serves, to the time that other nodes use; forward, to the time that most
 //! other nodes use, or to one that it has missed at its start; and forward to the machines' time, when the topology log
-//! orders it for all nodes. It reads no clock.
+//! orders it for all nodes or another node uses it already. It reads no clock.
 //!
 //! A reading of another node's clock is an interval, because the answer took time (Cristian, "Probabilistic Clock
 //! Synchronization", 1989). If this node's time lies in the interval, the clocks agree.
@@ -209,15 +209,28 @@ impl ClusterClock {
     }
 
     /// Steps forward to the time of most other nodes if that is ahead by more than the allowed drift, because this
-    /// process or its machine was suspended; or to a time that it has missed at its start. Returns whether it did.
+    /// process or its machine was suspended; to a time that it has missed at its start; or to the machines' time if
+    /// another node uses that. Returns whether it did.
     pub fn catch_up(&mut self, drift_max: Duration) -> bool {
         let (time_ms, _) = middle(self.others_in_use().chain([self.used_ms()]).collect());
         let time_ms = self.missed_ms(drift_max).map_or(time_ms, |missed_ms| missed_ms.max(time_ms));
+        let time_ms = self.pioneer_ms().map_or(time_ms, |pioneer_ms| pioneer_ms.max(time_ms));
         let is_late = time_ms - self.used_ms() > milliseconds(drift_max);
         if is_late {
             self.step_to(time_ms);
         }
         is_late
+    }
+
+    /// The latest time that another node uses, but no later than the clocks of this machine and of most machines.
+    ///
+    /// A node may restart after all clocks were set forward, and begin with the machines' time because it hears no node
+    /// that serves. It cannot go back, and the others refuse its versions. If it leads, it orders no step either,
+    /// because its own time is right.
+    fn pioneer_ms(&self) -> Option<i64> {
+        seeded_bug!(NodeAheadLeftAlone => return None);
+        let (machines_ms, _) = middle(self.machines());
+        Some(self.others_in_use().max()?.min(machines_ms).min(self.machine_ms))
     }
 
     /// The latest time of the nodes that were not heard when this one began, and that are on their way back.

@@ -14,6 +14,7 @@ use crate::command::error::{CommandError, NotAsked};
 use crate::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT, REQUESTERS_MAX, WANTED_MAX};
 use crate::message::control::ControlMessage;
 use crate::message::topology::{Denial, ProtocolVersions, TopologyChange};
+use crate::seeded_bug::seeded_bug;
 use crate::server::control::core::Core;
 use crate::server::shared::Shared;
 use crate::server::shared::messages::{Requester, ToWorker};
@@ -29,6 +30,8 @@ struct Pending {
     requesters: Vec<Requester>,
     /// Whether a leader may have received it.
     sent: bool,
+    /// Whether a denial was logged, after which it is still repeated.
+    was_denied: bool,
 }
 
 impl Pending {
@@ -76,7 +79,7 @@ impl Wanted {
         self.last_id
     }
 
-    /// Requests a report of this node about itself, until it is applied, denied, or outdated by a new epoch.
+    /// Requests a report of this node about itself, until it is applied, denied for good, or outdated by a new epoch.
     pub(super) fn add_own(&mut self, now: Timestamp, command: TopologyChange) {
         let kind = discriminant(&command);
         self.pending.retain(|pending| pending.until.is_some() || discriminant(&pending.command) != kind);
@@ -125,15 +128,24 @@ impl Wanted {
         requester: Option<Requester>,
     ) {
         let (id, requesters) = (self.next_id(), requester.into_iter().collect());
-        self.pending.push(Pending { command, id, until, requesters, sent: false });
+        self.pending.push(Pending { command, id, until, requesters, sent: false, was_denied: false });
         self.ask_at = now;
     }
 
     /// Handles a denial by the leader; returns `false` if no request has this id.
     pub(super) fn denied(&mut self, id: u32, denial: &Denial) -> bool {
         let Some(place) = self.pending.iter().position(|pending| pending.id == id) else { return false };
+        let pending = &mut self.pending[place];
+        if !std::mem::replace(&mut pending.was_denied, true) {
+            tracing::warn!("leader rejected {}: {denial}", pending.command);
+        }
+        // The leader's time may be about to catch up. No new epoch need follow, so no other report would be made.
+        let may_pass = pending.until.is_none() && matches!(denial, Denial::OutOfBounds(_));
+        seeded_bug!(DeniedReportDropped => let may_pass = false);
+        if may_pass {
+            return true;
+        }
         let pending = self.pending.remove(place);
-        tracing::warn!("leader rejected {}: {denial}", pending.command);
         self.answer(&pending.requesters, &Err(CommandError::Denied(denial.clone())));
         true
     }
