@@ -30,7 +30,7 @@ pub(super) enum Format {
     Backup,
     /// Like [`Records`](Self::Records), with [extended](crate::store::Records::are_extended) ones.
     ExtendedRecords,
-    /// Like [`Backup`](Self::Backup), with such records.
+    /// A backup, or a part of an incremental one, that may have such records.
     ExtendedBackup,
 }
 
@@ -143,6 +143,8 @@ impl<F: DiskFile> BlockFile<F> {
     /// does not count yet.
     pub(super) fn extend_format(&mut self, number: u64) -> io::Result<()> {
         if self.format != self.format.extended() {
+            // This fails for a pipe, which would take the block for the next one.
+            self.file.length()?;
             self.format = Self::begin(self.file.share()?, self.format.extended(), self.id, number)?.format;
         }
         Ok(())

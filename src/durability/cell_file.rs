@@ -30,14 +30,22 @@ impl<F: DiskFile> CellFileWriter<F> {
         Ok(Self { file: BlockFile::begin(file, Format::Records, id, segment)?, segment, pages: 0 })
     }
 
-    /// Begins a backup, whose first page is `description`.
+    /// Begins the part with this number of an incremental backup.
     ///
     /// # Errors
     /// An I/O error.
-    pub fn begin_backup(file: F, id: u64, description: &[u8]) -> io::Result<Self> {
-        // The first block of a stream cannot be written again, so it must allow for whatever follows.
-        let is_stream = file.length().is_err_and(|error| error.kind() == io::ErrorKind::NotSeekable);
-        let format = if is_stream { Format::ExtendedBackup } else { Format::Backup };
+    pub fn begin_backup_part(file: F, id: u64, number: u64, has_databases: bool) -> io::Result<Self> {
+        let format = if has_databases { Format::ExtendedBackup } else { Format::Records };
+        Ok(Self { file: BlockFile::begin(file, format, id, number)?, segment: number, pages: 0 })
+    }
+
+    /// Begins a backup, whose first page is `description`. `has_databases` says whether it may have keys outside
+    /// database 0: the format of a pipe cannot be changed later.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn begin_backup(file: F, id: u64, description: &[u8], has_databases: bool) -> io::Result<Self> {
+        let format = if has_databases { Format::ExtendedBackup } else { Format::Backup };
         let mut file = BlockFile::begin(file, format, id, NO_SEGMENT)?;
         file.write(BlockHead { kind: BlockKind::Records, number: 1, saved: 0 }, &[description])?;
         Ok(Self { file, segment: NO_SEGMENT, pages: 1 })
@@ -117,7 +125,7 @@ impl<F: DiskFile> CellFileReader<F> {
 
     /// Whether its first page is the description of a backup.
     pub fn is_described(&self) -> bool {
-        matches!(self.file.format, Format::Backup | Format::ExtendedBackup)
+        matches!(self.file.format, Format::Backup | Format::ExtendedBackup) && self.segment == NO_SEGMENT
     }
 
     /// The random id of the file.

@@ -32,7 +32,7 @@ fn the_log_changes_its_format_with_the_first_group_that_needs_that() {
     let other = Space::database(15).unwrap().key(b"key");
     let cases = [
         (stored(b"key", Some(i64::MAX as u64)), false),
-        (one(&Record::Cleared { until: Stamp(0), number: 1 }), false),
+        (one(&Record::Dropped { key: b"key", until: Stamp(1), number: 1 }), false),
         (stored(&other, None), true),
         (stored(&Space::SCRIPTS.key(b"key"), None), true),
         (one(&Record::Dropped { key: &other, until: Stamp(1), number: 1 }), true),
@@ -73,7 +73,8 @@ fn only_the_part_with_a_key_of_another_database_is_extended_and_that_key_may_hav
 fn a_backup_is_extended_if_any_of_its_pages_is() {
     for (space, format) in [(0, "ANNULUS3"), (1, "ANNULUS5")] {
         let (disk, key) = (SimulatedDisk::new(Flaw::None), Space::database(space).unwrap().key(b"key"));
-        let mut backup = CellFileWriter::begin_backup(disk.create("backup").unwrap(), 9, b"{}").unwrap();
+        let mut backup =
+            CellFileWriter::begin_backup(disk.create("backup").unwrap(), 9, b"{}", false).unwrap();
         [&b"before"[..], &key, b"after"].iter().for_each(|key| backup.write(&stored(key, None)).unwrap());
         backup.end().unwrap();
         assert_eq!(format_of(&disk, "backup"), format);
