@@ -1,8 +1,8 @@
 //! Files of cells, in pages: the parts of snapshots, and backups.
 //!
 //! Invariant: pages have consecutive numbers, and the last block counts them. A file without it is incomplete, and
-//! reading it is an error. A file gets the extended format with the first page that needs it, so that an earlier release
-//! reads all others.
+//! reading it is an error. A file gets the extended format with the first page that needs it, so that an earlier
+//! release reads all others.
 
 use std::io;
 

@@ -1,7 +1,7 @@
 //! Today's program opens the stored files of the format `ANNULUS4`, in the folder `extended`, which never changes.
 //!
-//! A standalone node wrote them. Its snapshot has `plain` in the databases 0 and 1, and `removed` in database 1. Its log
-//! removes that key, and sets `later` in database 15, with an expiry.
+//! A standalone node wrote them. Its snapshot has `plain` in the databases 0 and 1, and `removed` in database 1. Its
+//! log removes that key, and sets `later` in database 15, with an expiry.
 
 use std::fs;
 use std::path::Path;
