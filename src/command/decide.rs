@@ -346,7 +346,7 @@ mod tests {
                     let (decided, reply, _, value) = decide(&change, current);
                     told.extend(reply);
                     match decided {
-                        CellAction::Keep => continue,
+                        CellAction::Keep | CellAction::Wait { .. } => continue,
                         CellAction::Store(Kind::Value { expires_at }) => held = Some((value, expires_at)),
                         CellAction::Store(_) => held = None,
                     }

@@ -33,7 +33,7 @@ use crate::protocol::resp::{RespVersion, reply};
 use native::{Kept, Raise, Slot};
 use state::{Stack, State};
 
-pub(crate) use source::{Script, ScriptFlags, Sha};
+pub(crate) use source::{Script, Sha};
 
 /// The inputs of one run.
 pub(crate) struct Call<'a> {

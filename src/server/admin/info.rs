@@ -139,6 +139,10 @@ fn memory(text: &mut String, engine: &Engine, _merged: &Recorder) {
     let store = &engine.shared.store;
     let (used, tables) = (store.used_bytes(), store.table_bytes());
     line(text, "used_memory", used);
+    let (scripts, script_bytes) =
+        engine.shared.programs.library.size(engine.shared.store.flushes(Space::SCRIPTS));
+    line(text, "number_of_cached_scripts", scripts);
+    line(text, "used_memory_scripts", script_bytes);
     line(text, "used_memory_rss", memory::resident_bytes().unwrap_or(0));
     line(text, "used_memory_values", used.saturating_sub(tables));
     line(text, "used_memory_tables", tables);

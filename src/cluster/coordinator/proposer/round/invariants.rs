@@ -65,6 +65,8 @@ impl Proposer {
                 durable: false,
                 deadline,
                 latest,
+                has_waited: false,
+                locks: false,
             }
         };
         self.queue = (0..changes).map(|_| change()).collect();
