@@ -203,7 +203,7 @@ fn a_command_on_many_keys_is_given_up_when_its_client_leaves() {
 #[test]
 fn nothing_behind_a_refused_multi_is_carried_out_in_a_cluster_either() {
     let cluster = Cluster::start(3);
-    let mut client = cluster.resp(0);
+    let mut client = crate::node::commands::without_multi(cluster.resp(0));
     let commands =
         [&["SET", "a", "1"][..], &["MULTI"], &["SET", "a", "2"], &["INCR", "n"], &["EXEC"], &["GET", "a"]];
     client.send(&commands.iter().flat_map(|command| request(command)).collect::<Vec<u8>>());

@@ -112,7 +112,7 @@ fn errors_say_what_is_wrong_and_change_nothing() {
         (&["INCR", "text"], "ERR value is not an integer or out of range"),
         (&["INCRBY", "k", "9223372036854775808"], "ERR value is not an integer or out of range"),
         (&["DECRBY", "k", "-9223372036854775808"], "ERR decrement would overflow"),
-        (&["SELECT", "1"], "ERR DB index is out of range"),
+        (&["SELECT", "16"], "ERR DB index is out of range"),
         (&["HELLO", "4"], "NOPROTO unsupported protocol version"),
         (&["SCAN", "x"], "ERR invalid cursor"),
         (&["CLIENT", "NOSUCH"], "ERR unknown subcommand 'NOSUCH'. Try CLIENT HELP."),
@@ -187,10 +187,20 @@ fn pipelined(client: &mut Client, commands: &[&[&str]]) -> Vec<Reply> {
     commands.iter().map(|_| client.reply()).collect()
 }
 
+/// A client that may do anything but begin a transaction.
+pub(crate) fn without_multi(mut client: Client) -> Client {
+    assert_eq!(
+        client.call(&["ACL", "SETUSER", "plain", "on", "nopass", "~*", "+@all", "-multi"]),
+        Reply::ok()
+    );
+    assert_eq!(client.call(&["AUTH", "plain", "any"]), Reply::ok());
+    client
+}
+
 #[test]
 fn nothing_behind_a_refused_multi_is_carried_out_up_to_exec_or_discard() {
     let node = node(|_| {});
-    let mut client = Client::connect(node.address());
+    let mut client = without_multi(Client::connect(node.address()));
     for end in ["EXEC", "DISCARD", "exec", "Discard"] {
         let transaction = [
             &["MULTI"][..],
@@ -215,14 +225,14 @@ fn nothing_behind_a_refused_multi_is_carried_out_up_to_exec_or_discard() {
         assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(0));
     }
     // The same when the client waits for each reply.
-    assert!(client.call(&["MULTI"]).error().contains("transactions are not offered"));
+    assert!(client.call(&["MULTI"]).error().starts_with("NOPERM "));
     assert!(client.call(&["SET", "k", "v"]).error().starts_with("ERR not carried out"));
     assert!(client.call(&["GET", "k"]).error().starts_with("ERR not carried out"));
     assert!(client.call(&["EXEC"]).error().starts_with("EXECABORT "));
     assert_eq!(client.call(&["SET", "k", "v"]), Reply::ok());
-    assert!(client.call(&["EXEC"]).error().contains("transactions are not offered"));
+    assert_eq!(client.call(&["EXEC"]).error(), "ERR EXEC without MULTI");
     // And at a level of its own.
-    assert!(client.call(&["AT", "quorum", "MULTI"]).error().starts_with("ERR unknown command 'MULTI'"));
+    assert!(client.call(&["AT", "quorum", "MULTI"]).error().starts_with("NOPERM "));
     assert!(client.call(&["SET", "k", "w"]).error().starts_with("ERR not carried out"));
     assert!(client.call(&["EXEC"]).error().starts_with("EXECABORT "));
     assert_eq!(client.call(&["GET", "k"]), Reply::bulk("v"));
@@ -238,10 +248,11 @@ fn nothing_behind_a_refused_multi_is_carried_out_up_to_exec_or_discard() {
 #[test]
 fn a_refused_transaction_ends_with_reset_and_with_the_connection() {
     let node = node(|_| {});
-    let mut client = Client::connect(node.address());
+    let mut client = without_multi(Client::connect(node.address()));
     let replies = pipelined(&mut client, &[&["MULTI"], &["SET", "k", "v"], &["RESET"], &["SET", "k", "w"]]);
     assert_eq!(replies[2..], [Reply::Simple("RESET".into()), Reply::ok()]);
     // Without answers too.
+    let mut client = without_multi(client);
     client.send(&request(&["CLIENT", "REPLY", "OFF"]));
     client.send(&[request(&["MULTI"]), request(&["SET", "k", "x"]), request(&["EXEC"])].concat());
     client.send(&request(&["CLIENT", "REPLY", "ON"]));

@@ -23,7 +23,7 @@ use crate::server::machine::process::CpuTime;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterTime;
 use crate::server::shared::description::survey::durability_in_effect;
-use crate::space::Spaces;
+use crate::space::{Space, Spaces};
 use crate::types::Timestamp;
 
 /// The Redis version whose commands are supported. Clients use it to choose their commands.

@@ -8,7 +8,6 @@ use crate::command::program_error::ProgramError;
 use crate::command::{self, CommandError, Dialect, unsupported};
 use crate::config::work::QUOTED_BYTES_MAX;
 use crate::metrics::ErrorKind;
-use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::engine::Engine;
 use crate::server::net::output::Output;
@@ -85,11 +84,11 @@ pub(crate) fn refuse_in_transaction(
 ) {
     let arguments = &behind_levels(arguments);
     note_transaction(session, arguments);
-    if is(arguments, "discard") && arguments.len() == 1 {
-        return reply::ok(out.bytes());
-    }
     engine.recorder.error(ErrorKind::Command, None);
-    let has_ended = !session.refuses_transaction();
-    let error = if has_ended { ProgramError::MultiRefused } else { ProgramError::BehindRefusedMulti };
+    let error = match session.refuses_transaction() {
+        true => ProgramError::BehindRefusedMulti,
+        false if is(arguments, "exec") => ProgramError::MultiRefused,
+        false => ProgramError::NoTransaction("DISCARD"),
+    };
     refuse(session, out, &error.into());
 }

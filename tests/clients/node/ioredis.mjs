@@ -26,8 +26,7 @@ const cases = {
     await checkError("SELECT beyond", redis.select(16), "ERR DB index is out of range");
     await checkError("COMMAND NOSUCH", redis.command("NOSUCH"), "ERR unknown subcommand 'NOSUCH'. Try COMMAND HELP.");
     if (!reference) {
-      // redis-server has 16 databases, and SETINFO and resp= from 7.2 on
-      await checkError("SELECT 1", redis.select(1), "ERR DB index is out of range");
+      // redis-server has SETINFO and resp= from 7.2 on
       check("CLIENT SETINFO as ioredis connects", information.includes(" lib-name=ioredis "), true);
       check("RESP3 is what was agreed", / resp=3\s/.test(information), true);
     }
@@ -118,11 +117,10 @@ const cases = {
   },
 
   async transactions(redis) {
-    if (reference) return; // it offers them
     await redis.set("a", "before");
-    const refusal = await redis.multi().set("a", "changed").incr("counted").exec().catch((error) => error);
-    check("a transaction is refused", refusal instanceof Error, true);
-    check("and nothing of it was carried out", await redis.mget("a", "counted"), ["before", null]);
+    const replies = await redis.multi().set("a", "changed").incr("counted").exec();
+    check("a transaction", replies, [[null, "OK"], [null, 1]]);
+    check("a script", await redis.eval("return redis.call('get', KEYS[1])", 1, "a"), "changed");
   },
 
   async scanning(redis) {

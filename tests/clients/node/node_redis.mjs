@@ -126,9 +126,7 @@ const cases = {
     if (reference) return; // it offers them
     await checkError("lists", client.lPush("l", "1"),
       "ERR unknown command 'LPUSH': lists are not offered, a value here is a string");
-    const refusal = await client.multi().set("a", "1").exec().catch((error) => error);
-    check("transactions", refusal instanceof Error, true);
-    check("nothing of one is carried out", await client.get("a"), null);
+    check("a transaction", await client.multi().set("a", "1").get("a").exec(), ["OK", "1"]);
     check("and the connection serves on", await client.ping(), "PONG");
   },
 

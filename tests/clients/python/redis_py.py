@@ -329,13 +329,10 @@ def large_values(client, protocol):
 
 @case
 def transactions(client, protocol):
-    if REFERENCE:  # it offers them
-        return
     client.set("a", "before")
-    for _ in range(2):
-        transaction = client.pipeline(transaction=True).set("a", "changed").incr("counted")
-        check_error("a transaction is refused", transaction.execute, "transactions are not offered")
-        check("and nothing of it was carried out", client.mget("a", "counted"), [b"before", None])
+    transaction = client.pipeline(transaction=True).set("a", "changed").incr("counted")
+    check("a transaction", transaction.execute(), [True, 1])
+    check("a script", client.register_script("return redis.call('get', KEYS[1])")(keys=["a"]), b"changed")
 
 
 @case

@@ -11,20 +11,7 @@ import sys
 
 import checks
 
-# What changes several keys at once takes them all from one node, and in a cluster no node has them all.
-REFUSED = {"error": "UNAVAILABLE a cluster has no commands that change several keys atomically"}
-TOGETHER = {
-    "bits": ["BITOP AND z x y", "BITOP OR z x y", "BITOP XOR z x y", "BITOP NOT z z"],
-    "several keys": ["MSETNX b 3 c 3", "MSETNX c 3 d 4", "COPY a e", "COPY a b", "COPY a b REPLACE", "RENAME e f",
-                     "RENAMENX f a", "RENAMENX f g", "RENAME f g"],
-}
-DIFFERS = {f"{family}: {command}": REFUSED for family, commands in TOGETHER.items() for command in commands} | {
-    # What those would have changed is as it was.
-    "bits: GET z": None,
-    "bits: BITCOUNT z": 0,
-    "several keys: GET b": "2",
-    "several keys: EXISTS a b f g a": 3,
-    "several keys: DEL c d g gone": 0,
+DIFFERS = {
     # It is computed from what each node has at that moment, and one replica of three may follow a moment later.
     "several keys: DBSIZE": {"between": [0, 2]},
     "keys: DBSIZE": {"between": [0, 4]},

@@ -66,24 +66,9 @@ fn typed_commands() {
     assert_eq!(refused.detail(), Some("value is not an integer or out of range"));
     let refused = connection.lpush::<_, _, i64>("list", 1).unwrap_err();
     assert!(refused.detail().unwrap().contains("lists are not offered"), "{refused}");
-    let refused = redis::cmd("MULTI").query::<()>(&mut connection).unwrap_err();
-    assert!(refused.to_string().contains("transactions are not offered"), "{refused}");
-    assert!(redis::cmd("PING").query::<String>(&mut connection).is_err(), "it stands behind a MULTI");
-    assert!(redis::cmd("DISCARD").query::<()>(&mut connection).is_err());
-    assert_eq!(redis::cmd("PING").query::<String>(&mut connection).unwrap(), "PONG");
-    // What the library reports as failed was not carried out.
     let mut transaction = redis::pipe();
-    transaction.atomic().set("text", "changed").ignore().incr("counted", 1);
-    // Where overflow is checked, version 1.8.1 of the library panics when MULTI itself is refused: it looks for the
-    // place of the command before the first.
-    let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        transaction.query::<(i64,)>(&mut connection)
-    }));
-    assert!(!matches!(outcome, Ok(Ok(_))), "it is refused");
-    let mut connection =
-        Client::open(format!("redis://{}", node.address())).unwrap().get_connection().unwrap();
-    let values: (String, Option<i64>) = connection.mget(&["text", "counted"]).unwrap();
-    assert_eq!(values, ("été".into(), None));
+    transaction.atomic().set("text", "changed").ignore().incr("counted", 1).get("text");
+    assert_eq!(transaction.query::<(i64, String)>(&mut connection).unwrap(), (1, "changed".into()));
 }
 
 #[test]
