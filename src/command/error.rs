@@ -2,7 +2,7 @@
 //!
 //! Invariant: arguments of clients are quoted only up to a limit. Nothing is written here.
 
-use crate::command::channels::ChannelError;
+use crate::command::channels::error::ChannelError;
 use crate::command::glob::Pattern;
 use crate::command::mutation::Rejection;
 use crate::command::program_error::ProgramError;

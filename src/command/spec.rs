@@ -44,7 +44,11 @@ pub(crate) enum ProgramCommand {
 }
 
 const fn eval(by_sha: bool, read_only: bool) -> Subject {
-    Subject::Program(ProgramCommand::Eval { by_sha, read_only })
+    program(ProgramCommand::Eval { by_sha, read_only })
+}
+
+const fn program(command: ProgramCommand) -> Subject {
+    Subject::Program(command)
 }
 
 /// Commands about the connection, the node or the cluster.
@@ -373,13 +377,13 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("delifeq",     3,  OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::delifeq)),
     command("delv",        3,  OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::delv)),
     command("digest",      2,  READ,       STRING,    ONE_KEY,         READS,  Subject::Keys(string::digest)),
-    command("discard",     1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  Subject::Program(ProgramCommand::Discard)),
+    command("discard",     1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  program(ProgramCommand::Discard)),
     command("echo",        2,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Echo)),
     command("eval",        -3, EVAL,       SCRIPTING, SCRIPT_KEYS,     BOTH,   eval(false, false)),
     command("eval_ro",     -3, EVAL_RO,    SCRIPTING, SCRIPT_KEYS,     READS,  eval(false, true)),
     command("evalsha",     -3, EVAL,       SCRIPTING, SCRIPT_KEYS,     BOTH,   eval(true, false)),
     command("evalsha_ro",  -3, EVAL_RO,    SCRIPTING, SCRIPT_KEYS,     READS,  eval(true, true)),
-    command("exec",        1,  EXEC,       MULTI,     NO_KEYS,         NAMES,  Subject::Program(ProgramCommand::Exec)),
+    command("exec",        1,  EXEC,       MULTI,     NO_KEYS,         NAMES,  program(ProgramCommand::Exec)),
     command("exists",      -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists)),
     command("expire",      -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::expire)),
     command("expireat",    -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::expireat)),
@@ -407,7 +411,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("mset",        -3, WRITE_SLOW, STRING,    KEY_VALUE_PAIRS, WRITES, Subject::Keys(string::mset)),
     command("msetex",      -4, WRITE_SLOW, STRING,    COUNTED_PAIRS,   WRITES, Subject::Keys(string::msetex)),
     command("msetnx",      -3, WRITE_SLOW, STRING,    KEY_VALUE_PAIRS, WRITES, Subject::Keys(string::msetnx)),
-    command("multi",       1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  Subject::Program(ProgramCommand::Multi)),
+    command("multi",       1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  program(ProgramCommand::Multi)),
     command("object",      -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  NAMES,  Subject::Keys(keyspace::object)),
     command("persist",     2,  OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::persist)),
     command("pexpire",     -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::pexpire)),
@@ -428,7 +432,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("renamenx",    3,  OOM_OK,     KEYSPACE,  TWO_KEYS,        MOVES,  Subject::Keys(keyspace::renamenx)),
     command("reset",       1,  PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Reset)),
     command("scan",        -2, READ_SLOW,  KEYSPACE,  NO_KEYS,         NAMES,  Subject::Keys(scan::scan)),
-    command("script",      -2, EVAL,       SERVER,    NO_KEYS,         NAMES,  Subject::Program(ProgramCommand::Script)),
+    command("script",      -2, EVAL,       SERVER,    NO_KEYS,         NAMES,  program(ProgramCommand::Script)),
     command("select",      2,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Select)),
     command("set",         -3, WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::set)),
     command("setbit",      4,  WRITE_SLOW, BITMAP,    ONE_KEY,         BOTH,   Subject::Keys(string::setbit)),
@@ -449,9 +453,9 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("type",        2,  READ,       KEYSPACE,  ONE_KEY,         NAMES,  Subject::Keys(keyspace::kind)),
     command("unlink",      -2, OOM_OK,     KEYSPACE,  ALL_KEYS,        WRITES, Subject::Keys(keyspace::del)),
     command("unsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
-    command("unwatch",     1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  Subject::Program(ProgramCommand::Unwatch)),
+    command("unwatch",     1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  program(ProgramCommand::Unwatch)),
     command("wait",        3,  ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Wait)),
-    command("watch",       -2, CONNECTION, MULTI,     ALL_KEYS,        NAMES,  Subject::Program(ProgramCommand::Watch)),
+    command("watch",       -2, CONNECTION, MULTI,     ALL_KEYS,        NAMES,  program(ProgramCommand::Watch)),
 ];
 const _: () = assert!(COMMANDS.len() < NOWHERE as usize);
 

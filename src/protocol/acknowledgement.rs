@@ -5,7 +5,8 @@
 
 use super::codec::{Malformed, Reader};
 use super::frame::{LENGTH_BYTES, begin_frame, finish_frame};
-use super::peer::{encode_answer, kind, put_head};
+use super::peer::encode_answer;
+use super::peer_head::{kind, put_head};
 use super::{Fault, Field};
 use crate::config::wire::ACKNOWLEDGED_MAX;
 use crate::message::peer::{OperationId, ReplicaResponse, ReplicaResult};

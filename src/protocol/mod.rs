@@ -9,6 +9,7 @@
 mod cell;
 mod codec;
 #[cfg(feature = "node")]
+mod peer_head;
 mod proposal;
 
 cfg_if::public! { if #[cfg(feature = "internals")] {

@@ -7,7 +7,8 @@
 use super::cell::{content_of, expiry_of, kind_of};
 use super::codec::{Malformed, Reader, version_bytes, wire_length};
 use super::frame::{begin_frame, finish_frame};
-use super::peer::{PeerMessage, put_head};
+use super::peer::PeerMessage;
+use super::peer_head::put_head;
 use super::{Fault, Field, FrameLimits};
 use crate::config::anti_entropy::{DIGEST_BITS, DIGEST_BITS_MAX, SLICES_MAX};
 use crate::config::streaming::HELD_SPANS_MAX;

@@ -8,7 +8,7 @@
 use super::cell::{cell, content_of, kind_of, put_summary, summary};
 use super::codec::{Malformed, Reader, version_bytes, wire_length};
 use super::frame::{begin_frame, finish_frame};
-use super::peer::{kind, put_head};
+use super::peer_head::{kind, put_head};
 use super::{Fault, Field, FrameLimits};
 use crate::message::peer::{Content, Kind, LastAcceptance, OperationId, Proposal, Proposed};
 use crate::types::{Epoch, Stamp, Version};

@@ -1,5 +1,6 @@
 //! Tests of the interpreter with a fake host. Expected replies and texts are those of Valkey 9.1, except at limits.
 
+use super::source::ScriptFlags;
 use super::*;
 use crate::command::words::Words;
 use crate::config::script::{BRANCH_WORDS_MAX, SOURCE_BYTES_MAX};

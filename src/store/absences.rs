@@ -9,10 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dashmap::DashMap;
 
-use crate::command::mutation::Mutation;
-use crate::hybrid_clock::HybridClock;
-use crate::store::{Store, is_live};
-use crate::types::{KeyHash, Version};
+use crate::types::KeyHash;
 
 /// The absent keys that are watched.
 #[derive(Default)]
@@ -28,6 +25,14 @@ struct Watched {
 }
 
 impl Absences {
+    /// Begins to watch the absence of a key, whose shard is locked.
+    pub(super) fn watch(self: &Arc<Self>, hash: KeyHash) -> Absence {
+        self.watchers.fetch_add(1, Ordering::Relaxed);
+        let mut watched = self.by_hash.entry(hash).or_default();
+        watched.watchers += 1;
+        Absence { absences: Arc::clone(self), hash, creations: watched.creations }
+    }
+
     /// Counts the creation of a key.
     #[inline]
     pub(super) fn note_created(&self, hash: KeyHash) {
@@ -64,30 +69,5 @@ impl Drop for Absence {
             watched.watchers == 0
         });
         self.absences.watchers.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-impl Store {
-    /// Returns the version of a key.
-    ///
-    /// # Errors
-    /// The key is absent, and its absence is watched from now on.
-    pub fn watch(&self, hash: KeyHash, key: &[u8], clock: &mut HybridClock) -> Result<Version, Absence> {
-        let entry = self.table.entry(hash, key);
-        if let Some(cell) = entry.cell().filter(|cell| is_live(cell, clock.wall())) {
-            return Ok(cell.version());
-        }
-        let absences = Arc::clone(&self.table.absences);
-        absences.watchers.fetch_add(1, Ordering::Relaxed);
-        let creations = {
-            let mut watched = absences.by_hash.entry(hash).or_default();
-            watched.watchers += 1;
-            watched.creations
-        };
-        // An expired cell could be overwritten in place, which would not count as a creation. A removal needs no memory.
-        if entry.cell().is_some() {
-            let _ = self.update_entry(entry, key, clock, |_| (Mutation::Remove, ()));
-        }
-        Err(Absence { absences, hash, creations })
     }
 }

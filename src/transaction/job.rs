@@ -10,7 +10,8 @@ use crate::command::program_error::ProgramError;
 use crate::config::program::{FAILURE_PAUSE, FAILURES_MAX, TIME_PER_KEY, TIMEOUTS_MAX};
 use crate::message::failure::{Cause, Failure};
 use crate::program::Program;
-use crate::transaction::{ProgramTag, Sink, Surroundings};
+use crate::transaction::interface::{ProgramTag, Surroundings};
+use crate::transaction::sink::Sink;
 use crate::types::{KeyHash, Timestamp};
 
 /// With which other programs one may share an attempt.

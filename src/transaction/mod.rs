@@ -20,110 +20,33 @@
 mod attempt;
 mod batches;
 pub(crate) mod decide;
+mod interface;
 mod job;
 mod resolution;
 mod shipped;
+mod sink;
 pub(crate) mod step;
 mod window;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use slab::Slab;
 
 use crate::cells::lock::AttemptId;
-use crate::command::mutation::Current;
+use crate::command::CommandError;
 use crate::command::program_error::ProgramError;
-use crate::command::{CommandError, Scan};
 use crate::config::program::{ATTEMPTS_MAX, PASSES_MAX, RESOLVE_PAUSE};
 use crate::message::failure::{Doubt, Failure};
-use crate::program::evaluate::{Environment, Evaluator};
-use crate::program::{Outcome, Program};
-use crate::types::{Epoch, Timestamp, Version, WallTime};
+use crate::program::Program;
+use crate::types::Timestamp;
 use attempt::Attempt;
 use batches::Batches;
+pub(crate) use interface::{Counts, LocalCells, Output, ProgramTag, Surroundings, Ticket};
 use job::Job;
 use resolution::Resolution;
 use shipped::Shipped;
+use sink::{Progress, Sink};
 use step::Answer;
-
-/// Where the reply to a program goes, chosen by the caller.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ProgramTag(pub(crate) usize);
-
-/// Where the answer to a step goes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Ticket {
-    task: u32,
-    /// The index of the key within its task.
-    key: u32,
-}
-
-/// What the caller must do.
-pub(crate) enum Output {
-    /// Propose a change, and pass its outcome to [`Transactions::answer`] if there is a ticket. In cache mode, a
-    /// change that `adds` data waits for room.
-    Change { ticket: Option<Ticket>, key: Vec<u8>, change: Vec<u8>, durable: bool, adds: bool },
-    /// Scan the keys for a program, and pass the reply in RESP2 to [`Transactions::add_listing`].
-    Scan { task: usize, tag: ProgramTag, scan: Box<Scan> },
-    /// Repair the key at all its replicas.
-    Repair { key: Vec<u8> },
-    /// Reply to the client.
-    Reply { tag: ProgramTag, result: Result<Outcome, CommandError> },
-}
-
-/// The replica of this node, which may be behind or may not hold a key at all.
-pub(crate) trait LocalCells {
-    /// Passes the key's live value to `read`.
-    fn guess(&self, key: &[u8], read: &mut dyn FnMut(Current<'_>));
-}
-
-/// What the machine needs from its worker in a turn.
-pub(crate) struct Surroundings<'a> {
-    pub(crate) now: Timestamp,
-    /// The latest time of any version that the worker knows, or the wall time if that is later.
-    pub(crate) wall: WallTime,
-    pub(crate) timeout: Duration,
-    pub(crate) flushed: Epoch,
-    pub(crate) hash_seed: u64,
-    /// Whether keys are evicted, so that memory which is lacking will soon be there.
-    pub(crate) evicts: bool,
-    /// The number of the last attempt. No other worker has its writer.
-    pub(crate) last_number: &'a mut Version,
-    pub(crate) evaluator: &'a mut Evaluator,
-    pub(crate) environment: &'a mut dyn Environment,
-    pub(crate) local: &'a dyn LocalCells,
-}
-
-/// Number of events of each kind.
-#[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Counts {
-    /// Programs that were evaluated at the proposer of their only key.
-    pub(crate) programs_at_proposer: u64,
-    pub(crate) attempts: u64,
-    pub(crate) attempts_committed: u64,
-    /// Attempts that ended without effect, because of another transaction, a write or their deadline.
-    pub(crate) attempts_conflicting: u64,
-    /// Attempts whose locks or record were still there after their deadline, and that this worker has finished.
-    pub(crate) attempts_resolved: u64,
-}
-
-/// What tasks leave behind in a turn.
-#[derive(Default)]
-struct Sink {
-    outputs: Vec<Output>,
-    /// Programs that need another attempt.
-    again: Vec<Job>,
-    /// Programs that need a listing first.
-    listings: Vec<(Job, Vec<u8>, Box<Scan>)>,
-    counts: Counts,
-}
-
-impl Sink {
-    fn reply(&mut self, job: &Job, result: Result<Outcome, CommandError>) {
-        self.outputs.push(Output::Reply { tag: job.tag, result });
-    }
-}
 
 enum Task {
     Shipped(Shipped),
@@ -131,13 +54,6 @@ enum Task {
     Resolution(Resolution),
     /// A program that waits for the listing with this name.
     Listing(Job, Vec<u8>),
-}
-
-/// Whether a task goes on.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Progress {
-    Waits,
-    Ended,
 }
 
 /// The programs of one worker's clients, and the attempts of others that it resolves.

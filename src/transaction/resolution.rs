@@ -7,9 +7,10 @@
 use crate::cells::lock::AttemptId;
 use crate::message::failure::Failure;
 use crate::seeded_bug::seeded_bug;
+use crate::transaction::interface::Output;
+use crate::transaction::sink::{Progress, Sink};
 use crate::transaction::step::{Answer, Record, Step, record_key};
 use crate::transaction::window::Window;
-use crate::transaction::{Output, Progress, Sink};
 
 pub(super) struct Resolution {
     pub(super) attempt: AttemptId,

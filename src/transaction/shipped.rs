@@ -7,9 +7,10 @@ use crate::command::spec::{ProgramCommand, Subject, entry, find};
 use crate::message::failure::Failure;
 use crate::program::Outcome;
 use crate::script::Sha;
+use crate::transaction::interface::{Output, Surroundings, Ticket};
 use crate::transaction::job::Job;
+use crate::transaction::sink::{Progress, Sink};
 use crate::transaction::step::{Answer, Blob, ShippedProgram, Step};
-use crate::transaction::{Output, Progress, Sink, Surroundings, Ticket};
 
 enum State {
     Unsent { with_sources: bool },

@@ -6,8 +6,9 @@
 use std::collections::VecDeque;
 
 use crate::config::program::STEPS_MAX;
+use crate::transaction::interface::{Output, Ticket};
+use crate::transaction::sink::Sink;
 use crate::transaction::step::Step;
-use crate::transaction::{Output, Sink, Ticket};
 
 #[derive(Default)]
 pub(super) struct Window {

@@ -157,7 +157,8 @@ fn transfer(client: &mut Client, way: usize, [from, to]: [String; 2]) -> bool {
     let reply = match way % 3 {
         0 => transaction(client, &[&format!("DECR {from}"), &format!("INCR {to}"), "INCR transfers"]),
         1 => {
-            let script = "redis.call('decr', KEYS[1]) redis.call('incr', ARGV[1]) return {redis.call('incr', 'transfers')}";
+            let script = "redis.call('decr', KEYS[1]) redis.call('incr', ARGV[1]) \
+                          return {redis.call('incr', 'transfers')}";
             client.call(&["EVAL", script, "1", &from, &to])
         }
         _ => {

@@ -2,11 +2,11 @@
 //!
 //! Invariant: all of them have one kind, and belong to no operation. A decoded name or message is within its limit.
 
-use super::{NO_OPERATION, kind, put_head};
 use crate::config::channels::{NAME_BYTES_MAX, PATTERN_BYTES_MAX};
 use crate::message::peer::{Receipt, Relayed, StreamId, Subscription};
 use crate::protocol::codec::{Malformed, Reader};
 use crate::protocol::frame::{begin_frame, finish_frame};
+use crate::protocol::peer_head::{NO_OPERATION, kind, put_head};
 use crate::protocol::{Fault, Field, FrameLimits};
 
 const OPEN: u8 = 0;

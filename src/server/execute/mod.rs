@@ -19,3 +19,4 @@ pub(crate) mod reads;
 mod standalone;
 pub(crate) mod updates;
 pub(crate) mod walk;
+mod workbench;

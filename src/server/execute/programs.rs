@@ -17,7 +17,7 @@ use crate::config::program::{
     KEPT_BYTES_MAX, KEYS_MAX, PASSES_BEFORE_ALL_SHARDS, PASSES_MAX, TIME_MAX_STANDALONE,
 };
 use crate::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
-use crate::program::evaluate::{Environment, Evaluator, Unfinished};
+use crate::program::evaluate::{Environment, Unfinished};
 use crate::program::overlay::Source;
 use crate::program::scripts::{SCRIPT, ScriptCommand};
 use crate::program::{Effect, Outcome, Program, Setting};
@@ -26,11 +26,13 @@ use crate::protocol::resp::{RespVersion, reply};
 use crate::server::execute::context::{Context, Standalone};
 use crate::server::execute::engine::Engine;
 use crate::server::execute::environment::Node;
+use crate::server::execute::workbench::Workbench;
 use crate::server::net::output::Output;
 use crate::server::session::Session;
 use crate::server::session::transaction::{Stage, Transaction, Watched};
 use crate::space::Space;
-use crate::store::{LiveCell, LockedShards, OutOfMemory};
+use crate::store::locked_shards::LockedShards;
+use crate::store::{LiveCell, OutOfMemory};
 use crate::types::{KeyHash, WallTime};
 
 const SCRIPT_HELP: &[&str] = &[
@@ -48,18 +50,6 @@ const SCRIPT_HELP: &[&str] = &[
     "HELP",
     "    Prints this help.",
 ];
-
-/// The state of one worker for programs. Its buffers serve one program after the other.
-#[derive(Default)]
-pub(crate) struct Workbench {
-    evaluator: Evaluator,
-    program: Program,
-    outcome: Outcome,
-    hashes: Vec<KeyHash>,
-    key: Vec<u8>,
-    /// The time of the last program.
-    last_time: (WallTime, u16),
-}
 
 /// Notes in a program the circumstances of its client, at this moment.
 pub(crate) fn prepare(program: &mut Program, engine: &mut Engine, session: &Session, is_block: bool) {

@@ -16,9 +16,10 @@ use crate::config::program::{
 };
 use crate::program::Outcome;
 use crate::program::evaluate::Unfinished;
+use crate::transaction::interface::Surroundings;
 use crate::transaction::job::Setback;
+use crate::transaction::sink::Sink;
 use crate::transaction::step::Step;
-use crate::transaction::{Sink, Surroundings};
 use crate::types::{KeyHash, Stamp};
 
 /// Whether the last evaluation has had all keys at hand.

@@ -11,7 +11,7 @@ use crate::command::mutation::Current;
 use crate::config::program::KEYS_MAX;
 use crate::program::overlay::Source;
 use crate::program::watch::Seen;
-use crate::transaction::LocalCells;
+use crate::transaction::interface::LocalCells;
 use crate::transaction::step::Value;
 use crate::types::{KeyHash, Stamp, Version, WallTime};
 

@@ -17,11 +17,12 @@ use crate::program::evaluate::Unfinished;
 use crate::program::watch::Seen;
 use crate::seeded_bug::seeded_bug;
 use crate::transaction::batches::Claim;
+use crate::transaction::interface::Surroundings;
 use crate::transaction::job::{Job, Setback};
 use crate::transaction::resolution::forget;
+use crate::transaction::sink::{Progress, Sink};
 use crate::transaction::step::{Answer, Blob, Record, Step, record_key, value_of};
 use crate::transaction::window::Window;
-use crate::transaction::{Progress, Sink, Surroundings};
 use keys::{Key, Keys, Locking, lent, owned};
 
 #[derive(Clone, Copy, PartialEq, Eq)]

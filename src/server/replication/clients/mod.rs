@@ -1,6 +1,7 @@
 //! Turns the requests of clients into operations on replicas, and their outcomes into replies.
 
 pub(super) mod combining;
+mod given;
 pub(super) mod key_operation;
 pub(super) mod multi_key;
 pub(super) mod native;

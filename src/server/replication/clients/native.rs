@@ -15,10 +15,11 @@ use crate::protocol::FrameLimits;
 use crate::protocol::client::{BatchWriter, decode_request};
 use crate::protocol::frame::{Split, split_frame};
 use crate::server::execute::engine::Engine;
+use crate::server::replication::clients::given::Given;
 use crate::server::replication::clients::multi_key::{BatchParts, Parts, Rest};
 use crate::server::replication::clients::pending_replies::{Combine, PartReply};
 use crate::server::replication::clients::reply_to::KeptReply;
-use crate::server::replication::clients::requests::{Dispatch, Dispatcher, Given};
+use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
 use crate::space::Space;
 use crate::types::{KeyHash, Version};
 

@@ -15,6 +15,7 @@ use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::reads::read_one;
 use crate::server::net::output::Output;
+use crate::server::replication::clients::given::Given;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::multi_key::{KeyParts, Parts, Rest};
 use crate::server::replication::clients::pending_replies::{Combine, PendingReplies, Until};
@@ -49,20 +50,6 @@ pub(crate) struct Client<'w> {
     pub(crate) out: &'w mut Output,
     /// Whether the client wants no reply.
     pub(crate) silent: bool,
-}
-
-/// Properties of a request about keys.
-#[derive(Clone, Copy)]
-pub(crate) struct Given {
-    /// The operation for the metrics.
-    pub(crate) operation: u16,
-    /// The protocol of the client.
-    pub(crate) dialect: Dialect,
-    /// The hash of the first key.
-    pub(crate) hash: KeyHash,
-    pub(crate) context: RequestContext,
-    /// Whether the level was set for this request.
-    pub(crate) explicit: bool,
 }
 
 /// The state that is needed to start a request.

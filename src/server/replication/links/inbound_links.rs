@@ -22,12 +22,19 @@ use crate::server::net::link::{INBOUND, LimitedLog, LinkError, PEER_LISTENER};
 use crate::server::net::stream::Stream;
 use crate::server::replication::coordinating::waiting::Destination;
 use crate::server::replication::links::inbound_link::{Host, InboundLink, ReplicaRequests, Said, Welcome};
-use crate::server::replication::links::relay::Carrier;
 use crate::server::replication::serving::pages::{WantedPage, WantedPages};
 use crate::server::shared::messages::ToControl;
 use crate::store::Journal;
 use crate::tls::CurrentIdentity;
 use crate::types::{NodeNumber, Timestamp};
+
+/// An inbound link that carries a stream.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Carrier {
+    pub(crate) serial: u64,
+    pub(crate) slot: usize,
+    pub(crate) node: NodeNumber,
+}
 
 /// The name of the other end in log lines.
 const PEER: &str = "another node";

@@ -15,16 +15,9 @@ use crate::protocol::peer::{PeerMessage, encode_relayed};
 use crate::server::execute::engine::Engine;
 use crate::server::net::link::{LinkError, LinkEvent};
 use crate::server::replication::Replication;
+use crate::server::replication::links::inbound_links::Carrier;
 use crate::server::replication::serving::requests::next_message;
 use crate::types::NodeNumber;
-
-/// An inbound link that carries a stream.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Carrier {
-    pub(crate) serial: u64,
-    pub(crate) slot: usize,
-    pub(crate) node: NodeNumber,
-}
 
 /// The state of a worker's streams, apart from their sending ends, which its engine has.
 #[derive(Default)]

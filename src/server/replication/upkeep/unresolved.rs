@@ -1,7 +1,7 @@
 //! Looks for locks and records in the local replica whose deadline has passed, and has them resolved.
 //!
-//! Invariant: every lock that a request can meet is at some replica that looks for it here, so what a dead node has left
-//! is resolved whether a client asks or not.
+//! Invariant: every lock that a request can meet is at some replica that looks for it here, so what a dead node has
+//! left is resolved whether a client asks or not.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

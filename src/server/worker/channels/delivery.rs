@@ -3,7 +3,6 @@
 //! Invariant: a message is written between two replies. While a connection waits for a reply, its messages are held, in
 //! their order. A subscriber whose unsent and held messages exceed the output limit is closed; none is skipped.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::atomic::Ordering;
 
@@ -17,36 +16,6 @@ use crate::server::execute::engine::Engine;
 use crate::server::net::output::Output;
 use crate::server::worker::connections::Connections;
 use crate::store::is_long;
-
-/// The messages of a connection that waits for a reply, each with the pattern that it has matched.
-#[derive(Default)]
-struct Held {
-    messages: Vec<(Option<Bytes>, Publication)>,
-    bytes: usize,
-}
-
-/// The messages of a worker that have left its inbox and were not sent yet.
-#[derive(Default)]
-pub(super) struct Deliveries {
-    held: BTreeMap<usize, Held>,
-    held_bytes: usize,
-    /// The connections that have got messages in this turn, and the number of these messages.
-    written: BTreeSet<usize>,
-    count: u64,
-}
-
-impl Deliveries {
-    pub(super) fn holds_any(&self) -> bool {
-        !self.held.is_empty()
-    }
-
-    /// Removes the held messages of a connection.
-    pub(super) fn take_held(&mut self, slot: usize) -> Vec<(Option<Bytes>, Publication)> {
-        let held = self.held.remove(&slot).unwrap_or_default();
-        self.held_bytes -= held.bytes;
-        held.messages
-    }
-}
 
 impl Connections {
     /// Hands a message to all its subscribers on this worker.

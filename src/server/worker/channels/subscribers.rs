@@ -59,7 +59,7 @@ impl Confirmations {
 
 /// The subscribers of a worker, by the slots of their connections.
 #[derive(Default)]
-pub(in crate::server::worker) struct Subscribers {
+pub(crate) struct Subscribers {
     pub(super) audience: Audience<usize>,
     by_slot: BTreeMap<usize, Subscriber>,
     /// New numbers of subscribers that the streams do not have yet.
@@ -73,7 +73,7 @@ impl Subscribers {
     }
 
     /// Whether a user may have all subscriptions of a connection.
-    pub(in crate::server::worker) fn are_allowed(&self, slot: usize, user: &User) -> bool {
+    pub(crate) fn are_allowed(&self, slot: usize, user: &User) -> bool {
         self.by_slot.get(&slot).is_none_or(|subscriber| {
             let allows = |kind: Subscription| {
                 subscriber.names[kind as usize].iter().all(|name| user.may_keep(kind, name))

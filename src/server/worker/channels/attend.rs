@@ -1,0 +1,142 @@
+//! The end of a worker's turn for channels: its inbox, changes of subscriptions, and the replies that have waited.
+
+use super::subscribers::Confirmations;
+use super::{Asked, Awaited, Delayed, WorkerChannels};
+use crate::command::budget::Budget;
+use crate::command::users::error::UserError;
+use crate::command::{CommandError, Dialect, refuse};
+use crate::config::channels::{STEPS_PER_SUBSCRIPTION, WAIT_MAX};
+use crate::config::work;
+use crate::metrics::ErrorKind;
+use crate::protocol::resp::reply;
+use crate::server::execute::engine::Engine;
+use crate::server::execute::publishing::ChannelQuery;
+use crate::server::replication::Replication;
+use crate::server::session::Presence;
+use crate::server::shared::messages::ToWorker;
+use crate::server::shared::users::refused;
+use crate::server::worker::connections::Connections;
+
+impl Connections {
+    /// Delivers messages, changes subscriptions, serves the streams, and answers the clients that need not wait longer.
+    #[cold]
+    pub(crate) fn attend_channels(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>) {
+        // No message is delivered under rules that have been replaced.
+        self.adopt_users(engine);
+        self.channels.subscribers.tell(engine);
+        if let Some(replication) = &mut replication {
+            replication.receive_relayed(engine, |stream| self.channels.subscribers.introduce(stream));
+        }
+        let is_unfinished = self.empty_inbox(engine);
+        self.channels.subscribers.tell(engine);
+        let has_paused = replication.as_mut().is_some_and(|replication| replication.send_relayed(engine));
+        let is_over = |delayed: &mut Delayed| engine.now >= delayed.until || delayed.awaited.is_over(engine);
+        let over: Vec<Delayed> = self.channels.delayed.extract_if(.., is_over).collect();
+        for Delayed { slot, session, reply, .. } in over {
+            if let Some(mut output) = self.resume(slot, session) {
+                output.give(reply);
+                self.deliver(engine, slot, output);
+            }
+        }
+        self.send_messages(engine);
+        let WorkerChannels { subscribers, deliveries, delayed, .. } = &self.channels;
+        let has_relayed = replication.is_some_and(|replication| replication.has_relayed());
+        let has_more = is_unfinished || subscribers.has_untold() || has_relayed;
+        if has_more {
+            // If the mailbox is full, the worker does not sleep either.
+            let _ = engine.shared.mailboxes[self.index].send(ToWorker::Channels);
+        }
+        engine.publishing.set_due(has_more || has_paused || deliveries.holds_any() || !delayed.is_empty());
+    }
+
+    /// Handles messages and queries in their order, within a budget; returns `true` if some may be left.
+    fn empty_inbox(&mut self, engine: &mut Engine) -> bool {
+        let (mut budget, mut has_made_room) = (Budget::new(work::STEPS), false);
+        while !budget.is_spent() {
+            if self.channels.asked.front().is_some_and(|asked| asked.behind <= self.channels.taken)
+                && let Some(asked) = self.channels.asked.pop_front()
+            {
+                self.carry_out(engine, asked, &mut budget);
+                continue;
+            }
+            let mut inbox = engine.shared.channels.inbox(self.index);
+            let was_congested = inbox.backlog.is_congested();
+            let Some(publication) = inbox.backlog.pop() else { break };
+            has_made_room |= was_congested && !inbox.backlog.is_congested();
+            drop(inbox);
+            self.channels.taken += 1;
+            self.deliver_message(engine, &publication, &mut budget);
+        }
+        if has_made_room {
+            engine.wake_for_messages(0..engine.shared.mailboxes.len() as u16);
+        }
+        budget.is_spent()
+    }
+
+    /// Carries out a query, and keeps its reply until it may be sent.
+    fn carry_out(&mut self, engine: &mut Engine, asked: Asked, budget: &mut Budget) {
+        let Asked { slot, session, query, .. } = asked;
+        if self.slab.get(slot).is_none_or(|connection| connection.session.id != session) {
+            return;
+        }
+        if !self.slab[slot].is_within_reply() {
+            self.release_messages(slot);
+        }
+        let version = self.slab[slot].session.resp;
+        let mut replies = Confirmations { version, bytes: Vec::new() };
+        let before: u32 = self.channels.subscribers.counts(slot).iter().sum();
+        let awaited = self.change(engine, (slot, session), query, &mut replies).unwrap_or_else(|error| {
+            engine.recorder.error(ErrorKind::Command, None);
+            refuse(Dialect::Resp(version), "", &error, &mut replies.bytes);
+            Awaited::Nothing
+        });
+        let changed = before.abs_diff(self.channels.subscribers.counts(slot).iter().sum());
+        budget.charge(STEPS_PER_SUBSCRIPTION * (1 + changed as usize) + replies.bytes.len());
+        let (reply, until) = (replies.bytes, engine.now.after(WAIT_MAX));
+        self.channels.delayed.push(Delayed { slot, session, reply, awaited, until });
+    }
+
+    /// Does what a query asks for, and writes its reply; returns what the reply waits for.
+    fn change(
+        &mut self,
+        engine: &mut Engine,
+        (slot, session): (usize, u64),
+        query: ChannelQuery,
+        replies: &mut Confirmations,
+    ) -> Result<Awaited, CommandError> {
+        let is_gone = self.presence(slot, session) == Presence::Gone;
+        let (connection, subscribers) = (&mut self.slab[slot], &mut self.channels.subscribers);
+        let is_reset = matches!(query, ChannelQuery::Reset);
+        match query {
+            ChannelQuery::Published(route) => {
+                reply::integer(&mut replies.bytes, route.receivers as i64);
+                return Ok(Awaited::Room(route));
+            }
+            ChannelQuery::Forbidden(forbidden) => {
+                connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
+                return Err(CommandError::User(UserError::Forbidden(forbidden)));
+            }
+            ChannelQuery::Subscribe(..) if is_gone => return Ok(Awaited::Nothing),
+            ChannelQuery::Subscribe(kind, names) => {
+                subscribers.subscribe(engine, (slot, kind), &names, replies)?;
+                // The rules of the user may have changed since the command was checked.
+                let user = connection.session.restricted_user();
+                let is_allowed = user.is_none_or(|user| names.iter().all(|name| user.may_keep(kind, name)));
+                connection.session.closing |= !is_allowed;
+            }
+            ChannelQuery::Unsubscribe(kind, names) => {
+                subscribers.unsubscribe(engine, (slot, kind), names, Some(replies));
+            }
+            ChannelQuery::Reset => {
+                subscribers.remove(engine, slot);
+                reply::simple(&mut replies.bytes, "RESET");
+            }
+        }
+        // As in Valkey, CLIENT REPLY does not silence confirmations.
+        connection.session.drops_answer &= is_reset;
+        connection.session.set_subscriptions(subscribers.counts(slot));
+        subscribers.tell(engine);
+        let marks = engine.publishing.streams.iter().map(|(node, stream)| (*node, stream.mark()));
+        Ok(Awaited::Nodes(marks.collect()))
+    }
+}

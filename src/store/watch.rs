@@ -1,0 +1,27 @@
+//! What WATCH notes of a key on a standalone node: its version, or its absence.
+
+use crate::command::mutation::Mutation;
+use crate::hybrid_clock::HybridClock;
+use crate::store::absences::Absence;
+use crate::store::{Store, is_live};
+use crate::types::{KeyHash, Version};
+
+impl Store {
+    /// Returns the version of a key.
+    ///
+    /// # Errors
+    /// The key is absent, and its absence is watched from now on.
+    pub fn watch(&self, hash: KeyHash, key: &[u8], clock: &mut HybridClock) -> Result<Version, Absence> {
+        let entry = self.table.entry(hash, key);
+        if let Some(cell) = entry.cell().filter(|cell| is_live(cell, clock.wall())) {
+            return Ok(cell.version());
+        }
+        let absence = self.table.absences.watch(hash);
+        // An expired cell could be overwritten in place, which would not count as a creation. A removal needs no
+        // memory.
+        if entry.cell().is_some() {
+            let _ = self.update_entry(entry, key, clock, |_| (Mutation::Remove, ()));
+        }
+        Err(absence)
+    }
+}
