@@ -290,14 +290,11 @@ mod tests {
         }
     }
 
-    /// Evaluates `updates` on a value of 100,000 bytes, each in a change of its own and all in one.
-    #[test]
-    fn updates_in_one_change_make_what_they_make_one_after_the_other() {
-        const LONG: usize = 100_000;
+    fn assorted_updates() -> Vec<Update<'static>> {
         let condition = Condition::Always;
         let expire =
             |at| Update::Expire { expiry: ExpiryChange::At(WallTime(at)), rule: ExpiryRule::default() };
-        let updates = [
+        vec![
             Update::Append { suffix: b"42" },
             Update::SetRange { offset: 5, part: b"part" },
             Update::SetBit { offset: 8 * 7, on: true },
@@ -316,7 +313,14 @@ mod tests {
                 expiry: ExpiryChange::Clear,
                 reply: SetReply::Status,
             },
-        ];
+        ]
+    }
+
+    /// Evaluates `updates` on a value of 100,000 bytes, each in a change of its own and all in one.
+    #[test]
+    fn updates_in_one_change_make_what_they_make_one_after_the_other() {
+        const LONG: usize = 100_000;
+        let updates = assorted_updates();
         let decide = |change: &[u8], current: Option<(&[u8], Option<WallTime>)>| {
             let mut evaluated = Evaluated::default();
             let current = current.map(|(value, expires_at)| Cell {

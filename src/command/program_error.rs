@@ -47,6 +47,8 @@ pub(crate) enum ProgramError {
     Contended,
     #[error("ERR the version of a key is not known inside a transaction or script: ask for it outside")]
     NoVersion,
+    #[error("ERR a script is durable as a whole or not at all: send AT linearizable DURABLE EVAL ...")]
+    DurableInScript,
 
     #[error("ERR Number of keys can't be negative")]
     NegativeKeyCount,

@@ -40,6 +40,11 @@ pub const CACHED_SCRIPT_BYTES_MAX: usize = 32 << 20;
 /// How long the other nodes of a cluster can find a script that was sent with EVAL.
 pub const EVALUATED_SCRIPT_LIFETIME: Duration = Duration::from_secs(3600);
 
+/// A worker offers so many bytes of such scripts in that time, and at most this share of the memory limit.
+pub const EVALUATED_SCRIPT_BYTES_MAX: u64 = 16 << 20;
+/// See [`EVALUATED_SCRIPT_BYTES_MAX`].
+pub const EVALUATED_SCRIPT_SHARE: u64 = 256;
+
 /// Buffers up to this size are kept for the next program.
 pub const KEPT_BYTES_MAX: usize = 4 << 10;
 
@@ -54,6 +59,9 @@ pub const DOUBLINGS_MAX: u32 = 3;
 pub const TIME_PER_KEY: Duration = Duration::from_micros(200);
 /// See [`TIME_PER_KEY`].
 pub const TIME_PER_KIB: Duration = Duration::from_micros(100);
+
+/// That additional time is quadrupled after each attempt that was too slow, up to this.
+pub const ALLOWANCE_MAX: Duration = Duration::from_secs(5);
 
 /// No attempt of a transaction begins after so many operation timeouts.
 pub const TIMEOUTS_MAX: u32 = 2;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::command::channels::check_name;
 use crate::command::level::Leveled;
 use crate::command::parse::{Bounds, database, parse};
 use crate::command::program_error::ProgramError;
@@ -12,6 +13,7 @@ use crate::command::spec::{CommandId, NodeCommand, ProgramCommand, Spec, Subject
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Scan, write_resp};
+use crate::message::peer::Subscription;
 use crate::program::overlay::{Overlay, Source, Writes};
 use crate::program::{Effect, Outcome, Program};
 use crate::protocol::resp::request::Arguments;
@@ -261,7 +263,11 @@ impl Run<'_> {
         let id = arguments.get(0).and_then(find).ok_or(ProgramError::UnknownInScript)?;
         let (id, arguments) = match entry(id) {
             spec if matches!(spec.subject, Subject::AtLevel) && spec.fits(arguments.len()) => {
-                Leveled::of(arguments).map(|leveled| (leveled.id, leveled.arguments))?
+                let leveled = Leveled::of(arguments)?;
+                if leveled.durable && !self.program.setting.durable {
+                    return Err(ProgramError::DurableInScript.into());
+                }
+                (leveled.id, leveled.arguments)
             }
             _ => (id, *arguments),
         };
@@ -326,6 +332,10 @@ impl Run<'_> {
             (NodeCommand::Wait, _) => reply::integer(out, 0),
             (NodeCommand::Messages, _) if spec.name.ends_with("publish") => {
                 let (channel, message, sharded) = (&arguments[1], &arguments[2], spec.name == "spublish");
+                check_name(Subscription::Channel, channel)?;
+                if message.len() > self.limits.value_bytes_max {
+                    return Err(CommandError::ValueTooLarge);
+                }
                 self.cells.charge(size_of::<Effect>() + channel.len() + message.len());
                 reply::integer(out, self.environment.receivers(channel, sharded) as i64);
                 let (channel, message) = (channel.to_vec(), message.to_vec());

@@ -14,6 +14,7 @@ use crate::config::store::{LUMP_BYTES, SAMPLED_SLOTS_MAX};
 use crate::store::cell::Cell;
 use crate::store::memory::{Exchange, Memory, OutOfMemory};
 use crate::store::table::Table;
+use crate::store::unresolved::is_locked;
 use crate::types::{KeyHash, Version};
 
 /// One write makes room for at most the limit divided by this, so that it does not remove most other keys.
@@ -206,5 +207,5 @@ impl Evictor {
 
 /// Whether a cell is a value of a client that no transaction holds.
 fn is_evictable(cell: &Cell) -> bool {
-    cell.dead_kind().is_none() && cell.space().is_database() && !super::replica::is_locked(Some(cell))
+    cell.dead_kind().is_none() && cell.space().is_database() && !is_locked(Some(cell))
 }

@@ -18,7 +18,7 @@ use crate::store::peer_cell::{describe, rank};
 use crate::store::promises::Bounds;
 use crate::store::sharing::{Shareable, is_long};
 use crate::store::table::Shard;
-use crate::store::unresolved::is_unresolved;
+use crate::store::unresolved::{is_locked, is_unresolved};
 use crate::store::{Store, is_live};
 use crate::types::{KeyHash, Version, WallTime};
 
@@ -367,11 +367,6 @@ impl Store {
         self.put_cell(entry, cell, growth);
         Ok(existed)
     }
-}
-
-#[inline]
-pub(super) fn is_locked(cell: Option<&Cell>) -> bool {
-    cell.and_then(Cell::expires_at).is_some_and(WallTime::marks_lock)
 }
 
 /// Why `version` is refused, if it is. `present` is the present version if that is a reason.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::message::peer::{Cell, Content};
 use crate::store::Store;
-use crate::store::unresolved::is_unresolved;
+use crate::store::unresolved::{is_locked, is_unresolved};
 use crate::types::{KeyHash, Stamp};
 
 /// The number of locks and records that had been stored when a key had no lock.
@@ -17,7 +17,7 @@ impl Store {
     #[must_use]
     pub fn unlocked(&self, hash: KeyHash, key: &[u8]) -> Option<Unlocked> {
         let stored = self.unresolved.stored();
-        (stored == 0 || !self.table.read(hash, key, super::replica::is_locked)).then_some(Unlocked(stored))
+        (stored == 0 || !self.table.read(hash, key, is_locked)).then_some(Unlocked(stored))
     }
 
     /// Whether that key has surely had no lock since.

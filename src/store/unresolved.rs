@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use crate::space::Space;
+use crate::store::cell::Cell;
 use crate::types::WallTime;
 
 #[derive(Default)]
@@ -45,4 +46,9 @@ impl Unresolved {
 #[inline]
 pub(super) fn is_unresolved(key: &[u8], expires_at: Option<WallTime>) -> bool {
     expires_at.is_some_and(WallTime::marks_lock) || Space::of(key).0 == Space::RECORDS
+}
+
+#[inline]
+pub(super) fn is_locked(cell: Option<&Cell>) -> bool {
+    cell.and_then(Cell::expires_at).is_some_and(WallTime::marks_lock)
 }

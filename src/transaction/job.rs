@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::command::CommandError;
 use crate::command::program_error::ProgramError;
-use crate::config::program::{FAILURE_PAUSE, FAILURES_MAX, TIME_PER_KEY, TIMEOUTS_MAX};
+use crate::config::program::{ALLOWANCE_MAX, FAILURE_PAUSE, FAILURES_MAX, TIME_PER_KEY, TIMEOUTS_MAX};
 use crate::message::failure::{Cause, Failure};
 use crate::program::Program;
 use crate::transaction::interface::{ProgramTag, Surroundings};
@@ -116,7 +116,11 @@ impl Job {
         let mut error: CommandError = ProgramError::Contended.into();
         match setback {
             Setback::Conflict => self.company = self.company.max(Company::Related),
-            Setback::Late => self.doublings += 1,
+            Setback::Late => {
+                self.doublings += 1;
+                // A node that is slow for its size, such as a busy one, needs more than a doubling.
+                self.allowance = (4 * self.allowance).min(ALLOWANCE_MAX).max(self.allowance);
+            }
             Setback::Crowded => self.company = Company::None,
             Setback::Failed(cause) => {
                 let lacks_memory = matches!(cause, Cause::OutOfMemory | Cause::DeadCells);

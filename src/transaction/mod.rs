@@ -167,7 +167,7 @@ impl Transactions {
         if progress == Progress::Ended {
             match self.tasks.remove(slot) {
                 Task::Attempt(attempt) => {
-                    attempt.claim.into_iter().for_each(|claim| self.batches.release(&claim))
+                    attempt.claim.into_iter().for_each(|claim| self.batches.release(&claim));
                 }
                 Task::Resolution(resolution) => {
                     self.resolving.insert(resolution.attempt, surroundings.now.after(RESOLVE_PAUSE));

@@ -47,7 +47,9 @@ fn scripts_are_found_through_every_node_after_theirs_has_died() {
     let by_sha = ["EVALSHA", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "0"];
     wait_until("the evaluated script is found", || cluster.resp(1).call(&by_sha) == Reply::Integer(1));
     kill(cluster.nodes[0].child.id(), Signal::KILL);
-    wait_until("the others have noticed", || cluster.links(1) == 1 && cluster.links(2) == 1);
+    wait_until("the others have noticed", || {
+        [1, 2].into_iter().all(|node| cluster.described(node, 0).number("links") == 0)
+    });
     for (number, node) in (0..20).zip([1, 2].into_iter().cycle()) {
         let key = format!("key:{number}");
         let reply = cluster.resp(node).call(&[b"EVALSHA", &sha[..], b"1", key.as_bytes()]);
@@ -84,8 +86,19 @@ fn large_transactions_commit() {
 }
 
 #[test]
+fn scripts_that_are_never_used_again_do_not_fill_a_cluster() {
+    let cluster = Cluster::start_with_options(3, &[&PATIENT[..], &["--memory-max", "16MiB"]].concat());
+    let (mut client, padding) = (cluster.resp(0), "x".repeat(200_000));
+    for number in 0..100 {
+        let script = format!("return {number} --{padding}");
+        assert_eq!(client.call(&["EVAL", &script, "0"]), Reply::Integer(number));
+    }
+    assert_eq!(client.call(&["SET", "key", &padding]), Reply::ok());
+}
+
+#[test]
 fn a_full_cluster_can_be_emptied_by_a_transaction() {
-    let cluster = Cluster::start_with_options(3, &[&PATIENT[..], &["--memory-max", "2MiB"]].concat());
+    let cluster = Cluster::start_with_options(3, &[&PATIENT[..], &["--memory-max", "16MiB"]].concat());
     a_full_store_can_be_emptied(&mut cluster.resp(0));
     wait_until_nothing_is_left(&cluster, 0..3);
 }

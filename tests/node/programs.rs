@@ -288,9 +288,42 @@ fn a_program_publishes_once_and_in_order() {
     messages_follow_the_commit(&mut Client::connect(node.address()), &mut Client::connect(node.address()));
 }
 
+#[test]
+fn the_list_of_clients_shows_who_is_in_a_transaction() {
+    let node = node(|_| {});
+    let (mut queuing, mut other) = (Client::connect(node.address()), Client::connect(node.address()));
+    converse(&mut queuing, &[("MULTI", "+OK"), ("GET a", "+QUEUED"), ("PING", "+QUEUED")]);
+    let Reply::Bulk(list) = other.call(&["CLIENT", "LIST"]) else { panic!("no list") };
+    let list = String::from_utf8(list).unwrap();
+    let lines_with =
+        |words: [&str; 2]| list.lines().filter(|line| words.iter().all(|it| line.contains(it))).count();
+    assert_eq!([[" flags=x ", " multi=2 "], [" flags=N ", " multi=-1 "]].map(lines_with), [1, 1], "{list}");
+}
+
+#[test]
+fn a_script_is_refused_what_a_client_is_refused() {
+    let process = Process::start(&["--value-max", "1KiB"]);
+    converse(
+        &mut Client::connect(process.address),
+        &[
+            ("EVAL|return redis.call('publish', 'news', string.rep('m', 1024))|0", ":0"),
+            ("EVAL|return redis.call('publish', 'news', string.rep('m', 1025))|0", "-ERR"),
+            (
+                "EVAL|return redis.call('publish', string.rep('n', 100000), 'm')|0",
+                "-ERR the name of a channel",
+            ),
+            (
+                "EVAL|return redis.call('at', 'quorum', 'durable', 'set', 'k', 1)|0",
+                "-ERR a script is durable",
+            ),
+            ("EXISTS k", ":0"),
+        ],
+    );
+}
+
 /// At the memory limit a transaction that grows the data is refused as a whole, and one that shrinks them is not.
 pub(crate) fn a_full_store_can_be_emptied(client: &mut Client) {
-    let value = "v".repeat(10_000);
+    let value = "v".repeat(60_000);
     let stored =
         (0..).take_while(|number| client.call(&["SET", &format!("k{number}"), &value]) == Reply::ok());
     assert!(stored.count() > 10);
@@ -303,7 +336,7 @@ pub(crate) fn a_full_store_can_be_emptied(client: &mut Client) {
 
 #[test]
 fn a_full_node_can_be_emptied_by_a_transaction() {
-    let process = Process::start(&["--memory-max", "2MiB"]);
+    let process = Process::start(&["--memory-max", "16MiB"]);
     a_full_store_can_be_emptied(&mut Client::connect(process.address));
 }
 

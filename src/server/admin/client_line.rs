@@ -11,6 +11,7 @@ use crate::protocol::resp::RespVersion;
 use crate::server::admin::tracking::redirection;
 use crate::server::session::Session;
 use crate::server::session::tracking::Tracking;
+use crate::server::session::transaction::Stage;
 
 /// State of a connection that is not in its session.
 pub(crate) struct Traffic {
@@ -39,19 +40,19 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
         session.id,
         text(&session.name)
     );
-    let flags = match (session.is_subscriber(), session.tracking() != Tracking::Off) {
-        (false, false) => "N",
-        (false, true) => "t",
-        (true, false) => "P",
-        (true, true) => "Pt",
-    };
+    let queuing = session.transaction.as_ref().filter(|_| session.stage() == Stage::Queuing);
+    let multi = queuing.map_or(-1, |transaction| transaction.program.commands.len() as i64);
+    let marks =
+        [(session.is_subscriber(), 'P'), (multi >= 0, 'x'), (session.tracking() != Tracking::Off, 't')];
+    let flags: String = marks.into_iter().filter_map(|(is_set, mark)| is_set.then_some(mark)).collect();
+    let flags = if flags.is_empty() { "N" } else { &flags };
     let [sub, psub, ssub] = session.subscriptions();
     let events = if *output_bytes > 0 { "rw" } else { "r" };
     // Writing to a string cannot fail.
     let _ = write!(line, " flags={flags} db={}", session.database().number());
     let _ = write!(
         line,
-        " sub={sub} psub={psub} ssub={ssub} multi=-1 qbuf={input_bytes} qbuf-free=0 \
+        " sub={sub} psub={psub} ssub={ssub} multi={multi} qbuf={input_bytes} qbuf-free=0 \
          argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={output_bytes} oll=0 omem={} tot-mem={} events={events}",
         traffic.output_held_bytes, traffic.held_bytes
     );

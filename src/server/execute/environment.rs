@@ -1,7 +1,7 @@
 //! What a program gets from the node on which it is evaluated: limits, scripts, users, and a clock.
 //!
-//! Invariant: a program's time is the time in which its thread has run. A node that is suspended, or that waits for a
-//! core, does not make a program fail.
+//! Invariant: a program is past its time only if its thread has run for a quarter of it. So a node that was suspended
+//! does not make a program fail, and one that shares its core still ends a program before others give up on it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,7 +88,7 @@ impl Environment for Node<'_> {
             return None;
         }
         let since = *self.thread_started.get_or_insert_with(thread_time);
-        let is_over = self.elapsed > self.allowed && thread_time() - since > self.allowed;
+        let is_over = self.elapsed > self.allowed && thread_time() - since > self.allowed / 4;
         is_over.then_some(self.allowed.as_millis() as u64)
     }
 

@@ -31,8 +31,7 @@ use crate::server::net::output::Output;
 use crate::server::session::Session;
 use crate::server::session::transaction::{Stage, Transaction, Watched};
 use crate::space::Space;
-use crate::store::locked_shards::LockedShards;
-use crate::store::{LiveCell, OutOfMemory};
+use crate::store::{LiveCell, LockedShards, OutOfMemory};
 use crate::types::{KeyHash, WallTime};
 
 const SCRIPT_HELP: &[&str] = &[
@@ -108,7 +107,7 @@ pub(crate) fn run(
         ProgramCommand::Discard if session.stage() == Stage::Queuing => session.end_transaction(),
         ProgramCommand::Discard => return Err(ProgramError::NoTransaction("DISCARD").into()),
         ProgramCommand::Unwatch => {
-            session.transaction.iter_mut().for_each(|transaction| transaction.unwatch())
+            session.transaction.iter_mut().for_each(|transaction| transaction.unwatch());
         }
         ProgramCommand::Watch => {
             let mut words = Words::default();

@@ -91,7 +91,7 @@ impl Attempt {
     pub(super) fn answer(&mut self, place: usize, answer: Result<Answer<'_>, Failure>) {
         self.window.note_answer();
         match (self.phase, answer) {
-            (Phase::Gathering, answer) => self.note_gathered(place, answer),
+            (Phase::Gathering, answer) => self.note_gathered(place, &answer),
             (Phase::Validating, Ok(answer)) => self.validate(place, &answer),
             (Phase::Committing, Ok(Answer::Done)) => {}
             (Phase::Committing, Ok(_)) => self.set_back(Setback::Late),
@@ -108,14 +108,14 @@ impl Attempt {
             }
             (Phase::Unlocking | Phase::Applying, Ok(Answer::Released(_))) => {}
             (Phase::New | Phase::Unlocking | Phase::Applying | Phase::InDoubt(_), _) => {
-                self.leaves_locks = true
+                self.leaves_locks = true;
             }
         }
     }
 
-    fn note_gathered(&mut self, place: usize, answer: Result<Answer<'_>, Failure>) {
+    fn note_gathered(&mut self, place: usize, answer: &Result<Answer<'_>, Failure>) {
         let key = &mut self.keys.all[place];
-        match answer {
+        match *answer {
             Ok(Answer::Found { seen, kept, value }) => {
                 (key.seen, key.value, key.locking) = (Some(kept), owned(value), Locking::No);
                 self.check_watches(place, seen, kept);
@@ -277,6 +277,12 @@ impl Attempt {
         if self.phase == Phase::Applying {
             sink.counts.attempts_committed += 1;
             sink.outputs.extend(self.id.as_ref().filter(|_| !leaves_locks).map(forget));
+        }
+        // After the deadline others remove its locks, which then looks like a conflict.
+        if self.setback == Some(Setback::Conflict)
+            && self.id.is_some_and(|id| surroundings.wall > id.deadline)
+        {
+            self.setback = Some(Setback::Late);
         }
         let is_conflict = matches!(self.setback, Some(Setback::Conflict | Setback::Late));
         sink.counts.attempts_conflicting += u64::from(is_conflict && self.id.is_some());

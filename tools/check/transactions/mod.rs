@@ -163,7 +163,7 @@ impl Recording<'_> {
         match lists::read_all(&mut self.reader, deadline) {
             Some(read) => self.history.push(read),
             None => {
-                doubts.push(format!("the lists could not be read at the end: {}", self.reader.last_error))
+                doubts.push(format!("the lists could not be read at the end: {}", self.reader.last_error));
             }
         }
         match transfers::settle(&self.transfers, &mut self.reader, deadline) {

@@ -168,7 +168,7 @@ fn msetex_replaces_all_values_or_none_whatever_the_memory() {
     let bounds = Bounds { now: NOW, key_bytes_max: 1, value_bytes_max: 9_000, space: Default::default() };
     let (mut random, mut model, mut outcomes) = (fastrand::Rng::with_seed(7), BTreeMap::new(), [0, 0]);
     for _ in 0..2_000 {
-        let pair = |_| (vec![random.u8(b'a'..b'i')], vec![random.u8(b'a'..b'z'); random.usize(1..2_500)]);
+        let pair = |_| (vec![random.u8(b'a'..b'i')], vec![random.u8(b'a'..=b'y'); random.usize(1..2_500)]);
         let pairs: Vec<Pair> = (0..4).map(pair).collect();
         let words = pairs.iter().map(|(key, value)| [b" ", &key[..], b" ", value].concat());
         let line = [b"MSETEX 4", &words.collect::<Vec<_>>().concat()[..], b"\r\n"].concat();

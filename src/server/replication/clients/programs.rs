@@ -15,7 +15,9 @@ use crate::command::spec::{ProgramCommand, Subject, entry, find};
 use crate::command::update::SetReply;
 use crate::command::words::Words;
 use crate::command::{CommandError, Dialect, Update};
-use crate::config::program::{EVALUATED_SCRIPT_LIFETIME, LOADED_SCRIPTS_MAX};
+use crate::config::program::{
+    EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE, LOADED_SCRIPTS_MAX,
+};
 use crate::message::failure::{Cause, Failure};
 use crate::message::topology::ProtocolVersions;
 use crate::message::{Condition, ExpiryChange};
@@ -60,6 +62,7 @@ pub(crate) struct Programs {
     last_number: Option<Version>,
     /// Number of scans in progress for programs.
     listings: usize,
+    offered: Offered,
 }
 
 impl Dispatcher<'_, '_> {
@@ -154,7 +157,7 @@ impl Dispatcher<'_, '_> {
             dialect: given.dialect,
             read: None,
         };
-        spread_scripts(&program, self.operations, &self.engine.shared);
+        self.programs.offered.spread_scripts(&program, self.operations, &self.engine.shared);
         let tag = ProgramTag(self.programs.clients.insert(reply_to));
         self.programs.with(self.operations, &self.engine.shared, |transactions, surroundings| {
             transactions.begin(tag, program, surroundings);
@@ -163,28 +166,52 @@ impl Dispatcher<'_, '_> {
     }
 }
 
-/// Keeps the scripts of EVAL commands that are new to this node, and lets other nodes find them for a while: clients
-/// go on with EVALSHA, perhaps on another connection. Nothing waits for that.
-fn spread_scripts(program: &Program, operations: &mut Operations, shared: &Shared) {
-    for command in program.commands.iter() {
-        let subject = command.get(0).and_then(find).map(|id| entry(id).subject);
-        let Some(Subject::Program(ProgramCommand::Eval { by_sha: false, .. })) = subject else { continue };
-        let (evaluator, node) = operations.outbox.evaluation.parts();
-        let is_new = node.script(Sha::of(&command[1])).is_none();
-        let new = is_new.then(|| compile(&mut evaluator.interpreter, &command[1]).ok()).flatten();
-        new.iter().for_each(|script| node.keep_script(script));
-        if let Some(script) = new.filter(|_| shared.store.counts(Space::SCRIPTS).cells < LOADED_SCRIPTS_MAX) {
-            let expiry = ExpiryChange::At(program.setting.now.after(EVALUATED_SCRIPT_LIFETIME));
-            let (value, condition, reply) = (script.source(), Condition::Absent, SetReply::Flag);
-            let change = encode(&Update::Set { value, condition, equal_to: None, expiry, reply }, false);
-            propose(
-                operations,
-                &shared.store,
-                Waiting::Comparison,
-                (&key_of(script.sha()), change),
-                false,
-                true,
-            );
+/// The bytes of scripts that a worker has offered to other nodes. They are not evicted, so they are bounded.
+#[derive(Default)]
+struct Offered {
+    bytes: u64,
+    until: Timestamp,
+}
+
+impl Offered {
+    fn admits(&mut self, bytes: usize, now: Timestamp, store: &Store) -> bool {
+        if now >= self.until {
+            *self = Self { bytes: 0, until: now.after(EVALUATED_SCRIPT_LIFETIME) };
+        }
+        let share = store.memory_bytes_max().map_or(u64::MAX, |bytes| bytes / EVALUATED_SCRIPT_SHARE);
+        let admits = self.bytes + bytes as u64 <= share.min(EVALUATED_SCRIPT_BYTES_MAX)
+            && store.counts(Space::SCRIPTS).cells < LOADED_SCRIPTS_MAX;
+        self.bytes += if admits { bytes as u64 } else { 0 };
+        admits
+    }
+
+    /// Keeps the scripts of EVAL commands that are new to this node, and lets other nodes find them for a while: clients
+    /// go on with EVALSHA, perhaps on another connection. Nothing waits for that.
+    fn spread_scripts(&mut self, program: &Program, operations: &mut Operations, shared: &Shared) {
+        for command in program.commands.iter() {
+            let subject = command.get(0).and_then(find).map(|id| entry(id).subject);
+            let Some(Subject::Program(ProgramCommand::Eval { by_sha: false, .. })) = subject else {
+                continue;
+            };
+            let (evaluator, node) = operations.outbox.evaluation.parts();
+            let is_new = node.script(Sha::of(&command[1])).is_none();
+            let new = is_new.then(|| compile(&mut evaluator.interpreter, &command[1]).ok()).flatten();
+            new.iter().for_each(|script| node.keep_script(script));
+            let now = operations.turn_at;
+            if let Some(script) = new.filter(|script| self.admits(script.source().len(), now, &shared.store))
+            {
+                let expiry = ExpiryChange::At(program.setting.now.after(EVALUATED_SCRIPT_LIFETIME));
+                let (value, condition, reply) = (script.source(), Condition::Absent, SetReply::Flag);
+                let change = encode(&Update::Set { value, condition, equal_to: None, expiry, reply }, false);
+                propose(
+                    operations,
+                    &shared.store,
+                    Waiting::Comparison,
+                    (&key_of(script.sha()), change),
+                    false,
+                    true,
+                );
+            }
         }
     }
 }

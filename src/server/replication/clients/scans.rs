@@ -315,7 +315,7 @@ impl ClusterScans {
             now.nanos_since(task.since) > u64::from(operations.coordinator.timeout_ms()) * 1_000_000;
         match task.page_in_progress.conclude(&operations.view, accept_majority, wall) {
             Some(Ok(page)) if !task.waits_for_locks(&page) => {
-                self.take_page(operations, shared, slot, &page, now)
+                self.take_page(operations, shared, slot, &page, now);
             }
             Some(Ok(_)) if overdue => self.refuse(operations, slot, ScanEnd::Locked),
             // Most locks are gone after one more round trip. Others are looked for at each tick.

@@ -157,9 +157,9 @@ fn nodes_that_all_end_in_the_middle_of_a_write_have_lost_nothing() {
         let loses_power = cluster.layout.durability == Durability::Always;
         for node in 0..3 {
             if loses_power {
-                cluster.cut_power(node)
+                cluster.cut_power(node);
             } else {
-                cluster.kill(node)
+                cluster.kill(node);
             }
             let log = cluster.directory(node).join("values/log-00000001");
             let mut bytes = std::fs::read(&log).expect("it has a log");

@@ -135,7 +135,7 @@ fn a_write_that_may_have_been_applied_before_a_flush_is_not_sent_again() {
         let before = stage.read(view(n0, &[n1]), KEY, 0);
         println!("a flush");
         stage.stores.iter().for_each(|store| {
-            _ = store.flush_replica(annulus::space::Spaces::DATABASES, WallTime(WALL.0 + 1))
+            _ = store.flush_replica(annulus::space::Spaces::DATABASES, WallTime(WALL.0 + 1));
         });
         let mut flushed = view(FAR, &replicas());
         (flushed.epoch, flushed.flushed, stage.epoch) = (Epoch(2), Epoch(2), Epoch(2));

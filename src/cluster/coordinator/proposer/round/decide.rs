@@ -18,6 +18,7 @@ use crate::message::Reply;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{Cell, Content, Kind, Proposed, Rank, Room, Summary};
 use crate::seeded_bug::seeded_bug;
+use crate::types::Version;
 
 impl Proposer {
     /// Decides the new cell after a majority has promised the ballot. If it `promises_next`, the promise came with the
@@ -39,12 +40,7 @@ impl Proposer {
                 let replies = own.replies.clone();
                 return self.accept(None, replies, env);
             }
-            // The ballot may have been promised long before the change, and what was accepted under it, a removal, may
-            // have been collected since.
-            let collected =
-                top.is_none() && first.version.stamp.wall().after(env.config.timeout) <= env.clock.wall();
-            seeded_bug!(CollectedAttemptRepeated => let collected = false);
-            if collected || top.is_some_and(|top| top > first.version) {
+            if is_undecidable(first.version, top, env) {
                 return self.give_up(env);
             }
         }
@@ -336,4 +332,13 @@ impl Proposer {
             env.out.emit(Effect::Reply { client: front.client, outcome: Err(failure) });
         }
     }
+}
+
+/// Whether it can no longer be told if the attempt with version `first` took effect. The key has version `top`.
+fn is_undecidable<O: Effects>(first: Version, top: Option<Version>, env: &mut Env<'_, O>) -> bool {
+    // The ballot may have been promised long before the change, and what was accepted under it, a removal, may
+    // have been collected since.
+    let collected = top.is_none() && first.stamp.wall().after(env.config.timeout) <= env.clock.wall();
+    seeded_bug!(CollectedAttemptRepeated => let collected = false);
+    collected || top.is_some_and(|top| top > first)
 }
