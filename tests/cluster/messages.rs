@@ -98,9 +98,14 @@ fn channels_and_rules_about_databases_are_refused_until_the_cluster_is_upgraded(
     }
     cluster.restart(0);
     let mut client = cluster.resp(0);
-    for line in
-        ["SUBSCRIBE c", "PUBLISH c m", "PUBSUB NUMPAT", "ACL SETUSER a db=1", "ACL SETUSER a (resetdbs)"]
-    {
+    for line in [
+        "SUBSCRIBE c",
+        "PUBLISH c m",
+        "PUBSUB NUMPAT",
+        "ACL SETUSER a db=1",
+        "ACL SETUSER a (resetdbs)",
+        "ACL SETUSER a +GETV",
+    ] {
         let error = client.call(&line.split(' ').collect::<Vec<_>>()).error();
         assert!(error.contains("version 15"), "{line}: {error}");
     }

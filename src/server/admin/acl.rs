@@ -116,7 +116,7 @@ pub(super) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
             if name.contains(|c: char| c.is_ascii_whitespace() || c == '\0') {
                 return Err(CommandError::User(UserError::Name));
             }
-            if rules.iter().any(|rule| limits_databases(rule)) {
+            if rules.iter().any(|rule| limits_databases(rule) || names_versioned_command(rule)) {
                 context.engine.check_channels()?;
             }
             // ACL LIST shows this rule, here as in Redis, and it changes nothing.
@@ -288,4 +288,14 @@ fn log(engine: &Engine, argument: Option<&[u8]>) -> Result<Reply<'static>, Comma
         ])
     };
     Ok(Reply::array(users.refusals().iter().take(count).map(describe)))
+}
+
+/// Whether a word of ACL SETUSER names a command for versions. A node of an earlier release could not read that user.
+fn names_versioned_command(word: &str) -> bool {
+    let is_named = |rule: &str| {
+        let name =
+            rule.trim_matches(['(', ')']).strip_prefix(['+', '-']).and_then(|name| name.split('|').next());
+        name.is_some_and(|name| ["getv", "setv", "delv"].iter().any(|own| name.eq_ignore_ascii_case(own)))
+    };
+    !word.starts_with(['>', '<']) && word.split(' ').any(is_named)
 }
