@@ -21,6 +21,7 @@ use super::cluster::{Cluster, Verdict};
 use super::connection::Connection;
 use super::invariants::{self, AGREED, CHAIN, CONTENDED, EXPIRING, KEYS, LIST, MIXED, Scan, WIDE};
 use super::system::OUTSIDE;
+use super::transactions::{self, Transactions};
 
 /// The clients with even numbers speak the native protocol, and the others RESP, whose replies have no versions.
 const CLIENTS: u32 = 8;
@@ -35,6 +36,7 @@ pub(crate) struct Clients {
     pub(crate) are_durable: bool,
     history: RefCell<History>,
     pub(crate) scans: RefCell<Vec<Scan>>,
+    pub(crate) transactions: Transactions,
     last_value: Cell<u64>,
     stops: Cell<bool>,
     threads: RefCell<Vec<Handle>>,
@@ -43,21 +45,26 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Starts the clients, and one more that scans the keys.
+    /// Starts the clients, one more that scans the keys, and those that send transactions.
     pub(crate) fn start(cluster: &Rc<Cluster>, are_durable: bool) -> Rc<Self> {
         let clients = Rc::new(Self {
             cluster: Rc::clone(cluster),
             are_durable,
             history: RefCell::default(),
             scans: RefCell::default(),
+            transactions: Transactions::new(cluster, are_durable),
             last_value: Cell::new(0),
             stops: Cell::new(false),
             threads: RefCell::default(),
             outcomes: Cell::default(),
         });
-        for client in 0..=CLIENTS {
+        for client in 0..=CLIENTS + transactions::CLIENTS {
             let own = Rc::clone(&clients);
-            let work = move || if client == CLIENTS { own.scan() } else { own.work(client) };
+            let work = move || match client {
+                ..CLIENTS => own.work(client),
+                CLIENTS => own.scan(),
+                _ => own.transact(client),
+            };
             clients.threads.borrow_mut().push(cluster.system.start(OUTSIDE, work));
         }
         clients
@@ -82,14 +89,20 @@ impl Clients {
             };
             self.cluster.wait_until("a healthy cluster serves every key", || matches!(read(), Ok(true)))?;
         }
-        invariants::judge(&self.history.borrow(), &self.scans.borrow())
+        let undecided = self.transactions.judge()?;
+        Ok(undecided + invariants::judge(&self.history.borrow(), &self.scans.borrow())?)
     }
 
-    /// Sends `FLUSHALL`, which the history has as a removal of each key. Returns whether it was done.
+    /// Sends `FLUSHALL` or `FLUSHDB`, which the history has as a removal of each key. Returns whether it was done.
     pub(crate) fn flush(&self, node: usize) -> bool {
         let Ok(mut open) = Connection::resp(&self.cluster.system, node) else { return false };
         let removals: Vec<_> = KEYS.map(|key| (Key(key), Invocation::remove())).collect();
-        let send = || Ok(self.outcomes_of(open.call(&["FLUSHALL"])?, &removals));
+        let command = if fastrand::bool() { "FLUSHALL" } else { "FLUSHDB" };
+        let send = || {
+            let (began, reply) = (self.now(), open.call(&[command]));
+            self.transactions.note_flush(began, reply.as_ref().ok());
+            Ok(self.outcomes_of(reply?, &removals))
+        };
         matches!(self.record(CLIENTS, Level::Linearizable, &removals, send), Ok(true))
     }
 
@@ -99,9 +112,27 @@ impl Clients {
 
     /// Sleeps until the next of the moments at which all clients wake, so that their operations overlap.
     fn rest(&self) {
+        self.sleep_into_work(800);
+    }
+
+    /// Sleeps until at most so many microseconds after the clients next wake.
+    pub(crate) fn sleep_into_work(&self, within_us: u64) {
         let period_us = 200_000;
-        let pause_us = period_us - self.now() / 1_000 % period_us + fastrand::u64(..800);
+        let pause_us = period_us - self.now() / 1_000 % period_us + fastrand::u64(..within_us);
         self.cluster.system.sleep(Duration::from_micros(pause_us));
+    }
+
+    fn transact(&self, client: u32) {
+        let mut connection = None;
+        while !self.stops.get() {
+            self.rest();
+            connection =
+                connection.or_else(|| Connection::resp(&self.cluster.system, self.cluster.any_member()).ok());
+            let Some(open) = &mut connection else { continue };
+            if !(0..fastrand::u8(1..=2)).all(|_| self.transactions.send_any(ClientId(client), open)) {
+                connection = None;
+            }
+        }
     }
 
     fn work(&self, client: u32) {
@@ -284,12 +315,6 @@ impl Clients {
 
     /// What a RESP reply says about each key of its request.
     fn outcomes_of(&self, reply: RespReply, asks: &[(Key, Invocation)]) -> Vec<ObservedOutcome> {
-        // The last one answers a flush through a node that has just left.
-        let is_refusal = |text: &str| {
-            ["UNAVAILABLE", "OVERLOADED", "OOM", "LOADING", "ERR stale incarnation"]
-                .iter()
-                .any(|it| text.starts_with(it))
-        };
         let replies = if let RespReply::List(replies) = reply { replies } else { vec![reply; asks.len()] };
         let outcome = |(reply, &(_, ask)): (RespReply, &(Key, Invocation))| {
             let answer = match (reply, ask) {
@@ -311,6 +336,14 @@ impl Clients {
         };
         replies.into_iter().zip(asks).map(outcome).collect()
     }
+}
+
+/// Whether an error says that nothing was changed.
+pub(crate) fn is_refusal(text: &str) -> bool {
+    // The last one answers a flush through a node that has just left.
+    ["UNAVAILABLE", "OVERLOADED", "OOM", "LOADING", "ERR stale incarnation"]
+        .iter()
+        .any(|it| text.starts_with(it))
 }
 
 fn name_of(key: Key) -> String {

@@ -85,8 +85,13 @@ impl Connection {
 
     /// Sends a RESP command, and returns its reply.
     pub(crate) fn call(&mut self, command: &[&str]) -> io::Result<Reply> {
-        self.send(&request(command))?;
+        self.post(&[command])?;
         self.reply()
+    }
+
+    /// Sends RESP commands at once, and does not wait for their replies.
+    pub(crate) fn post(&self, commands: &[&[&str]]) -> io::Result<()> {
+        self.send(&commands.iter().flat_map(|command| request(*command)).collect::<Vec<u8>>())
     }
 
     /// Returns the next reply or published message.
@@ -102,7 +107,7 @@ impl Connection {
             (b'+', _) => Reply::Simple(text),
             (b'-', _) => Reply::Error(text),
             (b':', Ok(number)) => Reply::Integer(number),
-            (b'$', Ok(-1)) => Reply::Null,
+            (b'$' | b'*', Ok(-1)) => Reply::Null,
             (b'$', Ok(length)) => Reply::Bulk(self.take(length as usize + 2)?[..length as usize].to_vec()),
             (b'*', Ok(count)) => Reply::List((0..count).map(|_| self.reply()).collect::<Result<_, _>>()?),
             _ => panic!("{line:?} is no reply"),

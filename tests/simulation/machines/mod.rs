@@ -1,8 +1,8 @@
 //! Whole nodes on simulated machines. The code under test is everything between a client's bytes and the disk: the
 //! start, the workers, the control thread and the saver.
 //!
-//! `system`, `cluster`, `connection`, `clients`, `faults` and `operator` are the machinery, and `invariants` judges a
-//! run. `scenarios` has the tests.
+//! `system`, `cluster`, `connection`, `clients`, `transactions`, `faults` and `operator` are the machinery,
+//! and `invariants` judges a run. `scenarios` has the tests.
 
 mod clients;
 mod cluster;
@@ -12,6 +12,7 @@ mod invariants;
 mod operator;
 mod scenarios;
 mod system;
+mod transactions;
 
 use std::fmt;
 use std::rc::{Rc, Weak};

@@ -9,6 +9,7 @@ use support::harness::Reply;
 use crate::machines::clients::Clients;
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::faults::{Fault, Faults};
+use crate::machines::transactions::wait_until_resolved;
 use crate::machines::{operator, simulate};
 use crate::seeds::{Total, cpu_seconds, fixed_and_fresh, hold, many, number_in_environment};
 
@@ -21,6 +22,9 @@ const FAULTS_MS: u64 = 8_000;
 struct Count {
     /// Operations that were done, refused, and of unknown outcome.
     outcomes: [u64; 3],
+    /// The same for the clients that send transactions, and the attempts that other nodes had to resolve.
+    transactions: [u64; 3],
+    resolved: u64,
     faults: [u64; Fault::ALL.len()],
     undecided: u64,
     /// Writes that a loss of power has undone, values that were evicted, and values that did not fit.
@@ -40,7 +44,9 @@ impl Total for Count {
     fn add(&mut self, other: &Self) {
         let pairs =
             self.outcomes.iter_mut().zip(other.outcomes).chain(self.faults.iter_mut().zip(other.faults));
+        let pairs = pairs.chain(self.transactions.iter_mut().zip(other.transactions));
         pairs.for_each(|(sum, more)| *sum += more);
+        self.resolved += other.resolved;
         self.undecided += other.undecided;
         self.lost_writes += other.lost_writes;
         self.evicted += other.evicted;
@@ -111,6 +117,10 @@ fn inject_faults(cluster: &Rc<Cluster>, clients: &Rc<Clients>, count: &Rc<RefCel
             cluster.layout.memory_bytes_max.iter().for_each(|_| overfill(cluster, &count));
             return Ok(());
         }
+        // Otherwise few faults would begin in the middle of a transaction.
+        if fastrand::bool() {
+            clients.sleep_into_work(4_000);
+        }
         // Every run has a node that is killed or loses power.
         let mut kinds = if place == 0 { &[Fault::Kill, Fault::PowerLoss] } else { Fault::ALL };
         for _ in 0..3 {
@@ -151,6 +161,9 @@ fn suffer(cluster: &Rc<Cluster>) -> Verdict<Count> {
             return Err(format!("a healthy cluster takes no write at `all` through n{node} for ten seconds"));
         }
     }
+    wait_until_resolved(cluster)?;
+    count.resolved =
+        cluster.members().into_iter().filter_map(|node| cluster.info(node, "transactions_resolved")).sum();
     if fastrand::u8(..8) == 0 {
         let is_collected = |node| cluster.info(node, "dead_cells") == Some(0);
         cluster.wait_until("replicas agree, and have dropped their dead cells", || {
@@ -162,6 +175,7 @@ fn suffer(cluster: &Rc<Cluster>) -> Verdict<Count> {
     let state = cluster.system.state.borrow();
     Ok(Count {
         outcomes: clients.outcomes.get(),
+        transactions: clients.transactions.outcomes(),
         scans: clients.scans.borrow().len() as u64,
         undecided,
         lost_writes: state.machines.iter().map(|machine| machine.disk.lost_writes).sum(),
@@ -184,6 +198,8 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
     });
     let Count {
         outcomes: [done, refused, unknown],
+        transactions,
+        resolved,
         faults,
         undecided,
         lost_writes,
@@ -203,16 +219,22 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
          {:.1} seeds a core-second",
         seeds as f64 / (cpu_seconds() - started)
     );
+    println!("transactions done, refused and unknown: {transactions:?}; {resolved} attempts resolved");
     println!("faults: {:?}", Fault::ALL.iter().zip(faults).collect::<Vec<_>>());
     assert!(
         faults
             .iter()
-            .chain(&[refused, unknown, evicted, too_large, revoked, collected, scans])
+            .chain(&[refused, unknown, evicted, too_large, revoked, collected, scans, resolved])
+            .chain(&transactions)
             .all(|count| *count > 0),
         "{count:?}"
     );
     assert!(
         done > 3 * (refused + unknown) && done > 300 * seeds && undecided <= 1 + seeds / 100,
+        "{count:?}"
+    );
+    assert!(
+        transactions[0] > 2 * (transactions[1] + transactions[2]) && transactions[0] > 80 * seeds,
         "{count:?}"
     );
 }
