@@ -1,7 +1,7 @@
 //! Whole nodes on simulated machines. The code under test is everything between a client's bytes and the disk: the
 //! start, the workers, the control thread and the saver.
 //!
-//! `system`, `cluster`, `connection`, `clients`, `transactions`, `faults` and `operator` are the machinery,
+//! `system`, `cluster`, `connection`, `clients`, `transactions`, `faults`, `traps` and `operator` are the machinery,
 //! and `invariants` judges a run. `scenarios` has the tests.
 
 mod clients;
@@ -13,6 +13,7 @@ mod operator;
 mod scenarios;
 mod system;
 mod transactions;
+mod traps;
 
 use std::fmt;
 use std::rc::{Rc, Weak};

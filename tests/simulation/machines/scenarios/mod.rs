@@ -11,6 +11,7 @@ mod power;
 mod random;
 mod ring;
 mod starts;
+mod transactions;
 mod zones;
 
 use std::rc::Rc;

@@ -40,7 +40,24 @@ enum Segment {
     Bytes(Vec<u8>),
     End,
     Reset,
+    /// What follows waits until the scenario releases it.
+    Barrier,
 }
+
+/// What happens to the bytes of one write.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fate {
+    Passes,
+    /// They wait for [`Network::release`], and so does all that follows them on their connection.
+    Held,
+    /// They are held, and their sender is told that the connection has failed.
+    Stranded,
+    /// Their connection is reset.
+    Lost,
+}
+
+/// Decides the fate of what one node writes to another.
+pub(crate) type Filter = Box<dyn FnMut(MachineId, MachineId, &[u8]) -> Fate>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Phase {
@@ -72,6 +89,12 @@ struct Socket {
     waiter: Option<Handle>,
 }
 
+impl Socket {
+    fn is_held(&self) -> bool {
+        self.sent.iter().any(|(_, segment)| matches!(segment, Segment::Barrier))
+    }
+}
+
 #[derive(Default)]
 struct Poll {
     events: Vec<Event>,
@@ -88,6 +111,7 @@ pub(crate) struct Network {
     pub(crate) delay_max: [Duration; OUTSIDE + 1],
     /// A hash of the beginning of everything that was sent, and of its time.
     pub(crate) digest: u64,
+    pub(crate) filter: Option<Filter>,
     /// The bytes that a connection holds in one direction.
     window_bytes: usize,
     sockets: Vec<Socket>,
@@ -103,6 +127,7 @@ impl Network {
             cuts: Default::default(),
             delay_max: [Duration::from_micros(300); OUTSIDE + 1],
             digest: 0,
+            filter: None,
             window_bytes: 1 << fastrand::u32(11..20),
             sockets: Vec::new(),
             listeners: BTreeMap::new(),
@@ -120,6 +145,35 @@ impl Network {
                 ends.into_iter().flatten().for_each(|end| self.fail(end, ErrorKind::ConnectionReset));
             }
         }
+    }
+
+    /// Lets everything go on that the filter has held.
+    pub(crate) fn release(&mut self, around: &mut Around<'_>) {
+        for (socket, own) in self.sockets.iter_mut().enumerate().filter(|(_, own)| own.is_held()) {
+            own.sent.retain(|(_, segment)| !matches!(segment, Segment::Barrier));
+            around.agenda.plan(around.agenda.now, Due::Segments(socket));
+        }
+    }
+
+    /// Asks the filter about `bytes` that are about to be sent, and does what it says.
+    fn apply_filter(&mut self, socket: Handle, bytes: &[u8], around: &mut Around<'_>) -> io::Result<()> {
+        let Socket { machine, peer: Some(peer), .. } = self.sockets[socket] else { return Ok(()) };
+        let to = self.sockets[peer].machine;
+        let filter = self.filter.as_mut().filter(|_| machine != OUTSIDE && to != OUTSIDE);
+        match filter.map_or(Fate::Passes, |filter| filter(machine, to, bytes)) {
+            Fate::Passes => {}
+            Fate::Held => self.send(socket, Segment::Barrier, around),
+            Fate::Stranded => {
+                [socket, peer].into_iter().for_each(|end| self.send(end, Segment::Barrier, around));
+                self.sockets[socket].phase = Phase::Failed(ErrorKind::ConnectionReset);
+                self.notify(socket);
+            }
+            Fate::Lost => {
+                [socket, peer].into_iter().for_each(|end| self.fail(end, ErrorKind::ConnectionReset));
+                return Err(ErrorKind::ConnectionReset.into());
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn new_poll(&mut self) -> Handle {
@@ -240,6 +294,7 @@ impl Network {
         }
         self.digest =
             xxh3_64_with_seed(&bytes[..count.min(200)], self.digest ^ around.agenda.now.as_nanos() as u64);
+        self.apply_filter(socket, &bytes, around)?;
         // Now and then a message arrives in two parts.
         let rest = bytes.split_off(if fastrand::u8(..16) == 0 { fastrand::usize(1..=count) } else { count });
         for bytes in [bytes, rest].into_iter().filter(|bytes| !bytes.is_empty()) {
@@ -267,6 +322,7 @@ impl Network {
             Phase::Open if !around.machines[own.machine].is_off => {
                 self.send(socket, if has_unread { Segment::Reset } else { Segment::End }, around);
             }
+            Phase::Failed(_) if own.is_held() => {}
             _ => own.sent.clear(),
         }
         connections.into_iter().for_each(|connection| self.close(connection, around));
@@ -276,7 +332,8 @@ impl Network {
     pub(super) fn deliver(&mut self, socket: Handle, around: &mut Around<'_>) {
         let now = around.agenda.now;
         while let Socket { sent, machine, address: Some(address), .. } = &mut self.sockets[socket]
-            && let Some(&(due, _)) = sent.front()
+            && let Some(&(due, ref first)) = sent.front()
+            && !matches!(first, Segment::Barrier)
         {
             let to = machine_of(*address);
             if due > now {
