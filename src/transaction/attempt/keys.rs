@@ -119,13 +119,11 @@ impl Source for View<'_> {
         }
         self.used.push(place);
         let key = &self.keys.all[place];
-        // The read or the lock has decided whether a stored value has expired.
+        // The read or the lock has decided whether a stored value has expired. What an earlier program has written is
+        // live: the attempt stores it, and a proposer whose clock is behind would return it after it was found expired.
         let (version, found) = match &key.new {
             None => (key.seen.map(|seen| seen.version).unwrap_or_default(), lent(&key.value)),
-            Some(new) => (
-                Version::last_of(Stamp::at(self.now)),
-                lent(new).filter(|(_, expires_at)| expires_at.is_none_or(|at| at > self.now)),
-            ),
+            Some(new) => (Version::last_of(Stamp::at(self.now)), lent(new)),
         };
         found.map(|(value, expires_at)| Current { version, expires_at, value })
     }

@@ -139,3 +139,21 @@ fn list_a_locked_key(cluster: &Rc<Cluster>) -> Verdict {
 fn a_scan_waits_for_a_lock() {
     Scenario(Layout::default(), list_a_locked_key).holds();
 }
+
+/// Two scripts wait behind a third, and then share an attempt. The first writes a value that has expired by the time of
+/// the second. The attempt stores that value, and a proposer whose clock is behind would return it afterwards.
+fn expire_within_an_attempt(cluster: &Rc<Cluster>) -> Verdict {
+    let pair = Pair::on(cluster)?;
+    let stopped = pair.stop_before(INCREMENT_BOTH, Asks::Lock)?;
+    let _writer = pair.post("return redis.call('SET', KEYS[1], 'v', 'PX', 10)")?;
+    cluster.sleep_ms(30);
+    let mut reader = pair.post("return redis.call('GET', KEYS[1])")?;
+    cluster.sleep_ms(5);
+    stopped.finish();
+    ensure(reader.reply().ok() == Some(Reply::bulk("v")), "a value is found expired before it is stored")
+}
+
+#[test]
+fn no_value_expires_between_the_scripts_of_one_attempt() {
+    Scenario(one_replica(), expire_within_an_attempt).holds();
+}
