@@ -243,19 +243,21 @@ impl Attempt {
         };
         let growth =
             keys.iter().map(Key::sizes).map(|(before, after)| after as i64 - before as i64).sum::<i64>();
-        // One node may hold all keys.
+        let locked = keys.iter().filter(|key| key.locking == Locking::Held);
+        let record =
+            Record(locked.map(|key| (Blob(&key.key), key.new.as_ref().map(lent).map(value_of))).collect());
+        let record = record.encode();
+        // One node may hold all keys, and the record too, which stays until they have their new values.
+        let needed = growth + record.len() as i64;
         let lacks_room = |key: &Key| {
             let (before, after) = key.sizes();
-            after > before && key.room_bytes.is_some_and(|room| i64::from(room) < before as i64 + growth)
+            after > before && key.room_bytes.is_some_and(|room| i64::from(room) < before as i64 + needed)
         };
         if growth > 0 && keys.iter().any(lacks_room) {
             self.set_back(Setback::Failed(Cause::OutOfMemory));
             return self.release(Phase::Unlocking);
         }
-        let locked = keys.iter().filter(|key| key.locking == Locking::Held);
-        let record =
-            Record(locked.map(|key| (Blob(&key.key), key.new.as_ref().map(lent).map(value_of))).collect());
-        let step = Step::Commit { attempt, record: Blob(&record.encode()), grows: growth > 0 };
+        let step = Step::Commit { attempt, record: Blob(&record), grows: growth > 0 };
         self.window.add(0, &record_key(&attempt), &step);
         Phase::Committing
     }

@@ -39,6 +39,26 @@ fn a_transaction_can_remove_keys_from_full_nodes() {
     Scenario(small(), remove_from_full_nodes).holds().finds(SeededBug::TransactionsWithoutReserve, "emptied");
 }
 
+/// Transactions write ever longer values. For some the nodes have memory once, but not in a record and a key at once.
+fn write_more_than_half_of_the_memory(cluster: &Rc<Cluster>) -> Verdict {
+    let pair = Pair::on(cluster)?;
+    for bytes in [60_000, 130_000, 160_000, 190_000] {
+        let script = format!("return redis.call('MSET', KEYS[1], string.rep('1', {bytes}), KEYS[2], '1')");
+        let reply = pair.post(&script)?.reply().ok();
+        let expected = Reply::Integer(if is_done(reply) { bytes } else { 1 });
+        let length = cluster.call(1, &["STRLEN", &pair.first]);
+        ensure(length == Some(expected), &format!("after a write of {bytes} bytes a key has {length:?}"))?;
+        pair.reset()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn no_transaction_commits_whose_values_do_not_fit_beside_its_record() {
+    let layout = Layout { has_anti_entropy: true, ..small() };
+    Scenario(layout, write_more_than_half_of_the_memory).holds();
+}
+
 /// Tombstones are above their limit, and a transaction ends before its commit without removing its locks.
 fn resolve_without_room_for_tombstones(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
