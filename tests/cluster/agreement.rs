@@ -75,8 +75,7 @@ fn every_command_about_one_key_is_done_through_every_node() {
     assert!(error.contains("wrong number of arguments"), "{error}");
     assert_eq!(third.call(&["SET", "word", "x"]), Reply::ok());
     assert!(one.call(&["INCR", "word"]).error().contains("not an integer"));
-    let error = other.call(&["RENAME", "word", "other"]).error();
-    assert!(error.starts_with("UNAVAILABLE ") && error.contains("several keys"), "{error}");
+    assert_eq!(other.call(&["RENAME", "word", "other"]), Reply::ok());
     assert_eq!(third.call(&["CONSISTENCY", "linearizable"]), Reply::ok());
     assert_eq!(third.call(&["SET", "word", "y"]), Reply::ok());
     assert_eq!(third.call(&["GET", "word"]), Reply::bulk("y"));

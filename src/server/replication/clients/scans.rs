@@ -63,8 +63,9 @@ struct Task {
     since: Timestamp,
     /// The least number of cells that are requested; it doubles after each page without a live key.
     cells_min: usize,
-    /// The locks that its page had when it was first answered, and when to ask for the page again.
+    /// The locks that its page had when it was first answered, that page's last cursor, and when to ask for it again.
     locks: Vec<(Box<[u8]>, Version)>,
+    locks_until: u64,
     ask_again_at: Option<Timestamp>,
     /// The cursor of the next page.
     next: Option<u64>,
@@ -76,8 +77,11 @@ impl Task {
     /// Whether a page still has a lock that it had at first. Its transaction may have been acknowledged before the scan
     /// began. What is under any later lock was true during the scan.
     fn waits_for_locks(&mut self, page: &ClusterPage) -> bool {
-        if self.locks.is_empty() {
+        // A page that is asked for again may reach further, to locks that are as old.
+        let last = page.next.wrapping_sub(1);
+        if self.locks.is_empty() || last > self.locks_until {
             self.locks.clone_from(&page.locked);
+            self.locks_until = last;
         } else {
             let locked: BTreeSet<_> = page.locked.iter().collect();
             self.locks.retain(|lock| locked.contains(lock));
@@ -182,6 +186,7 @@ impl ClusterScans {
             next: None,
             cells_min: 0,
             locks: Vec::new(),
+            locks_until: 0,
             ask_again_at: None,
             closed_since: None,
         };
