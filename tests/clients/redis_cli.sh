@@ -214,8 +214,7 @@ Are you sure your configuration is correct?"
     check 'client id x' "ERR wrong number of arguments for 'client|id' command"
     check 'client setname "a b"' 'ERR Client names cannot contain spaces, newlines or special characters.'
     arity 'ping a b' 'echo' 'echo a b' 'auth' 'client' 'select' 'reset x'
-    if [[ -z $reference ]]; then # redis-server has 16 databases, and SETINFO from 7.2 on
-        check 'select 1' 'ERR DB index is out of range'
+    if [[ -z $reference ]]; then # redis-server has SETINFO from 7.2 on
         check 'client setinfo lib-name shell' OK
     fi
 }

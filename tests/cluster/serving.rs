@@ -185,19 +185,16 @@ fn wait_tells_how_many_replicas_surely_have_the_last_write() {
 }
 
 #[test]
-fn what_is_atomic_across_keys_is_refused_and_says_so() {
+fn commands_that_change_several_keys_at_once_are_done() {
     let cluster = Cluster::start(3);
     let mut client = cluster.resp(0);
-    for command in [
-        &["RENAME", "k", "l"][..],
-        &["COPY", "k", "l"],
-        &["MSETNX", "k", "v", "l", "w"],
-        &["BITOP", "NOT", "k", "l"],
-    ] {
-        let error = client.call(command).error();
-        assert!(error.starts_with("UNAVAILABLE "), "{command:?}: {error}");
-    }
-    assert_eq!(client.call(&["GET", "k"]), Reply::Null);
+    assert_eq!(client.call(&["MSETNX", "k", "v", "l", "w"]), Reply::Integer(1));
+    assert_eq!(client.call(&["MSETNX", "m", "x", "l", "x"]), Reply::Integer(0));
+    assert_eq!(client.call(&["COPY", "l", "m"]), Reply::Integer(1));
+    assert_eq!(client.call(&["RENAME", "k", "l"]), Reply::ok());
+    assert_eq!(client.call(&["BITOP", "OR", "n", "l", "m"]), Reply::Integer(1));
+    let values = vec![Reply::Null, Reply::bulk("v"), Reply::bulk("w"), Reply::bulk("w")];
+    assert_eq!(cluster.resp(1).call(&["MGET", "k", "l", "m", "n"]), Reply::List(values));
 }
 
 #[test]
@@ -217,7 +214,6 @@ fn a_key_beyond_the_limit_is_refused_by_every_command_and_ends_no_node() {
         &["EXISTS", &long],
         &["MGET", "a", &long],
         &["MSET", "a", "1", &long, "v"],
-        // A cluster refuses these, and says first what is wrong with them.
         &["MSETNX", "a", "1", &long, "v"],
         &["RENAME", "a", &long],
         &["BITOP", "AND", "a", "b", &long],

@@ -103,6 +103,10 @@ impl Table {
                 self.notes.spaces.forget(index, spaces);
             } else {
                 self.notes.note_issued(index, until);
+                // Scans skip a shard only if it has no table.
+                if shard.is_empty() {
+                    taken.push(self.detach(index, &mut shard, spaces, 0));
+                }
             }
         }
         taken

@@ -133,6 +133,20 @@ fn a_scan_of_a_small_database_skips_the_shards_of_a_large_one() {
 }
 
 #[test]
+fn a_flush_frees_empty_tables_although_a_script_stays() {
+    let store = store(4096, None);
+    let mut writer = Writer::new(&store, 1);
+    writer.put(&Space::SCRIPTS.key(b"script"), b"").unwrap();
+    for name in (0..20_000_u32).map(u32::to_le_bytes) {
+        writer.put(&name, b"").unwrap();
+        writer.remove(&name);
+    }
+    drop(store.flush(Spaces::DATABASES));
+    writer.put(b"only", b"").unwrap();
+    assert_eq!(scanned(&store, Space::DEFAULT), ([b"only".to_vec()].into(), 1));
+}
+
+#[test]
 fn internal_spaces_are_neither_keys_nor_evicted() {
     let store = store(4, Some(64 << 10));
     store.evictor().set_policy(Eviction::All);

@@ -59,7 +59,7 @@ def connection(client, protocol):
         check("CLIENT SETINFO is told", ["lib-name=mine" in told, "lib-ver=1.2" in told], [True, True])
         check("CLIENT SETINFO unknown", type(raw("CLIENT", "SETINFO", "colour", "red")), redis.ResponseError)
         check("CLIENT SETINFO with a space", type(raw("CLIENT", "SETINFO", "lib-name", "a b")), redis.ResponseError)
-        check("SELECT 1", type(raw("SELECT", 1)), redis.ResponseError)
+        check("SELECT 16", type(raw("SELECT", 16)), redis.ResponseError)
     raw.close()
 
 
