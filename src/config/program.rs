@@ -88,3 +88,6 @@ pub const STEPS_MAX: usize = 128;
 
 /// Pause before a lock or record that is still there is resolved again.
 pub const RESOLVE_PAUSE: Duration = Duration::from_millis(200);
+
+/// The pause between two looks for overdue locks is at least this for each lock of the node.
+pub const LOOK_PAUSE_PER_LOCK: Duration = Duration::from_micros(20);

@@ -399,7 +399,8 @@ impl Replication {
             self.inbound_links.dismiss_late(now);
             self.scans.look_at_all();
             if self.index == 0 {
-                resolve_overdue(&mut self.programs.transactions, shared, now, wall);
+                let Programs { transactions, next_look, .. } = &mut self.programs;
+                resolve_overdue(transactions, next_look, shared, now, wall);
             }
             self.rounds.describe(now, &self.cluster, &self.operations.view, store);
         }

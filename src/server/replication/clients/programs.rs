@@ -63,6 +63,8 @@ pub(crate) struct Programs {
     /// Number of scans in progress for programs.
     listings: usize,
     offered: Offered,
+    /// When the locks of the local replica may be looked at again.
+    pub(crate) next_look: Timestamp,
 }
 
 impl Dispatcher<'_, '_> {

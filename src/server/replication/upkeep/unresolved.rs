@@ -7,19 +7,25 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use crate::cells::lock::{AttemptId, Lock};
+use crate::config::program::LOOK_PAUSE_PER_LOCK;
 use crate::message::peer::Content;
 use crate::server::shared::Shared;
 use crate::transaction::Transactions;
 use crate::transaction::step::attempt_of_record;
 use crate::types::{Timestamp, WallTime};
 
-/// Counts the locks and records, and begins to resolve those that are overdue at `wall`.
+/// Counts the locks and records, and begins to resolve those that are overdue at `wall`. It does nothing
+/// before `next_look`, so that looking at the locks of a large transaction leaves time to finish it.
 pub(crate) fn resolve_overdue(
     transactions: &mut Transactions,
+    next_look: &mut Timestamp,
     shared: &Shared,
     now: Timestamp,
     wall: WallTime,
 ) {
+    if now < *next_look {
+        return;
+    }
     let mut overdue: BTreeMap<AttemptId, Vec<Vec<u8>>> = BTreeMap::new();
     let (mut locks, mut records) = (0, 0);
     shared.store.for_each_unresolved(|key, cell| {
@@ -31,6 +37,7 @@ pub(crate) fn resolve_overdue(
             overdue.entry(attempt).or_default().extend(lock.map(|_| key.to_vec()));
         }
     });
+    *next_look = now.after(LOOK_PAUSE_PER_LOCK * locks as u32);
     let overdue_ms = overdue.keys().map(|attempt| wall.0 - attempt.deadline.0).max().unwrap_or(0);
     let figures = &shared.programs;
     for (figure, value) in
