@@ -91,7 +91,7 @@ impl Connection {
 
     /// Sends RESP commands at once, and does not wait for their replies.
     pub(crate) fn post(&self, commands: &[&[&str]]) -> io::Result<()> {
-        self.send(&commands.iter().flat_map(|command| request(*command)).collect::<Vec<u8>>())
+        self.send(&commands.iter().flat_map(|command| request(command)).collect::<Vec<u8>>())
     }
 
     /// Returns the next reply or published message.

@@ -14,7 +14,7 @@ use annulus::server::simulated::Kernel;
 use annulus::space::Space;
 
 use super::cluster::Cluster;
-use super::system::{Fate, MachineId, System};
+use super::system::{Fate, MachineId, Network, System};
 
 /// What a message asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -111,7 +111,7 @@ impl Trap {
 
     /// Lets the messages go on that were held so far.
     pub(crate) fn release(&self) {
-        self.system.with_network(|network, around| network.release(around));
+        self.system.with_network(Network::release);
     }
 }
 

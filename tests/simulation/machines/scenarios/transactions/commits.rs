@@ -38,7 +38,7 @@ fn deliver_a_lock_late(cluster: &Rc<Cluster>) -> Verdict {
     stopped.trap.release();
     cluster.sleep_ms(1_000);
     drop(stopped);
-    pair.is_all_or_nothing(reply, 1)
+    pair.is_all_or_nothing(reply.as_ref(), 1)
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn commit_after_the_locks_are_gone(cluster: &Rc<Cluster>) -> Verdict {
     cluster.sleep_ms(220);
     stopped.trap.release();
     cluster.sleep_ms(220);
-    pair.is_all_or_nothing(stopped.finish(), 0)
+    pair.is_all_or_nothing(stopped.finish().as_ref(), 0)
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn lose_the_answer_to_the_commit(cluster: &Rc<Cluster>) -> Verdict {
         }
     })?;
     cluster.sleep_ms(1_100);
-    pair.is_all_or_nothing(stopped.finish(), 0)
+    pair.is_all_or_nothing(stopped.finish().as_ref(), 0)
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn apply_twice(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
     let stopped = pair.stop_before(INCREMENT_BOTH, Asks::Release)?;
     cluster.served(2, &["INCR", &pair.second])?;
-    pair.is_all_or_nothing(stopped.finish(), 1)
+    pair.is_all_or_nothing(stopped.finish().as_ref(), 1)
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn resolve_beside_a_commit_at_one_replica(cluster: &Rc<Cluster>) -> Verdict {
     })?;
     cluster.sleep_ms(18_000);
     pair.keys().into_iter().try_for_each(|key| pair.read(key).map(drop))?;
-    pair.is_all_or_nothing(stopped.finish(), 0)
+    pair.is_all_or_nothing(stopped.finish().as_ref(), 0)
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn lose_an_apply(cluster: &Rc<Cluster>) -> Verdict {
             _ => Fate::Passes,
         }
     })?;
-    pair.is_all_or_nothing(stopped.finish(), 0)
+    pair.is_all_or_nothing(stopped.finish().as_ref(), 0)
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn lose_power_after_the_commit(cluster: &Rc<Cluster>) -> Verdict {
     (0..3).for_each(|node| cluster.start(node));
     let reply = stopped.finish();
     cluster.wait_until_healthy()?;
-    pair.is_all_or_nothing(reply, 0)
+    pair.is_all_or_nothing(reply.as_ref(), 0)
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn die_with_locks(cluster: &Rc<Cluster>) -> Verdict {
         }
         let reply = stopped.finish();
         cluster.wait_until_healthy()?;
-        pair.is_all_or_nothing(reply, 0)?;
+        pair.is_all_or_nothing(reply.as_ref(), 0)?;
         pair.reset()?;
     }
     Ok(())

@@ -17,7 +17,7 @@ fn small() -> Layout {
     Layout { memory_bytes_max: Some(256 << 10), has_anti_entropy: false, ..Layout::default() }
 }
 
-fn is_done(reply: Option<Reply>) -> bool {
+fn is_done(reply: Option<&Reply>) -> bool {
     !matches!(reply, None | Some(Reply::Error(_)))
 }
 
@@ -26,7 +26,7 @@ fn remove_from_full_nodes(cluster: &Rc<Cluster>) -> Verdict {
     let pair = Pair::on(cluster)?;
     for (number, bytes) in [8_000, 2_000, 500, 100, 30, 8, 1, 1].into_iter().enumerate() {
         let (key, value) = (format!("filler:{number}"), "v".repeat(bytes));
-        while is_done(cluster.call(0, &["APPEND", &key, &value])) {}
+        while is_done(cluster.call(0, &["APPEND", &key, &value]).as_ref()) {}
     }
     let grown = pair.post("return redis.call('MSET', KEYS[1], string.rep('1', 999), KEYS[2], '1')")?.reply();
     ensure(matches!(grown, Ok(Reply::Error(text)) if text.starts_with("OOM")), "a full node takes more")?;
@@ -45,7 +45,7 @@ fn write_more_than_half_of_the_memory(cluster: &Rc<Cluster>) -> Verdict {
     for bytes in [60_000, 130_000, 160_000, 190_000] {
         let script = format!("return redis.call('MSET', KEYS[1], string.rep('1', {bytes}), KEYS[2], '1')");
         let reply = pair.post(&script)?.reply().ok();
-        let expected = Reply::Integer(if is_done(reply) { bytes } else { 1 });
+        let expected = Reply::Integer(if is_done(reply.as_ref()) { bytes } else { 1 });
         let length = cluster.call(1, &["STRLEN", &pair.first]);
         ensure(length == Some(expected), &format!("after a write of {bytes} bytes a key has {length:?}"))?;
         pair.reset()?;
@@ -66,7 +66,7 @@ fn resolve_without_room_for_tombstones(cluster: &Rc<Cluster>) -> Verdict {
     cluster.served(0, &["AT", "ALL", "SET", &last, "v"])?;
     for bytes in [2_000, 100] {
         for key in (0..).map(|number: u32| format!("{number:<bytes$}")) {
-            if !is_done(cluster.call(0, &["AT", "ALL", "SET", &key, "v"])) {
+            if !is_done(cluster.call(0, &["AT", "ALL", "SET", &key, "v"]).as_ref()) {
                 break;
             }
             cluster.call(0, &["AT", "ALL", "DEL", &key]);

@@ -107,9 +107,9 @@ impl<'c> Pair<'c> {
     }
 
     /// Checks that both keys were incremented as often as the `reply` allows, and the second one `later` times more.
-    fn is_all_or_nothing(&self, reply: Option<Reply>, later: u64) -> Verdict {
+    fn is_all_or_nothing(&self, reply: Option<&Reply>, later: u64) -> Verdict {
         wait_until_resolved(self.cluster)?;
-        let allowed: &[u64] = match &reply {
+        let allowed: &[u64] = match reply {
             Some(Reply::List(_)) => &[1],
             Some(Reply::Error(text)) if !text.starts_with("TIMEOUT") => &[0],
             _ => &[0, 1],
