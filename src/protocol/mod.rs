@@ -10,6 +10,7 @@ mod cell;
 mod codec;
 #[cfg(feature = "node")]
 mod peer_head;
+#[cfg(feature = "node")]
 mod proposal;
 
 cfg_if::public! { if #[cfg(feature = "internals")] {
