@@ -187,8 +187,8 @@ impl Offered {
         admits
     }
 
-    /// Keeps the scripts of EVAL commands that are new to this node, and lets other nodes find them for a while: clients
-    /// go on with EVALSHA, perhaps on another connection. Nothing waits for that.
+    /// Keeps the scripts of EVAL commands that are new to this node, and lets other nodes find them for a while:
+    /// clients go on with EVALSHA, perhaps on another connection. Nothing waits for that.
     fn spread_scripts(&mut self, program: &Program, operations: &mut Operations, shared: &Shared) {
         for command in program.commands.iter() {
             let subject = command.get(0).and_then(find).map(|id| entry(id).subject);
