@@ -92,6 +92,17 @@ pub(crate) fn is_miscalculated(command: &[Vec<u8>]) -> bool {
         && command.windows(4).any(sets_lowest)
 }
 
+/// Whether BITFIELD names an offset within the references' 512 MiB but beyond the 16 MiB of `value-max`, which Annulus
+/// refuses first. The generator makes one only where it leaves out a word, so that a number takes the offset's place.
+pub(crate) fn is_beyond_value_max(command: &[Vec<u8>]) -> bool {
+    let is_far = |words: &[Vec<u8>]| {
+        let offset = String::from_utf8_lossy(&words[2]).parse::<u64>();
+        ["get", "set", "incrby"].iter().any(|action| is(&words[0], action))
+            && offset.is_ok_and(|offset| (16 << 23..512 << 23).contains(&offset))
+    };
+    (is(&command[0], "bitfield") || is(&command[0], "bitfield_ro")) && command.windows(3).any(is_far)
+}
+
 /// The exception that applies to a command, if one does.
 pub(crate) fn of(command: &[Vec<u8>]) -> Option<&'static Exception> {
     EXCEPTIONS.iter().find(|exception| {

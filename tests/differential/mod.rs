@@ -98,7 +98,7 @@ fn every_reply_through_a_cluster_is_that_of_the_reference() {
 /// Whether this reference decides what the reply to a command is.
 fn is_comparable(kind: Reference, command: &[Vec<u8>]) -> bool {
     let differs = if kind == Reference::Valkey9 { valkey::has_changed } else { valkey::has_added };
-    !differs(command) && !exceptions::is_miscalculated(command)
+    !differs(command) && !exceptions::is_miscalculated(command) && !exceptions::is_beyond_value_max(command)
 }
 
 /// Sends those of the random commands that are `offered` to both servers.
