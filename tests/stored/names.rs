@@ -197,9 +197,10 @@ impl Survey {
         wait_until("it serves", || Client::connect(first.address).call(&["SET", "a", "b"]) == Reply::ok());
         let mut client = Client::connect(first.address);
         if client.info_text("protocol").is_some_and(|version| version != "12") {
-            // The fields about sets of replicas appear with the first round of anti-entropy.
-            wait_until("it compares replicas", || {
-                ["replica_set_0", "behind_n2"].iter().all(|field| client.info_text(field).is_some())
+            // The fields about sets of replicas appear with the first round of anti-entropy, and one at its end.
+            wait_until("it has compared replicas", || {
+                client.info_text("replica_set_0").is_some_and(|set| !set.contains("agreed_seconds_ago=-1"))
+                    && client.info_text("behind_n2").is_some()
             });
         }
         for request in REQUESTS {
