@@ -8,19 +8,21 @@ use crate::Violation;
 use crate::source::{Source, is_word, line_of, word_offsets};
 
 /// Who may import whom. A new module gets a row here, with as little in it as will do.
-const LAYERS: [(&str, &[&str]); 24] = [
+const LAYERS: [(&str, &[&str]); 26] = [
     (SEEDED_BUG, &[]),
     ("cfg_if", &[]),
     ("types", &[]),
     (SPACE, &[]),
     ("tls", &[]),
     ("cell_size", &[]),
+    (PATCH, &[]),
+    ("collection", &[]),
     ("config", &["types", "message", "tls"]),
     ("hybrid_clock", &["types"]),
     ("message", &["cfg_if", "types"]),
     ("cells", &["types", "message", "config"]),
     ("protocol", &["cfg_if", "message", "types", "config"]),
-    ("command", &["cell_size", "cells", "protocol", "message", "metrics", "types", "config"]),
+    ("command", &["cell_size", "cells", "collection", "protocol", "message", "metrics", "types", "config"]),
     ("store", &["cell_size", "cells", "command", "message", "protocol", "hybrid_clock", "types", "config"]),
     ("script", &["command", "protocol", "config"]),
     ("program", &["cells", "command", "script", "protocol", "message", "types", "config"]),
@@ -73,12 +75,17 @@ const SEEDED_BUG: &str = "seeded_bug";
 /// The module that tells the space of a key, which every layer may import too.
 const SPACE: &str = "space";
 
+/// The module that describes changes of values, which every layer may import as well.
+const PATCH: &str = "patch";
+
 /// Modules that put everything together, and so may import everything.
 const ASSEMBLERS: [&str; 4] = ["server", "cli", "main", "lib"];
 
 /// Modules that decide or compute, and so never see a socket or a clock.
-const DECIDERS: [&str; 17] = [
+const DECIDERS: [&str; 19] = [
     SEEDED_BUG,
+    PATCH,
+    "collection",
     "types",
     "cell_size",
     "cells",
@@ -240,7 +247,7 @@ pub(crate) fn forbidden_imports(path: &str, source: &Source) -> Vec<Violation> {
         .into_iter()
         .filter(|(_, name)| {
             !is_own(name)
-                && ![SEEDED_BUG, SPACE].contains(&name.as_str())
+                && ![SEEDED_BUG, SPACE, PATCH].contains(&name.as_str())
                 && !allowed.contains(&name.as_str())
         })
         .map(|(line, name)| {
@@ -345,7 +352,7 @@ mod tests {
             for other in &modules {
                 let caught = !imports(&path, &format!("use {root}::{other}::Thing;")).is_empty();
                 let is_allowed =
-                    module == *other || [SEEDED_BUG, SPACE].contains(other) || allowed.contains(other);
+                    module == *other || [SEEDED_BUG, SPACE, PATCH].contains(other) || allowed.contains(other);
                 assert_eq!(caught, !is_allowed, "{module} imports {other}");
             }
         }

@@ -1,0 +1,137 @@
+//! Patches: a change of a value, described by the ranges of bytes in which it differs from its base.
+//!
+//! Invariant: a patch is applied only to bytes that it [fits](Patch::fits), and the work is that of its own length, not
+//! of the value. Its bytes are the same in memory, between nodes and in files. [`Draft`] makes patches.
+//!
+//! ```text
+//! new length 4 | checksum 4 | offset 4, length 4, bytes | offset 4, length 4, bytes | …
+//! ```
+//! The ranges ascend and do not overlap. A value that grows is filled with zeros where no range lies. The checksum
+//! covers the length of the base, and the bytes of the base that the ranges replace.
+
+mod draft;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+pub use draft::{Draft, Edits, View};
+
+/// Values up to this length are stored and sent whole.
+pub const PATCHED_BYTES_ABOVE: usize = 1024;
+
+const HEAD_BYTES: usize = 8;
+const RANGE_HEAD_BYTES: usize = 8;
+
+/// A well-formed patch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Patch<'a>(&'a [u8]);
+
+impl<'a> Patch<'a> {
+    /// The patch in these bytes; `None` if they are malformed.
+    #[must_use]
+    pub fn decode(bytes: &'a [u8]) -> Option<Self> {
+        let (mut rest, mut end) = (bytes.get(HEAD_BYTES..)?, 0);
+        while !rest.is_empty() {
+            let (offset, part, others) = split_range(rest).filter(|(offset, ..)| *offset >= end)?;
+            (rest, end) = (others, offset + part.len());
+        }
+        Some(Self(bytes)).filter(|patch| end <= patch.new_bytes())
+    }
+
+    /// Its bytes.
+    #[must_use]
+    pub const fn bytes(self) -> &'a [u8] {
+        self.0
+    }
+
+    /// The length of the new value.
+    #[must_use]
+    pub fn new_bytes(self) -> usize {
+        number(self.0).unwrap_or(0)
+    }
+
+    /// Its ranges, each with its offset.
+    pub fn ranges(self) -> impl Iterator<Item = (usize, &'a [u8])> {
+        let mut rest = &self.0[HEAD_BYTES..];
+        std::iter::from_fn(move || {
+            let (offset, part, others) = split_range(rest)?;
+            rest = others;
+            Some((offset, part))
+        })
+    }
+
+    /// Whether `base` has the length and the replaced bytes of the value that the patch was made from.
+    #[must_use]
+    pub fn fits(self, base: &[u8]) -> bool {
+        self.0[4..HEAD_BYTES] == self.checksum(base)
+    }
+
+    fn checksum(self, base: &[u8]) -> [u8; 4] {
+        let sum = self.ranges().fold(base.len() as u64, |sum, (offset, part)| {
+            xxh3_64_with_seed(&base[offset.min(base.len())..(offset + part.len()).min(base.len())], sum)
+        });
+        (sum as u32).to_le_bytes()
+    }
+
+    /// Changes its base into the new value.
+    pub fn apply(self, value: &mut Vec<u8>) {
+        value.resize(self.new_bytes(), 0);
+        self.overwrite(value);
+    }
+
+    /// The same for a base that was already cut or filled to the new length.
+    pub fn overwrite(self, value: &mut [u8]) {
+        self.ranges().for_each(|(offset, part)| value[offset..offset + part.len()].copy_from_slice(part));
+    }
+}
+
+fn number(bytes: &[u8]) -> Option<usize> {
+    bytes.first_chunk().map(|bytes| u32::from_le_bytes(*bytes) as usize)
+}
+
+/// The offset and the bytes of the first range, and what follows it.
+fn split_range(bytes: &[u8]) -> Option<(usize, &[u8], &[u8])> {
+    let (head, rest) = bytes.split_at_checked(RANGE_HEAD_BYTES)?;
+    let (part, rest) = rest.split_at_checked(number(&head[4..])?)?;
+    Some((number(head)?, part, rest))
+}
+
+fn put_number(number: usize, out: &mut Vec<u8>) {
+    out.extend_from_slice(&u32::try_from(number).expect("values are bounded below 4 GiB").to_le_bytes());
+}
+
+/// Replaces the content of `out` by the patch that gives `base` the length `new_bytes` and these `parts`, which ascend.
+/// Bytes that a part does not change are left out.
+fn encode<'o, 'p>(
+    base: &[u8],
+    new_bytes: usize,
+    parts: impl Iterator<Item = (usize, &'p [u8])>,
+    out: &'o mut Vec<u8>,
+) -> Patch<'o> {
+    out.clear();
+    put_number(new_bytes, out);
+    put_number(0, out);
+    for (offset, part) in parts {
+        let before = base.get(offset..).unwrap_or_default();
+        let differs = |word: usize| {
+            let (start, end) = (word * WORD_BYTES, part.len().min((word + 1) * WORD_BYTES));
+            match before.get(start..end) {
+                Some(before) => *before != part[start..end],
+                None => start < before.len() || part[start..end].iter().any(|byte| *byte != 0),
+            }
+        };
+        let (words, mut next) = (part.len().div_ceil(WORD_BYTES), 0);
+        while let Some(first) = (next..words).find(|word| differs(*word)) {
+            next = (first + 1..words).find(|word| !differs(*word)).unwrap_or(words);
+            let range = first * WORD_BYTES..part.len().min(next * WORD_BYTES);
+            put_number(offset + range.start, out);
+            put_number(range.len(), out);
+            out.extend_from_slice(&part[range]);
+        }
+    }
+    let checksum = Patch(out).checksum(base);
+    out[4..HEAD_BYTES].copy_from_slice(&checksum);
+    Patch(out)
+}
+
+/// Parts are compared with the base in steps of so many bytes. A shorter gap would hardly pay for the head of a range.
+const WORD_BYTES: usize = 2 * RANGE_HEAD_BYTES;

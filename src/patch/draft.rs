@@ -1,0 +1,362 @@
+//! A value under change: its edits are kept beside its base, which stays as it is.
+//!
+//! Invariant: reading or changing a range costs the length of the range and of the edits that it touches, not that of
+//! the value. [`Edits`] have a meaning only together with the base that they were made on.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::{PATCHED_BYTES_ABOVE, Patch, encode};
+
+/// What was changed in a value.
+#[derive(Clone, Default, Debug)]
+pub struct Edits {
+    /// The value is so many bytes of the base with the `parts` in them, followed by the `tail`.
+    kept_bytes: usize,
+    /// By their offsets, the places of the changed parts in `buffer`. They do not overlap.
+    parts: BTreeMap<usize, Range<usize>>,
+    buffer: Vec<u8>,
+    tail: Vec<u8>,
+}
+
+impl Edits {
+    /// Forgets all edits: the value is its base, which has so many bytes.
+    pub fn reset(&mut self, base_bytes: usize) {
+        self.kept_bytes = base_bytes;
+        self.parts.clear();
+        self.buffer.clear();
+        self.tail.clear();
+    }
+
+    /// Makes them those of `view`, in order to go on with its base.
+    pub fn start_from(&mut self, view: View<'_>) {
+        self.reset(view.edits.map_or(view.base.len(), |edits| edits.kept_bytes));
+        if let Some(edits) = view.edits {
+            self.parts.clone_from(&edits.parts);
+            self.buffer.extend_from_slice(&edits.buffer);
+            self.tail.extend_from_slice(&edits.tail);
+        }
+    }
+
+    /// Replaces the value by the bytes that the caller puts into the returned buffer, which is empty.
+    pub fn replace(&mut self) -> &mut Vec<u8> {
+        self.reset(0);
+        &mut self.tail
+    }
+
+    /// The length of the value.
+    #[must_use]
+    pub const fn value_bytes(&self) -> usize {
+        self.kept_bytes + self.tail.len()
+    }
+
+    /// The value, if it has nothing of the base.
+    #[must_use]
+    pub fn whole(&self) -> Option<&[u8]> {
+        (self.kept_bytes == 0).then_some(&self.tail)
+    }
+
+    /// Bytes that they hold.
+    #[must_use]
+    pub const fn held_bytes(&self) -> usize {
+        self.buffer.len() + self.tail.len()
+    }
+
+    /// Frees the memory that is unused, beyond `bytes_max` bytes.
+    pub fn shrink_to(&mut self, bytes_max: usize) {
+        self.buffer.shrink_to(bytes_max.max(2 * self.buffer.len()));
+        self.tail.shrink_to(bytes_max.max(2 * self.tail.len()));
+    }
+
+    /// Replaces the content of `out` by the patch that makes these edits in `base`.
+    pub fn patch<'o>(&self, base: &[u8], out: &'o mut Vec<u8>) -> Patch<'o> {
+        let parts = self.parts.iter().map(|(offset, place)| (*offset, &self.buffer[place.clone()]));
+        encode(base, self.value_bytes(), parts.chain([(self.kept_bytes, &self.tail[..])]), out)
+    }
+
+    /// The parts that overlap a range, the last one first.
+    fn overlapping(&self, range: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>)> {
+        let before = self.parts.range(..range.end).rev().map(|(offset, place)| (*offset, place.clone()));
+        before.take_while(move |(offset, place)| offset + place.len() > range.start)
+    }
+}
+
+/// A value for reading, with or without edits.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct View<'a> {
+    base: &'a [u8],
+    edits: Option<&'a Edits>,
+}
+
+impl<'a> From<&'a [u8]> for View<'a> {
+    fn from(base: &'a [u8]) -> Self {
+        Self { base, edits: None }
+    }
+}
+
+impl<'a> View<'a> {
+    /// The value that `edits` make of `base`.
+    #[must_use]
+    pub const fn new(base: &'a [u8], edits: Option<&'a Edits>) -> Self {
+        Self { base, edits }
+    }
+
+    /// Its base, and its edits.
+    #[must_use]
+    pub const fn parts(self) -> (&'a [u8], Option<&'a Edits>) {
+        (self.base, self.edits)
+    }
+
+    /// The length of the value.
+    #[must_use]
+    pub fn len(self) -> usize {
+        self.edits.map_or(self.base.len(), Edits::value_bytes)
+    }
+
+    /// Whether the value has no bytes.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.len() == 0
+    }
+
+    /// A range of the value; `None` if it reaches beyond the end. It is copied only if an edit begins or ends in it.
+    #[inline]
+    #[must_use]
+    pub fn get(self, range: Range<usize>) -> Option<Cow<'a, [u8]>> {
+        let Some(edits) = self.edits else { return self.base.get(range).map(Cow::Borrowed) };
+        if range.start > range.end || range.end > edits.value_bytes() {
+            return None;
+        }
+        let within = |offset: usize, part: &'a [u8]| {
+            part.get(range.start.checked_sub(offset)?..range.end - offset).map(Cow::Borrowed)
+        };
+        let found = match edits.overlapping(range.clone()).next() {
+            _ if range.end > edits.kept_bytes => within(edits.kept_bytes, &edits.tail),
+            Some((offset, place)) => within(offset, &edits.buffer[place]),
+            None => return self.base.get(range).map(Cow::Borrowed),
+        };
+        found.or_else(|| self.assemble(edits, range).map(Cow::Owned))
+    }
+
+    #[cold]
+    fn assemble(self, edits: &Edits, range: Range<usize>) -> Option<Vec<u8>> {
+        let kept_end = range.end.min(edits.kept_bytes);
+        let mut bytes = Vec::with_capacity(range.len());
+        bytes.extend_from_slice(self.base.get(range.start..kept_end)?);
+        for (offset, place) in edits.overlapping(range.start..kept_end) {
+            let (start, end) = (offset.max(range.start), (offset + place.len()).min(kept_end));
+            let part = &edits.buffer[place][start - offset..end - offset];
+            bytes[start - range.start..end - range.start].copy_from_slice(part);
+        }
+        bytes.extend_from_slice(&edits.tail[..range.end - kept_end]);
+        Some(bytes)
+    }
+
+    /// The patch that makes the value of its base, in `out`; `None` if the whole value is hardly longer.
+    pub fn as_patch(self, out: &mut Vec<u8>) -> Option<Patch<'_>> {
+        let edits = self.edits.filter(|_| self.base.len().min(self.len()) > PATCHED_BYTES_ABOVE)?;
+        Some(edits.patch(self.base, out)).filter(|patch| patch.bytes().len() <= self.len() / 2)
+    }
+
+    /// The whole value, which is copied if it has both edits and bytes of its base.
+    #[must_use]
+    pub fn whole(self) -> Cow<'a, [u8]> {
+        self.get(0..self.len()).expect("edits are read with their own base")
+    }
+}
+
+/// A value for changing.
+pub struct Draft<'a> {
+    base: &'a [u8],
+    edits: &'a mut Edits,
+    is_touched: bool,
+}
+
+impl<'a> Draft<'a> {
+    /// Goes on with `edits` that were made on `base`, or [reset](Edits::reset) for it.
+    pub fn new(base: &'a [u8], edits: &'a mut Edits) -> Self {
+        assert!(edits.kept_bytes <= base.len(), "edits are used with their own base");
+        Self { base, edits, is_touched: false }
+    }
+
+    /// The value as it is now.
+    #[must_use]
+    pub const fn view(&self) -> View<'_> {
+        View { base: self.base, edits: Some(self.edits) }
+    }
+
+    /// Whether any of the methods below was called.
+    #[must_use]
+    pub const fn is_touched(&self) -> bool {
+        self.is_touched
+    }
+
+    /// A range of the value for changing; `None` if it reaches beyond the end. Later calls for this range or a part of
+    /// it copy nothing.
+    pub fn get_mut(&mut self, range: Range<usize>) -> Option<&mut [u8]> {
+        if range.start > range.end || range.end > self.edits.value_bytes() {
+            return None;
+        }
+        self.is_touched = true;
+        if range.is_empty() {
+            return Some(&mut []);
+        }
+        if range.end > self.edits.kept_bytes {
+            self.keep_at_most(range.start);
+            let kept_bytes = self.edits.kept_bytes;
+            return self.edits.tail.get_mut(range.start - kept_bytes..range.end - kept_bytes);
+        }
+        let last = self.edits.overlapping(range.clone()).next();
+        let (offset, place) = match last {
+            Some((offset, place)) if offset <= range.start && range.end <= offset + place.len() => {
+                (offset, place)
+            }
+            Some(_) => self.join(range.clone())?,
+            None => {
+                let Edits { parts, buffer, .. } = self.edits;
+                buffer.extend_from_slice(&self.base[range.clone()]);
+                let place = buffer.len() - range.len()..buffer.len();
+                parts.insert(range.start, place.clone());
+                (range.start, place)
+            }
+        };
+        self.edits.buffer[place].get_mut(range.start - offset..range.end - offset)
+    }
+
+    /// Makes `range` one part, and cuts the parts that overlap it. Returns its offset and its place.
+    fn join(&mut self, range: Range<usize>) -> Option<(usize, Range<usize>)> {
+        let bytes = self.view().get(range.clone())?.into_owned();
+        let overlapping: Vec<_> = self.edits.overlapping(range.clone()).collect();
+        let Edits { parts, buffer, .. } = self.edits;
+        for (offset, place) in overlapping {
+            parts.remove(&offset);
+            if offset < range.start {
+                parts.insert(offset, place.start..place.start + range.start - offset);
+            }
+            if offset + place.len() > range.end {
+                parts.insert(range.end, place.start + range.end - offset..place.end);
+            }
+        }
+        buffer.extend_from_slice(&bytes);
+        let place = buffer.len() - bytes.len()..buffer.len();
+        parts.insert(range.start, place.clone());
+        Some((range.start, place))
+    }
+
+    /// Moves the bytes from `offset` on into the tail.
+    fn keep_at_most(&mut self, offset: usize) {
+        if offset < self.edits.kept_bytes {
+            let moved = self.view().get(offset..self.edits.kept_bytes).unwrap_or_default();
+            match moved {
+                Cow::Borrowed(_) if self.edits.parts.is_empty() && self.edits.tail.is_empty() => {
+                    self.edits.tail.extend_from_slice(&self.base[offset..self.edits.kept_bytes]);
+                }
+                moved => self.edits.tail = [&moved[..], &self.edits.tail].concat(),
+            }
+            self.cut(offset);
+        }
+    }
+
+    /// Drops the bytes of the base from `offset` on, and the parts in them.
+    fn cut(&mut self, offset: usize) {
+        let Edits { kept_bytes, parts, .. } = self.edits;
+        *kept_bytes = offset;
+        parts.split_off(&offset);
+        if let Some((start, place)) = parts.iter_mut().next_back() {
+            place.end = place.end.min(place.start + offset - start);
+        }
+    }
+
+    /// Cuts the value to this length, or fills it with zeros.
+    pub fn resize(&mut self, bytes: usize) {
+        self.is_touched = true;
+        if bytes < self.edits.kept_bytes {
+            self.cut(bytes);
+        }
+        self.edits.tail.resize(bytes - self.edits.kept_bytes, 0);
+    }
+
+    /// Writes `part` at `offset`, and fills the value with zeros up to there if it is shorter.
+    pub fn write(&mut self, offset: usize, part: &[u8]) {
+        let end = offset + part.len();
+        self.resize(end.max(self.edits.value_bytes()));
+        self.get_mut(offset..end).into_iter().for_each(|place| place.copy_from_slice(part));
+    }
+
+    /// The whole value for changing. This copies what it still has of its base.
+    pub fn whole_mut(&mut self) -> &mut Vec<u8> {
+        self.is_touched = true;
+        self.keep_at_most(0);
+        &mut self.edits.tail
+    }
+
+    /// Replaces the value by the bytes that the caller puts into the returned buffer, which is empty.
+    pub fn replace(&mut self) -> &mut Vec<u8> {
+        self.is_touched = true;
+        self.edits.replace()
+    }
+
+    /// Applies a patch that fits the value as it is now.
+    pub fn apply(&mut self, patch: Patch<'_>) {
+        self.resize(patch.new_bytes());
+        patch.ranges().for_each(|(offset, part)| self.write(offset, part));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_draft_and_its_patch_make_what_the_same_changes_make_of_a_copy() {
+        for seed in 0..if cfg!(miri) { 5 } else { 3000 } {
+            let random = &mut fastrand::Rng::with_seed(seed);
+            let base: Vec<u8> = (0..random.usize(..300)).map(|_| random.u8(..3)).collect();
+            let (mut model, mut edits) = (base.clone(), Edits::default());
+            edits.reset(base.len());
+            let mut draft = Draft::new(&base, &mut edits);
+            for _ in 0..random.usize(..12) {
+                let (offset, bytes) = (random.usize(..model.len() + 20), random.usize(..60));
+                match random.u8(..20) {
+                    0 => assert_eq!(*draft.whole_mut(), model),
+                    1 | 2 => {
+                        draft.resize(offset);
+                        model.resize(offset, 0);
+                    }
+                    _ => {
+                        let part: Vec<u8> = (0..bytes).map(|_| random.u8(..3)).collect();
+                        draft.write(offset, &part);
+                        model.resize(model.len().max(offset + bytes), 0);
+                        model[offset..offset + bytes].copy_from_slice(&part);
+                    }
+                }
+                let start = random.usize(..model.len() + 5);
+                let range = start..start + random.usize(..80);
+                assert_eq!(draft.view().get(range.clone()).as_deref(), model.get(range), "seed {seed}");
+            }
+            assert_eq!(draft.view().whole(), model, "seed {seed}");
+
+            let (mut bytes, mut patched) = (Vec::new(), base.clone());
+            let patch = edits.patch(&base, &mut bytes);
+            assert_eq!(Patch::decode(patch.bytes()), Some(patch), "seed {seed}");
+            assert!(patch.fits(&base) && !patch.fits(&[&base[..], b"x"].concat()), "seed {seed}");
+            patch.apply(&mut patched);
+            assert_eq!(patched, model, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_patch_has_only_what_differs_and_notices_other_bytes_there() {
+        let (mut base, mut edits, mut bytes) = (vec![7; 100_000], Edits::default(), Vec::new());
+        edits.reset(base.len());
+        Draft::new(&base, &mut edits).get_mut(5000..9000).unwrap()[100] = 8;
+        let patch = edits.patch(&base, &mut bytes);
+        assert!(patch.bytes().len() <= 32 && patch.fits(&base));
+        assert!(
+            (1..patch.bytes().len()).all(|end| end == 8 || Patch::decode(&patch.bytes()[..end]).is_none())
+        );
+        base[5100] = 9;
+        assert!(!patch.fits(&base));
+    }
+}
