@@ -35,9 +35,10 @@ fn evaluate(criterion: &mut Criterion) {
         reply::array_head(&mut request, words.len());
         words.iter().for_each(|word| reply::bulk(&mut request, word.as_bytes()));
         let change = encode_update(&request, NOW, VALUE_BYTES_MAX).expect("it is a change of one key");
-        let content = Content::Value { value, expires_at: None };
+        let content = Content::string(value, None);
         let current = Some(Cell { version: Version::default(), content });
         let input = ChangeInput {
+            edits: None,
             key: b"k",
             change: &change,
             current,
@@ -70,7 +71,7 @@ fn splice(criterion: &mut Criterion) {
         clock.observe(NOW);
         let mut base = clock.issue_ballot_above(Default::default());
         let value = vec![b'v'; value_bytes];
-        let cell = Cell { version: base, content: Content::Value { value: &value, expires_at: None } };
+        let cell = Cell { version: base, content: Content::string(&value, None) };
         store.prepare(b"k", base, |promised| assert!(promised.is_ok()));
         assert!(matches!(store.accept(b"k", cell, None, NOW), Ok(Accepted::Stored { .. })));
         group.bench_function(format!("a byte of {value_bytes}, promised and accepted"), |bencher| {

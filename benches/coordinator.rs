@@ -61,7 +61,7 @@ impl Effects for Replicas {
         match effect {
             Effect::Send { to, request, .. } => {
                 let asked = match request.task {
-                    ReplicaTask::Read => Asked::Cell,
+                    ReplicaTask::Read | ReplicaTask::ReadWhole => Asked::Cell,
                     ReplicaTask::ReadVersion => Asked::Version,
                     ReplicaTask::Write(_) | ReplicaTask::Repair(_) => Asked::Write,
                     ReplicaTask::Prepare { .. } => Asked::Promise,
@@ -86,7 +86,7 @@ impl Effects for Replicas {
 
     fn decide(&mut self, input: &ChangeInput<'_>, decision: &mut Evaluated) -> CellAction {
         decision.value.extend_from_slice(input.change);
-        CellAction::Store(Kind::Value { expires_at: None })
+        CellAction::Store(Kind::string(None))
     }
 }
 
@@ -104,8 +104,7 @@ fn coordinator() -> Coordinator {
 
 /// Begins an operation and answers everything that is asked, until nothing is.
 fn carry_out(coordinator: &mut Coordinator, replicas: &mut Replicas, now: u64, action: Action<'_>) {
-    let cell =
-        Cell { version: Version::default(), content: Content::Value { value: &VALUE, expires_at: None } };
+    let cell = Cell { version: Version::default(), content: Content::string(&VALUE, None) };
     // What is agreed on is one key that this node proposes for.
     let number = if matches!(action, Action::Change { .. }) { PROPOSED } else { now % ENTRIES };
     let key = key(number);
@@ -159,8 +158,7 @@ fn operations(criterion: &mut Criterion) {
 
 fn codec(criterion: &mut Criterion) {
     let operation = OperationId::Operation { slot: 7, round: 11 };
-    let cell =
-        Cell { version: Version::default(), content: Content::Value { value: &VALUE, expires_at: None } };
+    let cell = Cell { version: Version::default(), content: Content::string(&VALUE, None) };
     let key = key(7);
     let limits = FrameLimits::default();
     let mut group = criterion.benchmark_group("messages between nodes");

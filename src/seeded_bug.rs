@@ -309,6 +309,8 @@ pub enum SeededBug {
     UnknownCommitUnlocked,
     /// A transaction's value is applied to a key that no longer has its lock.
     AppliedWithoutLock,
+    /// A transaction evaluates on the long value of the local replica, whatever version that has.
+    OtherVersionBorrowed,
     /// Whoever resolves a lock reads the record, and does not keep it from being stored later.
     RecordOnlyRead,
     /// A record is removed although one of its keys may still have the lock.

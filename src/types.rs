@@ -356,3 +356,55 @@ pub struct ClusterId(pub u64);
 /// The random id of a node's process; never 0.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct ProcessId(pub NonZeroU64);
+
+/// The type of a value. Its number is stored and sent, and is never reused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub enum ValueType {
+    /// Any bytes.
+    #[default]
+    String,
+    /// Fields with values.
+    Hash,
+    /// Members.
+    Set,
+    /// Members that are ordered by scores.
+    SortedSet,
+    /// Elements in a sequence.
+    List,
+    /// Entries with ids, and their consumer groups.
+    Stream,
+}
+
+impl ValueType {
+    /// All types, in the order of their numbers.
+    pub const ALL: [Self; 6] =
+        [Self::String, Self::Hash, Self::Set, Self::SortedSet, Self::List, Self::Stream];
+
+    /// The type with this number.
+    #[inline]
+    #[must_use]
+    pub const fn of(number: u8) -> Option<Self> {
+        Some(match number {
+            0 => Self::String,
+            1 => Self::Hash,
+            2 => Self::Set,
+            3 => Self::SortedSet,
+            4 => Self::List,
+            5 => Self::Stream,
+            _ => return None,
+        })
+    }
+
+    /// Whether it is any type but a string.
+    #[inline]
+    #[must_use]
+    pub const fn is_collection(self) -> bool {
+        !matches!(self, Self::String)
+    }
+
+    /// Its name, as `TYPE` replies with it.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        ["string", "hash", "set", "zset", "list", "stream"][self as usize]
+    }
+}

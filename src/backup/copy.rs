@@ -81,7 +81,7 @@ pub fn back_up_keys<F: DiskFile>(
     let databases = keys.iter().map(|saved| Space::of(&saved.key).0).collect();
     let (mut file, mut records) = (description.begin(file, databases)?, Records::default());
     for (count, SavedKey { key, value, expires_at, version }) in (1..).zip(keys) {
-        let content = Content::Value { value, expires_at: *expires_at };
+        let content = Content::string(value, *expires_at);
         records.push(&Record::Stored { key, cell: Cell { version: version.unwrap_or_default(), content } });
         if records.bytes() >= PAGE_BYTES {
             file.write(&mem::take(&mut records))?;
@@ -157,7 +157,7 @@ impl Copier<'_> {
                 // It was removed or has expired since the page was made.
                 Ok(reply) if is_absent(&reply) => {}
                 Ok(Reply::Value { version, expires_at, value }) => {
-                    let content = Content::Value { value, expires_at };
+                    let content = Content::string(value, expires_at);
                     if self.earlier.meet_unchanged(&keys[index], version, content) {
                         self.unchanged += 1;
                     } else if value.len() >= LONG_BYTES {
@@ -177,7 +177,7 @@ impl Copier<'_> {
         file.write(&mem::take(&mut self.records))?;
         for key in long {
             if let Some(entry) = client.get(key)? {
-                let content = Content::Value { value: &entry.value, expires_at: entry.expires_at };
+                let content = Content::string(&entry.value, entry.expires_at);
                 self.push(key, Cell { version: entry.version, content });
                 file.write(&mem::take(&mut self.records))?;
             }

@@ -58,13 +58,15 @@ impl<F: DiskFile> Layers<F> {
                         true => self.decided.is_empty() || !self.decided.contains(&id_of(key)),
                         false => self.decided.insert(id_of(key)),
                     };
-                    if let (true, Content::Value { value, expires_at }) = (is_new, cell.content) {
+                    if let (true, Content::Value { value, expires_at, .. }) = (is_new, cell.content) {
                         let (key, value, version) = (key.into(), value.into(), Some(cell.version));
                         keys.push(SavedKey { key, value, expires_at, version });
                     }
                 }
                 Record::Dropped { key, .. } => _ = self.decided.insert(id_of(key)),
-                Record::Removals(_) | Record::Cleared { .. } => return Err(CellFileError::Damaged(offset)),
+                Record::Patched { .. } | Record::Removals(_) | Record::Cleared { .. } => {
+                    return Err(CellFileError::Damaged(offset));
+                }
             }
         }
         Ok(Some(keys))
@@ -77,7 +79,7 @@ pub(super) struct Unmet(HashMap<KeyId, u64>);
 
 /// The digest of a key's state. The version changes with the value, so the beginning of that is enough.
 fn state(version: Version, content: Content<'_>) -> u64 {
-    let Content::Value { value, expires_at } = content else { return 0 };
+    let Content::Value { value, expires_at, .. } = content else { return 0 };
     let mut hasher = Xxh3::new();
     let numbers = [version.stamp.0, version.writer.0.into(), expires_at.map_or(u64::MAX, |at| at.0)];
     numbers.iter().for_each(|number| hasher.update(&number.to_le_bytes()));
@@ -88,7 +90,7 @@ fn state(version: Version, content: Content<'_>) -> u64 {
 impl Unmet {
     /// Adds a key of the earlier backup.
     pub(super) fn add(&mut self, SavedKey { key, value, expires_at, version }: &SavedKey) {
-        let content = Content::Value { value, expires_at: *expires_at };
+        let content = Content::string(value, *expires_at);
         self.0.insert(id_of(key), version.map_or(0, |version| state(version, content)));
     }
 

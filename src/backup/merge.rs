@@ -14,10 +14,13 @@ use std::collections::{BTreeMap, HashMap};
 use super::saved_key::SavedKey;
 use crate::cells::lock::Lock;
 use crate::cluster::ring::Ring;
+use crate::message::peer::Kind;
 use crate::message::peer::{Cell, Content, Rank};
 use crate::message::topology::{Flush, NodeState, Topology};
+use crate::patch::{Draft, Edits};
 use crate::space::{Space, Spaces};
 use crate::transaction::step::committed_values;
+use crate::types::ValueType;
 use crate::types::{KeyHash, NodeNumber, WallTime};
 
 /// What a node of a cluster knew about that cluster.
@@ -176,7 +179,7 @@ impl Merge {
             _ => false,
         };
         let value = || match cell.content {
-            Content::Value { value, expires_at } => Some((value.to_vec(), expires_at)),
+            Content::Value { value, expires_at, .. } => Some((value.to_vec(), expires_at)),
             Content::Tombstone | Content::Expired | Content::Hollow { .. } => None,
         };
         match self.cells.entry(key.into()) {
@@ -287,7 +290,15 @@ fn settle_locks(cells: &mut HashMap<Vec<u8>, NewestCell>) {
         let Some(lock) = cell.value.as_ref().and_then(|(value, expiry)| Lock::of(value, *expiry)) else {
             continue;
         };
-        let settled = committed.get(&(lock.attempt, &key[..])).copied().unwrap_or(lock.under);
-        cell.value = settled.map(|(value, expires_at)| (value.to_vec(), expires_at));
+        let (under, mut edits) = (lock.under.unwrap_or_default().0, Edits::default());
+        edits.reset(under.len());
+        let mut value = Draft::new(under, &mut edits);
+        let new =
+            committed.get(&(lock.attempt, &key[..])).and_then(|new| new.apply(&mut value, ValueType::String));
+        cell.value = match new {
+            Some(Kind::Value { expires_at, .. }) => Some((value.view().whole().into_owned(), expires_at)),
+            Some(_) => None,
+            None => lock.under.map(|(value, expires_at)| (value.to_vec(), expires_at)),
+        };
     }
 }

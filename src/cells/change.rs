@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::peer::{Cell, Kind};
+use crate::patch::{Draft, Edits, View};
 use crate::types::{Version, WallTime};
 
 /// A change and the cell that it applies to.
@@ -17,12 +18,22 @@ pub struct ChangeInput<'a> {
     pub change: &'a [u8],
     /// The present cell; `None` if it has expired or was removed.
     pub current: Option<Cell<'a>>,
+    /// What earlier changes of the round have made of the value in `current`, which is then only their base.
+    pub edits: Option<&'a Edits>,
     /// The version of the new cell.
     pub version: Version,
     /// The time by which expiry is judged.
     pub wall: WallTime,
     /// What the proposer knows beyond the present cell.
     pub known: Known,
+}
+
+impl<'a> ChangeInput<'a> {
+    /// The present value; empty if there is none.
+    #[must_use]
+    pub fn view(&self) -> View<'a> {
+        self.current.map_or_else(View::default, |cell| View::new(cell.value(), self.edits))
+    }
 }
 
 /// What a proposer knows of a key from the replicas that have promised.
@@ -45,6 +56,10 @@ pub struct Evaluated {
     pub value: Vec<u8>,
     /// The new value, if its bytes are shared with others.
     pub long: Option<Bytes>,
+    /// If it `is_edited`, the new value is what these edits make of the input's base. They include those of the input.
+    pub edits: Edits,
+    /// See `edits`.
+    pub is_edited: bool,
     /// The range of the new value that differs from the present one, if known.
     pub changed: Option<Range<usize>>,
     /// The reply contains the new version although the value did not change, so the key must get that version.
@@ -61,7 +76,21 @@ impl Evaluated {
         self.reply.clear();
         self.value.clear();
         (self.long, self.changed, self.must_store_version, self.ends_round) = (None, None, false, false);
-        self.uses_reserve = false;
+        (self.uses_reserve, self.is_edited) = (false, false);
+    }
+
+    /// Has the new value begin as `present`, which has the base of the input, and returns it for changing.
+    pub fn edit<'d>(&'d mut self, present: View<'d>) -> Draft<'d> {
+        self.edits.start_from(present);
+        self.is_edited = true;
+        Draft::new(present.parts().0, &mut self.edits)
+    }
+
+    /// Replaces its edits by the value that they make.
+    pub fn make_whole(&mut self, input: &ChangeInput<'_>) {
+        if std::mem::take(&mut self.is_edited) {
+            self.set_value(View::new(input.view().parts().0, Some(&self.edits)).whole().into_owned());
+        }
     }
 
     /// Takes the new value, or an empty one.

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::patch::Draft;
 use crate::types::{Epoch, Stamp, VERSION_BYTES, Version, WallTime, WriterId};
 
 /// Bytes by which a locked cell is longer than the value under it.
@@ -76,15 +77,15 @@ impl<'a> Lock<'a> {
         Some(Self { attempt, under: (marker == WallTime::LOCKED).then_some((value, expires_at)) })
     }
 
-    /// Appends the value of the locked cell to `out`, and returns its expiry time.
-    pub fn put(&self, out: &mut Vec<u8>) -> WallTime {
-        let (value, expires_at) = self.under.unwrap_or_default();
-        out.reserve(value.len() + LOCK_BYTES);
-        out.extend_from_slice(value);
-        self.attempt.put(out);
+    /// Appends the lock of `attempt` to a value, and returns the expiry time of the locked cell. `expiry` is that of the
+    /// key, or `None` if the key is absent.
+    pub fn put(attempt: AttemptId, expiry: Option<Option<WallTime>>, value: &mut Draft<'_>) -> WallTime {
+        let mut lock = Vec::with_capacity(LOCK_BYTES);
+        attempt.put(&mut lock);
         // A value that was live when it was locked does not expire at 0.
-        out.extend_from_slice(&expires_at.unwrap_or_default().0.to_le_bytes());
-        if self.under.is_some() { WallTime::LOCKED } else { WallTime::LOCKED_ABSENCE }
+        lock.extend_from_slice(&expiry.flatten().unwrap_or_default().0.to_le_bytes());
+        value.write(value.view().len(), &lock);
+        if expiry.is_some() { WallTime::LOCKED } else { WallTime::LOCKED_ABSENCE }
     }
 }
 
@@ -98,8 +99,11 @@ mod tests {
         let number = Version { stamp: Stamp(7), writer: WriterId(513) };
         let attempt = AttemptId { number, deadline: WallTime(9), flushed: Epoch(3), durable: true };
         for under in [None, Some((&b""[..], None)), Some((&b"value"[..], Some(WallTime(77))))] {
-            let (lock, mut value) = (Lock { attempt, under }, Vec::new());
-            let marker = lock.put(&mut value);
+            let (lock, mut edits) = (Lock { attempt, under }, crate::patch::Edits::default());
+            edits.replace().extend_from_slice(under.unwrap_or_default().0);
+            let marker =
+                Lock::put(attempt, under.map(|(_, expiry)| expiry), &mut Draft::new(&[], &mut edits));
+            let value = edits.whole().unwrap().to_vec();
             assert_eq!(Lock::of(&value, Some(marker)), Some(lock));
             assert_eq!(Lock::of(&value, Some(WallTime(u64::MAX))), None);
             assert_eq!(Lock::of(&value[..LOCK_BYTES - 1], Some(marker)), None);

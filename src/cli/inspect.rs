@@ -164,7 +164,7 @@ fn put_line(out: &mut Vec<u8>, database: Space, key: &[u8], value: &[u8], expire
 fn print_keys(store: &Store, mut format: KeyFormat) -> io::Result<()> {
     let mut out = Vec::new();
     each_cell(store, |key, cell| {
-        if let Content::Value { value, expires_at } = cell.content {
+        if let Content::Value { value, expires_at, .. } = cell.content {
             format.put(&mut out, key, value, expires_at);
         }
         if out.len() >= PART_BYTES { write(&std::mem::take(&mut out)) } else { Ok(()) }

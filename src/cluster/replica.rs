@@ -108,9 +108,14 @@ impl Replica {
             reply(response)
         };
         let result = match request.task {
-            ReplicaTask::Read => {
+            ReplicaTask::Read | ReplicaTask::ReadWhole => {
                 let answer = |cell: Option<Cell<'_>>| {
-                    reply(ReplicaResponse { operation, result: ReplicaResult::Cell(cell) })
+                    let summary = cell.as_ref().map(Cell::summary);
+                    let is_withheld = summary.is_some_and(|summary| summary.kind.is_collection())
+                        && matches!(request.task, ReplicaTask::Read);
+                    let result =
+                        if is_withheld { ReplicaResult::Summary(summary) } else { ReplicaResult::Cell(cell) };
+                    reply(ReplicaResponse { operation, result })
                 };
                 return cells.inspect(request.key, answer);
             }

@@ -52,6 +52,8 @@ pub struct ClusterPage {
     pub next: u64,
     /// The live keys, in the order of the ring.
     pub keys: Vec<Box<[u8]>>,
+    /// The type of each key.
+    pub types: Vec<crate::types::ValueType>,
     /// Total number of keys in the cluster: exact if replicas agree and all owners have answered.
     pub total: u64,
     /// The keys that a transaction holds, each with the version of its lock. They are among the live keys if they had a
@@ -153,13 +155,18 @@ impl PageInProgress {
                 *known = (entry.rank, entry.kind);
             }
         }
-        let is_lock = |kind: &Kind| matches!(kind, Kind::Value { expires_at: Some(at) } if at.marks_lock());
+        let is_lock =
+            |kind: &Kind| matches!(kind, Kind::Value { expires_at: Some(at), .. } if at.marks_lock());
         let locked = newest.iter().filter(|(_, (_, kind))| is_lock(kind));
         let locked = locked.map(|((_, key), (rank, _))| (key.clone(), rank.version)).collect();
-        let absence = Kind::Value { expires_at: Some(WallTime::LOCKED_ABSENCE) };
+        let absence = Kind::string(Some(WallTime::LOCKED_ABSENCE));
         let alive = newest.into_iter().filter(|(_, (_, kind))| kind.is_live(now) && *kind != absence);
-        let keys = alive.map(|((_, key), _)| key).collect();
-        Some(Ok(ClusterPage { next: if end == u64::MAX { 0 } else { end }, keys, total, locked }))
+        let typed = alive.filter_map(|((_, key), (_, kind))| match kind {
+            Kind::Value { value_type, .. } => Some((key, value_type)),
+            _ => None,
+        });
+        let (keys, types) = typed.unzip();
+        Some(Ok(ClusterPage { next: if end == u64::MAX { 0 } else { end }, keys, types, total, locked }))
     }
 
     /// Returns the first invariant that a page up to `end` violates.
@@ -250,7 +257,7 @@ mod tests {
         ScanEntry { token: Token(place << CURSOR_SHIFT), key, rank, kind }
     }
 
-    const VALUE: Kind = Kind::Value { expires_at: None };
+    const VALUE: Kind = Kind::string(None);
 
     fn part(next: u64, entries: &[(u64, u64, Kind)]) -> ScanPart {
         let entries: Vec<ScanEntry> =
@@ -269,7 +276,7 @@ mod tests {
         assert_eq!(scan.expected().len(), 3);
         scan.add(NodeNumber(1), part(0, &[(5, 1, VALUE), (7, 3, VALUE), (9, 1, VALUE)]));
         scan.add(NodeNumber(2), part(0, &[(5, 2, Kind::Tombstone), (7, 2, Kind::Tombstone)]));
-        let late = Kind::Value { expires_at: Some(WallTime(999)) };
+        let late = Kind::string(Some(WallTime(999)));
         scan.add(NodeNumber(3), part(0, &[(9, 2, late), (11, 1, VALUE), (13, 1, Kind::Tombstone)]));
         let page = scan.conclude(&view, false, NOW).unwrap().unwrap();
         assert_eq!((page.next, names(&page)), (0, vec!["key 7".to_owned(), "key 11".to_owned()]));

@@ -2,14 +2,23 @@
 
 use bytes::Bytes;
 
-use crate::command::mutation::{Current, Mutation, Rejection};
-use crate::types::{Version, WallTime};
+use crate::command::mutation::{Current, Mutation, NewValue, Rejection};
+use crate::types::{ValueType, Version, WallTime};
 
 /// The value and expiry time of a key, for use after the evaluation.
 pub(crate) struct Held {
     pub(crate) version: Version,
     pub(crate) expires_at: Option<WallTime>,
     pub(crate) value: Bytes,
+    pub(crate) value_type: ValueType,
+}
+
+impl Held {
+    /// Gives a key this value and expiry time.
+    pub(crate) const fn as_mutation(&self) -> Mutation<'_> {
+        let Self { expires_at, value_type, .. } = *self;
+        Mutation::Store { value: NewValue::Held(&self.value), expires_at, value_type }
+    }
 }
 
 /// The cells of a command's keys. Nothing else changes them during the evaluation.
@@ -26,8 +35,8 @@ pub(crate) trait Cells {
     /// The value of a key: a copy, unless the cells can share it.
     fn get(&mut self, key: &[u8]) -> Option<Held> {
         self.read(key, |current| {
-            let Current { version, expires_at, value } = current?;
-            Some(Held { version, expires_at, value: Bytes::copy_from_slice(value) })
+            let Current { version, expires_at, value, value_type } = current?;
+            Some(Held { version, expires_at, value: Bytes::copy_from_slice(value), value_type })
         })
     }
 

@@ -148,7 +148,7 @@ impl<S: Fn(&[u8]) -> Bytes> Cells for Overlay<'_, S> {
                 (*action, evaluated.long, evaluated.changed) =
                     (CellAction::Store(Kind::Tombstone), None, None);
             }
-            Mutation::Store { value, expires_at } => {
+            Mutation::Store { value, expires_at, value_type } => {
                 let changed = before_bytes.and_then(|bytes| value.changed(bytes));
                 if *action == CellAction::Keep {
                     write_new_value(value, found.map_or(&[], |found| found.value), &*share, evaluated);
@@ -159,7 +159,7 @@ impl<S: Fn(&[u8]) -> Bytes> Cells for Overlay<'_, S> {
                     evaluated.set_value(made);
                     evaluated.changed = evaluated.changed.take().zip(changed).map(|(a, b)| join(a, b));
                 }
-                *action = CellAction::Store(Kind::Value { expires_at });
+                *action = CellAction::Store(Kind::Value { expires_at, value_type });
             }
         }
         Ok(())
@@ -168,8 +168,8 @@ impl<S: Fn(&[u8]) -> Bytes> Cells for Overlay<'_, S> {
 
 /// The cell as a command sees it.
 const fn live(version: Version, content: Content<'_>) -> Option<Current<'_>> {
-    let Content::Value { value, expires_at } = content else { return None };
-    Some(Current { version, expires_at, value })
+    let Content::Value { value, expires_at, value_type } = content else { return None };
+    Some(Current { version, expires_at, value, value_type })
 }
 
 /// The shortest range that contains both.
@@ -216,13 +216,14 @@ mod tests {
     const VERSION: Version = Version { stamp: Stamp(70 << 16), writer: WriterId(9) };
     const BEFORE: Version = Version { stamp: Stamp(60 << 16), writer: WriterId(3) };
     fn decided(update: &Update<'_>, current: Option<&[u8]>) -> (CellAction, Vec<u8>, Vec<u8>) {
-        let content = |value| Content::Value { value, expires_at: None };
+        let content = |value| Content::string(value, None);
         let current = current.map(|value| Cell { version: BEFORE, content: content(value) });
         let (change, mut evaluated) = (encode(update, false), Evaluated::default());
         let input = ChangeInput {
             key: b"k",
             change: &change,
             current,
+            edits: None,
             version: VERSION,
             wall: WallTime(1000),
             known: Default::default(),
@@ -233,7 +234,7 @@ mod tests {
 
     #[test]
     fn updates_are_decided_on_and_answered_in_resp() {
-        let stored = CellAction::Store(Kind::Value { expires_at: None });
+        let stored = CellAction::Store(Kind::string(None));
         let condition = Condition::Absent;
         let (expiry, reply) = (ExpiryChange::Clear, SetReply::Status);
         let if_absent = Update::Set { value: b"v", condition, equal_to: None, expiry, reply };
@@ -258,7 +259,7 @@ mod tests {
         let expiry = ExpiryChange::At(WallTime(6000));
         let expire = Update::Expire { expiry, rule: ExpiryRule::default() };
         let at = Some(WallTime(6000));
-        let expected = (CellAction::Store(Kind::Value { expires_at: at }), b":1\r\n".to_vec(), b"v".to_vec());
+        let expected = (CellAction::Store(Kind::string(at)), b":1\r\n".to_vec(), b"v".to_vec());
         assert_eq!(decided(&expire, Some(b"v")), expected);
         let past = Update::Expire { expiry: ExpiryChange::At(WallTime(999)), rule: ExpiryRule::default() };
         assert_eq!(decided(&past, Some(b"v")).0, CellAction::Store(Kind::Tombstone));
@@ -325,12 +326,13 @@ mod tests {
             let mut evaluated = Evaluated::default();
             let current = current.map(|(value, expires_at)| Cell {
                 version: BEFORE,
-                content: Content::Value { value, expires_at },
+                content: Content::string(value, expires_at),
             });
             let input = ChangeInput {
                 key: b"k",
                 change,
                 current,
+                edits: None,
                 version: VERSION,
                 wall: WallTime(1000),
                 known: Default::default(),
@@ -351,7 +353,7 @@ mod tests {
                     told.extend(reply);
                     match decided {
                         CellAction::Keep | CellAction::Wait { .. } => continue,
-                        CellAction::Store(Kind::Value { expires_at }) => held = Some((value, expires_at)),
+                        CellAction::Store(Kind::Value { expires_at, .. }) => held = Some((value, expires_at)),
                         CellAction::Store(_) => held = None,
                     }
                     one_by_one = decided;
@@ -376,13 +378,14 @@ mod tests {
         let one = encode(&Update::Add { delta: 1 }, false);
         let reads = encode(&Update::GetAndRemove, false);
         let versioned = encode(&Update::Add { delta: 1 }, true);
-        let value = Content::Value { value: b"41", expires_at: None };
+        let value = Content::string(b"41", None);
         let decided = |change: &[u8]| {
             let current = Some(Cell { version: BEFORE, content: value });
             let input = ChangeInput {
                 key: b"k",
                 change,
                 current,
+                edits: None,
                 version: VERSION,
                 wall: WallTime(1000),
                 known: Default::default(),
@@ -411,6 +414,7 @@ mod tests {
             key: b"k",
             change: b"\x02\xff",
             current: None,
+            edits: None,
             version: VERSION,
             wall: WallTime(1),
             known: Default::default(),
@@ -430,6 +434,7 @@ mod tests {
                 key: b"k",
                 change: &change,
                 current,
+                edits: None,
                 version: VERSION,
                 wall: WallTime(1000),
                 known: Default::default(),
@@ -437,7 +442,7 @@ mod tests {
             (decide(&input, 1000, Bytes::copy_from_slice, &mut evaluated), evaluated)
         };
         let (stored, evaluated) = ask(ExpiryChange::Clear, None);
-        assert_eq!(stored, CellAction::Store(Kind::Value { expires_at: None }));
+        assert_eq!(stored, CellAction::Store(Kind::string(None)));
         assert_eq!(version_of(&evaluated), Some(VERSION));
         // The value has already expired. Its version was returned to the client, so no other write may get it.
         let (kept, evaluated) = ask(ExpiryChange::At(WallTime(999)), None);

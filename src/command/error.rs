@@ -19,6 +19,12 @@ use crate::metrics::ErrorKind;
 use crate::protocol::ProtocolError;
 use crate::types::Version;
 
+/// The error for a key of another type.
+pub(crate) const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
+
+/// The error for a collection whose bytes are wrong.
+pub(crate) const DAMAGED: &str = "ERR nothing was changed: the bytes of a collection are damaged: remove its key, or restore it from a backup";
+
 /// The part of `bytes` to quote. Like Redis, it ends at a zero byte.
 pub(crate) fn quoted(bytes: &[u8], bytes_max: usize) -> &[u8] {
     let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
@@ -70,6 +76,13 @@ pub(crate) enum CommandError {
     ExpiryBounds,
     #[error("ERR AT cannot stand behind AT: give one level")]
     LevelTwice,
+    #[error("{WRONG_TYPE}")]
+    WrongType,
+    #[error("{DAMAGED}")]
+    Damaged,
+    /// An error of a command about collections, with this text.
+    #[error("{0}")]
+    Collection(std::borrow::Cow<'static, str>),
     #[error("ERR no such key")]
     NoSuchKey,
     #[error("ERR nothing was stored: the values changed while they were combined; try again")]
@@ -400,6 +413,7 @@ impl From<Rejection> for CommandError {
             Rejection::OutOfMemory => Self::OutOfMemory,
             Rejection::ConditionFailed => Self::ConditionFailed { current: None },
             Rejection::Unsupported => Self::Unknown,
+            Rejection::WrongType => Self::WrongType,
         }
     }
 }
@@ -412,6 +426,7 @@ impl CommandError {
             | Self::NotFinite
             | Self::Overflow
             | Self::DecrementOverflow
+            | Self::WrongType
             | Self::ConditionFailed { .. } => ErrorKind::State,
             Self::KeyTooLarge(_)
             | Self::ValueTooLarge
@@ -468,6 +483,7 @@ impl CommandError {
             Self::OutOfMemory => "the memory limit is reached: remove keys or raise --memory-max",
             Self::DiskFull => "the disk is full, or slower than the writes: look at that of --data-dir",
             Self::AnswerTooLarge(_) => "the answer does not fit a frame: ask for less at once",
+            Self::WrongType => WRONG_TYPE,
             Self::NotAuthenticated => "the password comes first: send Authenticate",
             Self::WrongPassword => "the password is wrong",
             Self::NoCluster => "this node is standalone: it was started without --id",

@@ -93,14 +93,14 @@ pub(crate) fn transfer(
     cells: &mut impl Cells<Error = CommandError>,
 ) -> Result<Reply<'static>, CommandError> {
     let done = |done| if moves && replace { Reply::Done } else { Reply::Integer(i64::from(done)) };
-    let Some(Held { expires_at, value, .. }) = cells.get(from) else {
+    let Some(held) = cells.get(from) else {
         return if moves { Err(CommandError::NoSuchKey) } else { Ok(done(false)) };
     };
     if !replace && cells.version(to).is_some() {
         return Ok(done(false));
     }
     if from != to {
-        cells.put(to, Mutation::Store { value: NewValue::Held(&value), expires_at })?;
+        cells.put(to, held.as_mutation())?;
         if moves {
             cells.put(from, Mutation::Remove)?;
         }
@@ -125,7 +125,7 @@ pub(crate) fn put_if_none(
     for (place, (key, value)) in keys().zip(arguments.iter_from(2, 2)).enumerate() {
         let held = held.get(place).filter(|held| !held.is_empty());
         let value = held.map_or(NewValue::Bytes(value), NewValue::Held);
-        if let Err(error) = cells.put(key, Mutation::Store { value, expires_at: None }) {
+        if let Err(error) = cells.put(key, Mutation::string(value, None)) {
             // No other command has seen the keys that were already stored.
             keys().take(place).try_for_each(|key| cells.put(key, Mutation::Remove))?;
             return Err(error);
@@ -185,10 +185,7 @@ impl PutAll {
         for (done, &(_, key, mutation, _)) in writes.iter().enumerate() {
             let Err(error) = cells.put(key, mutation) else { continue };
             for (place, (_, key, _, before)) in writes[..done].iter().enumerate().rev() {
-                let restored = before.as_ref().map_or(Mutation::Remove, |before| Mutation::Store {
-                    value: NewValue::Held(&before.value),
-                    expires_at: before.expires_at,
-                });
+                let restored = before.as_ref().map_or(Mutation::Remove, Held::as_mutation);
                 if cells.put(key, restored).is_err() {
                     let (done, all) = (place + 1, writes.len());
                     return Err(CommandError::DoneInPart { done, all, reason: Box::new(error) });

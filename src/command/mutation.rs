@@ -8,7 +8,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::types::{Version, WallTime};
+use crate::patch::{Draft, Edits, Patch};
+use crate::types::{ValueType, Version, WallTime};
 
 /// The live cell of a key.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +20,29 @@ pub struct Current<'a> {
     pub expires_at: Option<WallTime>,
     /// Its value.
     pub value: &'a [u8],
+    /// The type of its value.
+    pub value_type: ValueType,
+}
+
+impl<'a> Current<'a> {
+    /// The cell of a string.
+    #[inline]
+    #[must_use]
+    pub const fn string(version: Version, expires_at: Option<WallTime>, value: &'a [u8]) -> Self {
+        Self { version, expires_at, value, value_type: ValueType::String }
+    }
+
+    /// Refuses a key that exists and is no string.
+    ///
+    /// # Errors
+    /// [`Rejection::WrongType`].
+    #[inline]
+    pub const fn check_string(current: Option<Self>) -> Result<(), Rejection> {
+        match current {
+            Some(current) if current.value_type.is_collection() => Err(Rejection::WrongType),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// A new value, described in parts.
@@ -37,6 +61,8 @@ pub enum NewValue<'a> {
         /// The new bytes.
         part: &'a [u8],
     },
+    /// The present value, which this patch fits.
+    Patched(Patch<'a>),
     /// The present value.
     Unchanged,
     /// This number in decimal.
@@ -51,6 +77,7 @@ impl NewValue<'_> {
         match self {
             Self::Appended(suffix) => Some(present_bytes + suffix.len()),
             Self::Spliced { offset, part } => Some(present_bytes.max(offset + part.len())),
+            Self::Patched(patch) => Some(patch.new_bytes()),
             Self::Unchanged => Some(present_bytes),
             Self::Bytes(_) | Self::Held(_) | Self::Integer(_) => None,
         }
@@ -61,6 +88,7 @@ impl NewValue<'_> {
         let mut digits = itoa::Buffer::new();
         let whole = match self {
             Self::Unchanged => return,
+            Self::Patched(patch) => return patch.apply(value),
             Self::Appended(suffix) => return value.extend_from_slice(suffix),
             Self::Spliced { offset, part } => return splice(value, offset, part),
             Self::Held(whole) => whole,
@@ -71,6 +99,17 @@ impl NewValue<'_> {
         value.extend_from_slice(whole);
     }
 
+    /// The same for a draft of the present value.
+    pub(crate) fn apply_to_draft(self, draft: &mut Draft<'_>) {
+        match self {
+            Self::Unchanged => {}
+            Self::Patched(patch) => draft.apply(patch),
+            Self::Appended(suffix) => draft.write(draft.view().len(), suffix),
+            Self::Spliced { offset, part } => draft.write(offset, part),
+            Self::Held(_) | Self::Bytes(_) | Self::Integer(_) => self.apply_to(draft.replace()),
+        }
+    }
+
     /// The only range in which it differs from a present value of `present_bytes` bytes, if that is known.
     pub(crate) fn changed(self, present_bytes: usize) -> Option<Range<usize>> {
         match self {
@@ -78,9 +117,20 @@ impl NewValue<'_> {
             // A gap is filled with zeros.
             Self::Spliced { offset, part } => Some(offset.min(present_bytes)..offset + part.len()),
             Self::Unchanged => Some(0..0),
-            Self::Bytes(_) | Self::Held(_) | Self::Integer(_) => None,
+            Self::Patched(_) | Self::Bytes(_) | Self::Held(_) | Self::Integer(_) => None,
         }
     }
+}
+
+/// A new value as edits of the present one.
+#[derive(Clone, Default, Debug)]
+pub struct Edited {
+    /// The edits. Unless the key exists and keeps its type, they have nothing of its value.
+    pub edits: Edits,
+    /// When it expires, if ever.
+    pub expires_at: Option<WallTime>,
+    /// Its type.
+    pub value_type: ValueType,
 }
 
 /// The effect on the key.
@@ -96,7 +146,18 @@ pub enum Mutation<'a> {
         value: NewValue<'a>,
         /// When it expires, if ever.
         expires_at: Option<WallTime>,
+        /// Its type.
+        value_type: ValueType,
     },
+}
+
+impl<'a> Mutation<'a> {
+    /// The key gets a string.
+    #[inline]
+    #[must_use]
+    pub const fn string(value: NewValue<'a>, expires_at: Option<WallTime>) -> Self {
+        Self::Store { value, expires_at, value_type: ValueType::String }
+    }
 }
 
 /// Why an operation was refused. Nothing was changed. The variants are part of the protocol between nodes: add new ones
@@ -119,6 +180,8 @@ pub enum Rejection {
     OutOfMemory,
     /// The node that evaluates the change runs another release of Annulus, which lacks this operation.
     Unsupported,
+    /// The key holds a collection, and the operation is for strings.
+    WrongType,
 }
 
 /// Returns a copy of `before` with `part` written at `offset`, extended with zeros if needed.

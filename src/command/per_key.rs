@@ -33,7 +33,7 @@ impl PerKey {
     /// The command for one `key`; `value` returns the argument after it.
     pub(crate) fn of_key<'a>(self, key: &'a [u8], value: impl FnOnce() -> &'a [u8]) -> Command<'a> {
         match self {
-            Self::Get => Command::Read { key, read: Read::Value },
+            Self::Get => Command::Read { key, read: Read::ValueOrNil },
             Self::Count => Command::Read { key, read: Read::Exists },
             Self::Remove => Command::Update { key, update: Update::REMOVE },
             Self::Put => Command::Update { key, update: Update::set(value()) },

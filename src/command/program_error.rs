@@ -1,5 +1,6 @@
 //! Errors of transactions and scripts.
 
+use crate::command::error::DAMAGED;
 use crate::config::program::{COMMANDS_MAX, KEYS_MAX, LOADED_SCRIPTS_MAX, PASSES_MAX};
 use crate::metrics::ErrorKind;
 
@@ -29,6 +30,13 @@ pub(crate) enum ProgramError {
         "ERR nothing was changed: a transaction or script uses at most {KEYS_MAX} keys: use fewer at once"
     )]
     TooManyKeys,
+    #[error(
+        "ERR nothing was changed: a collection would have more than {0} bytes: remove elements, or raise \
+         collection-max"
+    )]
+    CollectionTooLarge(usize),
+    #[error("{DAMAGED}")]
+    Damaged,
     #[error("ERR nothing was changed: the reply is longer than the limit of {0} bytes: ask for less at once")]
     ReplyTooLong(usize),
     #[error(
@@ -85,6 +93,7 @@ impl ProgramError {
             | Self::TooManyWatched(_)
             | Self::WritesTooMuch(_)
             | Self::TooManyKeys
+            | Self::CollectionTooLarge(_)
             | Self::ReplyTooLong(_)
             | Self::TooManyScripts => ErrorKind::TooLarge,
             Self::Contended => ErrorKind::Unavailable,

@@ -6,6 +6,8 @@
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
 use crate::cell_size::{SLOT_BYTES, cell_bytes};
+use crate::command::collections;
+use crate::command::error::{DAMAGED, WRONG_TYPE};
 use crate::command::mutation::Current;
 use crate::command::reply::Reply;
 use crate::command::string::bits::{self, Unit};
@@ -20,6 +22,8 @@ const EMBEDDED_BYTES_MAX: usize = 44;
 pub(crate) enum Read {
     /// The value.
     Value,
+    /// The same, but nil for a collection.
+    ValueOrNil,
     /// The bytes from `start` to `end`, both inclusive; negative numbers count from the end.
     Range { start: i64, end: i64 },
     /// The length of the value in bytes.
@@ -60,7 +64,22 @@ impl Read {
             Self::BitCount { .. } | Self::BitPosition { .. } | Self::Digest => true,
             Self::Value | Self::Range { .. } | Self::Length | Self::Bit { .. } | Self::Encoding => false,
             Self::Exists | Self::Type | Self::Expiry { .. } | Self::MemoryUsage { .. } => false,
-            Self::References | Self::IdleTime | Self::Frequency | Self::Versioned => false,
+            Self::References | Self::IdleTime | Self::Frequency | Self::Versioned | Self::ValueOrNil => false,
+        }
+    }
+
+    /// Whether it needs the bytes of a collection, and not only its type, version and expiry time.
+    pub(crate) const fn looks_into_collections(self) -> bool {
+        matches!(self, Self::Encoding | Self::MemoryUsage { .. })
+    }
+
+    /// Whether it refuses a collection.
+    const fn is_for_strings(self) -> bool {
+        match self {
+            Self::Value | Self::Range { .. } | Self::Length | Self::Digest | Self::Versioned => true,
+            Self::Bit { .. } | Self::BitCount { .. } | Self::BitPosition { .. } => true,
+            Self::ValueOrNil | Self::Exists | Self::Type | Self::Expiry { .. } | Self::Encoding => false,
+            Self::References | Self::IdleTime | Self::Frequency | Self::MemoryUsage { .. } => false,
         }
     }
 
@@ -68,19 +87,28 @@ impl Read {
     #[inline(always)]
     pub(crate) fn evaluate<'c>(self, current: Option<Current<'c>>, now: WallTime) -> Reply<'c> {
         match (self, current) {
-            (Self::Value, Some(current)) => Reply::Value(current.value),
-            (Self::Value, None) => Reply::Nil,
+            (Self::Value | Self::ValueOrNil, Some(current)) if !current.value_type.is_collection() => {
+                Reply::Value(current.value)
+            }
+            (Self::Value | Self::ValueOrNil, None) => Reply::Nil,
             _ => self.evaluate_other(current, now),
         }
     }
 
     fn evaluate_other<'c>(self, current: Option<Current<'c>>, now: WallTime) -> Reply<'c> {
         let value = current.map_or(&[][..], |current| current.value);
+        let is_collection = Current::check_string(current).is_err();
         match (self, current) {
+            _ if is_collection && self.is_for_strings() => Reply::Error(WRONG_TYPE),
+            (Self::ValueOrNil, _) => Reply::Nil,
+            (Self::Encoding, Some(current)) if is_collection => {
+                let encoding = collections::encoding(current.value_type, current.value);
+                encoding.map_or(Reply::Error(DAMAGED), |encoding| Reply::Value(encoding.as_bytes()))
+            }
             (Self::Range { start, end }, _) => Reply::Value(string::range(value, start, end)),
             (Self::Length, _) => Reply::Integer(value.len() as i64),
             (Self::Exists, _) => Reply::Integer(i64::from(current.is_some())),
-            (Self::Type, _) => Reply::Status(if current.is_some() { "string" } else { "none" }),
+            (Self::Type, _) => Reply::Status(current.map_or("none", |current| current.value_type.name())),
             (Self::Bit { offset }, _) => Reply::Integer(i64::from(bits::bit(value, offset))),
             (Self::BitCount { start, end, unit }, _) => {
                 Reply::Integer(bits::count(value, start, end, unit) as i64)
@@ -152,7 +180,7 @@ mod tests {
 
     fn current(value: &[u8], expires_at: Option<u64>) -> Option<Current<'_>> {
         let version = Version { stamp: Stamp::at(WallTime(3_000)), ..Version::default() };
-        Some(Current { version, expires_at: expires_at.map(WallTime), value })
+        Some(Current::string(version, expires_at.map(WallTime), value))
     }
 
     #[test]

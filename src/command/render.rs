@@ -149,13 +149,11 @@ fn write_native(said: &Reply<'_>, id: RequestId, version: Version, out: &mut Vec
         }
         Reply::Status(_) => message::Reply::Pong,
         Reply::Nil | Reply::Expiring(false) => return encode_absent(id, out),
+        Reply::Error(text) => return encode_refused(id, Refusal::BadRequest, text, out),
         // No native request has these replies.
-        Reply::Text(_)
-        | Reply::Double(_)
-        | Reply::Error(_)
-        | Reply::Array(_)
-        | Reply::Set(_)
-        | Reply::Map(_) => return encode_absent(id, out),
+        Reply::Text(_) | Reply::Double(_) | Reply::Array(_) | Reply::Set(_) | Reply::Map(_) => {
+            return encode_absent(id, out);
+        }
     };
     encode_response(id, &Outcome::Done(done), out);
 }

@@ -3,14 +3,14 @@
 //! Invariant: the row has everything that must be known before a command runs. The arity is checked and the first key
 //! hashed by it, so code can index the arguments that the arity guarantees. Nothing runs here.
 
-use std::iter::StepBy;
 use std::num::{NonZeroU8, NonZeroUsize};
-use std::ops::Range;
 
+use crate::command::collections::Run;
 use crate::command::keyspace::{parse as keyspace, scan};
 use crate::command::parse::Parser;
 use crate::command::string::{fields, parse as string, parse_integer};
 use crate::command::users::categories::Categories;
+use crate::command::{hash, list, set, sorted_set, stream};
 use crate::config::work;
 use crate::protocol::resp::request::Arguments;
 
@@ -25,6 +25,8 @@ pub(crate) enum Subject {
     Node(NodeCommand),
     /// Keys; this function parses its arguments.
     Keys(Parser),
+    /// Collections; this function runs it, as a part of a program.
+    Collection(Run),
     /// A transaction or a script.
     Program(ProgramCommand),
     /// Another command, run at a consistency level.
@@ -45,6 +47,10 @@ pub(crate) enum ProgramCommand {
 
 const fn eval(by_sha: bool, read_only: bool) -> Subject {
     program(ProgramCommand::Eval { by_sha, read_only })
+}
+
+const fn run(function: Run) -> Subject {
+    Subject::Collection(function)
 }
 
 const fn program(command: ProgramCommand) -> Subject {
@@ -84,34 +90,93 @@ pub(crate) struct Keys {
     /// If negative, counted from the end.
     pub(crate) last: i8,
     pub(crate) step: u8,
-    /// The index of an argument that says how many keys follow it. Such keys have no `first` and no `last`.
+    /// The index of an argument that says how many keys follow it. A `first` key stands before these.
     pub(crate) count_at: Option<NonZeroU8>,
+    /// Whether they are the first half of what follows the word STREAMS.
+    follow_streams: bool,
 }
 
 impl Keys {
     /// Every `step`th argument from `first` to `last`.
     const fn fixed(first: usize, last: i8, step: u8) -> Self {
-        Self { first: NonZeroUsize::new(first), last, step, count_at: None }
+        Self { first: NonZeroUsize::new(first), last, step, count_at: None, follow_streams: false }
     }
 
     /// Every `step`th argument after the one at `count_at`, which says how many keys there are.
     const fn counted(count_at: u8, step: u8) -> Self {
-        Self { first: None, last: 0, step, count_at: NonZeroU8::new(count_at) }
+        Self { first: None, last: 0, step, count_at: NonZeroU8::new(count_at), follow_streams: false }
     }
 
-    /// Their indexes among `arguments`. There are none if a count is invalid, or names more keys than there are.
-    fn places(self, arguments: &Arguments<'_>) -> StepBy<Range<usize>> {
+    /// Whether their positions depend on the arguments.
+    pub(crate) const fn are_movable(self) -> bool {
+        self.count_at.is_some() || self.follow_streams
+    }
+
+    /// Their indexes among `arguments`. A count that is invalid, or names more keys than there are, names none.
+    fn places(self, arguments: &Arguments<'_>) -> KeyPlaces {
         let (given, step) = (arguments.len(), usize::from(self.step).max(1));
+        let from = |first: usize, end: usize| KeyPlaces { before: None, next: first, end, step };
+        if self.follow_streams {
+            let first = streams_at(arguments).map_or(given, |at| at + 1);
+            return from(first, first + (given - first) / 2);
+        }
         let Some(count_at) = self.count_at.map(|at| usize::from(at.get())) else {
-            let end = if self.last < 0 { given } else { given.min(self.last as usize + 1) };
-            return (self.first.map_or(end, NonZeroUsize::get)..end).step_by(step);
+            let behind = usize::from(self.last.unsigned_abs());
+            let end = if self.last < 0 { (given + 1).saturating_sub(behind) } else { given.min(behind + 1) };
+            return from(self.first.map_or(end, NonZeroUsize::get), end);
         };
         let (first, count) = (count_at + 1, arguments.get(count_at).and_then(parse_integer));
         let count = count.and_then(|count| usize::try_from(count).ok());
         let count = count.filter(|count| *count <= given.saturating_sub(first).div_ceil(step));
-        (first..first + count.unwrap_or(0) * step).step_by(step)
+        KeyPlaces {
+            before: self.first.map(NonZeroUsize::get),
+            ..from(first, first + count.unwrap_or(0) * step)
+        }
     }
 }
+
+/// The index of the word STREAMS in XREAD or XREADGROUP. A group or a consumer may have that name too.
+fn streams_at(arguments: &Arguments<'_>) -> Option<usize> {
+    let mut at = 1;
+    loop {
+        let is = |name: &[u8]| arguments.get(at).map(|word| word.eq_ignore_ascii_case(name));
+        at += match () {
+            () if is(b"streams")? => return Some(at),
+            () if is(b"group")? => 3,
+            () if is(b"count")? || is(b"block")? => 2,
+            () => 1,
+        };
+    }
+}
+
+/// The indexes of a command's keys, in ascending order.
+#[derive(Clone)]
+pub(crate) struct KeyPlaces {
+    before: Option<usize>,
+    next: usize,
+    end: usize,
+    step: usize,
+}
+
+impl Iterator for KeyPlaces {
+    type Item = usize;
+
+    fn next(&mut self) -> Option<usize> {
+        self.before.take().or_else(|| {
+            let place = Some(self.next).filter(|place| *place < self.end)?;
+            self.next += self.step;
+            Some(place)
+        })
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let count =
+            usize::from(self.before.is_some()) + self.end.saturating_sub(self.next).div_ceil(self.step);
+        (count, Some(count))
+    }
+}
+
+impl ExactSizeIterator for KeyPlaces {}
 
 const NO_KEYS: Keys = Keys::fixed(0, 0, 0);
 const ONE_KEY: Keys = Keys::fixed(1, 1, 1);
@@ -120,8 +185,14 @@ const TWO_KEYS: Keys = Keys::fixed(1, 2, 1);
 const FROM_SECOND: Keys = Keys::fixed(2, -1, 1);
 const KEY_VALUE_PAIRS: Keys = Keys::fixed(1, -1, 2);
 const COUNTED_PAIRS: Keys = Keys::counted(1, 2);
-/// The keys after a script and their number.
-const SCRIPT_KEYS: Keys = Keys::counted(2, 1);
+const COUNTED: Keys = Keys::counted(1, 1);
+/// The keys after a script or a timeout, and their number.
+const COUNTED_LATER: Keys = Keys::counted(2, 1);
+/// A destination, and the number of its sources.
+const ONE_AND_COUNTED: Keys = Keys { first: NonZeroUsize::new(1), last: 1, ..COUNTED_LATER };
+/// The keys before a timeout.
+const BUT_LAST: Keys = Keys::fixed(1, -2, 1);
+const STREAM_KEYS: Keys = Keys { follow_streams: true, ..NO_KEYS };
 /// The key after a subcommand.
 const SUBCOMMAND_KEY: Keys = Keys::fixed(2, 2, 1);
 
@@ -181,6 +252,15 @@ const SERVER: Categories = Categories::NONE;
 const SESSION: Categories = Categories::CONNECTION;
 const STRING: Categories = Categories::STRING;
 const BITMAP: Categories = Categories::BITMAP;
+const HASH: Categories = Categories::HASH;
+const SETS: Categories = Categories::SET;
+const ZSET: Categories = Categories::SORTED_SET;
+const LIST: Categories = Categories::LIST;
+const STREAM: Categories = Categories::STREAM;
+/// For the blocking commands of these types.
+const B_ZSET: Categories = ZSET.and(Categories::BLOCKING);
+const B_LIST: Categories = LIST.and(Categories::BLOCKING);
+const B_STREAM: Categories = STREAM.and(Categories::BLOCKING);
 const KEYSPACE: Categories = Categories::KEYSPACE;
 const PUBSUB: Categories = Categories::PUBSUB;
 const MULTI: Categories = Categories::TRANSACTION;
@@ -215,7 +295,9 @@ const fn command(
 ) -> Spec {
     let further = match arity {
         0.. => 0,
-        _ if keys.last < 0 || group.overlaps(PUBSUB) => usize::MAX / 2,
+        _ if keys.last < 0 || group.overlaps(PUBSUB) || matches!(subject, Subject::Collection(_)) => {
+            usize::MAX / 2
+        }
         // Their parsers limit the number of keys, and that of bit fields.
         _ if keys.count_at.is_some() || group.overlaps(BITMAP) => usize::MAX / 2,
         _ => work::OPTIONS_MAX,
@@ -234,11 +316,14 @@ impl Spec {
     /// Whether it may take long, because it concerns many keys.
     #[inline(always)]
     pub(crate) const fn may_take_long(&self) -> bool {
-        self.keys.last < 0 || self.keys.first.is_none() && (self.is_about_keys() || self.runs_program())
+        self.keys.last < 0 || self.keys.first.is_none() && self.is_about_keys() || self.runs_program()
     }
 
     const fn runs_program(&self) -> bool {
-        matches!(self.subject, Subject::Program(ProgramCommand::Eval { .. } | ProgramCommand::Exec))
+        matches!(
+            self.subject,
+            Subject::Program(ProgramCommand::Eval { .. } | ProgramCommand::Exec) | Subject::Collection(_)
+        )
     }
 
     /// Whether it handles several keys one by one, unless AT asks for it to be linearizable.
@@ -254,17 +339,17 @@ impl Spec {
 
     /// Whether it concerns keys.
     pub(crate) const fn is_about_keys(&self) -> bool {
-        matches!(self.subject, Subject::Keys(_))
+        matches!(self.subject, Subject::Keys(_) | Subject::Collection(_))
     }
 
     /// The indexes of its keys among `arguments`, in ascending order.
-    pub(crate) fn key_places(&self, arguments: &Arguments<'_>) -> StepBy<Range<usize>> {
+    pub(crate) fn key_places(&self, arguments: &Arguments<'_>) -> KeyPlaces {
         self.keys.places(arguments)
     }
 
     /// The names of its flags in Redis.
     pub(crate) fn flag_names(&self) -> impl Iterator<Item = &'static str> {
-        self.flags.names().chain(self.keys.count_at.map(|_| "movablekeys"))
+        self.flags.names().chain(self.keys.are_movable().then_some("movablekeys"))
     }
 
     /// Its keys among `arguments`, each with what is done with its value.
@@ -363,6 +448,14 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("bitfield_ro", -2, READ,       BITMAP,    ONE_KEY,         READS,  Subject::Keys(fields::bitfield_ro)),
     command("bitop",       -4, WRITE_SLOW, BITMAP,    FROM_SECOND,     STORES, Subject::Keys(string::bitop)),
     command("bitpos",      -3, READ_SLOW,  BITMAP,    ONE_KEY,         READS,  Subject::Keys(string::bitpos)),
+    command("blmove",      6,  WRITE_SLOW, B_LIST,    TWO_KEYS,        MOVES,  run(list::blmove)),
+    command("blmpop",      -5, OOM_SLOW,   B_LIST,    COUNTED_LATER,   BOTH,   run(list::blmpop)),
+    command("blpop",       -3, OOM_SLOW,   B_LIST,    BUT_LAST,        BOTH,   run(list::blpop)),
+    command("brpop",       -3, OOM_SLOW,   B_LIST,    BUT_LAST,        BOTH,   run(list::brpop)),
+    command("brpoplpush",  4,  WRITE_SLOW, B_LIST,    TWO_KEYS,        MOVES,  run(list::brpoplpush)),
+    command("bzmpop",      -5, OOM_SLOW,   B_ZSET,    COUNTED_LATER,   BOTH,   run(sorted_set::bzmpop)),
+    command("bzpopmax",    -3, OOM_OK,     B_ZSET,    BUT_LAST,        BOTH,   run(sorted_set::bzpopmax)),
+    command("bzpopmin",    -3, OOM_OK,     B_ZSET,    BUT_LAST,        BOTH,   run(sorted_set::bzpopmin)),
     command("client",      -2, ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Client)),
     command("cluster",     -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Cluster)),
     command("command",     -1, ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Command)),
@@ -379,10 +472,10 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("digest",      2,  READ,       STRING,    ONE_KEY,         READS,  Subject::Keys(string::digest)),
     command("discard",     1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  program(ProgramCommand::Discard)),
     command("echo",        2,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Echo)),
-    command("eval",        -3, EVAL,       SCRIPTING, SCRIPT_KEYS,     BOTH,   eval(false, false)),
-    command("eval_ro",     -3, EVAL_RO,    SCRIPTING, SCRIPT_KEYS,     READS,  eval(false, true)),
-    command("evalsha",     -3, EVAL,       SCRIPTING, SCRIPT_KEYS,     BOTH,   eval(true, false)),
-    command("evalsha_ro",  -3, EVAL_RO,    SCRIPTING, SCRIPT_KEYS,     READS,  eval(true, true)),
+    command("eval",        -3, EVAL,       SCRIPTING, COUNTED_LATER,   BOTH,   eval(false, false)),
+    command("eval_ro",     -3, EVAL_RO,    SCRIPTING, COUNTED_LATER,   READS,  eval(false, true)),
+    command("evalsha",     -3, EVAL,       SCRIPTING, COUNTED_LATER,   BOTH,   eval(true, false)),
+    command("evalsha_ro",  -3, EVAL_RO,    SCRIPTING, COUNTED_LATER,   READS,  eval(true, true)),
     command("exec",        1,  EXEC,       MULTI,     NO_KEYS,         NAMES,  program(ProgramCommand::Exec)),
     command("exists",      -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists)),
     command("expire",      -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::expire)),
@@ -397,7 +490,24 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("getrange",    4,  READ_SLOW,  STRING,    ONE_KEY,         READS,  Subject::Keys(string::getrange)),
     command("getset",      3,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::getset)),
     command("getv",        2,  READ,       STRING,    ONE_KEY,         READS,  Subject::Keys(string::getv)),
+    command("hdel",        -3, OOM_OK,     HASH,      ONE_KEY,         WRITES, run(hash::hdel)),
     command("hello",       -1, PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Hello)),
+    command("hexists",     3,  READ,       HASH,      ONE_KEY,         NAMES,  run(hash::hexists)),
+    command("hget",        3,  READ,       HASH,      ONE_KEY,         READS,  run(hash::hget)),
+    command("hgetall",     2,  READ_SLOW,  HASH,      ONE_KEY,         READS,  run(hash::hgetall)),
+    command("hgetdel",     -5, OOM_OK,     HASH,      ONE_KEY,         BOTH,   run(hash::hgetdel)),
+    command("hincrby",     4,  WRITE,      HASH,      ONE_KEY,         BOTH,   run(hash::hincrby)),
+    command("hincrbyfloat", 4,  WRITE,      HASH,      ONE_KEY,         BOTH,   run(hash::hincrbyfloat)),
+    command("hkeys",       2,  READ_SLOW,  HASH,      ONE_KEY,         READS,  run(hash::hkeys)),
+    command("hlen",        2,  READ,       HASH,      ONE_KEY,         NAMES,  run(hash::hlen)),
+    command("hmget",       -3, READ,       HASH,      ONE_KEY,         READS,  run(hash::hmget)),
+    command("hmset",       -4, WRITE,      HASH,      ONE_KEY,         WRITES, run(hash::hmset)),
+    command("hrandfield",  -2, READ_SLOW,  HASH,      ONE_KEY,         READS,  run(hash::hrandfield)),
+    command("hscan",       -3, READ_SLOW,  HASH,      ONE_KEY,         READS,  run(hash::hscan)),
+    command("hset",        -4, WRITE,      HASH,      ONE_KEY,         WRITES, run(hash::hset)),
+    command("hsetnx",      4,  WRITE,      HASH,      ONE_KEY,         WRITES, run(hash::hsetnx)),
+    command("hstrlen",     3,  READ,       HASH,      ONE_KEY,         NAMES,  run(hash::hstrlen)),
+    command("hvals",       2,  READ_SLOW,  HASH,      ONE_KEY,         READS,  run(hash::hvals)),
     command("incr",        2,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::incr)),
     command("incrby",      3,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::incrby)),
     command("incrbyfloat", 3,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::incrbyfloat)),
@@ -405,6 +515,19 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("keys",        2,  READ_SLOW,  SCANS,     NO_KEYS,         NAMES,  Subject::Keys(scan::keys)),
     command("latency",     -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Latency)),
     command("lcs",         -3, READ_SLOW,  STRING,    TWO_KEYS,        READS,  Subject::Keys(string::lcs)),
+    command("lindex",      3,  READ_SLOW,  LIST,      ONE_KEY,         READS,  run(list::lindex)),
+    command("linsert",     5,  WRITE_SLOW, LIST,      ONE_KEY,         WRITES, run(list::linsert)),
+    command("llen",        2,  READ,       LIST,      ONE_KEY,         NAMES,  run(list::llen)),
+    command("lmove",       5,  WRITE_SLOW, LIST,      TWO_KEYS,        MOVES,  run(list::lmove)),
+    command("lmpop",       -4, OOM_SLOW,   LIST,      COUNTED,         BOTH,   run(list::lmpop)),
+    command("lpop",        -2, OOM_OK,     LIST,      ONE_KEY,         BOTH,   run(list::lpop)),
+    command("lpos",        -3, READ_SLOW,  LIST,      ONE_KEY,         READS,  run(list::lpos)),
+    command("lpush",       -3, WRITE,      LIST,      ONE_KEY,         WRITES, run(list::lpush)),
+    command("lpushx",      -3, WRITE,      LIST,      ONE_KEY,         WRITES, run(list::lpushx)),
+    command("lrange",      4,  READ_SLOW,  LIST,      ONE_KEY,         READS,  run(list::lrange)),
+    command("lrem",        4,  OOM_SLOW,   LIST,      ONE_KEY,         WRITES, run(list::lrem)),
+    command("lset",        4,  WRITE_SLOW, LIST,      ONE_KEY,         WRITES, run(list::lset)),
+    command("ltrim",       4,  OOM_SLOW,   LIST,      ONE_KEY,         WRITES, run(list::ltrim)),
     command("memory",      -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  NAMES,  Subject::Keys(keyspace::memory)),
     command("mget",        -2, READ,       STRING,    ALL_KEYS,        READS,  Subject::Keys(string::mget)),
     command("move",        3,  OOM_OK,     KEYSPACE,  ONE_KEY,         BOTH,   Subject::Keys(keyspace::relocate)),
@@ -431,8 +554,16 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("rename",      3,  OOM_SLOW,   KEYSPACE,  TWO_KEYS,        MOVES,  Subject::Keys(keyspace::rename)),
     command("renamenx",    3,  OOM_OK,     KEYSPACE,  TWO_KEYS,        MOVES,  Subject::Keys(keyspace::renamenx)),
     command("reset",       1,  PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Reset)),
+    command("rpop",        -2, OOM_OK,     LIST,      ONE_KEY,         BOTH,   run(list::rpop)),
+    command("rpoplpush",   3,  WRITE_SLOW, LIST,      TWO_KEYS,        MOVES,  run(list::rpoplpush)),
+    command("rpush",       -3, WRITE,      LIST,      ONE_KEY,         WRITES, run(list::rpush)),
+    command("rpushx",      -3, WRITE,      LIST,      ONE_KEY,         WRITES, run(list::rpushx)),
+    command("sadd",        -3, WRITE,      SETS,      ONE_KEY,         WRITES, run(set::sadd)),
     command("scan",        -2, READ_SLOW,  KEYSPACE,  NO_KEYS,         NAMES,  Subject::Keys(scan::scan)),
+    command("scard",       2,  READ,       SETS,      ONE_KEY,         NAMES,  run(set::scard)),
     command("script",      -2, EVAL,       SERVER,    NO_KEYS,         NAMES,  program(ProgramCommand::Script)),
+    command("sdiff",       -2, READ_SLOW,  SETS,      ALL_KEYS,        READS,  run(set::sdiff)),
+    command("sdiffstore",  -3, WRITE_SLOW, SETS,      ALL_KEYS,        STORES, run(set::sdiffstore)),
     command("select",      2,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Select)),
     command("set",         -3, WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::set)),
     command("setbit",      4,  WRITE_SLOW, BITMAP,    ONE_KEY,         BOTH,   Subject::Keys(string::setbit)),
@@ -440,12 +571,25 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("setnx",       3,  WRITE,      STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setnx)),
     command("setrange",    4,  WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setrange)),
     command("setv",        -3, WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setv)),
+    command("sinter",      -2, READ_SLOW,  SETS,      ALL_KEYS,        READS,  run(set::sinter)),
+    command("sintercard",  -3, READ_SLOW,  SETS,      COUNTED,         READS,  run(set::sintercard)),
+    command("sinterstore", -3, WRITE_SLOW, SETS,      ALL_KEYS,        STORES, run(set::sinterstore)),
+    command("sismember",   3,  READ,       SETS,      ONE_KEY,         NAMES,  run(set::sismember)),
     command("slowlog",     -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Slowlog)),
+    command("smembers",    2,  READ_SLOW,  SETS,      ONE_KEY,         READS,  run(set::smembers)),
+    command("smismember",  -3, READ,       SETS,      ONE_KEY,         READS,  run(set::smismember)),
+    command("smove",       4,  OOM_OK,     SETS,      TWO_KEYS,        MOVES,  run(set::smove)),
+    command("spop",        -2, OOM_OK,     SETS,      ONE_KEY,         BOTH,   run(set::spop)),
     command("spublish",    3,  PUBLISHES,  PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("srandmember", -2, READ_SLOW,  SETS,      ONE_KEY,         READS,  run(set::srandmember)),
+    command("srem",        -3, OOM_OK,     SETS,      ONE_KEY,         WRITES, run(set::srem)),
+    command("sscan",       -3, READ_SLOW,  SETS,      ONE_KEY,         READS,  run(set::sscan)),
     command("ssubscribe",  -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
     command("strlen",      2,  READ,       STRING,    ONE_KEY,         NAMES,  Subject::Keys(string::strlen)),
     command("subscribe",   -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
     command("substr",      4,  READ_SLOW,  STRING,    ONE_KEY,         READS,  Subject::Keys(string::getrange)),
+    command("sunion",      -2, READ_SLOW,  SETS,      ALL_KEYS,        READS,  run(set::sunion)),
+    command("sunionstore", -3, WRITE_SLOW, SETS,      ALL_KEYS,        STORES, run(set::sunionstore)),
     command("sunsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
     command("time",        1,  CONNECTION, SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Time)),
     command("touch",       -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists)),
@@ -456,12 +600,59 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("unwatch",     1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  program(ProgramCommand::Unwatch)),
     command("wait",        3,  ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Wait)),
     command("watch",       -2, CONNECTION, MULTI,     ALL_KEYS,        NAMES,  program(ProgramCommand::Watch)),
+    command("xack",        -4, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xack)),
+    command("xadd",        -5, WRITE,      STREAM,    ONE_KEY,         WRITES, run(stream::xadd)),
+    command("xautoclaim",  -6, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xautoclaim)),
+    command("xclaim",      -6, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xclaim)),
+    command("xdel",        -3, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xdel)),
+    command("xgroup",      -2, OOM_SLOW,   SERVER,    SUBCOMMAND_KEY,  WRITES, run(stream::xgroup)),
+    command("xinfo",       -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  READS,  run(stream::xinfo)),
+    command("xlen",        2,  READ,       STREAM,    ONE_KEY,         NAMES,  run(stream::xlen)),
+    command("xpending",    -3, READ_SLOW,  STREAM,    ONE_KEY,         READS,  run(stream::xpending)),
+    command("xrange",      -4, READ_SLOW,  STREAM,    ONE_KEY,         READS,  run(stream::xrange)),
+    command("xread",       -4, READ_SLOW,  B_STREAM,  STREAM_KEYS,     READS,  run(stream::xread)),
+    command("xreadgroup",  -7, OOM_SLOW,   B_STREAM,  STREAM_KEYS,     READS,  run(stream::xreadgroup)),
+    command("xrevrange",   -4, READ_SLOW,  STREAM,    ONE_KEY,         READS,  run(stream::xrevrange)),
+    command("xsetid",      -3, WRITE,      STREAM,    ONE_KEY,         WRITES, run(stream::xsetid)),
+    command("xtrim",       -4, OOM_SLOW,   STREAM,    ONE_KEY,         WRITES, run(stream::xtrim)),
+    command("zadd",        -4, WRITE,      ZSET,      ONE_KEY,         WRITES, run(sorted_set::zadd)),
+    command("zcard",       2,  READ,       ZSET,      ONE_KEY,         NAMES,  run(sorted_set::zcard)),
+    command("zcount",      4,  READ,       ZSET,      ONE_KEY,         READS,  run(sorted_set::zcount)),
+    command("zdiff",       -3, READ_SLOW,  ZSET,      COUNTED,         READS,  run(sorted_set::zdiff)),
+    command("zdiffstore",  -4, WRITE_SLOW, ZSET,      ONE_AND_COUNTED, STORES, run(sorted_set::zdiffstore)),
+    command("zincrby",     4,  WRITE,      ZSET,      ONE_KEY,         BOTH,   run(sorted_set::zincrby)),
+    command("zinter",      -3, READ_SLOW,  ZSET,      COUNTED,         READS,  run(sorted_set::zinter)),
+    command("zintercard",  -3, READ_SLOW,  ZSET,      COUNTED,         READS,  run(sorted_set::zintercard)),
+    command("zinterstore", -4, WRITE_SLOW, ZSET,      ONE_AND_COUNTED, STORES, run(sorted_set::zinterstore)),
+    command("zlexcount",   4,  READ,       ZSET,      ONE_KEY,         READS,  run(sorted_set::zlexcount)),
+    command("zmpop",       -4, OOM_SLOW,   ZSET,      COUNTED,         BOTH,   run(sorted_set::zmpop)),
+    command("zmscore",     -3, READ,       ZSET,      ONE_KEY,         READS,  run(sorted_set::zmscore)),
+    command("zpopmax",     -2, OOM_OK,     ZSET,      ONE_KEY,         BOTH,   run(sorted_set::zpopmax)),
+    command("zpopmin",     -2, OOM_OK,     ZSET,      ONE_KEY,         BOTH,   run(sorted_set::zpopmin)),
+    command("zrandmember", -2, READ_SLOW,  ZSET,      ONE_KEY,         READS,  run(sorted_set::zrandmember)),
+    command("zrange",      -4, READ_SLOW,  ZSET,      ONE_KEY,         READS,  run(sorted_set::zrange)),
+    command("zrangebylex", -4, READ_SLOW,  ZSET,      ONE_KEY,         READS,  run(sorted_set::zrangebylex)),
+    command("zrangebyscore", -4, READ_SLOW,  ZSET,      ONE_KEY,         READS,  run(sorted_set::zrangebyscore)),
+    command("zrangestore", -5, WRITE_SLOW, ZSET,      TWO_KEYS,        STORES, run(sorted_set::zrangestore)),
+    command("zrank",       -3, READ,       ZSET,      ONE_KEY,         READS,  run(sorted_set::zrank)),
+    command("zrem",        -3, OOM_OK,     ZSET,      ONE_KEY,         WRITES, run(sorted_set::zrem)),
+    command("zremrangebylex", 4,  OOM_SLOW,   ZSET,      ONE_KEY,         WRITES, run(sorted_set::zremrangebylex)),
+    command("zremrangebyrank", 4,  OOM_SLOW,   ZSET,      ONE_KEY,         WRITES, run(sorted_set::zremrangebyrank)),
+    command("zremrangebyscore", 4,  OOM_SLOW,   ZSET,      ONE_KEY,         WRITES, run(sorted_set::zremrangebyscore)),
+    command("zrevrange",   -4, READ_SLOW,  ZSET,      ONE_KEY,         READS,  run(sorted_set::zrevrange)),
+    command("zrevrangebylex", -4, READ_SLOW,  ZSET,      ONE_KEY,         READS,  run(sorted_set::zrevrangebylex)),
+    command("zrevrangebyscore", -4, READ_SLOW,  ZSET,      ONE_KEY,         READS,  run(sorted_set::zrevrangebyscore)),
+    command("zrevrank",    -3, READ,       ZSET,      ONE_KEY,         READS,  run(sorted_set::zrevrank)),
+    command("zscan",       -3, READ_SLOW,  ZSET,      ONE_KEY,         READS,  run(sorted_set::zscan)),
+    command("zscore",      3,  READ,       ZSET,      ONE_KEY,         READS,  run(sorted_set::zscore)),
+    command("zunion",      -3, READ_SLOW,  ZSET,      COUNTED,         READS,  run(sorted_set::zunion)),
+    command("zunionstore", -4, WRITE_SLOW, ZSET,      ONE_AND_COUNTED, STORES, run(sorted_set::zunionstore)),
 ];
 const _: () = assert!(COMMANDS.len() < NOWHERE as usize);
 
 /// Names of up to so many letters are packed into an integer and found by hashing; the few others are searched.
 const PACKED_BYTES_MAX: usize = 8;
-const INDEX_SLOTS: usize = 256;
+const INDEX_SLOTS: usize = 512;
 const NOWHERE: u8 = u8::MAX;
 
 /// A hash table with open addressing from packed names to commands, computed at compile time.
@@ -499,7 +690,7 @@ const fn has_only_letters(mut name: &[u8]) -> bool {
 
 #[inline]
 const fn slot_of(packed: u64) -> usize {
-    (packed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 56) as usize
+    (packed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - INDEX_SLOTS.ilog2())) as usize
 }
 
 /// Bit 5 of every byte distinguishes lower-case from upper-case letters.
@@ -545,8 +736,8 @@ fn pack(name: &[u8]) -> Option<u64> {
 /// Finds a command that is not in the index, because its name is long or has an underscore.
 #[cold]
 fn search(name: &[u8]) -> Option<CommandId> {
-    let number = COMMANDS.iter().position(|command| command.name.as_bytes().eq_ignore_ascii_case(name))?;
-    Some(CommandId(number as u8))
+    let order = |command: &Spec| command.name.bytes().cmp(name.iter().map(u8::to_ascii_lowercase));
+    COMMANDS.binary_search_by(order).ok().map(|number| CommandId(number as u8))
 }
 
 /// The most frequent commands, as constants.

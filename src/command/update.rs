@@ -173,6 +173,9 @@ impl<'a> Update<'a> {
     where
         'a: 'v,
     {
+        if self.is_for_strings() {
+            Current::check_string(current)?;
+        }
         match *self {
             Self::Set { value, condition, equal_to, expiry, reply } => {
                 let is_equal = |value| current.is_some_and(|current| current.value == value);
@@ -226,6 +229,18 @@ impl<'a> Update<'a> {
             }),
             Self::RemoveIfEqual { value } => Ok(remove_if(current.is_some_and(|it| it.value == value))),
             Self::RemoveIf { comparison } => Ok(remove_if(current.is_some() && comparison.holds(current))),
+        }
+    }
+
+    /// Whether it uses the present value, so that it refuses a collection.
+    #[inline(always)]
+    const fn is_for_strings(&self) -> bool {
+        match self {
+            Self::Set { equal_to, reply, .. } => equal_to.is_some() || matches!(reply, SetReply::Previous),
+            Self::Expire { .. } | Self::Remove { .. } => false,
+            Self::Append { .. } | Self::SetRange { .. } | Self::SetBit { .. } | Self::Add { .. } => true,
+            Self::AddFloat { .. } | Self::GetAndExpire { .. } | Self::GetAndRemove => true,
+            Self::RemoveIfEqual { .. } | Self::SetIf { .. } | Self::RemoveIf { .. } => true,
         }
     }
 

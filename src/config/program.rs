@@ -91,3 +91,6 @@ pub const RESOLVE_PAUSE: Duration = Duration::from_millis(200);
 
 /// The pause between two looks for overdue locks is at least this for each lock of the node.
 pub const LOOK_PAUSE_PER_LOCK: Duration = Duration::from_micros(20);
+
+/// The answer to a lock or a read contains a value up to this length. A longer one is taken from the local replica.
+pub const SENT_VALUE_BYTES_MAX: usize = 2 << 10;

@@ -13,6 +13,7 @@ use std::io;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::durability::disk::{DiskFile, is_full, is_unreadable};
+use crate::store::Generation;
 
 /// The unit in which disks write.
 pub(super) const SECTOR_BYTES: u64 = 512;
@@ -28,22 +29,35 @@ pub(super) enum Format {
     Manifest,
     /// A page that describes a backup, and then its pages of records.
     Backup,
-    /// Like [`Records`](Self::Records), with [extended](crate::store::Records::are_extended) ones.
+    /// Like [`Records`](Self::Records), with those of [`Generation::Databases`].
     ExtendedRecords,
     /// A backup, or a part of an incremental one, that may have such records.
     ExtendedBackup,
+    /// Like [`Records`](Self::Records), with those of [`Generation::Collections`].
+    TypedRecords,
+    /// A backup, or a part of an incremental one, that may have such records.
+    TypedBackup,
 }
 
 impl Format {
-    const ALL: [Self; 5] =
-        [Self::Records, Self::Manifest, Self::Backup, Self::ExtendedRecords, Self::ExtendedBackup];
+    const ALL: [Self; 7] = [
+        Self::Records,
+        Self::Manifest,
+        Self::Backup,
+        Self::ExtendedRecords,
+        Self::ExtendedBackup,
+        Self::TypedRecords,
+        Self::TypedBackup,
+    ];
 
-    /// The same kind of file, with records that release 0.4.0 would misread.
-    pub(super) const fn extended(self) -> Self {
-        match self {
-            Self::Records => Self::ExtendedRecords,
-            Self::Backup => Self::ExtendedBackup,
-            Self::Manifest | Self::ExtendedRecords | Self::ExtendedBackup => self,
+    /// The same kind of file, which can also hold records of this generation.
+    pub(super) const fn extended(self, generation: Generation) -> Self {
+        match (self, generation) {
+            (Self::Records, Generation::Databases) => Self::ExtendedRecords,
+            (Self::Backup, Generation::Databases) => Self::ExtendedBackup,
+            (Self::Records | Self::ExtendedRecords, Generation::Collections) => Self::TypedRecords,
+            (Self::Backup | Self::ExtendedBackup, Generation::Collections) => Self::TypedBackup,
+            _ => self,
         }
     }
 
@@ -55,6 +69,8 @@ impl Format {
             Self::Backup => b"ANNULUS3",
             Self::ExtendedRecords => b"ANNULUS4",
             Self::ExtendedBackup => b"ANNULUS5",
+            Self::TypedRecords => b"ANNULUS6",
+            Self::TypedBackup => b"ANNULUS7",
         }
     }
 }
@@ -139,13 +155,14 @@ impl<F: DiskFile> BlockFile<F> {
         Ok(file)
     }
 
-    /// Writes the first block again, with the extended format. That is safe only while the file is not on disk, and so
+    /// Writes the first block again, with a format for this generation. That is safe only while the file is not on disk, and so
     /// does not count yet.
-    pub(super) fn extend_format(&mut self, number: u64) -> io::Result<()> {
-        if self.format != self.format.extended() {
+    pub(super) fn extend_format(&mut self, number: u64, generation: Generation) -> io::Result<()> {
+        let format = self.format.extended(generation);
+        if self.format != format {
             // This fails for a pipe, which would take the block for the next one.
             self.file.length()?;
-            self.format = Self::begin(self.file.share()?, self.format.extended(), self.id, number)?.format;
+            self.format = Self::begin(self.file.share()?, format, self.id, number)?.format;
         }
         Ok(())
     }
@@ -170,7 +187,7 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Refuses a file that has another format than its place requires.
     pub(super) fn require(&self, format: Format) -> io::Result<()> {
-        if self.format.extended() == format.extended() {
+        if self.format.extended(Generation::Collections) == format.extended(Generation::Collections) {
             return Ok(());
         }
         let [found, wanted] = [self.format, format].map(|format| format.magic().escape_ascii());

@@ -59,9 +59,7 @@ impl<F: DiskFile> CellFileWriter<F> {
         if records.is_empty() {
             return Ok(());
         }
-        if records.are_extended() {
-            self.file.extend_format(self.segment)?;
-        }
+        self.file.extend_format(self.segment, records.generation())?;
         self.pages += 1;
         let mut parts = Vec::new();
         records.add_parts(&mut parts);
@@ -125,7 +123,8 @@ impl<F: DiskFile> CellFileReader<F> {
 
     /// Whether its first page is the description of a backup.
     pub fn is_described(&self) -> bool {
-        matches!(self.file.format, Format::Backup | Format::ExtendedBackup) && self.segment == NO_SEGMENT
+        matches!(self.file.format, Format::Backup | Format::ExtendedBackup | Format::TypedBackup)
+            && self.segment == NO_SEGMENT
     }
 
     /// The random id of the file.

@@ -71,9 +71,7 @@ impl<D: Disk> CommitLog<D> {
     /// If the number does not follow that of the last group.
     pub fn write(&mut self, group: u64, records: &[Records]) -> io::Result<()> {
         assert!(group == self.written + 1, "groups have consecutive numbers");
-        if records.iter().any(Records::are_extended) {
-            self.format = Format::ExtendedRecords;
-        }
+        self.format = records.iter().map(Records::generation).fold(self.format, Format::extended);
         if self.must_begin || self.file.format != self.format || self.file.offset >= SEGMENT_BYTES {
             self.begin_segment()?;
         }

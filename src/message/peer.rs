@@ -11,7 +11,7 @@ mod splice;
 
 use crate::message::Refusal;
 use crate::space::Space;
-use crate::types::{Epoch, Stamp, Token, Version, WallTime};
+use crate::types::{Epoch, Stamp, Token, ValueType, Version, WallTime};
 
 pub use anti_entropy::{CollectionFloor, RangeRequest, RangeStep, SliceDigest};
 pub use relay::{Publication, Receipt, Relayed, StreamId, Subscription};
@@ -101,8 +101,10 @@ pub struct ReplicaRequest<'a> {
 /// The task of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReplicaTask<'a> {
-    /// Return the cell.
+    /// Return the cell, but of a collection only what `ReadVersion` returns.
     Read,
+    /// Return the cell, also of a collection. Since version 16.
+    ReadWhole,
     /// Return the cell without its value.
     ReadVersion,
     /// Store a cell for a client, unless a higher version is present or promised.
@@ -203,7 +205,7 @@ impl<'a> ReplicaTask<'a> {
         match self {
             Self::Write(cell) | Self::Repair(cell) | Self::Accept { cell, .. } => cell.value(),
             Self::Splice(splice) => splice.part,
-            Self::Read | Self::ReadVersion | Self::Prepare { .. } => &[],
+            Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } => &[],
         }
     }
 
@@ -212,6 +214,7 @@ impl<'a> ReplicaTask<'a> {
     pub const fn with_value(self, value: &[u8]) -> ReplicaTask<'_> {
         match self {
             Self::Read => ReplicaTask::Read,
+            Self::ReadWhole => ReplicaTask::ReadWhole,
             Self::ReadVersion => ReplicaTask::ReadVersion,
             Self::Write(cell) => ReplicaTask::Write(cell.summary().with(value)),
             Self::Repair(cell) => ReplicaTask::Repair(cell.summary().with(value)),
@@ -225,7 +228,7 @@ impl<'a> ReplicaTask<'a> {
     #[must_use]
     pub const fn tells_cell(&self) -> bool {
         match self {
-            Self::Read | Self::ReadVersion | Self::Prepare { .. } => true,
+            Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } => true,
             Self::Write(_) | Self::Repair(_) | Self::Accept { .. } | Self::Splice(_) => false,
         }
     }
@@ -235,7 +238,7 @@ impl<'a> ReplicaTask<'a> {
     #[must_use]
     pub const fn version(&self) -> Option<Version> {
         match self {
-            Self::Read | Self::ReadVersion => None,
+            Self::Read | Self::ReadWhole | Self::ReadVersion => None,
             Self::Write(cell) | Self::Repair(cell) | Self::Accept { cell, next: None } => Some(cell.version),
             Self::Prepare { ballot: version, .. }
             | Self::Accept { next: Some(version), .. }
@@ -478,6 +481,8 @@ pub enum Content<'a> {
         value: &'a [u8],
         /// When it expires, if ever.
         expires_at: Option<WallTime>,
+        /// Its type.
+        value_type: ValueType,
     },
     /// The expiry mark: the value of this version has expired.
     Expired,
@@ -507,6 +512,8 @@ pub enum Kind {
     Value {
         /// When it expires, if ever.
         expires_at: Option<WallTime>,
+        /// Its type.
+        value_type: ValueType,
     },
     /// See [`Content::Expired`].
     Expired,
@@ -553,6 +560,13 @@ impl<'a> Cell<'a> {
 }
 
 impl<'a> Content<'a> {
+    /// A string.
+    #[inline]
+    #[must_use]
+    pub const fn string(value: &'a [u8], expires_at: Option<WallTime>) -> Self {
+        Self::Value { value, expires_at, value_type: ValueType::String }
+    }
+
     /// The value; empty for other contents.
     #[inline]
     #[must_use]
@@ -568,7 +582,7 @@ impl<'a> Content<'a> {
     #[must_use]
     pub const fn kind(&self) -> Kind {
         match *self {
-            Self::Value { expires_at, .. } => Kind::Value { expires_at },
+            Self::Value { expires_at, value_type, .. } => Kind::Value { expires_at, value_type },
             Self::Expired => Kind::Expired,
             Self::Hollow { expires_at } => Kind::Hollow { expires_at },
             Self::Tombstone => Kind::Tombstone,
@@ -577,12 +591,26 @@ impl<'a> Content<'a> {
 }
 
 impl Kind {
+    /// A string.
+    #[inline]
+    #[must_use]
+    pub const fn string(expires_at: Option<WallTime>) -> Self {
+        Self::Value { expires_at, value_type: ValueType::String }
+    }
+
+    /// Whether it is a value of any type but a string.
+    #[inline]
+    #[must_use]
+    pub const fn is_collection(self) -> bool {
+        matches!(self, Self::Value { value_type, .. } if value_type.is_collection())
+    }
+
     /// Returns the content with `value` as its value, if it has one.
     #[inline]
     #[must_use]
     pub const fn with(self, value: &[u8]) -> Content<'_> {
         match self {
-            Self::Value { expires_at } => Content::Value { value, expires_at },
+            Self::Value { expires_at, value_type } => Content::Value { value, expires_at, value_type },
             Self::Expired => Content::Expired,
             Self::Hollow { expires_at } => Content::Hollow { expires_at },
             Self::Tombstone => Content::Tombstone,
@@ -594,7 +622,7 @@ impl Kind {
     #[must_use]
     pub fn is_live(self, now: WallTime) -> bool {
         match self {
-            Self::Value { expires_at } => expires_at.is_none_or(|at| at > now),
+            Self::Value { expires_at, .. } => expires_at.is_none_or(|at| at > now),
             Self::Expired | Self::Hollow { .. } | Self::Tombstone => false,
         }
     }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use crate::command::channels::check_name;
+use crate::command::collections::{self, Blocked, Call, Keys, Replies};
 use crate::command::level::Leveled;
 use crate::command::parse::{Bounds, database, parse};
 use crate::command::program_error::ProgramError;
@@ -14,6 +15,7 @@ use crate::command::users::error::{Forbidden, UserError};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Scan, write_resp};
 use crate::message::peer::Subscription;
+use crate::message::topology::{Denial, ProtocolVersions};
 use crate::program::overlay::{Overlay, Source, Writes};
 use crate::program::{Effect, Outcome, Program};
 use crate::protocol::resp::request::Arguments;
@@ -27,6 +29,8 @@ use crate::types::Level;
 pub(crate) struct ProgramLimits {
     pub(crate) key_bytes_max: usize,
     pub(crate) value_bytes_max: usize,
+    /// `None` while some node of the cluster lacks collections.
+    pub(crate) collection_bytes_max: Option<usize>,
     pub(crate) written_bytes_max: usize,
     pub(crate) reply_bytes_max: usize,
     pub(crate) hash_seed: u64,
@@ -105,8 +109,10 @@ impl Evaluator {
         writes.clear();
         let (setting, limits) = (&program.setting, environment.begin(program.commands.len()));
         let ProgramLimits { hash_seed, written_bytes_max: bytes_max, .. } = limits;
-        let cells = Overlay { source, writes, hash_seed, now: setting.now, bytes_max, exceeded: None };
-        let Outcome { reply: out, effects, selected, .. } = outcome;
+        let (now, collection_bytes_max) = (setting.now, limits.collection_bytes_max.unwrap_or(0));
+        let cells =
+            Overlay { source, writes, hash_seed, now, bytes_max, collection_bytes_max, exceeded: None };
+        let Outcome { reply: out, effects, selected, blocked, .. } = outcome;
         let (start, space) = (out.len(), setting.space);
         let mut run = Run {
             program,
@@ -119,6 +125,8 @@ impl Evaluator {
             at: 0,
             scripts: 0,
             unfinished: None,
+            random: fastrand::Rng::with_seed(setting.seed),
+            blocked: None,
         };
         if setting.is_block {
             reply::array_head(out, program.commands.len());
@@ -137,6 +145,7 @@ impl Evaluator {
                 break;
             }
         }
+        *blocked = run.blocked.filter(|_| !setting.is_block && run.scripts == 0).map(Box::new);
         *selected = Some(run.space).filter(|selected| *selected != space);
         run.unfinished.or(run.cells.exceeded.map(Unfinished::Failed)).map_or(Ok(()), Err)
     }
@@ -145,7 +154,7 @@ impl Evaluator {
 /// Whether a command is evaluated as a part of its program. The connection runs the others after the commit.
 pub(crate) fn is_evaluated(spec: &Spec, arguments: &Arguments<'_>) -> bool {
     match spec.subject {
-        Subject::Keys(_) | Subject::Node(NodeCommand::Select) => true,
+        Subject::Keys(_) | Subject::Collection(_) | Subject::Node(NodeCommand::Select) => true,
         Subject::Program(ProgramCommand::Script) => super::scripts::concerns_cells(arguments),
         Subject::Program(_) => true,
         Subject::Node(_) | Subject::AtLevel => false,
@@ -167,6 +176,9 @@ pub(super) struct Run<'a> {
     /// Number of scripts that have begun.
     pub(super) scripts: u64,
     pub(super) unfinished: Option<Unfinished>,
+    random: fastrand::Rng,
+    /// How the last command would go on, if it is a blocking one that has found nothing.
+    blocked: Option<Blocked>,
 }
 
 impl Run<'_> {
@@ -294,6 +306,7 @@ impl Run<'_> {
     ) -> Result<(), CommandError> {
         let parser = match spec.subject {
             Subject::Keys(parser) => parser,
+            Subject::Collection(run) => return self.command_of_collection(run, spec, arguments, (resp, out)),
             Subject::Node(command) => return self.command_without_keys(command, spec, arguments, out),
             Subject::Program(_) | Subject::AtLevel => return Err(ProgramError::NotInScript.into()),
         };
@@ -303,6 +316,36 @@ impl Run<'_> {
             command if command.tells_version() => Err(ProgramError::NoVersion.into()),
             command => command.evaluate(&mut self.cells, &bounds).map(|said| write_resp(&said, resp, out)),
         }
+    }
+
+    fn command_of_collection(
+        &mut self,
+        run: collections::Run,
+        spec: &Spec,
+        arguments: &Arguments<'_>,
+        (version, out): (RespVersion, &mut Vec<u8>),
+    ) -> Result<(), CommandError> {
+        if self.limits.collection_bytes_max.is_none() {
+            return Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V16)));
+        }
+        let (bounds, start) = (self.bounds(self.space), out.len());
+        let arguments = self.words.in_space(self.space, spec, arguments);
+        spec.key_places(&arguments).try_for_each(|place| bounds.check_key(&arguments[place]))?;
+        let mut call = Call {
+            arguments,
+            keys: Keys(&mut self.cells),
+            out: Replies { bytes: out, version, bytes_max: self.limits.reply_bytes_max },
+            now: bounds.now,
+            random: &mut self.random,
+            blocked: None,
+        };
+        let result = run(&mut call);
+        self.blocked = call.blocked;
+        // The command may have popped what it could not return.
+        if let Err(CommandError::AnswerTooLarge(bytes_max)) = result {
+            self.end(ProgramError::ReplyTooLong(bytes_max));
+        }
+        result.inspect_err(|_| out.truncate(start))
     }
 
     /// Evaluates one of the few commands about the connection or the node that scripts may call.

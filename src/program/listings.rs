@@ -5,7 +5,7 @@
 //! client creates meanwhile. A flush removes the listed keys one by one, within the limits of a program.
 
 use crate::command::cells::Cells;
-use crate::command::mutation::Mutation;
+use crate::command::mutation::{Edited, Mutation};
 use crate::command::parse::parse;
 use crate::command::spec::{Spec, Subject, entry, named};
 use crate::command::words::Words;
@@ -14,6 +14,7 @@ use crate::program::evaluate::{Run, Unfinished};
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
 use crate::space::{DATABASES, Space};
+use crate::types::ValueType;
 
 /// The replies to the scans that a program has asked for, in RESP2.
 #[derive(Default, Debug)]
@@ -61,9 +62,11 @@ impl<'a> Run<'a> {
         found.map(|(_, reply)| &reply[..])
     }
 
-    /// The names of the selected database's keys that the program has written and that exist.
-    fn written_names(&self) -> impl Iterator<Item = &[u8]> {
-        let stored = self.cells.writes.as_slice().iter().filter(|written| written.new_value().is_some());
+    /// The names of the selected database's keys that the program has written and that exist with one of these types.
+    fn written_names(&self, types: [bool; ValueType::ALL.len()]) -> impl Iterator<Item = &[u8]> {
+        let is_wanted = move |new: &Edited| types[new.value_type as usize];
+        let stored =
+            self.cells.writes.as_slice().iter().filter(move |it| it.new_value().is_some_and(is_wanted));
         stored
             .map(|written| Space::of(&written.key))
             .filter(|(space, _)| *space == self.space)
@@ -96,11 +99,11 @@ impl<'a> Run<'a> {
             "flushdb" => return self.flush([self.space].into_iter(), out),
             _ => {}
         }
-        let pattern = scan.pattern().to_vec();
+        let (pattern, types) = (scan.pattern().to_vec(), ValueType::ALL.map(|it| scan.wants(it)));
         let Some(listed) = self.listing(self.space, scan, arguments) else { return Ok(()) };
         let matches =
             |name: &&[u8]| pattern.is_empty() && spec.name != "keys" || glob::matches(&pattern, name);
-        let (mut names, written) = (strings(listed), self.written_names().filter(matches));
+        let (mut names, written) = (strings(listed), self.written_names(types).filter(matches));
         match (spec.name, listed) {
             (_, [b'-', ..]) => out.extend_from_slice(listed),
             ("keys", _) => self.write_names(names, written, out),

@@ -14,6 +14,7 @@ pub(crate) mod watch;
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::collections::Blocked;
 use crate::command::spec::{Subject, entry, find};
 use crate::command::words::Commands;
 use crate::protocol::resp::RespVersion;
@@ -103,6 +104,9 @@ pub(crate) struct Outcome {
     /// What WATCH has found in a cluster.
     #[serde(skip)]
     pub(crate) watched: Vec<Watch>,
+    /// How a blocking command that stands alone goes on, if it has found nothing.
+    #[serde(skip)]
+    pub(crate) blocked: Option<Box<Blocked>>,
 }
 
 impl Outcome {

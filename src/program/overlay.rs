@@ -1,26 +1,62 @@
 //! The cells as a program sees them: its own writes, over the cells that are at hand.
 //!
-//! Invariant: nothing below the overlay changes. A key is copied into it when it is first written, and the keys and
-//! bytes in it are bounded. Its buffers serve the next program too.
+//! Invariant: nothing below the overlay changes. A write is kept as edits of the value below, so a small change of a
+//! long value is small. The keys and bytes in the overlay are bounded, and its buffers serve the next program too.
 
+use std::borrow::Cow;
+
+use bytes::Bytes;
 use hashbrown::HashTable;
 
-use crate::cells::lock::Expiring;
 use crate::command::CommandError;
-use crate::command::cells::Cells;
-use crate::command::mutation::{Current, Mutation};
+use crate::command::cells::{Cells, Held};
+use crate::command::collections::{Change, CollectionCells};
+use crate::command::mutation::{Current, Edited, Mutation};
 use crate::command::program_error::ProgramError;
-use crate::config::program::{KEPT_BYTES_MAX, KEYS_MAX};
-use crate::types::{KeyHash, Stamp, Version, WallTime};
+use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::config::program::{KEPT_BYTES_MAX, KEYS_MAX, WRITTEN_BYTES_BOUND};
+use crate::patch::{Draft, Edits, View};
+use crate::types::{KeyHash, Stamp, ValueType, Version, WallTime};
 
 /// Number of entries whose buffers are kept.
 const KEPT_KEYS_MAX: usize = 64;
 
+/// A live key.
+#[derive(Clone, Copy)]
+pub(crate) struct Found<'a> {
+    /// Its cell. If there are `edits`, the value in it is only their base.
+    pub(crate) cell: Current<'a>,
+    pub(crate) edits: Option<&'a Edits>,
+}
+
+impl<'a> Found<'a> {
+    /// A key that was written at the time `now`, with edits of `base`.
+    pub(crate) fn written(new: &'a Edited, base: &'a [u8], now: WallTime) -> Self {
+        // No client can know this version: no writer has its number.
+        let (version, &Edited { ref edits, expires_at, value_type }) =
+            (Version::last_of(Stamp::at(now)), new);
+        Self { cell: Current { version, expires_at, value: base, value_type }, edits: Some(edits) }
+    }
+
+    const fn view(self) -> View<'a> {
+        View::new(self.cell.value, self.edits)
+    }
+}
+
+impl<'a> From<Current<'a>> for Found<'a> {
+    fn from(cell: Current<'a>) -> Self {
+        Self { cell, edits: None }
+    }
+}
+
 /// The cells under an overlay.
 pub(crate) trait Source {
-    /// The live cell of a key. If the key is not at hand, the source notes that and may answer anything: its owner then
-    /// drops the result of the evaluation, fetches the key, and evaluates again.
-    fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Current<'_>>;
+    /// A key, if it is live. If it is not at hand, the source notes that and may answer anything: its owner then drops
+    /// the result of the evaluation, fetches the key, and evaluates again.
+    fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
+
+    /// The same answer for a key that was asked for before.
+    fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
 }
 
 /// A key that a program has written.
@@ -28,8 +64,8 @@ pub(crate) trait Source {
 pub(crate) struct Written {
     hash: u64,
     pub(crate) key: Vec<u8>,
-    value: Vec<u8>,
-    expires_at: Option<WallTime>,
+    /// Its edits have the base that the source has for the key.
+    new: Edited,
     exists: bool,
     /// Whether the key existed before the program.
     pub(crate) existed: bool,
@@ -41,8 +77,14 @@ impl Written {
     }
 
     /// The new value; `None` if the key is removed.
-    pub(crate) fn new_value(&self) -> Option<Expiring<'_>> {
-        self.exists.then_some((&self.value, self.expires_at))
+    pub(crate) fn new_value(&self) -> Option<&Edited> {
+        self.exists.then_some(&self.new)
+    }
+
+    /// The base of its edits, if they need one.
+    fn base<'s>(&self, source: &'s dyn Source) -> &'s [u8] {
+        let below = self.new.edits.whole().is_none().then(|| source.get_again(self.hash(), &self.key));
+        below.flatten().map_or(&[], |found| found.cell.value)
     }
 }
 
@@ -67,7 +109,7 @@ impl Writes {
 
     /// Forgets all writes, and frees large buffers.
     pub(crate) fn clear(&mut self) {
-        if self.count > KEPT_KEYS_MAX || self.bytes > KEPT_BYTES_MAX {
+        if self.count > KEPT_KEYS_MAX || self.bytes > 16 * KEPT_BYTES_MAX {
             *self = Self::default();
         }
         self.places.clear();
@@ -78,19 +120,23 @@ impl Writes {
         self.places.find(hash.0, |place| self.entries[*place].key == key).copied()
     }
 
-    /// Adds a key that has this value so far.
-    fn add(&mut self, hash: KeyHash, key: &[u8], value: &[u8], existed: bool) -> usize {
-        let Self { entries, count, places, bytes } = self;
-        if entries.len() == *count {
-            entries.push(Written::default());
+    /// Prepares the first unused entry for a key that is as it was `found`, and returns its place.
+    fn prepare(&mut self, hash: KeyHash, key: &[u8], found: Option<Found<'_>>) -> usize {
+        if self.entries.len() == self.count {
+            self.entries.push(Written::default());
         }
-        let written = &mut entries[*count];
+        let written = &mut self.entries[self.count];
         key.clone_into(&mut written.key);
-        value.clone_into(&mut written.value);
-        (written.hash, written.existed) = (hash.0, existed);
-        places.insert_unique(hash.0, *count, |place| entries[*place].hash);
-        (*count, *bytes) = (*count + 1, *bytes + key.len() + value.len());
-        *count - 1
+        written.new.edits.start_from(found.map(Found::view).unwrap_or_default());
+        written.new.expires_at = found.and_then(|found| found.cell.expires_at);
+        written.new.value_type = found.map(|found| found.cell.value_type).unwrap_or_default();
+        (written.hash, written.existed, written.exists) = (hash.0, found.is_some(), found.is_some());
+        self.count
+    }
+
+    /// The bytes that are counted for the entry at `place`.
+    fn counted_bytes(&self, place: usize) -> usize {
+        self.as_slice().get(place).map_or(0, |written| written.key.len() + written.new.edits.held_bytes())
     }
 }
 
@@ -101,6 +147,7 @@ pub(crate) struct Overlay<'a> {
     pub(super) hash_seed: u64,
     pub(super) now: WallTime,
     pub(super) bytes_max: usize,
+    pub(super) collection_bytes_max: usize,
     /// The limit that was exceeded, which ends the program.
     pub(super) exceeded: Option<ProgramError>,
 }
@@ -118,52 +165,155 @@ impl Overlay<'_> {
     pub(super) fn has_written(&self, key: &[u8]) -> bool {
         self.writes.place(KeyHash::of(key, self.hash_seed), key).is_some()
     }
+
+    #[inline]
+    fn found(&mut self, key: &[u8]) -> Option<Found<'_>> {
+        let hash = KeyHash::of(key, self.hash_seed);
+        match self.writes.place(hash, key) {
+            Some(place) => self.found_at(place),
+            None => self.source.get(hash, key),
+        }
+    }
+
+    fn found_at(&self, place: usize) -> Option<Found<'_>> {
+        let written = &self.writes.entries[place];
+        written.new_value().map(|new| Found::written(new, written.base(self.source), self.now))
+    }
+
+    /// Passes the key's entry and the base of its edits to `write`, which returns whether it has changed the entry.
+    #[inline]
+    fn write(
+        &mut self,
+        key: &[u8],
+        write: impl FnOnce(&mut Written, &[u8]) -> Result<bool, CommandError>,
+    ) -> Result<(), CommandError> {
+        let (hash, writes) = (KeyHash::of(key, self.hash_seed), &mut *self.writes);
+        let (place, base) = match writes.place(hash, key) {
+            Some(place) => (place, writes.entries[place].base(self.source)),
+            None => {
+                let found = self.source.get(hash, key);
+                (writes.prepare(hash, key, found), found.map_or(&[][..], |found| found.cell.value))
+            }
+        };
+        let counted_bytes = writes.counted_bytes(place);
+        let is_changed = write(&mut writes.entries[place], base);
+        // A buffer that once held a long value would be neither counted nor freed.
+        writes.entries[place].new.edits.shrink_to(4 * KEPT_BYTES_MAX);
+        if !is_changed? {
+            return Ok(());
+        }
+        if place == writes.count {
+            writes.places.insert_unique(hash.0, place, |place| writes.entries[*place].hash);
+            writes.count += 1;
+        }
+        // A collection may be far longer than any request.
+        if writes.entries[place].new.value_type.is_collection() {
+            self.bytes_max = WRITTEN_BYTES_BOUND;
+        }
+        let (bytes, has_too_many) = (writes.counted_bytes(place), writes.count > KEYS_MAX);
+        writes.bytes = writes.bytes.saturating_sub(counted_bytes);
+        self.charge(bytes);
+        if has_too_many {
+            self.exceeded = Some(ProgramError::TooManyKeys);
+        }
+        self.exceeded.clone().map_or(Ok(()), |error| Err(error.into()))
+    }
 }
 
 impl Cells for Overlay<'_> {
     type Error = CommandError;
 
+    /// Of a long collection with edits, `read` gets the bytes without them: only its own commands need those.
     fn read<R>(&mut self, key: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R {
-        let hash = KeyHash::of(key, self.hash_seed);
-        let Some(place) = self.writes.place(hash, key) else { return read(self.source.get(hash, key)) };
-        // No client can know this version: no writer has its number.
-        let version = Version::last_of(Stamp::at(self.now));
-        let written = self.writes.entries[place].new_value();
-        read(written.map(|(value, expires_at)| Current { version, expires_at, value }))
+        let Some(found) = self.found(key) else { return read(None) };
+        let (cell, view) = (found.cell, found.view());
+        let is_long = cell.value_type.is_collection() && cell.value.len() >= LONG_VALUE_BYTES_MIN;
+        if found.edits.is_none_or(|edits| is_long && edits.whole().is_none()) {
+            return read(Some(cell));
+        }
+        let value = view.whole();
+        let result = read(Some(Current { value: &value, ..cell }));
+        // The next command need not assemble the value again.
+        if let Cow::Owned(value) = value
+            && let Some(place) = self.writes.place(KeyHash::of(key, self.hash_seed), key)
+        {
+            let (edits, bytes) = (&mut self.writes.entries[place].new.edits, value.len());
+            self.writes.bytes = self.writes.bytes.saturating_sub(edits.held_bytes());
+            *edits.replace() = value;
+            self.charge(bytes);
+        }
+        result
+    }
+
+    fn get(&mut self, key: &[u8]) -> Option<Held> {
+        let found = self.found(key)?;
+        let Current { version, expires_at, value_type, .. } = found.cell;
+        Some(Held { version, expires_at, value_type, value: Bytes::from(found.view().whole().into_owned()) })
+    }
+
+    fn version(&mut self, key: &[u8]) -> Option<Version> {
+        self.found(key).map(|found| found.cell.version)
     }
 
     fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), CommandError> {
-        let new = match mutation {
-            Mutation::Keep => return Ok(()),
-            Mutation::Remove => None,
-            Mutation::Store { value, expires_at } => Some((value, expires_at)),
-        };
+        match mutation {
+            Mutation::Keep => Ok(()),
+            Mutation::Remove => self.remove(key),
+            Mutation::Store { value, expires_at, value_type } => self.write(key, |written, base| {
+                value.apply_to_draft(&mut Draft::new(base, &mut written.new.edits));
+                (written.exists, written.new.expires_at, written.new.value_type) =
+                    (true, expires_at, value_type);
+                Ok(true)
+            }),
+        }
+    }
+}
+
+impl CollectionCells for Overlay<'_> {
+    fn open(&mut self, key: &[u8]) -> Option<(ValueType, View<'_>)> {
+        self.found(key).map(|found| (found.cell.value_type, found.view()))
+    }
+
+    fn view(&self, key: &[u8]) -> Option<(ValueType, View<'_>)> {
         let hash = KeyHash::of(key, self.hash_seed);
-        let place = match self.writes.place(hash, key) {
-            Some(place) => place,
-            None => {
-                let before = self.source.get(hash, key).map(|current| current.value);
-                if before.is_none() && new.is_none() {
-                    return Ok(());
-                }
-                let is_kept = new.is_some_and(|(value, _)| value.length_from(0).is_some());
-                self.writes.add(hash, key, before.filter(|_| is_kept).unwrap_or_default(), before.is_some())
-            }
+        let found = match self.writes.place(hash, key) {
+            Some(place) => self.found_at(place),
+            None => self.source.get_again(hash, key),
         };
-        let written = &mut self.writes.entries[place];
-        self.writes.bytes -= written.value.len();
-        match new {
-            Some((value, _)) => value.apply_to(&mut written.value),
-            None => written.value.clear(),
+        found.map(|found| (found.cell.value_type, found.view()))
+    }
+
+    fn change(&mut self, key: &[u8], value_type: ValueType, change: Change<'_>) -> Result<(), CommandError> {
+        let bytes_max = self.collection_bytes_max;
+        let result = self.write(key, |Written { new, exists, .. }, base| {
+            if *exists && new.value_type != value_type {
+                return Err(CommandError::WrongType);
+            }
+            let before_bytes = new.edits.value_bytes();
+            if !change(Draft::new(base, &mut new.edits))? {
+                return Ok(false);
+            }
+            let bytes = new.edits.value_bytes();
+            if bytes > bytes_max.max(before_bytes) {
+                return Err(ProgramError::CollectionTooLarge(bytes_max).into());
+            }
+            let existed = std::mem::replace(exists, bytes > 0);
+            (new.value_type, new.expires_at) = (value_type, new.expires_at.filter(|_| existed));
+            Ok(existed || *exists)
+        });
+        // The edits cannot be undone, so the program ends.
+        match &result {
+            Err(CommandError::Damaged) => self.exceeded = Some(ProgramError::Damaged),
+            Err(CommandError::Program(error)) => self.exceeded = Some(error.clone()),
+            _ => {}
         }
-        // A buffer that once held a long value would be neither counted nor freed.
-        written.value.shrink_to(KEPT_BYTES_MAX.max(2 * written.value.len()));
-        (written.exists, written.expires_at) = (new.is_some(), new.and_then(|(_, expires_at)| expires_at));
-        let bytes = written.value.len();
-        self.charge(bytes);
-        if self.writes.count > KEYS_MAX {
-            self.exceeded = Some(ProgramError::TooManyKeys);
-        }
-        self.exceeded.clone().map_or(Ok(()), |error| Err(error.into()))
+        result
+    }
+
+    fn remove(&mut self, key: &[u8]) -> Result<(), CommandError> {
+        self.write(key, |written, _| {
+            written.new.edits.reset(0);
+            Ok(std::mem::take(&mut written.exists))
+        })
     }
 }

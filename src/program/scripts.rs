@@ -154,7 +154,7 @@ impl Run<'_> {
                         return Err(ProgramError::TooManyScripts.into());
                     }
                     let value = NewValue::Bytes(script.source());
-                    self.cells.put(&key, Mutation::Store { value, expires_at: None })?;
+                    self.cells.put(&key, Mutation::string(value, None))?;
                 }
                 reply::bulk(out, &script.sha().hex());
             }

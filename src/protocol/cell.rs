@@ -6,7 +6,7 @@
 use super::codec::{Malformed, Reader, version_bytes};
 use super::{Fault, Field, FrameLimits};
 use crate::message::peer::{Cell, Kind, Rank, Summary};
-use crate::types::{Version, WallTime};
+use crate::types::{ValueType, Version, WallTime};
 
 /// Content numbers. Responses use them for details too.
 pub(super) mod content {
@@ -16,13 +16,18 @@ pub(super) mod content {
     pub(crate) const EXPIRED: u8 = 3;
     pub(crate) const TOMBSTONE: u8 = 4;
     pub(crate) const HOLLOW: u8 = 5;
+    /// From here on each type of collection has two numbers, without and with an expiry time. Since version 16.
+    pub(crate) const COLLECTIONS: u8 = 6;
 }
 
 /// The number of a cell's content.
 pub(super) fn content_of(kind: &Kind) -> u8 {
     match kind {
-        Kind::Value { expires_at: None } => content::VALUE,
-        Kind::Value { expires_at: Some(_) } => content::EXPIRING_VALUE,
+        Kind::Value { expires_at, value_type } if value_type.is_collection() => {
+            content::COLLECTIONS + 2 * (*value_type as u8 - 1) + u8::from(expires_at.is_some())
+        }
+        Kind::Value { expires_at: None, .. } => content::VALUE,
+        Kind::Value { expires_at: Some(_), .. } => content::EXPIRING_VALUE,
         Kind::Expired => content::EXPIRED,
         Kind::Hollow { .. } => content::HOLLOW,
         Kind::Tombstone => content::TOMBSTONE,
@@ -32,7 +37,7 @@ pub(super) fn content_of(kind: &Kind) -> u8 {
 /// The expiry time, if the cell has one that is sent.
 pub(super) const fn expiry_of(kind: &Kind) -> Option<WallTime> {
     match *kind {
-        Kind::Value { expires_at } => expires_at,
+        Kind::Value { expires_at, .. } => expires_at,
         Kind::Hollow { expires_at } => Some(expires_at),
         Kind::Expired | Kind::Tombstone => None,
     }
@@ -60,12 +65,18 @@ pub(super) fn summary(detail: u8, reader: &mut Reader<'_>) -> Result<Option<Summ
 /// Decodes the expiry of the content with this number.
 pub(super) fn kind_of(content: u8, reader: &mut Reader<'_>) -> Result<Kind, Malformed> {
     match content {
-        content::VALUE => Ok(Kind::Value { expires_at: None }),
-        content::EXPIRING_VALUE => Ok(Kind::Value { expires_at: Some(reader.wall_time(Field::Expiry)?) }),
+        content::VALUE => Ok(Kind::string(None)),
+        content::EXPIRING_VALUE => Ok(Kind::string(Some(reader.wall_time(Field::Expiry)?))),
         content::EXPIRED => Ok(Kind::Expired),
         content::HOLLOW => Ok(Kind::Hollow { expires_at: reader.wall_time(Field::Expiry)? }),
         content::TOMBSTONE => Ok(Kind::Tombstone),
-        _ => Err(Malformed::new(Field::Header, Fault::Undefined)),
+        _ => {
+            let number = content.checked_sub(content::COLLECTIONS);
+            let value_type = number.and_then(|number| ValueType::of(number / 2 + 1));
+            let value_type = value_type.ok_or(Malformed::new(Field::Header, Fault::Undefined))?;
+            let expires_at = (content % 2 == 1).then(|| reader.wall_time(Field::Expiry)).transpose()?;
+            Ok(Kind::Value { expires_at, value_type })
+        }
     }
 }
 

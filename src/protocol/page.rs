@@ -484,7 +484,7 @@ mod tests {
 
     fn cells() -> Vec<(Vec<u8>, Cell<'static>)> {
         let version = |stamp| Version { stamp: Stamp(stamp), writer: WriterId(3) };
-        let value = |value: &'static [u8], expires_at| Content::Value { value, expires_at };
+        let value = |value: &'static [u8], expires_at| Content::string(value, expires_at);
         let hollow = Content::Hollow { expires_at: WallTime(8) };
         let contents =
             [value(b"v", None), value(b"", Some(WallTime(9))), Content::Expired, hollow, Content::Tombstone];

@@ -78,13 +78,14 @@ pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
     let start = begin_frame(out);
     let (kind, cell) = match request.task {
         ReplicaTask::Read => (kind::READ, None),
+        ReplicaTask::ReadWhole => (kind::READ_WHOLE, None),
         ReplicaTask::ReadVersion => (kind::READ_VERSION, None),
         ReplicaTask::Write(cell) => (kind::WRITE, Some(cell)),
         ReplicaTask::Repair(cell) => (kind::REPAIR, Some(cell)),
         ReplicaTask::Prepare { .. } => (kind::PREPARE, None),
         ReplicaTask::Accept { cell, .. } => (kind::ACCEPT, Some(cell)),
         ReplicaTask::Splice(Splice { version, expires_at, part: value, .. }) => {
-            (kind::SPLICE, Some(Cell { version, content: Content::Value { value, expires_at } }))
+            (kind::SPLICE, Some(Cell { version, content: Content::string(value, expires_at) }))
         }
     };
     let detail = match request.task {
@@ -102,7 +103,8 @@ pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(&version_bytes(splice.base));
             out.extend_from_slice(&splice.offset.to_le_bytes());
         }
-        ReplicaTask::Read | ReplicaTask::ReadVersion | ReplicaTask::Write(_) | ReplicaTask::Repair(_) => {}
+        ReplicaTask::Read | ReplicaTask::ReadWhole | ReplicaTask::ReadVersion => {}
+        ReplicaTask::Write(_) | ReplicaTask::Repair(_) => {}
     }
     put_summary(cell.as_ref().map(Cell::summary), out);
     out.extend_from_slice(request.key);
@@ -150,13 +152,13 @@ fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, M
     let (kind, durable) = (kind & !kind::DURABLE, kind & kind::DURABLE != 0);
     let detail = reader.u8(Field::Header)?;
     let remaining_ms = u16::from_le_bytes([reader.u8(Field::Header)?, reader.u8(Field::Header)?]);
-    let asks = matches!(kind, kind::READ..=kind::REPAIR | kind::PREPARE..=kind::PROPOSE | kind::SPLICE);
+    let asks = matches!(kind, kind::READ..=kind::REPAIR | kind::PREPARE..=kind::PROPOSE | kind::SPLICE | kind::READ_WHOLE);
     if (remaining_ms != 0 || durable) && !asks {
         return Err(Malformed::new(Field::Reserved, Fault::Undefined));
     }
     let operation = OperationId::from_numbers(reader.u32(Field::Header)?, reader.u32(Field::Header)?);
     match kind {
-        kind::READ..=kind::REPAIR | kind::PREPARE | kind::ACCEPT | kind::SPLICE => {
+        kind::READ..=kind::REPAIR | kind::PREPARE | kind::ACCEPT | kind::SPLICE | kind::READ_WHOLE => {
             let epoch = Epoch(reader.u64(Field::Operands)?);
             let (key, task) = task(kind, detail, reader, limits)?;
             let request = ReplicaRequest { operation, epoch, remaining_ms, key, task, durable };
@@ -222,10 +224,11 @@ fn task<'a>(
         (kind::ACCEPT, Some(cell)) => {
             ReplicaTask::Accept { cell, next: (ballot != Version::default()).then_some(ballot) }
         }
-        (kind::SPLICE, Some(Cell { version, content: Content::Value { value: part, expires_at } })) => {
+        (kind::SPLICE, Some(Cell { version, content: Content::Value { value: part, expires_at, .. } })) => {
             splice(Splice { base: ballot, version, expires_at, offset, part }, limits)?
         }
         (kind::READ, None) => ReplicaTask::Read,
+        (kind::READ_WHOLE, None) => ReplicaTask::ReadWhole,
         (kind::READ_VERSION, None) => ReplicaTask::ReadVersion,
         (kind::WRITE, Some(cell)) => ReplicaTask::Write(cell),
         (kind::REPAIR, Some(cell)) => ReplicaTask::Repair(cell),
@@ -419,7 +422,7 @@ mod tests {
     const VERSION: Version = Version { stamp: Stamp(0x1122_3344_5566), writer: WriterId(9) };
 
     fn cells() -> Vec<Cell<'static>> {
-        let value = |value, expires_at| Content::Value { value, expires_at };
+        let value = |value, expires_at| Content::string(value, expires_at);
         [
             value(&b""[..], None),
             value(b"some value", Some(WallTime(77))),
@@ -433,7 +436,7 @@ mod tests {
 
     fn proposed() -> [Proposed<'static>; 6] {
         let write = |content| Proposed::Write { content, above: Stamp(0x0605) };
-        let value = |value, expires_at| write(Content::Value { value, expires_at });
+        let value = |value, expires_at| write(Content::string(value, expires_at));
         [
             Proposed::Confirm,
             Proposed::Change(b""),
@@ -515,7 +518,7 @@ mod tests {
                 ReplicaTask::Accept { cell, next: None },
             ]);
             tasks.push(ReplicaTask::Accept { cell, next: Some(VERSION) });
-            if let Content::Value { value: part, expires_at } = cell.content {
+            if let Content::Value { value: part, expires_at, .. } = cell.content {
                 let base = Version { writer: WriterId(8), ..VERSION };
                 tasks.push(ReplicaTask::Splice(Splice {
                     base,
@@ -647,7 +650,7 @@ mod tests {
     #[test]
     fn what_exceeds_the_limits_is_an_error() {
         let limits = FrameLimits { key_bytes_max: 3, value_bytes_max: 5, ..FrameLimits::default() };
-        let value = Content::Value { value: b"longer", expires_at: None };
+        let value = Content::string(b"longer", None);
         let task = ReplicaTask::Write(Cell { version: VERSION, content: value });
         for (key, field) in [(&b"long"[..], Field::Key), (b"key", Field::Value)] {
             let (operation, epoch) = (OPERATION, Epoch(1));

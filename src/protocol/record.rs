@@ -2,18 +2,32 @@
 //!
 //! Invariant: a cell has the format that it has in a page between nodes. The others have content numbers of their own.
 
-use super::codec::{Reader, wire_length};
+use super::codec::{Reader, version_bytes, wire_length};
 use super::page::{cell, put_cell};
 use crate::message::peer::{Cell, Content};
+use crate::patch::Patch;
 use crate::protocol::Field;
 use crate::space::{Space, Spaces};
-use crate::types::Stamp;
+use crate::types::{Stamp, Version, WallTime};
 
 /// The content numbers of records without a cell.
+const PATCHED: u8 = 251;
 const FLUSHED: u8 = 252;
 const REMOVALS: u8 = 253;
 const DROPPED: u8 = 254;
 const CLEARED: u8 = 255;
+
+/// What the records of a file may hold. Each generation has formats of its own, which earlier programs refuse.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Generation {
+    /// Strings in database 0, as in release 0.4.0.
+    #[default]
+    Strings,
+    /// Other spaces and locks too.
+    Databases,
+    /// Collections and patches too.
+    Collections,
+}
 
 /// A change of the store. Removals are numbered, because the records of a group are not in their order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,6 +38,19 @@ pub enum Record<'a> {
         key: &'a [u8],
         /// The cell.
         cell: Cell<'a>,
+    },
+    /// A value was changed by a patch.
+    Patched {
+        /// The key.
+        key: &'a [u8],
+        /// The version of the value before.
+        base: Version,
+        /// The version of the new value.
+        version: Version,
+        /// When it expires, if ever.
+        expires_at: Option<WallTime>,
+        /// The patch.
+        patch: Patch<'a>,
     },
     /// The records that follow were made after this removal, and before the next one.
     Removals(u64),
@@ -48,18 +75,27 @@ pub enum Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Whether release 0.4.0 would misread it, so that its file needs a format which that release refuses.
+    /// The first generation of files that can hold it.
     #[must_use]
-    pub fn is_extended(&self) -> bool {
-        match *self {
+    pub fn generation(&self) -> Generation {
+        let is_second = match *self {
+            Record::Patched { .. } => return Generation::Collections,
+            Record::Stored { cell, .. } if cell.content.kind().is_collection() => {
+                return Generation::Collections;
+            }
             Record::Stored {
                 cell: Cell { content: Content::Value { expires_at: Some(at), .. }, .. },
                 ..
             } if at.marks_lock() => true,
+            // The record of a transaction may have patches and collections in it.
+            Record::Stored { key, .. } if Space::of(key).0 == Space::RECORDS => {
+                return Generation::Collections;
+            }
             Record::Stored { key, .. } | Record::Dropped { key, .. } => Space::of(key).0 != Space::DEFAULT,
             Record::Cleared { spaces, .. } => spaces != Spaces::ALL,
             Record::Removals(_) => false,
-        }
+        };
+        if is_second { Generation::Databases } else { Generation::Strings }
     }
 
     /// Appends the record without its value, which must follow and is returned.
@@ -70,6 +106,13 @@ impl<'a> Record<'a> {
                 let value = cell.content.value();
                 put_cell(key, &cell, value.len(), out);
                 return value;
+            }
+            // The version of the base stands before a cell whose value is the patch.
+            Record::Patched { key, base, version, expires_at, patch } => {
+                out.push(PATCHED);
+                out.extend_from_slice(&version_bytes(base));
+                let cell = Cell { version, content: Content::string(patch.bytes(), expires_at) };
+                return Record::Stored { key, cell }.encode(out);
             }
             Record::Removals(number) => (REMOVALS, &[][..], Stamp(0), number),
             Record::Dropped { key, until, number } => (DROPPED, key, until, number),
@@ -92,11 +135,18 @@ impl<'a> Record<'a> {
     pub fn decode(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let mut reader = Reader::new(bytes);
         let content = *bytes.first()?;
-        if content < FLUSHED {
+        if content < PATCHED {
             let (key, cell) = cell(&mut reader).ok()?;
             return Some((Record::Stored { key, cell }, reader.rest()));
         }
         reader.u8(Field::Header).ok()?;
+        if content == PATCHED {
+            let base = reader.version(Field::Version).ok()?;
+            let (key, Cell { version, content }) = cell(&mut reader).ok()?;
+            let Content::Value { value, expires_at, .. } = content else { return None };
+            let patch = Patch::decode(value)?;
+            return Some((Record::Patched { key, base, version, expires_at, patch }, reader.rest()));
+        }
         let key_bytes = reader.u32(Field::Key).ok()?;
         let (until, number) = (Stamp(reader.u64(Field::Version).ok()?), reader.u64(Field::Operands).ok()?);
         let key = reader.bytes(key_bytes, Field::Key).ok()?;
@@ -135,8 +185,8 @@ mod tests {
         let version = Version { stamp: Stamp(7), writer: WriterId(9) };
         let stored = |content| Record::Stored { key: b"key", cell: Cell { version, content } };
         let records = [
-            stored(Content::Value { value: b"value", expires_at: None }),
-            stored(Content::Value { value: b"", expires_at: Some(WallTime(5)) }),
+            stored(Content::string(b"value", None)),
+            stored(Content::string(b"", Some(WallTime(5)))),
             stored(Content::Tombstone),
             stored(Content::Expired),
             stored(Content::Hollow { expires_at: WallTime(5) }),

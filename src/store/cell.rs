@@ -30,17 +30,20 @@ use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::space::Space;
 use crate::store::sharing::Shareable;
 use crate::store::slabs;
-use crate::types::{Stamp, Version, WallTime, WriterId};
+use crate::types::{Stamp, ValueType, Version, WallTime, WriterId};
 use shape::Shape;
 
 const ALIGNMENT: usize = 8;
 
 const WIDE: u8 = 1;
 const EXPIRES: u8 = 2;
-const REMOVED: u8 = 4;
-const EXPIRED: u8 = 8;
-const HOLLOW: u8 = 16;
-const HELD: u8 = 32;
+const HELD: u8 = 4;
+/// Two bits tell why a dead cell has no value.
+const REMOVED: u8 = 8;
+const EXPIRED: u8 = 16;
+const HOLLOW: u8 = REMOVED | EXPIRED;
+/// The bits above the flags are the number of the value's type.
+const TYPE_SHIFT: u32 = 5;
 
 /// Low bit of the pointer: the cell may expire. A sweep reads it without touching the cell.
 const EXPIRES_TAG: usize = 1;
@@ -208,6 +211,19 @@ impl Cell {
         Self { tagged: base.map_addr(|address| address | tag | space_tag(key)) }
     }
 
+    /// Gives a cell that was just made another type than string.
+    #[inline]
+    pub(super) fn of_type(self, value_type: ValueType) -> Self {
+        // SAFETY: a header begins every cell, and this one is owned and in no table: no other reference exists.
+        unsafe { self.base().cast::<Header>().as_mut() }.flags |= (value_type as u8) << TYPE_SHIFT;
+        self
+    }
+
+    #[inline]
+    pub(super) fn value_type(&self) -> ValueType {
+        ValueType::of(self.header().flags >> TYPE_SHIFT).unwrap_or(ValueType::Stream)
+    }
+
     /// Returns `part` of its value; a large part of a long value is not copied.
     pub(super) fn share_value(&self, part: &[u8]) -> Bytes {
         self.shareable().share(part)
@@ -243,7 +259,7 @@ impl Cell {
         if self.tagged.addr().get() & DEAD_TAG == 0 {
             return None;
         }
-        Some(match self.header().flags & (REMOVED | EXPIRED | HOLLOW) {
+        Some(match self.header().flags & HOLLOW {
             REMOVED => DeadCellKind::Tombstone,
             HOLLOW => DeadCellKind::Hollow { expires_at: self.read_expiry() },
             _ => DeadCellKind::Expired,
@@ -554,7 +570,7 @@ mod tests {
                 assert_eq!((cell.dead_kind(), cell.version()), (Some(dead_kind), version(9)));
                 assert_eq!((cell.key(), cell.value()), (&key[..], &b""[..]));
                 assert!(!cell.never_expires() && !cell.expires());
-                assert!(!cell.change_in_place(version(10), None, 0, b""));
+                assert!(!cell.change_in_place(version(10), (None, ValueType::String), 0, b""));
             }
         }
         let cell = Cell::new(version(9), None, b"key", b"", b"");

@@ -11,10 +11,11 @@ use dashmap::{RwLockWriteGuard, SharedValue};
 use hashbrown::raw::Bucket;
 
 use crate::cell_size::SLOT_BYTES;
+use crate::patch::Patch;
 use crate::store::cell::Cell;
 use crate::store::peer_cell::describe;
 use crate::store::table::{Element, Shard, Table, signed, table_bytes};
-use crate::types::{KeyHash, Stamp};
+use crate::types::{KeyHash, Stamp, Version};
 
 /// The slot of a key in its shard, occupied or not. It holds the shard's lock, or borrows from the holder.
 pub(super) struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
@@ -64,10 +65,21 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
 
     /// Stores `cell`; returns the cell that it replaces, and the growth of the table in bytes.
     #[inline]
-    pub(super) fn put(mut self, cell: Cell) -> (Option<Cell>, i64) {
+    pub(super) fn put(self, cell: Cell) -> (Option<Cell>, i64) {
         if self.table.journal.is_on() {
             self.record(&cell);
         }
+        self.replace(cell)
+    }
+
+    /// Stores a `cell` that `patch` has made of the present one, which has the version `base`, and returns that.
+    pub(super) fn put_patched(self, cell: Cell, base: Version, patch: Patch<'_>) -> Option<Cell> {
+        self.record_patched(&cell, base, patch);
+        self.replace(cell).0
+    }
+
+    #[inline]
+    fn replace(mut self, cell: Cell) -> (Option<Cell>, i64) {
         let present = self.cell();
         let expiring = i32::from(cell.expires()) - i32::from(present.is_some_and(Cell::expires));
         let dead = i32::from(cell.is_dead()) - i32::from(present.is_some_and(Cell::is_dead));
@@ -97,6 +109,17 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     pub(super) fn record_change(&self) {
         if self.table.journal.is_on() {
             self.cell().into_iter().for_each(|cell| self.record(cell));
+        }
+    }
+
+    /// Records for the commit log that `patch` was applied in place, to the version `base`.
+    pub(super) fn record_patch(&self, base: Version, patch: Patch<'_>) {
+        self.cell().into_iter().for_each(|cell| self.record_patched(cell, base, patch));
+    }
+
+    fn record_patched(&self, cell: &Cell, _base: Version, _patch: Patch<'_>) {
+        if self.table.journal.is_on() {
+            self.record(cell);
         }
     }
 

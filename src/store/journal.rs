@@ -22,7 +22,7 @@ use crossbeam::utils::CachePadded;
 use crate::config::durability::{KEY_BUCKETS, UNSAVED_BYTES_MAX};
 use crate::config::store::DOMAINS;
 use crate::message::peer::Cell;
-use crate::protocol::record::Record;
+use crate::protocol::record::{Generation, Record};
 use crate::seeded_bug::seeded_bug;
 use crate::space::Spaces;
 use crate::store::memory::{OutOfMemory, own_domain};
@@ -51,7 +51,7 @@ pub struct Records {
     long_bytes: usize,
     /// The last removal before the latest record.
     removals: Option<u64>,
-    are_extended: bool,
+    generation: Generation,
 }
 
 impl Records {
@@ -70,7 +70,7 @@ impl Records {
 
     /// Adds a record whose value may be a part of `shareable`.
     pub(super) fn push_shared(&mut self, record: &Record<'_>, shareable: Shareable<'_>) {
-        self.are_extended |= record.is_extended();
+        self.generation = self.generation.max(record.generation());
         let value = record.encode(&mut self.short);
         if is_long(value) {
             self.long_bytes += value.len();
@@ -86,10 +86,10 @@ impl Records {
         self.short.is_empty()
     }
 
-    /// Whether any of them [is extended](Record::is_extended).
+    /// The first generation of files that can hold them.
     #[must_use]
-    pub const fn are_extended(&self) -> bool {
-        self.are_extended
+    pub const fn generation(&self) -> Generation {
+        self.generation
     }
 
     /// Their length in bytes.
@@ -113,7 +113,7 @@ impl Records {
         self.short.clear();
         self.short.shrink_to(KEPT_BYTES_MAX);
         self.long.clear();
-        (self.long_bytes, self.removals, self.are_extended) = (0, None, false);
+        (self.long_bytes, self.removals, self.generation) = (0, None, Generation::default());
     }
 
     /// Adds a record that changes nothing.
@@ -128,7 +128,7 @@ impl Records {
         self.long.extend(others.long.iter().map(|(at, value)| (start + at, value.clone())));
         self.long_bytes += others.long_bytes;
         self.removals = others.removals;
-        self.are_extended |= others.are_extended;
+        self.generation = self.generation.max(others.generation);
     }
 }
 
@@ -479,7 +479,7 @@ mod tests {
         let journal = Journal::default();
         journal.begin(0);
         let value = vec![b'v'; UNSAVED_BYTES_MAX / 2];
-        let content = Content::Value { value: &value, expires_at: None };
+        let content = Content::string(&value, None);
         let version = Version { stamp: Stamp(1), writer: WriterId(1) };
         for _ in 0..3 {
             assert!(journal.check_space().is_ok());

@@ -83,6 +83,7 @@ impl<'s> Loader<'s> {
                     spaces.iter().map(Space::place).for_each(|at| cleared[at] = number.max(cleared[at]));
                 }
                 Record::Stored { .. } | Record::Removals(_) => {}
+                Record::Patched { .. } => return None,
             }
         }
         let mut removals = 0;
@@ -97,7 +98,7 @@ impl<'s> Loader<'s> {
                         self.put(hash, key, &cell);
                     }
                 }
-                Record::Dropped { .. } | Record::Cleared { .. } => {}
+                Record::Patched { .. } | Record::Dropped { .. } | Record::Cleared { .. } => {}
             }
         }
         Some(())
@@ -157,7 +158,9 @@ impl<'s> Loader<'s> {
 fn cell_of(key: &[u8], cell: &PeerCell<'_>) -> Cell {
     let dead = |kind| Cell::dead(cell.version, kind, key);
     match cell.content {
-        Content::Value { value, expires_at } => Cell::new(cell.version, expires_at, key, &[], value),
+        Content::Value { value, expires_at, value_type } => {
+            Cell::new(cell.version, expires_at, key, &[], value).of_type(value_type)
+        }
         Content::Tombstone => dead(DeadCellKind::Tombstone),
         Content::Expired => dead(DeadCellKind::Expired),
         Content::Hollow { expires_at } => dead(DeadCellKind::Hollow { expires_at }),

@@ -3,11 +3,9 @@
 //! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them takes no
 //! other lock of the store.
 
-use bytes::Bytes;
-
 use crate::cell_size::{SLOT_BYTES, cell_bytes};
-use crate::cells::lock::Expiring;
-use crate::command::mutation::Mutation;
+use crate::command::mutation::{Edited, Mutation};
+use crate::patch::View;
 use crate::store::cell::Cell;
 use crate::store::memory::Exchange;
 use crate::store::table::Locked;
@@ -69,19 +67,21 @@ impl LockedShards<'_> {
         live(self.locked.cell(hash, key), now)
     }
 
-    /// Stores or removes all of these keys, or none. `None` removes a key.
+    /// Stores or removes all of these keys, or none. `None` removes a key. Edits were made on the present values.
+    /// `buffer` is for patches.
     ///
     /// # Errors
     /// Together they need more memory than is free: the reason, and how many bytes they need.
     pub fn write_all<'w>(
         &mut self,
-        writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<Expiring<'w>>)> + Clone,
+        writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)> + Clone,
         clock: &mut HybridClock,
+        buffer: &mut Vec<u8>,
     ) -> Result<(), (OutOfMemory, usize)> {
         let Self { store, locked } = self;
         let growth = writes.clone().map(|(hash, key, new)| {
-            let size = |(value, expiry): Expiring<'_>| {
-                cell_bytes(key.len(), value.len(), expiry.is_some()) + SLOT_BYTES
+            let size = |new: &Edited| {
+                cell_bytes(key.len(), new.edits.value_bytes(), new.expires_at.is_some()) + SLOT_BYTES
             };
             let before = locked.cell(hash, key).map_or(0, |cell| cell.charged_bytes() + SLOT_BYTES);
             new.map_or(0, size) as i64 - before as i64
@@ -93,23 +93,38 @@ impl LockedShards<'_> {
         for (hash, key, new) in writes {
             let mut entry = locked.entry(hash, key);
             let version = clock.issue_above(entry.last_stamp());
-            let Some((value, expires_at)) = new else {
+            let Some(&Edited { ref edits, expires_at, value_type }) = new else {
                 store.remove(entry, version.stamp);
                 continue;
             };
             store.table.note_issued(version.stamp);
-            if entry.cell_mut().is_some_and(|cell| cell.change_in_place(version, expires_at, 0, value)) {
+            if let Some(value) = edits.whole()
+                && entry
+                    .cell_mut()
+                    .is_some_and(|it| it.change_in_place(version, (expires_at, value_type), 0, value))
+            {
                 entry.record_change();
                 continue;
             }
             let (bytes, grows) =
-                (cell_bytes(key.len(), value.len(), expires_at.is_some()), entry.growth_bytes());
+                (cell_bytes(key.len(), edits.value_bytes(), expires_at.is_some()), entry.growth_bytes());
             store.memory.exchange_anyway(&Exchange::new(entry.cell(), bytes, false, grows));
-            let cell = match is_long(value) {
-                true => Cell::holding(version, expires_at, key, Bytes::copy_from_slice(value)),
-                false => Cell::new(version, expires_at, key, &[], value),
+            let base = entry.cell().filter(|cell| cell.value_type() == value_type);
+            let view = View::new(base.map_or(&[], Cell::value), Some(edits));
+            // Only the commit log gains by a patch for a value that is at hand as a whole.
+            if (edits.whole().is_none() || store.journal().is_on())
+                && let Some(patch) = view.as_patch(buffer)
+            {
+                Store::patch(entry, version, expires_at, patch);
+                continue;
+            }
+            let cell = match view.whole() {
+                value if is_long(&value) => {
+                    Cell::holding(version, expires_at, key, value.into_owned().into())
+                }
+                value => Cell::new(version, expires_at, key, &[], &value),
             };
-            store.put_cell(entry, cell, grows);
+            store.put_cell(entry, cell.of_type(value_type), grows);
         }
         store.memory.release(growth);
         Ok(())

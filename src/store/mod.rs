@@ -20,6 +20,7 @@ mod journal;
 mod load;
 mod locked_shards;
 mod memory;
+mod patching;
 mod peer_cell;
 mod pressure;
 mod promises;
@@ -42,6 +43,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use crate::protocol::record::Generation;
 pub use absences::Absence;
 pub use allocator::Allocator;
 pub use cell::SharedCell;
@@ -59,12 +61,12 @@ pub use sweep::{Garbage, Sweeper};
 
 use crate::cell_size::cell_bytes;
 use crate::cells::Source;
-use crate::command::mutation::{Current, Mutation, NewValue, spliced};
-use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::command::mutation::{Current, Mutation, NewValue};
 use crate::config::{Eviction, PROMISES_MAX, StoreConfig};
 use crate::hybrid_clock::HybridClock;
+use crate::patch::PATCHED_BYTES_ABOVE;
 use crate::space::Spaces;
-use crate::types::{KeyHash, Stamp, Version, WallTime};
+use crate::types::{KeyHash, Stamp, ValueType, Version, WallTime};
 use cell::Cell;
 use entry::Entry;
 use floors::Floors;
@@ -132,11 +134,28 @@ impl<'a> LiveCell<'a> {
         self.0.share_value(part)
     }
 
+    /// The type of its value.
+    #[inline]
+    #[must_use]
+    pub fn value_type(self) -> ValueType {
+        self.0.value_type()
+    }
+
+    /// Returns its value for use after the lock is released; only a short one is copied.
+    #[must_use]
+    pub fn share_whole(self) -> Bytes {
+        match self.share_cell() {
+            Some(cell) if !is_long(cell.value()) => Bytes::from_owner(cell),
+            _ => self.share_value(self.value()),
+        }
+    }
+
     /// The cell as an argument for a command.
     #[inline]
     #[must_use]
     pub fn current(self) -> Current<'a> {
-        Current { version: self.version(), expires_at: self.expires_at(), value: self.value() }
+        let (version, value_type) = (self.version(), self.value_type());
+        Current { version, expires_at: self.expires_at(), value: self.value(), value_type }
     }
 }
 
@@ -269,10 +288,10 @@ impl Store {
                 self.remove(entry, version.stamp);
                 Some(version)
             }
-            Mutation::Store { value, expires_at } => {
+            Mutation::Store { value, expires_at, value_type } => {
                 let version = clock.issue_above(entry.last_stamp());
                 self.table.note_issued(version.stamp);
-                copied_bytes = self.store(entry, key, version, expires_at, value)?;
+                copied_bytes = self.store(entry, key, version, (expires_at, value_type), value)?;
                 Some(version)
             }
         };
@@ -412,7 +431,7 @@ impl Store {
         mut entry: Entry<'_, G>,
         key: &[u8],
         version: Version,
-        expires_at: Option<WallTime>,
+        (expires_at, value_type): (Option<WallTime>, ValueType),
         value: NewValue<'_>,
     ) -> Result<usize, OutOfMemory> {
         self.journal().check_space()?;
@@ -421,21 +440,18 @@ impl Store {
         let (kept_bytes, added) = match value {
             NewValue::Bytes(bytes) => (0, bytes),
             NewValue::Held(bytes) => (0, &bytes[..]),
-            NewValue::Appended(suffix) => (present_bytes, suffix),
-            NewValue::Unchanged => (present_bytes, &[][..]),
             NewValue::Integer(number) => (0, digits.format(number).as_bytes()),
-            NewValue::Spliced { offset, part } => {
-                return self.splice_value(entry, key, version, expires_at, (offset, part));
+            NewValue::Appended(suffix) if present_bytes <= PATCHED_BYTES_ABOVE => (present_bytes, suffix),
+            NewValue::Unchanged if present_bytes <= PATCHED_BYTES_ABOVE => (present_bytes, &[][..]),
+            NewValue::Appended(_) | NewValue::Unchanged | NewValue::Spliced { .. } | NewValue::Patched(_) => {
+                return self.store_changed(entry, key, version, expires_at, value);
             }
         };
         if let Some(cell) = entry.cell_mut()
-            && cell.change_in_place(version, expires_at, kept_bytes, added)
+            && cell.change_in_place(version, (expires_at, value_type), kept_bytes, added)
         {
             entry.record_change();
             return Ok(added.len());
-        }
-        if kept_bytes >= LONG_VALUE_BYTES_MIN && !added.is_empty() {
-            return self.splice_value(entry, key, version, expires_at, (kept_bytes, added));
         }
         let bytes = cell_bytes(key.len(), kept_bytes + added.len(), expires_at.is_some());
         let growth = entry.growth_bytes();
@@ -443,48 +459,16 @@ impl Store {
         let kept = entry.cell().map_or(&[][..], |cell| &cell.value()[..kept_bytes]);
         let make = || Cell::new(version, expires_at, key, kept, added);
         let length = kept.len() + added.len();
-        let holding = |value| Cell::holding(version, expires_at, key, value);
         let (cell, copied_bytes) = match value {
-            NewValue::Held(bytes) if is_long(bytes) => (holding(bytes.clone()), length),
-            NewValue::Unchanged if is_long(kept) => {
-                (entry.cell().map_or_else(make, |cell| holding(cell.share_value(kept))), 0)
+            NewValue::Held(bytes) if is_long(bytes) => {
+                (Cell::holding(version, expires_at, key, bytes.clone()), length)
             }
             // The request was already charged for copying a new value.
             NewValue::Bytes(_) => (make(), 0),
             _ => (make(), length),
         };
-        self.put_cell(entry, cell, growth);
+        self.put_cell(entry, cell.of_type(value_type), growth);
         Ok(copied_bytes)
-    }
-
-    /// Overwrites a part of a value, in place unless a reply or message shares it; returns how many bytes were copied.
-    #[inline(never)]
-    fn splice_value<G: DerefMut<Target = Shard>>(
-        &self,
-        mut entry: Entry<'_, G>,
-        key: &[u8],
-        version: Version,
-        expires_at: Option<WallTime>,
-        (offset, part): (usize, &[u8]),
-    ) -> Result<usize, OutOfMemory> {
-        let present_bytes = entry.cell().map_or(0, |cell| cell.value().len());
-        let length = present_bytes.max(offset + part.len());
-        let bytes = cell_bytes(key.len(), length, expires_at.is_some());
-        let growth = entry.growth_bytes();
-        self.charge(&Exchange::new(entry.cell(), bytes, false, growth))?;
-        if let Some(cell) = entry.cell_mut()
-            && cell.splice(version, expires_at, offset, part)
-        {
-            entry.record_change();
-            return Ok(part.len());
-        }
-        let value = Bytes::from(spliced(entry.cell().map_or(&[][..], Cell::value), offset, part));
-        let cell = match is_long(&value) {
-            true => Cell::holding(version, expires_at, key, value),
-            false => Cell::new(version, expires_at, key, &[], &value),
-        };
-        self.put_cell(entry, cell, growth);
-        Ok(length)
     }
 
     /// Puts a cell into its slot, and releases what was charged beyond the actual growth of the table. The old cell is

@@ -11,7 +11,11 @@ pub(super) fn rank(cell: &Cell) -> Rank {
 #[inline]
 pub(super) fn describe(cell: &Cell) -> PeerCell<'_> {
     let content = match cell.dead_kind() {
-        None => Content::Value { value: cell.value(), expires_at: cell.expires_at() },
+        None => Content::Value {
+            value: cell.value(),
+            expires_at: cell.expires_at(),
+            value_type: cell.value_type(),
+        },
         Some(DeadCellKind::Expired) => Content::Expired,
         Some(DeadCellKind::Hollow { expires_at }) => Content::Hollow { expires_at },
         Some(DeadCellKind::Tombstone) => Content::Tombstone,

@@ -9,7 +9,8 @@ use std::ops::DerefMut;
 use crate::cell_size::cell_bytes;
 use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use crate::config::PROMISE_HOLDS_OFF_MS;
-use crate::message::peer::{Cell as PeerCell, Content, Rank, Room, Splice, Supersession};
+use crate::message::peer::{Cell as PeerCell, Content, Kind, Rank, Room, Splice, Supersession};
+use crate::patch::{Draft, Edits, Patch};
 use crate::seeded_bug::seeded_bug;
 use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::entry::Entry;
@@ -20,7 +21,7 @@ use crate::store::sharing::{Shareable, is_long};
 use crate::store::table::Shard;
 use crate::store::unresolved::{is_locked, is_unresolved};
 use crate::store::{Store, is_live};
-use crate::types::{KeyHash, Version, WallTime};
+use crate::types::{KeyHash, ValueType, Version, WallTime};
 
 /// A cell to be stored, and the bytes that its value may be a part of.
 type Given<'a> = (PeerCell<'a>, Shareable<'a>);
@@ -53,35 +54,23 @@ impl Cells for Store {
         self.accept_shared(key, (cell, Shareable(None)), next, now)
     }
 
-    fn splice(&self, key: &[u8], splice: &Splice<'_>, now: WallTime) -> Result<Accepted, Full> {
+    fn splice(&self, key: &[u8], splice: &Splice<'_>, _: WallTime) -> Result<Accepted, Full> {
         let hash = self.hash(key);
-        let mut entry = self.table.entry(hash, key);
+        let entry = self.table.entry(hash, key);
         if let Some(settled) = self.accepted(&entry, hash, splice.version, None) {
             return Ok(settled);
         }
         seeded_bug!(OtherBaseSpliced => let splice =
             &Splice { base: entry.cell().map_or(splice.base, Cell::version), ..*splice });
-        // Changes the value in place, if its length stays the same.
-        let (offset, part) = (splice.offset as usize, splice.part);
-        if let Some(cell) = entry.cell_mut()
-            && cell.version() == splice.base
-            && offset.checked_add(part.len()).is_some_and(|end| end <= cell.value().len())
-            && cell.splice(splice.version, splice.expires_at, offset, part)
-        {
-            entry.note_written();
-            entry.record_change();
-            return Ok(Accepted::Stored { promises_next: false });
-        }
-        let base = entry.cell().filter(|cell| cell.version() == splice.base && cell.dead_kind().is_none());
-        let value = base.and_then(|cell| match splice.part {
-            // A long value is shared, not copied.
-            [] => Some(cell.share_value(cell.value())),
-            _ => splice.apply(cell.value()),
-        });
-        let Some(value) = value else { return Ok(Accepted::OtherBase) };
-        let content = Content::Value { value: &value, expires_at: splice.expires_at };
-        let cell = PeerCell { version: splice.version, content };
-        self.put(entry, key, (cell, Shareable(Some(&value))), Source::Client, now, || ())?;
+        let (offset, mut edits, mut bytes) = (splice.offset as usize, Edits::default(), Vec::new());
+        let base = entry.cell().filter(|cell| cell.version() == splice.base && !cell.is_dead());
+        let Some(base) = base.map(Cell::value).filter(|base| offset <= base.len()) else {
+            return Ok(Accepted::OtherBase);
+        };
+        edits.reset(base.len());
+        Draft::new(base, &mut edits).write(offset, splice.part);
+        let patch = edits.patch(base, &mut bytes);
+        self.put_patch(entry, key, (splice.version, splice.expires_at), patch, Source::Client, || ())?;
         Ok(Accepted::Stored { promises_next: false })
     }
 
@@ -313,6 +302,50 @@ impl Store {
                 .is_ok()
     }
 
+    /// Prepares the storing of a cell of this kind; returns whose memory limit applies to it.
+    #[inline]
+    fn admit<G: DerefMut<Target = Shard>>(
+        &self,
+        entry: &Entry<'_, G>,
+        key: &[u8],
+        kind: Kind,
+        from: Source,
+    ) -> Result<Source, OutOfMemory> {
+        let is_unresolved = matches!(kind, Kind::Value { expires_at, .. } if is_unresolved(key, expires_at));
+        // A transaction checks the memory before its commit. Afterwards nothing may keep it from ending.
+        let uses_reserve = is_unresolved || is_locked(entry.cell());
+        seeded_bug!(TransactionsWithoutReserve => let uses_reserve = false);
+        let from = if uses_reserve { Source::Repair } else { from };
+        if is_unresolved {
+            self.unresolved.note_stored(key);
+        }
+        if from == Source::Client && kind != Kind::Tombstone {
+            self.journal().check_space()?;
+        }
+        entry.note_written();
+        Ok(from)
+    }
+
+    /// Applies a patch to the present value, which it fits, for a new version and expiry time. If there is enough space,
+    /// calls `sure` under the same lock.
+    fn put_patch<G: DerefMut<Target = Shard>>(
+        &self,
+        entry: Entry<'_, G>,
+        key: &[u8],
+        (version, expires_at): (Version, Option<WallTime>),
+        patch: Patch<'_>,
+        from: Source,
+        sure: impl FnOnce(),
+    ) -> Result<(), OutOfMemory> {
+        let from = self.admit(&entry, key, Kind::string(expires_at), from)?;
+        let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
+        let exchange = Exchange::new(entry.cell(), bytes, false, 0);
+        self.memory.exchange(&exchange.reserving(entry.cell(), key.len(), expires_at.is_some()), from)?;
+        sure();
+        Self::patch(entry, version, expires_at, patch);
+        Ok(())
+    }
+
     /// Replaces the present cell by `cell`. If there is enough space, calls `sure` under the same lock. Returns
     /// whether a live value was replaced.
     fn put<G: DerefMut<Target = Shard>>(
@@ -324,29 +357,21 @@ impl Store {
         now: WallTime,
         sure: impl FnOnce(),
     ) -> Result<bool, OutOfMemory> {
-        let is_unresolved =
-            matches!(cell.content, Content::Value { expires_at, .. } if is_unresolved(key, expires_at));
-        // A transaction checks the memory before its commit. Afterwards nothing may keep it from ending.
-        let uses_reserve = is_unresolved || is_locked(entry.cell());
-        seeded_bug!(TransactionsWithoutReserve => let uses_reserve = false);
-        let from = if uses_reserve { Source::Repair } else { from };
-        if is_unresolved {
-            self.unresolved.note_stored(key);
-        }
-        if from == Source::Client && !matches!(cell.content, Content::Tombstone) {
-            self.journal().check_space()?;
-        }
-        entry.note_written();
+        let from = self.admit(&entry, key, cell.content.kind(), from)?;
         let existed = entry.cell().is_some_and(|present| is_live(present, now));
+        let value_type = match cell.content {
+            Content::Value { value_type, .. } => value_type,
+            _ => ValueType::String,
+        };
         let (value, expires_at, dead_kind) = match cell.content {
-            Content::Value { value, expires_at } => (value, expires_at, None),
+            Content::Value { value, expires_at, .. } => (value, expires_at, None),
             Content::Expired => (&[][..], None, Some(DeadCellKind::Expired)),
             Content::Hollow { expires_at } => (&[][..], None, Some(DeadCellKind::Hollow { expires_at })),
             Content::Tombstone => (&[][..], None, Some(DeadCellKind::Tombstone)),
         };
         if dead_kind.is_none()
             && let Some(present) = entry.cell_mut()
-            && present.change_in_place(cell.version, expires_at, 0, value)
+            && present.change_in_place(cell.version, (expires_at, value_type), 0, value)
         {
             entry.record_change();
             sure();
@@ -364,7 +389,7 @@ impl Store {
             None if is_long(value) => Cell::holding(cell.version, expires_at, key, shareable.share(value)),
             None => Cell::new(cell.version, expires_at, key, &[], value),
         };
-        self.put_cell(entry, cell, growth);
+        self.put_cell(entry, cell.of_type(value_type), growth);
         Ok(existed)
     }
 }

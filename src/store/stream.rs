@@ -192,7 +192,7 @@ mod tests {
         const KEYS: u32 = 30_000;
         let put = |store: &Store, key: u32, stamp| {
             let (key, version) = (key.to_le_bytes(), Version { stamp: Stamp(stamp), writer: WriterId(1) });
-            let cell = PeerCell { version, content: Content::Value { value: &[0; 252], expires_at: None } };
+            let cell = PeerCell { version, content: Content::string(&[0; 252], None) };
             store.merge_streamed(store.hash(&key), &key, cell, WallTime(0)).expect("there is no limit");
         };
         // Of so many keys, the receiver lacks one and has an older version of another.

@@ -7,20 +7,22 @@
 use std::sync::Arc;
 
 use crate::cells::change::{CellAction, ChangeInput, Evaluated};
-use crate::cells::lock::{AttemptId, Expiring, LOCK_BYTES, Lock};
-use crate::command::mutation::Current;
+use crate::cells::lock::{AttemptId, LOCK_BYTES, Lock};
+use crate::command::mutation::{Current, Edited};
+use crate::config::program::SENT_VALUE_BYTES_MAX;
 use crate::message::peer::{Cell, Content, Kind};
 use crate::message::settings::VALUE_BYTES_MAX_BOUND;
+use crate::patch::View;
 use crate::program::evaluate::{Environment, Evaluator, Unfinished};
-use crate::program::overlay::Source;
+use crate::program::overlay::{Found, Source};
 use crate::program::watch::Seen;
 use crate::program::{Outcome, Program};
 use crate::protocol::resp::reply;
 use crate::script::Script;
 use crate::seeded_bug::seeded_bug;
 use crate::space::Space;
-use crate::transaction::step::{Answer, Blob, ShippedProgram, Step, expiring, value_of};
-use crate::types::{Epoch, KeyHash, Stamp, Version};
+use crate::transaction::step::{Answer, Blob, ShippedProgram, Step, Value};
+use crate::types::{Epoch, KeyHash, Stamp, ValueType, Version};
 
 /// What the evaluation of a step needs from the proposer's node.
 pub(crate) trait Proposing: Environment {
@@ -37,16 +39,18 @@ pub(crate) trait Proposing: Environment {
     fn has_user(&self, name: &str) -> bool;
 }
 
-/// The lock of the cell on which a change is evaluated.
+/// The lock of the cell on which a change is evaluated. A lock ends its round, so it is never among edits.
 #[inline]
 pub(crate) fn lock_of<'a>(input: &ChangeInput<'a>) -> Option<Lock<'a>> {
-    let (value, expires_at) = value_in(input.current?)?;
+    let Content::Value { value, expires_at, .. } = input.current?.content else { return None };
     Lock::of(value, expires_at)
 }
 
-const fn value_in(cell: Cell<'_>) -> Option<Expiring<'_>> {
-    let Content::Value { value, expires_at } = cell.content else { return None };
-    Some((value, expires_at))
+fn found_in<'a>(input: &ChangeInput<'a>) -> Option<Found<'a>> {
+    let Cell { version, content: Content::Value { value, expires_at, value_type } } = input.current? else {
+        return None;
+    };
+    Some(Found { cell: Current { version, expires_at, value, value_type }, edits: input.edits })
 }
 
 /// Evaluates the step in `input`.
@@ -55,17 +59,27 @@ pub(crate) fn decide<N: Proposing>(
     (evaluator, node): (&mut Evaluator, &mut N),
     evaluated: &mut Evaluated,
 ) -> CellAction {
-    let mut deciding = Deciding { input, present: input.current.and_then(value_in), node, evaluated };
+    let mut deciding = Deciding { input, present: found_in(input), node, evaluated };
     let Some(step) = Step::decode(input.change) else { return deciding.keep(&Answer::Impossible) };
     match (step, lock_of(input)) {
         (Step::Run(_) | Step::Read { waits: true, .. }, Some(_)) => CellAction::Wait { locks: false },
         (Step::Lock { waits: true, .. }, Some(_)) => CellAction::Wait { locks: true },
-        (Step::Read { .. } | Step::Lock { .. }, Some(lock)) => deciding.keep(&Answer::Held(lock.attempt)),
+        (Step::Fetch { attempt }, Some(lock)) if attempt == Some(lock.attempt) => {
+            let whole = |(value, expires_at)| Value::whole(value, expires_at, deciding.value_type());
+            deciding.keep(&Answer::Under(lock.under.map_or(Value::Absent, whole)))
+        }
+        (Step::Read { .. } | Step::Lock { .. } | Step::Fetch { .. }, Some(lock)) => {
+            deciding.keep(&Answer::Held(lock.attempt))
+        }
+        (Step::Fetch { .. }, None) => deciding.read(Some(usize::MAX)),
         (Step::Run(shipped), None) => deciding.run(&shipped, evaluator),
-        (Step::Read { wants_value, .. }, None) => deciding.read(wants_value),
+        (Step::Read { wants_value, .. }, None) => {
+            let bytes_max = deciding.sent_bytes_max();
+            deciding.read(wants_value.then_some(bytes_max))
+        }
         (Step::Lock { attempt, watched, .. }, None) => deciding.lock(attempt, watched),
         (Step::Release { attempt, new }, lock) => {
-            deciding.release(lock.filter(|lock| lock.attempt == attempt), new.map(expiring))
+            deciding.release(lock.filter(|lock| lock.attempt == attempt), new)
         }
         (Step::Commit { attempt, record, grows }, _) => deciding.commit(attempt, record.0, grows),
         (Step::Ask { attempt }, _) => deciding.ask(attempt),
@@ -76,7 +90,7 @@ pub(crate) fn decide<N: Proposing>(
 
 struct Deciding<'d, N> {
     input: &'d ChangeInput<'d>,
-    present: Option<Expiring<'d>>,
+    present: Option<Found<'d>>,
     node: &'d mut N,
     evaluated: &'d mut Evaluated,
 }
@@ -87,15 +101,36 @@ impl<N: Proposing> Deciding<'_, N> {
         CellAction::Keep
     }
 
-    /// Stores a value or a tombstone, for which the reserve of repairs may be used.
-    fn store(&mut self, new: Option<Expiring<'_>>, answer: &Answer<'_>) -> CellAction {
+    /// Stores a record or a tombstone, for which the reserve of repairs may be used.
+    fn store(&mut self, record: Option<&[u8]>, answer: &Answer<'_>) -> CellAction {
         answer.encode(&mut self.evaluated.reply);
         self.use_reserve();
-        let Some((value, expires_at)) = new else { return CellAction::Store(Kind::Tombstone) };
+        let Some(record) = record else { return CellAction::Store(Kind::Tombstone) };
         let mut made = self.evaluated.take_value();
-        made.extend_from_slice(value);
+        made.extend_from_slice(record);
         self.evaluated.set_value(made);
-        CellAction::Store(Kind::Value { expires_at })
+        CellAction::Store(Kind::string(None))
+    }
+
+    fn value_type(&self) -> ValueType {
+        self.present.map(|found| found.cell.value_type).unwrap_or_default()
+    }
+
+    /// The length of the longest value that an answer contains unasked.
+    fn sent_bytes_max(&mut self) -> usize {
+        self.node.begin(0).collection_bytes_max.map_or(usize::MAX, |_| SENT_VALUE_BYTES_MAX)
+    }
+
+    /// Encodes an answer with the present value, which is withheld if it has more than `bytes_max` bytes.
+    fn answer_with(&mut self, bytes_max: usize, answer: impl FnOnce(Value<'_>) -> Answer<'_>) {
+        let view = self.input.view();
+        let bytes = (view.len() <= bytes_max).then(|| view.whole());
+        let value = match (self.present.map(|found| found.cell), &bytes) {
+            (None, _) => Value::Absent,
+            (Some(cell), Some(bytes)) => Value::whole(bytes, cell.expires_at, cell.value_type),
+            (Some(cell), None) => Value::Withheld(view.len(), cell.expires_at, cell.value_type),
+        };
+        answer(value).encode(&mut self.evaluated.reply);
     }
 
     fn use_reserve(&mut self) {
@@ -111,49 +146,59 @@ impl<N: Proposing> Deciding<'_, N> {
         Seen { version: known.stored.unwrap_or_else(dropped), is_live, epoch, at: version.stamp }
     }
 
-    fn read(&mut self, wants_value: bool) -> CellAction {
+    /// Reads the key, and its value if there is a `bytes_max` for that.
+    fn read(&mut self, bytes_max: Option<usize>) -> CellAction {
         let (seen, ChangeInput { known, version, .. }) = (self.seen(), *self.input);
         let kept = if known.is_stored_anew { Seen { version, ..seen } } else { seen };
         self.evaluated.ends_round = kept.version == version;
-        self.keep(&Answer::Found { seen, kept, value: value_of(self.present.filter(|_| wants_value)) })
+        let Some(bytes_max) = bytes_max else {
+            return self.keep(&Answer::Found { seen, kept, value: Value::Absent });
+        };
+        self.answer_with(bytes_max, |value| Answer::Found { seen, kept, value });
+        CellAction::Keep
     }
 
     fn lock(&mut self, attempt: AttemptId, watched: Option<Seen>) -> CellAction {
-        let (seen, under) = (self.seen(), self.present);
+        let (seen, bytes_max) = (self.seen(), self.sent_bytes_max());
         if watched.is_some_and(|watched| !watched.lasts_until(&seen)) {
-            return self.read(true);
+            return self.read(Some(bytes_max));
         }
-        let bytes = under.map_or(0, |(value, _)| value.len());
-        if bytes + LOCK_BYTES > VALUE_BYTES_MAX_BOUND {
+        if self.input.view().len() + LOCK_BYTES > VALUE_BYTES_MAX_BOUND {
             return self.keep(&Answer::Impossible);
         }
         let room_bytes = if self.node.has_disk_space() { self.input.known.room_bytes } else { Some(0) };
-        Answer::Locked { seen, value: value_of(under), room_bytes }.encode(&mut self.evaluated.reply);
-        let mut made = self.evaluated.take_value();
-        let marker = Lock { attempt, under }.put(&mut made);
-        self.evaluated.set_value(made);
-        self.evaluated.changed = under.map(|_| bytes..bytes + LOCK_BYTES);
+        self.answer_with(bytes_max, |value| Answer::Locked { seen, value, room_bytes });
+        let expiry = self.present.map(|found| found.cell.expires_at);
+        let marker = Lock::put(attempt, expiry, &mut self.evaluated.edit(self.input.view()));
         self.evaluated.ends_round = true;
         self.use_reserve();
-        CellAction::Store(Kind::Value { expires_at: Some(marker) })
+        CellAction::Store(Kind::Value { expires_at: Some(marker), value_type: self.value_type() })
     }
 
     /// Removes the attempt's `own` lock. The lock is named, and not a version, because a read may have had the same
     /// bytes agreed on anew.
-    fn release(&mut self, own: Option<Lock<'_>>, new: Option<Option<Expiring<'_>>>) -> CellAction {
-        let new = match (own, new) {
-            (Some(lock), new) => new.unwrap_or(lock.under),
-            (None, _new) => {
-                seeded_bug!(AppliedWithoutLock => if let Some(new) = _new {
-                    return self.store(new, &Answer::Released(None));
-                });
-                return self.keep(&Answer::Released(None));
+    fn release(&mut self, own: Option<Lock<'_>>, new: Option<Value<'_>>) -> CellAction {
+        let under = own.map(|lock| lock.under);
+        seeded_bug!(AppliedWithoutLock => let under = under.or(new.map(|_| None)));
+        let Some(under) = under else { return self.keep(&Answer::Released(None)) };
+        let value_type = self.value_type();
+        let mut value = self.evaluated.edit(self.input.view());
+        value.resize(under.map_or(0, |(value, _)| value.len()));
+        let kind = match new {
+            Some(new) => new.apply(&mut value, value_type),
+            None => {
+                Some(under.map_or(Kind::Tombstone, |(_, expires_at)| Kind::Value { expires_at, value_type }))
             }
         };
+        self.evaluated.is_edited = matches!(kind, Some(Kind::Value { .. }));
+        // The value under the lock is not the one that was read. The lock stays, and raises an alert.
+        let Some(kind) = kind else { return self.keep(&Answer::Impossible) };
         // The requests that have waited for the lock run before any that is queued behind this one.
         self.evaluated.ends_round = true;
-        let seen = Seen { version: self.input.version, is_live: new.is_some(), ..self.seen() };
-        self.store(new, &Answer::Released(Some(seen)))
+        let seen = Seen { version: self.input.version, is_live: kind != Kind::Tombstone, ..self.seen() };
+        Answer::Released(Some(seen)).encode(&mut self.evaluated.reply);
+        self.use_reserve();
+        CellAction::Store(kind)
     }
 
     /// Stores the record. Whoever has given up on the attempt has had a majority accept a ballot above the deadline, so
@@ -164,7 +209,7 @@ impl<N: Proposing> Deciding<'_, N> {
         if is_late || self.node.epochs().1 != attempt.flushed {
             return self.keep(&Answer::Untimely);
         }
-        let action = self.store(Some((record, None)), &Answer::Done);
+        let action = self.store(Some(record), &Answer::Done);
         self.evaluated.uses_reserve &= !grows;
         action
     }
@@ -172,7 +217,8 @@ impl<N: Proposing> Deciding<'_, N> {
     /// Stores the record again, or a tombstone. A mere read would miss a commit that only one replica has accepted so
     /// far, and which could win later.
     fn ask(&mut self, attempt: AttemptId) -> CellAction {
-        let (record, answer) = (self.present, Answer::Record(self.present.map(|(record, _)| Blob(record))));
+        let record = self.present.map(|_| self.input.view().whole());
+        let (record, answer) = (record.as_deref(), Answer::Record(record.as_deref().map(Blob)));
         seeded_bug!(RecordOnlyRead => return self.keep(&answer));
         if self.input.version.stamp.wall() <= attempt.deadline {
             return self.keep(&Answer::Untimely);
@@ -191,10 +237,8 @@ impl<N: Proposing> Deciding<'_, N> {
         for script in shipped.sources.iter().filter_map(|source| Script::new(source.0).ok()) {
             self.node.keep_script(&Arc::new(script));
         }
-        let version = self.input.current.map(|cell| cell.version).unwrap_or_default();
-        let current = self.present.map(|(value, expires_at)| Current { version, expires_at, value });
         let (mut source, mut outcome) =
-            (OneKey { key: self.input.key, current, lacks: None }, Outcome::default());
+            (OneKey { key: self.input.key, found: self.present, lacks: None }, Outcome::default());
         let result = evaluator.evaluate(&program_of(shipped), &mut source, self.node, &mut outcome);
         // Other programs of this round may take as long.
         self.evaluated.ends_round = result.is_err();
@@ -206,12 +250,23 @@ impl<N: Proposing> Deciding<'_, N> {
                 reply::error(&mut outcome.reply, error.to_string());
                 self.keep(&Answer::Ran(outcome))
             }
-            (None, Ok(()), []) => self.keep(&Answer::Ran(outcome)),
-            (None, Ok(()), [written, ..]) => self.store(written.new_value(), &Answer::Ran(outcome)),
+            (None, Ok(()), writes) => {
+                let kept = match outcome.blocked.take() {
+                    Some(blocked) => self.keep(&Answer::Blocked(outcome, blocked)),
+                    None => self.keep(&Answer::Ran(outcome)),
+                };
+                writes.first().map_or(kept, |written| CellAction::Store(self.take_over(written.new_value())))
+            }
         };
         evaluator.writes.clear();
-        self.evaluated.uses_reserve = false;
         action
+    }
+
+    /// Has the key get what a program has written, and returns the kind of its cell.
+    fn take_over(&mut self, new: Option<&Edited>) -> Kind {
+        let Some(&Edited { ref edits, expires_at, value_type }) = new else { return Kind::Tombstone };
+        self.evaluated.edit(View::new(self.input.view().parts().0, Some(edits)));
+        Kind::Value { expires_at, value_type }
     }
 }
 
@@ -227,16 +282,20 @@ fn program_of(shipped: &ShippedProgram<'_>) -> Program {
 /// The only key that a proposer has at hand.
 struct OneKey<'a> {
     key: &'a [u8],
-    current: Option<Current<'a>>,
+    found: Option<Found<'a>>,
     /// The space of the first other key that was asked for.
     lacks: Option<Space>,
 }
 
 impl Source for OneKey<'_> {
-    fn get(&mut self, _: KeyHash, key: &[u8]) -> Option<Current<'_>> {
+    fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
         if key != self.key {
             self.lacks.get_or_insert(Space::of(key).0);
         }
-        self.current.filter(|_| key == self.key)
+        self.get_again(hash, key)
+    }
+
+    fn get_again(&self, _: KeyHash, key: &[u8]) -> Option<Found<'_>> {
+        self.found.filter(|_| key == self.key)
     }
 }

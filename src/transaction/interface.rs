@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use crate::command::mutation::Current;
+use bytes::Bytes;
+
+use crate::cells::lock::AttemptId;
 use crate::command::{CommandError, Scan};
 use crate::program::Outcome;
 use crate::program::evaluate::{Environment, Evaluator};
-use crate::types::{Epoch, Timestamp, Version, WallTime};
+use crate::types::{Epoch, KeyHash, Timestamp, ValueType, Version, WallTime};
 
 /// Where the reply to a program goes, chosen by the caller.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,10 +35,19 @@ pub(crate) enum Output {
     Reply { tag: ProgramTag, result: Result<Outcome, CommandError> },
 }
 
+/// A value of the local replica, whether or not it has expired. Of a locked key it is the one under the lock.
+pub(crate) struct LocalValue {
+    pub(crate) version: Version,
+    pub(crate) locked_by: Option<AttemptId>,
+    /// While these bytes are kept, a patch has to copy them.
+    pub(crate) bytes: Bytes,
+    pub(crate) expires_at: Option<WallTime>,
+    pub(crate) value_type: ValueType,
+}
+
 /// The replica of this node, which may be behind or may not hold a key at all.
 pub(crate) trait LocalCells {
-    /// Passes the key's live value to `read`.
-    fn guess(&self, key: &[u8], read: &mut dyn FnMut(Current<'_>));
+    fn value(&self, hash: KeyHash, key: &[u8]) -> Option<LocalValue>;
 }
 
 /// What the machine needs from its worker in a turn.

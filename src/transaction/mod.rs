@@ -41,7 +41,7 @@ use crate::program::Program;
 use crate::types::Timestamp;
 use attempt::Attempt;
 use batches::Batches;
-pub(crate) use interface::{Counts, LocalCells, Output, ProgramTag, Surroundings, Ticket};
+pub(crate) use interface::{Counts, LocalCells, LocalValue, Output, ProgramTag, Surroundings, Ticket};
 use job::Job;
 use resolution::Resolution;
 use shipped::Shipped;

@@ -33,6 +33,7 @@ impl Shipped {
     pub(super) fn answer(&mut self, answer: Result<Answer<'_>, Failure>) {
         self.state = match answer {
             Ok(Answer::Ran(outcome)) => State::Ended(Ok(outcome)),
+            Ok(Answer::Blocked(outcome, how)) => State::Ended(Ok(Outcome { blocked: Some(how), ..outcome })),
             Ok(Answer::NeedsScripts) => State::Unsent { with_sources: true },
             Ok(Answer::NeedsMore) => State::NeedsTransaction,
             Ok(_) => State::Ended(Err(CommandError::Unknown)),

@@ -5,11 +5,14 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::cells::lock::{ATTEMPT_BYTES, AttemptId, Expiring};
+use crate::cells::lock::{ATTEMPT_BYTES, AttemptId};
+use crate::command::collections::Blocked;
+use crate::message::peer::Kind;
+use crate::patch::{Draft, Patch};
 use crate::program::watch::Seen;
 use crate::program::{Outcome, Setting};
 use crate::space::{PREFIX_BYTES, Space};
-use crate::types::WallTime;
+use crate::types::{ValueType, WallTime};
 
 /// The first byte of a step.
 const MARK: u8 = 2;
@@ -24,15 +27,43 @@ impl Serialize for Blob<'_> {
     }
 }
 
-/// A value and its expiry time; `None` for an absent key.
-pub(crate) type Value<'a> = Option<(Blob<'a>, Option<WallTime>)>;
-
-pub(super) fn value_of(value: Option<Expiring<'_>>) -> Value<'_> {
-    value.map(|(value, expires_at)| (Blob(value), expires_at))
+/// What a key holds, with its expiry time. All but the first two variants need version 16 of the protocol.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Value<'a> {
+    Absent,
+    String(#[serde(borrow)] Blob<'a>, Option<WallTime>),
+    Collection(Blob<'a>, Option<WallTime>, ValueType),
+    /// In answers: a value with so many bytes, which is not sent because the asker may have a replica of it.
+    Withheld(usize, Option<WallTime>, ValueType),
+    /// In records and releases: what this patch makes of the value under the lock. The type stays.
+    Patched(Blob<'a>, Option<WallTime>),
 }
 
-pub(super) fn expiring(value: Value<'_>) -> Option<Expiring<'_>> {
-    value.map(|(value, expires_at)| (value.0, expires_at))
+impl<'a> Value<'a> {
+    pub(super) const fn whole(value: &'a [u8], expires_at: Option<WallTime>, value_type: ValueType) -> Self {
+        match value_type.is_collection() {
+            true => Self::Collection(Blob(value), expires_at, value_type),
+            false => Self::String(Blob(value), expires_at),
+        }
+    }
+
+    /// Changes `value`, which has the type `present`, into this one. Returns the kind of its cell, or `None` if it does
+    /// not fit. The draft has no edits but its length.
+    pub(crate) fn apply(self, value: &mut Draft<'_>, present: ValueType) -> Option<Kind> {
+        let (bytes, expires_at, value_type) = match self {
+            Self::Absent => return Some(Kind::Tombstone),
+            Self::String(bytes, expires_at) => (bytes, expires_at, ValueType::String),
+            Self::Collection(bytes, expires_at, value_type) => (bytes, expires_at, value_type),
+            Self::Withheld(..) => return None,
+            Self::Patched(patch, expires_at) => {
+                let patch = Patch::decode(patch.0).filter(|patch| patch.fits(&value.view().whole()))?;
+                value.apply(patch);
+                return Some(Kind::Value { expires_at, value_type: present });
+            }
+        };
+        value.replace().extend_from_slice(bytes.0);
+        Some(Kind::Value { expires_at, value_type })
+    }
 }
 
 /// A change of one cell.
@@ -52,6 +83,8 @@ pub(crate) enum Step<'a> {
     Ask { attempt: AttemptId },
     /// Removes a record.
     Forget,
+    /// Reads the key with its value, however long that is, also under the lock of this attempt.
+    Fetch { attempt: Option<AttemptId> },
 }
 
 /// A program on its way to the proposer of its key.
@@ -97,6 +130,10 @@ pub(crate) enum Answer<'a> {
     Record(Option<Blob<'a>>),
     /// To `Lock`: the value is too long to take a lock. To any step: it is unknown.
     Impossible,
+    /// To `Run`: it was done, and is a blocking command that has found nothing.
+    Blocked(Outcome, Box<Blocked>),
+    /// To `Fetch`: the value under the attempt's lock.
+    Under(Value<'a>),
 }
 
 impl<'a> Step<'a> {
@@ -159,7 +196,7 @@ pub(crate) fn attempt_of_record(key: &[u8]) -> Option<AttemptId> {
 pub(crate) fn committed_values<'a>(
     key: &[u8],
     record: &'a [u8],
-) -> impl Iterator<Item = ((AttemptId, &'a [u8]), Option<Expiring<'a>>)> + use<'a> {
+) -> impl Iterator<Item = ((AttemptId, &'a [u8]), Value<'a>)> + use<'a> {
     let (attempt, keys) = (attempt_of_record(key), Record::decode(record).map(|record| record.0));
-    keys.into_iter().flatten().filter_map(move |(key, new)| Some(((attempt?, key.0), expiring(new?))))
+    keys.into_iter().flatten().filter_map(move |(key, new)| Some(((attempt?, key.0), new?)))
 }

@@ -133,7 +133,7 @@ pub(crate) fn now() -> WallTime {
 fn a_refused_frame_leaves_the_clock_bound_where_it_is() {
     let mut cluster = Cluster::start(3);
     let known = topology(&cluster);
-    let content = Content::Value { value: b"v", expires_at: None };
+    let content = Content::string(b"v", None);
     for ahead_ms in [u64::MAX, 3_600_000, 900_000] {
         let ahead = WallTime(now().0.saturating_add(ahead_ms));
         let stamp = if ahead_ms == u64::MAX { Stamp(u64::MAX) } else { Stamp::at(ahead) };
@@ -236,8 +236,7 @@ fn a_node_that_was_handed_its_cells_refuses_what_may_be_below_a_promise_of_other
     let mut forger = Forger::requests(&cluster, 3, 1, &topology(&cluster));
     let stamp = Stamp::at(WallTime(now().0 - 3_600_000));
     let version = Version { stamp, writer: WriterId(1) };
-    let task =
-        ReplicaTask::Write(Cell { version, content: Content::Value { value: b"v", expires_at: None } });
+    let task = ReplicaTask::Write(Cell { version, content: Content::string(b"v", None) });
     let mut answer = String::new();
     wait_until("it answers in its present epoch", || {
         let operation = OperationId::Operation { slot: 1, round: 1 };

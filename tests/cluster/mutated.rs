@@ -45,8 +45,7 @@ fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
     };
     let (version, next) = (version(), version());
     let value = vec![b'v'; random.usize(..600)];
-    let content = [Content::Value { value: &value, expires_at: None }, Content::Tombstone, Content::Expired]
-        [random.usize(..3)];
+    let content = [Content::string(&value, None), Content::Tombstone, Content::Expired][random.usize(..3)];
     let cell = Cell { version, content };
     let task = match random.u8(..10) {
         0 => ReplicaTask::Read,

@@ -251,7 +251,7 @@ fn a_write_proposed_above_every_clock_leaves_the_clocks_where_they_are() {
         for to in 0..3_usize {
             for key in 0..16 {
                 let mut forger = Forger::requests(&cluster, to, 1 + (to as u16 + 1) % 3, &known);
-                let content = Content::Value { value: b"v", expires_at: None };
+                let content = Content::string(b"v", None);
                 let key = format!("forged {key}");
                 let proposal = Proposal {
                     operation: OperationId::Operation { slot: 1, round: 1 },

@@ -286,8 +286,8 @@ fn messages() -> Vec<Vec<u8>> {
     let operation = OperationId::Operation { slot: 3, round: 9 };
     let version = Version::default();
     let contents = [
-        Content::Value { value: b"value", expires_at: None },
-        Content::Value { value: b"v", expires_at: Some(WallTime(77)) },
+        Content::string(b"value", None),
+        Content::string(b"v", Some(WallTime(77))),
         Content::Expired,
         Content::Hollow { expires_at: WallTime(78) },
         Content::Tombstone,

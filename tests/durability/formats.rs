@@ -19,7 +19,7 @@ fn one(record: &Record<'_>) -> Records {
 
 fn stored(key: &[u8], expires_at: Option<u64>) -> Records {
     let version = Version { stamp: Stamp(1), writer: WriterId(1) };
-    let content = Content::Value { value: b"value", expires_at: expires_at.map(WallTime) };
+    let content = Content::string(b"value", expires_at.map(WallTime));
     one(&Record::Stored { key, cell: Cell { version, content } })
 }
 

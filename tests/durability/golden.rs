@@ -49,7 +49,7 @@ const SNAPSHOT: [&str; 3] = [
 
 fn records() -> Records {
     let mut records = Records::default();
-    let value = |value, expires_at| Content::Value { value, expires_at };
+    let value = |value, expires_at| Content::string(value, expires_at);
     let stored = |key, content| Record::Stored { key, cell: Cell { version: VERSION, content } };
     records.push(&stored(b"gone", value(b"1", None)));
     records.push(&Record::Removals(1));

@@ -167,14 +167,14 @@ impl Process {
                 content.remove(&key);
             }
             7..=9 => {
-                update(Mutation::Store { value: NewValue::Appended(b"more"), expires_at: None });
+                update(Mutation::string(NewValue::Appended(b"more"), None));
                 content.entry(key).or_default().extend_from_slice(b"more");
             }
             _ => {
                 let long = random.u8(..30) == 0;
                 let length = if long { 70_000 } else { random.usize(..900) };
                 let value = vec![random.u8(..); length];
-                update(Mutation::Store { value: NewValue::Bytes(&value), expires_at: None });
+                update(Mutation::string(NewValue::Bytes(&value), None));
                 content.insert(key, value);
             }
         }
@@ -333,7 +333,7 @@ fn a_snapshot_writes_only_the_parts_in_which_keys_have_changed_even_after_a_rest
     let mut clock = HybridClock::new(WriterId::new(1, 0).unwrap());
     let mut put = |store: &Store, key: u32| {
         let (key, value) = (key.to_le_bytes(), NewValue::Bytes(&[0; 100]));
-        let mutation = Mutation::Store { value, expires_at: None };
+        let mutation = Mutation::string(value, None);
         store.update(store.hash(&key), &key, &mut clock, |_| (mutation, ())).unwrap();
     };
     let written =
@@ -367,7 +367,7 @@ fn a_snapshot_that_frees_space_early_needs_little_beside_the_last_one() {
     let (disk, store) = (SimulatedDisk::new(Flaw::None), small_store(7));
     let mut clock = HybridClock::new(WriterId::new(1, 0).unwrap());
     for key in (0..2000_u32).map(u32::to_le_bytes) {
-        let mutation = Mutation::Store { value: NewValue::Bytes(&[0; 100]), expires_at: None };
+        let mutation = Mutation::string(NewValue::Bytes(&[0; 100]), None);
         store.update(store.hash(&key), &key, &mut clock, |_| (mutation, ())).unwrap();
     }
     let mut log = CommitLog::begin(disk.clone(), &Loaded::default(), 1).unwrap();

@@ -31,7 +31,7 @@ fn recovery() {
     assert_eq!(hex(&out[32..]), "09 00 00 00 00 00 00 00 0A 0B 00 00 00 00 00 00");
     let mut out = Vec::new();
     let mut page = PageWriter::begin(OPERATION, &mut out);
-    page.push(b"key", &cell(Content::Value { value: b"v", expires_at: Some(EXPIRES_AT) }));
+    page.push(b"key", &cell(Content::string(b"v", Some(EXPIRES_AT))));
     page.push(b"k", &cell(Content::Tombstone));
     page.finish(Some(Token(0x0908)), WallTime(0x198_C868_E506));
     assert_eq!(
@@ -62,7 +62,7 @@ fn listings() {
     );
     let mut out = Vec::new();
     let mut listing = PageWriter::begin_listing(OPERATION, 6, &mut out);
-    listing.push_key(b"key", &cell(Content::Value { value: b"v", expires_at: Some(EXPIRES_AT) }));
+    listing.push_key(b"key", &cell(Content::string(b"v", Some(EXPIRES_AT))));
     listing.finish_listing(0x0908);
     assert_eq!(
         hex(&out),

@@ -85,7 +85,7 @@ fn replica_requests() {
         "1B 00 00 00 02 00 E8 03 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 6B 65 79",
     );
     request_is(
-        ReplicaTask::Write(cell(Content::Value { value: b"v", expires_at: Some(EXPIRES_AT) })),
+        ReplicaTask::Write(cell(Content::string(b"v", Some(EXPIRES_AT)))),
         "30 00 00 00 03 02 E8 03 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 02 00 00 E5 \
         68 C8 98 01 01 04 00 00 00 F0 68 C8 98 01 00 00 6B 65 79 76",
     );
@@ -95,7 +95,7 @@ fn replica_requests() {
         68 C8 98 01 01 04 00 00 6B 65 79",
     );
     request_is(
-        ReplicaTask::Repair(cell(Content::Value { value: b"v", expires_at: None })),
+        ReplicaTask::Repair(cell(Content::string(b"v", None))),
         "28 00 00 00 04 01 E8 03 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 02 00 00 E5 \
         68 C8 98 01 01 04 00 00 6B 65 79 76",
     );
@@ -121,11 +121,11 @@ fn acknowledgements() {
 fn answers() {
     answer_is(ReplicaResult::Cell(None), "0C 00 00 00 10 00 00 00 01 02 00 00 03 04 00 00");
     answer_is(
-        ReplicaResult::Cell(Some(cell(Content::Value { value: b"v", expires_at: None }))),
+        ReplicaResult::Cell(Some(cell(Content::string(b"v", None)))),
         "19 00 00 00 10 01 00 00 01 02 00 00 03 04 00 00 02 00 00 E5 68 C8 98 01 01 04 00 00 76",
     );
     let rank = Rank { version: VERSION, expired: false };
-    let kind = Kind::Value { expires_at: Some(EXPIRES_AT) };
+    let kind = Kind::string(Some(EXPIRES_AT));
     answer_is(
         ReplicaResult::Summary(Some(Summary { rank, kind })),
         "20 00 00 00 11 02 00 00 01 02 00 00 03 04 00 00 02 00 00 E5 68 C8 98 01 01 04 00 00 00 F0 68 C8 \
@@ -151,7 +151,7 @@ fn answers() {
     );
     let promise = Promise { summary: None, value: None, room: Room::NoNewKeys };
     answer_is(Promised(promise), "10 00 00 00 1A 00 00 00 01 02 00 00 03 04 00 00 FF FF FF FF");
-    let summary = Some(Summary { rank, kind: Kind::Value { expires_at: None } });
+    let summary = Some(Summary { rank, kind: Kind::string(None) });
     let promise = Promise { summary, value: Some(b"v"), room: Room::Bytes(513) };
     answer_is(
         Promised(promise),
@@ -180,7 +180,7 @@ fn agreement() {
         "27 00 00 00 06 01 E8 03 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 02 00 00 E5 \
         68 C8 98 01 01 04 00 00 6B 65 79",
     );
-    let value = cell(Content::Value { value: b"v", expires_at: None });
+    let value = cell(Content::string(b"v", None));
     request_is(
         ReplicaTask::Accept { cell: value, next: None },
         "34 00 00 00 07 01 E8 03 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 00 00 00 00 \
@@ -243,10 +243,7 @@ fn proposals() {
         "1C 00 00 00 08 01 09 00 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 6B 65 79 63"
     );
     assert_eq!(
-        proposal(Proposed::Write {
-            content: Content::Value { value: b"v", expires_at: Some(EXPIRES_AT) },
-            above: Stamp(7)
-        }),
+        proposal(Proposed::Write { content: Content::string(b"v", Some(EXPIRES_AT)), above: Stamp(7) }),
         "2C 00 00 00 08 12 09 00 01 02 00 00 03 04 00 00 05 00 00 00 00 00 00 00 03 00 00 00 07 00 00 00 \
         00 00 00 00 00 F0 68 C8 98 01 00 00 6B 65 79 76"
     );
@@ -260,7 +257,7 @@ fn proposals() {
 #[test]
 fn last_acceptance() {
     let round = OperationId::Proposal { slot: 0x0201, round: 0x0403 };
-    let value = cell(Content::Value { value: b"v", expires_at: None });
+    let value = cell(Content::string(b"v", None));
     let acceptance =
         LastAcceptance { round, epoch: Epoch(5), cell: value, next: Some(VERSION), reply: b":1" };
     let mut out = Vec::new();

@@ -230,7 +230,7 @@ mod tests {
         Some(Summary { rank: Rank { version, expired: false }, kind })
     }
 
-    const VALUE: Kind = Kind::Value { expires_at: None };
+    const VALUE: Kind = Kind::string(None);
 
     #[test]
     fn replicas_agree_if_all_have_the_newest_or_have_collected_it() {

@@ -26,7 +26,7 @@ impl Coordinator {
             Action::Put { value, expires_at }
                 if self.common.now < self.common.cramped_until && ask.context.level != Level::One =>
             {
-                let content = Kind::Value { expires_at }.with(value);
+                let content = Kind::string(expires_at).with(value);
                 Some(Proposed::Write { content, above: Stamp::default() })
             }
             Action::Get | Action::Repair | Action::Put { .. } | Action::Remove => None,

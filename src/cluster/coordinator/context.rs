@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::cluster::coordinator::ask::ClientTag;
+use crate::cluster::coordinator::effects::Reply;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::forward::Forward;
@@ -15,7 +16,6 @@ use crate::cluster::coordinator::value::long;
 use crate::cluster::coordinator::write::Write;
 use crate::cluster::coordinator::write_back::WriteBack;
 use crate::cluster::invariant::first_violation;
-use crate::message::Reply;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
 use crate::types::{KeyHash, Level, RequestContext};

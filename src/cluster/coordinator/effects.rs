@@ -6,13 +6,40 @@ use bytes::Bytes;
 
 pub use crate::cells::change::{CellAction, ChangeInput, Evaluated};
 use crate::cluster::coordinator::ask::ClientTag;
-use crate::message::Reply;
 use crate::message::failure::Failure;
 use crate::message::peer::{
     Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Rank, ReplicaRequest,
     ReplicaResponse, ReplicaResult, Summary,
 };
-use crate::types::NodeNumber;
+use crate::types::{NodeNumber, Version, WallTime};
+
+/// The outcome of a read or a plain write that was done.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Reply<'a> {
+    /// The key does not exist.
+    Absent,
+    /// The key has this string.
+    Value {
+        /// The version that was read.
+        version: Version,
+        /// When the key expires, if ever.
+        expires_at: Option<WallTime>,
+        /// The string.
+        value: &'a [u8],
+    },
+    /// The key has a collection. Its bytes stay where they are: commands that need them travel there.
+    Collection(Summary),
+    /// The key was written.
+    Written {
+        /// Its new version.
+        version: Version,
+    },
+    /// The key was removed.
+    Removed {
+        /// Whether it existed.
+        existed: bool,
+    },
+}
 
 /// An effect that the coordinator requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -88,14 +115,15 @@ impl<'a> Effect<'a> {
         };
         let result = match *outcome {
             Ok(Reply::Value { version, expires_at, value }) => {
-                ReplicaResult::Cell(Some(Cell { version, content: Content::Value { value, expires_at } }))
+                ReplicaResult::Cell(Some(Cell { version, content: Content::string(value, expires_at) }))
             }
             Ok(Reply::Written { version }) => {
                 let rank = Rank { version, expired: false };
-                ReplicaResult::Summary(Some(Summary { rank, kind: Kind::Value { expires_at: None } }))
+                ReplicaResult::Summary(Some(Summary { rank, kind: Kind::string(None) }))
             }
             Ok(Reply::Removed { existed }) => ReplicaResult::Applied { existed },
-            Ok(_) => ReplicaResult::Cell(None),
+            Ok(Reply::Collection(summary)) => ReplicaResult::Summary(Some(summary)),
+            Ok(Reply::Absent) => ReplicaResult::Cell(None),
             Err(Failure::Refused(cause)) => {
                 ReplicaResult::Proposal(ProposalOutcome::Refused(cause.refusal()))
             }

@@ -4,6 +4,7 @@
 //! unknown. A request that changes nothing may be sent to another node.
 
 use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
+use crate::cluster::coordinator::effects::Reply;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::proposer::{Traces, Wanted};
@@ -11,7 +12,6 @@ use crate::cluster::coordinator::read;
 use crate::cluster::coordinator::read::{Confirmed, Read};
 use crate::cluster::invariant::first_violation;
 use crate::config::coordinator::EXTENSIONS_MAX;
-use crate::message::Reply;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{
     Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
@@ -196,6 +196,18 @@ impl Forward {
                     return Step::Become(State::Read(Read::after(confirmed)));
                 }
                 context.refuse(env, Cause::ReadUnconfirmed)
+            }
+            ReplicaResult::Summary(Some(found)) if self.reads_again => {
+                if context.read_again(env) {
+                    return Step::Become(State::Read(Read::after(Confirmed::Value(found.rank.version))));
+                }
+                context.refuse(env, Cause::ReadUnconfirmed)
+            }
+            ReplicaResult::Summary(Some(found))
+                if self.proposed_kind == ProposedKind::Confirm && found.kind.is_collection() =>
+            {
+                read::reply(Some(found), context, env);
+                Step::End
             }
             ReplicaResult::Cell(cell) if self.proposed_kind == ProposedKind::Confirm => {
                 if let Some(Cell { content: Content::Value { value, .. }, .. }) = cell {

@@ -65,7 +65,7 @@ impl Operation {
         let state = match ask.action {
             Action::Get => State::Read(Read::new(repairs)),
             Action::Repair => State::Read(Read::for_repair()),
-            Action::Put { expires_at, .. } => State::Write(Write::new(Kind::Value { expires_at })),
+            Action::Put { expires_at, .. } => State::Write(Write::new(Kind::string(expires_at))),
             Action::Remove => State::Write(Write::new(Kind::Tombstone)),
             // These are proposed: see `forward`.
             Action::Change { .. } | Action::Confirm => State::Forward(Forward::default()),

@@ -7,17 +7,17 @@
 use crate::cells::lock::Lock;
 use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
 use crate::cluster::coordinator::effects::Effects;
+use crate::cluster::coordinator::effects::Reply;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::newest::Newest;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::coordinator::write_back::WriteBack;
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::config::link::BULKY_VALUE_BYTES_MIN;
-use crate::message::Reply;
 use crate::message::failure::Cause;
 use crate::message::peer::{Cell, Content, Kind, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Level, Version};
+use crate::types::{Level, Version, WallTime};
 
 pub(super) struct Read {
     newest: Newest,
@@ -157,7 +157,17 @@ impl Read {
             self.whole.insert(place);
             context.spare.remove(place);
         }
-        context.send(place, env, |_| if whole { ReplicaTask::Read } else { ReplicaTask::ReadVersion });
+        let task = match whole {
+            true if self.passes_locks && self.has_collection() => ReplicaTask::ReadWhole,
+            true => ReplicaTask::Read,
+            false => ReplicaTask::ReadVersion,
+        };
+        context.send(place, env, |_| task);
+    }
+
+    /// Whether the newest cell so far is a collection. Only a repair fetches its bytes.
+    fn has_collection(&self) -> bool {
+        self.newest.cell.is_some_and(|newest| newest.kind.is_collection())
     }
 
     /// Decides whether there are enough answers, and what they mean.
@@ -191,7 +201,8 @@ impl Read {
         // At level `one` the value may have to be written back even if it has expired by this node's clock.
         let is_needed = newest.kind.is_live(wall)
             || context.level() == Level::One && matches!(newest.kind, Kind::Value { .. });
-        if is_needed && self.held != Some(newest.rank) {
+        let is_described = self.has_collection() && !self.passes_locks;
+        if is_needed && !is_described && self.held != Some(newest.rank) {
             // A replica that was asked for its value may still send it; if it takes long, another holder is asked. One
             // that has just refused would refuse again, and is not asked for a while.
             let holders = self.newest.holders.without(self.refusing);
@@ -205,7 +216,10 @@ impl Read {
             return Step::Wait;
         }
         // The proposer answers when the lock is gone.
-        let waits = context.level() != Level::One && lock_of(newest, context).is_some();
+        let waits = match newest.kind {
+            Kind::Value { expires_at, .. } if is_described => expires_at.is_some_and(WallTime::marks_lock),
+            _ => context.level() != Level::One && lock_of(newest, context).is_some(),
+        };
         seeded_bug!(ReadsPassLocks => let waits = false);
         if waits && !self.passes_locks {
             return Step::Agree;
@@ -238,7 +252,7 @@ impl Read {
         if !quorum.is_met(holders) {
             seeded_bug!(WriteBackSkipped => return self.finish(Some(newest), context, env));
             env.counts.reads_divergent += 1;
-            if agreement {
+            if agreement || is_described {
                 return Step::Agree;
             }
             return Step::Become(State::WriteBack(WriteBack::new(newest, holders, self.answered)));
@@ -318,10 +332,13 @@ impl Read {
 /// Replies with the newest cell. Its value is in the buffer, and was live when replicas confirmed it, so this node's
 /// clock is not consulted again.
 pub(super) fn reply<O: Effects>(newest: Option<Summary>, context: &OperationContext, env: &mut Env<'_, O>) {
-    let Some(newest @ Summary { rank: Rank { version, .. }, kind: Kind::Value { expires_at } }) = newest
+    let Some(newest @ Summary { rank: Rank { version, .. }, kind: Kind::Value { expires_at, .. } }) = newest
     else {
         return context.reply(env, Ok(Reply::Absent));
     };
+    if newest.kind.is_collection() {
+        return context.reply(env, Ok(Reply::Collection(newest)));
+    }
     // A read at level `one` does not wait for a lock, and gets what is under it.
     let found = lock_of(newest, context).map_or(Some((context.value(), expires_at)), |lock| {
         lock.under.filter(|(_, expires_at)| expires_at.is_none_or(|at| at > env.clock.wall()))
@@ -334,7 +351,7 @@ pub(super) fn reply<O: Effects>(newest: Option<Summary>, context: &OperationCont
 /// The lock in the newest cell, whose value is in the buffer.
 #[inline]
 fn lock_of(newest: Summary, context: &OperationContext) -> Option<Lock<'_>> {
-    let Kind::Value { expires_at } = newest.kind else { return None };
+    let Kind::Value { expires_at, .. } = newest.kind else { return None };
     Lock::of(context.value(), expires_at)
 }
 

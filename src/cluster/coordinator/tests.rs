@@ -6,8 +6,8 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use super::*;
+use crate::cluster::coordinator::effects::Reply;
 use crate::cluster::ring::{Member, Ring};
-use crate::message::Reply;
 use crate::message::peer::{Cell, Content, Proposal, Proposed, ReplicaTask};
 use crate::types::{Epoch, KeyHash, RequestContext, Stamp, Version, WriterId, Zone};
 use world::{NODES, World, check};
@@ -177,7 +177,7 @@ fn what_is_written_back_while_a_key_moves_has_the_bytes_of_its_version() {
     coordinator.observe(Timestamp(0), WallTime(1_000));
     let cell = |stamp, value, expires_at| {
         let version = Version { stamp: Stamp(stamp), writer: WriterId(1) };
-        Cell { version, content: Content::Value { value, expires_at } }
+        Cell { version, content: Content::string(value, expires_at) }
     };
     // The newer cell has expired by this node's clock, and perhaps not by others'.
     let (older, newer) = (cell(1, b"older", None), cell(2, b"newer", Some(WallTime(999))));

@@ -12,12 +12,12 @@
 
 use crate::cluster::coordinator::context::{NoAnswer, OperationContext, Step};
 use crate::cluster::coordinator::effects::Effects;
+use crate::cluster::coordinator::effects::Reply;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::proposer::Traces;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::config::CRAMPED_FOR;
-use crate::message::Reply;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{Cell, Kind, Proposed, ReplicaRefusal, ReplicaResult, ReplicaTask, Supersession};
 use crate::seeded_bug::seeded_bug;

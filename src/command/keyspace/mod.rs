@@ -36,7 +36,7 @@ pub(super) fn store_unless_expired(
 ) -> Mutation<'_> {
     match expires_at {
         Some(at) if at <= now => Mutation::Remove,
-        _ => Mutation::Store { value, expires_at },
+        _ => Mutation::string(value, expires_at),
     }
 }
 
@@ -59,5 +59,8 @@ pub fn expire(current: Option<Current<'_>>, change: ExpiryChange, now: WallTime)
     if expires_at == current.expires_at {
         return Mutation::Keep;
     }
-    store_unless_expired(NewValue::Unchanged, expires_at, now)
+    match expires_at {
+        Some(at) if at <= now => Mutation::Remove,
+        _ => Mutation::Store { value: NewValue::Unchanged, expires_at, value_type: current.value_type },
+    }
 }

@@ -15,6 +15,7 @@ use crate::protocol::client::{encode_page_head, encode_page_key};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::space::{Space, Spaces};
+use crate::types::ValueType;
 
 /// The commands about all keys.
 #[derive(Debug)]
@@ -32,6 +33,11 @@ pub(crate) enum Scan {
 }
 
 impl Scan {
+    /// Whether it asks for keys of this type.
+    pub(crate) fn wants(&self, value_type: ValueType) -> bool {
+        !matches!(self, Self::Page { filter, .. } if !filter.wants(value_type))
+    }
+
     /// The pattern of the requested keys; empty for all keys.
     pub(crate) fn pattern(&self) -> &[u8] {
         match self {
@@ -62,7 +68,10 @@ pub(crate) fn scan<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a>
                 let wanted = usize::try_from(integer(value)?).ok().filter(|&wanted| wanted > 0);
                 count = wanted.ok_or(CommandError::Syntax)?.min(turn::PAGE_KEYS_MAX);
             }
-            b"TYPE" => filter.set_none(!value.eq_ignore_ascii_case(b"string")),
+            b"TYPE" => {
+                let is_named = |it: &ValueType| value.eq_ignore_ascii_case(it.name().as_bytes());
+                filter.only = Some(ValueType::ALL.into_iter().find(is_named));
+            }
             _ => return Err(CommandError::Syntax),
         }
         index += 2;
@@ -165,8 +174,8 @@ pub(crate) struct KeyFilter {
     /// The pattern; `None` accepts every key.
     pattern: Option<Box<[u8]>>,
     compiled: Option<Pattern>,
-    /// Whether no key is accepted: a type was requested that no key has.
-    none: bool,
+    /// The type that was requested, if any; `None` inside if no key can have it.
+    only: Option<Option<ValueType>>,
     /// The progress of matching the present key.
     search: Search,
 }
@@ -187,9 +196,8 @@ impl KeyFilter {
         Ok(())
     }
 
-    /// Sets whether no key is accepted.
-    pub(crate) fn set_none(&mut self, none: bool) {
-        self.none = none;
+    fn wants(&self, value_type: ValueType) -> bool {
+        self.only.is_none_or(|only| only == Some(value_type))
     }
 
     /// Moves matching keys from `page` to `found`, until all were matched or the budget is spent.
@@ -199,7 +207,6 @@ impl KeyFilter {
                 return Progress::Unfinished;
             }
             let wanted = match &self.pattern {
-                _ if self.none => Some(false),
                 None => Some(true),
                 Some(pattern) => {
                     let compiled = self.compiled.get_or_insert_with(|| {
@@ -280,8 +287,10 @@ impl Listing {
     }
 
     /// Adds the name of a stored key; returns whether more should be added before matching.
-    pub(crate) fn add(&mut self, key: &[u8]) -> bool {
-        self.page.push(Space::of(key).1);
+    pub(crate) fn add(&mut self, key: &[u8], value_type: ValueType) -> bool {
+        if self.filter.wants(value_type) {
+            self.page.push(Space::of(key).1);
+        }
         !self.page.is_full()
     }
 
@@ -355,14 +364,14 @@ mod tests {
         let mut page = Listing::of_page(RESP, KeyFilter::matching(b"a*").unwrap(), 7, 10);
         assert_eq!(page.resume(budget), Ok(Needs::Keys(7)));
         for key in [&b"ab"[..], b"b"] {
-            assert!(page.add(key));
+            assert!(page.add(key, ValueType::String));
         }
         page.end_page(9, 2);
         assert_eq!(told(page), "*2\r\n$1\r\n9\r\n*1\r\n$2\r\nab\r\n");
         let mut all = Listing::of_all(RESP, KeyFilter::default(), 100);
         for (key, next) in [(&b"a"[..], 5), (b"b", 0)] {
             assert_eq!(all.resume(budget), Ok(Needs::Keys(if next == 0 { 5 } else { 0 })));
-            all.add(key);
+            all.add(key, ValueType::String);
             all.end_page(next, 1);
         }
         assert_eq!(told(all), "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
@@ -375,7 +384,7 @@ mod tests {
         let fill = |listing: &mut Listing, budget: &mut Budget| loop {
             match listing.resume(budget) {
                 Ok(Needs::Keys(_)) => {
-                    while listing.add(&key) {}
+                    while listing.add(&key, ValueType::String) {}
                     listing.end_page(5, 1);
                 }
                 other => return other,

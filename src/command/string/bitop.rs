@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::command::budget::{Budget, Progress};
 use crate::command::cells::Cells;
 use crate::command::error::CommandError;
-use crate::command::mutation::{Mutation, NewValue};
+use crate::command::mutation::{Current, Mutation, NewValue};
 use crate::command::string::bits::{self, Combination};
 use crate::config::work::{self, COMBINED_AT_ONCE_BYTES};
 use crate::protocol::resp::request::Arguments;
@@ -113,6 +113,7 @@ impl Combining {
             }
             self.looks += 1;
             for Source { key, version, value } in &mut self.sources {
+                cells.read(key, |current| Current::check_string(current))?;
                 (*version, *value) =
                     cells.get(key).map_or_else(Default::default, |held| (Some(held.version), held.value));
             }
@@ -126,7 +127,7 @@ impl Combining {
         }
         let combined = Bytes::from(std::mem::take(&mut self.combined));
         let mutation = match combined.is_empty() {
-            false => Mutation::Store { value: NewValue::Held(&combined), expires_at: None },
+            false => Mutation::string(NewValue::Held(&combined), None),
             true if cells.version(&self.target).is_some() => Mutation::Remove,
             true => Mutation::Keep,
         };

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::command::cells::Cells;
 use crate::command::error::{CommandError, capitals};
+use crate::command::mutation::Current;
 use crate::command::mutation::Mutation;
 use crate::command::parse::{Bounds, Parsed, integer, multi_key, word};
 use crate::command::string::error::StringError;
@@ -195,6 +196,7 @@ pub(crate) fn evaluate(
     let (offset, mut part, mut made) = (written.start, vec![0; written.len()], Bytes::new());
     let (part, made) = (part.as_mut_slice(), &mut made);
     let (mutation, reply) = cells.read(key, move |current| {
+        Current::check_string(current)?;
         let value = current.map_or(&[][..], |current| current.value);
         let before = &value[offset.min(value.len())..written.end.min(value.len())];
         part[..before.len()].copy_from_slice(before);

@@ -43,7 +43,7 @@ pub fn increment_float<'v>(
         return Err(Rejection::ValueTooLarge);
     }
     let expires_at = current.and_then(|current| current.expires_at);
-    Ok((Mutation::Store { value: NewValue::Bytes(text.as_bytes()), expires_at }, text))
+    Ok((Mutation::string(NewValue::Bytes(text.as_bytes()), expires_at), text))
 }
 
 /// Parses a number like C's `strtold`: an optional sign, then decimal or hexadecimal digits with a point and an
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     fn sum(before: &str, delta: &str) -> Result<String, Rejection> {
-        let current = Current { version: Default::default(), expires_at: None, value: before.as_bytes() };
+        let current = Current::string(Default::default(), None, before.as_bytes());
         let mut text = String::new();
         increment_float(Some(current), delta.as_bytes(), 4933, &mut text)?;
         Ok(text)

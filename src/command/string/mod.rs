@@ -51,7 +51,7 @@ pub fn increment(current: Option<Current<'_>>, delta: i64) -> Result<(Mutation<'
     };
     let after = before.checked_add(delta).ok_or(Rejection::Overflow)?;
     let expires_at = current.and_then(|current| current.expires_at);
-    Ok((Mutation::Store { value: NewValue::Integer(after), expires_at }, after))
+    Ok((Mutation::string(NewValue::Integer(after), expires_at), after))
 }
 
 /// Appends `suffix`; a missing key counts as empty. The expiry time stays. Returns the new length.
@@ -70,10 +70,8 @@ pub fn append<'v>(
     }
     let mutation = match current {
         Some(_) if suffix.is_empty() => Mutation::Keep,
-        Some(current) => {
-            Mutation::Store { value: NewValue::Appended(suffix), expires_at: current.expires_at }
-        }
-        None => Mutation::Store { value: NewValue::Bytes(suffix), expires_at: None },
+        Some(current) => Mutation::string(NewValue::Appended(suffix), current.expires_at),
+        None => Mutation::string(NewValue::Bytes(suffix), None),
     };
     Ok((mutation, after))
 }
@@ -103,7 +101,7 @@ pub fn set_range<'v>(
             (NewValue::Held(made), None)
         }
     };
-    Ok((Mutation::Store { value, expires_at }, before.max(end)))
+    Ok((Mutation::string(value, expires_at), before.max(end)))
 }
 
 /// The part of `value` from `start` to `end`, both inclusive; negative numbers count from the end.
@@ -151,7 +149,7 @@ mod tests {
     use crate::types::Version;
 
     fn current(value: &[u8]) -> Option<Current<'_>> {
-        Some(Current { version: Version::default(), expires_at: Some(WallTime(9)), value })
+        Some(Current::string(Version::default(), Some(WallTime(9)), value))
     }
 
     #[test]
@@ -179,11 +177,11 @@ mod tests {
 
     #[test]
     fn increment_counts_from_zero_and_refuses_what_does_not_fit() {
-        let store = |value| Mutation::Store { value: NewValue::Integer(value), expires_at: None };
+        let store = |value| Mutation::string(NewValue::Integer(value), None);
         assert_eq!(increment(None, -3), Ok((store(-3), -3)));
         assert_eq!(increment(current(b"9223372036854775807"), 1), Err(Rejection::Overflow));
         assert_eq!(increment(current(b"ten"), 1), Err(Rejection::NotAnInteger));
-        let kept = Mutation::Store { value: NewValue::Integer(8), expires_at: Some(WallTime(9)) };
+        let kept = Mutation::string(NewValue::Integer(8), Some(WallTime(9)));
         assert_eq!(increment(current(b"7"), 1), Ok((kept, 8)));
     }
 
@@ -216,7 +214,7 @@ mod tests {
         let now = WallTime(100);
         assert_eq!(put(None, b"x", Condition::Always, ExpiryChange::At(now), now), Ok(Mutation::Remove));
         assert_eq!(expire(current(b"x"), ExpiryChange::AfterMs(0), now), Mutation::Remove);
-        let later = Mutation::Store { value: NewValue::Unchanged, expires_at: Some(WallTime(150)) };
+        let later = Mutation::string(NewValue::Unchanged, Some(WallTime(150)));
         assert_eq!(expire(current(b"x"), ExpiryChange::AfterMs(50), now), later);
         assert_eq!(expire(None, ExpiryChange::Clear, now), Mutation::Keep);
         assert_eq!(expire(current(b"x"), ExpiryChange::Keep, now), Mutation::Keep);
@@ -225,7 +223,7 @@ mod tests {
     #[test]
     fn append_is_bounded_and_keeps_the_expiry() {
         assert_eq!(append(current(b"ab"), b"c", 2), Err(Rejection::ValueTooLarge));
-        let appended = Mutation::Store { value: NewValue::Appended(b"c"), expires_at: Some(WallTime(9)) };
+        let appended = Mutation::string(NewValue::Appended(b"c"), Some(WallTime(9)));
         assert_eq!(append(current(b"ab"), b"c", 3), Ok((appended, 3)));
         assert_eq!(append(current(b"ab"), b"", 3), Ok((Mutation::Keep, 2)));
     }
@@ -243,13 +241,13 @@ mod tests {
         ];
         for (before, offset, part, after) in cases {
             let value = NewValue::Spliced { offset, part };
-            let stored = Mutation::Store { value, expires_at: Some(WallTime(9)) };
+            let stored = Mutation::string(value, Some(WallTime(9)));
             let done = set_range(current(before), offset, part, 11, &mut changed);
             assert_eq!(done, Ok((stored, after.len())), "{part:?} at {offset} of {before:?}");
             assert_eq!(spliced(before, offset, part), after);
         }
         let after = Bytes::from_static(b"\0x");
-        let created = Mutation::Store { value: NewValue::Held(&after), expires_at: None };
+        let created = Mutation::string(NewValue::Held(&after), None);
         assert_eq!(set_range(None, 1, b"x", 2, &mut changed), Ok((created, 2)));
         // An empty part creates no key and exceeds no limit, at any offset.
         assert_eq!(set_range(None, usize::MAX, b"", 2, &mut changed), Ok((Mutation::Keep, 0)));

@@ -9,7 +9,9 @@
 use bytes::Bytes;
 
 use crate::command::cells::Cells;
+use crate::command::collections::refusal;
 use crate::command::error::CommandError;
+use crate::command::mutation::Current;
 use crate::command::reply::Reply;
 use crate::command::string::error::StringError;
 use crate::config::work::LCS_PRODUCT_MAX;
@@ -46,6 +48,9 @@ pub(crate) fn table_bits([one, other]: [usize; 2]) -> usize {
 /// They are too long.
 pub(crate) fn values(arguments: &Arguments<'_>, cells: &mut impl Cells) -> Result<[Bytes; 2], CommandError> {
     let keys = [&arguments[1], &arguments[2]];
+    if keys.map(|key| cells.read(key, |current| Current::check_string(current).is_err())).contains(&true) {
+        return Err(refusal("ERR The specified keys must contain string values"));
+    }
     let lengths = keys.map(|key| cells.read(key, |current| current.map_or(0, |current| current.value.len())));
     match table_bits(lengths) {
         0 => Ok(Default::default()),

@@ -39,12 +39,18 @@ impl Categories {
     pub(crate) const KEYSPACE: Self = Self(1);
     const READ: Self = Self(1 << 1);
     const WRITE: Self = Self(1 << 2);
+    pub(crate) const SET: Self = Self(1 << 3);
+    pub(crate) const SORTED_SET: Self = Self(1 << 4);
+    pub(crate) const LIST: Self = Self(1 << 5);
+    pub(crate) const HASH: Self = Self(1 << 6);
     pub(crate) const STRING: Self = Self(1 << 7);
     pub(crate) const BITMAP: Self = Self(1 << 8);
+    pub(crate) const STREAM: Self = Self(1 << 11);
     pub(crate) const PUBSUB: Self = Self(1 << 12);
     const ADMIN: Self = Self(1 << 13);
     const FAST: Self = Self(1 << 14);
     const SLOW: Self = Self(1 << 15);
+    pub(crate) const BLOCKING: Self = Self(1 << 16);
     pub(crate) const DANGEROUS: Self = Self(1 << 17);
     pub(crate) const CONNECTION: Self = Self(1 << 18);
     pub(crate) const TRANSACTION: Self = Self(1 << 19);
@@ -197,6 +203,14 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
     ),
     ("slowlog", PLAIN, &["help"]),
     ("slowlog", OPERATOR, &["get", "len", "reset"]),
+    ("xgroup", PLAIN.and(Categories::STREAM), &["help"]),
+    (
+        "xgroup",
+        PLAIN.and(Categories::STREAM).and(Categories::WRITE),
+        &["create", "createconsumer", "delconsumer", "destroy", "setid"],
+    ),
+    ("xinfo", PLAIN.and(Categories::STREAM), &["help"]),
+    ("xinfo", READER.and(Categories::STREAM), &["consumers", "groups", "stream"]),
 ];
 
 /// All subcommands with their commands and categories.
@@ -231,17 +245,17 @@ pub(crate) fn has_subcommands(command: &str) -> bool {
 
 /// A command or subcommand that a rule can name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Action(u8);
+pub(crate) struct Action(u16);
 
 impl Action {
     /// All of them: the commands, then the subcommands.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         let count = COMMANDS.len() + subcommands().count();
-        (0..count).map(|number| Self(number as u8))
+        (0..count).map(|number| Self(number as u16))
     }
 
     pub(crate) const fn of(command: CommandId) -> Self {
-        Self(command.0)
+        Self(command.0 as u16)
     }
 
     /// The subcommand of `command` with this name, in upper or lower case.
@@ -249,7 +263,7 @@ impl Action {
         let of = COMMANDS[usize::from(command.0)].name;
         let place =
             subcommands().position(|(it, sub, _)| it == of && name.eq_ignore_ascii_case(sub.as_bytes()));
-        place.map(|place| Self((COMMANDS.len() + place) as u8))
+        place.map(|place| Self((COMMANDS.len() + place) as u16))
     }
 
     /// The command or `command|subcommand` with this name, in upper or lower case.
@@ -274,7 +288,7 @@ impl Action {
     }
 }
 
-const WORDS: usize = 4;
+const WORDS: usize = 6;
 const _: () = assert!(COMMANDS.len() < 64 * (WORDS - 1));
 
 /// A set of actions.
@@ -300,7 +314,7 @@ impl Actions {
         self.set(action, allowed);
         if let Some(command) = COMMANDS.get(usize::from(action.0)) {
             let own = subcommands().enumerate().filter(|(_, (of, ..))| *of == command.name);
-            own.for_each(|(place, _)| self.set(Action((COMMANDS.len() + place) as u8), allowed));
+            own.for_each(|(place, _)| self.set(Action((COMMANDS.len() + place) as u16), allowed));
         }
     }
 

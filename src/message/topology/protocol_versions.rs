@@ -16,7 +16,7 @@ pub struct ProtocolVersions {
 
 impl ProtocolVersions {
     /// Those of this program: every version from that of the last release to its own.
-    pub const OWN: Self = Self { oldest: 12, newest: Self::V15 };
+    pub const OWN: Self = Self { oldest: 12, newest: Self::V16 };
 
     /// The version that adds flushes, changes of zones, pages without what their receiver holds, the slow log of
     /// other nodes, durable requests, the durability of a cluster, and the positions of commit logs.
@@ -29,8 +29,11 @@ impl ProtocolVersions {
     /// The version that adds databases, programs, transactions, and messages for subscribers.
     pub const V15: u8 = 15;
 
+    /// The version that adds collections, patches, blocking commands and client-side caching.
+    pub const V16: u8 = 16;
+
     /// Marks a process that metadata of versions 4 to 7 names. That process has ended, and its values are gone with it.
-    pub const CONVERTED: Self = Self { oldest: 4, newest: Self::V15 };
+    pub const CONVERTED: Self = Self { oldest: 4, newest: Self::V16 };
 
     /// Whether the program speaks this version.
     #[must_use]

@@ -115,7 +115,7 @@ fn get_keys(
     with_flags: bool,
 ) -> Result<(), CommandError> {
     let command = entry(find(&arguments[0]).ok_or(CommandError::NoSuchCommand)?);
-    let is_counted = command.keys.count_at.is_some();
+    let is_counted = command.keys.are_movable();
     if command.keys.first.is_none() && !is_counted {
         return Err(CommandError::NoKeys);
     }

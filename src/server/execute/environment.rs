@@ -6,10 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cells::lock::LOCK_BYTES;
 use crate::command::budget::Budget;
 use crate::command::spec::entry;
 use crate::command::users::error::Forbidden;
 use crate::command::users::forbidden_of_command;
+use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::config::program::{TIME_PER_COMMAND, WRITTEN_BYTES_BOUND};
 use crate::config::work::STEPS_OF_PERMISSION;
 use crate::program::evaluate::{Asked, Environment, ProgramLimits};
@@ -43,6 +45,8 @@ pub(crate) struct Node<'a> {
     users: Option<Arc<Users>>,
     /// In a cluster, the present epoch and that of the last flush.
     pub(crate) epochs: (Epoch, Epoch),
+    /// Whether all nodes have collections and patches.
+    pub(crate) has_collections: bool,
 }
 
 impl<'a> Node<'a> {
@@ -63,6 +67,7 @@ impl<'a> Node<'a> {
             thread_started: None,
             users: None,
             epochs: (Epoch(0), Epoch(0)),
+            has_collections: true,
         }
     }
 }
@@ -75,6 +80,7 @@ impl Environment for Node<'_> {
         ProgramLimits {
             key_bytes_max: limits.key_bytes_max,
             value_bytes_max: settings.value_bytes_max(),
+            collection_bytes_max: self.has_collections.then_some(VALUE_BYTES_MAX_BOUND - LOCK_BYTES),
             written_bytes_max: self.request_bytes_max.min(WRITTEN_BYTES_BOUND),
             reply_bytes_max: settings.output_bytes_max().min(WRITTEN_BYTES_BOUND),
             hash_seed: store.seed(),

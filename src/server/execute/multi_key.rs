@@ -56,11 +56,13 @@ impl Cells for Locked<'_> {
     fn get(&mut self, key: &[u8]) -> Option<Held> {
         self.look(key, |view| {
             let view = view?;
-            let value = match view.share_cell() {
-                Some(cell) if !is_long(cell.value()) => Bytes::from_owner(cell),
-                _ => view.share_value(view.value()),
-            };
-            Some(Held { version: view.version(), expires_at: view.expires_at(), value })
+            let value = view.share_whole();
+            Some(Held {
+                version: view.version(),
+                expires_at: view.expires_at(),
+                value,
+                value_type: view.value_type(),
+            })
         })
     }
 

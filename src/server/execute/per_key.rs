@@ -61,7 +61,7 @@ impl Act {
                 }
             }
             PerKey::Get => {
-                read_one(engine, hash, key, Read::Value, self.dialect, out);
+                read_one(engine, hash, key, Read::ValueOrNil, self.dialect, out);
                 let bytes_max = engine.shared.settings.output_bytes_max();
                 if out.waiting_bytes() > bytes_max {
                     return Err(CommandError::AnswerTooLarge(bytes_max));

@@ -8,7 +8,6 @@ use std::mem;
 
 use crate::command::budget::Budget;
 use crate::command::error::capitals;
-use crate::command::mutation::Current;
 use crate::command::program_error::ProgramError;
 use crate::command::spec::{ProgramCommand, entry, named};
 use crate::command::words::Words;
@@ -18,7 +17,7 @@ use crate::config::program::{
 };
 use crate::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
 use crate::program::evaluate::{Environment, Unfinished};
-use crate::program::overlay::Source;
+use crate::program::overlay::{Found, Source};
 use crate::program::scripts::{SCRIPT, ScriptCommand};
 use crate::program::{Effect, Outcome, Program, Setting};
 use crate::protocol::resp::request::Arguments;
@@ -225,16 +224,21 @@ struct Locked<'a> {
 }
 
 impl Source for Locked<'_> {
-    fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Current<'_>> {
+    fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
         self.looks += 1;
         if self.shards.covers(hash) {
-            return self.shards.cell(hash, key, self.now).map(LiveCell::current);
+            return self.shards.cell(hash, key, self.now).map(|cell| cell.current().into());
         }
         if self.hashes.last() != Some(&hash) && self.hashes.len() < 2 * KEYS_MAX {
             self.hashes.push(hash);
         }
         self.lacks = true;
         None
+    }
+
+    fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
+        let cell = self.shards.covers(hash).then(|| self.shards.cell(hash, key, self.now));
+        cell.flatten().map(|cell| cell.current().into())
     }
 }
 
@@ -296,7 +300,7 @@ fn pass(
     outcome: &mut Outcome,
 ) -> Result<Option<Again>, CommandError> {
     let Engine { shared, clock, time, limits, budget, ends_turn, workbench, .. } = engine;
-    let (Workbench { evaluator, hashes, .. }, store, now) =
+    let (Workbench { evaluator, hashes, key: buffer, .. }, store, now) =
         (&mut **workbench, &shared.store, program.setting.now);
     let mut shards = if all { store.lock_all_shards() } else { store.lock_shards(hashes.iter().copied()) };
     let lasts = |(key, watched): (&[u8], &Watched)| match watched {
@@ -324,7 +328,10 @@ fn pass(
         Ok(()) => {}
     }
     let writes = evaluator.writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
-    match shards.write_all(writes, clock) {
+    let written = shards.write_all(writes, clock, buffer);
+    buffer.clear();
+    buffer.shrink_to(KEPT_BYTES_MAX);
+    match written {
         Ok(()) => Ok(None),
         Err((OutOfMemory::Values, bytes)) if store.evictor().evicts() => Ok(Some(Again::Room(bytes))),
         Err((full, _)) => Err(full.into()),

@@ -4,6 +4,7 @@
 //! [`Read`] computes the reply.
 
 use crate::cell_size::INLINE_VALUE_BYTES_MAX;
+use crate::command::error::WRONG_TYPE;
 use crate::command::string::versions;
 use crate::command::{self, CommandError, Dialect, Read, Reply, begin_value, end_value, write_value};
 use crate::protocol::resp::{RespVersion, reply};
@@ -91,6 +92,9 @@ pub(crate) fn read_one(
 fn read_versioned(engine: &mut Engine, hash: KeyHash, key: &[u8], dialect: Dialect, out: &mut Output) {
     let (found, copied_bytes) = engine.shared.store.get(hash, key, engine.clock.wall(), |view| {
         let Some(cell) = view else { return (false, answer(out, dialect, &Reply::Nil, None)) };
+        if cell.value_type().is_collection() {
+            return (true, answer(out, dialect, &Reply::Error(WRONG_TYPE), None));
+        }
         reply::array_head(out.bytes(), 2);
         let copied_bytes = answer(out, dialect, &Reply::Value(cell.value()), view);
         reply::bulk(out.bytes(), versions::text(cell.version()).as_bytes());

@@ -25,7 +25,7 @@ impl From<OutOfMemory> for CommandError {
 /// Stores a value unconditionally.
 #[inline]
 pub(super) fn put(engine: &mut Engine, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), CommandError> {
-    let mutation = Mutation::Store { value: NewValue::Bytes(value), expires_at: None };
+    let mutation = Mutation::string(NewValue::Bytes(value), None);
     let done = engine.shared.store.update(hash, key, &mut engine.clock, |_| (mutation, ()));
     done.map(|_| ()).map_err(CommandError::from)
 }
@@ -38,16 +38,16 @@ pub(super) fn put_held(
     key: &[u8],
     held: &Bytes,
 ) -> Result<(), CommandError> {
-    let mutation = Mutation::Store { value: NewValue::Held(held), expires_at: None };
+    let mutation = Mutation::string(NewValue::Held(held), None);
     Ok(engine.shared.store.update(hash, key, &mut engine.clock, |_| (mutation, ())).map(drop)?)
 }
 
 /// Returns the mutation with its value in `held` if that is a part of `shareable`, so that the store does not copy it.
 #[inline]
 fn shared<'v>(mutation: Mutation<'v>, shareable: Shareable<'_>, held: &'v mut Option<Bytes>) -> Mutation<'v> {
-    let Mutation::Store { value: NewValue::Bytes(value), expires_at } = mutation else { return mutation };
+    let Mutation::Store { value: NewValue::Bytes(value), expires_at, .. } = mutation else { return mutation };
     *held = shareable.slice(value);
-    held.as_ref().map_or(mutation, |held| Mutation::Store { value: NewValue::Held(held), expires_at })
+    held.as_ref().map_or(mutation, |held| Mutation::string(NewValue::Held(held), expires_at))
 }
 
 /// Runs a command that changes one key. A reply with the previous value is written while the shard is locked.

@@ -42,7 +42,7 @@ impl LongCommand for FromStore {
             let page =
                 engine.shared.store.scan_in(self.1.into(), cursor, count, engine.clock.wall(), |view| {
                     bytes += view.key().len();
-                    listing.add(view.key())
+                    listing.add(view.key(), view.value_type())
                 });
             engine.budget.charge(steps_of(&page, bytes));
             listing.end_page(page.next, page.visited);

@@ -363,7 +363,7 @@ mod tests {
     fn long_value(store: &Store, byte: u8) -> SharedCell {
         let (key, hash) = ([byte], store.hash(&[byte]));
         let value = [byte; 2000];
-        let mutation = Mutation::Store { value: NewValue::Bytes(&value), expires_at: None };
+        let mutation = Mutation::string(NewValue::Bytes(&value), None);
         store.update(hash, &key, &mut HybridClock::new(WriterId(0)), |_| (mutation, ())).unwrap();
         store.get(hash, &key, WallTime(0), |view| view.unwrap().share_cell().unwrap())
     }

@@ -231,7 +231,9 @@ pub(crate) fn copy_of(store: &Store, key: &[u8]) -> Option<KeyCopy> {
     store.inspect(store.hash(key), key, |cell| {
         cell.map(|Cell { version, content }| {
             let (state, expires_at) = match content {
-                Content::Value { value, expires_at } => (CopyState::Value(value.len() as u64), expires_at),
+                Content::Value { value, expires_at, .. } => {
+                    (CopyState::Value(value.len() as u64), expires_at)
+                }
                 Content::Hollow { expires_at } => (CopyState::Expired, Some(expires_at)),
                 Content::Expired => (CopyState::Expired, None),
                 _ => (CopyState::Removed, None),

@@ -88,6 +88,7 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
     match spec.subject {
         Subject::Node(command) => admin::run(context, arguments, command),
         Subject::Program(command) => programs::run(context, arguments, command),
+        Subject::Collection(_) => programs::run_alone(context, arguments),
         Subject::AtLevel => run_at_level(context, arguments),
         Subject::Keys(parser) => {
             let (space, mut words) = (context.session.database(), Words::default());

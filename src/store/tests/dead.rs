@@ -14,11 +14,11 @@ fn cell(stamp: u64, content: Content<'_>) -> Cell<'_> {
 }
 
 fn value(stamp: u64) -> Cell<'static> {
-    cell(stamp, Content::Value { value: &[b'v'; 500], expires_at: Some(NOW) })
+    cell(stamp, Content::string(&[b'v'; 500], Some(NOW)))
 }
 
 fn lasting(stamp: u64) -> Cell<'static> {
-    cell(stamp, Content::Value { value: b"v", expires_at: None })
+    cell(stamp, Content::string(b"v", None))
 }
 
 fn tombstone(stamp: u64) -> Cell<'static> {
@@ -97,7 +97,7 @@ fn no_new_key_is_made_while_dead_cells_take_all_they_may() {
 fn a_value_that_expires_has_its_dead_cell_reserved() {
     let store = store(2, Some(1 << 20));
     store.set_dead_bytes_max(Some(LIMIT));
-    let short = cell(1, Content::Value { value: b"v", expires_at: Some(NOW) });
+    let short = cell(1, Content::string(b"v", Some(NOW)));
     assert_eq!(put(&store, 1_000_000, lasting(1), Source::Client), Ok(()));
     assert_eq!(store.reserved_dead_bytes(), 0, "it may last for ever");
     let refused = (0..10_000).find(|key| put(&store, *key, short, Source::Client).is_err()).expect("a limit");

@@ -46,7 +46,7 @@ fn nobody_sees_half_of_a_change_and_nobody_waits_for_ever() {
                     for (key, change) in [(left, -amount), (right, amount)] {
                         let hash = store.hash(key);
                         let after = balance(&mut pair, hash, key) + change;
-                        let mutation = Mutation::Store { value: NewValue::Integer(after), expires_at: None };
+                        let mutation = Mutation::string(NewValue::Integer(after), None);
                         pair.update(hash, key, &mut writer.clock, |_| (mutation, ())).unwrap();
                     }
                     drop(pair);

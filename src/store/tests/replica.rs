@@ -14,7 +14,7 @@ fn version(stamp: u64, writer: u32) -> Version {
 }
 
 fn value(stamp: u64, value: &[u8]) -> Cell<'_> {
-    Cell { version: version(stamp, 1), content: Content::Value { value, expires_at: None } }
+    Cell { version: version(stamp, 1), content: Content::string(value, None) }
 }
 
 fn tombstone(stamp: u64) -> Cell<'static> {
@@ -54,13 +54,13 @@ fn the_higher_rank_stays_and_says_what_it_replaced() {
 #[test]
 fn a_value_that_had_expired_did_not_exist() {
     let store = store(2, None);
-    let brief = Content::Value { value: b"brief", expires_at: Some(NOW) };
+    let brief = Content::string(b"brief", Some(NOW));
     merge(&store, Cell { version: version(5, 1), content: brief });
     assert_eq!(merge(&store, tombstone(6)), Merged::Stored { existed: false });
 }
 
 fn expiring(stamp: u64, value: &[u8], at: WallTime) -> Cell<'_> {
-    Cell { version: version(stamp, 1), content: Content::Value { value, expires_at: Some(at) } }
+    Cell { version: version(stamp, 1), content: Content::string(value, Some(at)) }
 }
 
 fn hollow(stamp: u64, at: WallTime) -> Cell<'static> {
@@ -150,8 +150,9 @@ fn order_and_repetition_make_no_difference() {
                 let content = match (version.stamp.0 % 3, random.bool()) {
                     (0, _) => Content::Tombstone,
                     (_, true) => Content::Expired,
-                    _ if version.writer.0 == 0 => Content::Value { value: b"short", expires_at: None },
+                    _ if version.writer.0 == 0 => Content::string(b"short", None),
                     _ => Content::Value {
+                        value_type: Default::default(),
                         value: b"long enough for a class of its own, if you please",
                         expires_at: Some(WallTime(90)),
                     },
@@ -272,7 +273,7 @@ fn what_is_in_the_way_of_a_write_is_named() {
     write_of(&first, 10, b"ten");
     assert_eq!(write_of(&first, 9, b"nine"), Merged::Newer(by(10, Plain)));
     first.prepare(b"k", ballot(20), |found| assert!(found.is_ok()));
-    let cell = Cell { version: ballot(20), content: Content::Value { value: b"b", expires_at: None } };
+    let cell = Cell { version: ballot(20), content: Content::string(b"b", None) };
     first.accept(b"k", cell, None, NOW).expect("there is room");
     assert_eq!(write_of(&first, 15, b"fifteen"), by_ballot(20, Promise), "an acceptance leaves its promise");
     assert_eq!(write_of(&first, 30, b"thirty"), Merged::Stored { existed: true });

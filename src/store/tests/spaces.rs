@@ -92,7 +92,7 @@ fn counts_scans_and_the_log_follow_writes_and_flushes_of_any_spaces() {
 fn a_replica_keeps_the_dead_cells_and_the_reservations_of_other_spaces() {
     let store = store(4, None);
     let fill = |space: Space| {
-        let expiring = |at| Content::Value { value: b"v", expires_at: Some(WallTime(at)) };
+        let expiring = |at| Content::string(b"v", Some(WallTime(at)));
         for (name, content) in [(b"a", expiring(5)), (b"b", expiring(50)), (b"c", Content::Tombstone)] {
             let (key, version) = (space.key(name), Version { stamp: Stamp(1), writer: WriterId(1) });
             store

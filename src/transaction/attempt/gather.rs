@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::keys::{Locking, View};
+use super::keys::{Locking, Miss, View};
 use super::{Attempt, Member};
 use crate::cells::lock::AttemptId;
 use crate::command::program_error::ProgramError;
@@ -31,7 +31,7 @@ impl Attempt {
         for (number, Member { job, .. }) in self.members.iter().enumerate() {
             for (index, watch) in job.program.watches.iter().enumerate() {
                 let hash = KeyHash::of(&watch.key, surroundings.hash_seed);
-                let place = self.keys.place(hash, &watch.key, || None);
+                let place = self.keys.place(hash, &watch.key);
                 let watchers = &mut self.keys.all[place].watchers;
                 if watchers.is_empty() {
                     self.window.add(
@@ -50,9 +50,14 @@ impl Attempt {
         if self.lock_next_ordered(surroundings, sink) {
             return false;
         }
-        self.passes += 1;
-        self.evaluate(surroundings);
-        if self.setback.is_some() {
+        let has_values = self.borrow_values(surroundings);
+        if has_values {
+            self.passes += 1;
+            self.evaluate(surroundings);
+        }
+        let may_patch = surroundings.environment.begin(0).collection_bytes_max.is_some();
+        self.keys.all.iter_mut().for_each(|key| key.settle(may_patch));
+        if !has_values || self.setback.is_some() {
             return false;
         }
         let lacks =
@@ -84,6 +89,27 @@ impl Attempt {
         false
     }
 
+    /// Has all values at hand for a new evaluation. Returns `false` if the local replica lacks one: the attempt then
+    /// waits for one more answer, and fetches the value if that has not helped.
+    fn borrow_values(&mut self, surroundings: &Surroundings<'_>) -> bool {
+        let mut has_all = true;
+        for (place, key) in self.keys.all.iter_mut().enumerate() {
+            key.new = None;
+            let Err(miss) = key.borrow(surroundings.local, self.id, surroundings.wall) else { continue };
+            has_all = false;
+            match miss {
+                Miss::Overtaken => (key.is_contended, self.setback) = (true, Some(Setback::Conflict)),
+                Miss::Behind if !std::mem::replace(&mut key.has_waited, true) => {
+                    self.window.add(place, &key.key, &Step::Read { waits: false, wants_value: true });
+                }
+                Miss::Behind | Miss::Absent => {
+                    self.window.add(place, &key.key, &Step::Fetch { attempt: self.id })
+                }
+            }
+        }
+        has_all
+    }
+
     /// Locks the lowest of the contended keys that is not locked yet; returns `false` if there is none.
     fn lock_next_ordered(&mut self, surroundings: &mut Surroundings<'_>, sink: &mut Sink) -> bool {
         if self.passes > 0 {
@@ -91,7 +117,7 @@ impl Attempt {
         }
         let Self { members, keys, .. } = self;
         let ordered = members.iter().filter(|member| !member.is_stale).flat_map(|member| &member.job.ordered);
-        let place_of = |key: &'_ [u8]| keys.place(KeyHash::of(key, surroundings.hash_seed), key, || None);
+        let place_of = |key: &'_ [u8]| keys.place(KeyHash::of(key, surroundings.hash_seed), key);
         let places: Vec<usize> = ordered.map(|key| &**key).map(place_of).collect();
         let unlocked = places.into_iter().filter(|place| self.keys.all[*place].locking == Locking::No);
         let next = unlocked.min_by_key(|place| &self.keys.all[*place].key);
@@ -112,7 +138,7 @@ impl Attempt {
 
     /// Gives the attempt its id. Its deadline counts from the first lock, and grows with its size.
     fn new_id(&mut self, surroundings: &mut Surroundings<'_>, sink: &mut Sink) -> AttemptId {
-        let bytes: usize = self.keys.all.iter().map(|key| key.sizes().0 + key.sizes().1).sum();
+        let bytes: usize = self.keys.all.iter().map(super::keys::Key::sent_bytes).sum();
         let size = TIME_PER_KEY * self.keys.all.len() as u32 + TIME_PER_KIB * (bytes >> 10) as u32;
         let (mut allowance, mut doublings) = (Duration::ZERO, 0);
         for Member { job, .. } in &mut self.members {
@@ -132,7 +158,6 @@ impl Attempt {
     fn evaluate(&mut self, surroundings: &mut Surroundings<'_>) {
         let Surroundings { evaluator, environment, local, .. } = surroundings;
         let Self { members, keys, setback, .. } = self;
-        keys.all.iter_mut().for_each(|key| key.new = None);
         let (is_alone, mut written_bytes) = (members.len() == 1, 0);
         for (number, member) in members.iter_mut().enumerate() {
             let (program, mut outcome) = (&member.job.program, Outcome::default());
@@ -148,9 +173,9 @@ impl Attempt {
             let view = &mut View { keys, local: *local, now: program.setting.now, used: &mut member.used };
             let result = evaluator.evaluate(program, view, *environment, &mut outcome);
             for written in evaluator.writes.as_slice().iter().filter(|_| result.is_ok()) {
-                let place = keys.place(written.hash(), &written.key, || None);
-                let new = written.new_value().map(|(value, expires_at)| (value.to_vec(), expires_at));
-                written_bytes += written.key.len() + new.as_ref().map_or(0, |(value, _)| value.len());
+                let place = keys.place(written.hash(), &written.key);
+                let new = written.new_value().cloned();
+                written_bytes += written.key.len() + new.as_ref().map_or(0, |new| new.edits.held_bytes());
                 keys.all[place].new = Some(new);
             }
             evaluator.writes.clear();

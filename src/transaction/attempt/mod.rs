@@ -21,9 +21,9 @@ use crate::transaction::interface::Surroundings;
 use crate::transaction::job::{Job, Setback};
 use crate::transaction::resolution::forget;
 use crate::transaction::sink::{Progress, Sink};
-use crate::transaction::step::{Answer, Blob, Record, Step, record_key, value_of};
+use crate::transaction::step::{Answer, Blob, Record, Step, record_key};
 use crate::transaction::window::Window;
-use keys::{Key, Keys, Locking, lent, owned};
+use keys::{Key, Keys, Locking, Present};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -116,12 +116,20 @@ impl Attempt {
     fn note_gathered(&mut self, place: usize, answer: &Result<Answer<'_>, Failure>) {
         let key = &mut self.keys.all[place];
         match *answer {
+            // The attempt has waited for the local replica, or has fetched the value.
+            Ok(Answer::Held(holder)) if Some(holder) == self.id && key.locking == Locking::Held => {}
+            Ok(Answer::Under(value)) => key.value = Present::of(value),
+            Ok(Answer::Found { .. } | Answer::Held(_)) if key.locking == Locking::Held => {
+                key.is_contended = true;
+                self.set_back(Setback::Conflict);
+            }
+            Err(failure) if key.locking == Locking::Held => self.set_back(failure.into()),
             Ok(Answer::Found { seen, kept, value }) => {
-                (key.seen, key.value, key.locking) = (Some(kept), owned(value), Locking::No);
+                (key.seen, key.value, key.locking) = (Some(kept), Present::of(value), Locking::No);
                 self.check_watches(place, seen, kept);
             }
             Ok(Answer::Locked { seen, value, room_bytes }) => {
-                (key.seen, key.value, key.locking) = (Some(seen), owned(value), Locking::Held);
+                (key.seen, key.value, key.locking) = (Some(seen), Present::of(value), Locking::Held);
                 key.room_bytes = room_bytes;
                 self.check_watches(place, seen, seen);
             }
@@ -244,8 +252,7 @@ impl Attempt {
         let growth =
             keys.iter().map(Key::sizes).map(|(before, after)| after as i64 - before as i64).sum::<i64>();
         let locked = keys.iter().filter(|key| key.locking == Locking::Held);
-        let record =
-            Record(locked.map(|key| (Blob(&key.key), key.new.as_ref().map(lent).map(value_of))).collect());
+        let record = Record(locked.map(|key| (Blob(&key.key), key.new_value())).collect());
         let record = record.encode();
         // One node may hold all keys, and the record too, which stays until they have their new values.
         let needed = growth + record.len() as i64;
@@ -266,7 +273,7 @@ impl Attempt {
     fn release(&mut self, phase: Phase) -> Phase {
         let Some(attempt) = self.id else { return phase };
         for (place, key) in self.keys.all.iter().enumerate().filter(|(_, key)| key.locking != Locking::No) {
-            let new = key.new.as_ref().filter(|_| phase == Phase::Applying).map(lent).map(value_of);
+            let new = (phase == Phase::Applying).then(|| key.new_value()).flatten();
             self.window.add(place, &key.key, &Step::Release { attempt, new });
         }
         phase

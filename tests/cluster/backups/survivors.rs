@@ -186,7 +186,7 @@ fn a_key_of_an_outdated_node_counts_as_removed_only_if_an_up_to_date_replica_lac
     };
     let cell = |stamp, value| Cell {
         version: Version { stamp: Stamp(stamp), writer: WriterId(1) },
-        content: Content::Value { value, expires_at: None },
+        content: Content::string(value, None),
     };
     type Change = fn(&mut Topology);
     let changes: [(Change, bool); 4] = [

@@ -8,6 +8,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus::cluster::coordinator::Reply;
 use annulus::cluster::coordinator::{
     Action, Ask, CellAction, ChangeInput, ClientTag, Coordinator, Effect, Effects, Evaluated,
 };
@@ -16,7 +17,6 @@ use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::view::RoutingView;
 use annulus::config::{CoordinatorConfig, ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
-use annulus::message::Reply;
 use annulus::message::failure::Failure;
 use annulus::message::peer::{
     Cell, Content, Kind, OperationId, Proposal, Proposed, ReplicaResponse, ReplicaTask,
@@ -123,12 +123,12 @@ impl Effects for Sink {
             let rest = &cell.content.value()[1..];
             decision.value.extend([rest, b"x"].concat());
             decision.changed = Some(rest.len()..rest.len() + 1);
-            return CellAction::Store(Kind::Value { expires_at: None });
+            return CellAction::Store(Kind::string(None));
         }
         if input.change == b"l" {
             decision.reply.extend_from_slice(b"long");
             decision.long = Some(vec![b'1'; 64 << 10].into());
-            return CellAction::Store(Kind::Value { expires_at: None });
+            return CellAction::Store(Kind::string(None));
         }
         if input.change == b"e" {
             decision.reply.extend_from_slice(input.version.to_string().as_bytes());
@@ -152,7 +152,7 @@ impl Effects for Sink {
             return CellAction::Keep;
         }
         decision.value.extend_from_slice(after.to_string().as_bytes());
-        CellAction::Store(Kind::Value { expires_at: None })
+        CellAction::Store(Kind::string(None))
     }
 }
 
@@ -162,7 +162,7 @@ pub(crate) fn version(milliseconds_ago: u64) -> Version {
 }
 
 pub(crate) fn cell(milliseconds_ago: u64, value: &[u8]) -> Cell<'_> {
-    Cell { version: version(milliseconds_ago), content: Content::Value { value, expires_at: None } }
+    Cell { version: version(milliseconds_ago), content: Content::string(value, None) }
 }
 
 pub(crate) fn store() -> Store {

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
+use crate::cluster::coordinator::effects::Reply;
 use crate::cluster::coordinator::*;
 use crate::cluster::replica::{Accepted, Cells, Full, Merged, Replica, ReplicaRole, Source, Superseded};
 use crate::cluster::ring::{Member, Ring};
-use crate::message::Reply;
 use crate::message::peer::{
     Cell, Content, OperationId, Rank, ReplicaRequest, ReplicaTask, Room, Splice, Supersession,
 };
@@ -40,7 +40,7 @@ impl Cells for Map {
         read(kept.map(|kept| Cell {
             version: kept.rank.version,
             content: match &bytes {
-                Some(value) => Content::Value { value, expires_at: None },
+                Some(value) => Content::string(value, None),
                 None => Content::Tombstone,
             },
         }))
@@ -123,7 +123,7 @@ fn lend(kept: Kept, bytes: &mut [u8; 8]) -> Cell<'_> {
     let content = match kept.value {
         Some(value) => {
             *bytes = value.to_le_bytes();
-            Content::Value { value: bytes, expires_at: None }
+            Content::string(bytes, None)
         }
         None => Content::Tombstone,
     };

@@ -43,9 +43,9 @@ use crate::server::replication::coordinating::waiting::Waiting;
 use crate::server::session::transaction::Stage;
 use crate::server::shared::Shared;
 use crate::space::Space;
-use crate::store::{LiveCell, Store};
-use crate::transaction::{self, LocalCells, ProgramTag, Surroundings, Transactions};
-use crate::types::{Level, RequestContext, Timestamp, Version, WallTime, WriterId};
+use crate::store::Store;
+use crate::transaction::{self, LocalCells, LocalValue, ProgramTag, Surroundings, Transactions};
+use crate::types::{KeyHash, Level, RequestContext, Timestamp, Version, WallTime, WriterId};
 
 /// The part of a request that stands for a scan inside a program.
 const LISTING: u32 = u32::MAX;
@@ -236,20 +236,15 @@ fn propose(
     }
 }
 
-/// The local replica at a time.
-struct Local<'a>(&'a Store, WallTime);
-
-impl LocalCells for Local<'_> {
-    fn guess(&self, key: &[u8], read: &mut dyn FnMut(Current<'_>)) {
-        self.0.get(self.0.hash(key), key, self.1, |cell| {
-            let Some(current) = cell.map(LiveCell::current) else { return };
-            match Lock::of(current.value, current.expires_at) {
-                None => read(current),
-                Some(lock) => lock.under.into_iter().for_each(|(value, expires_at)| {
-                    read(Current { value, expires_at, ..current });
-                }),
-            }
-        });
+impl LocalCells for Store {
+    fn value(&self, hash: KeyHash, key: &[u8]) -> Option<LocalValue> {
+        self.get(hash, key, WallTime(0), |cell| {
+            let (cell, Current { version, expires_at, value, value_type }) = (cell?, cell?.current());
+            let lock = Lock::of(value, expires_at);
+            let (value, expires_at) = lock.map_or(Some((value, expires_at)), |lock| lock.under)?;
+            let (bytes, locked_by) = (cell.share_whole().slice(..value.len()), lock.map(|lock| lock.attempt));
+            Some(LocalValue { version, locked_by, bytes, expires_at, value_type })
+        })
     }
 }
 
@@ -279,7 +274,7 @@ impl Programs {
     ) {
         let (now, wall, store) = (operations.turn_at, operations.coordinator.latest(), &shared.store);
         let timeout = Duration::from_millis(operations.coordinator.timeout_ms().into());
-        let (flushed, local) = (operations.view.flushed, &Local(store, wall));
+        let (flushed, local) = (operations.view.flushed, store as &Store);
         // Without a writer it only resolves the attempts of others.
         let mut unused = Version::default();
         let last_number = self.last_number.as_mut().unwrap_or(&mut unused);

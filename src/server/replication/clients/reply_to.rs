@@ -143,7 +143,7 @@ impl KeptReply {
         match self {
             Self::Value { version, expires_at, held } => {
                 let value = held.as_deref().unwrap_or(short);
-                let current = Current { version, expires_at, value };
+                let current = Current::string(version, expires_at, value);
                 if !is_long(value) {
                     return write_value(dialect, &current, value, out.bytes());
                 }

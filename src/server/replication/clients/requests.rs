@@ -114,6 +114,7 @@ impl Dispatcher<'_, '_> {
             }
             Subject::Program(_) => return self.begin_other(),
             _ if !spec.fits(arguments.len()) => Err(CommandError::Arity),
+            Subject::Collection(_) => return self.begin_alone(arguments, given),
             Subject::Keys(parser) if space == Space::DEFAULT => {
                 parse(parser, arguments, &self.engine.bounds(space))
             }
@@ -127,6 +128,12 @@ impl Dispatcher<'_, '_> {
         };
         let started = parsed.and_then(|command| match command {
             Command::MultiKey { .. } => Ok(self.begin_alone(arguments, given)),
+            Command::Read { read, .. }
+                if read.looks_into_collections()
+                    && self.operations.view.protocol >= ProtocolVersions::V16 =>
+            {
+                Ok(self.begin_alone(arguments, given))
+            }
             Command::PerKey { .. } if self.is_atomic(spec, arguments, &given) => {
                 Ok(self.begin_alone(arguments, given))
             }

@@ -213,7 +213,8 @@ impl ClusterScans {
         let (view, space) = (&operations.view, task.space);
         if space != Space::DEFAULT && view.protocol < ProtocolVersions::V15 && view.ring.replicas() > 0 {
             // Such keys cannot exist yet, and nodes of the former release would not understand the request.
-            let page = ClusterPage { next: 0, keys: Vec::new(), total: 0, locked: Vec::new() };
+            let page =
+                ClusterPage { next: 0, keys: Vec::new(), types: Vec::new(), total: 0, locked: Vec::new() };
             return self.take_page(operations, shared, slot, &page, now);
         }
         let operation = OperationId::Keys { slot: slot as u32, round };
@@ -398,7 +399,7 @@ impl ClusterScans {
         }
         let next = match &mut task.purpose {
             Purpose::List(listing) => {
-                page.keys.iter().for_each(|key| _ = listing.add(key));
+                page.keys.iter().zip(&page.types).for_each(|(key, of_key)| _ = listing.add(key, *of_key));
                 listing.end_page(page.next, page.keys.len());
                 task.next = Some(page.next);
                 return self.ready.push(slot);

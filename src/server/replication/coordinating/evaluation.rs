@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::cluster::view::RoutingView;
 use crate::config::program::TIME_MAX_TENTHS;
+use crate::message::topology::ProtocolVersions;
 use crate::program::evaluate::Evaluator;
 use crate::server::execute::environment::Node;
 use crate::server::machine::clock::Clock;
@@ -20,6 +21,7 @@ pub(crate) struct Evaluation {
     time_max: Duration,
     /// The present epoch, and that of the last flush.
     epochs: (Epoch, Epoch),
+    protocol: u8,
 }
 
 impl Evaluation {
@@ -31,13 +33,14 @@ impl Evaluation {
     /// Adopts a view of the cluster, and its operation timeout.
     pub(crate) fn adopt(&mut self, view: &RoutingView, timeout: Duration) {
         (self.epochs, self.time_max) = ((view.epoch, view.flushed), timeout * TIME_MAX_TENTHS / 10);
+        self.protocol = view.protocol;
     }
 
     /// The evaluator, and the node for it.
     pub(crate) fn parts(&mut self) -> (&mut Evaluator, Node<'_>) {
         let (shared, clock) = self.node.as_ref().expect("the worker has started");
         let mut node = Node::new(shared, *clock, self.request_bytes_max, self.time_max);
-        node.epochs = self.epochs;
+        (node.epochs, node.has_collections) = (self.epochs, self.protocol >= ProtocolVersions::V16);
         (&mut self.evaluator, node)
     }
 }

@@ -161,7 +161,7 @@ mod tests {
         let operation = |slot: u32| OperationId::Operation { slot, round: 1 };
         let mut sent = 0;
         while messages.unsendable.is_empty() {
-            let content = Content::Value { value: &value, expires_at: None };
+            let content = Content::string(&value, None);
             let task = ReplicaTask::Write(Cell { version: Version::default(), content });
             let request = ReplicaRequest::example(operation(sent), task);
             messages.stage_request(to, &request, true, &turn);

@@ -81,10 +81,7 @@ mod tests {
     #[test]
     fn what_was_asked_comes_out_as_it_went_in() {
         let write = |value| {
-            ReplicaTask::Write(Cell {
-                version: Version::default(),
-                content: Content::Value { value, expires_at: None },
-            })
+            ReplicaTask::Write(Cell { version: Version::default(), content: Content::string(value, None) })
         };
         let request = |slot: u32, key, task| {
             let operation = OperationId::Operation { slot, round: 1 };

@@ -2,12 +2,13 @@
 //!
 //! Invariant: a reply borrows nothing from its outcome. A long value is shared, and a short one is copied once.
 
+use crate::cluster::coordinator;
 use crate::command::codec::{ChangeReply, Unknown};
 use crate::command::mutation::Current;
 use crate::command::spec::named;
 use crate::command::string::versions;
 use crate::command::{CommandError, Dialect, Read, Reply};
-use crate::message;
+use crate::message::peer::{Kind, Summary};
 use crate::server::replication::clients::reply_to::{Finished, KeptReply, ReplyTo};
 use crate::server::replication::coordinating::turn::Turn;
 use crate::store::is_long;
@@ -52,9 +53,9 @@ impl Replies {
 
     /// Replies to a client with a value, or that its write was done.
     #[inline]
-    pub(super) fn reply(&mut self, reply_to: ReplyTo, done: &message::Reply<'_>, turn: &mut Turn) {
+    pub(super) fn reply(&mut self, reply_to: ReplyTo, done: &coordinator::Reply<'_>, turn: &mut Turn) {
         let current = match *done {
-            message::Reply::Value { version, value, .. }
+            coordinator::Reply::Value { version, value, .. }
                 if matches!(reply_to.read, Some(Read::Versioned)) =>
             {
                 let (reply, decided) =
@@ -63,16 +64,20 @@ impl Replies {
                     Finished { reply_to, reply, short: 0..0, found: Some(true), decided, answers: None };
                 return self.finished.push(finished);
             }
-            message::Reply::Value { version, expires_at, value } => {
-                Some(Current { version, expires_at, value })
+            coordinator::Reply::Value { version, expires_at, value } => {
+                Some(Current::string(version, expires_at, value))
             }
-            message::Reply::Written { version } => {
+            coordinator::Reply::Collection(Summary {
+                rank,
+                kind: Kind::Value { expires_at, value_type },
+            }) => Some(Current { version: rank.version, expires_at, value: &[], value_type }),
+            coordinator::Reply::Written { version } => {
                 let tells_version = reply_to.operation == SETV;
                 let reply =
                     if tells_version { versions::setv_reply(Reply::Done, version) } else { Reply::Done };
                 return self.write_reply(reply_to, reply, (version, None), None, turn);
             }
-            message::Reply::Removed { existed } => {
+            coordinator::Reply::Removed { existed } => {
                 return self.write_reply(reply_to, Reply::Removed(existed), Default::default(), None, turn);
             }
             _ => None,

@@ -27,7 +27,7 @@ fn write_after_the_digests() -> [bool; 3] {
     stores.iter().for_each(|store| store.fence_clients(floor.stamp));
     assert!(digests(Stamp(0), floor.stamp));
     let version = Version { stamp: Stamp::at(WallTime(900)), writer: WriterId(1) };
-    let cell = Cell { version, content: Content::Value { value: b"late", expires_at: None } };
+    let cell = Cell { version, content: Content::string(b"late", None) };
     let stored = Cells::merge(&stores[0], b"key", cell, Source::Client, WallTime(2_000));
     stores.iter().for_each(|store| store.raise_floor(span, floor));
     let found = !digests(floor.stamp, Stamp(u64::MAX));
@@ -63,7 +63,7 @@ fn old_versions_are_refused_once_replicas_compare_their_cells() {
     assert_eq!(with_bug, [true, false, true], "they differ, and no comparison finds it");
 }
 
-const OLD: (u64, Content<'_>) = (800, Content::Value { value: b"old", expires_at: None });
+const OLD: (u64, Content<'_>) = (800, Content::string(b"old", None));
 const REMOVED: (u64, Content<'_>) = (900, Content::Tombstone);
 
 /// A store with one key, whose version is of this time.

@@ -124,7 +124,7 @@ fn a_look_behind_a_write_that_one_replica_missed() -> Vec<String> {
     stage.deliver(&mut proposer, &mut told, &[n0, n1, n2]);
     let set =
         Version { stamp: Stamp::at(WallTime(WALL.0 + 1500)), writer: WriterId::new(9, 0).expect("few") };
-    let content = Content::Value { value: b"5", expires_at: None };
+    let content = Content::string(b"5", None);
     stage.put(&[n1, n2], KEY, Cell { version: set, content });
     println!("another look");
     stage.wall = WallTime(WALL.0 + 2000);

@@ -26,7 +26,7 @@ const FLOOR: CollectionFloor =
 
 fn cell(value: &[u8]) -> Cell<'_> {
     let version = Version { stamp: Stamp::at(WallTime(800)), writer: WriterId(1) };
-    Cell { version, content: Content::Value { value, expires_at: None } }
+    Cell { version, content: Content::string(value, None) }
 }
 
 /// Three stores. Those in `holders` have these values; the others have restarted, and refuse every old version.

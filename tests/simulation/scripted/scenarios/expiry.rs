@@ -10,11 +10,7 @@ use crate::scripted::stage::{KEY, Stage, WALL, cell, change, coordinator, differ
 fn stage(holders: &[NodeNumber]) -> Stage {
     let (stage, expires_at) = (Stage::new(3), Some(WallTime(WALL.0 + 20)));
     stage.put(&replicas(), KEY, cell(400, b"0"));
-    stage.put(
-        holders,
-        KEY,
-        Cell { version: version(300), content: Content::Value { value: b"5", expires_at } },
-    );
+    stage.put(holders, KEY, Cell { version: version(300), content: Content::string(b"5", expires_at) });
     stage
 }
 

@@ -56,7 +56,7 @@ fn a_value_is_asked_of_another_holder_when_the_first_is_silent() {
 fn an_increment_of_a_value_that_expires() -> Vec<String> {
     let mut stage = Stage::new(3);
     let [n0, n1, n2] = replicas();
-    let content = Content::Value { value: b"5", expires_at: Some(WallTime(WALL.0 + 20)) };
+    let content = Content::string(b"5", Some(WallTime(WALL.0 + 20)));
     stage.put(&[n0, n1, n2], KEY, Cell { version: version(400), content });
     println!("an increment: promised by n1 and n2 while the value is there");
     let (mut proposer, mut told) = coordinator(view(n1, &[n1, n2]), 2, 15);
@@ -273,7 +273,7 @@ fn a_read_that_takes_agreement_is_proposed_by_the_worker_of_its_key() {
 fn reads_of_an_only_copy_that_expires(level: Level) -> Vec<String> {
     let stage = Stage::new(3);
     let [n0, ..] = replicas();
-    let content = Content::Value { value: b"5", expires_at: Some(WallTime(WALL.0 + 20)) };
+    let content = Content::string(b"5", Some(WallTime(WALL.0 + 20)));
     stage.put(&[n0], KEY, Cell { version: version(400), content });
     let view = || RoutingView::new(Epoch(1), ring(3, 1), n0, [n0]);
     let (mut reader, mut read) = coordinator(view(), 2, 70);

@@ -10,6 +10,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus::cluster::coordinator::Reply;
 use annulus::cluster::coordinator::{
     Action, Ask, CellAction, ChangeInput, ClientTag, Coordinator, Effect, Effects, Evaluated,
 };
@@ -18,7 +19,6 @@ use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::view::RoutingView;
 use annulus::config::{CoordinatorConfig, ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
-use annulus::message::Reply;
 use annulus::message::peer::{Cell, Content, ReplicaResponse, ReplicaResult};
 use annulus::protocol::FrameLimits;
 use annulus::protocol::frame::{Split, split_frame};
@@ -64,7 +64,7 @@ fn version(milliseconds_ago: u64) -> Version {
 }
 
 fn cell(milliseconds_ago: u64, value: &[u8]) -> Cell<'_> {
-    Cell { version: version(milliseconds_ago), content: Content::Value { value, expires_at: None } }
+    Cell { version: version(milliseconds_ago), content: Content::string(value, None) }
 }
 
 fn store() -> Store {

@@ -59,7 +59,7 @@ fn a_write_below_a_ballot_and_a_later_write() -> Vec<String> {
     let all = [n0, n1, n2];
     let stamp = Stamp::at(WallTime(WALL.0 + 20));
     let version = Version { stamp, writer: WriterId::new(1, 0).expect("few") };
-    stage.put(&all, KEY, Cell { version, content: Content::Value { value: b"0", expires_at: None } });
+    stage.put(&all, KEY, Cell { version, content: Content::string(b"0", None) });
     // A replica that is near its memory limit promises no next ballot with its response.
     stage.store(n1).set_memory_bytes_max(Some(stage.store(n1).used_bytes() + 1000));
     println!("a put of 100: its first version is below what is there, its second is applied at n0");
@@ -111,7 +111,7 @@ fn a_write_that_is_overtaken_in_both_rounds_is_done_after_two() {
     let overtake = |ahead_ms, value| {
         let stamp = Stamp::at(WallTime(WALL.0 + ahead_ms));
         let version = Version { stamp, writer: WriterId::new(1, 0).expect("few") };
-        stage.put(&all, KEY, Cell { version, content: Content::Value { value, expires_at: None } });
+        stage.put(&all, KEY, Cell { version, content: Content::string(value, None) });
     };
     overtake(20, b"2");
     let (mut writer, mut written) = coordinator(view(FAR, &all), 2, 0);

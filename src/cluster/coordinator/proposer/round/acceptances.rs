@@ -16,6 +16,7 @@ use crate::message::peer::{
     Supersession,
 };
 use crate::seeded_bug::seeded_bug;
+use crate::types::ValueType;
 
 /// The state of the last acceptance.
 #[derive(Default)]
@@ -133,7 +134,7 @@ impl Proposer {
     ) -> Option<Splice<'v>> {
         let changed = self.acceptances.changed.clone().filter(|changed| changed.len() <= value.len() / 2)?;
         let (cell, base) = (self.base?, self.acceptances.decided_on?);
-        let Kind::Value { expires_at } = cell.kind else { return None };
+        let Kind::Value { expires_at, value_type: ValueType::String } = cell.kind else { return None };
         // The local node shares the whole value in memory.
         let whole = self.next.ballot.is_some() || self.acceptances.lacking.contains(place);
         if whole || self.replicas.node(place) == env.view.own {

@@ -9,12 +9,12 @@ use super::promises::is_ample;
 use super::{Attempt, Next, Phase, Proposer, Replies};
 use crate::cell_size::cell_bytes;
 use crate::cells::change::Known;
+use crate::cluster::coordinator::effects::Reply;
 use crate::cluster::coordinator::effects::{CellAction, ChangeInput, Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::view::RoutingView;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
-use crate::message::Reply;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{Cell, Content, Kind, Proposed, Rank, Room, Summary};
 use crate::seeded_bug::seeded_bug;
@@ -156,8 +156,9 @@ impl Proposer {
                 }
             };
             self.evaluated.clear();
-            let input = ChangeInput { key: &self.key, change, current, version, wall, known };
+            let input = ChangeInput { key: &self.key, change, current, edits: None, version, wall, known };
             let decided = env.out.decide(&input, &mut self.evaluated);
+            self.evaluated.make_whole(&input);
             let waits = matches!(decided, CellAction::Wait { .. });
             if place == 0 && waits {
                 return (decided, replies);
@@ -200,7 +201,7 @@ impl Proposer {
     /// Whether too few replicas have promised memory for the decision. Always `false` once any was asked to accept it.
     fn lacks_room(&self, kind: Kind) -> bool {
         let bytes = match kind {
-            Kind::Value { expires_at } => {
+            Kind::Value { expires_at, .. } => {
                 cell_bytes(self.key.len(), self.evaluated.value_bytes(), expires_at.is_some())
             }
             // A key that is created and removed in one round is new to its replicas.

@@ -6,16 +6,16 @@
 
 use super::{Change, Phase, Proposer};
 use crate::cells::lock::Lock;
+use crate::cluster::coordinator::effects::Reply;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
-use crate::message::Reply;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Kind, Proposed, Summary};
 
 impl Proposer {
     /// Whether the cell on which the next decision is based has a lock.
     pub(super) fn is_locked(&self) -> bool {
-        let Some(Summary { kind: Kind::Value { expires_at }, .. }) = self.base else { return false };
+        let Some(Summary { kind: Kind::Value { expires_at, .. }, .. }) = self.base else { return false };
         Lock::of(self.value.bytes(), expires_at).is_some()
     }
 
@@ -97,9 +97,12 @@ impl Proposer {
 
     /// The reply to a read. A value was live when the decision was made.
     pub(super) fn confirmed<O: Effects>(&self, env: &mut Env<'_, O>) -> Reply<'_> {
-        let Some(Summary { rank, kind: Kind::Value { expires_at } }) = self.base else {
+        let Some(base @ Summary { rank, kind: Kind::Value { expires_at, value_type } }) = self.base else {
             return Reply::Absent;
         };
+        if value_type.is_collection() {
+            return Reply::Collection(base);
+        }
         self.value.announce_shareable(env.out);
         Reply::Value { version: rank.version, expires_at, value: self.value.bytes() }
     }

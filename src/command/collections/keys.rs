@@ -1,0 +1,95 @@
+//! The keys as the commands of collections see them.
+//!
+//! Invariant: an absent key is an empty collection, and a collection that becomes empty is no key. A key keeps its
+//! expiry time while it exists.
+
+use crate::collection::{Collection, Damaged, Editor};
+use crate::command::CommandError;
+use crate::patch::{Draft, View};
+use crate::types::ValueType;
+
+/// A change of a value, which returns whether it has changed anything.
+pub(crate) type Change<'c> = &'c mut dyn FnMut(Draft<'_>) -> Result<bool, CommandError>;
+
+/// The cells of a program.
+pub(crate) trait CollectionCells {
+    /// The type and the value of a key, if it exists.
+    fn open(&mut self, key: &[u8]) -> Option<(ValueType, View<'_>)>;
+
+    /// The same for a key that was opened before.
+    fn view(&self, key: &[u8]) -> Option<(ValueType, View<'_>)>;
+
+    /// Changes the value of a key that is absent or has this type. A value without bytes removes the key.
+    fn change(&mut self, key: &[u8], value_type: ValueType, change: Change<'_>) -> Result<(), CommandError>;
+
+    /// Removes a key of any type.
+    fn remove(&mut self, key: &[u8]) -> Result<(), CommandError>;
+}
+
+impl From<Damaged> for CommandError {
+    fn from(_: Damaged) -> Self {
+        Self::Damaged
+    }
+}
+
+/// The keys of a command.
+pub(crate) struct Keys<'a>(pub(crate) &'a mut dyn CollectionCells);
+
+impl Keys<'_> {
+    /// The type of a key, if it exists.
+    pub(crate) fn type_of(&mut self, key: &[u8]) -> Option<ValueType> {
+        self.0.open(key).map(|(value_type, _)| value_type)
+    }
+
+    /// The collection of a key, which must be absent or have this type.
+    pub(crate) fn read(&mut self, key: &[u8], wanted: ValueType) -> Result<Collection<'_>, CommandError> {
+        Ok(collection(self.0.open(key), &[wanted])?.1)
+    }
+
+    /// The collections of several keys, each with its type, which must be among the `wanted` ones. An absent key has
+    /// the first of them.
+    pub(crate) fn read_all(
+        &mut self,
+        keys: &[&[u8]],
+        wanted: &[ValueType],
+    ) -> Result<Vec<(ValueType, Collection<'_>)>, CommandError> {
+        keys.iter().for_each(|key| _ = self.0.open(key));
+        keys.iter().map(|key| collection(self.0.view(key), wanted)).collect()
+    }
+
+    /// Changes the collection of a key, which must be absent or have this type. If `edit` changes nothing, the key
+    /// counts as only read.
+    pub(crate) fn edit<R>(
+        &mut self,
+        key: &[u8],
+        wanted: ValueType,
+        edit: impl FnOnce(&mut Editor<'_>) -> Result<R, CommandError>,
+    ) -> Result<R, CommandError> {
+        let (mut edit, mut result) = (Some(edit), None);
+        self.0.change(key, wanted, &mut |draft| {
+            let mut editor = Editor::new(draft)?;
+            result = edit.take().map(|edit| edit(&mut editor));
+            match result {
+                Some(Err(CommandError::Damaged)) => Err(CommandError::Damaged),
+                _ => Ok(editor.finish()?),
+            }
+        })?;
+        result.expect("the change was made")
+    }
+
+    /// Removes a key of any type.
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Result<(), CommandError> {
+        self.0.remove(key)
+    }
+}
+
+fn collection<'a>(
+    found: Option<(ValueType, View<'a>)>,
+    wanted: &[ValueType],
+) -> Result<(ValueType, Collection<'a>), CommandError> {
+    match found {
+        None => Ok((wanted[0], Collection::default())),
+        Some((value_type, view)) if wanted.contains(&value_type) => Ok((value_type, Collection::new(view)?)),
+        Some(_) => Err(CommandError::WrongType),
+    }
+}

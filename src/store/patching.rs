@@ -1,0 +1,74 @@
+//! Changes a part of a stored value, at the cost of that part.
+//!
+//! Invariant: a value is changed in place unless a reply, a message or a snapshot shares it; then it is copied once. The
+//! journal gets the patch, unless the value is short.
+
+use std::ops::DerefMut;
+
+use crate::cell_size::cell_bytes;
+use crate::command::mutation::NewValue;
+use crate::patch::{Draft, Edits, Patch};
+use crate::store::cell::Cell;
+use crate::store::entry::Entry;
+use crate::store::memory::{Exchange, OutOfMemory};
+use crate::store::table::Shard;
+use crate::store::{Store, is_long};
+use crate::types::{Version, WallTime};
+
+impl Store {
+    /// Stores a value that is made from the present one, for a client; returns how many bytes were copied.
+    #[inline(never)]
+    pub(super) fn store_changed<G: DerefMut<Target = Shard>>(
+        &self,
+        entry: Entry<'_, G>,
+        key: &[u8],
+        version: Version,
+        expires_at: Option<WallTime>,
+        value: NewValue<'_>,
+    ) -> Result<usize, OutOfMemory> {
+        let (present, mut edits, mut bytes) =
+            (entry.cell().map_or(&[][..], Cell::value), Edits::default(), Vec::new());
+        let patch = if let NewValue::Patched(patch) = value {
+            patch
+        } else {
+            edits.reset(present.len());
+            value.apply_to_draft(&mut Draft::new(present, &mut edits));
+            edits.patch(present, &mut bytes)
+        };
+        let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
+        self.charge(&Exchange::new(entry.cell(), bytes, false, 0))?;
+        Ok(Self::patch(entry, version, expires_at, patch))
+    }
+
+    /// Applies a patch to the value in `entry`, which it fits, and returns how many bytes were copied. The type stays.
+    /// The caller has charged the memory of the new cell.
+    pub(super) fn patch<G: DerefMut<Target = Shard>>(
+        mut entry: Entry<'_, G>,
+        version: Version,
+        expires_at: Option<WallTime>,
+        patch: Patch<'_>,
+    ) -> usize {
+        let cell = entry.cell_mut().expect("a patch has a base");
+        let (base, mut copied_bytes) = (cell.version(), patch.bytes().len());
+        if cell.patch_in_place(version, expires_at, patch) {
+            entry.record_patch(base, patch);
+            return copied_bytes;
+        }
+        let mut value = cell.take_value().unwrap_or_else(|| {
+            let kept = &cell.value()[..cell.value().len().min(patch.new_bytes())];
+            copied_bytes += kept.len();
+            let mut copy = Vec::with_capacity(patch.new_bytes());
+            copy.extend_from_slice(kept);
+            copy
+        });
+        Cell::resize(&mut value, patch.new_bytes());
+        patch.overwrite(&mut value);
+        let new = match is_long(&value) {
+            true => Cell::holding(version, expires_at, cell.key(), value.into()),
+            false => Cell::new(version, expires_at, cell.key(), &[], &value),
+        };
+        let new = new.of_type(cell.value_type());
+        drop(entry.put_patched(new, base, patch));
+        copied_bytes
+    }
+}
