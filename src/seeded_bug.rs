@@ -311,6 +311,8 @@ pub enum SeededBug {
     AppliedWithoutLock,
     /// A transaction evaluates on the long value of the local replica, whatever version that has.
     OtherVersionBorrowed,
+    /// The patches of a group are replayed in the order of their records, not in that of their versions.
+    PatchesReplayedAsWritten,
     /// Whoever resolves a lock reads the record, and does not keep it from being stored later.
     RecordOnlyRead,
     /// A record is removed although one of its keys may still have the lock.

@@ -66,6 +66,12 @@ pub enum LoadError {
         /// Where the damage begins.
         offset: u64,
     },
+    /// The log has patches of so many keys whose values no file has.
+    #[error(
+        "the log changes {0} values that the snapshot lacks: restore the directory from a backup, or use \
+         --accept-loss to go on with earlier values of these keys"
+    )]
+    Unpatched(usize),
 }
 
 impl LoadError {
@@ -76,6 +82,7 @@ impl LoadError {
             Self::Damaged { name, offset } => format!("{name} is damaged at byte {offset}"),
             Self::Missing(name) => format!("{name} is missing"),
             Self::Unreadable(name) => format!("the disk cannot read {name}"),
+            Self::Unpatched(keys) => format!("the log changes {keys} values that the snapshot lacks"),
             Self::Io(_) | Self::Unusable { .. } => self.to_string(),
         }
     }
@@ -114,7 +121,19 @@ pub fn load<D: Disk>(disk: &D, loader: &mut Loader<'_>) -> Result<Loaded, LoadEr
         read_part(disk, part, |page| loader.apply_page(page))?;
     }
     loader.end_snapshot(snapshot.floor);
-    load_log(disk, snapshot, loader)
+    let loaded = load_log(disk, snapshot, loader)?;
+    check_patched(std::slice::from_ref(loader)).map(|()| loaded)
+}
+
+/// Checks, after the last group, that all patches have found their bases.
+///
+/// # Errors
+/// [`LoadError::Unpatched`].
+pub fn check_patched(loaders: &[Loader<'_>]) -> Result<(), LoadError> {
+    match loaders.iter().map(Loader::unpatched_keys).sum() {
+        0 => Ok(()),
+        keys => Err(LoadError::Unpatched(keys)),
+    }
 }
 
 /// The first step of that: reads the manifest.

@@ -11,7 +11,8 @@ use dashmap::{RwLockWriteGuard, SharedValue};
 use hashbrown::raw::Bucket;
 
 use crate::cell_size::SLOT_BYTES;
-use crate::patch::Patch;
+use crate::patch::{PATCHED_BYTES_ABOVE, Patch};
+use crate::protocol::record::Record;
 use crate::store::cell::Cell;
 use crate::store::peer_cell::describe;
 use crate::store::table::{Element, Shard, Table, signed, table_bytes};
@@ -117,10 +118,18 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         self.cell().into_iter().for_each(|cell| self.record_patched(cell, base, patch));
     }
 
-    fn record_patched(&self, cell: &Cell, _base: Version, _patch: Patch<'_>) {
-        if self.table.journal.is_on() {
-            self.record(cell);
+    fn record_patched(&self, cell: &Cell, base: Version, patch: Patch<'_>) {
+        let (journal, bytes) = (&self.table.journal, cell.value().len());
+        if !journal.is_on() {
+            return;
         }
+        if bytes <= PATCHED_BYTES_ABOVE || patch.bytes().len() > bytes / 2 || !journal.takes_patch(self.hash)
+        {
+            return self.record(cell);
+        }
+        let (key, version, expires_at) = (cell.key(), cell.version(), cell.expires_at());
+        self.table.notes.note_changed(self.index);
+        journal.record_patched(self.hash, &Record::Patched { key, base, version, expires_at, patch });
     }
 
     #[cold]

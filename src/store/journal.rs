@@ -12,6 +12,7 @@
 
 use std::array;
 use std::cell::{Cell as ThreadCell, RefCell};
+use std::collections::HashSet;
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -149,6 +150,10 @@ pub struct Journal {
     is_on: AtomicBool,
     /// The files lack what was stored before it began to record.
     is_partial: AtomicBool,
+    /// Meanwhile, the keys that were recorded whole in the place of a patch, so that their next patches have a base.
+    based: Mutex<HashSet<KeyHash>>,
+    /// Some node of the cluster runs a release that could not read patches, and this one may be rolled back to that.
+    withholds_patches: AtomicBool,
     /// The disk is full: values of clients are refused.
     is_full: AtomicBool,
     /// The disk is slower than the writes, which would take ever more memory: values of clients are refused until what
@@ -190,6 +195,24 @@ impl Journal {
     /// Records whether the files lack what was stored before [`begin`](Self::begin).
     pub fn set_partial(&self, is_partial: bool) {
         self.is_partial.store(is_partial, Ordering::SeqCst);
+        *self.based.lock().unwrap_or_else(PoisonError::into_inner) = HashSet::new();
+    }
+
+    /// Sets whether changes may be recorded as patches.
+    pub fn allow_patches(&self, allows: bool) {
+        self.withholds_patches.store(!allows, Ordering::Relaxed);
+    }
+
+    /// Whether a change of this key may be recorded as a patch. If not, the caller must record its whole cell.
+    pub(super) fn takes_patch(&self, hash: KeyHash) -> bool {
+        let is_first = || self.based.lock().unwrap_or_else(PoisonError::into_inner).insert(hash);
+        !self.withholds_patches.load(Ordering::Relaxed)
+            && !(self.is_partial.load(Ordering::SeqCst) && is_first())
+    }
+
+    /// Records a [patch](Record::Patched), under the lock of the key's shard.
+    pub(super) fn record_patched(&self, hash: KeyHash, patched: &Record<'_>) {
+        self.record(hash, self.removals.load(Ordering::Relaxed), patched, Shareable(None));
     }
 
     /// Whether the next process finds everything that is saved.

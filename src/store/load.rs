@@ -2,15 +2,18 @@
 //!
 //! Invariant: of two cells of a key the one with the higher rank stays, as in a replica, so a snapshot may have later
 //! cells than the beginning of the log that follows it. A cell that was stored again after its removal stays, even if
-//! its version is the same. The memory limit holds again when all is loaded. No client is served meanwhile.
+//! its version is the same. A patch applies only to the very value that it was made from; one without that base is damage,
+//! unless a later record replaces or removes its key. The memory limit holds again when all is loaded. No client is served meanwhile.
 
 mod lower;
 
 use std::collections::HashMap;
 
+use crate::cell_size::cell_bytes;
 use crate::cells::Source;
 use crate::message::peer::{Cell as PeerCell, Content};
 use crate::protocol::record::Record;
+use crate::seeded_bug::seeded_bug;
 use crate::space::{Space, Spaces};
 use crate::store::Store;
 use crate::store::cell::{Cell, DeadCellKind};
@@ -18,7 +21,7 @@ use crate::store::entry::Entry;
 use crate::store::memory::{Exchange, OutOfMemory, hollow_bytes};
 use crate::store::peer_cell::rank;
 use crate::store::unresolved::is_unresolved;
-use crate::types::{KeyHash, Stamp};
+use crate::types::{KeyHash, Stamp, Version};
 
 /// A store that is being loaded.
 pub struct Loader<'s> {
@@ -30,6 +33,8 @@ pub struct Loader<'s> {
     memory_bytes_max: Option<u64>,
     /// The highest stamp of all.
     latest: Stamp,
+    /// The keys that have a patch without its base, each with the highest version of such a patch.
+    unpatched: HashMap<Box<[u8]>, Version>,
 }
 
 impl<'s> Loader<'s> {
@@ -38,12 +43,12 @@ impl<'s> Loader<'s> {
     pub fn new(store: &'s Store, reserves: bool) -> Self {
         let memory_bytes_max = store.memory_bytes_max();
         store.set_memory_bytes_max(None);
-        Self { store, reserves, memory_bytes_max, latest: Stamp(0), part: (0, 1) }
+        Self { store, reserves, memory_bytes_max, latest: Stamp(0), part: (0, 1), unpatched: HashMap::new() }
     }
 
     /// Divides the shards among `count` loaders. Each must get all groups, and all must be finished after the last.
     pub fn divide(self, count: usize) -> impl Iterator<Item = Self> {
-        (0..count).map(move |index| Self { part: (index, count), ..self })
+        (0..count).map(move |index| Self { part: (index, count), unpatched: HashMap::new(), ..self })
     }
 
     /// The hash of a key in one of its shards.
@@ -82,30 +87,80 @@ impl<'s> Loader<'s> {
                     self.clear(until, spaces);
                     spaces.iter().map(Space::place).for_each(|at| cleared[at] = number.max(cleared[at]));
                 }
-                Record::Stored { .. } | Record::Removals(_) => {}
-                Record::Patched { .. } => return None,
+                Record::Stored { .. } | Record::Patched { .. } | Record::Removals(_) => {}
             }
         }
-        let mut removals = 0;
+        let (mut removals, mut patches) = (0, Vec::new());
         for record in Record::all(group).flatten() {
-            match record {
-                Record::Removals(number) => removals = number,
-                Record::Stored { key, cell } => {
-                    let cleared = cleared[Space::of(key).0.place()];
-                    let last = dropped.get(key).map_or(cleared, |last| cleared.max(*last));
-                    if let Some(hash) = self.own_hash(key).filter(|_| removals >= last) {
-                        self.store.table.notes.note_changed(self.store.table.shard_of(hash.token()));
-                        self.put(hash, key, &cell);
-                    }
+            let key = match record {
+                Record::Stored { key, .. } | Record::Patched { key, .. } => key,
+                Record::Removals(number) => {
+                    removals = number;
+                    continue;
                 }
-                Record::Patched { .. } | Record::Dropped { .. } | Record::Cleared { .. } => {}
+                Record::Dropped { .. } | Record::Cleared { .. } => continue,
+            };
+            let cleared = cleared[Space::of(key).0.place()];
+            let last = dropped.get(key).map_or(cleared, |last| cleared.max(*last));
+            let Some(hash) = self.own_hash(key).filter(|_| removals >= last) else { continue };
+            self.store.table.notes.note_changed(self.store.table.shard_of(hash.token()));
+            match record {
+                Record::Stored { cell, .. } => self.put(hash, key, &cell),
+                Record::Patched { version, .. } => patches.push((version, hash, record)),
+                _ => {}
             }
         }
+        // Different threads may have recorded the patches of one key.
+        let by_version = |(version, ..): &(Version, _, _)| *version;
+        seeded_bug!(PatchesReplayedAsWritten => let by_version = |_: &_| 0);
+        patches.sort_by_key(by_version);
+        patches.into_iter().for_each(|(_, hash, patched)| self.patch(hash, patched));
         Some(())
+    }
+
+    /// Applies a [patch](Record::Patched), unless the key is already as new. That is so if the snapshot has read the key
+    /// later, or if the group has a whole cell that is newer.
+    fn patch(&mut self, hash: KeyHash, patched: Record<'_>) {
+        let Record::Patched { key, base, version, expires_at, patch } = patched else { return };
+        self.latest = self.latest.max(version.stamp);
+        let store = self.store;
+        let entry = store.table.entry(hash, key);
+        match entry.cell() {
+            Some(present) if present.version() >= version => return,
+            Some(present)
+                if present.version() == base && !present.is_dead() && patch.fits(present.value()) => {}
+            _ => {
+                self.unpatched.insert(key.into(), version);
+                return;
+            }
+        }
+        entry.note_written();
+        if is_unresolved(key, expires_at) {
+            store.unresolved.note_stored(key);
+        }
+        let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
+        let mut exchange = Exchange::new(entry.cell(), bytes, false, 0);
+        if self.reserves {
+            exchange = exchange.reserving(entry.cell(), key.len(), expires_at.is_some());
+        }
+        store.memory.exchange(&exchange, Source::Repair).expect("there is no limit");
+        Store::patch(entry, version, expires_at, patch);
+    }
+
+    /// Number of keys whose last changes could not be applied, because the files lack the values that they were made
+    /// from. Such a key has an earlier value, or none.
+    #[must_use]
+    pub fn unpatched_keys(&self) -> usize {
+        let is_behind = |(key, version): &(&Box<[u8]>, &Version)| {
+            self.store
+                .inspect(self.store.hash(key), key, |cell| cell.is_none_or(|cell| cell.version < **version))
+        };
+        self.unpatched.iter().filter(is_behind).count()
     }
 
     fn clear(&mut self, until: Stamp, spaces: Spaces) {
         self.latest = self.latest.max(until);
+        self.unpatched.retain(|key, version| version.stamp > until || !spaces.contains(Space::of(key).0));
         for shard in (self.part.0..self.store.table.shards()).step_by(self.part.1) {
             if self.store.table.lacks(shard, spaces) {
                 continue;
@@ -145,6 +200,9 @@ impl<'s> Loader<'s> {
     fn remove(&mut self, key: &[u8], until: Stamp) {
         self.latest = self.latest.max(until);
         let Some(hash) = self.own_hash(key) else { return };
+        if self.unpatched.get(key).is_some_and(|version| version.stamp <= until) {
+            self.unpatched.remove(key);
+        }
         let entry = self.store.table.entry(hash, key);
         let Some(cell) = entry.cell().filter(|cell| cell.version().stamp <= until) else { return };
         let reserved = self.reserves && cell.expires();

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::config::store::FREED_AT_ONCE_MAX;
+use crate::patch::PATCHED_BYTES_ABOVE;
 use crate::seeded_bug::seeded_bug;
 use crate::space::{Space, Spaces};
 use crate::store::cell::{Cell, DeadCellKind};
@@ -108,10 +109,19 @@ impl Store {
     /// Returns the number of removed cells. The last shard may exceed the limit.
     pub fn sweep(&self, sweeper: &mut Sweeper, now: WallTime, slots_max: usize) -> u64 {
         self.sweep_shards(sweeper, slots_max, |shard| {
-            let swept = self.table.sweep(shard, |cell| expired(cell, now));
+            let swept = self.table.sweep(shard, |cell| expired(cell, now) && self.note_expired(cell));
             self.memory.release(-swept.bytes);
             Step { slots: swept.slots, cells: swept.cells, stopped: false }
         })
+    }
+
+    /// Records the removal of an expired cell if the log may end with a patch of it, and returns `true`. A snapshot that
+    /// lacks the cell would otherwise leave that patch without a base.
+    fn note_expired(&self, cell: &Cell) -> bool {
+        if self.journal().is_on() && cell.value().len() > PATCHED_BYTES_ABOVE {
+            self.journal().record_dropped(self.hash(cell.key()), cell.key(), cell.version().stamp);
+        }
+        true
     }
 
     /// Frees the values of cells that expired at `before` or earlier, within the limits of [`sweep`](Self::sweep), and

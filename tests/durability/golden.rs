@@ -2,9 +2,10 @@
 
 use annulus::durability::{CommitLog, Loaded};
 use annulus::message::peer::{Cell, Content};
+use annulus::patch::{Draft, Edits};
 use annulus::protocol::record::Record;
 use annulus::store::Records;
-use annulus::types::{Stamp, Version, WallTime, WriterId};
+use annulus::types::{Stamp, ValueType, Version, WallTime, WriterId};
 use support::disk::{Flaw, SimulatedDisk};
 
 use crate::durability::{Content as Values, content_of, loaded, write_snapshot};
@@ -103,4 +104,29 @@ fn files_of_this_format_are_read() {
     snapshot.put("snapshot-00000002", &bytes(&MANIFEST));
     snapshot.put("part-00000002-0001", &bytes(&PART));
     assert_eq!(content_of(&loaded(&snapshot).0), expected);
+}
+
+/// The sectors of a segment in which a list is stored and patched. The store does not look into its bytes.
+const TYPED_SEGMENT: [&str; 3] = ["", "", ""];
+
+#[test]
+fn collections_and_patches_have_these_bytes() {
+    let (mut records, mut edits, mut patch) = (Records::default(), Edits::default(), Vec::new());
+    let content = Content::Value { value: b"before", expires_at: None, value_type: ValueType::List };
+    records.push(&Record::Stored { key: b"list", cell: Cell { version: VERSION, content } });
+    edits.reset(6);
+    Draft::new(b"before", &mut edits).write(4, b"ehand");
+    let (patch, expires_at) = (edits.patch(b"before", &mut patch), Some(WallTime(0x7198_C868_F000)));
+    let version = Version { stamp: Stamp(VERSION.stamp.0 + 1), ..VERSION };
+    records.push(&Record::Patched { key: b"list", base: VERSION, version, expires_at, patch });
+    let (written, stored) = (SimulatedDisk::new(Flaw::None), SimulatedDisk::new(Flaw::None));
+    let mut log = CommitLog::begin(written.clone(), &Loaded::default(), 1).unwrap();
+    log.write(1, &[records]).unwrap();
+    log.end().unwrap();
+    assert_eq!(sectors(&written, "log-00000002"), TYPED_SEGMENT);
+
+    stored.put("log-00000001", &bytes(&TYPED_SEGMENT));
+    let (store, content) =
+        (loaded(&stored).0, Content::Value { value: b"befoehand", expires_at, value_type: ValueType::List });
+    store.inspect(store.hash(b"list"), b"list", |cell| assert_eq!(cell, Some(Cell { version, content })));
 }

@@ -9,12 +9,13 @@
 mod damage;
 mod formats;
 mod golden;
+mod patches;
 
 use std::array;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use annulus::command::mutation::{Mutation, NewValue};
+use annulus::command::mutation::{Mutation, NewValue, splice};
 use annulus::config::{ShardCount, StoreConfig};
 use annulus::durability::{
     CommitLog, LoadError, Loaded, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, load,
@@ -170,8 +171,13 @@ impl Process {
                 update(Mutation::string(NewValue::Appended(b"more"), None));
                 content.entry(key).or_default().extend_from_slice(b"more");
             }
+            10..=13 => {
+                let (offset, part) = (random.usize(..3000), [random.u8(..); 20]);
+                update(Mutation::string(NewValue::Spliced { offset, part: &part }, None));
+                splice(content.entry(key).or_default(), offset, &part);
+            }
             _ => {
-                let long = random.u8(..30) == 0;
+                let long = random.u8(..20) == 0;
                 let length = if long { 70_000 } else { random.usize(..900) };
                 let value = vec![random.u8(..); length];
                 update(Mutation::string(NewValue::Bytes(&value), None));

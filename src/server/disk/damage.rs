@@ -31,7 +31,9 @@ impl Remedies {
             LoadError::Io(_) | LoadError::Unusable { .. } => false,
             // Somebody has removed it, and may be able to put it back.
             LoadError::Missing(_) => self.accepts_loss,
-            LoadError::Damaged { .. } | LoadError::Unreadable(_) => self.accepts_loss || self.has_replicas,
+            LoadError::Damaged { .. } | LoadError::Unreadable(_) | LoadError::Unpatched(_) => {
+                self.accepts_loss || self.has_replicas
+            }
         }
     }
 }

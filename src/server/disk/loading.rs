@@ -11,7 +11,7 @@ use std::{mem, panic, thread};
 
 use crate::config::durability::{LOAD_BATCH_BYTES, LOAD_BATCHES_MAX, LOADERS_MAX};
 use crate::durability::{
-    Disk, LoadError, Loaded, Part, Replay, bytes_on_disk, load_log, newest_snapshot, read_part,
+    Disk, LoadError, Loaded, Part, Replay, bytes_on_disk, check_patched, load_log, newest_snapshot, read_part,
 };
 use crate::protocol::record::Record;
 use crate::store::Loader;
@@ -99,6 +99,7 @@ pub(super) fn load_on_all_cores(
         }
         load_log(disk, snapshot, &mut feed).inspect(|_| feed.hand_over())
     });
+    let loaded = loaded.and_then(|loaded| check_patched(&loaders).map(|()| loaded));
     loaders.into_iter().for_each(Loader::finish);
     loaded
 }
