@@ -133,6 +133,12 @@ node_settings! {
         name: "stalled-timeout", unit: SECONDS, bounds: 0..=U32_MAX, default: 60,
         flag_before: Some("buffered-max"), redis: None,
     }
+    /// Maximum size of a hash, a set, a sorted set, a list or a stream. In a cluster, give all nodes the same.
+    collection_bytes_max: usize {
+        name: "collection-max", unit: Unit::Bytes, bounds: 1 << 10..=super::VALUE_BYTES_MAX_BOUND as i64,
+        default: super::VALUE_BYTES_MAX_BOUND as i64, flag_before: Some("buffered-max"),
+        redis: Some(("collection-max", Nodes::All)),
+    }
     /// Seconds between two comparisons of the replicas of a cluster, which repair cells and drop tombstones.
     anti_entropy_interval: Duration {
         name: "anti-entropy-interval", unit: SECONDS, bounds: 1..=24 * 60 * 60, default: 60,

@@ -77,10 +77,12 @@ impl Environment for Node<'_> {
         (self.started, self.thread_started, self.elapsed) = (None, None, Duration::ZERO);
         self.allowed = self.time_max + TIME_PER_COMMAND * commands as u32;
         let Shared { limits, settings, store, .. } = self.shared;
+        // The longest message between nodes must hold the collection with a lock.
+        let collection_bytes_max = settings.collection_bytes_max().min(VALUE_BYTES_MAX_BOUND - LOCK_BYTES);
         ProgramLimits {
             key_bytes_max: limits.key_bytes_max,
             value_bytes_max: settings.value_bytes_max(),
-            collection_bytes_max: self.has_collections.then_some(VALUE_BYTES_MAX_BOUND - LOCK_BYTES),
+            collection_bytes_max: self.has_collections.then_some(collection_bytes_max),
             written_bytes_max: self.request_bytes_max.min(WRITTEN_BYTES_BOUND),
             reply_bytes_max: settings.output_bytes_max().min(WRITTEN_BYTES_BOUND),
             hash_seed: store.seed(),
