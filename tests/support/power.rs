@@ -86,9 +86,11 @@ impl KeyHistory {
                 Some(value) => request(&[prefix, &["SET", &key, value]].concat()),
                 None => request(&[prefix, &["DEL", &key]].concat()),
             };
-            let done = client.try_send(&asked) && client.next_reply().is_some();
-            changes.push(Change { sent_us, done_us: if done { now_us() } else { u64::MAX }, value });
-            if !done {
+            let reply = client.try_send(&asked).then(|| client.next_reply()).flatten();
+            // A change that was refused or has timed out is not acknowledged, but may still have taken effect.
+            let is_done = !matches!(reply, None | Some(Reply::Error(_)));
+            changes.push(Change { sent_us, done_us: if is_done { now_us() } else { u64::MAX }, value });
+            if reply.is_none() {
                 break;
             }
         }
