@@ -127,7 +127,10 @@ impl Dispatcher<'_, '_> {
             Subject::Node(_) | Subject::AtLevel => return self.begin_other(),
         };
         let started = parsed.and_then(|command| match command {
-            Command::MultiKey { .. } => Ok(self.begin_alone(arguments, given)),
+            Command::MultiKey { .. } => match self.check_protocol(ProtocolVersions::V15) {
+                Err(CommandError::Denied(denial)) => Err(CommandError::NotAtomicYet(denial)),
+                _ => Ok(self.begin_alone(arguments, given)),
+            },
             Command::Read { read, .. }
                 if read.looks_into_collections()
                     && self.operations.view.protocol >= ProtocolVersions::V16 =>
