@@ -18,7 +18,7 @@ use super::clients::is_refusal;
 use super::cluster::{Cluster, Verdict};
 use super::connection::Connection;
 use invariants::{Observed, Sighting};
-use plan::{Act, KEYS, LOOSE, Plan, Planner, command_of, draw_keys, name_of, step_of, words};
+use plan::{Act, KEYS, LIST, LOOSE, Plan, Planner, command_of, draw_keys, name_of, step_of, words};
 
 pub(crate) const CLIENTS: u32 = 3;
 
@@ -220,6 +220,9 @@ impl Sender<'_> {
 
     fn read_together(&mut self, keys: &[Key]) -> bool {
         let (began, plan): (u64, Plan) = (self.all.now(), keys.iter().map(|key| (*key, Act::Get)).collect());
+        if keys.contains(&LIST) {
+            return self.block(began, Vec::new(), &plan);
+        }
         let command = words("MGET").into_iter().chain(keys.iter().copied().map(name_of)).collect();
         let reply = self.call("LINEARIZABLE", command);
         self.record(began, Vec::new(), &plan, reply.as_ref())

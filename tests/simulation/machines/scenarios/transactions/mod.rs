@@ -5,6 +5,7 @@ mod commits;
 mod contention;
 mod isolation;
 mod limits;
+mod long_values;
 
 use std::cell::Cell;
 use std::rc::Rc;
