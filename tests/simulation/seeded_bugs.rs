@@ -32,5 +32,6 @@ fn each_seeded_bug_breaks_production_code() {
 
 #[test]
 fn each_seeded_bug_has_a_test_that_finds_it() {
-    assert_eq!(missing(&sources("tests/simulation".as_ref()), "SeededBug::"), [""; 0]);
+    let tests = ["tests/simulation", "tests/durability"].map(|folder| sources(folder.as_ref())).concat();
+    assert_eq!(missing(&tests, "SeededBug::"), [""; 0]);
 }
