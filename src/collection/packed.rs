@@ -1,0 +1,220 @@
+//! The form of small collections: the entries of all sequences one after the other, and then where each one ends.
+//!
+//! Invariant: there is no unused byte. An entry is found by its index, which counts through all sequences.
+//!
+//! ```text
+//! head | entry | entry | … | end 2 | end 2 | …
+//! ```
+//! If the highest bit of its end is set, an entry is the length of its key, the key and the value. Otherwise it is only
+//! a key, or only a value in a sequence that is ordered by position.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::bytes::{part, partition, require, set_u16, u16_at, variable, variable_at};
+use super::head::{Head, PACKED_HEAD_BYTES};
+use super::{Damaged, Entry, Order, Sequence};
+
+const END_BYTES: usize = 2;
+const PAIR: usize = 1 << 15;
+
+/// A collection stays packed up to this length.
+const BYTES_MAX: usize = 8 * 1024;
+
+/// Programs rely on the order of insertion in small hashes. So many entries keep it beyond [`BYTES_MAX`], if they are
+/// no longer on average than a field and a value of 64 bytes each.
+const ORDINARY_ENTRIES: usize = 128;
+const ORDINARY_ENTRY_BYTES: usize = 132;
+const _: () = assert!(ORDINARY_ENTRIES * ORDINARY_ENTRY_BYTES < PAIR);
+
+/// The most entries of a packed sequence. They bound the searches that look at each entry.
+pub(super) const fn entries_max(order: Order) -> usize {
+    match order {
+        Order::Key => 128,
+        Order::Any => 512,
+        Order::Position => BYTES_MAX / END_BYTES,
+    }
+}
+
+/// Whether a collection of so many bytes stays packed when a sequence has so many entries.
+pub(super) fn holds(order: Order, entries: usize, bytes: usize) -> bool {
+    let ordinary = if order == Order::Any { entries.min(ORDINARY_ENTRIES) } else { 0 };
+    entries <= entries_max(order) && bytes <= BYTES_MAX.max(ordinary * ORDINARY_ENTRY_BYTES)
+}
+
+/// The bytes that an entry takes, with its end.
+pub(super) const fn entry_bytes(order: Order, key: &[u8], value: &[u8]) -> usize {
+    END_BYTES + key.len() + value.len() + if is_pair(order, value) { variable(key.len()).1 } else { 0 }
+}
+
+const fn is_pair(order: Order, value: &[u8]) -> bool {
+    !matches!(order, Order::Position) && !value.is_empty()
+}
+
+/// The index of the first entry of a sequence.
+fn first_index(head: &Head, sequence: Sequence) -> usize {
+    head.roots[..usize::from(sequence.number)].iter().map(|root| root.entries as usize).sum()
+}
+
+/// Where the entry with this index starts, if the ends start at `ends`.
+#[inline]
+fn start_of(bytes: &[u8], ends: usize, index: usize) -> Result<usize, Damaged> {
+    match index.checked_sub(1) {
+        Some(before) => Ok(u16_at(bytes, ends + END_BYTES * before)? & !PAIR),
+        None => Ok(PACKED_HEAD_BYTES),
+    }
+}
+
+/// One sequence of a packed collection, for reading.
+pub(super) struct Packed<'a> {
+    bytes: Cow<'a, [u8]>,
+    order: Order,
+    /// The offset of the first end.
+    ends: usize,
+    first: usize,
+    entries: usize,
+}
+
+impl<'a> Packed<'a> {
+    #[inline]
+    pub(super) fn new(bytes: Cow<'a, [u8]>, head: &Head, sequence: Sequence) -> Result<Self, Damaged> {
+        let ends = bytes.len().checked_sub(END_BYTES * head.entries()).ok_or(Damaged)?;
+        require(ends < PAIR)?;
+        let entries = head.root(sequence)?.entries as usize;
+        Ok(Self { bytes, order: sequence.order, ends, first: first_index(head, sequence), entries })
+    }
+
+    /// The ranges of the key and of the value of an entry that starts at `start`, and has this `end`.
+    #[inline]
+    fn split(&self, start: usize, end: usize) -> Result<(Range<usize>, Range<usize>), Damaged> {
+        let (is_pair, end) = (end & PAIR != 0, end & !PAIR);
+        let key = match self.order {
+            Order::Position => start..start,
+            _ if is_pair => variable_at(&self.bytes, start).map(|(bytes, start)| start..start + bytes)?,
+            _ => start..end,
+        };
+        require(start <= key.end && key.end <= end && end <= self.ends)?;
+        Ok((key.clone(), key.end..end))
+    }
+
+    #[inline]
+    fn ranges(&self, position: usize) -> Result<(Range<usize>, Range<usize>), Damaged> {
+        let index = self.first + position;
+        self.split(
+            start_of(&self.bytes, self.ends, index)?,
+            u16_at(&self.bytes, self.ends + END_BYTES * index)?,
+        )
+    }
+
+    #[inline]
+    fn key(&self, position: usize) -> Result<&[u8], Damaged> {
+        Ok(&self.bytes[self.ranges(position)?.0])
+    }
+
+    #[inline]
+    pub(super) fn entry(&self, position: usize) -> Result<Entry<'a>, Damaged> {
+        let (key, value) = self.ranges(position)?;
+        Ok(Entry { key: part(&self.bytes, key)?, value: part(&self.bytes, value)? })
+    }
+
+    /// The position that a key has or would get, and whether it is there.
+    pub(super) fn find(&self, key: &[u8]) -> Result<(usize, bool), Damaged> {
+        if self.order == Order::Key {
+            let position = partition(0..self.entries, |position| Ok(self.key(position)? < key))?;
+            return Ok((position, position < self.entries && self.key(position)? == key));
+        }
+        let mut start = start_of(&self.bytes, self.ends, self.first)?;
+        let ends = self.bytes[self.ends + END_BYTES * self.first..].as_chunks().0;
+        for (position, end) in ends.iter().take(self.entries).enumerate() {
+            let end = usize::from(u16::from_le_bytes(*end));
+            let found = &self.bytes[self.split(start, end)?.0];
+            // Keys often share a prefix, so their last bytes spare most calls of the comparison.
+            if found.last() == key.last() && found == key {
+                return Ok((position, true));
+            }
+            start = end & !PAIR;
+        }
+        Ok((self.entries, false))
+    }
+
+    /// The bytes that the entry at a position takes, with its end.
+    pub(super) fn entry_bytes(&self, position: usize) -> Result<usize, Damaged> {
+        Ok(END_BYTES + self.ranges(position)?.1.end
+            - start_of(&self.bytes, self.ends, self.first + position)?)
+    }
+
+    /// Checks the entries of the sequence, and that no byte lies behind the last entry of the collection.
+    pub(super) fn check(&self) -> Result<(), Damaged> {
+        let all = (self.bytes.len() - self.ends) / END_BYTES;
+        require(all > 0 && start_of(&self.bytes, self.ends, all)? == self.ends)?;
+        require(self.entries <= entries_max(self.order))?;
+        let mut keys = BTreeSet::new();
+        for position in 0..self.entries {
+            let key = self.key(position)?;
+            require(match self.order {
+                Order::Key => position == 0 || self.key(position - 1)? < key,
+                Order::Any => keys.insert(key),
+                Order::Position => true,
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Replaces the entries at `positions` by a key with its value, or by nothing. The result must be short enough.
+pub(super) fn splice(
+    bytes: &mut Vec<u8>,
+    head: &mut Head,
+    sequence: Sequence,
+    positions: Range<usize>,
+    new: Option<(&[u8], &[u8])>,
+) -> Result<(), Damaged> {
+    bytes.resize(bytes.len().max(PACKED_HEAD_BYTES), 0);
+    let ends = bytes.len().checked_sub(END_BYTES * head.entries()).ok_or(Damaged)?;
+    let first = first_index(head, sequence);
+    let indexes = first + positions.start..first + positions.end;
+    let old = start_of(bytes, ends, indexes.start)?..start_of(bytes, ends, indexes.end)?;
+    require(PACKED_HEAD_BYTES <= old.start && old.start <= old.end && old.end <= ends)?;
+    let new_end =
+        old.start + new.map_or(0, |(key, value)| entry_bytes(sequence.order, key, value) - END_BYTES);
+
+    let old_ends = ends + END_BYTES * indexes.start..ends + END_BYTES * indexes.end;
+    if new_end != old.end {
+        let growth = new_end.wrapping_sub(old.end) as u16;
+        for end in bytes[old_ends.end..].as_chunks_mut().0 {
+            *end = u16::from_le_bytes(*end).wrapping_add(growth).to_le_bytes();
+        }
+    }
+    let added = usize::from(new.is_some());
+    resize_range(bytes, old_ends.clone(), END_BYTES * added);
+    if let Some((_, value)) = new {
+        set_u16(bytes, old_ends.start, new_end | if is_pair(sequence.order, value) { PAIR } else { 0 });
+    }
+    resize_range(bytes, old.clone(), new_end - old.start);
+    if let Some((key, value)) = new {
+        let (length, rest) =
+            bytes[old.start..new_end].split_at_mut(new_end - old.start - key.len() - value.len());
+        length.iter_mut().zip(variable(key.len()).0).for_each(|(place, byte)| *place = byte);
+        rest[..key.len()].copy_from_slice(key);
+        rest[key.len()..].copy_from_slice(value);
+    }
+    let root = &mut head.roots[usize::from(sequence.number)];
+    root.order = sequence.order;
+    root.entries = (root.entries as usize + added - positions.len()) as u32;
+    head.write(bytes);
+    Ok(())
+}
+
+/// Moves the bytes behind `range`, so that it gets a new length.
+fn resize_range(bytes: &mut Vec<u8>, range: Range<usize>, new_bytes: usize) {
+    let (before, after) = (bytes.len(), bytes.len() + new_bytes - range.len());
+    match after.cmp(&before) {
+        Ordering::Equal => return,
+        Ordering::Greater => bytes.resize(after, 0),
+        Ordering::Less => {}
+    }
+    bytes.copy_within(range.end..before, range.start + new_bytes);
+    bytes.truncate(after);
+}
