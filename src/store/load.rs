@@ -111,9 +111,11 @@ impl<'s> Loader<'s> {
             }
         }
         // Different threads may have recorded the patches of one key.
-        let by_version = |(version, ..): &(Version, _, _)| *version;
-        seeded_bug!(PatchesReplayedAsWritten => let by_version = |_: &_| 0);
-        patches.sort_by_key(by_version);
+        let order = |(version, ..): &(Version, _, _)| {
+            seeded_bug!(PatchesReplayedAsWritten => return Version::default());
+            *version
+        };
+        patches.sort_by_key(order);
         patches.into_iter().for_each(|(_, hash, patched)| self.patch(hash, patched));
         Some(())
     }
