@@ -94,3 +94,12 @@ pub const LOOK_PAUSE_PER_LOCK: Duration = Duration::from_micros(20);
 
 /// The answer to a lock or a read contains a value up to this length. A longer one is taken from the local replica.
 pub const SENT_VALUE_BYTES_MAX: usize = 2 << 10;
+
+/// Maximum number of pipelined commands of collections that a connection has in progress in a cluster, and the bytes
+/// from which no further one is added.
+pub const SERIES_COMMANDS_MAX: usize = 256;
+/// See [`SERIES_COMMANDS_MAX`].
+pub const SERIES_BYTES_MAX: usize = 256 << 10;
+
+/// So many of them must wait before those on different keys run as one transaction.
+pub const SERIES_ACROSS_KEYS_MIN: usize = 32;

@@ -102,3 +102,28 @@ fn a_full_cluster_can_be_emptied_by_a_transaction() {
     a_full_store_can_be_emptied(&mut cluster.resp(0));
     wait_until_nothing_is_left(&cluster, 0..3);
 }
+
+#[test]
+fn pipelined_commands_of_collections_share_rounds_and_fail_one_by_one() {
+    let cluster = Cluster::start_with_options(3, &[PATIENT[0], PATIENT[1], "--collection-max", "64KiB"]);
+    let (mut client, long) = (cluster.resp(0), "v".repeat(70_000));
+    let commands = |number: usize| match number {
+        300 | 650 => (request(&["RPUSH", "queue", &long]), None),
+        ..300 => (request(&["RPUSH", "queue", &number.to_string()]), Some(number + 1)),
+        ..600 => (request(&["LLEN", "queue"]), Some(300)),
+        _ => (request(&["HINCRBY", &format!("hash:{}", number % 100), "field", "1"]), Some(number / 100 - 5)),
+    };
+    client.send(&(0..700).flat_map(|number| commands(number).0).collect::<Vec<u8>>());
+    for number in 0..700 {
+        match (client.reply(), commands(number).1) {
+            (Reply::Error(text), None) => assert!(text.contains("collection-max"), "{text}"),
+            (reply, expected) => {
+                assert_eq!(Some(reply), expected.map(|it| Reply::Integer(it as i64)), "{number}")
+            }
+        }
+    }
+    let before = client.info("programs_at_proposer");
+    client.send(&request(&["LPOP", "queue"]).repeat(300));
+    (0..300).for_each(|number| assert_eq!(client.reply(), Reply::Bulk(number.to_string().into())));
+    assert!(client.info("programs_at_proposer") - before < 100);
+}

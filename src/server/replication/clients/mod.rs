@@ -10,4 +10,5 @@ pub(super) mod programs;
 pub(super) mod reply_to;
 pub(super) mod requests;
 pub(super) mod scans;
-pub(super) mod window;
+pub(super) mod series;
+mod window;

@@ -39,6 +39,8 @@ pub(crate) struct PendingReplies {
     until: Until,
     /// The key or pattern of each request, truncated for the slow log.
     about: VecDeque<u8>,
+    /// Whether all requests are commands of collections, which further ones may join.
+    pub(crate) is_series: bool,
 }
 
 /// The condition for starting the next request.
@@ -139,6 +141,7 @@ impl PendingReplies {
 
     /// Adds a request with `parts` parts; returns its sequence number.
     pub(crate) fn add(&mut self, hash: Option<KeyHash>, combine: Combine, parts: u32, silent: bool) -> u64 {
+        self.is_series = false;
         self.awaited.push_back(PendingReply {
             hash,
             combine,

@@ -17,6 +17,7 @@ use crate::command::words::Words;
 use crate::command::{CommandError, Dialect, Update};
 use crate::config::program::{
     EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE, LOADED_SCRIPTS_MAX,
+    SERIES_BYTES_MAX,
 };
 use crate::message::failure::{Cause, Failure};
 use crate::message::topology::ProtocolVersions;
@@ -38,6 +39,7 @@ use crate::server::replication::clients::pending_replies::{Combine, Until};
 use crate::server::replication::clients::reply_to::{DiskWait, Finished, KeptReply, ReplyTo};
 use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
 use crate::server::replication::clients::scans::ClusterScans;
+use crate::server::replication::clients::series::AllSeries;
 use crate::server::replication::coordinating::operations::{Operations, Owner};
 use crate::server::replication::coordinating::waiting::Waiting;
 use crate::server::session::transaction::Stage;
@@ -53,6 +55,16 @@ const LISTING: u32 = u32::MAX;
 /// How long the transactions of a worker are advanced in one turn.
 const TURN_MAX: Duration = Duration::from_millis(2);
 
+/// How a client has sent a program.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Command,
+    /// As a command of a collection.
+    InSeries,
+    /// Between MULTI and EXEC.
+    Block,
+}
+
 /// The programs of one worker.
 #[derive(Default)]
 pub(crate) struct Programs {
@@ -63,6 +75,7 @@ pub(crate) struct Programs {
     /// Number of scans in progress for programs.
     listings: usize,
     offered: Offered,
+    series: AllSeries,
     /// When the locks of the local replica may be looked at again.
     pub(crate) next_look: Timestamp,
 }
@@ -88,13 +101,26 @@ impl Dispatcher<'_, '_> {
     /// Starts one command as a program.
     pub(super) fn begin_alone(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
         let waits = self.waits_for_all();
+        self.begin_unless(waits, Form::Command, arguments, given)
+    }
+
+    /// Starts a command of a collection, which need not wait here for others of its kind.
+    pub(super) fn begin_in_series(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
+        let pending = self.client.pending_replies.as_ref();
+        let joins = pending.is_some_and(|it| it.is_series && it.request_bytes() < SERIES_BYTES_MAX)
+            && self.programs.series.has_room(self.client.session.id);
+        let waits = !joins && self.waits_for_all();
+        self.begin_unless(waits, Form::InSeries, arguments, given)
+    }
+
+    fn begin_unless(&mut self, waits: bool, form: Form, arguments: &Arguments<'_>, given: Given) -> Dispatch {
         seeded_bug!(ProgramsOvertakeWrites => let waits = false);
         if waits {
             return Dispatch::Deferred;
         }
         let mut program = Program::default();
         program.commands.push(arguments.iter_from(0, 1));
-        let started = self.start(program, given, false, self.client.silent);
+        let started = self.start(program, given, form, self.client.silent);
         started.map_or_else(|error| self.refuse(given, &error), |()| Dispatch::Started)
     }
 
@@ -103,7 +129,12 @@ impl Dispatcher<'_, '_> {
         let started =
             keys_to_watch((self.engine, self.client.session), &mut words, arguments).and_then(|keys| {
                 let watches = keys.iter_from(0, 1).map(|key| Watch { key: key.into(), seen: None }).collect();
-                self.start(Program { watches, ..Program::default() }, given, false, self.client.silent)
+                self.start(
+                    Program { watches, ..Program::default() },
+                    given,
+                    Form::Command,
+                    self.client.silent,
+                )
             });
         let Err(error) = started else { return Dispatch::Started };
         self.client.session.transaction.get_or_insert_default().misses_watch = true;
@@ -113,7 +144,7 @@ impl Dispatcher<'_, '_> {
     fn begin_exec(&mut self, given: Given) -> Dispatch {
         let transaction = self.client.session.transaction.get_or_insert_default();
         let (program, has_own) = (transaction.take_program(), !transaction.own_commands.is_empty());
-        let started = self.start(program, given, true, self.client.silent || has_own);
+        let started = self.start(program, given, Form::Block, self.client.silent || has_own);
         if started.is_ok() && has_own {
             // The reply is written when EXEC runs again.
             self.client.session.set_stage(Stage::Running);
@@ -128,11 +159,11 @@ impl Dispatcher<'_, '_> {
         &mut self,
         mut program: Program,
         given: Given,
-        is_block: bool,
+        form: Form,
         silent: bool,
     ) -> Result<(), CommandError> {
         program.setting.durable |= given.context.durable;
-        prepare(&mut program, self.engine, self.client.session, is_block);
+        prepare(&mut program, self.engine, self.client.session, form == Form::Block);
         program.setting.level = given.context.level;
         self.check_protocol(ProtocolVersions::V15)?;
         self.check(given.context.with(None, program.setting.durable))?;
@@ -145,6 +176,7 @@ impl Dispatcher<'_, '_> {
         let first = program.commands.get(0).and_then(|command| command.get(1));
         pending_replies.note_about(first.unwrap_or_default());
         pending_replies.note_begun(sequence, program.commands.bytes());
+        pending_replies.is_series = form == Form::InSeries;
         let reply_to = ReplyTo {
             connection: slot,
             session,
@@ -159,11 +191,13 @@ impl Dispatcher<'_, '_> {
             dialect: given.dialect,
             read: None,
         };
-        self.programs.offered.spread_scripts(&program, self.operations, &self.engine.shared);
-        let tag = ProgramTag(self.programs.clients.insert(reply_to));
-        self.programs.with(self.operations, &self.engine.shared, |transactions, surroundings| {
-            transactions.begin(tag, program, surroundings);
-        });
+        let next = if form == Form::InSeries {
+            self.programs.series.add(program, reply_to)
+        } else {
+            self.programs.offered.spread_scripts(&program, self.operations, &self.engine.shared);
+            Some((program, reply_to))
+        };
+        next.into_iter().for_each(|next| self.programs.begin(next, self.operations, &self.engine.shared));
         Ok(())
     }
 }
@@ -295,6 +329,18 @@ impl Programs {
         act(&mut self.transactions, surroundings);
     }
 
+    fn begin(
+        &mut self,
+        (program, reply_to): (Program, ReplyTo),
+        operations: &mut Operations,
+        shared: &Shared,
+    ) {
+        let tag = ProgramTag(self.clients.insert(reply_to));
+        self.with(operations, shared, |transactions, surroundings| {
+            transactions.begin(tag, program, surroundings)
+        });
+    }
+
     /// Passes the answers of this turn to the transactions, and carries out their next steps.
     pub(crate) fn attend(
         &mut self,
@@ -332,8 +378,11 @@ impl Programs {
                     scans.begin(operations, shared, reply_to, *scan);
                 }
                 transaction::Output::Reply { tag, result } => {
-                    let (outbox, reply) = (&mut operations.outbox, KeptReply::Program(Box::new(result)));
-                    outbox.replies.finish(self.clients.remove(tag.0), reply, &outbox.turn);
+                    let outbox = &mut operations.outbox;
+                    let next = self.series.end(self.clients.remove(tag.0), result, |reply_to, result| {
+                        outbox.replies.finish(reply_to, KeptReply::Program(Box::new(result)), &outbox.turn);
+                    });
+                    next.into_iter().for_each(|next| self.begin(next, operations, shared));
                 }
             }
         }

@@ -114,7 +114,7 @@ impl Dispatcher<'_, '_> {
             }
             Subject::Program(_) => return self.begin_other(),
             _ if !spec.fits(arguments.len()) => Err(CommandError::Arity),
-            Subject::Collection(_) => return self.begin_alone(arguments, given),
+            Subject::Collection(_) => return self.begin_in_series(arguments, given),
             Subject::Keys(parser) if space == Space::DEFAULT => {
                 parse(parser, arguments, &self.engine.bounds(space))
             }
