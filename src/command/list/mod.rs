@@ -1,21 +1,34 @@
-//! The commands of lists, which are refused so far.
+//! Commands about lists.
+//!
+//! A list is a collection whose sequence 0 is ordered by position. The value of an entry is an element as the client
+//! sent it, and the left end is position 0. Sequence 1 is empty.
+//!
+//! Invariant: a list has at least one element, so a collection without entries stands for an absent key.
 
-use crate::collection::Collection;
-use crate::command::CommandError;
-use crate::command::collections::{Call, refusal};
+mod ends;
+mod places;
+mod search;
 
-pub(crate) use {
-    refuse as blmove, refuse as blmpop, refuse as blpop, refuse as brpop, refuse as brpoplpush,
-    refuse as lindex, refuse as linsert, refuse as llen, refuse as lmove, refuse as lmpop, refuse as lpop,
-    refuse as lpos, refuse as lpush, refuse as lpushx, refuse as lrange, refuse as lrem, refuse as lset,
-    refuse as ltrim, refuse as rpop, refuse as rpoplpush, refuse as rpush, refuse as rpushx,
+use crate::collection::{Collection, Order, SEQUENCES, Sequence};
+
+pub(crate) use ends::{
+    blmove, blmpop, blpop, brpop, brpoplpush, lmove, lmpop, lpop, lpush, lpushx, rpop, rpoplpush, rpush,
+    rpushx,
 };
+pub(crate) use places::{lindex, llen, lrange, lset, ltrim};
+pub(crate) use search::{linsert, lpos, lrem};
 
-pub(crate) fn refuse(_: &mut Call<'_>) -> Result<(), CommandError> {
-    Err(refusal("ERR lists are not offered"))
+/// The order of each sequence of a list.
+pub(crate) const ORDERS: [Order; SEQUENCES] = [Order::Position; SEQUENCES];
+
+const ELEMENTS: Sequence = Sequence { number: 0, order: ORDERS[0] };
+
+/// The name of its form for OBJECT ENCODING.
+pub(crate) fn encoding(collection: Collection<'_>) -> &'static str {
+    if collection.is_packed() { "listpack" } else { "quicklist" }
 }
 
-/// The encoding that Valkey would report.
-pub(crate) const fn encoding(_: Collection<'_>) -> &'static str {
-    "listpack"
+/// Number of elements.
+pub(crate) fn length(collection: Collection<'_>) -> usize {
+    collection.len(ELEMENTS)
 }
