@@ -220,7 +220,9 @@ fn move_or_nil(call: &mut Call<'_>, from: End, to: End) -> Result<(), CommandErr
 fn move_or_block(call: &mut Call<'_>, from: End, to: End) -> Result<(), CommandError> {
     let timeout = timeout(&call.arguments[call.arguments.len() - 1], call.now)?;
     if !move_element(call, from, to)? {
-        block(call, timeout);
+        // This is Valkey's reply in a transaction. After a timeout it has the nil array of the other commands.
+        call.out.nil();
+        call.blocked = Some(Blocked { timeout, replaced: Vec::new() });
     }
     Ok(())
 }
