@@ -20,9 +20,8 @@ use crate::command::string::parse_integer;
 use crate::protocol::resp::request::Arguments;
 use crate::types::{ValueType, WallTime};
 
-/// A consumer that waits in vain is noted as seen once in its timeout, but within these bounds.
-const SEEN_INTERVAL_MIN: Duration = Duration::from_secs(5);
-const SEEN_INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// A consumer that finds nothing with BLOCK is noted as seen at most once in this time, because that is a write.
+const SEEN_INTERVAL_MS: u64 = 5000;
 
 /// Stands for `>`, the entries that the group has not delivered yet. Valkey treats the highest id alike.
 const UNDELIVERED: Id = Id::MAX;
@@ -116,8 +115,7 @@ impl<'a> Request<'a> {
 
     /// Whether a consumer that has found nothing is noted as seen.
     fn notes_as_seen(&self, consumer: Consumer, now: WallTime) -> bool {
-        let interval = self.timeout.unwrap_or(Duration::MAX).clamp(SEEN_INTERVAL_MIN, SEEN_INTERVAL_MAX);
-        !self.blocks || Duration::from_millis(now.0.saturating_sub(consumer.seen.0)) >= interval
+        !self.blocks || now.0.saturating_sub(consumer.seen.0) >= SEEN_INTERVAL_MS
     }
 }
 
