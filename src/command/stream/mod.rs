@@ -69,3 +69,6 @@ pub(crate) fn encoding(_: Collection<'_>) -> &'static str {
 pub(crate) fn length(collection: Collection<'_>) -> usize {
     collection.len(ENTRIES)
 }
+
+#[cfg(test)]
+mod tests;
