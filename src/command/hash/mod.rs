@@ -1,21 +1,35 @@
-//! The commands of hashes, which are refused so far.
+//! Hashes: fields with values.
+//!
+//! A hash is a [collection](crate::collection) whose sequence 0, in any order, has one entry for each field. The key
+//! of the entry is the field, and its value is the field's value. Sequence 1 is empty. These bytes are stored.
 
-use crate::collection::Collection;
-use crate::command::CommandError;
-use crate::command::collections::{Call, refusal};
+mod change;
+mod read;
 
-pub(crate) use {
-    refuse as hdel, refuse as hexists, refuse as hget, refuse as hgetall, refuse as hgetdel,
-    refuse as hincrby, refuse as hincrbyfloat, refuse as hkeys, refuse as hlen, refuse as hmget,
-    refuse as hmset, refuse as hrandfield, refuse as hscan, refuse as hset, refuse as hsetnx,
-    refuse as hstrlen, refuse as hvals,
-};
+use crate::collection::{Collection, Entry, Order, SEQUENCES, Sequence};
 
-pub(crate) fn refuse(_: &mut Call<'_>) -> Result<(), CommandError> {
-    Err(refusal("ERR hashes are not offered"))
+pub(crate) use change::{hdel, hgetdel, hincrby, hincrbyfloat, hmset, hset, hsetnx};
+pub(crate) use read::{hexists, hget, hgetall, hkeys, hlen, hmget, hrandfield, hscan, hstrlen, hvals};
+
+/// The fields with their values.
+pub(crate) const FIELDS: Sequence = Sequence { number: 0, order: Order::Any };
+
+/// The orders of the sequences of a hash.
+pub(crate) const ORDERS: [Order; SEQUENCES] = [FIELDS.order, Order::Any];
+
+/// Valkey keeps a hash in a listpack up to so many fields, and up to this length of a field or value.
+const LISTPACK_FIELDS_MAX: usize = 512;
+const LISTPACK_STRING_BYTES_MAX: usize = 64;
+
+/// Number of fields.
+pub(crate) fn length(collection: Collection<'_>) -> usize {
+    collection.len(FIELDS)
 }
 
-/// The encoding that Valkey would report.
-pub(crate) const fn encoding(_: Collection<'_>) -> &'static str {
-    "listpack"
+/// The encoding that Valkey would give a new hash with these fields.
+pub(crate) fn encoding(collection: Collection<'_>) -> &'static str {
+    let is_short = |entry: Entry<'_>| entry.key.len().max(entry.value.len()) <= LISTPACK_STRING_BYTES_MAX;
+    let is_small = length(collection) <= LISTPACK_FIELDS_MAX
+        && collection.all(FIELDS).all(|entry| entry.is_ok_and(is_short));
+    if is_small { "listpack" } else { "hashtable" }
 }

@@ -1,0 +1,133 @@
+//! Random elements, for HRANDFIELD, SRANDMEMBER, ZRANDMEMBER and SPOP.
+//!
+//! Invariant: every position is equally likely, and the choice depends only on the generator and on the length of the
+//! collection. Each type writes its elements itself.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use fastrand::Rng;
+
+use super::shape::Shape;
+use super::{Replies, refusal};
+use crate::collection::Damaged;
+use crate::command::CommandError;
+use crate::command::parse::integer;
+use crate::protocol::resp::request::Arguments;
+
+/// Length of the shortest element of a reply: the empty string.
+const ELEMENT_BYTES_MIN: usize = b"$0\r\n\r\n".len();
+
+/// Writes the elements at some positions of a collection.
+pub(crate) type Elements<'e> = &'e dyn Fn(Range<usize>, Shape, &mut Replies<'_>) -> Result<(), Damaged>;
+
+/// The elements that a command asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sample {
+    /// `None` for one element outside an array. A negative count allows repetitions.
+    count: Option<i64>,
+    with_values: bool,
+}
+
+impl Sample {
+    /// Parses `key [count [option]]`, where the `option`, if the command has one, asks for values or scores.
+    pub(crate) fn parse(arguments: &Arguments<'_>, option: Option<&str>) -> Result<Self, CommandError> {
+        let with_values = arguments.len() > 3;
+        if with_values && option.is_none() {
+            return Err(CommandError::Syntax);
+        }
+        let count = arguments.get(2).map(integer).transpose()?;
+        if count == Some(i64::MIN) {
+            return Err(refusal(format!(
+                "ERR value is out of range, value must between -{0} and {0}",
+                i64::MAX
+            )));
+        }
+        if let Some((given, option)) = arguments.get(3).zip(option) {
+            if arguments.len() > 4 || !given.eq_ignore_ascii_case(option.as_bytes()) {
+                return Err(CommandError::Syntax);
+            }
+            if count.is_some_and(|count| count.abs() > i64::MAX / 2) {
+                return Err(refusal("ERR value is out of range"));
+            }
+        }
+        Ok(Self { count, with_values })
+    }
+
+    /// Writes the reply for a collection of this `length`.
+    pub(crate) fn write(
+        self,
+        length: usize,
+        elements: Elements<'_>,
+        random: &mut Rng,
+        out: &mut Replies<'_>,
+    ) -> Result<(), CommandError> {
+        let shape = Shape::chosen(self.with_values, out);
+        match self.count {
+            None if length == 0 => out.nil(),
+            None => elements(only(random.usize(..length)), shape, out)?,
+            Some(_) if length == 0 => out.array(0),
+            Some(count @ ..0) => repeat(count.unsigned_abs() as usize, length, shape, elements, random, out)?,
+            Some(count) => {
+                let count = length.min(count as usize);
+                shape.begin_list(count, out);
+                distinct(count, length, random).into_iter().try_for_each(|run| elements(run, shape, out))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+const fn only(position: usize) -> Range<usize> {
+    position..position + 1
+}
+
+/// Chooses `count` different positions below `length`, by Floyd's method. Returns them as ascending runs.
+pub(crate) fn distinct(count: usize, length: usize, random: &mut Rng) -> Vec<Range<usize>> {
+    if count >= length {
+        return std::iter::once(0..length).collect();
+    }
+    let mut chosen = BTreeSet::new();
+    for last in length - count..length {
+        if !chosen.insert(random.usize(..=last)) {
+            chosen.insert(last);
+        }
+    }
+    let mut runs: Vec<Range<usize>> = Vec::new();
+    for position in chosen {
+        match runs.last_mut() {
+            Some(run) if run.end == position => run.end += 1,
+            _ => runs.push(only(position)),
+        }
+    }
+    runs
+}
+
+/// Writes `count` elements that are chosen independently of each other.
+fn repeat(
+    count: usize,
+    length: usize,
+    shape: Shape,
+    elements: Elements<'_>,
+    random: &mut Rng,
+    out: &mut Replies<'_>,
+) -> Result<(), CommandError> {
+    if count.saturating_mul(ELEMENT_BYTES_MIN) > out.bytes_max {
+        return Err(CommandError::AnswerTooLarge(out.bytes_max));
+    }
+    shape.begin_list(count, out);
+    // If repetitions are certain, an element is looked up once, and then copied from its place in the reply.
+    let mut places = vec![0..0; if count > length { length } else { 0 }];
+    for _ in 0..count {
+        let (position, start) = (random.usize(..length), out.bytes.len());
+        match places.get(position).filter(|place| place.end > 0) {
+            Some(place) => out.bytes.extend_from_within(place.clone()),
+            None => elements(only(position), shape, out)?,
+        }
+        if let Some(place) = places.get_mut(position) {
+            *place = start..out.bytes.len();
+        }
+        out.check_length()?;
+    }
+    Ok(())
+}

@@ -1,0 +1,117 @@
+//! The commands that change a hash.
+//!
+//! Invariant: as in Valkey, setting a field counts as a change even if it had that value.
+
+use rustc_apfloat::Float;
+
+use super::FIELDS;
+use crate::command::CommandError;
+use crate::command::collections::{Call, refusal};
+use crate::command::parse::integer;
+use crate::command::string::{float, parse_integer};
+use crate::types::ValueType::Hash;
+
+/// HSET key field value [field value ...]
+pub(crate) fn hset(call: &mut Call<'_>) -> Result<(), CommandError> {
+    let added = set_fields(call)?;
+    call.out.count(added);
+    Ok(())
+}
+
+/// HMSET key field value [field value ...]
+pub(crate) fn hmset(call: &mut Call<'_>) -> Result<(), CommandError> {
+    set_fields(call)?;
+    call.out.ok();
+    Ok(())
+}
+
+/// Returns the number of new fields.
+fn set_fields(call: &mut Call<'_>) -> Result<usize, CommandError> {
+    let arguments = call.arguments;
+    if !arguments.len().is_multiple_of(2) {
+        return Err(CommandError::Arity);
+    }
+    call.keys.edit(&arguments[1], Hash, |hash| {
+        let mut added = 0;
+        for pair in 1..arguments.len() / 2 {
+            added += usize::from(hash.put(FIELDS, &arguments[2 * pair], &arguments[2 * pair + 1])?);
+        }
+        Ok(added)
+    })
+}
+
+/// HSETNX key field value
+pub(crate) fn hsetnx(call: &mut Call<'_>) -> Result<(), CommandError> {
+    let (field, value) = (&call.arguments[2], &call.arguments[3]);
+    let is_new = call.keys.edit(&call.arguments[1], Hash, |hash| {
+        Ok(hash.read().get(FIELDS, field)?.is_none() && hash.put(FIELDS, field, value)?)
+    })?;
+    call.out.integer(is_new.into());
+    Ok(())
+}
+
+/// HDEL key field [field ...]
+pub(crate) fn hdel(call: &mut Call<'_>) -> Result<(), CommandError> {
+    call.keys.edit(&call.arguments[1], Hash, |hash| {
+        let mut removed = 0;
+        for field in call.arguments.iter_from(2, 1) {
+            removed += usize::from(hash.remove(FIELDS, field)?);
+        }
+        call.out.count(removed);
+        Ok(())
+    })
+}
+
+/// HGETDEL key FIELDS count field [field ...]
+///
+/// Valkey accepts any word in the place of FIELDS.
+pub(crate) fn hgetdel(call: &mut Call<'_>) -> Result<(), CommandError> {
+    let count = call.arguments.len() - 4;
+    if integer(&call.arguments[3])? != count as i64 {
+        return Err(refusal(
+            "ERR numfields should be greater than 0 and match the provided number of fields",
+        ));
+    }
+    call.keys.edit(&call.arguments[1], Hash, |hash| {
+        call.out.array(count);
+        for field in call.arguments.iter_from(4, 1) {
+            call.out.optional(hash.read().get(FIELDS, field)?);
+            hash.remove(FIELDS, field)?;
+        }
+        Ok(())
+    })
+}
+
+/// HINCRBY key field increment
+pub(crate) fn hincrby(call: &mut Call<'_>) -> Result<(), CommandError> {
+    let (field, increment) = (&call.arguments[2], integer(&call.arguments[3])?);
+    call.keys.edit(&call.arguments[1], Hash, |hash| {
+        let before = hash.read().get(FIELDS, field)?.map_or(Some(0), |value| parse_integer(&value));
+        let before = before.ok_or_else(|| refusal("ERR hash value is not an integer"))?;
+        let sum = before.checked_add(increment).ok_or(CommandError::Overflow)?;
+        hash.put(FIELDS, field, itoa::Buffer::new().format(sum).as_bytes())?;
+        call.out.integer(sum);
+        Ok(())
+    })
+}
+
+/// HINCRBYFLOAT key field increment
+pub(crate) fn hincrbyfloat(call: &mut Call<'_>) -> Result<(), CommandError> {
+    let field = &call.arguments[2];
+    let increment = float::parse(&call.arguments[3]).ok_or(CommandError::NotAFloat)?;
+    if !increment.is_finite() {
+        return Err(refusal("ERR value is NaN or Infinity"));
+    }
+    call.keys.edit(&call.arguments[1], Hash, |hash| {
+        let before = hash.read().get(FIELDS, field)?.map_or(Some(Float::ZERO), |value| float::parse(&value));
+        let sum = (before.ok_or_else(|| refusal("ERR hash value is not a float"))? + increment).value;
+        if !sum.is_finite() {
+            return Err(CommandError::NotFinite);
+        }
+        let mut text = String::new();
+        float::write(sum, &mut text);
+        hash.put(FIELDS, field, text.as_bytes())?;
+        call.out.text(text);
+        Ok(())
+    })
+}
