@@ -1,21 +1,21 @@
-//! The commands of sets, which are refused so far.
+//! Sets: members without an order.
+//!
+//! A set is a [collection](crate::collection) in one of two forms. These bytes are stored.
+//!
+//! - Sequence 0, in any order, has one entry for each member. Its key is the member, and its value is empty. Any set
+//!   may have this form.
+//! - Sequence 1, ordered by position, has a single entry, whose value is an [array](integers) of the members. A new
+//!   set has this form until it gets a member that is no integer, or more than 512 members.
+//!
+//! The other sequence is empty. Only [`layout`] knows the two forms.
 
-use crate::collection::Collection;
-use crate::command::CommandError;
-use crate::command::collections::{Call, refusal};
+mod change;
+mod combine;
+mod integers;
+mod layout;
+mod read;
 
-pub(crate) use {
-    refuse as sadd, refuse as scard, refuse as sdiff, refuse as sdiffstore, refuse as sinter,
-    refuse as sintercard, refuse as sinterstore, refuse as sismember, refuse as smembers,
-    refuse as smismember, refuse as smove, refuse as spop, refuse as srandmember, refuse as srem,
-    refuse as sscan, refuse as sunion, refuse as sunionstore,
-};
-
-pub(crate) fn refuse(_: &mut Call<'_>) -> Result<(), CommandError> {
-    Err(refusal("ERR sets are not offered"))
-}
-
-/// The encoding that Valkey would report.
-pub(crate) const fn encoding(_: Collection<'_>) -> &'static str {
-    "listpack"
-}
+pub(crate) use change::{sadd, smove, spop, srem};
+pub(crate) use combine::{sdiff, sdiffstore, sinter, sintercard, sinterstore, sunion, sunionstore};
+pub(crate) use layout::{ORDERS, Set, encoding, insert, length};
+pub(crate) use read::{scard, sismember, smembers, smismember, srandmember, sscan};

@@ -1,0 +1,160 @@
+//! Unions, intersections and differences of sets and sorted sets. A member of a set has the score 1.
+//!
+//! Invariant: the order of a result follows from the operands alone, and no score in it is NaN. Scores are combined
+//! from the smallest operand to the largest, as in Valkey, because the order decides how sums are rounded.
+
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+
+use super::arguments::at_least;
+use crate::collection::Damaged;
+use crate::command::CommandError;
+
+/// A member with its score.
+pub(crate) type Scored<'a> = (Cow<'a, [u8]>, f64);
+
+/// A set or a sorted set.
+pub(crate) trait Members {
+    /// Number of its members.
+    fn count(&self) -> usize;
+
+    /// The score of a member, if it has this member.
+    fn score(&self, member: &[u8]) -> Result<Option<f64>, Damaged>;
+
+    /// All of its members.
+    fn scored(&self) -> Box<dyn Iterator<Item = Result<Scored<'_>, Damaged>> + '_>;
+}
+
+/// Members, and the factor for their scores.
+pub(crate) struct Operand<'a> {
+    pub(crate) members: Box<dyn Members + 'a>,
+    pub(crate) weight: f64,
+}
+
+/// What a command makes of its operands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Operation {
+    Union,
+    Intersection,
+    /// The members of the first operand that no other one has.
+    Difference,
+}
+
+/// How the scores of a member in several operands are combined.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Aggregate {
+    Sum,
+    Minimum,
+    Maximum,
+}
+
+impl Aggregate {
+    fn of(self, first: f64, second: f64) -> f64 {
+        match self {
+            Self::Sum => number_or_zero(first + second),
+            Self::Minimum if second < first => second,
+            Self::Maximum if second > first => second,
+            Self::Minimum | Self::Maximum => first,
+        }
+    }
+}
+
+/// Zero times infinity, and the sum of opposite infinities, count as zero.
+const fn number_or_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+impl Operation {
+    /// The result for at least one operand.
+    pub(crate) fn apply<'a>(
+        self,
+        operands: &'a [Operand<'_>],
+        aggregate: Aggregate,
+    ) -> Result<Vec<Scored<'a>>, Damaged> {
+        match self {
+            Self::Union => union(operands, aggregate),
+            Self::Intersection => intersection(operands, aggregate).collect(),
+            Self::Difference => difference(operands),
+        }
+    }
+}
+
+/// Parses the LIMIT of SINTERCARD and ZINTERCARD, where 0 means none.
+pub(crate) fn limit(word: &[u8]) -> Result<usize, CommandError> {
+    at_least(word, 0, "ERR LIMIT can't be negative").map(|limit| if limit == 0 { usize::MAX } else { limit })
+}
+
+/// Counts the members that all operands have, up to `limit`.
+pub(crate) fn count_common(operands: &[Operand<'_>], limit: usize) -> Result<usize, Damaged> {
+    intersection(operands, Aggregate::Sum).take(limit).try_fold(0, |count, found| found.map(|_| count + 1))
+}
+
+fn smallest_first<'a>(operands: &'a [Operand<'_>]) -> Vec<&'a Operand<'a>> {
+    let mut sorted: Vec<&Operand<'_>> = operands.iter().collect();
+    sorted.sort_by_key(|operand| operand.members.count());
+    sorted
+}
+
+/// The members are in the order in which they were first met.
+fn union<'a>(operands: &'a [Operand<'_>], aggregate: Aggregate) -> Result<Vec<Scored<'a>>, Damaged> {
+    let mut found: HashMap<Cow<'_, [u8]>, (usize, f64)> = HashMap::new();
+    for operand in smallest_first(operands) {
+        for scored in operand.members.scored() {
+            let (member, score) = scored?;
+            let (place, score) = (found.len(), number_or_zero(score * operand.weight));
+            let combine = |(_, before): &mut (usize, f64)| *before = aggregate.of(*before, score);
+            found.entry(member).and_modify(combine).or_insert((place, score));
+        }
+    }
+    let mut result = vec![Scored::default(); found.len()];
+    found.into_iter().for_each(|(member, (place, score))| result[place] = (member, score));
+    Ok(result)
+}
+
+/// The members are in the order of the smallest operand, which alone is read whole.
+fn intersection<'a>(
+    operands: &'a [Operand<'_>],
+    aggregate: Aggregate,
+) -> impl Iterator<Item = Result<Scored<'a>, Damaged>> {
+    let mut others = smallest_first(operands);
+    let first = others.remove(0);
+    let common = move |scored: Result<Scored<'a>, Damaged>| {
+        let (member, score) = scored?;
+        let mut combined = number_or_zero(score * first.weight);
+        for other in &others {
+            let Some(score) = other.members.score(&member)? else { return Ok(None) };
+            combined = aggregate.of(combined, score * other.weight);
+        }
+        Ok(Some((member, combined)))
+    };
+    first.members.scored().map(common).filter_map(Result::transpose)
+}
+
+/// The members are in the order of the first operand. Another operand is read whole only if it is smaller.
+fn difference<'a>(operands: &'a [Operand<'_>]) -> Result<Vec<Scored<'a>>, Damaged> {
+    let first = &operands[0].members;
+    let (mut excluded, mut larger) = (HashSet::new(), Vec::new());
+    for Operand { members, .. } in &operands[1..] {
+        if members.count() >= first.count() {
+            larger.push(members);
+            continue;
+        }
+        for scored in members.scored() {
+            excluded.insert(scored?.0);
+        }
+    }
+    let mut result = Vec::new();
+    'members: for scored in first.scored() {
+        let (member, score) = scored?;
+        if excluded.contains(&member) {
+            continue;
+        }
+        for members in &larger {
+            if members.score(&member)?.is_some() {
+                continue 'members;
+            }
+        }
+        result.push((member, score));
+    }
+    Ok(result)
+}

@@ -1,0 +1,95 @@
+//! The commands that combine sets, and return or store the result.
+//!
+//! Invariant: a destination is replaced whatever its type is, loses its expiry time, and may be among the sources.
+
+use super::layout::{self, INTEGERS_MAX, Set};
+use crate::command::CommandError;
+use crate::command::collections::algebra::{self, Aggregate, Operand, Operation};
+use crate::command::collections::arguments::at_least;
+use crate::command::collections::{Call, Keys, refusal};
+use crate::command::string::parse_integer;
+use crate::types::ValueType;
+
+/// SUNION key [key ...]
+pub(crate) fn sunion(call: &mut Call<'_>) -> Result<(), CommandError> {
+    write(call, Operation::Union)
+}
+
+/// SINTER key [key ...]
+pub(crate) fn sinter(call: &mut Call<'_>) -> Result<(), CommandError> {
+    write(call, Operation::Intersection)
+}
+
+/// SDIFF key [key ...]
+pub(crate) fn sdiff(call: &mut Call<'_>) -> Result<(), CommandError> {
+    write(call, Operation::Difference)
+}
+
+/// SUNIONSTORE destination key [key ...]
+pub(crate) fn sunionstore(call: &mut Call<'_>) -> Result<(), CommandError> {
+    store(call, Operation::Union)
+}
+
+/// SINTERSTORE destination key [key ...]
+pub(crate) fn sinterstore(call: &mut Call<'_>) -> Result<(), CommandError> {
+    store(call, Operation::Intersection)
+}
+
+/// SDIFFSTORE destination key [key ...]
+pub(crate) fn sdiffstore(call: &mut Call<'_>) -> Result<(), CommandError> {
+    store(call, Operation::Difference)
+}
+
+/// SINTERCARD count key [key ...] [LIMIT limit]
+pub(crate) fn sintercard(call: &mut Call<'_>) -> Result<(), CommandError> {
+    let arguments = call.arguments;
+    let count = at_least(&arguments[1], 1, "ERR numkeys should be greater than 0")?;
+    if count > arguments.len() - 2 {
+        return Err(refusal("ERR Number of keys can't be greater than number of args"));
+    }
+    let mut limit = usize::MAX;
+    for at in (2 + count..arguments.len()).step_by(2) {
+        let value = arguments.get(at + 1).filter(|_| arguments[at].eq_ignore_ascii_case(b"LIMIT"));
+        limit = algebra::limit(value.ok_or(CommandError::Syntax)?)?;
+    }
+    let operands = operands(&mut call.keys, &arguments.iter_from(2, 1).take(count).collect::<Vec<_>>())?;
+    call.out.count(algebra::count_common(&operands, limit)?);
+    Ok(())
+}
+
+fn operands<'k>(keys: &'k mut Keys<'_>, sources: &[&[u8]]) -> Result<Vec<Operand<'k>>, CommandError> {
+    let sets = keys.read_all(sources, &[ValueType::Set])?.into_iter();
+    sets.map(|(_, set)| Ok(Operand { members: Box::new(Set::new(set)?), weight: 1.0 })).collect()
+}
+
+fn write(call: &mut Call<'_>, operation: Operation) -> Result<(), CommandError> {
+    let operands = operands(&mut call.keys, &call.arguments.iter_from(1, 1).collect::<Vec<_>>())?;
+    let mut result = operation.apply(&operands, Aggregate::Sum)?;
+    // A union of small sets of integers ascends like each of them.
+    if operation == Operation::Union
+        && result.len() <= INTEGERS_MAX
+        && result.iter().all(|(member, _)| parse_integer(member).is_some())
+    {
+        result.sort_by_cached_key(|(member, _)| parse_integer(member));
+    }
+    call.out.set(result.len());
+    result.iter().for_each(|(member, _)| call.out.text(member));
+    Ok(())
+}
+
+fn store(call: &mut Call<'_>, operation: Operation) -> Result<(), CommandError> {
+    let destination = &call.arguments[1];
+    let exists = call.keys.type_of(destination).is_some();
+    let members: Vec<Vec<u8>> = {
+        let operands = operands(&mut call.keys, &call.arguments.iter_from(2, 1).collect::<Vec<_>>())?;
+        let result = operation.apply(&operands, Aggregate::Sum)?;
+        result.into_iter().map(|(member, _)| member.into_owned()).collect()
+    };
+    if exists {
+        call.keys.remove(destination)?;
+    }
+    call.keys
+        .edit(destination, ValueType::Set, |set| Ok(layout::add(set, members.iter().map(Vec::as_slice))?))?;
+    call.out.count(members.len());
+    Ok(())
+}
