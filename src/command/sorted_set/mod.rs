@@ -1,25 +1,32 @@
-//! The commands of sorted sets, which are refused so far.
+//! Sorted sets: members with scores, ordered by score and then by their bytes.
+//!
+//! A sorted set is a [collection](crate::collection) with these sequences. These bytes are stored.
+//!
+//! - Sequence 0, ordered by key, has one entry for each member. Its key is the [score](score) followed by the member,
+//!   and its value is empty. The score -0 is 0 in the key; its entry has the value `-`.
+//! - Sequence 1, in any order, is the *index*. It is empty, or has one entry for each member, whose key is the member
+//!   and whose value is the score. A sorted set gets its index with its 129th member or with a member of more than 64
+//!   bytes, and keeps it. Without an index, a member is found by reading sequence 0, and -0 is stored as 0.
+//!
+//! A sorted set has an index when Valkey would use a skiplist, so the replies that differ between Valkey's two
+//! encodings differ here too. Only [`layout`] knows the sequences.
 
-use crate::collection::Collection;
-use crate::command::CommandError;
-use crate::command::collections::{Call, refusal};
+mod change;
+mod combine;
+mod digits;
+mod layout;
+mod pop;
+mod range;
+mod read;
+mod score;
+mod span;
 
-pub(crate) use {
-    refuse as bzmpop, refuse as bzpopmax, refuse as bzpopmin, refuse as zadd, refuse as zcard,
-    refuse as zcount, refuse as zdiff, refuse as zdiffstore, refuse as zincrby, refuse as zinter,
-    refuse as zintercard, refuse as zinterstore, refuse as zlexcount, refuse as zmpop, refuse as zmscore,
-    refuse as zpopmax, refuse as zpopmin, refuse as zrandmember, refuse as zrange, refuse as zrangebylex,
-    refuse as zrangebyscore, refuse as zrangestore, refuse as zrank, refuse as zrem,
-    refuse as zremrangebylex, refuse as zremrangebyrank, refuse as zremrangebyscore, refuse as zrevrange,
-    refuse as zrevrangebylex, refuse as zrevrangebyscore, refuse as zrevrank, refuse as zscan,
-    refuse as zscore, refuse as zunion, refuse as zunionstore,
+pub(crate) use change::{zadd, zincrby, zrem};
+pub(crate) use combine::{zdiff, zdiffstore, zinter, zintercard, zinterstore, zunion, zunionstore};
+pub(crate) use layout::{ORDERS, encoding, insert, length};
+pub(crate) use pop::{bzmpop, bzpopmax, bzpopmin, zmpop, zpopmax, zpopmin};
+pub(crate) use range::{
+    zcount, zlexcount, zrange, zrangebylex, zrangebyscore, zrangestore, zremrangebylex, zremrangebyrank,
+    zremrangebyscore, zrevrange, zrevrangebylex, zrevrangebyscore,
 };
-
-pub(crate) fn refuse(_: &mut Call<'_>) -> Result<(), CommandError> {
-    Err(refusal("ERR sorted sets are not offered"))
-}
-
-/// The encoding that Valkey would report.
-pub(crate) const fn encoding(_: Collection<'_>) -> &'static str {
-    "listpack"
-}
+pub(crate) use read::{zcard, zmscore, zrandmember, zrank, zrevrank, zscan, zscore};
