@@ -4,8 +4,13 @@
 //! types of its keys before it changes anything, because an error does not undo changes. What it has written of its
 //! reply is dropped after an error.
 
+pub(crate) mod algebra;
+pub(crate) mod arguments;
 mod keys;
+pub(crate) mod random;
 mod replies;
+pub(crate) mod scan;
+pub(crate) mod shape;
 
 use std::borrow::Cow;
 use std::time::Duration;

@@ -48,7 +48,7 @@ pub fn increment_float<'v>(
 
 /// Parses a number like C's `strtold`: an optional sign, then decimal or hexadecimal digits with a point and an
 /// exponent, or an infinity. NaN and numbers beyond the range are refused.
-fn parse(text: &[u8]) -> Option<X87DoubleExtended> {
+pub(crate) fn parse(text: &[u8]) -> Option<X87DoubleExtended> {
     if text.is_empty() || text.len() > TEXT_BYTES_MAX || !text.is_ascii() {
         return None;
     }
@@ -103,7 +103,7 @@ fn parse_exponent(digits: &[u8]) -> Option<i32> {
 }
 
 /// Writes a finite number without an exponent, rounded to [`PLACES`] decimal places, without trailing zeros.
-fn write(number: X87DoubleExtended, text: &mut String) {
+pub(crate) fn write(number: X87DoubleExtended, text: &mut String) {
     let bits = number.to_bits();
     let mantissa = bits as u64;
     let exponent = (bits >> 64) as i32 & 0x7FFF;

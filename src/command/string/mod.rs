@@ -8,7 +8,7 @@ pub mod bits;
 pub(crate) mod comparison;
 pub(crate) mod error;
 pub(crate) mod fields;
-mod float;
+pub(crate) mod float;
 pub(super) mod parse;
 pub(crate) mod subsequence;
 pub(crate) mod versions;

@@ -102,7 +102,7 @@ pub fn push_head(out: &mut Vec<u8>, version: RespVersion, length: usize) {
 pub fn double(out: &mut Vec<u8>, version: RespVersion, digits: &[u8]) {
     match version {
         RespVersion::Two => bulk(out, digits),
-        RespVersion::Three => out.extend_from_slice(&[b",", digits, END].concat()),
+        RespVersion::Three => [b",", digits, END].iter().for_each(|part| out.extend_from_slice(part)),
     }
 }
 
