@@ -13,7 +13,7 @@ use crate::store::entry::Entry;
 use crate::store::memory::{Exchange, OutOfMemory};
 use crate::store::table::Shard;
 use crate::store::{Store, is_long};
-use crate::types::{Version, WallTime};
+use crate::types::{ValueType, Version, WallTime};
 
 impl Store {
     /// Stores a value that is made from the present one, for a client; returns how many bytes were copied.
@@ -26,6 +26,11 @@ impl Store {
         expires_at: Option<WallTime>,
         value: NewValue<'_>,
     ) -> Result<usize, OutOfMemory> {
+        if entry.cell().is_none_or(Cell::is_dead) {
+            let mut whole = Vec::new();
+            value.apply_to(&mut whole);
+            return self.store(entry, key, version, (expires_at, ValueType::String), NewValue::Bytes(&whole));
+        }
         let (present, mut edits, mut bytes) =
             (entry.cell().map_or(&[][..], Cell::value), Edits::default(), Vec::new());
         let patch = if let NewValue::Patched(patch) = value {
