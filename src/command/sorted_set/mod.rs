@@ -2,7 +2,7 @@
 //!
 //! A sorted set is a [collection](crate::collection) with these sequences. These bytes are stored.
 //!
-//! - Sequence 0, ordered by key, has one entry for each member. Its key is the [score](score) followed by the member,
+//! - Sequence 0, ordered by key, has one entry for each member. Its key is the [`score`] followed by the member,
 //!   and its value is empty. The score -0 is 0 in the key; its entry has the value `-`.
 //! - Sequence 1, in any order, is the *index*. It is empty, or has one entry for each member, whose key is the member
 //!   and whose value is the score. A sorted set gets its index with its 129th member or with a member of more than 64
