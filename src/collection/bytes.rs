@@ -91,3 +91,11 @@ pub(super) fn partition(
     }
     Ok(range.start)
 }
+
+/// Reads one byte of each cache line. The processor then waits for all of them at once, where a binary search would
+/// wait for one after the other.
+#[inline]
+pub(super) fn prefetch(bytes: &[u8]) {
+    let lines = bytes.as_chunks::<64>().0.iter().map(|line| line[0]);
+    std::hint::black_box(lines.fold(bytes.last().copied().unwrap_or(0), |all, byte| all | byte));
+}

@@ -1,6 +1,6 @@
 //! Changes a collection in the form that it has, and decides when it takes the other form.
 //!
-//! Invariant: the draft holds a valid collection after each method. A collection becomes large as soon as it must, but
+//! Invariant: the draft can be read after each method. A collection becomes large as soon as it must, but
 //! is packed again only by [`Editor::finish`], and only at about half of that size.
 
 use std::ops::Range;

@@ -12,7 +12,7 @@
 use std::borrow::Cow;
 
 use super::heap;
-use crate::collection::bytes::{require, set_u32, u32_at, u64_at};
+use crate::collection::bytes::{prefetch, require, set_u32, u32_at, u64_at};
 use crate::collection::{Damaged, Order};
 use crate::patch::{Draft, View};
 
@@ -47,6 +47,13 @@ impl<'a> Branch<'a> {
         let len = u32_at(&counts, 0)?;
         require((1..=CHILDREN_MAX).contains(&len))?;
         Ok(Self { counts, rest, len })
+    }
+
+    /// Prepares a search of a branch that is probably not in the processor's cache.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        prefetch(&self.counts);
+        prefetch(&self.rest);
     }
 
     /// The number of entries below each child.

@@ -6,7 +6,7 @@
 use super::Writer;
 use super::branch::{self, CHILDREN_MAX, Child};
 use super::heap;
-use super::leaf::{LEAF_BYTES, Leaf, cost};
+use super::leaf::{Leaf, LeafCopy, cost};
 use super::record::{NewRecord, Record};
 use super::tree::{Path, Probe, Step};
 use crate::collection::Damaged;
@@ -155,7 +155,7 @@ impl Writer<'_, '_> {
     fn extend(
         &mut self,
         path: &Path,
-        full: &Leaf<[u8; LEAF_BYTES]>,
+        full: &LeafCopy,
         edge: Edge,
         record: Record<'_>,
     ) -> Result<(), Damaged> {
@@ -175,12 +175,7 @@ impl Writer<'_, '_> {
     }
 
     /// Moves records of a full leaf to the neighbour with more room, if that gives both the `wanted_bytes`.
-    fn share(
-        &mut self,
-        path: &Path,
-        full: &Leaf<[u8; LEAF_BYTES]>,
-        wanted_bytes: usize,
-    ) -> Result<bool, Damaged> {
+    fn share(&mut self, path: &Path, full: &LeafCopy, wanted_bytes: usize) -> Result<bool, Damaged> {
         let Some(parent) = path.steps().last() else { return Ok(false) };
         let branch = self.tree().branch(parent.place())?;
         let room_of = |index: usize| match index < branch.len {
@@ -226,7 +221,7 @@ impl Writer<'_, '_> {
     }
 
     /// Moves the second half of a full leaf to a new one. Its parent has room.
-    fn split_leaf(&mut self, parent: Step, full: &Leaf<[u8; LEAF_BYTES]>) -> Result<(), Damaged> {
+    fn split_leaf(&mut self, parent: Step, full: &LeafCopy) -> Result<(), Damaged> {
         let old = self.tree().branch(parent.place())?.child(parent.index())?;
         let (mut cut, mut kept_bytes) = (0, 0);
         while cut == 0 || kept_bytes < full.used_bytes() / 2 {

@@ -48,7 +48,12 @@ const fn slot_offset(index: usize) -> usize {
 /// A leaf whose head is plausible.
 pub(super) struct Leaf<B>(pub(super) B);
 
-impl<'a> Leaf<Cow<'a, [u8]>> {
+pub(super) type LeafView<'a> = Leaf<Cow<'a, [u8]>>;
+
+/// A leaf that does not borrow the collection, and so can be read while another one is changed.
+pub(super) type LeafCopy = Leaf<[u8; LEAF_BYTES]>;
+
+impl<'a> LeafView<'a> {
     #[inline]
     pub(super) fn read(view: View<'a>, place: usize) -> Result<Self, Damaged> {
         Self(view.get(place..place + LEAF_BYTES).ok_or(Damaged)?).checked()
@@ -117,8 +122,7 @@ impl<B: AsRef<[u8]>> Leaf<B> {
         Ok(offset - usize::from(is_tagged(record))..offset + record.body.len())
     }
 
-    /// A copy, which does not borrow the collection.
-    pub(super) fn copy(&self) -> Leaf<[u8; LEAF_BYTES]> {
+    pub(super) fn copy(&self) -> LeafCopy {
         let mut bytes = [0; LEAF_BYTES];
         bytes.copy_from_slice(self.0.as_ref());
         Leaf(bytes)
@@ -197,7 +201,7 @@ impl<'d> Leaf<&'d mut [u8]> {
     pub(super) fn insert_from(
         &mut self,
         index: usize,
-        source: &Leaf<[u8; LEAF_BYTES]>,
+        source: &LeafCopy,
         indexes: Range<usize>,
     ) -> Result<(), Damaged> {
         indexes.zip(index..).try_for_each(|(from, to)| self.insert(to, source.record(from)?))

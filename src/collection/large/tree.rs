@@ -8,12 +8,15 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::branch::Branch;
-use super::leaf::Leaf;
+use super::leaf::{Leaf, LeafView};
 use super::record::{Record, lead_of};
-use crate::collection::bytes::{part, partition, require};
+use crate::collection::bytes::{part, partition, prefetch, require};
 use crate::collection::head::{HEIGHT_MAX, Root};
 use crate::collection::{Damaged, Entry};
 use crate::patch::View;
+
+/// In a collection of up to this length, the lowest branches stay in the processor's cache while it is in use.
+const CACHED_BYTES_MAX: usize = 4 << 20;
 
 /// A branch on a path.
 #[derive(Clone, Copy, Default)]
@@ -75,7 +78,7 @@ pub(super) struct Probe<'k> {
 
 /// A leaf with the position of its first entry.
 pub(in crate::collection) struct Run<'a> {
-    leaf: Leaf<Cow<'a, [u8]>>,
+    leaf: LeafView<'a>,
     first: usize,
 }
 
@@ -96,6 +99,24 @@ impl<'a> Tree<'a> {
         Branch::read(self.view, self.root.order, place)
     }
 
+    /// Reads a branch for a search. Its children have this height.
+    #[inline]
+    fn fetch_branch(&self, place: usize, height: u8) -> Result<Branch<'a>, Damaged> {
+        let branch = self.branch(place)?;
+        if height == 0 && self.view.len() > CACHED_BYTES_MAX {
+            branch.prefetch();
+        }
+        Ok(branch)
+    }
+
+    /// Reads a leaf for a search.
+    #[inline]
+    fn fetch_leaf(&self, place: usize) -> Result<LeafView<'a>, Damaged> {
+        let leaf = Leaf::read(self.view, place)?;
+        prefetch(&leaf.0);
+        Ok(leaf)
+    }
+
     #[inline]
     pub(super) fn probe<'k>(&self, key: &'k [u8]) -> Probe<'k> {
         Probe { lead: lead_of(self.root.order, key), key }
@@ -106,8 +127,8 @@ impl<'a> Tree<'a> {
     pub(super) fn seek(&self, position: usize) -> Result<Path, Damaged> {
         let mut path = Path { leaf: self.root.place as usize, index: position, ..Path::default() };
         let mut entries = self.len();
-        for _ in 0..self.root.height {
-            let branch = self.branch(path.leaf)?;
+        for height in (0..self.root.height).rev() {
+            let branch = self.fetch_branch(path.leaf, height)?;
             let index;
             (index, path.index, entries) = child_at(&branch, path.index, entries).ok_or(Damaged)?;
             path.descend(&branch, index)?;
@@ -118,10 +139,10 @@ impl<'a> Tree<'a> {
     /// The path to the first entry that is not below the probe, or to the end of the leaf before that entry. Also
     /// returns the leaf, and whether the entry has the key of the probe. The tree must have entries.
     #[inline]
-    pub(super) fn search(&self, probe: Probe<'_>) -> Result<(Path, Leaf<Cow<'a, [u8]>>, bool), Damaged> {
+    pub(super) fn search(&self, probe: Probe<'_>) -> Result<(Path, LeafView<'a>, bool), Damaged> {
         let mut path = Path { leaf: self.root.place as usize, ..Path::default() };
         for height in (0..self.root.height).rev() {
-            let branch = self.branch(path.leaf)?;
+            let branch = self.fetch_branch(path.leaf, height)?;
             let leads = branch.leads();
             let mut index = leads.partition_point(|lead| u64::from_le_bytes(*lead) <= probe.lead);
             if index > 0 && u64::from_le_bytes(leads[index - 1]) == probe.lead {
@@ -129,7 +150,7 @@ impl<'a> Tree<'a> {
             }
             path.descend(&branch, index)?;
         }
-        let (leaf, mut is_found) = (Leaf::read(self.view, path.leaf)?, false);
+        let (leaf, mut is_found) = (self.fetch_leaf(path.leaf)?, false);
         path.index = partition(0..leaf.len(), |index| {
             let ordering = self.compare(leaf.record(index)?, probe)?;
             is_found |= ordering.is_eq();
@@ -188,9 +209,16 @@ impl<'a> Tree<'a> {
     }
 
     #[inline]
-    pub(super) fn entry(&self, leaf: &Leaf<Cow<'a, [u8]>>, index: usize) -> Result<Entry<'a>, Damaged> {
+    pub(super) fn entry(&self, leaf: &LeafView<'a>, index: usize) -> Result<Entry<'a>, Damaged> {
         let (record, offset) = leaf.locate(index)?;
         let parts = record.parts(self.root.order)?;
+        if let (Cow::Borrowed(bytes), false) = (&leaf.0, record.is_stub) {
+            let body = &bytes[offset..offset + record.body.len()];
+            return Ok(Entry {
+                key: Cow::Borrowed(&body[parts.key]),
+                value: Cow::Borrowed(&body[parts.value]),
+            });
+        }
         let read = |range: Range<usize>, is_in_block: bool| match is_in_block {
             true => self.view.get(range).ok_or(Damaged),
             false => part(&leaf.0, offset + range.start..offset + range.end),
@@ -217,10 +245,7 @@ impl<'a> Tree<'a> {
 
     fn run(&self, position: usize) -> Result<Run<'a>, Damaged> {
         let path = self.seek(position)?;
-        Ok(Run {
-            leaf: Leaf::read(self.view, path.leaf)?,
-            first: position.checked_sub(path.index).ok_or(Damaged)?,
-        })
+        Ok(Run { leaf: self.fetch_leaf(path.leaf)?, first: position.checked_sub(path.index).ok_or(Damaged)? })
     }
 
     pub(in crate::collection) fn get(&self, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>, Damaged> {
