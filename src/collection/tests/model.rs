@@ -7,6 +7,7 @@ use super::*;
 type Pair = (Vec<u8>, Vec<u8>);
 
 /// Makes random changes of one kind of collection, and the same ones of a model.
+#[derive(Clone)]
 pub(super) struct Model {
     pub(super) random: Rng,
     pub(super) orders: [Order; SEQUENCES],
