@@ -40,7 +40,15 @@ pub(crate) fn inputs() -> Vec<(&'static str, Vec<Vec<u8>>)> {
         ("glob_pattern", patterns()),
         ("numbers", numbers()),
         ("rdb", crate::decoders::rdb::FILES.map(<[u8]>::to_vec).into()),
+        ("collection", collections()),
     ]
+}
+
+/// A few changes of each large sample, and of a packed collection.
+fn collections() -> Vec<Vec<u8>> {
+    let packed = b"\x01\x21\x02\x00\x01\x00\x04nameAdaflagjob\x0e\x80\x12\x00\x15\x00";
+    let changes = [2, 3, 4, 5, 108, 109, 126, 127];
+    vec![[&[0], &changes[..]].concat(), [&[1], &changes[..]].concat(), [&[7], &changes[..], packed].concat()]
 }
 
 /// Messages of 8, 100 and 1000 bytes in parts, together and each cut short.

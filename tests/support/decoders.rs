@@ -2,6 +2,8 @@
 //!
 //! Invariant: none panics but to report a fault, and none takes time that is not about proportional to its input.
 
+mod collection;
+
 use annulus::backup::{Found, RdbReader};
 use annulus::cluster::membership::{Input, Membership};
 use annulus::command::{glob, string};
@@ -35,7 +37,7 @@ use foca::Codec;
 pub type Property = (&'static str, fn(&[u8]));
 
 /// Every decoder of bytes from outside.
-pub const PROPERTIES: [Property; 12] = [
+pub const PROPERTIES: [Property; 13] = [
     ("resp_request", resp_request),
     ("native_request", native_request),
     ("native_response", native_response),
@@ -48,6 +50,7 @@ pub const PROPERTIES: [Property; 12] = [
     ("glob_pattern", glob_pattern),
     ("numbers", numbers),
     ("rdb", rdb),
+    ("collection", collection::collection),
 ];
 
 /// Small enough that a fuzzer finds what is beyond them.
