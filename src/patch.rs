@@ -112,25 +112,49 @@ fn encode<'o, 'p>(
     put_number(0, out);
     for (offset, part) in parts {
         let before = base.get(offset..).unwrap_or_default();
-        let differs = |word: usize| {
-            let (start, end) = (word * WORD_BYTES, part.len().min((word + 1) * WORD_BYTES));
-            match before.get(start..end) {
-                Some(before) => *before != part[start..end],
-                None => start < before.len() || part[start..end].iter().any(|byte| *byte != 0),
+        let mut end = 0;
+        loop {
+            let start = end_of_words(part, before, end + equal_blocks_bytes(part, before, end), false);
+            if start == part.len() {
+                break;
             }
-        };
-        let (words, mut next) = (part.len().div_ceil(WORD_BYTES), 0);
-        while let Some(first) = (next..words).find(|word| differs(*word)) {
-            next = (first + 1..words).find(|word| !differs(*word)).unwrap_or(words);
-            let range = first * WORD_BYTES..part.len().min(next * WORD_BYTES);
-            put_number(offset + range.start, out);
-            put_number(range.len(), out);
-            out.extend_from_slice(&part[range]);
+            end = end_of_words(part, before, start, true);
+            put_number(offset + start, out);
+            put_number(end - start, out);
+            out.extend_from_slice(&part[start..end]);
         }
     }
     let checksum = Patch(out).checksum(base);
     out[4..HEAD_BYTES].copy_from_slice(&checksum);
     Patch(out)
+}
+
+/// How many bytes from `start` on are equal, in whole blocks. Most of a part is, and blocks are compared fastest.
+fn equal_blocks_bytes(part: &[u8], before: &[u8], start: usize) -> usize {
+    // The compiler compares so many bytes without a call.
+    const BLOCK_BYTES: usize = 2 * WORD_BYTES;
+    let [new, old] =
+        [part, before].map(|bytes| bytes.get(start..).unwrap_or_default().as_chunks::<BLOCK_BYTES>().0);
+    BLOCK_BYTES * new.iter().zip(old).take_while(|(new, old)| new == old).count()
+}
+
+/// The end of the words from `start` on that all differ from the bytes `before`, or that all do not.
+#[inline]
+fn end_of_words(part: &[u8], before: &[u8], mut start: usize, differ: bool) -> usize {
+    while start < part.len() {
+        let (new, old) = (&part[start..], before.get(start..).unwrap_or_default());
+        let differs = match (new.first_chunk::<WORD_BYTES>(), old.first_chunk::<WORD_BYTES>()) {
+            (Some(new), Some(old)) => new != old,
+            (Some(new), None) => !old.is_empty() || *new != [0; WORD_BYTES],
+            (None, _) if old.is_empty() => new.iter().any(|byte| *byte != 0),
+            (None, _) => !old.starts_with(new),
+        };
+        if differs != differ {
+            return start;
+        }
+        start += WORD_BYTES;
+    }
+    part.len()
 }
 
 /// Parts are compared with the base in steps of so many bytes. A shorter gap would hardly pay for the head of a range.

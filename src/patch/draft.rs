@@ -75,6 +75,17 @@ impl Edits {
         encode(base, self.value_bytes(), parts.chain([(self.kept_bytes, &self.tail[..])]), out)
     }
 
+    /// Frees the bytes of parts that later ones have replaced. A script could otherwise pile them up without a bound.
+    #[cold]
+    fn drop_replaced_parts(&mut self) {
+        let mut buffer = Vec::new();
+        for place in self.parts.values_mut() {
+            buffer.extend_from_slice(&self.buffer[place.clone()]);
+            *place = buffer.len() - place.len()..buffer.len();
+        }
+        self.buffer = buffer;
+    }
+
     /// The parts that overlap a range, the last one first.
     fn overlapping(&self, range: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>)> {
         let before = self.parts.range(..range.end).rev().map(|(offset, place)| (*offset, place.clone()));
@@ -124,17 +135,27 @@ impl<'a> View<'a> {
     #[inline]
     #[must_use]
     pub fn get(self, range: Range<usize>) -> Option<Cow<'a, [u8]>> {
-        let Some(edits) = self.edits else { return self.base.get(range).map(Cow::Borrowed) };
+        match self.edits {
+            Some(edits) if !edits.parts.is_empty() || range.end > edits.kept_bytes => {
+                self.get_edited(edits, range)
+            }
+            _ => self.base.get(range).map(Cow::Borrowed),
+        }
+    }
+
+    fn get_edited(self, edits: &'a Edits, range: Range<usize>) -> Option<Cow<'a, [u8]>> {
         if range.start > range.end || range.end > edits.value_bytes() {
             return None;
         }
         let within = |offset: usize, part: &'a [u8]| {
             part.get(range.start.checked_sub(offset)?..range.end - offset).map(Cow::Borrowed)
         };
-        let found = match edits.overlapping(range.clone()).next() {
-            _ if range.end > edits.kept_bytes => within(edits.kept_bytes, &edits.tail),
-            Some((offset, place)) => within(offset, &edits.buffer[place]),
-            None => return self.base.get(range).map(Cow::Borrowed),
+        let found = if range.end > edits.kept_bytes {
+            within(edits.kept_bytes, &edits.tail)
+        } else if let Some((offset, place)) = edits.overlapping(range.clone()).next() {
+            within(offset, &edits.buffer[place])
+        } else {
+            return self.base.get(range).map(Cow::Borrowed);
         };
         found.or_else(|| self.assemble(edits, range).map(Cow::Owned))
     }
@@ -226,6 +247,9 @@ impl<'a> Draft<'a> {
 
     /// Makes `range` one part, and cuts the parts that overlap it. Returns its offset and its place.
     fn join(&mut self, range: Range<usize>) -> Option<(usize, Range<usize>)> {
+        if self.edits.buffer.len() > 2 * self.edits.kept_bytes {
+            self.edits.drop_replaced_parts();
+        }
         let bytes = self.view().get(range.clone())?.into_owned();
         let overlapping: Vec<_> = self.edits.overlapping(range.clone()).collect();
         let Edits { parts, buffer, .. } = self.edits;
@@ -344,6 +368,16 @@ mod tests {
             patch.apply(&mut patched);
             assert_eq!(patched, model, "seed {seed}");
         }
+    }
+
+    #[test]
+    fn overlapping_changes_hold_a_bounded_number_of_bytes() {
+        let (base, mut edits) = ([0; 1000], Edits::default());
+        edits.reset(base.len());
+        let mut draft = Draft::new(&base, &mut edits);
+        (0..=255).for_each(|round| draft.write(usize::from(round % 2) * 400, &[round; 600]));
+        assert_eq!(*draft.view().whole(), [&[254; 400][..], &[255; 600]].concat());
+        assert!(edits.held_bytes() <= 3 * base.len());
     }
 
     #[test]
