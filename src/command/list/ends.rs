@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::{ELEMENTS, length};
+use super::{STORED, element, insert, length};
 use crate::collection::{Collection, Editor};
 use crate::command::CommandError;
 use crate::command::collections::arguments::{MultiPop, at_least, timeout};
@@ -40,19 +40,19 @@ impl End {
 
     fn push(self, list: &mut Editor<'_>, element: &[u8]) -> Result<(), CommandError> {
         let position = self.positions(list.read(), 0).start;
-        Ok(list.insert_at(ELEMENTS, position, element)?)
+        Ok(insert(list, position, element)?)
     }
 
     /// Replies with the element at this end of a list that has one, and returns its length.
     fn reply(self, list: Collection<'_>, out: &mut Replies<'_>) -> Result<usize, CommandError> {
-        let element = list.at(ELEMENTS, self.positions(list, 1).start)?.ok_or(CommandError::Damaged)?.value;
-        out.text(&element);
-        out.check_length().map(|()| element.len())
+        let stored = list.at(STORED, self.positions(list, 1).start)?.ok_or(CommandError::Damaged)?.value;
+        let element_bytes = element::reply(&stored, out)?;
+        out.check_length().map(|()| element_bytes)
     }
 
     fn remove(self, list: &mut Editor<'_>, count: usize) -> Result<(), CommandError> {
         let positions = self.positions(list.read(), count);
-        Ok(list.remove_range(ELEMENTS, positions)?)
+        Ok(list.remove_range(STORED, positions)?)
     }
 
     /// Pops from a list that has elements. The reply is one element, or with a `count` an array.
@@ -68,9 +68,9 @@ impl End {
         };
         let positions = self.positions(list.read(), count);
         out.array(positions.len());
-        let mut elements = list.read().range(ELEMENTS, positions);
-        while let Some(element) = if self == Self::Left { elements.next() } else { elements.next_back() } {
-            out.text(element?.value);
+        let mut elements = list.read().range(STORED, positions);
+        while let Some(stored) = if self == Self::Left { elements.next() } else { elements.next_back() } {
+            element::reply(&stored?.value, out)?;
             out.check_length()?;
         }
         drop(elements);

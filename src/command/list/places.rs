@@ -2,7 +2,8 @@
 //!
 //! Invariant: an element is found without passing the ones before it.
 
-use super::{ELEMENTS, length};
+use super::element::{self, Room};
+use super::{STORED, length};
 use crate::collection::Collection;
 use crate::command::CommandError;
 use crate::command::collections::arguments::positions;
@@ -25,8 +26,10 @@ pub(crate) fn lindex(call: &mut Call<'_>) -> Result<(), CommandError> {
     let list = call.keys.read(&call.arguments[1], List)?;
     // Valkey does not look at the index if the key is absent.
     let position = if list.is_empty() { None } else { position(list, &call.arguments[2])? };
-    let element = position.map_or(Ok(None), |position| list.at(ELEMENTS, position))?;
-    call.out.optional(element.map(|element| element.value));
+    match position.map_or(Ok(None), |position| list.at(STORED, position))? {
+        Some(stored) => element::reply(&stored.value, &mut call.out).map(drop)?,
+        None => call.out.nil(),
+    }
     Ok(())
 }
 
@@ -37,7 +40,7 @@ pub(crate) fn lset(call: &mut Call<'_>) -> Result<(), CommandError> {
         }
         let position = position(list.read(), &call.arguments[2])?;
         let position = position.ok_or_else(|| refusal("ERR index out of range"))?;
-        Ok(list.set_at(ELEMENTS, position, &call.arguments[3])?)
+        Ok(list.set_at(STORED, position, &element::encode(&call.arguments[3], &mut Room::default()))?)
     })?;
     call.out.ok();
     Ok(())
@@ -48,8 +51,8 @@ pub(crate) fn lrange(call: &mut Call<'_>) -> Result<(), CommandError> {
     let list = call.keys.read(&call.arguments[1], List)?;
     let positions = positions(start, stop, length(list));
     call.out.array(positions.len());
-    for element in list.range(ELEMENTS, positions) {
-        call.out.text(element?.value);
+    for stored in list.range(STORED, positions) {
+        element::reply(&stored?.value, &mut call.out)?;
         call.out.check_length()?;
     }
     Ok(())
@@ -60,8 +63,8 @@ pub(crate) fn ltrim(call: &mut Call<'_>) -> Result<(), CommandError> {
     call.keys.edit(&call.arguments[1], List, |list| {
         let length = length(list.read());
         let kept = positions(start, stop, length);
-        list.remove_range(ELEMENTS, kept.end..length)?;
-        Ok(list.remove_range(ELEMENTS, 0..kept.start)?)
+        list.remove_range(STORED, kept.end..length)?;
+        Ok(list.remove_range(STORED, 0..kept.start)?)
     })?;
     call.out.ok();
     Ok(())

@@ -4,7 +4,8 @@
 
 use std::ops::Range;
 
-use super::{ELEMENTS, length};
+use super::element::{Room, encode};
+use super::{STORED, insert, length};
 use crate::collection::{Collection, Damaged};
 use crate::command::CommandError;
 use crate::command::collections::arguments::at_least;
@@ -12,7 +13,7 @@ use crate::command::collections::{Call, refusal};
 use crate::command::parse::integer;
 use crate::types::ValueType::List;
 
-/// The positions at which `wanted` stands, among the first or the last `compared_max` elements.
+/// The positions at which the stored form `wanted` stands, among the first or the last `compared_max` elements.
 fn matches(
     list: Collection<'_>,
     wanted: &[u8],
@@ -20,7 +21,7 @@ fn matches(
     compared_max: usize,
 ) -> impl Iterator<Item = Result<usize, Damaged>> {
     let length = length(list);
-    let mut elements = list.all(ELEMENTS);
+    let mut elements = list.all(STORED);
     (0..length.min(compared_max)).filter_map(move |passed| {
         let (position, element) =
             if backwards { (length - 1 - passed, elements.next_back()) } else { (passed, elements.next()) };
@@ -51,10 +52,12 @@ pub(crate) fn linsert(call: &mut Call<'_>) -> Result<(), CommandError> {
     if !is_after && !call.arguments[2].eq_ignore_ascii_case(b"before") {
         return Err(CommandError::Syntax);
     }
+    let mut room = Room::default();
+    let wanted = encode(&call.arguments[3], &mut room);
     let reply = call.keys.edit(&call.arguments[1], List, |list| {
-        let pivot = matches(list.read(), &call.arguments[3], false, usize::MAX).next().transpose()?;
+        let pivot = matches(list.read(), &wanted, false, usize::MAX).next().transpose()?;
         let Some(pivot) = pivot else { return Ok(if list.read().is_empty() { 0 } else { -1 }) };
-        list.insert_at(ELEMENTS, pivot + usize::from(is_after), &call.arguments[4])?;
+        insert(list, pivot + usize::from(is_after), &call.arguments[4])?;
         Ok(length(list.read()) as i64)
     })?;
     call.out.integer(reply);
@@ -83,7 +86,9 @@ pub(crate) fn lpos(call: &mut Call<'_>) -> Result<(), CommandError> {
         }
     }
     let list = call.keys.read(&call.arguments[1], List)?;
-    let mut found = matches(list, &call.arguments[2], backwards, bound(compared_max));
+    let mut room = Room::default();
+    let wanted = encode(&call.arguments[2], &mut room);
+    let mut found = matches(list, &wanted, backwards, bound(compared_max));
     found.by_ref().take(rank - 1).try_for_each(|skipped| skipped.map(drop))?;
     if let Some(count) = count {
         let found: Vec<usize> = found.take(bound(count)).collect::<Result<_, _>>()?;
@@ -99,10 +104,12 @@ pub(crate) fn lpos(call: &mut Call<'_>) -> Result<(), CommandError> {
 
 pub(crate) fn lrem(call: &mut Call<'_>) -> Result<(), CommandError> {
     let (count, backwards) = directed(&call.arguments[2])?;
+    let mut room = Room::default();
+    let wanted = encode(&call.arguments[3], &mut room);
     let removed = call.keys.edit(&call.arguments[1], List, |list| {
         // Neighbours are removed together.
         let mut runs: Vec<Range<usize>> = Vec::new();
-        for position in matches(list.read(), &call.arguments[3], backwards, usize::MAX).take(bound(count)) {
+        for position in matches(list.read(), &wanted, backwards, usize::MAX).take(bound(count)) {
             let position = position?;
             match runs.last_mut() {
                 Some(run) if run.end == position => run.end += 1,
@@ -114,7 +121,7 @@ pub(crate) fn lrem(call: &mut Call<'_>) -> Result<(), CommandError> {
         if !backwards {
             runs.reverse();
         }
-        runs.iter().try_for_each(|run| list.remove_range(ELEMENTS, run.clone()))?;
+        runs.iter().try_for_each(|run| list.remove_range(STORED, run.clone()))?;
         Ok(runs.iter().map(Range::len).sum())
     })?;
     call.out.count(removed);

@@ -84,6 +84,24 @@ fn a_move_changes_both_lists_or_neither() {
 }
 
 #[test]
+fn numbers_are_elements_like_any_other() {
+    let node = node(|_| {});
+    converse(
+        &mut Client::connect(node.address()),
+        &[
+            ("RPUSH l 70000 070000 x", ":3"),
+            ("LINSERT l BEFORE 70000 1234", ":4"),
+            ("LSET l 3 1234", "+OK"),
+            ("LPOS l 1234 COUNT 0", "[:0, :3]"),
+            ("LREM l 1 1234", ":1"),
+            ("LMOVE l l LEFT RIGHT", r#""70000""#),
+            ("LINDEX l 1", r#""1234""#),
+            ("LRANGE l 0 -1", r#"["070000", "1234", "70000"]"#),
+        ],
+    );
+}
+
+#[test]
 fn a_list_of_thousands_of_elements_keeps_its_order() {
     let node = node(|_| {});
     let mut client = Client::connect(node.address());
