@@ -8,8 +8,8 @@ use std::time::Duration;
 use rustc_apfloat::ieee::X87DoubleExtended;
 use rustc_apfloat::{Float, Round};
 
-use crate::command::CommandError;
 use crate::command::collections::refusal;
+use crate::command::error::CommandError;
 use crate::command::string::{float, parse_integer};
 use crate::protocol::resp::request::Arguments;
 use crate::types::WallTime;

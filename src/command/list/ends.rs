@@ -6,11 +6,12 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::{STORED, element, insert, length};
+use super::element;
+use super::layout::{STORED, insert, length};
 use crate::collection::{Collection, Editor};
-use crate::command::CommandError;
 use crate::command::collections::arguments::{MultiPop, at_least, timeout};
 use crate::command::collections::{Blocked, Call, Replies, name_of};
+use crate::command::error::CommandError;
 use crate::protocol::resp::reply::END;
 use crate::types::ValueType::List;
 

@@ -1,41 +1,17 @@
 //! Commands about lists.
 //!
-//! A list is a collection whose sequence 0 is ordered by position. The value of an entry is the stored form of an
-//! element (`element.rs`), and the left end is position 0. Sequence 1 is empty.
-//!
-//! Invariant: a list has at least one element, so a collection without entries stands for an absent key.
+//! Invariant: only this folder knows how elements are stored, which `layout.rs` describes.
 
 mod element;
 mod ends;
+mod layout;
 mod places;
 mod search;
-
-use crate::collection::{Collection, Damaged, Editor, Order, SEQUENCES, Sequence};
 
 pub(crate) use ends::{
     blmove, blmpop, blpop, brpop, brpoplpush, lmove, lmpop, lpop, lpush, lpushx, rpop, rpoplpush, rpush,
     rpushx,
 };
+pub(crate) use layout::{ORDERS, encoding, insert, length};
 pub(crate) use places::{lindex, llen, lrange, lset, ltrim};
 pub(crate) use search::{linsert, lpos, lrem};
-
-/// The order of each sequence of a list.
-pub(crate) const ORDERS: [Order; SEQUENCES] = [Order::Position; SEQUENCES];
-
-/// The elements in their stored forms.
-const STORED: Sequence = Sequence { number: 0, order: ORDERS[0] };
-
-/// The name of its form for OBJECT ENCODING.
-pub(crate) fn encoding(collection: Collection<'_>) -> &'static str {
-    if collection.is_packed() { "listpack" } else { "quicklist" }
-}
-
-/// Inserts an element before the one at `position`, or at the end.
-pub(crate) fn insert(list: &mut Editor<'_>, position: usize, element: &[u8]) -> Result<(), Damaged> {
-    list.insert_at(STORED, position, &element::encode(element, &mut element::Room::default()))
-}
-
-/// Number of elements.
-pub(crate) fn length(collection: Collection<'_>) -> usize {
-    collection.len(STORED)
-}

@@ -3,11 +3,11 @@
 //! Invariant: an element is found without passing the ones before it.
 
 use super::element::{self, Room};
-use super::{STORED, length};
+use super::layout::{STORED, length};
 use crate::collection::Collection;
-use crate::command::CommandError;
 use crate::command::collections::arguments::positions;
 use crate::command::collections::{Call, refusal};
+use crate::command::error::CommandError;
 use crate::command::parse::integer;
 use crate::types::ValueType::List;
 

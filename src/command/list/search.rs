@@ -5,11 +5,11 @@
 use std::ops::Range;
 
 use super::element::{Room, encode};
-use super::{STORED, insert, length};
+use super::layout::{STORED, insert, length};
 use crate::collection::{Collection, Damaged};
-use crate::command::CommandError;
 use crate::command::collections::arguments::at_least;
 use crate::command::collections::{Call, refusal};
+use crate::command::error::CommandError;
 use crate::command::parse::integer;
 use crate::types::ValueType::List;
 

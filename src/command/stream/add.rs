@@ -3,10 +3,11 @@
 //! Invariant: ids only rise, also if the clock goes back or another node evaluates the next command.
 
 use super::entries::{self, Stream, Totals};
+use super::id::Id;
+use super::layout::length;
 use super::trim::Trim;
-use super::{Id, length};
-use crate::command::CommandError;
 use crate::command::collections::{Call, refusal};
+use crate::command::error::CommandError;
 use crate::command::parse::integer;
 use crate::protocol::resp::request::Arguments;
 use crate::types::{ValueType, WallTime};

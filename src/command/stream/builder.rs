@@ -3,12 +3,12 @@
 //! Invariant: parts that would break an invariant of streams are refused. After an error the editor's draft must be
 //! dropped.
 
-use super::Id;
 use super::entries::{self, Stream, Totals};
 use super::groups::{Consumer, Group, Pending};
+use super::id::Id;
 use crate::collection::Editor;
-use crate::command::CommandError;
 use crate::command::collections::refusal;
+use crate::command::error::CommandError;
 use crate::types::WallTime;
 
 /// A stream that is being made.

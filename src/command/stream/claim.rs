@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use super::Id;
 use super::entries::{self, Stream};
 use super::errors::{claim_option, no_key_or_group};
 use super::groups::{Consumer, Group, Pending};
+use super::id::Id;
 use crate::collection::{Collection, Damaged, Editor};
-use crate::command::CommandError;
 use crate::command::collections::{Call, Replies, refusal};
+use crate::command::error::CommandError;
 use crate::command::string::parse_integer;
 use crate::protocol::resp::request::Arguments;
 use crate::types::{ValueType, WallTime};

@@ -6,11 +6,13 @@
 use std::borrow::Cow;
 use std::ops::{Range, RangeInclusive};
 
+use super::fields;
+use super::id::Id;
+use super::layout::{ENTRIES, FIELD_NAMES, HEAD, LEDGER, length};
 use super::record::{Reader, Record};
-use super::{ENTRIES, FIELD_NAMES, HEAD, Id, LEDGER, fields, length};
 use crate::collection::{Collection, Damaged, Editor};
-use crate::command::CommandError;
 use crate::command::collections::Replies;
+use crate::command::error::CommandError;
 
 /// What a stream remembers of entries that it may no longer have.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -4,9 +4,8 @@
 
 use std::borrow::Cow;
 
-use crate::command::CommandError;
 use crate::command::collections::{name_of, refusal};
-use crate::command::error::quoted;
+use crate::command::error::{CommandError, quoted};
 use crate::config::work::{QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX};
 
 fn quotation(word: &[u8]) -> Cow<'_, str> {

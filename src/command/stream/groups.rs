@@ -7,8 +7,9 @@ use std::borrow::Cow;
 use std::ops::{Range, RangeInclusive};
 
 use super::entries::Stream;
+use super::id::Id;
+use super::layout::{GROUP, LEDGER, OF_GROUP};
 use super::record::{Reader, Record};
-use super::{GROUP, Id, LEDGER, OF_GROUP};
 use crate::collection::{Collection, Damaged, Editor};
 use crate::types::WallTime;
 

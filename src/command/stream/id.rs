@@ -6,9 +6,8 @@ use std::ops::RangeInclusive;
 
 use super::record::{Reader, Record};
 use crate::collection::Damaged;
-use crate::command::CommandError;
 use crate::command::collections::{Replies, refusal};
-use crate::command::error::quoted;
+use crate::command::error::{CommandError, quoted};
 use crate::command::string::parse_integer;
 use crate::protocol::resp::request::Arguments;
 

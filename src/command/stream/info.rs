@@ -3,15 +3,15 @@
 //! Invariant: the replies have Valkey's fields in its order. There is no radix tree here, so the two figures about it
 //! are estimates from the number of entries.
 
-use super::Id;
 use super::entries::{self, Stream};
 use super::errors::{no_group, subcommand_syntax};
 use super::groups::Group;
+use super::id::Id;
 use super::progress::Extent;
 use super::trim::STEP_ENTRIES_MAX;
 use crate::collection::Collection;
-use crate::command::CommandError;
 use crate::command::collections::{Call, Replies};
+use crate::command::error::CommandError;
 use crate::command::parse::integer;
 use crate::command::subcommand::Subcommands;
 use crate::protocol::resp::reply;

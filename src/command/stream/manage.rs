@@ -2,13 +2,13 @@
 //!
 //! Invariant: only CREATE with MKSTREAM creates a stream, and only if it succeeds.
 
-use super::Id;
 use super::entries::Stream;
 use super::errors::{no_group, subcommand_syntax};
 use super::groups::Group;
+use super::id::Id;
 use crate::collection::{Collection, Editor};
-use crate::command::CommandError;
 use crate::command::collections::{Call, refusal};
+use crate::command::error::CommandError;
 use crate::command::parse::integer;
 use crate::command::subcommand::Subcommands;
 use crate::protocol::resp::reply;

@@ -1,22 +1,6 @@
 //! Commands about streams and their consumer groups.
 //!
-//! A stream is a collection whose sequences are both ordered by key. Keys and values consist of numbers, whose
-//! encoding keeps their order (`record.rs`), and may end with a name. An id is two numbers.
-//!
-//! Sequence 0 has the entries: the key is the id, and the value has the fields (`fields.rs`). Sequence 1 is the ledger:
-//!
-//! | key | value |
-//! |---|---|
-//! | 0 | the head: a bound of the last id, the highest deleted id, and three counts (`entries.rs`) |
-//! | 1 | the table of field names, unless it is empty |
-//! | 2, name | a group: its number `g`, its last delivered id, and its count of read entries plus 1, or 0 if unknown |
-//! | 3, `g`, 0, name | a consumer: its number `c`, when it was seen, and when it was active plus 1, or 0 if never |
-//! | 3, `g`, 1, `c` | the name of the consumer |
-//! | 3, `g`, 2, id | a pending entry: `c`, the time of its last delivery, and the number of its deliveries |
-//! | 3, `g`, 3, `c`, id | nothing: the key lists the pending entry under its consumer |
-//!
-//! Invariant: every stream has a head, so one without entries stays a key. Numbers of groups, consumers and pending
-//! entries are differences of ranks, and are not stored.
+//! Invariant: only this folder knows how a stream is stored, which `layout.rs` describes.
 
 mod add;
 mod builder;
@@ -27,6 +11,7 @@ mod fields;
 mod groups;
 mod id;
 mod info;
+mod layout;
 mod manage;
 mod pending;
 mod progress;
@@ -35,40 +20,17 @@ mod read;
 mod record;
 mod trim;
 
-use crate::collection::{Collection, Order, SEQUENCES, Sequence};
-
 pub(crate) use add::{xadd, xdel, xsetid, xtrim};
 pub(crate) use builder::Builder;
 pub(crate) use claim::{xautoclaim, xclaim};
 pub(crate) use entries::Totals;
 pub(crate) use id::Id;
 pub(crate) use info::xinfo;
+pub(crate) use layout::{ORDERS, encoding, length};
 pub(crate) use manage::xgroup;
 pub(crate) use pending::{xack, xpending};
 pub(crate) use range::{xlen, xrange, xrevrange};
 pub(crate) use read::{xread, xreadgroup};
-
-/// The order of each sequence of a stream.
-pub(crate) const ORDERS: [Order; SEQUENCES] = [Order::Key; SEQUENCES];
-
-const ENTRIES: Sequence = Sequence { number: 0, order: ORDERS[0] };
-const LEDGER: Sequence = Sequence { number: 1, order: ORDERS[1] };
-
-// The first numbers of the keys in the ledger.
-const HEAD: u8 = 0;
-const FIELD_NAMES: u8 = 1;
-const GROUP: u64 = 2;
-const OF_GROUP: u64 = 3;
-
-/// The name of its form for OBJECT ENCODING.
-pub(crate) fn encoding(_: Collection<'_>) -> &'static str {
-    "stream"
-}
-
-/// Number of entries.
-pub(crate) fn length(collection: Collection<'_>) -> usize {
-    collection.len(ENTRIES)
-}
 
 #[cfg(test)]
 mod tests;

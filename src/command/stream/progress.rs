@@ -4,7 +4,8 @@
 
 use super::entries::{self, Stream, Totals};
 use super::groups::Group;
-use super::{Id, length};
+use super::id::Id;
+use super::layout::length;
 use crate::collection::Damaged;
 
 /// What the progress of a group is measured against.

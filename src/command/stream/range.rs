@@ -3,9 +3,10 @@
 //! Invariant: only the entries of the reply are read.
 
 use super::entries::{self, Stream};
-use super::{Id, length};
-use crate::command::CommandError;
+use super::id::Id;
+use super::layout::length;
 use crate::command::collections::Call;
+use crate::command::error::CommandError;
 use crate::command::parse::integer;
 use crate::types::ValueType;
 

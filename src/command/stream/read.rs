@@ -6,15 +6,15 @@
 
 use std::time::Duration;
 
-use super::Id;
 use super::entries::{self, Stream};
 use super::errors::no_key_or_group;
 use super::groups::{Consumer, Group, Pending};
+use super::id::Id;
 use super::progress::Extent;
 use crate::collection::{Collection, Editor};
-use crate::command::CommandError;
 use crate::command::collections::arguments::timeout_of_ms;
 use crate::command::collections::{Blocked, Call, Replies, name_of, refusal};
+use crate::command::error::CommandError;
 use crate::command::parse::integer;
 use crate::command::string::parse_integer;
 use crate::protocol::resp::request::Arguments;

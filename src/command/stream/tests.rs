@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use super::layout::{ENTRIES, LEDGER};
 use super::*;
-use crate::collection::Editor;
-use crate::command::CommandError;
+use crate::collection::{Collection, Editor, Sequence};
 use crate::command::collections::{Blocked, Call, Change, CollectionCells, Keys, Replies, Run};
+use crate::command::error::CommandError;
 use crate::command::words::Words;
 use crate::patch::{Draft, Edits, View};
 use crate::protocol::resp::RespVersion;

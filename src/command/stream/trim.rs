@@ -4,10 +4,11 @@
 //! nothing. A step has about the size of the nodes in which Valkey stores entries, and which it removes as a whole.
 
 use super::entries::{self, Head};
-use super::{ENTRIES, Id, length};
+use super::id::Id;
+use super::layout::{ENTRIES, length};
 use crate::collection::{Collection, Damaged, Editor};
-use crate::command::CommandError;
 use crate::command::collections::refusal;
+use crate::command::error::CommandError;
 use crate::command::parse::integer;
 use crate::protocol::resp::request::Arguments;
 
