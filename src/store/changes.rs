@@ -1,0 +1,208 @@
+//! The feed of changes: the names of the keys that have changed, for clients that cache.
+//!
+//! Invariant: while the feed is followed, every change of a key in a database is added to it under the lock of the
+//! key's shard. A change that a read has not seen is therefore added after that read. A list that grows too long says
+//! that everything has changed.
+
+use std::cell::Cell as ThreadCell;
+use std::mem;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use crossbeam::utils::CachePadded;
+
+use crate::config::store::DOMAINS;
+use crate::config::tracking::{CHANGES_BYTES_MAX, NAME_BYTES};
+use crate::space::{Space, Spaces};
+use crate::store::Store;
+use crate::store::cell::{Cell, DeadCellKind};
+use crate::store::memory::own_domain;
+use crate::store::table::Table;
+use crate::types::Version;
+
+thread_local! {
+    /// The client whose command this thread runs, if that client wants to recognize its own changes.
+    static AUTHOR: ThreadCell<Option<u64>> = const { ThreadCell::new(None) };
+}
+
+/// A change of a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Change<'a> {
+    /// The name of the key, without its database.
+    pub name: &'a [u8],
+    /// The new version; `None` if the key is gone without one.
+    pub version: Option<Version>,
+    /// The id of the client that has made the change, if it is known.
+    pub author: Option<u64>,
+}
+
+/// A bounded list of changes.
+#[derive(Default, Debug)]
+pub struct Changes {
+    names: Vec<u8>,
+    /// The length of each name, with its version and author.
+    entries: Vec<(u32, Option<Version>, Option<u64>)>,
+    is_everything: bool,
+}
+
+impl Changes {
+    /// Adds a change.
+    pub fn push(&mut self, Change { name, version, author }: Change<'_>) {
+        if self.is_everything || self.names.len() + self.entries.len() * NAME_BYTES > CHANGES_BYTES_MAX {
+            return self.push_everything();
+        }
+        self.names.extend_from_slice(name);
+        self.entries.push((name.len() as u32, version, author));
+    }
+
+    /// Records that any key may have changed.
+    pub fn push_everything(&mut self) {
+        *self = Self { is_everything: true, ..Self::default() };
+    }
+
+    /// Adds the changes of another list.
+    pub fn append(&mut self, others: &Self) {
+        if others.is_everything {
+            self.push_everything();
+        }
+        others.iter().for_each(|change| self.push(change));
+    }
+
+    /// Whether any key may have changed; the list then names none.
+    #[must_use]
+    pub const fn is_everything(&self) -> bool {
+        self.is_everything
+    }
+
+    /// Whether nothing has changed.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.entries.is_empty() && !self.is_everything
+    }
+
+    /// The changes, in the order in which they were added.
+    pub fn iter(&self) -> impl Iterator<Item = Change<'_>> {
+        let mut rest = &self.names[..];
+        self.entries.iter().map(move |&(bytes, version, author)| {
+            let name;
+            (name, rest) = rest.split_at(bytes as usize);
+            Change { name, version, author }
+        })
+    }
+}
+
+/// The changes that were not taken yet.
+#[derive(Default)]
+pub(super) struct Feed {
+    domains: [CachePadded<Mutex<Changes>>; DOMAINS],
+    /// A bit for each domain that has changes.
+    filled: AtomicU32,
+    /// How often an empty domain has got a change.
+    fillings: AtomicU64,
+}
+
+const _: () = assert!(DOMAINS <= u32::BITS as usize);
+
+impl Table {
+    /// Feeds a cell that is stored. An expiry mark has the version of its value, so it is fed without one.
+    #[inline]
+    pub(super) fn feed_stored(&self, cell: &Cell) {
+        if self.journal.is_followed() {
+            let has_expired = cell.dead_kind().is_some_and(|kind| kind != DeadCellKind::Tombstone);
+            self.feed.add(cell.key(), (!has_expired).then(|| cell.version()), AUTHOR.get());
+        }
+    }
+
+    /// Feeds a cell that is removed.
+    #[inline]
+    pub(super) fn feed_removed(&self, cell: &Cell) {
+        if self.journal.is_followed() {
+            self.feed.add(cell.key(), None, AUTHOR.get());
+        }
+    }
+
+    /// Feeds a cell that has expired or is evicted, which no client has asked for.
+    #[inline]
+    pub(super) fn feed_lost(&self, cell: &Cell) {
+        if self.journal.is_followed() {
+            self.feed.add(cell.key(), None, None);
+        }
+    }
+
+    /// Feeds a flush of these spaces.
+    pub(super) fn feed_flush(&self, spaces: Spaces) {
+        if self.journal.is_followed() && !spaces.intersection(Spaces::DATABASES).is_empty() {
+            self.feed.fill(Changes::push_everything);
+        }
+    }
+}
+
+impl Feed {
+    #[inline(never)]
+    fn add(&self, key: &[u8], version: Option<Version>, author: Option<u64>) {
+        let (space, name) = Space::of(key);
+        if space.is_database() {
+            self.fill(|changes| changes.push(Change { name, version, author }));
+        }
+    }
+
+    fn fill(&self, add: impl FnOnce(&mut Changes)) {
+        let domain = own_domain();
+        let mut changes = self.domains[domain].lock().unwrap_or_else(PoisonError::into_inner);
+        if changes.is_empty() {
+            self.filled.fetch_or(1 << domain, Ordering::SeqCst);
+            self.fillings.fetch_add(1, Ordering::SeqCst);
+        }
+        add(&mut changes);
+    }
+}
+
+impl Store {
+    /// Switches the feed of changes on or off.
+    pub fn set_followed(&self, is_followed: bool) {
+        self.table.journal.set_followed(is_followed);
+    }
+
+    /// Whether the feed of changes is on.
+    #[must_use]
+    pub fn is_followed(&self) -> bool {
+        self.table.journal.is_followed()
+    }
+
+    /// Attributes the next changes of this thread to a client, or to none.
+    pub fn set_author(author: Option<u64>) {
+        AUTHOR.set(author);
+    }
+
+    /// A number that differs from the one before a call of [`take_changes`](Self::take_changes) if any change was added
+    /// that this call has missed.
+    #[must_use]
+    pub fn changes_mark(&self) -> u64 {
+        self.table.feed.fillings.load(Ordering::SeqCst)
+    }
+
+    /// Empties the feed, and passes its lists to `take`.
+    pub fn take_changes(&self, mut take: impl FnMut(&Changes)) {
+        let Feed { domains, filled, .. } = &self.table.feed;
+        let filled = filled.swap(0, Ordering::SeqCst);
+        for domain in (0..DOMAINS).filter(|domain| filled >> domain & 1 == 1) {
+            let changes = mem::take(&mut *domains[domain].lock().unwrap_or_else(PoisonError::into_inner));
+            take(&changes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_that_grows_too_long_says_that_everything_has_changed() {
+        let (mut changes, name) = (Changes::default(), &vec![b'k'; CHANGES_BYTES_MAX / 2][..]);
+        let added = [&b""[..], name, name].map(|name| Change { name, version: None, author: Some(1) });
+        added.into_iter().for_each(|change| changes.push(change));
+        assert!(changes.iter().eq(added) && !changes.is_everything());
+        changes.push(added[0]);
+        assert!(changes.is_everything() && changes.iter().count() == 0 && !changes.is_empty());
+    }
+}
