@@ -75,12 +75,20 @@ pub struct StreamMark {
     counts: u64,
 }
 
+/// What a stream tells of a name.
+#[derive(Debug)]
+enum Told {
+    Subscribers(Subscription, u32),
+    /// Whether the worker follows the changes of the keys that begin with it.
+    Follows(bool),
+}
+
 /// The sending end of a stream.
 #[derive(Debug)]
 pub struct StreamSender {
     id: StreamId,
-    /// Numbers of subscribers that were not sent yet, their memory, and how many were ever added.
-    counts: VecDeque<(Subscription, Bytes, u32)>,
+    /// Numbers of subscribers and prefixes that were not sent yet, their memory, and how many were ever added.
+    counts: VecDeque<(Bytes, Told)>,
     counts_bytes: usize,
     counts_total: u64,
     /// Messages that were not sent completely.
@@ -112,9 +120,24 @@ impl StreamSender {
 
     /// Queues the present number of subscribers to a channel or pattern.
     pub fn tell(&mut self, kind: Subscription, name: &Bytes, subscribers: u32) {
+        self.queue(name, Told::Subscribers(kind, subscribers));
+    }
+
+    /// Queues whether the worker follows the changes of keys with a prefix.
+    pub fn follow(&mut self, prefix: &Bytes, follows: bool) {
+        self.queue(prefix, Told::Follows(follows));
+    }
+
+    fn queue(&mut self, name: &Bytes, told: Told) {
         self.counts_bytes += SUBSCRIPTION_BYTES + name.len();
         self.counts_total += 1;
-        self.counts.push_back((kind, name.clone(), subscribers));
+        self.counts.push_back((name.clone(), told));
+    }
+
+    /// The number of the stream among those of its worker.
+    #[must_use]
+    pub const fn number(&self) -> u64 {
+        self.id.number
     }
 
     /// Whether so many numbers wait that the link must be closed; a new stream tells only the present ones.
@@ -158,9 +181,13 @@ impl StreamSender {
                 return;
             } else if self.sent_bytes == 0 {
                 encode_relayed(&Relayed::Open(self.id), out);
-            } else if let Some((kind, name, subscribers)) = self.counts.pop_front() {
+            } else if let Some((name, told)) = self.counts.pop_front() {
                 self.counts_bytes -= SUBSCRIPTION_BYTES + name.len();
-                encode_relayed(&Relayed::Count { kind, name: &name, subscribers }, out);
+                let relayed = match told {
+                    Told::Subscribers(kind, subscribers) => Relayed::Count { kind, name: &name, subscribers },
+                    Told::Follows(follows) => Relayed::Follow { prefix: &name, follows },
+                };
+                encode_relayed(&relayed, out);
             } else {
                 ends_message = self.write_part(out);
             }
@@ -194,6 +221,8 @@ pub enum Arrival<'a> {
     Opened,
     /// The sending worker has so many subscribers to a channel or pattern.
     Count(Subscription, &'a [u8], u32),
+    /// The sending worker follows the changes of keys with a prefix, or no longer does.
+    Follow(&'a [u8], bool),
     /// A message is complete.
     Message(Publication),
     /// Further parts of a message follow.
@@ -232,6 +261,10 @@ impl StreamReceiver {
             (Some(id), Relayed::Count { kind, name, subscribers }) => {
                 self.handled.counts += 1;
                 Some((id, Arrival::Count(kind, name, subscribers)))
+            }
+            (Some(id), Relayed::Follow { prefix, follows }) => {
+                self.handled.counts += 1;
+                Some((id, Arrival::Follow(prefix, follows)))
             }
             (Some(id), Relayed::Part { sharded, channel_bytes, total_bytes, part }) => {
                 let missing = (total_bytes as usize).checked_sub(self.parts.len() + part.len())?;

@@ -2,8 +2,11 @@
 //!
 //! Invariant: a worker sends its subscriptions and the messages of its publishers as one *stream* on its link to a
 //! node. A stream ends with its link, and the receiver then forgets its subscriptions.
+//! The stream also names the keys that the worker's clients may cache, and the receiver answers with their changes.
 
 use bytes::Bytes;
+
+use crate::types::Version;
 
 /// What a client subscribes to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -90,6 +93,22 @@ pub enum Relayed<'a> {
     },
     /// The answer of the receiver.
     Receipt(Receipt),
+    /// Whether the worker wants to be told of the changes of keys with a prefix. Since version 16, as are the next two.
+    Follow {
+        /// The first bytes of the keys' names.
+        prefix: &'a [u8],
+        /// Whether it wants that from now on.
+        follows: bool,
+    },
+    /// An answer of the receiver: its replica has changed a key that the worker follows.
+    Changed {
+        /// The name of the key, without its database.
+        name: &'a [u8],
+        /// The new version; `None` if the key is gone without one.
+        version: Option<Version>,
+    },
+    /// An answer of the receiver: any key may have changed.
+    AllChanged,
 }
 
 /// How much of a stream its receiver has handled.
@@ -97,7 +116,7 @@ pub enum Relayed<'a> {
 pub struct Receipt {
     /// The number of the stream.
     pub stream: u64,
-    /// The number of [`Relayed::Count`] frames.
+    /// The number of [`Relayed::Count`] and [`Relayed::Follow`] frames.
     pub counts: u64,
     /// The total length of all frames.
     pub bytes: u64,

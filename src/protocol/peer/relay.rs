@@ -1,10 +1,11 @@
-//! Encodes and decodes the frames of streams for subscribers. Since version 15.
+//! Encodes and decodes the frames of streams for subscribers, and for clients that cache. Since versions 15 and 16.
 //!
 //! Invariant: all of them have one kind, and belong to no operation. A decoded name or message is within its limit.
 
 use crate::config::channels::{NAME_BYTES_MAX, PATTERN_BYTES_MAX};
+use crate::config::tracking::PREFIX_BYTES_MAX;
 use crate::message::peer::{Receipt, Relayed, StreamId, Subscription};
-use crate::protocol::codec::{Malformed, Reader};
+use crate::protocol::codec::{Malformed, Reader, version_bytes};
 use crate::protocol::frame::{begin_frame, finish_frame};
 use crate::protocol::peer_head::{NO_OPERATION, kind, put_head};
 use crate::protocol::{Fault, Field, FrameLimits};
@@ -17,6 +18,11 @@ const PART: u8 = 4;
 const SHARDED_PART: u8 = 5;
 const RECEIPT: u8 = 6;
 const PAUSING_RECEIPT: u8 = 7;
+const FOLLOW: u8 = 8;
+const UNFOLLOW: u8 = 9;
+const CHANGED: u8 = 10;
+const GONE: u8 = 11;
+const ALL_CHANGED: u8 = 12;
 
 /// Appends a frame with `relayed` to `out`.
 pub fn encode_relayed(relayed: &Relayed<'_>, out: &mut Vec<u8>) {
@@ -44,6 +50,16 @@ pub fn encode_relayed(relayed: &Relayed<'_>, out: &mut Vec<u8>) {
             head(if pauses { PAUSING_RECEIPT } else { RECEIPT }, out);
             out.extend([stream, counts, bytes].into_iter().flat_map(u64::to_le_bytes));
         }
+        Relayed::Follow { prefix, follows } => {
+            head(if follows { FOLLOW } else { UNFOLLOW }, out);
+            out.extend_from_slice(prefix);
+        }
+        Relayed::Changed { name, version } => {
+            head(if version.is_some() { CHANGED } else { GONE }, out);
+            out.extend(version.into_iter().flat_map(version_bytes));
+            out.extend_from_slice(name);
+        }
+        Relayed::AllChanged => head(ALL_CHANGED, out),
     }
     finish_frame(start, 0, out);
 }
@@ -84,6 +100,15 @@ pub(super) fn decode<'a>(
             let pauses = detail == PAUSING_RECEIPT;
             reader.end().map(|()| Relayed::Receipt(Receipt { stream, counts, bytes, pauses }))
         }
+        FOLLOW | UNFOLLOW => match reader.rest() {
+            prefix if prefix.len() > PREFIX_BYTES_MAX => Err(Malformed::new(Field::Key, Fault::TooLarge)),
+            prefix => Ok(Relayed::Follow { prefix, follows: detail == FOLLOW }),
+        },
+        CHANGED | GONE => {
+            let version = (detail == CHANGED).then(|| reader.version(field)).transpose()?;
+            Ok(Relayed::Changed { name: reader.rest(), version })
+        }
+        ALL_CHANGED => reader.end().map(|()| Relayed::AllChanged),
         _ => Err(Malformed::new(Field::Opcode, Fault::Undefined)),
     }
 }
@@ -93,6 +118,7 @@ mod tests {
     use super::*;
     use crate::protocol::frame::Frame;
     use crate::protocol::peer::{PeerMessage, decode_peer};
+    use crate::types::{Stamp, Version, WriterId};
 
     fn decoded(frame: &[u8]) -> Option<PeerMessage<'_>> {
         decode_peer(Frame::of_body(&frame[4..])?, &FrameLimits::default()).ok()
@@ -122,6 +148,18 @@ mod tests {
                 7,
                 [number(1), number(2), number(3)].concat(),
             ),
+            (Relayed::Follow { prefix: b"p", follows: true }, 8, b"p".to_vec()),
+            (Relayed::Follow { prefix: b"", follows: false }, 9, Vec::new()),
+            (
+                Relayed::Changed {
+                    name: b"k",
+                    version: Some(Version { stamp: Stamp(4), writer: WriterId(5) }),
+                },
+                10,
+                [&number(4)[..], b"\x05\0\0\0k"].concat(),
+            ),
+            (Relayed::Changed { name: b"k", version: None }, 11, b"k".to_vec()),
+            (Relayed::AllChanged, 12, Vec::new()),
         ];
         for (relayed, detail, fields) in frames {
             let mut frame = Vec::new();
@@ -142,7 +180,8 @@ mod tests {
         };
         let name = &[b'*'; PATTERN_BYTES_MAX + 1];
         let pattern = Relayed::Count { kind: Subscription::Pattern, name, subscribers: 1 };
-        for relayed in [part(3, 2), part(1, 1), part(1, u32::MAX), part(5000, 5000), pattern] {
+        let prefix = Relayed::Follow { prefix: &[0; PREFIX_BYTES_MAX + 1], follows: true };
+        for relayed in [part(3, 2), part(1, 1), part(1, u32::MAX), part(5000, 5000), pattern, prefix] {
             let mut frame = Vec::new();
             encode_relayed(&relayed, &mut frame);
             assert_eq!(decoded(&frame), None, "{relayed:?}");
