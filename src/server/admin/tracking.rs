@@ -1,69 +1,187 @@
-//! CLIENT TRACKING and related commands: clients can enable tracking, but cannot cache.
+//! CLIENT TRACKING and related commands.
 //!
-//! Invariant: only the mode OPTIN is accepted, and each opt-in is refused. All other modes are refused, because no
-//! invalidations are ever sent.
+//! Invariant: a command that fails has changed nothing. The worker switches tracking on, because other workers and
+//! nodes must learn of it first, so that command only checks its arguments and asks a query.
+
+use bytes::Bytes;
 
 use crate::command::error::capitals;
+use crate::command::string::parse_integer;
+use crate::command::tracking_error::TrackingError;
 use crate::command::{CommandError, Reply};
+use crate::config::tracking::{CONNECTION_PREFIXES_MAX, PREFIX_BYTES_MAX};
+use crate::message::topology::{Denial, ProtocolVersions};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
-use crate::server::session::tracking::Tracking;
+use crate::server::execute::publishing::ChannelQuery;
+use crate::server::execute::query::Query;
+use crate::server::session::tracking::{Exception, Mode, Tracking};
+use crate::server::session::transaction::Stage;
+
+/// The options of CLIENT TRACKING.
+#[derive(Default)]
+struct Options<'a> {
+    broadcasts: bool,
+    opts_in: bool,
+    opts_out: bool,
+    skips_own: bool,
+    redirection: Option<i64>,
+    prefixes: Vec<&'a [u8]>,
+}
+
+impl<'a> Options<'a> {
+    fn parse(arguments: &Arguments<'a>) -> Result<Self, CommandError> {
+        let (mut options, mut words) = (Self::default(), arguments.iter_from(3, 1));
+        while let Some(option) = words.next() {
+            match capitals(option).as_slice() {
+                b"BCAST" => options.broadcasts = true,
+                b"OPTIN" => options.opts_in = true,
+                b"OPTOUT" => options.opts_out = true,
+                b"NOLOOP" => options.skips_own = true,
+                b"PREFIX" => options.prefixes.push(words.next().ok_or(CommandError::Syntax)?),
+                b"REDIRECT" => {
+                    let id = words.next().ok_or(CommandError::Syntax)?;
+                    if options.redirection.is_some() {
+                        return Err(TrackingError::SecondRedirection.into());
+                    }
+                    options.redirection = Some(parse_integer(id).ok_or(CommandError::NotAnInteger)?);
+                }
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        Ok(options)
+    }
+
+    /// The mode that they choose for a client that has the mode `present`.
+    fn mode(&self, present: Option<Mode>) -> Result<Mode, TrackingError> {
+        if !self.broadcasts && !self.prefixes.is_empty() {
+            return Err(TrackingError::PrefixWithoutBroadcast);
+        }
+        if present.is_some_and(|present| (present == Mode::Broadcast) != self.broadcasts) {
+            return Err(TrackingError::SwitchesBroadcast);
+        }
+        match (self.opts_in, self.opts_out, present) {
+            (false, false, _) => Ok(if self.broadcasts { Mode::Broadcast } else { Mode::Reads }),
+            _ if self.broadcasts => Err(TrackingError::OptionWithBroadcast),
+            (true, true, _) => Err(TrackingError::BothOptions),
+            (true, _, Some(Mode::OptOut)) | (_, true, Some(Mode::OptIn)) => {
+                Err(TrackingError::SwitchesOption)
+            }
+            (true, ..) => Ok(Mode::OptIn),
+            (false, ..) => Ok(Mode::OptOut),
+        }
+    }
+
+    /// The prefixes of a client that has the `present` ones already.
+    fn prefixes(&self, present: &[Bytes]) -> Result<Vec<Bytes>, TrackingError> {
+        if present.len() + self.prefixes.len() > CONNECTION_PREFIXES_MAX {
+            return Err(TrackingError::ConnectionFull);
+        }
+        if self.prefixes.iter().any(|prefix| prefix.len() > PREFIX_BYTES_MAX) {
+            return Err(TrackingError::PrefixTooLong);
+        }
+        for (place, prefix) in self.prefixes.iter().enumerate() {
+            let existing = present.iter().map(|other| ("an existing", &other[..]));
+            let provided = self.prefixes[place + 1..].iter().map(|other| ("another provided", *other));
+            let overlaps = |(_, other): &(_, &[u8])| other.starts_with(prefix) || prefix.starts_with(other);
+            if let Some((which, other)) = existing.chain(provided).find(overlaps) {
+                let (prefix, other) = (prefix.escape_ascii(), other.escape_ascii());
+                return Err(TrackingError::Overlap(format!(
+                    "'{prefix}' overlaps with {which} prefix '{other}'"
+                )));
+            }
+        }
+        let mut prefixes = present.to_vec();
+        prefixes.extend(self.prefixes.iter().copied().map(Bytes::copy_from_slice));
+        prefixes.extend((self.broadcasts && self.prefixes.is_empty()).then(Bytes::new));
+        prefixes.sort_unstable();
+        prefixes.dedup();
+        Ok(prefixes)
+    }
+}
 
 /// CLIENT TRACKING ON [option ...] | OFF [option ...]
 pub(super) fn track(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let (mut opts_in, mut takes_all) = (false, false);
-    let mut index = 3;
-    while let Some(option) = arguments.get(index) {
-        match capitals(option).as_slice() {
-            b"OPTIN" => opts_in = true,
-            b"NOLOOP" => {}
-            b"BCAST" | b"OPTOUT" => takes_all = true,
-            b"PREFIX" | b"REDIRECT" if arguments.len() > index + 1 => {
-                takes_all = true;
-                index += 1;
-            }
-            _ => return Err(CommandError::Syntax),
+    let options = Options::parse(arguments)?;
+    match capitals(&arguments[2]).as_slice() {
+        b"ON" => {}
+        b"OFF" => {
+            context.session.set_tracking(None);
+            reply::ok(context.out.bytes());
+            return Ok(());
         }
-        index += 1;
-    }
-    let tracking = match capitals(&arguments[2]).as_slice() {
-        b"ON" if opts_in && !takes_all => Tracking::OptIn,
-        b"ON" => return Err(CommandError::NoTracking),
-        b"OFF" => Tracking::Off,
         _ => return Err(CommandError::Syntax),
+    }
+    let present = context.session.tracking();
+    let mode = options.mode(present.map(|present| present.mode))?;
+    let prefixes = options.prefixes(present.map_or(&[], |present| &present.prefixes))?;
+    let redirection = match options.redirection {
+        Some(..=0) => return Err(TrackingError::NoRecipient.into()),
+        id => id.unwrap_or(0).cast_unsigned(),
     };
-    context.session.set_tracking(tracking);
-    reply::ok(context.out.bytes());
+    // Some libraries choose OPTIN whenever they connect, so it must work during an upgrade. Until that has ended, the
+    // worker invalidates each key right after it was read.
+    let protocol = context.engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot().topology.protocol);
+    if mode != Mode::OptIn && protocol.is_some_and(|protocol| protocol < ProtocolVersions::V16) {
+        return Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V16)));
+    }
+    let (exception, skips_own) = (Exception::None, options.skips_own);
+    let tracking = Tracking { mode, exception, skips_own, redirection, is_broken: false, prefixes };
+    context.ask(Query::Channels(ChannelQuery::Track(Box::new(tracking), None)));
     Ok(())
 }
 
 /// CLIENT CACHING YES | NO
 pub(super) fn cache(context: &mut Context<'_>, choice: &[u8]) -> Result<(), CommandError> {
-    if context.session.tracking() == Tracking::Off {
-        return Err(CommandError::CachingUntracked);
+    // As a part of a transaction it runs last, and must not concern the command after EXEC.
+    let exception =
+        if context.session.stage() == Stage::None { Exception::Next } else { Exception::Transaction };
+    let tracking = context.session.tracking_mut().ok_or(TrackingError::Untracked)?;
+    match (capitals(choice).as_slice(), tracking.mode) {
+        (b"YES", Mode::OptIn) | (b"NO", Mode::OptOut) => tracking.exception = exception,
+        (b"YES", _) => return Err(TrackingError::NotOptIn.into()),
+        (b"NO", _) => return Err(TrackingError::NotOptOut.into()),
+        _ => return Err(CommandError::Syntax),
     }
-    match capitals(choice).as_slice() {
-        b"YES" => {
-            context.session.set_tracking(Tracking::Next);
-            Err(CommandError::NoTracking)
-        }
-        b"NO" => Err(CommandError::CachingNotOptedOut),
-        _ => Err(CommandError::Syntax),
-    }
+    reply::ok(context.out.bytes());
+    Ok(())
 }
 
 /// CLIENT TRACKINGINFO
-pub(super) fn describe(tracking: Tracking) -> Reply<'static> {
-    let flags: &[&str] = if tracking == Tracking::Off { &["off"] } else { &["on", "optin"] };
+pub(super) fn describe(tracking: Option<&Tracking>) -> Reply<'static> {
+    let flags = tracking.map_or(vec!["off"], |Tracking { mode, exception, skips_own, is_broken, .. }| {
+        let is_next = *exception == Exception::Next;
+        let flags = [
+            ("on", true),
+            ("bcast", *mode == Mode::Broadcast),
+            ("optin", *mode == Mode::OptIn),
+            ("caching-yes", *mode == Mode::OptIn && is_next),
+            ("optout", *mode == Mode::OptOut),
+            ("caching-no", *mode == Mode::OptOut && is_next),
+            ("noloop", *skips_own),
+            ("broken_redirect", *is_broken),
+        ];
+        flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect()
+    });
+    let prefixes = tracking.iter().flat_map(|tracking| &tracking.prefixes);
     Reply::fields([
         ("flags", Reply::Set(flags.iter().map(Reply::text).collect())),
         ("redirect", Reply::Integer(redirection(tracking))),
-        ("prefixes", Reply::array([])),
+        ("prefixes", Reply::array(prefixes.map(Reply::text))),
     ])
 }
 
 /// The client that receives the invalidations: 0 for the client itself, -1 for none.
-pub(super) const fn redirection(tracking: Tracking) -> i64 {
-    if let Tracking::Off = tracking { -1 } else { 0 }
+pub(super) fn redirection(tracking: Option<&Tracking>) -> i64 {
+    tracking.map_or(-1, |tracking| tracking.redirection.cast_signed())
+}
+
+/// The flags of CLIENT LIST that concern tracking, each with whether it is set.
+pub(super) fn marks(tracking: Option<&Tracking>) -> [(bool, char); 3] {
+    [
+        (tracking.is_some(), 't'),
+        (tracking.is_some_and(|tracking| tracking.is_broken), 'R'),
+        (tracking.is_some_and(|tracking| tracking.mode == Mode::Broadcast), 'B'),
+    ]
 }

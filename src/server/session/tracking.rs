@@ -1,35 +1,53 @@
-//! Client-side caching: nothing may be cached, because this node sends no invalidations.
-//!
-//! Invariant: a client in mode OPTIN is refused every read for which it has opted in. Some clients send the read
-//! together with `CLIENT CACHING YES` and cache the reply whatever the answer to that was, so the read is refused too.
+//! What a client has chosen with CLIENT TRACKING and CLIENT CACHING. Its worker has the keys that it has read.
 
-use crate::types::KeyHash;
+use bytes::Bytes;
 
-/// The mode set by CLIENT TRACKING and CLIENT CACHING.
+/// Which keys a client is told of.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Tracking {
-    Off,
-    /// Nothing is cached, unless the client opts in.
+pub(crate) enum Mode {
+    /// Those that it has read.
+    Reads,
+    /// Those that it has read after CLIENT CACHING YES.
     OptIn,
-    /// The client would cache the result of the next command.
+    /// Those that it has read, except after CLIENT CACHING NO.
+    OptOut,
+    /// Those that begin with one of its prefixes.
+    Broadcast,
+}
+
+/// The commands for which CLIENT CACHING has made an exception.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Exception {
+    None,
+    /// The next command other than CLIENT.
     Next,
-    /// The client would cache this key, until it sends another command.
-    Key(KeyHash),
+    /// The commands of the transaction that the last MULTI has begun.
+    Transaction,
+}
+
+/// The choices of a client that tracks.
+#[derive(Debug)]
+pub(crate) struct Tracking {
+    pub(crate) mode: Mode,
+    pub(crate) exception: Exception,
+    /// NOLOOP: the client need not be told of its own changes.
+    pub(crate) skips_own: bool,
+    /// The id of the client that gets the invalidations; 0 stands for the client itself.
+    pub(crate) redirection: u64,
+    /// Whether that client was gone when an invalidation was due.
+    pub(crate) is_broken: bool,
+    /// The prefixes of the mode `Broadcast`, in ascending order.
+    pub(crate) prefixes: Vec<Bytes>,
 }
 
 impl Tracking {
-    /// Whether the present command is refused, or the next one may be.
-    pub(super) const fn refuses(self) -> bool {
-        matches!(self, Self::Next | Self::Key(_))
-    }
-
-    /// The state after a read of this key; `None` stands for any other command.
-    pub(super) fn after(self, read: Option<KeyHash>) -> Self {
-        match (self, read) {
-            (Self::Next, Some(key)) => Self::Key(key),
-            (Self::Key(cached), Some(key)) if cached == key => self,
-            (Self::Next | Self::Key(_), _) => Self::OptIn,
-            _ => self,
+    /// Whether the keys of a read are recorded, if CLIENT CACHING has made an exception for it or not.
+    pub(crate) const fn records(&self, is_exception: bool) -> bool {
+        match self.mode {
+            Mode::Reads => true,
+            Mode::OptIn => is_exception,
+            Mode::OptOut => !is_exception,
+            Mode::Broadcast => false,
         }
     }
 }

@@ -23,21 +23,27 @@ impl Connections {
     pub(crate) fn attend_channels(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>) {
         // No message is delivered under rules that have been replaced.
         self.adopt_users(engine);
+        self.prepare_tracking(engine);
         self.channels.subscribers.tell(engine);
         if let Some(replication) = &mut replication {
             replication.receive_relayed(engine, |stream| self.channels.subscribers.introduce(stream));
         }
         let is_unfinished = self.empty_inbox(engine);
         self.channels.subscribers.tell(engine);
+        self.follow_changes(engine, replication.as_deref_mut());
         let has_paused = replication.as_mut().is_some_and(|replication| replication.send_relayed(engine));
         let is_over = |delayed: &mut Delayed| engine.now >= delayed.until || delayed.awaited.is_over(engine);
         let over: Vec<Delayed> = self.channels.delayed.extract_if(.., is_over).collect();
-        for Delayed { slot, session, reply, .. } in over {
+        for Delayed { slot, session, reply, awaited, .. } in over {
+            if let Awaited::Nodes(marks) = awaited {
+                self.channels.tracking.coverage.doubt(engine, &marks);
+            }
             if let Some(mut output) = self.resume(slot, session) {
                 output.give(reply);
                 self.deliver(engine, slot, output);
             }
         }
+        self.send_invalidations(engine);
         self.send_messages(engine);
         let WorkerChannels { subscribers, deliveries, delayed, .. } = &self.channels;
         let has_relayed = replication.is_some_and(|replication| replication.has_relayed());
@@ -46,7 +52,8 @@ impl Connections {
             // If the mailbox is full, the worker does not sleep either.
             let _ = engine.shared.mailboxes[self.index].send(ToWorker::Channels);
         }
-        engine.publishing.set_due(has_more || has_paused || deliveries.holds_any() || !delayed.is_empty());
+        let is_waiting = has_paused || deliveries.holds_any() || !delayed.is_empty();
+        engine.publishing.set_due(has_more || is_waiting || engine.shared.store.is_followed());
     }
 
     /// Handles messages and queries in their order, within a budget; returns `true` if some may be left.
@@ -116,7 +123,12 @@ impl Connections {
                 connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
                 return Err(CommandError::User(UserError::Forbidden(forbidden)));
             }
-            ChannelQuery::Subscribe(..) if is_gone => return Ok(Awaited::Nothing),
+            ChannelQuery::Subscribe(..) | ChannelQuery::Track(..) if is_gone => return Ok(Awaited::Nothing),
+            ChannelQuery::Track(tracking, search) => {
+                self.begin_tracking(engine, slot, tracking, search.as_deref())?;
+                reply::ok(&mut replies.bytes);
+                return Ok(Awaited::all_nodes(engine));
+            }
             ChannelQuery::Subscribe(kind, names) => {
                 subscribers.subscribe(engine, (slot, kind), &names, replies)?;
                 // The rules of the user may have changed since the command was checked.
@@ -136,7 +148,6 @@ impl Connections {
         connection.session.drops_answer &= is_reset;
         connection.session.set_subscriptions(subscribers.counts(slot));
         subscribers.tell(engine);
-        let marks = engine.publishing.streams.iter().map(|(node, stream)| (*node, stream.mark()));
-        Ok(Awaited::Nodes(marks.collect()))
+        Ok(Awaited::all_nodes(engine))
     }
 }

@@ -13,6 +13,7 @@ mod attend;
 mod delivery;
 mod held;
 mod subscribers;
+mod tracking;
 
 use std::collections::VecDeque;
 
@@ -25,6 +26,7 @@ use crate::types::{NodeNumber, Timestamp};
 
 use held::Deliveries;
 use subscribers::Subscribers;
+use tracking::WorkerTracking;
 
 /// A query that waits for its place among the messages.
 struct Asked {
@@ -45,6 +47,11 @@ enum Awaited {
 }
 
 impl Awaited {
+    /// All nodes must confirm what their streams were told so far.
+    fn all_nodes(engine: &Engine) -> Self {
+        Self::Nodes(engine.publishing.streams.iter().map(|(node, stream)| (*node, stream.mark())).collect())
+    }
+
     fn is_over(&self, engine: &Engine) -> bool {
         let streams = &engine.publishing.streams;
         match self {
@@ -76,19 +83,21 @@ pub(super) struct WorkerChannels {
     /// The number of messages that have left the inbox.
     taken: u64,
     delayed: Vec<Delayed>,
+    tracking: WorkerTracking,
 }
 
 impl WorkerChannels {
     /// Adds a query, whose connection already waits.
     pub(super) fn ask(&mut self, engine: &Engine, slot: usize, session: u64, query: ChannelQuery) {
         let behind = engine.shared.channels.inbox(engine.publishing.worker).added;
-        self.asked.push_back(Asked { slot, session, behind, query });
+        self.asked.extend(self.tracking.search(engine, Asked { slot, session, behind, query }));
         engine.publishing.set_due(true);
     }
 
-    /// Ends the subscriptions of a connection that is closed, and drops its held messages.
+    /// Ends the subscriptions and the tracking of a connection that is closed, and drops its held messages.
     pub(super) fn forget(&mut self, engine: &Engine, slot: usize) {
         self.subscribers.remove(engine, slot);
+        self.tracking.forget(engine, slot);
         let dropped = self.deliveries.take_held(slot).len();
         if dropped > 0 {
             engine.shared.channels.note_dropped(dropped);
