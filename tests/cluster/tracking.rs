@@ -1,0 +1,99 @@
+//! Client-side caching through any node of a cluster.
+
+use annulus::message::topology::ProtocolVersions;
+use annulus::protocol::metadata::{decode_metadata, encode_metadata};
+use rustix::process::Signal;
+use support::harness::{Client, Reply, wait_until};
+
+use crate::cluster::nodes::{Cluster, metadata_path};
+use crate::node::messages::says;
+use crate::node::tracking::{EVERYTHING, assert_caches_follow, invalidates, tracking};
+
+/// Nodes of two workers, each with links to all other nodes.
+fn linked(nodes: usize) -> Cluster {
+    let cluster = Cluster::start_patient(nodes, 2);
+    wait_until("all are linked", || (0..nodes).all(|node| cluster.links(node) == 2 * (nodes as u64 - 1)));
+    cluster
+}
+
+/// Asserts that the next invalidation of a client is that of a key which is written for this purpose.
+#[track_caller]
+fn is_told_nothing(reader: &mut Client, writer: &mut Client, key: &str) {
+    says(reader, &format!("GET {key}"), "_");
+    says(writer, &format!("AT all SET {key} 1"), "+OK");
+    says(reader, "", &invalidates(key));
+}
+
+#[test]
+fn changes_through_any_node_invalidate_keys_and_late_copies_do_not() {
+    let cluster = linked(3);
+    let (reader, writer) = (&mut tracking(cluster.resp(0), ""), &mut cluster.resp(1));
+    for round in 0..20 {
+        says(writer, &format!("SET early:{round} 1"), "+OK");
+        says(reader, &format!("GET early:{round}"), "$1 1");
+    }
+    is_told_nothing(reader, writer, "mark");
+    for (key, read, change) in [
+        ("a", "GET a", "SET a 1"),
+        ("b", "AT one GET b", "INCR b"),
+        ("c", "MULTI;PTTL c;GET c;EXEC", "MSETNX c 1 other 1"),
+        ("d", "MULTI;GET d;GET unchanged;ECHO x;EXEC", "APPEND d 1"),
+        ("early:0", "STRLEN early:0", "DEL early:0"),
+    ] {
+        read.split(';').for_each(|command| _ = reader.call(&command.split(' ').collect::<Vec<_>>()));
+        assert!(!matches!(writer.call(&change.split(' ').collect::<Vec<_>>()), Reply::Error(_)));
+        says(reader, "", &invalidates(key));
+    }
+    says(reader, "GET own;SET own 1;PING", &format!("_ +OK {} +PONG", invalidates("own")));
+    says(reader, "SET brief 1 PX 300", "+OK");
+    reader.call(&["GET", "brief"]);
+    says(reader, "", &invalidates("brief"));
+    says(writer, "FLUSHALL", "+OK");
+    says(reader, "", EVERYTHING);
+}
+
+#[test]
+fn a_client_with_noloop_is_not_told_of_its_own_sets() {
+    let cluster = linked(3);
+    let (reader, writer) = (&mut tracking(cluster.resp(0), "NOLOOP"), &mut cluster.resp(1));
+    says(reader, "GET k;AT all SET k 1;AT all SET k 2 EX 100", "_ +OK +OK");
+    is_told_nothing(reader, writer, "mark");
+    says(writer, "SET k 3", "+OK");
+    says(reader, "", &invalidates("k"));
+    let listener = &mut tracking(cluster.resp(2), "BCAST PREFIX p NOLOOP");
+    says(listener, "AT all SET p:own 1", "+OK");
+    says(writer, "SET q 1;SET p:other 1", "+OK +OK");
+    says(listener, "", &invalidates("p:other"));
+}
+
+#[test]
+fn caches_follow_concurrent_writes_also_on_nodes_without_a_replica() {
+    let cluster = linked(5);
+    let readers =
+        [(0, ""), (1, ""), (4, "BCAST")].map(|(node, options)| tracking(cluster.resp(node), options));
+    assert_caches_follow((1..4).map(|node| cluster.resp(node)).collect(), readers.into());
+}
+
+#[test]
+fn only_optin_is_accepted_until_the_cluster_is_upgraded() {
+    let mut cluster = linked(3);
+    let reader = &mut tracking(cluster.resp(0), "");
+    for node in cluster.nodes.iter_mut().rev() {
+        node.signal(Signal::TERM);
+        node.exit();
+    }
+    says(reader, "", EVERYTHING);
+    // Without the other nodes, this one stays at the version that it finds.
+    let path = metadata_path(&cluster, 0);
+    let (mut metadata, sequence) = decode_metadata(&std::fs::read(&path).unwrap()).unwrap();
+    metadata.persistent_state.snapshot.topology.protocol = ProtocolVersions::V15;
+    for path in [path.with_extension("copy"), path] {
+        std::fs::write(path, encode_metadata(&metadata, sequence)).unwrap();
+    }
+    cluster.restart(0);
+    assert!(cluster.resp(0).call(&["CLIENT", "TRACKING", "ON"]).error().contains("version 16"));
+    let client = &mut tracking(cluster.resp(0), "OPTIN");
+    says(client, "CLIENT CACHING YES", "+OK");
+    client.call(&["GET", "k"]);
+    says(client, "", &invalidates("k"));
+}
