@@ -4,7 +4,6 @@
 //! key's shard. A change that a read has not seen is therefore added after that read. A list that grows too long says
 //! that everything has changed.
 
-use std::cell::Cell as ThreadCell;
 use std::mem;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -13,21 +12,13 @@ use crossbeam::utils::CachePadded;
 
 use crate::config::store::DOMAINS;
 use crate::config::tracking::{CHANGES_BYTES_MAX, NAME_BYTES};
-use crate::space::{Space, Spaces};
-use crate::store::Store;
-use crate::store::cell::{Cell, DeadCellKind};
+use crate::space::Space;
 use crate::store::memory::own_domain;
-use crate::store::table::Table;
 use crate::types::Version;
-
-thread_local! {
-    /// The client whose command this thread runs, if that client wants to recognize its own changes.
-    static AUTHOR: ThreadCell<Option<u64>> = const { ThreadCell::new(None) };
-}
 
 /// A change of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Change<'a> {
+pub struct KeyChange<'a> {
     /// The name of the key, without its database.
     pub name: &'a [u8],
     /// The new version; `None` if the key is gone without one.
@@ -47,7 +38,7 @@ pub struct Changes {
 
 impl Changes {
     /// Adds a change.
-    pub fn push(&mut self, Change { name, version, author }: Change<'_>) {
+    pub fn push(&mut self, KeyChange { name, version, author }: KeyChange<'_>) {
         if self.is_everything || self.names.len() + self.entries.len() * NAME_BYTES > CHANGES_BYTES_MAX {
             return self.push_everything();
         }
@@ -81,12 +72,12 @@ impl Changes {
     }
 
     /// The changes, in the order in which they were added.
-    pub fn iter(&self) -> impl Iterator<Item = Change<'_>> {
+    pub fn iter(&self) -> impl Iterator<Item = KeyChange<'_>> {
         let mut rest = &self.names[..];
         self.entries.iter().map(move |&(bytes, version, author)| {
             let name;
             (name, rest) = rest.split_at(bytes as usize);
-            Change { name, version, author }
+            KeyChange { name, version, author }
         })
     }
 }
@@ -103,50 +94,16 @@ pub(super) struct Feed {
 
 const _: () = assert!(DOMAINS <= u32::BITS as usize);
 
-impl Table {
-    /// Feeds a cell that is stored. An expiry mark has the version of its value, so it is fed without one.
-    #[inline]
-    pub(super) fn feed_stored(&self, cell: &Cell) {
-        if self.journal.is_followed() {
-            let has_expired = cell.dead_kind().is_some_and(|kind| kind != DeadCellKind::Tombstone);
-            self.feed.add(cell.key(), (!has_expired).then(|| cell.version()), AUTHOR.get());
-        }
-    }
-
-    /// Feeds a cell that is removed.
-    #[inline]
-    pub(super) fn feed_removed(&self, cell: &Cell) {
-        if self.journal.is_followed() {
-            self.feed.add(cell.key(), None, AUTHOR.get());
-        }
-    }
-
-    /// Feeds a cell that has expired or is evicted, which no client has asked for.
-    #[inline]
-    pub(super) fn feed_lost(&self, cell: &Cell) {
-        if self.journal.is_followed() {
-            self.feed.add(cell.key(), None, None);
-        }
-    }
-
-    /// Feeds a flush of these spaces.
-    pub(super) fn feed_flush(&self, spaces: Spaces) {
-        if self.journal.is_followed() && !spaces.intersection(Spaces::DATABASES).is_empty() {
-            self.feed.fill(Changes::push_everything);
-        }
-    }
-}
-
 impl Feed {
     #[inline(never)]
-    fn add(&self, key: &[u8], version: Option<Version>, author: Option<u64>) {
+    pub(super) fn add(&self, key: &[u8], version: Option<Version>, author: Option<u64>) {
         let (space, name) = Space::of(key);
         if space.is_database() {
-            self.fill(|changes| changes.push(Change { name, version, author }));
+            self.fill(|changes| changes.push(KeyChange { name, version, author }));
         }
     }
 
-    fn fill(&self, add: impl FnOnce(&mut Changes)) {
+    pub(super) fn fill(&self, add: impl FnOnce(&mut Changes)) {
         let domain = own_domain();
         let mut changes = self.domains[domain].lock().unwrap_or_else(PoisonError::into_inner);
         if changes.is_empty() {
@@ -155,35 +112,13 @@ impl Feed {
         }
         add(&mut changes);
     }
-}
 
-impl Store {
-    /// Switches the feed of changes on or off.
-    pub fn set_followed(&self, is_followed: bool) {
-        self.table.journal.set_followed(is_followed);
+    pub(super) fn mark(&self) -> u64 {
+        self.fillings.load(Ordering::SeqCst)
     }
 
-    /// Whether the feed of changes is on.
-    #[must_use]
-    pub fn is_followed(&self) -> bool {
-        self.table.journal.is_followed()
-    }
-
-    /// Attributes the next changes of this thread to a client, or to none.
-    pub fn set_author(author: Option<u64>) {
-        AUTHOR.set(author);
-    }
-
-    /// A number that differs from the one before a call of [`take_changes`](Self::take_changes) if any change was added
-    /// that this call has missed.
-    #[must_use]
-    pub fn changes_mark(&self) -> u64 {
-        self.table.feed.fillings.load(Ordering::SeqCst)
-    }
-
-    /// Empties the feed, and passes its lists to `take`.
-    pub fn take_changes(&self, mut take: impl FnMut(&Changes)) {
-        let Feed { domains, filled, .. } = &self.table.feed;
+    pub(super) fn take(&self, mut take: impl FnMut(&Changes)) {
+        let Self { domains, filled, .. } = self;
         let filled = filled.swap(0, Ordering::SeqCst);
         for domain in (0..DOMAINS).filter(|domain| filled >> domain & 1 == 1) {
             let changes = mem::take(&mut *domains[domain].lock().unwrap_or_else(PoisonError::into_inner));
@@ -199,7 +134,7 @@ mod tests {
     #[test]
     fn a_list_that_grows_too_long_says_that_everything_has_changed() {
         let (mut changes, name) = (Changes::default(), &vec![b'k'; CHANGES_BYTES_MAX / 2][..]);
-        let added = [&b""[..], name, name].map(|name| Change { name, version: None, author: Some(1) });
+        let added = [&b""[..], name, name].map(|name| KeyChange { name, version: None, author: Some(1) });
         added.into_iter().for_each(|change| changes.push(change));
         assert!(changes.iter().eq(added) && !changes.is_everything());
         changes.push(added[0]);

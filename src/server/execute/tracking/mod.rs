@@ -23,7 +23,7 @@ use crate::config::tracking::{NAME_BYTES, TABLE_BYTES_MAX, WORKER_HELD_BYTES_MAX
 use crate::server::execute::engine::Engine;
 use crate::server::session::tracking::{Mode, Tracking};
 use crate::server::shared::tracking::{Invalidations, Recipient};
-use crate::store::{Change, Changes};
+use crate::store::{Changes, KeyChange};
 use crate::types::Version;
 
 use prefixes::Prefixes;
@@ -201,7 +201,7 @@ impl Tracker {
         }
     }
 
-    fn report_one(&mut self, Change { name, version, author }: Change<'_>) {
+    fn report_one(&mut self, KeyChange { name, version, author }: KeyChange<'_>) {
         let is_author = |client: &Client| client.skips_own && author == Some(client.session);
         let mut told =
             self.table.report(name, version, |id| self.clients.get(&id.slot).is_some_and(is_author));

@@ -15,7 +15,7 @@ use crate::protocol::peer::encode_relayed;
 use crate::server::execute::tracking::prefixes::Prefixes;
 use crate::server::replication::Replication;
 use crate::server::replication::links::inbound_links::Carrier;
-use crate::store::{Change, Changes};
+use crate::store::{Changes, KeyChange};
 use crate::types::Epoch;
 
 /// A worker of another node that has asked for reports.
@@ -52,7 +52,7 @@ impl Follower {
             encode_relayed(&Relayed::AllChanged, frames);
         } else {
             let followed = changes.iter().filter(|change| self.prefixes.find(change.name).next().is_some());
-            followed.for_each(|Change { name, version, .. }| {
+            followed.for_each(|KeyChange { name, version, .. }| {
                 encode_relayed(&Relayed::Changed { name, version }, frames);
             });
         }
@@ -96,7 +96,7 @@ mod tests {
         follower.prefixes.set(&Bytes::from("a"), 0, true);
         [b"ab", b"ba"]
             .into_iter()
-            .for_each(|name| changes.push(Change { name, version: None, author: None }));
+            .for_each(|name| changes.push(KeyChange { name, version: None, author: None }));
         let (key, full) = (Relayed::Changed { name: b"ab", version: None }, CHANGES_BYTES_MAX + 1);
         let all = Some(Relayed::AllChanged);
         for (unsent_bytes, expected) in [(0, Some(key)), (full, all), (full, None), (0, all), (0, Some(key))]
