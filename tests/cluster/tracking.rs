@@ -7,7 +7,9 @@ use support::harness::{Client, Reply, wait_until};
 
 use crate::cluster::nodes::{Cluster, metadata_path};
 use crate::node::messages::says;
-use crate::node::tracking::{EVERYTHING, assert_caches_follow, invalidates, tracking};
+use crate::node::tracking::{
+    EVERYTHING, assert_caches_follow, assert_collections_are_tracked, invalidates, tracking,
+};
 
 /// Nodes of two workers, each with links to all other nodes.
 fn linked(nodes: usize) -> Cluster {
@@ -50,6 +52,12 @@ fn changes_through_any_node_invalidate_keys_and_late_copies_do_not() {
     says(reader, "", &invalidates("brief"));
     says(writer, "FLUSHALL", "+OK");
     says(reader, "", EVERYTHING);
+}
+
+#[test]
+fn collections_are_invalidated_by_changes_and_not_by_reads() {
+    let cluster = linked(3);
+    assert_collections_are_tracked(cluster.resp(1), cluster.resp(2));
 }
 
 #[test]

@@ -111,6 +111,41 @@ pub(crate) fn assert_caches_follow(mut writers: Vec<Client>, readers: Vec<Client
     });
 }
 
+/// Asserts that a change of a collection of each type invalidates it, and that reading it does not.
+pub(crate) fn assert_collections_are_tracked(mut writer: Client, reader: Client) {
+    let call = |client: &mut Client, line: &str| {
+        let reply = client.call(&line.split(' ').collect::<Vec<_>>());
+        assert!(!matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
+    };
+    let many: String = (0..1000).map(|number| format!(" {number} {number}")).collect();
+    let types = [
+        ("h", "HSET h", "HGET h 7", "HDEL h 7"),
+        ("s", "SADD s", "SINTERCARD 2 s absent", "SPOP s"),
+        ("z", "ZADD z", "ZRANGE z 0 1", "ZINCRBY z 1 7"),
+        ("l", "RPUSH l", "LLEN l", "LMOVE l other LEFT LEFT"),
+        ("x", "XADD x *", "XREAD COUNT 1 STREAMS x 0", "XTRIM x MAXLEN 0"),
+    ];
+    for (key, fill, ..) in types {
+        call(&mut writer, &format!("{fill}{many}"));
+        call(&mut writer, &format!("AT all EXISTS {key}"));
+    }
+    let mut reader = tracking(reader, "");
+    for (.., read, _) in types {
+        call(&mut reader, read);
+        call(&mut writer, read);
+    }
+    for (key, .., change) in types.into_iter().rev() {
+        call(&mut writer, change);
+        says(&mut reader, "", &invalidates(key));
+    }
+}
+
+#[test]
+fn collections_are_invalidated_by_changes_and_not_by_reads() {
+    let node = node(|_| {});
+    assert_collections_are_tracked(Client::connect(node.address()), Client::connect(node.address()));
+}
+
 #[test]
 fn a_key_that_was_read_is_invalidated_once_by_any_change() {
     let node = node(|_| {});
@@ -153,7 +188,7 @@ fn a_key_that_was_read_is_invalidated_once_by_any_change() {
 fn an_evicted_key_is_invalidated_even_for_the_client_whose_write_has_evicted_it() {
     let node = node(|_| {});
     let client = &mut tracking(Client::connect(node.address()), "NOLOOP");
-    says(client, "CONFIG SET maxmemory-policy volatile-lru;CONFIG SET maxmemory 8mb", "+OK +OK");
+    says(client, "CONFIG SET maxmemory-policy volatile-lru;CONFIG SET maxmemory 16mb", "+OK +OK");
     let value = "v".repeat(200_000);
     client.call(&["SET", "k", &value, "EX", "1000"]);
     says(client, "STRLEN k", ":200000");
