@@ -22,6 +22,7 @@ pub mod script;
 pub(crate) mod settings;
 pub mod streaming;
 pub mod topology;
+pub mod tracking;
 pub mod turn;
 pub mod users;
 mod values;

@@ -293,6 +293,12 @@ pub enum SeededBug {
     SubscribedBeforeKnown,
     /// A node is not told the subscriptions again after its link broke.
     SubscriptionsNotToldAgain,
+    /// Clients keep their caches although a link on which changes were reported is lost.
+    LostLinkKeepsCaches,
+    /// A node is not asked again to report changes after its link broke.
+    PrefixesNotToldAgain,
+    /// An invalidation is sent before the reply to a read that began earlier.
+    InvalidationOvertakesReply,
     /// Dead nodes are not probed.
     DeadNotSought,
     /// A lock of unknown outcome is sent again by the same attempt.

@@ -7,6 +7,7 @@ use crate::command::glob::Pattern;
 use crate::command::mutation::Rejection;
 use crate::command::program_error::ProgramError;
 use crate::command::string::error::StringError;
+use crate::command::tracking_error::TrackingError;
 use crate::command::users::error::{RuleError, UserError};
 use crate::config::work::{
     CLIENT_NAME_BYTES_MAX, NAME_PATTERN_BYTES_MAX, NAMES_MAX, QUOTED_BYTES_MAX, QUOTED_OPTION_BYTES_MAX,
@@ -181,14 +182,8 @@ pub(crate) enum CommandError {
     NameTooLong(&'static str),
     #[error("ERR this subcommand of CLIENT is not offered: it would stop every client of every worker")]
     NoPause,
-    #[error("ERR client-side caching is not offered: clients are not told of changes")]
-    NoTracking,
-    #[error(
-        "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled"
-    )]
-    CachingUntracked,
-    #[error("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.")]
-    CachingNotOptedOut,
+    #[error(transparent)]
+    Tracking(#[from] TrackingError),
     #[error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")]
     UnblockReason,
     #[error("ERR Invalid client ID")]

@@ -34,6 +34,7 @@ pub(crate) mod spec;
 pub(crate) mod stream;
 pub mod string;
 pub(crate) mod subcommand;
+pub(crate) mod tracking_error;
 pub(crate) mod unsupported;
 pub(crate) mod update;
 pub(crate) mod users;

@@ -67,8 +67,8 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     /// Stores `cell`; returns the cell that it replaces, and the growth of the table in bytes.
     #[inline]
     pub(super) fn put(self, cell: Cell) -> (Option<Cell>, i64) {
-        if self.table.journal.is_on() {
-            self.record(&cell);
+        if self.table.journal.has_listeners() {
+            self.announce(&cell);
         }
         self.replace(cell)
     }
@@ -108,8 +108,8 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     /// Records for the commit log that the cell was changed in place.
     #[inline]
     pub(super) fn record_change(&self) {
-        if self.table.journal.is_on() {
-            self.cell().into_iter().for_each(|cell| self.record(cell));
+        if self.table.journal.has_listeners() {
+            self.cell().into_iter().for_each(|cell| self.announce(cell));
         }
     }
 
@@ -119,6 +119,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     }
 
     fn record_patched(&self, cell: &Cell, base: Version, patch: Patch<'_>) {
+        self.table.feed_stored(cell);
         let (journal, bytes) = (&self.table.journal, cell.value().len());
         if !journal.is_on() {
             return;
@@ -130,6 +131,15 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         let (key, version, expires_at) = (cell.key(), cell.version(), cell.expires_at());
         self.table.notes.note_changed(self.index);
         journal.record_patched(self.hash, &Record::Patched { key, base, version, expires_at, patch });
+    }
+
+    /// Tells the feed and the commit log of a stored cell.
+    #[cold]
+    fn announce(&self, cell: &Cell) {
+        self.table.feed_stored(cell);
+        if self.table.journal.is_on() {
+            self.record(cell);
+        }
     }
 
     #[cold]
@@ -161,6 +171,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         let Some(bucket) = self.bucket.take() else { return (None, 0) };
         // SAFETY: the bucket was found under the lock still held.
         let ((cell, _), _) = unsafe { self.shard.remove(bucket) };
+        self.table.feed_removed(&cell);
         if self.table.journal.is_on() {
             self.table.journal.record_dropped(self.hash, cell.key(), stamp);
         }

@@ -14,7 +14,7 @@ use std::array;
 use std::cell::{Cell as ThreadCell, RefCell};
 use std::collections::HashSet;
 use std::mem;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
@@ -144,10 +144,15 @@ struct Domain {
     records: Records,
 }
 
+/// The commit log, and the feed of changes for clients that cache.
+const LOG: u8 = 1;
+const FEED: u8 = 2;
+
 /// The journal of a store.
 #[derive(Default)]
 pub struct Journal {
-    is_on: AtomicBool,
+    /// Who is told of changes: [`LOG`], [`FEED`] or both. One test tells a write that nobody is.
+    listeners: AtomicU8,
     /// The files lack what was stored before it began to record.
     is_partial: AtomicBool,
     /// Meanwhile, the keys that were recorded whole in the place of a patch, so that their next patches have a base.
@@ -182,12 +187,13 @@ impl Journal {
         }
         self.saved.store(saved, Ordering::Relaxed);
         self.last.store(saved, Ordering::Relaxed);
-        self.is_on.store(true, Ordering::Release);
+        self.listeners.fetch_or(LOG, Ordering::Release);
     }
 
     /// Stops recording. What is recorded meanwhile must still be taken, and count as saved.
     pub fn end(&self) {
-        for flag in [&self.is_on, &self.syncs_later, &self.is_full, &self.is_behind] {
+        self.listeners.fetch_and(!LOG, Ordering::SeqCst);
+        for flag in [&self.syncs_later, &self.is_full, &self.is_behind] {
             flag.store(false, Ordering::SeqCst);
         }
     }
@@ -218,14 +224,33 @@ impl Journal {
     /// Whether the next process finds everything that is saved.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        self.is_on.load(Ordering::Acquire) && !self.is_partial.load(Ordering::SeqCst)
+        self.listeners.load(Ordering::Acquire) & LOG != 0 && !self.is_partial.load(Ordering::SeqCst)
     }
 
     /// Whether changes are recorded.
     #[inline]
     #[must_use]
     pub fn is_on(&self) -> bool {
-        self.is_on.load(Ordering::Relaxed)
+        self.listeners.load(Ordering::Relaxed) & LOG != 0
+    }
+
+    /// Whether changes are added to the store's feed.
+    #[inline]
+    pub(super) fn is_followed(&self) -> bool {
+        self.listeners.load(Ordering::Relaxed) & FEED != 0
+    }
+
+    /// Whether changes are recorded or followed.
+    #[inline]
+    pub(super) fn has_listeners(&self) -> bool {
+        self.listeners.load(Ordering::Relaxed) != 0
+    }
+
+    pub(super) fn set_followed(&self, is_followed: bool) {
+        match is_followed {
+            true => self.listeners.fetch_or(FEED, Ordering::SeqCst),
+            false => self.listeners.fetch_and(!FEED, Ordering::SeqCst),
+        };
     }
 
     /// Records whether the disk is full; returns whether it was.

@@ -12,9 +12,11 @@
 mod absences;
 mod allocator;
 mod cell;
+mod changes;
 mod compare;
 mod entry;
 mod evict;
+mod feeding;
 mod floors;
 mod journal;
 mod load;
@@ -47,6 +49,7 @@ pub use crate::protocol::record::Generation;
 pub use absences::Absence;
 pub use allocator::Allocator;
 pub use cell::SharedCell;
+pub use changes::{Changes, KeyChange};
 pub use evict::{Evictor, Pressure, Victim};
 #[cfg(feature = "simulation")]
 pub use journal::swap_thread_state;

@@ -21,6 +21,7 @@ use crate::seeded_bug::seeded_bug;
 use crate::space::Spaces;
 use crate::store::absences::Absences;
 use crate::store::cell::Cell;
+use crate::store::changes::Feed;
 use crate::store::entry::Entry;
 use crate::store::journal::Journal;
 use crate::store::shard_notes::ShardNotes;
@@ -56,6 +57,7 @@ pub(super) struct Table {
     map: DashMap<Cell, (), BuildHasherDefault<NoHasher>>,
     pub(super) notes: ShardNotes,
     pub(super) journal: Journal,
+    pub(super) feed: Feed,
     pub(super) absences: Arc<Absences>,
     /// An upper bound of all stamps issued for cells. It is up to a millisecond ahead, so that it is rarely written.
     issued: AtomicU64,
@@ -74,6 +76,7 @@ impl Table {
             map: DashMap::with_capacity_and_hasher_and_shard_amount(0, hasher, shards),
             notes: ShardNotes::new(shards),
             journal: Journal::default(),
+            feed: Feed::default(),
             absences: Arc::default(),
             issued: AtomicU64::new(0),
             flushes: Default::default(),
@@ -252,6 +255,7 @@ impl Table {
             for bucket in shard.iter() {
                 let cell = &bucket.as_ref().0;
                 if cell.expires() && gone(cell) {
+                    self.feed_lost(cell);
                     swept.cells += 1;
                     self.notes.note_removed(index, cell.version().stamp);
                     self.notes.spaces.subtract(index, cell);
@@ -293,6 +297,7 @@ impl Table {
             swept.bytes_after += signed(new.charged_bytes());
             self.notes.spaces.add(index, &new);
             self.notes.spaces.subtract(index, cell);
+            self.feed_lost(cell);
             *cell = new;
         }
         self.notes.count(index, -(swept.cells as i32), swept.cells as i32);
@@ -316,6 +321,7 @@ impl Table {
         self.notes.note_removed(index, cell.version().stamp);
         self.notes.count(index, -i32::from(cell.expires()), 0);
         self.notes.spaces.subtract(index, &cell);
+        self.feed_lost(&cell);
         if self.journal.is_on() {
             let hash = KeyHash::of(cell.key(), self.seed);
             self.journal.record_dropped(hash, cell.key(), cell.version().stamp);

@@ -38,6 +38,7 @@ mod serving;
 mod sickness;
 mod strangers;
 mod topology;
+mod tracking;
 mod upgrade;
 mod versions;
 mod walks;

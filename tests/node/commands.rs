@@ -125,29 +125,6 @@ fn errors_say_what_is_wrong_and_change_nothing() {
     assert_eq!(client.info("total_error_replies"), 18);
 }
 
-/// Some clients send the read with CLIENT CACHING YES and cache its reply, whatever that was answered.
-#[test]
-fn what_a_client_would_cache_is_refused_and_nothing_else() {
-    const REFUSED: &str = "ERR client-side caching is not offered: clients are not told of changes";
-    let node = node(|_| {});
-    let mut client = Client::connect(node.address());
-    assert_eq!(client.call(&["MSET", "k", "v", "l", "w"]), Reply::ok());
-    assert_eq!(client.call(&["CLIENT", "TRACKING", "ON"]).error(), REFUSED);
-    assert_eq!(client.call(&["CLIENT", "TRACKING", "ON", "OPTIN"]), Reply::ok());
-    assert_eq!(client.call(&["GET", "k"]), Reply::bulk("v"));
-    for reads in [["PTTL k", "GET k"], ["GET k", "PTTL k"], ["MGET k l", "PTTL k"]] {
-        assert_eq!(client.call(&["CLIENT", "CACHING", "YES"]).error(), REFUSED);
-        for read in reads {
-            assert_eq!(client.call(&read.split(' ').collect::<Vec<_>>()).error(), REFUSED, "{read}");
-        }
-        assert_eq!(client.call(&["GET", "l"]), Reply::bulk("w"));
-        assert_eq!(client.call(&["GET", "k"]), Reply::bulk("v"));
-    }
-    client.call(&["CLIENT", "CACHING", "YES"]);
-    assert_eq!(client.call(&["SET", "k", "x"]), Reply::ok());
-    assert_eq!(client.call(&["GET", "k"]), Reply::bulk("x"));
-}
-
 #[test]
 fn a_client_is_idle_since_it_last_sent_or_got_something() {
     let node = node(|_| {});

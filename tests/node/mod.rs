@@ -26,6 +26,7 @@ mod slow;
 mod stop;
 pub(crate) mod strings;
 mod tls;
+pub(crate) mod tracking;
 mod turns;
 mod users;
 mod values;

@@ -8,9 +8,8 @@ use std::net::SocketAddr;
 
 use crate::command::spec::entry;
 use crate::protocol::resp::RespVersion;
-use crate::server::admin::tracking::redirection;
+use crate::server::admin::tracking::{self, redirection};
 use crate::server::session::Session;
-use crate::server::session::tracking::Tracking;
 use crate::server::session::transaction::Stage;
 
 /// State of a connection that is not in its session.
@@ -42,9 +41,9 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     );
     let queuing = session.transaction.as_ref().filter(|_| session.stage() == Stage::Queuing);
     let multi = queuing.map_or(-1, |transaction| transaction.program.commands.len() as i64);
-    let marks =
-        [(session.is_subscriber(), 'P'), (multi >= 0, 'x'), (session.tracking() != Tracking::Off, 't')];
-    let flags: String = marks.into_iter().filter_map(|(is_set, mark)| is_set.then_some(mark)).collect();
+    let marks = [(session.is_subscriber(), 'P'), (multi >= 0, 'x')];
+    let marks = marks.into_iter().chain(tracking::marks(session.tracking()));
+    let flags: String = marks.filter_map(|(is_set, mark)| is_set.then_some(mark)).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };
     let [sub, psub, ssub] = session.subscriptions();
     let events = if *output_bytes > 0 { "rw" } else { "r" };

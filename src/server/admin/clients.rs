@@ -317,8 +317,10 @@ const CLIENT_HELP: &[&str] = &[
     "    Close connections.",
     "REPLY ON|OFF|SKIP",
     "    Choose whether commands are replied to.",
-    "TRACKING ON OPTIN | OFF",
-    "    Let a client connect that could cache: every read that it would cache is refused.",
+    "TRACKING ON|OFF [REDIRECT <id>] [BCAST] [PREFIX <prefix> ...] [OPTIN] [OPTOUT] [NOLOOP]",
+    "    Have this connection told when keys change that it may have cached.",
+    "CACHING YES|NO, GETREDIR, TRACKINGINFO",
+    "    Choose whether the next command is tracked, or describe the tracking.",
     "HELP",
     "    Prints this help.",
 ];

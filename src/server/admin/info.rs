@@ -128,6 +128,7 @@ fn clients(text: &mut String, engine: &Engine, merged: &Recorder) {
     // No command blocks.
     line(text, "blocked_clients", 0);
     line(text, "pubsub_clients", engine.shared.channels.counts.subscribers.load(Ordering::Relaxed));
+    engine.shared.tracking.named()[..1].iter().for_each(|(name, count)| line(text, name, count));
     line(text, "buffered_bytes", merged.totals.buffered_bytes);
     line(text, "unfinished_commands", merged.totals.unfinished_commands);
     for (worker, load) in engine.shared.loads.iter().enumerate() {
@@ -248,6 +249,7 @@ fn stats(text: &mut String, engine: &Engine, merged: &Recorder) {
     line(text, "evicted_keys", engine.shared.store.evictor().evicted());
     engine.shared.channels.sizes().into_iter().for_each(|(name, size)| line(text, name, size));
     engine.shared.channels.named().into_iter().for_each(|(name, value)| line(text, name, value));
+    engine.shared.tracking.named()[1..].iter().for_each(|(name, count)| line(text, name, count));
     line(text, "event_loop_turns", totals.turns);
     line(text, "total_error_replies", ErrorKind::ALL.map(|kind| merged.errors(kind)).iter().sum::<u64>());
 }

@@ -21,6 +21,7 @@ use crate::metrics::Recorder;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::client_waits::ClientWaits;
 use crate::server::execute::publishing::Publishing;
+use crate::server::execute::tracking::Tracker;
 use crate::server::execute::workbench::Workbench;
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
@@ -61,6 +62,7 @@ pub(crate) struct Engine {
     pub(crate) workbench: Box<Workbench>,
     pub(crate) key_samples: KeySamples,
     pub(crate) publishing: Publishing,
+    pub(crate) tracker: Box<Tracker>,
     /// Whether the node is standalone: then its store has all keys.
     pub(crate) standalone: bool,
 }
@@ -70,6 +72,7 @@ impl Engine {
         Self {
             limits: shared.limits.clone(),
             standalone: shared.cluster.is_none(),
+            tracker: Box::new(Tracker::new(shared.mailboxes.len())),
             shared,
             clock,
             recorder: Recorder::new(OPERATIONS),

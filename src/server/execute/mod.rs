@@ -17,6 +17,7 @@ pub(crate) mod publishing;
 pub(crate) mod query;
 pub(crate) mod reads;
 mod standalone;
+pub(crate) mod tracking;
 pub(crate) mod updates;
 pub(crate) mod walk;
 mod workbench;

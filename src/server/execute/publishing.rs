@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -16,8 +17,10 @@ use crate::command::users::error::Forbidden;
 use crate::message::peer::{Publication, Subscription};
 use crate::message::topology::{Denial, ProtocolVersions};
 use crate::server::execute::engine::Engine;
+use crate::server::session::tracking::Tracking;
 use crate::server::shared::channels::Route;
 use crate::server::shared::messages::ToWorker;
+use crate::server::shared::tracking::Search;
 use crate::types::NodeNumber;
 
 /// A request about channels that the worker answers at the end of a turn.
@@ -32,6 +35,8 @@ pub(crate) enum ChannelQuery {
     Published(Route),
     /// The client's user may not use a channel.
     Forbidden(Forbidden),
+    /// The client begins to track keys. If it names a recipient, the worker adds the search for that.
+    Track(Box<Tracking>, Option<Arc<Search>>),
 }
 
 /// What the publishers of one worker share.

@@ -501,6 +501,7 @@ impl Replication {
             budget,
             pages: 0,
             receipts: &mut self.relay.receipts,
+            reported: &mut self.relay.reported,
         };
         let mut changes = LinkEvents::new();
         self.links.attend(now, registry, &mut listeners, &mut changes);

@@ -20,7 +20,7 @@ use crate::server::session::subscriptions::SubscriptionCounts;
 use crate::server::session::tracking::Tracking;
 use crate::server::session::transaction::{Stage, Transaction};
 use crate::space::Space;
-use crate::types::{KeyHash, Level, RequestContext, Timestamp};
+use crate::types::{Level, RequestContext, Timestamp};
 
 /// The protocol, determined by the first byte.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,8 +93,8 @@ pub(crate) struct Session {
     stage: Stage,
     /// A MULTI was refused, and neither EXEC nor DISCARD has followed.
     refuses_transaction: bool,
-    /// The mode of client-side caching.
-    tracking: Tracking,
+    /// Its choices for client-side caching, if it tracks.
+    tracking: Option<Box<Tracking>>,
     subscriptions: SubscriptionCounts,
     /// Published messages wait until the replies to earlier requests are complete.
     pub(crate) holds_messages: bool,
@@ -134,7 +134,7 @@ impl Session {
             transaction: None,
             stage: Stage::None,
             refuses_transaction: false,
-            tracking: Tracking::Off,
+            tracking: None,
             subscriptions: SubscriptionCounts::default(),
             holds_messages: false,
             plain: trusted && !replicated,
@@ -284,26 +284,23 @@ impl Session {
         self.update_plain();
     }
 
-    /// The mode of client-side caching.
-    pub(crate) const fn tracking(&self) -> Tracking {
-        self.tracking
+    /// Its choices for client-side caching, if it tracks.
+    #[inline]
+    pub(crate) fn tracking(&self) -> Option<&Tracking> {
+        self.tracking.as_deref()
     }
 
-    /// Sets the mode of client-side caching.
-    pub(crate) fn set_tracking(&mut self, tracking: Tracking) {
+    pub(crate) fn tracking_mut(&mut self) -> Option<&mut Tracking> {
+        self.tracking.as_deref_mut()
+    }
+
+    pub(crate) fn set_tracking(&mut self, tracking: Option<Box<Tracking>>) {
         self.tracking = tracking;
         self.update_plain();
     }
 
-    /// Whether the client would cache the reply to a read of this key, so that it must be refused; `None` stands for
-    /// any other command.
-    pub(crate) fn would_cache(&mut self, read: Option<KeyHash>) -> bool {
-        self.set_tracking(self.tracking.after(read));
-        self.tracking.refuses()
-    }
-
     fn update_plain(&mut self) {
-        let unguarded = self.replies == Replies::All && !self.refuses_transaction && !self.tracking.refuses();
+        let unguarded = self.replies == Replies::All && !self.refuses_transaction && self.tracking.is_none();
         let unguarded = unguarded && self.database == Space::DEFAULT && !self.is_subscriber();
         let unguarded = unguarded && self.stage == Stage::None;
         self.plain = self.authenticated && !self.replicated && !self.restricted && unguarded;
@@ -315,7 +312,7 @@ impl Session {
         self.user.clone_from(&self.first_user);
         self.restricted = self.user.as_ref().is_some_and(|account| !account.user.is_unrestricted());
         (self.refuses_transaction, self.transaction, self.stage) = (false, None, Stage::None);
-        (self.tracking, self.database) = (Tracking::Off, Space::DEFAULT);
+        (self.tracking, self.database) = (None, Space::DEFAULT);
         // The reply to RESET itself may have to be skipped.
         self.set_replies(if self.replies == Replies::SkipThis { self.replies } else { Replies::All });
         self.resp = RespVersion::Two;

@@ -15,6 +15,7 @@ pub(crate) mod programs;
 pub(crate) mod published_view;
 pub(crate) mod saving;
 pub(crate) mod slow_log;
+pub(crate) mod tracking;
 pub(crate) mod until_saved;
 pub(crate) mod users;
 
@@ -60,6 +61,7 @@ pub(crate) struct Shared {
     /// The memory account of clients' buffers.
     pub(crate) client_buffers: LinkBuffers,
     pub(crate) channels: Channels,
+    pub(crate) tracking: tracking::SharedTracking,
     pub(crate) users: UserRegistry,
     /// The password of the default user.
     pub(crate) password: NodePassword,

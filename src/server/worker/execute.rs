@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use crate::command::budget::Budget;
 use crate::command::channels::refusal_of_subscriber;
-use crate::command::spec::{CommandId, Flags};
+use crate::command::spec::CommandId;
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::users::{forbidden_of_command, forbidden_of_frame};
 use crate::command::{CommandError, Dialect, refuse, spec};
@@ -56,7 +56,7 @@ pub(super) fn prefetch_cell(engine: &Engine, request: &Request, here: bool) {
 }
 
 /// The request must wait for earlier ones.
-struct Later;
+pub(super) struct Later;
 
 /// The requests of one span while they run.
 pub(super) struct Ran<'b> {
@@ -165,6 +165,22 @@ impl Ran<'_> {
         output: &mut Output,
         request: &Request,
     ) -> Result<Option<Box<Query>>, Later> {
+        match connection.session.tracking() {
+            None => self.run_checked(engine, replication, connection, output, request),
+            Some(_) => self.run_tracked(engine, replication, connection, output, request),
+        }
+    }
+
+    /// Does what [`Self::run_guarded`] says, without regard to client-side caching.
+    #[inline(never)]
+    pub(super) fn run_checked(
+        &self,
+        engine: &mut Engine,
+        replication: Option<&mut Replication>,
+        connection: &mut Connection,
+        output: &mut Output,
+        request: &Request,
+    ) -> Result<Option<Box<Query>>, Later> {
         if connection.session.stage() == Stage::Replying {
             return Ok(transactions::reply_to_exec(engine, &mut connection.session, output));
         }
@@ -172,7 +188,7 @@ impl Ran<'_> {
         let in_transaction =
             connection.session.refuses_transaction() && !self.is_allowed_unauthenticated(request);
         let forbidden = self.forbidden(engine, &connection.session, request);
-        let barred = self.barred(&mut connection.session, request);
+        let barred = self.barred(&connection.session, request);
         let refused = in_transaction || forbidden.is_some() || barred.is_some();
         let queued = if refused { None } else { self.to_queue(&connection.session, request) };
         // Held messages would never be sent to a client that always has a request under way.
@@ -264,26 +280,18 @@ impl Ran<'_> {
 
     /// The arguments of a command.
     #[inline(always)]
-    fn arguments(&self, request: &Request) -> Arguments<'_> {
+    pub(super) fn arguments(&self, request: &Request) -> Arguments<'_> {
         let list = &self.batch.arguments[request.first_argument..request.end_argument];
         Arguments::new(&self.input[request.start..], &self.batch.scratch, list)
     }
 
-    /// The error for a request that the mode of its session rules out: it only listens, or would cache the reply.
+    /// The error for a request that the mode of its session rules out: it only listens.
     #[inline]
-    fn barred(&self, session: &mut Session, request: &Request) -> Option<CommandError> {
+    fn barred(&self, session: &Session, request: &Request) -> Option<CommandError> {
         match request.kind {
             Kind::Command(id) if session.only_listens() => {
                 refusal_of_subscriber(id, &self.arguments(request)).map(CommandError::from)
             }
-            _ => session.would_cache(self.read_key(request)).then_some(CommandError::NoTracking),
-        }
-    }
-
-    /// The hash of the key, if the request is a read.
-    fn read_key(&self, request: &Request) -> Option<KeyHash> {
-        match request.kind {
-            Kind::Command(id) if spec::entry(id).flags.has(Flags::READONLY) => request.hash,
             _ => None,
         }
     }

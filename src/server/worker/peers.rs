@@ -115,6 +115,7 @@ fn attend_cluster(
     for reply in &mut finished {
         let slot = reply.reply_to.connection;
         conclude(engine, connections, reply);
+        Connections::note_version(engine, reply);
         let slow = slow_request(engine, connections, reply);
         let told = deliver(connections, reply, &bytes[reply.short.clone()], engine.limits.output_bytes_max);
         if let (Some((duration_us, arguments)), Some(_)) = (slow, reply.answers) {
@@ -141,6 +142,7 @@ fn attend_cluster(
                 replication.resume_multi_key(&engine.shared, &mut engine.budget, pending_replies, owner);
             }
         }
+        connections.append_invalidations(engine, slot);
         connections.write(engine, slot);
         connections.settle(engine, slot);
     }

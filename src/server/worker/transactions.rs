@@ -29,7 +29,7 @@ use crate::server::worker::execute::forbidden_for;
 use crate::types::Level;
 
 /// The command of a request, after AT if that stands before it, and whether it is durable.
-fn behind_level<'a>(
+pub(super) fn behind_level<'a>(
     id: CommandId,
     arguments: &Arguments<'a>,
 ) -> Result<(CommandId, Arguments<'a>, bool), CommandError> {

@@ -107,9 +107,12 @@ impl Connection {
             (b'+', _) => Reply::Simple(text),
             (b'-', _) => Reply::Error(text),
             (b':', Ok(number)) => Reply::Integer(number),
-            (b'$' | b'*', Ok(-1)) => Reply::Null,
+            (b'$' | b'*', Ok(-1)) | (b'_', _) => Reply::Null,
             (b'$', Ok(length)) => Reply::Bulk(self.take(length as usize + 2)?[..length as usize].to_vec()),
-            (b'*', Ok(count)) => Reply::List((0..count).map(|_| self.reply()).collect::<Result<_, _>>()?),
+            (b'%', Ok(pairs)) => Reply::List((0..2 * pairs).map(|_| self.reply()).collect::<Result<_, _>>()?),
+            (b'*' | b'>', Ok(count)) => {
+                Reply::List((0..count).map(|_| self.reply()).collect::<Result<_, _>>()?)
+            }
             _ => panic!("{line:?} is no reply"),
         })
     }

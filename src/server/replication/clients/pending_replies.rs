@@ -161,6 +161,11 @@ impl PendingReplies {
         self.first + self.awaited.len() as u64 - 1
     }
 
+    /// The sequence number of the next request.
+    pub(crate) fn next_sequence(&self) -> u64 {
+        self.first + self.awaited.len() as u64
+    }
+
     /// Number of parts in progress.
     pub(crate) const fn under_way(&self) -> usize {
         self.under_way

@@ -162,6 +162,11 @@ impl InboundLink {
         *total = *total + held_bytes - std::mem::replace(&mut self.charged_bytes, held_bytes);
     }
 
+    /// What waits to be sent.
+    pub(crate) fn outgoing(&mut self) -> &mut Outgoing {
+        self.wire.outgoing()
+    }
+
     /// Frees unused capacity of its buffers.
     pub(crate) fn give_back(&mut self) {
         self.wire.give_back();

@@ -273,6 +273,20 @@ impl InboundLinks {
         }
     }
 
+    /// The unsent bytes of a link, if it still exists.
+    pub(crate) fn unsent_bytes(&mut self, slot: usize, serial: u64) -> Option<usize> {
+        let inbound_link = self.inbound_links.get_mut(slot).filter(|it| it.serial == serial)?;
+        Some(inbound_link.outgoing().short_bytes())
+    }
+
+    /// Queues any number of short frames for a link that exists.
+    pub(crate) fn send_frames(&mut self, slot: usize, frames: &[u8]) {
+        self.inbound_links[slot].outgoing().short().extend_from_slice(frames);
+        if !frames.is_empty() && !self.told.contains(&slot) {
+            self.told.push(slot);
+        }
+    }
+
     /// Sends the queued answers: one write per link and turn.
     pub(crate) fn send_answers(&mut self, now: Timestamp) {
         while let Some(slot) = self.told.pop() {

@@ -29,7 +29,7 @@ use crate::server::replication::upkeep::recovery::Recoveries;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::published_view::PublishedView;
 use crate::space::PREFIX_BYTES;
-use crate::store::{Shareable, Store};
+use crate::store::{Changes, KeyChange, Shareable, Store};
 use crate::tls::Principal;
 use crate::types::{NodeNumber, Timestamp, WallTime};
 
@@ -72,6 +72,7 @@ pub(crate) struct Listeners<'l> {
     pub(crate) pages: usize,
     /// Answers to the streams for subscribers.
     pub(crate) receipts: &'l mut Vec<(NodeNumber, Receipt)>,
+    pub(crate) reported: &'l mut Changes,
 }
 
 impl Listeners<'_> {
@@ -103,6 +104,10 @@ impl Listeners<'_> {
                 coordinator.accept_last(node, operation, &acceptance, outbox);
             }
             PeerMessage::Relayed(Relayed::Receipt(receipt)) => self.receipts.push((node, receipt)),
+            PeerMessage::Relayed(Relayed::Changed { name, version }) => {
+                self.reported.push(KeyChange { name, version, author: None });
+            }
+            PeerMessage::Relayed(Relayed::AllChanged) => self.reported.push_everything(),
             // This only shows that the node is alive.
             PeerMessage::Heartbeat(Heartbeat::Response) => {}
             PeerMessage::Page(page) => {

@@ -15,8 +15,10 @@ use crate::protocol::peer::{PeerMessage, encode_relayed};
 use crate::server::execute::engine::Engine;
 use crate::server::net::link::{LinkError, LinkEvent};
 use crate::server::replication::Replication;
+use crate::server::replication::links::followers::Followers;
 use crate::server::replication::links::inbound_links::Carrier;
 use crate::server::replication::serving::requests::next_message;
+use crate::store::Changes;
 use crate::types::NodeNumber;
 
 /// The state of a worker's streams, apart from their sending ends, which its engine has.
@@ -25,6 +27,9 @@ pub(crate) struct Relay {
     /// Links to other nodes that were established (`true`) or broke, and answers that have arrived on them.
     pub(crate) link_changes: Vec<(NodeNumber, bool)>,
     pub(crate) receipts: Vec<(NodeNumber, Receipt)>,
+    /// The changes that other nodes have reported, and the links on which this worker reports.
+    pub(crate) reported: Changes,
+    pub(super) followers: Followers,
     /// The number of streams that this worker has begun.
     begun: u64,
     receivers: BTreeMap<Carrier, StreamReceiver>,
@@ -63,7 +68,14 @@ impl Replication {
         }
         for (carrier, frames) in mem::take(&mut self.received.relayed) {
             let receiver = self.relay.receivers.entry(carrier).or_default();
-            if receive(engine, carrier.node, receiver, &frames, &self.operations.limits).is_none()
+            if receive(
+                engine,
+                carrier,
+                (receiver, &mut self.relay.followers),
+                &frames,
+                &self.operations.limits,
+            )
+            .is_none()
                 && self.inbound_links.is_open(carrier.slot, carrier.serial)
             {
                 self.inbound_links.close(engine.now, carrier.slot, &LinkError::Stream);
@@ -111,8 +123,8 @@ impl Replication {
 /// Handles the frames of one stream; returns `None` if its link must be closed.
 fn receive(
     engine: &Engine,
-    node: NodeNumber,
-    receiver: &mut StreamReceiver,
+    carrier @ Carrier { node, .. }: Carrier,
+    (receiver, followers): (&mut StreamReceiver, &mut Followers),
     mut frames: &[u8],
     limits: &FrameLimits,
 ) -> Option<()> {
@@ -128,6 +140,7 @@ fn receive(
             (stream, Arrival::Message(publication)) => {
                 engine.wake_for_messages(channels.post_relayed((node, stream), &publication, budget)?);
             }
+            (_, Arrival::Follow(prefix, follows)) => followers.set(carrier, prefix, follows).then_some(())?,
             (_, Arrival::Incomplete) => {}
         }
     }

@@ -11,6 +11,7 @@ mod power;
 mod random;
 mod ring;
 mod starts;
+mod tracking;
 mod transactions;
 mod zones;
 
