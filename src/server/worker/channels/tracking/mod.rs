@@ -1,0 +1,67 @@
+//! A worker's part in client-side caching. Its tracker, which the engine has, decides what is invalidated.
+//!
+//! Invariant: a client is answered when its own node and every node with a link report their changes to this worker.
+//! While the store's feed is on, every worker empties it at the end of each turn.
+
+mod attend;
+mod coverage;
+mod delivery;
+mod requests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+
+use super::Asked;
+use crate::server::execute::engine::Engine;
+use crate::server::execute::publishing::ChannelQuery;
+use crate::server::shared::tracking::{Recipient, Search};
+
+use coverage::Coverage;
+
+/// The state of a worker, apart from its tracker.
+#[derive(Default)]
+pub(super) struct WorkerTracking {
+    pub(super) coverage: Coverage,
+    /// Whether the worker has an inbox for the changes of this node's store.
+    follows: bool,
+    /// The slots of clients that have tracked and were closed.
+    closed: Vec<usize>,
+    /// The queries that wait until all workers have searched for their recipients.
+    searching: Vec<(Asked, Arc<Search>)>,
+    /// The connections to which invalidations are redirected, and those among them for which some wait.
+    recipients: BTreeMap<usize, Arc<Recipient>>,
+    due_recipients: BTreeSet<usize>,
+}
+
+impl WorkerTracking {
+    /// Has all workers search for the recipient that a query names; returns the query if it names none.
+    pub(super) fn search(&mut self, engine: &Engine, mut asked: Asked) -> Option<Asked> {
+        let ChannelQuery::Track(tracking, search) = &mut asked.query else { return Some(asked) };
+        if tracking.redirection == 0 {
+            return Some(asked);
+        }
+        let workers = engine.shared.mailboxes.len();
+        let search = Arc::clone(search.insert(Arc::new(Search {
+            session: tracking.redirection,
+            asker: engine.publishing.worker as u16,
+            unanswered: workers.into(),
+            found: OnceLock::new(),
+        })));
+        (0..workers)
+            .for_each(|worker| engine.shared.tracking.notices(worker).searches.push(Arc::clone(&search)));
+        engine.wake_for_messages(0..workers as u16);
+        self.searching.push((asked, search));
+        None
+    }
+
+    /// Records that a connection is closed.
+    pub(super) fn forget(&mut self, engine: &Engine, slot: usize) {
+        if engine.tracker.has(slot) {
+            self.closed.push(slot);
+        }
+        if let Some(recipient) = self.recipients.remove(&slot) {
+            recipient.is_gone.store(true, Ordering::Relaxed);
+        }
+    }
+}
