@@ -4,6 +4,8 @@
 //! unknown name is still an error, because a misspelt `-flushall` must not pass. Such rules are not stored: nodes of an
 //! earlier release could not read them.
 
+use crate::command::spec::{Subject, entry, find};
+
 const CATEGORIES: &str = "array bloom cms cuckoo json ratelimit search tdigest timeseries topk vectorset";
 
 /// What the commands of modules have before their dot.
@@ -11,7 +13,7 @@ const MODULES: &str = "_ft bf cf cms ft json search tdigest timeseries topk ts";
 
 const COMMANDS: &str = "\
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop \
-    arring arscan arseek arset clusterscan commandlog delex delifeq digest gcra hexpire hexpireat hexpiretime hgetdel \
+    arring arscan arseek arset clusterscan commandlog delex delifeq digest gcra hexpire hexpireat hexpiretime \
     hgetex hotkeys hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl increx msetex sflush trimslots vadd \
     vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim waitaof xackdel xcfgset \
     xdelex xidmprecord xnack";
@@ -21,14 +23,17 @@ const SUBCOMMANDS: &str = "\
     client|capa client|import-source cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations \
     cluster|migrateslots cluster|migration cluster|myshardid cluster|slot-stats cluster|syncslots";
 
-/// Commands that earlier releases refused. They stored any rule about one, also with a subcommand that does not exist.
+/// Commands that earlier releases refused, besides those of collections. They stored any rule about one, also with a
+/// subcommand that does not exist.
 const ONCE_REFUSED: &str = "\
     bitfield bitfield_ro discard eval eval_ro evalsha evalsha_ro exec lcs move multi psubscribe publish pubsub \
     punsubscribe script spublish ssubscribe subscribe sunsubscribe unsubscribe unwatch watch";
 
 /// Whether a stored user may have any rule about this command, so that none is an error.
 pub(super) fn was_refused(command: &str) -> bool {
+    let is_of_collections = |id| matches!(entry(id).subject, Subject::Collection(_));
     ONCE_REFUSED.split(' ').any(|name| name == command)
+        || find(command.as_bytes()).is_some_and(is_of_collections)
 }
 
 /// Whether this `@category`, `command` or `command|subcommand`, in lower case, is one of them.

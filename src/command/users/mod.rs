@@ -491,6 +491,10 @@ mod tests {
             ),
             // An earlier release stored such rules.
             ("+pubsub|nosuch -publish|a", "off resetchannels -@all +pubsub|nosuch -publish|a"),
+            (
+                "-xgroup|nosuch -lpush|a +hset| +sadd|a|b",
+                "off resetchannels -@all -xgroup|nosuch -lpush|a +hset| +sadd|a|b",
+            ),
             ("+select|0", "off resetchannels -@all +select|0"),
         ] {
             let text = user(rules).describe();
@@ -552,6 +556,25 @@ mod tests {
         assert!(forbidden(&other, "SELECT 0").is_none() && forbidden(&other, "SELECT 1").is_some());
         // A user without any permission can still log in, and gets the errors of malformed requests.
         assert!(["AUTH a b", "RESET", "GET"].iter().all(|line| forbidden(&user("off"), line).is_none()));
+    }
+
+    #[test]
+    fn rules_that_were_stored_before_collections_were_offered_apply_to_them() {
+        for (rules, allowed, refused) in [
+            ("~* +@all -lpush -xgroup|nosuch", "XGROUP DESTROY s g", "LPUSH l a"),
+            ("~* +@all -@blocking", "LPOP l", "BLPOP l 1"),
+            ("~* +@hash -@write", "HGET h f", "HSET h f v"),
+            ("~* +@stream -xgroup|destroy", "XGROUP CREATE s g 0", "XGROUP DESTROY s g"),
+            ("~* +@read", "XINFO GROUPS s", "XGROUP SETID s g 0"),
+            ("~* +sadd|mine", "SADD mine a", "SADD yours a"),
+            ("%R~a %W~b +@sortedset", "ZUNIONSTORE b 1 a", "ZUNIONSTORE b 2 a b"),
+            ("~a +@list", "BLPOP a 1", "BLPOP a b 1"),
+            ("~a +@stream", "XREADGROUP GROUP streams c STREAMS a >", "XREAD STREAMS a b 0 0"),
+            ("~* +@set db=1", "AUTH a b", "SINTERCARD 1 a"),
+        ] {
+            assert_eq!(forbidden(&user(rules), allowed), None, "{rules}");
+            assert!(forbidden(&user(rules), refused).is_some(), "{rules}");
+        }
     }
 
     #[test]
