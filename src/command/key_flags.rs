@@ -3,8 +3,34 @@
 //! Invariant: the flags are those of Valkey 9, or of Redis 8 for commands that only it has. They describe, and decide
 //! nothing: the rules of users follow [`KeyAccess`].
 
-use crate::command::spec::{KeyAccess, Spec};
+use crate::command::spec::{KeyAccess, Spec, Subject};
 use crate::protocol::resp::request::Arguments;
+
+/// Commands of collections that only add to the key that they write.
+const INSERTING: &str = "\
+    blmove brpoplpush hsetnx linsert lmove lpush lpushx rpoplpush rpush rpushx sadd smove xgroup|create \
+    xgroup|createconsumer";
+
+/// Those that only remove from it.
+const DELETING: &str = "\
+    hdel lrem ltrim srem xautoclaim xdel xgroup|delconsumer xgroup|destroy xtrim zrem zremrangebylex zremrangebyrank \
+    zremrangebyscore";
+
+/// The flags of a key that a command of collections changes.
+fn of_changed_collection(name: &str, subcommand: &[u8], access: KeyAccess) -> &'static [&'static str] {
+    let is_named = |listed: &str| match listed.split_once('|') {
+        Some((command, of_it)) => command == name && subcommand.eq_ignore_ascii_case(of_it.as_bytes()),
+        None => listed == name,
+    };
+    match access {
+        KeyAccess::BOTH if name.contains("incrby") => &["RW", "access", "update"],
+        KeyAccess::BOTH => &["RW", "access", "delete"],
+        _ if name.ends_with("store") => &["OW", "update"],
+        _ if INSERTING.split(' ').any(is_named) => &["RW", "insert"],
+        _ if DELETING.split(' ').any(is_named) => &["RW", "delete"],
+        _ => &["RW", "update"],
+    }
+}
 
 /// The keys among the `arguments` of a command, each with its flags.
 pub(crate) fn flagged_keys<'a>(
@@ -14,8 +40,12 @@ pub(crate) fn flagged_keys<'a>(
     let has = |option: &[u8]| arguments.iter_from(3, 1).any(|word| word.eq_ignore_ascii_case(option));
     let (name, is_set) = (spec.name, spec.name == "set");
     let (gets, if_equal) = (is_set && has(b"get"), is_set && has(b"ifeq"));
+    let (is_of_collections, subcommand) = (matches!(spec.subject, Subject::Collection(_)), arguments.get(1));
     spec.accessed_keys(arguments).map(move |(access, key)| {
         let flags: &[&str] = match (name, access) {
+            _ if is_of_collections && access.has(KeyAccess::WRITE) => {
+                of_changed_collection(name, subcommand.unwrap_or_default(), access)
+            }
             ("append", _) => &["RW", "insert"],
             ("del" | "delifeq" | "unlink", _) | ("delex", KeyAccess::WRITE) => &["RM", "delete"],
             ("delex" | "delv", _) => &["RW", "delete"],

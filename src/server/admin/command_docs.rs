@@ -3,9 +3,9 @@
 use crate::command::Reply;
 use crate::command::error::{CommandError, capitals, check_names, name_pattern};
 use crate::command::key_flags::flagged_keys;
-use crate::command::spec::{COMMANDS, Spec, entry, find};
+use crate::command::spec::{COMMANDS, Spec, Subject, entry, find};
 use crate::command::subcommand::{ANY, Subcommands};
-use crate::command::users::categories::Categories;
+use crate::command::users::categories::{Action, Categories, has_subcommands};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
@@ -114,7 +114,16 @@ fn get_keys(
     arguments: &Arguments<'_>,
     with_flags: bool,
 ) -> Result<(), CommandError> {
-    let command = entry(find(&arguments[0]).ok_or(CommandError::NoSuchCommand)?);
+    let id = find(&arguments[0]).ok_or(CommandError::NoSuchCommand)?;
+    let command = entry(id);
+    if let (Subject::Collection(_), Some(subcommand)) = (command.subject, arguments.get(1))
+        && has_subcommands(command.name)
+    {
+        Action::subcommand(id, subcommand).ok_or(CommandError::NoSuchCommand)?;
+        if subcommand.eq_ignore_ascii_case(b"help") {
+            return Err(CommandError::NoKeys);
+        }
+    }
     let is_counted = command.keys.are_movable();
     if command.keys.first.is_none() && !is_counted {
         return Err(CommandError::NoKeys);
@@ -123,8 +132,8 @@ fn get_keys(
         return Err(CommandError::CommandArguments);
     }
     let count = command.key_places(arguments).len();
-    // Only a script may have a count and no keys.
-    if count == 0 && is_counted && command.is_about_keys() {
+    // Only a script may have a count and no keys after it.
+    if count == usize::from(command.keys.first.is_some()) && is_counted && command.is_about_keys() {
         return Err(CommandError::KeyArguments);
     }
     let (version, out) = (context.session.resp, context.out.bytes());
@@ -144,21 +153,56 @@ fn get_keys(
 
 /// A map from names to documentation. Unknown names are omitted.
 fn document(arguments: &Arguments<'_>) -> Reply<'static> {
-    let document = |command: &Spec| {
-        let group = if command.is_about_keys() { b"string" } else { b"server" };
-        (command.name, Reply::fields([("group", Reply::Value(group))]))
-    };
+    let document =
+        |command: &Spec| (command.name, Reply::fields([("group", Reply::Value(group(command).as_bytes()))]));
     match arguments.len() {
         2 => Reply::fields(COMMANDS.iter().map(document)),
         _ => Reply::fields(arguments.iter_from(2, 1).filter_map(find).map(entry).map(document)),
     }
 }
 
+/// The group under which Valkey documents a command.
+fn group(command: &Spec) -> &'static str {
+    const GROUPS: &[(Categories, &str)] = &[
+        (Categories::STRING, "string"),
+        (Categories::BITMAP, "bitmap"),
+        (Categories::HASH, "hash"),
+        (Categories::SET, "set"),
+        (Categories::SORTED_SET, "sorted-set"),
+        (Categories::LIST, "list"),
+        (Categories::STREAM, "stream"),
+        (Categories::KEYSPACE, "generic"),
+        (Categories::PUBSUB, "pubsub"),
+        (Categories::CONNECTION, "connection"),
+        (Categories::TRANSACTION, "transactions"),
+        (Categories::SCRIPTING, "scripting"),
+    ];
+    match command.name {
+        "client" => "connection",
+        "cluster" | "readonly" | "readwrite" => "cluster",
+        "command" | "dbsize" | "flushall" | "flushdb" => "server",
+        "object" | "wait" => "generic",
+        "pubsub" => "pubsub",
+        "script" => "scripting",
+        "xgroup" | "xinfo" => "stream",
+        _ => {
+            GROUPS.iter().find(|(category, _)| command.group.overlaps(*category)).map_or("server", |it| it.1)
+        }
+    }
+}
+
+/// The names of a command's flags, with those that follow from its categories.
+fn flag_names(command: &Spec) -> impl Iterator<Item = &'static str> {
+    let implied = [(Categories::PUBSUB, "pubsub"), (Categories::BLOCKING, "blocking")].into_iter();
+    let implied = implied.filter(|(category, _)| command.group.overlaps(*category));
+    command.flag_names().chain(implied.map(|(_, name)| name))
+}
+
 fn describe(entry: &Spec) -> Reply<'static> {
     Reply::array([
         Reply::Value(entry.name.as_bytes()),
         Reply::Integer(entry.arity.into()),
-        Reply::Set(entry.flag_names().map(Reply::Status).collect()),
+        Reply::Set(flag_names(entry).map(Reply::Status).collect()),
         Reply::Integer(entry.keys.first.map_or(0, |first| first.get() as i64)),
         Reply::Integer(entry.keys.last.into()),
         Reply::Integer(entry.keys.first.map_or(0, |_| entry.keys.step.into())),
