@@ -22,13 +22,16 @@ const FAMILIES: Families = &[
             "geosearchstore",
         ],
     ),
-    ("sketches are not offered", &["pfadd", "pfcount", "pfdebug", "pfmerge", "pfselftest"]),
+    (
+        "HyperLogLog is not offered; a set counts exactly, with SADD and SCARD",
+        &["pfadd", "pfcount", "pfdebug", "pfmerge", "pfselftest"],
+    ),
     ("functions are not offered; scripts are, with EVAL", &["fcall", "fcall_ro", "function"]),
-    ("sorting is not offered", &["sort", "sort_ro"]),
+    ("sorting is not offered; a sorted set keeps its members in order", &["sort", "sort_ro"]),
     ("any node takes any request, so that no client needs a map of the nodes", &["asking"]),
     ("databases are not swapped; MOVE and COPY with DB take a key to another one", &["swapdb"]),
     (
-        "values are not exported; GET and SET with PXAT copy them",
+        "values are not exported; annulus backup, restore and import copy keys between servers",
         &["dump", "migrate", "restore", "restore-asking"],
     ),
     (
@@ -50,7 +53,7 @@ const FAMILIES: Families = &[
 /// an earlier release could not read it.
 const LATER_FAMILIES: Families = &[
     (
-        "the expiry of single fields is not offered; EXPIRE sets that of the whole hash",
+        "single fields of a hash do not expire; EXPIRE applies to the whole hash",
         &[
             "hexpire",
             "hexpireat",
