@@ -2,15 +2,17 @@
 //!
 //! Keys are few, so that commands meet what others left. Amounts of time are far away from now and hardly ever the same
 //! twice, so that it makes no difference which server's clock is a little ahead. To add a command, add a line.
+//! The shapes for collections are in [`collections`].
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::differential::collections;
 use crate::differential::exceptions::is;
 use crate::differential::scripts::{can_be_asked, is_in_valkey};
 
 /// A part of a command.
 #[derive(Clone, Copy)]
-enum Part {
+pub(crate) enum Part {
     /// This word, in whatever case.
     Word(&'static str),
     Key,
@@ -32,8 +34,18 @@ enum Part {
     Pattern,
     /// One of these words.
     Text(&'static [&'static str]),
+    /// The word that this function draws.
+    Draw(fn(&mut Generator) -> Vec<u8>),
+    /// One of these words in whatever case, or nothing.
+    Flag(&'static [&'static str]),
     /// A count, and so many keys with their values.
     CountedPairs,
+    /// A small number.
+    Count,
+    /// This, as often as the last count says.
+    Each(&'static [Part]),
+    /// One of these.
+    OneOf(&'static [&'static [Part]]),
     /// A command about keys.
     Command,
     /// One of these, or nothing.
@@ -43,8 +55,8 @@ enum Part {
 }
 
 use Part::{
-    AtMilliseconds, AtSeconds, Bit, BitOffset, Command, CountedPairs, Float, Index, Integer, Key, Maybe,
-    Milliseconds, Offset, Pattern, Seconds, Some, Text, Value, Word,
+    AtMilliseconds, AtSeconds, Bit, BitOffset, Command, Count, CountedPairs, Draw, Each, Flag, Float, Index,
+    Integer, Key, Maybe, Milliseconds, Offset, OneOf, Pattern, Seconds, Some, Text, Value, Word,
 };
 
 const EXPIRY: &[&[Part]] = &[
@@ -344,20 +356,38 @@ fn expires_soon(command: &[Vec<u8>]) -> bool {
 }
 
 pub(crate) struct Generator {
-    random: fastrand::Rng,
+    pub(crate) random: fastrand::Rng,
     /// Now, when the sequence began.
     now_s: u64,
+    /// The size of the largest collections, or 0 if there are only strings.
+    pub(crate) elements_max: usize,
+    /// The first part of the highest id that was drawn for a stream.
+    pub(crate) last_id_ms: u64,
+    /// The last count that was drawn.
+    count: usize,
 }
 
 impl Generator {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64, elements_max: usize) -> Self {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
-        Self { random: fastrand::Rng::with_seed(seed), now_s }
+        let random = fastrand::Rng::with_seed(seed);
+        Self { random, now_s, elements_max, last_id_ms: collections::FIRST_ID_MS, count: 0 }
+    }
+
+    /// Draws whether the next command is one of collections.
+    fn turns_to_collections(&mut self) -> bool {
+        self.elements_max > 0 && self.random.u8(..5) > 0
     }
 
     pub(crate) fn command(&mut self) -> Vec<Vec<u8>> {
-        let flush = self.random.u32(..FLUSH_ONE_IN) == 0;
-        let shape = if flush { FLUSH } else { SHAPES[self.random.usize(..SHAPES.len())] };
+        let of_collections = self.turns_to_collections();
+        let flush = !of_collections && self.random.u32(..FLUSH_ONE_IN) == 0;
+        let shape = match of_collections {
+            true if self.random.u8(..100) == 0 => collections::SCAN_BY_TYPE,
+            true => self.one_of(collections::SHAPES),
+            false if flush => FLUSH,
+            false => self.one_of(SHAPES),
+        };
         let mut command = Vec::new();
         for part in shape {
             self.push(*part, &mut command);
@@ -365,18 +395,23 @@ impl Generator {
         if !flush && self.random.u32(..SPOIL_ONE_IN) == 0 {
             let sound = command.clone();
             self.spoil(&mut command);
-            if expires_soon(&command) || !can_be_asked(&command) {
+            if expires_soon(&command) || !can_be_asked(&command) || !collections::is_defined(&command) {
                 return sound;
             }
         }
         command
     }
 
-    /// A command that is not spoilt, and whose first argument is a key or the count of its keys.
+    /// A command that is not spoilt: one of collections, or one whose first argument is a key or the count of its keys.
     pub(crate) fn command_about_keys(&mut self) -> Vec<Vec<u8>> {
         loop {
-            let shape = self.one_of(SHAPES);
-            if !matches!(shape, [_, Key | CountedPairs | Some([Key, ..]), ..] | [Word("BITOP"), Word(_), ..])
+            let of_collections = self.turns_to_collections();
+            let shape = self.one_of(if of_collections { collections::SHAPES } else { SHAPES });
+            if !of_collections
+                && !matches!(
+                    shape,
+                    [_, Key | CountedPairs | Some([Key, ..]), ..] | [Word("BITOP"), Word(_), ..]
+                )
             {
                 continue;
             }
@@ -391,7 +426,7 @@ impl Generator {
     fn push(&mut self, part: Part, command: &mut Vec<Vec<u8>>) {
         let word = match part {
             Word(word) => self.in_some_case(word),
-            Key => self.one_of(KEYS).to_vec(),
+            Key => self.key(),
             Value => self.value(),
             Integer => self.text_of(INTEGERS),
             Float => self.float(),
@@ -405,19 +440,26 @@ impl Generator {
             AtMilliseconds => self.moment(1000),
             Pattern => self.text_of(PATTERNS),
             Text(choices) => self.text_of(choices),
+            Draw(draw) => draw(self),
+            Flag(_) if self.random.bool() => return,
+            Flag(choices) => {
+                let word = self.one_of(choices);
+                self.in_some_case(word)
+            }
+            Count => {
+                self.count = self.random.usize(1..4);
+                self.count.to_string().into_bytes()
+            }
+            Each(parts) => return parts.repeat(self.count).into_iter().for_each(|it| self.push(it, command)),
+            Maybe(_) if self.random.bool() => return,
+            Maybe(choices) | OneOf(choices) => {
+                return self.one_of(choices).iter().for_each(|part| self.push(*part, command));
+            }
             Command => return command.extend(self.command_about_keys()),
             CountedPairs => {
                 let count = self.random.usize(1..5);
                 command.push(count.to_string().into_bytes());
                 return [Key, Value].repeat(count).into_iter().for_each(|part| self.push(part, command));
-            }
-            Maybe(choices) => {
-                if self.random.bool() {
-                    for part in self.one_of(choices) {
-                        self.push(*part, command);
-                    }
-                }
-                return;
             }
             Some(parts) => {
                 for _ in 0..self.random.usize(1..5) {
@@ -431,11 +473,20 @@ impl Generator {
         command.push(word);
     }
 
-    fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
+    /// Any key, whatever it is likely to hold.
+    pub(crate) fn key(&mut self) -> Vec<u8> {
+        if self.elements_max == 0 || self.random.bool() {
+            return self.one_of(KEYS).to_vec();
+        }
+        let keys = self.one_of(&collections::KEYS);
+        self.text_of(keys)
+    }
+
+    pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.random.usize(..choices.len())]
     }
 
-    fn text_of(&mut self, choices: &[&str]) -> Vec<u8> {
+    pub(crate) fn text_of(&mut self, choices: &[&str]) -> Vec<u8> {
         self.one_of(choices).as_bytes().to_vec()
     }
 
@@ -460,7 +511,7 @@ impl Generator {
         (0..length).map(|_| self.random.u8(..)).collect()
     }
 
-    fn float(&mut self) -> Vec<u8> {
+    pub(crate) fn float(&mut self) -> Vec<u8> {
         match self.random.u8(..6) {
             0 | 1 => self.text_of(FLOATS),
             2 => {

@@ -1,6 +1,7 @@
 //! Where replies may differ, and why. Whatever is not listed here must be the same to the byte.
 
 use crate::differential::servers::bulks;
+use crate::differential::tree::Tree;
 
 /// Judges two replies, the reference's first.
 type Agree = fn(&[u8], &[u8]) -> Result<(), String>;
@@ -15,6 +16,18 @@ pub(crate) struct Exception {
 
 /// How far apart moments may be that two servers computed from their own clocks.
 const MOMENT_TOLERANCE_MS: i64 = 5_000;
+
+/// The same for the times in streams, which a batch with large collections delays.
+pub(crate) const CLOCKS_APART_MS: i64 = 60_000;
+
+/// Scripts that return the reply to the command in their arguments, so that its exception applies to theirs.
+pub(crate) const RELAYS: &[&str] =
+    &["return redis.pcall(unpack(ARGV))", "redis.setresp(3) return redis.pcall(unpack(ARGV))"];
+
+const UNORDERED: &str = "the order of a hash or a set is nobody's promise";
+const RANDOM: &str = "it is random; outside programs, a dialogue checks the members";
+const PAGED: &str = "pages and cursors follow the layout; outside programs, a dialogue compares whole scans";
+const TIMED: &str = "times come from the server's clock, and the nodes of a radix tree from its layout";
 
 const ARGUMENTS_FIRST: &str = "wrong arguments are refused whether the key is present or not; redis-server 7.0 looks \
                                at the key first";
@@ -60,7 +73,11 @@ const EXCEPTIONS: &[Exception] = &[
         agree: same_kind,
     },
     Exception { name: &["bitcount"], reason: ARGUMENTS_FIRST, agree: same_or_refused_first },
-    Exception { name: &["lcs"], reason: "the limit of the lengths is another one", agree: same_or_too_long },
+    Exception {
+        name: &["lcs"],
+        reason: "the limit of the lengths is another one; options are checked before the types of the keys",
+        agree: same_or_too_long,
+    },
     Exception { name: &["getex"], reason: ARGUMENTS_FIRST, agree: same_or_refused_first },
     Exception { name: &["bitpos"], reason: ARGUMENTS_FIRST, agree: same_or_refused_first },
     Exception {
@@ -73,6 +90,23 @@ const EXCEPTIONS: &[Exception] = &[
         reason: "counted from the last write, because reads leave no trace here",
         agree: same_kind,
     },
+    Exception { name: &["hgetall"], reason: UNORDERED, agree: same_pairs },
+    Exception { name: &["hkeys"], reason: UNORDERED, agree: same_items },
+    Exception { name: &["hvals"], reason: UNORDERED, agree: same_items },
+    Exception { name: &["sdiff"], reason: UNORDERED, agree: same_items },
+    Exception { name: &["sinter"], reason: UNORDERED, agree: same_items },
+    Exception { name: &["smembers"], reason: UNORDERED, agree: same_items },
+    Exception { name: &["sunion"], reason: UNORDERED, agree: same_items },
+    Exception { name: &["hrandfield"], reason: RANDOM, agree: same_shape },
+    Exception { name: &["srandmember"], reason: RANDOM, agree: same_shape },
+    Exception { name: &["zrandmember"], reason: RANDOM, agree: same_shape },
+    Exception { name: &["hscan"], reason: PAGED, agree: same_kind },
+    Exception { name: &["sscan"], reason: PAGED, agree: same_kind },
+    Exception { name: &["zscan"], reason: PAGED, agree: same_kind },
+    Exception { name: &["xgroup", "help"], reason: "it tells what this server does", agree: same_kind },
+    Exception { name: &["xinfo", "help"], reason: "it tells what this server does", agree: same_kind },
+    Exception { name: &["xinfo"], reason: TIMED, agree: same_but_for_times },
+    Exception { name: &["xpending"], reason: TIMED, agree: same_but_for_times },
 ];
 
 /// What a cluster computes from what each node has at that moment; a replica may follow a moment later.
@@ -90,6 +124,22 @@ pub(crate) fn is_miscalculated(command: &[Vec<u8>]) -> bool {
     is(&command[0], "bitfield")
         && command.iter().any(|word| is(word, "sat"))
         && command.windows(4).any(sets_lowest)
+}
+
+/// Whether the reference's reply is an accident of its implementation, which Annulus does not copy.
+pub(crate) fn is_accidental(command: &[Vec<u8>]) -> bool {
+    let number = |word: &Vec<u8>| String::from_utf8_lossy(word).parse::<i64>().unwrap_or(0);
+    let after =
+        |option| command.windows(2).filter(move |pair| is(&pair[0], option)).map(|pair| number(&pair[1]));
+    match command[0].to_ascii_lowercase().as_slice() {
+        // In a small list, the index is cut to 32 bits.
+        b"lset" => command.get(2).is_some_and(|index| i32::try_from(number(index)).is_err()),
+        // Memory for so many ids is allocated first.
+        b"xautoclaim" => after("count").any(|count| (1 << 24..1 << 59).contains(&count)),
+        // A negative offset gives nothing in a small sorted set, and counts from the end in a large one.
+        name if name.starts_with(b"zr") => after("limit").any(|offset| offset < 0),
+        _ => false,
+    }
 }
 
 /// Whether BITFIELD names an offset within the references' 512 MiB but beyond the 16 MiB of `value-max`, which Annulus
@@ -113,19 +163,89 @@ pub(crate) fn of(command: &[Vec<u8>]) -> Option<&'static Exception> {
 
 /// Whether two replies to a command agree, the reference's first; if not, how they differ.
 pub(crate) fn judge(command: &[Vec<u8>], expected: &[u8], actual: &[u8]) -> Result<(), String> {
-    match of(command) {
+    let is_relayed = command.len() > 3 && RELAYS.iter().any(|source| source.as_bytes() == command[1]);
+    match of(if is_relayed { &command[3..] } else { command }) {
+        _ if expected == actual => Ok(()),
+        // An error about a group quotes names as UTF-8 here.
+        _ if expected.starts_with(b"-NOGROUP") && String::from_utf8_lossy(expected).as_bytes() == actual => {
+            Ok(())
+        }
         Some(exception) => (exception.agree)(expected, actual),
-        None if expected == actual => Ok(()),
+        None if has_scores(command) && unsigned_zeros(expected) == unsigned_zeros(actual) => Ok(()),
         None => Err(differ(expected, actual)),
     }
+}
+
+/// Whether a command, or the one in a script's arguments, is about sorted sets.
+fn has_scores(command: &[Vec<u8>]) -> bool {
+    command.iter().any(|word| word.starts_with(b"zset:")) || command[0].to_ascii_lowercase().starts_with(b"z")
+}
+
+/// The reference keeps the sign of a score of zero in large sorted sets, and drops it in small ones.
+fn unsigned_zeros(reply: &[u8]) -> String {
+    reply.escape_ascii().to_string().replace(r"$2\r\n-0\r", r"$1\r\n0\r").replace(r",-0\r", r",0\r")
 }
 
 pub(crate) fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
 }
 
-fn differ(expected: &[u8], actual: &[u8]) -> String {
-    format!("  reference: {}\n  Annulus:   {}", expected.escape_ascii(), actual.escape_ascii())
+/// Both replies; of long ones, the part around their first difference.
+pub(crate) fn differ(expected: &[u8], actual: &[u8]) -> String {
+    let from =
+        expected.iter().zip(actual).take_while(|(there, here)| there == here).count().saturating_sub(200);
+    let part = |reply: &[u8]| reply[from..reply.len().min(from + 700)].escape_ascii().to_string();
+    format!("  from byte {from}\n  reference: {}\n  Annulus:   {}", part(expected), part(actual))
+}
+
+fn same_after(change: fn(Tree) -> Tree, expected: &[u8], actual: &[u8]) -> Result<(), String> {
+    if change(Tree::of(expected)) == change(Tree::of(actual)) {
+        Ok(())
+    } else {
+        Err(differ(expected, actual))
+    }
+}
+
+fn same_items(expected: &[u8], actual: &[u8]) -> Result<(), String> {
+    same_after(|reply| reply.sorted(1), expected, actual)
+}
+
+fn same_pairs(expected: &[u8], actual: &[u8]) -> Result<(), String> {
+    same_after(|reply| reply.sorted(2), expected, actual)
+}
+
+fn same_shape(expected: &[u8], actual: &[u8]) -> Result<(), String> {
+    same_after(|reply| reply.shape(), expected, actual)
+}
+
+fn same_but_for_times(expected: &[u8], actual: &[u8]) -> Result<(), String> {
+    first_difference(&Tree::of(expected), &Tree::of(actual), b"")
+        .map_or(Ok(()), |part| Err(format!("  {part}\n{}", differ(expected, actual))))
+}
+
+/// Compares two descriptions of a stream, or the parts of them that follow `label`.
+fn first_difference(there: &Tree, here: &Tree, label: &[u8]) -> Option<String> {
+    let is_near = there.integer().zip(here.integer()).is_some_and(|(there, here)| match label {
+        b"radix-tree-keys" | b"radix-tree-nodes" => true,
+        b"idle" | b"inactive" | b"seen-time" | b"active-time" => {
+            there.min(here) >= 0 && (there - here).abs() <= CLOCKS_APART_MS
+        }
+        _ => false,
+    });
+    if !is_near && (there.kind, &there.text) != (here.kind, &here.text) {
+        let [label, there, here] = [label, &there.text, &here.text].map(<[u8]>::escape_ascii);
+        return Some(format!("after {label}, the reference has {there} and Annulus {here}"));
+    }
+    // A pending entry ends with its time and the count of its deliveries.
+    let is_pending = matches!(&there.items[..], [.., time, count] if time.kind == b':' && count.kind == b':');
+    there.items.iter().zip(&here.items).enumerate().find_map(|(place, (item, other))| {
+        let label = match place {
+            0 => &b""[..],
+            _ if is_pending && place == there.items.len() - 2 => b"idle",
+            _ => &there.items[place - 1].text,
+        };
+        first_difference(item, other, label)
+    })
 }
 
 fn integer(reply: &[u8]) -> Option<i64> {
@@ -188,8 +308,9 @@ fn same_or_refused_first(expected: &[u8], actual: &[u8]) -> Result<(), String> {
 }
 
 fn same_or_too_long(expected: &[u8], actual: &[u8]) -> Result<(), String> {
-    let same =
-        expected == actual || actual.starts_with(b"-ERR values of ") && expected.starts_with(b"-ERR Insuff");
+    let same = expected == actual
+        || actual.starts_with(b"-ERR values of ") && expected.starts_with(b"-ERR Insuff")
+        || actual.starts_with(b"-ERR ") && expected.starts_with(b"-ERR The specified keys");
     if same { Ok(()) } else { Err(differ(expected, actual)) }
 }
 

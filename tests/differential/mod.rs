@@ -3,30 +3,45 @@
 //! [`exceptions`], each with its reason. The references are Valkey 9 and redis-server 7, as far as they are installed;
 //! [`valkey`] lists where the two differ.
 //!
-//! `DIFFERENTIAL_SEED` chooses the sequence and `DIFFERENTIAL_COMMANDS` its length. Without a reference the test says
-//! so and passes, unless `CI` is set: then it fails.
+//! Collections are compared with Valkey only, in a sequence of their own that has the other commands too.
+//!
+//! `DIFFERENTIAL_SEED` chooses the sequence, `DIFFERENTIAL_COMMANDS` its length, and `DIFFERENTIAL_ELEMENTS` the size
+//! of its largest collections. Without a reference the test says so and passes, unless `CI` is set: then it fails.
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+mod collections;
 mod commands;
+mod descriptions;
+mod dialogues;
 mod exceptions;
 mod programs;
 mod scripts;
 mod servers;
+mod tree;
 mod users;
 mod valkey;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
-use commands::Generator;
+use dialogues::Dialogue;
 use programs::{Programs, Queue};
-use scripts::for_reference;
+use scripts::{for_reference, is_in_valkey};
 use servers::{Connection, Reference, Server};
 
 /// Commands of a run, unless the environment says otherwise. `.ci/deep replies` sends more.
 const COMMANDS: usize = 100_000;
 /// The same, through a cluster.
 const COMMANDS_CLUSTERED: usize = 20_000;
+/// The same two with collections.
+const COMMANDS_WITH_COLLECTIONS: usize = 50_000;
+const COMMANDS_WITH_COLLECTIONS_CLUSTERED: usize = 10_000;
+/// The size of the largest collections, unless the environment says otherwise.
+const ELEMENTS: usize = 2_000;
+/// One in so many draws replaces a collection.
+const REFILL_ONE_IN: u8 = 25;
+/// The contents of the selected databases are compared after so many batches.
+const BATCHES_BETWEEN_CONTENTS: usize = 9;
 /// Commands sent before their replies are read.
 const BATCH: usize = 250;
 /// One in so many draws is a transaction or a script.
@@ -39,6 +54,10 @@ fn setting(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))
 }
 
+fn words(line: &str) -> Vec<Vec<u8>> {
+    line.trim().split(' ').map(|word| word.as_bytes().to_vec()).collect()
+}
+
 /// A command as people read it.
 fn readable(command: &[Vec<u8>]) -> String {
     let word = |word: &Vec<u8>| match word.len() {
@@ -48,7 +67,7 @@ fn readable(command: &[Vec<u8>]) -> String {
         1..=60 => word.escape_ascii().to_string(),
         length => format!("<{length} bytes>"),
     };
-    command.iter().map(word).collect::<Vec<_>>().join(" ")
+    command.iter().take(30).map(word).collect::<Vec<_>>().join(" ")
 }
 
 /// The last commands and what both answered.
@@ -57,15 +76,16 @@ struct Recent(VecDeque<(Vec<Vec<u8>>, String)>);
 
 impl Recent {
     fn note(&mut self, command: &[Vec<u8>], reply: &[u8]) {
-        self.0.push_back((command.to_vec(), reply.escape_ascii().to_string()));
+        self.0.push_back((command.to_vec(), reply[..reply.len().min(100)].escape_ascii().to_string()));
         if self.0.len() > 2000 {
             self.0.pop_front();
         }
     }
 
-    /// Those that name the first key of `command`.
+    /// Those that name a key of collections in `command`, or else its first argument.
     fn about(&self, command: &[Vec<u8>]) -> String {
-        let key = command.get(1);
+        let is_key = |word: &&Vec<u8>| collections::KEYS.concat().iter().any(|key| key.as_bytes() == *word);
+        let key = command.iter().find(is_key).or(command.get(1));
         let is_about = |other: &[Vec<u8>]| {
             let concerns_all =
                 ["flushall", "flushdb", "select"].iter().any(|it| exceptions::is(&other[0], it));
@@ -84,91 +104,189 @@ impl Recent {
 #[test]
 fn every_reply_is_that_of_the_reference() {
     for reference in Reference::installed() {
-        compare(reference, &Server::annulus(), COMMANDS, |_| true);
+        compare(reference, &Server::annulus(), COMMANDS, 0, |_| true);
     }
 }
 
 #[test]
 fn every_reply_through_a_cluster_is_that_of_the_reference() {
     for reference in Reference::installed() {
-        compare(reference, &Server::cluster(), COMMANDS_CLUSTERED, exceptions::is_clustered);
+        compare(reference, &Server::cluster(), COMMANDS_CLUSTERED, 0, exceptions::is_clustered);
     }
+}
+
+#[test]
+fn every_reply_with_collections_is_that_of_valkey() {
+    compare_collections(Server::annulus, COMMANDS_WITH_COLLECTIONS, is_in_valkey);
+}
+
+#[test]
+fn every_reply_with_collections_through_a_cluster_is_that_of_valkey() {
+    let offered = |command: &[Vec<u8>]| is_in_valkey(command) && exceptions::is_clustered(command);
+    compare_collections(Server::cluster, COMMANDS_WITH_COLLECTIONS_CLUSTERED, offered);
+}
+
+fn compare_collections(start: fn() -> Server, count: usize, offered: Offered) {
+    if !Reference::installed().contains(&Reference::Valkey9) {
+        return println!("NOT RUN: this test needs valkey-server 9 on the PATH");
+    }
+    let elements_max = setting("DIFFERENTIAL_ELEMENTS").map_or(ELEMENTS, |count| count.max(1) as usize);
+    compare(Reference::Valkey9, &start(), count, elements_max, offered);
 }
 
 /// Whether this reference decides what the reply to a command is.
 fn is_comparable(kind: Reference, command: &[Vec<u8>]) -> bool {
     let differs = if kind == Reference::Valkey9 { valkey::has_changed } else { valkey::has_added };
-    !differs(command) && !exceptions::is_miscalculated(command) && !exceptions::is_beyond_value_max(command)
+    let left_out =
+        [differs, exceptions::is_miscalculated, exceptions::is_accidental, exceptions::is_beyond_value_max];
+    !left_out.iter().any(|applies| applies(command))
 }
 
+/// Whether a command is sent at all.
+type Offered = fn(&[Vec<u8>]) -> bool;
+
 /// Sends those of the random commands that are `offered` to both servers.
-fn compare(kind: Reference, annulus: &Server, count: usize, offered: impl Fn(&[Vec<u8>]) -> bool) {
+fn compare(kind: Reference, annulus: &Server, count: usize, elements_max: usize, offered: Offered) {
     let server = Server::reference(kind);
     let seed = setting("DIFFERENTIAL_SEED").unwrap_or_else(|| fastrand::u64(..));
     let count = setting("DIFFERENTIAL_COMMANDS").map_or(count, |count| count as usize);
     println!("DIFFERENTIAL_SEED={seed} DIFFERENTIAL_COMMANDS={count}");
     let sessions = |server: &Server| [Connection::open(server, 2), Connection::open(server, 3)];
     let (mut reference, mut candidate) = (sessions(&server), sessions(annulus));
-    let (mut generator, mut programs) = (Generator::new(seed), Programs::new(kind, seed));
-    let (mut random, mut queue) = (fastrand::Rng::with_seed(seed.rotate_left(32)), Queue::default());
-    let mut next = || loop {
-        if random.u8(..PROGRAM_ONE_IN) == 0 {
-            break programs.program();
+    let (mut programs, mut run) = (Programs::new(kind, seed, elements_max), Run::default());
+    let mut drawn = 0;
+    for number in 0.. {
+        let session = number % 2;
+        let both = &mut Dialogue { reference: &mut reference[session], candidate: &mut candidate[session] };
+        let batch = Batch::draw(kind, &mut programs, offered);
+        let mut result =
+            run.pipeline(kind, both, &batch.pipelined).and_then(|()| run.talk(both, &batch.dialogues));
+        if result.is_ok() && number % BATCHES_BETWEEN_CONTENTS == 0 {
+            result = dialogues::same_content(both);
         }
-        let command = generator.command();
-        if offered(&command) && is_comparable(kind, &command) {
-            break vec![command];
-        }
-    };
-    let mut recent = Recent::default();
-    let (mut sent, mut errors, mut excepted) = (0, 0, 0);
-    let mut session = 1;
-    while sent < count {
-        let mut batch = Vec::new();
-        while batch.len() < BATCH.min(count - sent) {
-            batch.extend(next());
-        }
-        session = 1 - session;
-        reference[session]
-            .send(&batch.iter().map(|command| for_reference(kind, command)).collect::<Vec<_>>());
-        candidate[session].send(&batch);
-        for command in &batch {
-            let (expected, actual) = (reference[session].receive(), candidate[session].receive());
-            errors += usize::from(expected.starts_with(b"-"));
-            excepted += usize::from(exceptions::of(command).is_some());
-            if let Err(why) = queue.judge(command, &expected, &actual) {
-                panic!(
-                    "seed {seed}, command {sent}, RESP{}: {}\n{why}\nbefore it:\n{}",
-                    session + 2,
-                    readable(command),
-                    recent.about(command)
-                );
-            }
-            recent.note(command, &expected);
-            sent += 1;
+        result.unwrap_or_else(|why| panic!("seed {seed}, batch {number}, RESP{}: {why}", session + 2));
+        drawn += batch.drawn;
+        if drawn >= count {
+            break;
         }
     }
+    let Run { sent, errors, excepted, .. } = run;
     println!("{sent} commands, {errors} of them errors, {excepted} compared by an exception's rule");
-    assert!(errors > sent / 50 && errors < sent / 2, "the sequence is of good and bad commands");
+    assert!(errors > drawn / 50 && errors < drawn / 2, "the sequence is of good and bad commands");
+    let both = &mut Dialogue { reference: &mut reference[0], candidate: &mut candidate[0] };
     for database in 0..16 {
-        let select = [b"SELECT".to_vec(), database.to_string().into_bytes()];
-        assert_eq!(reference[0].ask(&select), candidate[0].ask(&select));
-        same_content(&mut reference[0], &mut candidate[0]);
+        both.agree(&words(&format!("SELECT {database}"))).expect("both have the database");
+        dialogues::same_content(both).unwrap_or_else(|why| panic!("seed {seed}, in the end: {why}"));
+    }
+    if elements_max > 0 && count >= COMMANDS_WITH_COLLECTIONS {
+        assert_eq!(run.unused(both), [""; 0], "give each a shape in tests/differential/collections.rs");
     }
 }
 
-/// Compares all that the selected databases hold, key by key: values, and when they expire.
-fn same_content(reference: &mut Connection, candidate: &mut Connection) {
-    let scanned = candidate.scan();
-    assert_eq!(reference.scan(), scanned, "the same keys");
-    for key in scanned {
-        for command in ["GET", "PEXPIRETIME"] {
-            let command = [command.as_bytes().to_vec(), key.clone()];
-            let (expected, actual) = (reference.ask(&command), candidate.ask(&command));
-            if let Err(why) = exceptions::judge(&command, &expected, &actual) {
-                panic!("in the end: {}: {why}", readable(&command));
+/// The next commands of one connection.
+#[derive(Default)]
+struct Batch {
+    pipelined: Vec<Vec<Vec<u8>>>,
+    /// These follow the others, one by one.
+    dialogues: Vec<Vec<Vec<u8>>>,
+    /// The number of both, without the commands that fill collections.
+    drawn: usize,
+}
+
+impl Batch {
+    fn draw(kind: Reference, programs: &mut Programs, offered: Offered) -> Self {
+        let mut batch = Self::default();
+        while batch.drawn < BATCH {
+            let generator = &mut programs.commands;
+            if generator.elements_max > 0 && generator.random.u8(..REFILL_ONE_IN) == 0 {
+                batch.pipelined.extend(generator.refill());
+            } else if generator.random.u8(..PROGRAM_ONE_IN) == 0 {
+                let program = programs.program();
+                batch.drawn += program.len();
+                batch.pipelined.extend(program);
+            } else if let command = generator.command()
+                && offered(&command)
+                && is_comparable(kind, &command)
+            {
+                batch.drawn += 1;
+                let is_dialogue = dialogues::of(&command).is_some();
+                if is_dialogue { &mut batch.dialogues } else { &mut batch.pipelined }.push(command);
             }
         }
+        batch
+    }
+}
+
+/// What a comparison has seen so far.
+#[derive(Default)]
+struct Run {
+    queue: Queue,
+    recent: Recent,
+    sent: usize,
+    errors: usize,
+    excepted: usize,
+    /// The names of the commands that were not refused at least once.
+    used: BTreeSet<Vec<u8>>,
+}
+
+impl Run {
+    fn pipeline(
+        &mut self,
+        kind: Reference,
+        both: &mut Dialogue<'_>,
+        commands: &[Vec<Vec<u8>>],
+    ) -> Result<(), String> {
+        for commands in commands.chunks(BATCH) {
+            let asked: Vec<_> = commands.iter().map(|command| for_reference(kind, command)).collect();
+            let expected: Vec<_> = asked
+                .split_inclusive(|it| valkey::ends_pipeline(it))
+                .flat_map(|part| both.reference.ask_all(part))
+                .collect();
+            let actual = both.candidate.ask_all(commands);
+            for ((command, expected), actual) in commands.iter().zip(expected).zip(actual) {
+                let result = self.queue.judge(command, &expected, &actual);
+                self.note(command, &expected, result)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn talk(&mut self, both: &mut Dialogue<'_>, commands: &[Vec<Vec<u8>>]) -> Result<(), String> {
+        commands.iter().try_for_each(|command| {
+            let result = dialogues::of(command).expect("it needs a dialogue")(both, command);
+            self.note(command, b"(a dialogue)", result)
+        })
+    }
+
+    fn note(
+        &mut self,
+        command: &[Vec<u8>],
+        expected: &[u8],
+        result: Result<(), String>,
+    ) -> Result<(), String> {
+        result.map_err(|why| {
+            format!("{}\n{why}\nbefore it:\n{}", readable(command), self.recent.about(command))
+        })?;
+        self.recent.note(command, expected);
+        self.sent += 1;
+        self.excepted += usize::from(exceptions::of(command).is_some());
+        if expected.starts_with(b"-") {
+            self.errors += 1;
+        } else {
+            self.used.insert(command[0].to_ascii_lowercase());
+        }
+        Ok(())
+    }
+
+    /// The commands of collections that Annulus offers, and that were never used with success.
+    fn unused(&self, both: &mut Dialogue<'_>) -> Vec<String> {
+        let categories = ["hash", "set", "sortedset", "list", "stream"];
+        let names =
+            categories.map(|it| servers::bulks(&both.candidate.ask(&words(&format!("ACL CAT {it}")))));
+        assert!(names.iter().all(|names| names.len() > 10), "Annulus lists the commands of each type");
+        let unused =
+            names.concat().into_iter().filter(|name| !name.contains(&b'|') && !self.used.contains(name));
+        unused.map(|name| String::from_utf8(name).unwrap()).collect()
     }
 }
 
@@ -177,12 +295,12 @@ fn what_is_not_offered_says_so() {
     let annulus = Server::annulus();
     let mut connection = Connection::open(&annulus, 2);
     for (command, reason) in [
-        ("LPUSH k v", "lists are not offered"),
-        ("hset k f v", "hashes are not offered"),
-        ("HEXPIRE k 1 FIELDS 1 f", "hashes are not offered"),
+        ("SORT k", "sorting is not offered"),
+        ("geoadd k 1 1 m", "geospatial indexes are not offered"),
+        ("PFADD k m", "HyperLogLog is not offered"),
+        ("HEXPIRE k 1 FIELDS 1 f", "single fields of a hash do not expire"),
     ] {
-        let words: Vec<Vec<u8>> = command.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-        let reply = String::from_utf8(connection.ask(&words)).unwrap();
+        let reply = String::from_utf8(connection.ask(&words(command))).unwrap();
         assert!(reply.starts_with("-ERR unknown command") && reply.contains(reason), "{reply}");
     }
 }
@@ -198,7 +316,6 @@ fn every_command_of_the_reference_is_offered_or_refused_with_a_reason() {
 fn compare_lists_of_commands(kind: Reference) {
     let reference = Server::reference(kind);
     let annulus = Server::annulus();
-    let words = |text: &str| text.split(' ').map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>();
     let listed = servers::bulks(&Connection::open(&reference, 2).ask(&words("COMMAND LIST")));
     let names = listed.iter().map(|name| std::str::from_utf8(name).unwrap());
     let (mut offered, mut refused, mut unexplained) = (0, 0, Vec::new());
@@ -213,6 +330,6 @@ fn compare_lists_of_commands(kind: Reference) {
         }
     }
     println!("{offered} offered, {refused} refused with a reason");
-    assert!(offered > 50 && refused > 100, "{offered} offered, {refused} refused");
+    assert!(offered > 150 && refused > 30, "{offered} offered, {refused} refused");
     assert_eq!(unexplained, [""; 0], "give each a reason in src/command/unsupported.rs");
 }

@@ -10,7 +10,7 @@ use fastrand::Rng;
 use crate::differential::commands::Generator;
 use crate::differential::exceptions::{self, is};
 use crate::differential::servers::{Reference, split_reply};
-use crate::differential::{is_comparable, readable};
+use crate::differential::{dialogues, is_comparable, readable, words};
 
 type Command = Vec<Vec<u8>>;
 
@@ -19,6 +19,17 @@ const WRONG: &[&str] =
     &["GET", "SET a", "FROBNICATE a", "INCR a b", "SET a b c", "INCRBY a x", "SELECT 16", "MSET a b c"];
 /// Commands about transactions where they do not belong.
 const MISPLACED: &[&str] = &["MULTI", "WATCH a", "UNWATCH", "MULTI x", "DISCARD x", "WATCH"];
+/// Commands that would block for ever outside a transaction.
+const ENDLESS: &[&str] = &[
+    "BLPOP list:1 none 0",
+    "BRPOP none 0",
+    "BLMOVE none list:2 LEFT RIGHT 0",
+    "BLMPOP 0 1 none LEFT",
+    "BZPOPMIN none zset:1 0",
+    "BZMPOP 0 1 none MAX",
+    "XREAD BLOCK 0 STREAMS stream:1 $",
+    "XREADGROUP GROUP g bob BLOCK 0 STREAMS stream:2 >",
+];
 const WITHOUT_KEYS: &[&str] = &["PING", "ECHO a", "SELECT 0", "SELECT 1"];
 
 /// Lua's values, with those that Redis converts in a way of their own.
@@ -119,21 +130,23 @@ const WRONG_SCRIPTS: &[&str] = &[
     "SCRIPT FLUSH",
 ];
 
-fn words(line: &str) -> Command {
-    line.split(' ').map(|word| word.as_bytes().to_vec()).collect()
+/// Whether a script gets the parts of a reply in their order. A map of RESP3 becomes a table of Lua, which has none.
+fn keeps_order(source: &str, command: &Command) -> bool {
+    let reads_two_streams = command.len() > 5 && is(&command[command.len() - 5], "streams");
+    !source.contains("setresp(3)") || !(reads_two_streams || is(&command[0], "xinfo"))
 }
 
 /// Draws programs for one reference.
 pub(crate) struct Programs {
     kind: Reference,
     random: Rng,
-    commands: Generator,
+    pub(crate) commands: Generator,
 }
 
 impl Programs {
-    pub(crate) fn new(kind: Reference, seed: u64) -> Self {
+    pub(crate) fn new(kind: Reference, seed: u64, elements_max: usize) -> Self {
         let mut random = Rng::with_seed(!seed);
-        Self { kind, commands: Generator::new(random.u64(..)), random }
+        Self { kind, commands: Generator::new(random.u64(..), elements_max), random }
     }
 
     /// A transaction, or a script with the commands that load it.
@@ -154,7 +167,7 @@ impl Programs {
     fn command(&mut self, suits: impl Fn(&Command) -> bool) -> Command {
         loop {
             let command = self.commands.command_about_keys();
-            if is_comparable(self.kind, &command) && suits(&command) {
+            if is_comparable(self.kind, &command) && !dialogues::is_needed(&command) && suits(&command) {
                 return command;
             }
         }
@@ -162,6 +175,11 @@ impl Programs {
 
     /// WATCH, and commands that surely change a watched key or surely do not.
     fn watch(&mut self) -> Vec<Command> {
+        if self.commands.elements_max > 0 {
+            let between =
+                ["LLEN list:1", "RPUSH list:1 w", "RPOP list:1", "SREM set:1 none", "SADD set:1 m1"];
+            return vec![words("WATCH list:1 set:1"), words(self.one_of(&between))];
+        }
         let mut program = vec![words(self.one_of(&["WATCH a", "WATCH a b", "WATCH c a c"]))];
         for _ in 0..self.random.u8(..3) {
             let between = ["GET a", "SET a watched", "MSET b 1 number 2", "SET c 3", "WATCH b", "UNWATCH"];
@@ -180,6 +198,7 @@ impl Programs {
             program.push(match self.random.u8(..20) {
                 0 => words(self.one_of(WRONG)),
                 1 => words(self.one_of(WITHOUT_KEYS)),
+                2 if self.commands.elements_max > 0 => words(self.one_of(ENDLESS)),
                 _ if self.valkey_one_in(30) => words(self.one_of(MISPLACED)),
                 _ if self.valkey_one_in(8) => self.evaluation(),
                 _ => self.command(|_| true),
@@ -194,6 +213,11 @@ impl Programs {
     }
 
     fn script(&mut self) -> Vec<Command> {
+        if self.commands.elements_max > 0 && self.random.u8(..3) == 0 {
+            let source = self.one_of(exceptions::RELAYS);
+            let command = self.command(|command| keeps_order(source, command));
+            return vec![[vec!["EVAL".into(), source.into(), "0".into()], command].concat()];
+        }
         let mut evaluation = self.evaluation();
         match self.random.u8(..12) {
             0 => vec![words(self.one_of(WRONG_SCRIPTS))],
@@ -231,7 +255,8 @@ impl Programs {
         let name = self.one_of(&["EVAL", "EVAL", "EVAL", "EVAL_RO"]);
         let keys = words(self.one_of(&["1 a", "1 number", "2 b c"]));
         // No rule of an exception could be applied to what the script makes of a reply.
-        let command = self.command(|command| exceptions::of(command).is_none());
+        let command =
+            self.command(|command| exceptions::of(command).is_none() && keeps_order(&source, command));
         [vec![name.into(), source.into()], keys, command].concat()
     }
 
@@ -264,8 +289,7 @@ impl Queue {
         expected: &[u8],
         actual: &[u8],
     ) -> Result<(), String> {
-        let (text, is_exec) = (<[u8]>::escape_ascii, is(&command[0], "exec"));
-        let differ = || format!("  reference: {}\n  Annulus:   {}", text(expected), text(actual));
+        let (differ, is_exec) = (|| exceptions::differ(expected, actual), is(&command[0], "exec"));
         if expected == b"+QUEUED\r\n" {
             self.0.push(command.to_vec());
             return if expected == actual { Ok(()) } else { Err(differ()) };

@@ -2,6 +2,7 @@
 
 use crate::differential::servers::{Connection, Reference, Server, bulks};
 use crate::differential::valkey::{ADDED_CLIENT_FIELDS, REWORDED_CONVERSATIONS};
+use crate::differential::words;
 
 /// Something that redis-server 7 lacks, and a script that does the same there: `KEYS[1]` is the command's key, `ARGV`
 /// are the words behind it.
@@ -124,10 +125,6 @@ const CONVERSATIONS: &[&str] = &[
     "CONFIG SET slowlog-log-slower-than -2",
     "CONFIG SET slowlog-log-slower-than x",
 ];
-
-fn words(command: &str) -> Vec<Vec<u8>> {
-    command.trim().split(' ').map(|word| word.as_bytes().to_vec()).collect()
-}
 
 /// What a server says on a connection of its own, up to the answer to an `ECHO` behind it all.
 fn answers(server: &Server, version: u8, conversation: &str) -> String {

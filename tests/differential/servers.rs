@@ -79,6 +79,8 @@ impl Server {
         let port = address.port().to_string();
         let process = Command::new(reference.program())
             .args(["--port", &port, "--bind", "127.0.0.1", "--save", ""])
+            // Blocked clients time out at the next tick.
+            .args(["--hz", "500"])
             .stdout(Stdio::null())
             .spawn()
             .expect("the reference starts");
@@ -152,16 +154,17 @@ impl Connection {
 
     /// Sends commands at once.
     pub(crate) fn send(&mut self, commands: &[Vec<Vec<u8>>]) {
-        let mut bytes = Vec::new();
-        for command in commands {
-            bytes.extend_from_slice(format!("*{}\r\n", command.len()).as_bytes());
-            for word in command {
-                bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-                bytes.extend_from_slice(word);
-                bytes.extend_from_slice(b"\r\n");
-            }
-        }
-        self.stream.get_mut().write_all(&bytes).expect("the server reads");
+        self.stream.get_mut().write_all(&encode(commands)).expect("the server reads");
+    }
+
+    /// Sends commands at once, and returns their replies. It reads meanwhile, because a server whose replies are not
+    /// read may stop reading too.
+    pub(crate) fn ask_all(&mut self, commands: &[Vec<Vec<u8>>]) -> Vec<Vec<u8>> {
+        let (mut stream, bytes) = (self.stream.get_ref().try_clone().unwrap(), encode(commands));
+        let writer = std::thread::spawn(move || stream.write_all(&bytes).expect("the server reads"));
+        let replies = commands.iter().map(|_| self.receive()).collect();
+        writer.join().unwrap();
+        replies
     }
 
     /// The next reply, as bytes.
@@ -191,6 +194,19 @@ impl Connection {
         keys.dedup();
         keys
     }
+}
+
+fn encode(commands: &[Vec<Vec<u8>>]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for command in commands {
+        bytes.extend_from_slice(format!("*{}\r\n", command.len()).as_bytes());
+        for word in command {
+            bytes.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+            bytes.extend_from_slice(word);
+            bytes.extend_from_slice(b"\r\n");
+        }
+    }
+    bytes
 }
 
 /// Takes the next reply from `stream`.

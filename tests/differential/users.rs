@@ -34,6 +34,17 @@ const COMMANDS: &[&str] = &[
     "keys",
     "lpush",
     "debug",
+    "sort",
+    "hset",
+    "xgroup",
+    "xgroup|create",
+    "xinfo",
+    "xinfo|stream",
+    "@hash",
+    "@set",
+    "@sortedset",
+    "@stream",
+    "@blocking",
     "object|encoding",
     "client|getname",
     "memory|usage",
@@ -54,8 +65,22 @@ const COMMANDS: &[&str] = &[
     "@all",
 ];
 
-const KEYS: &[&str] =
-    &["~*", "~a*", "~b", "%R~c*", "%W~c*", "%RW~number", "%R~*", "%W~*", "~?", "~[a-c]", "allkeys"];
+const KEYS: &[&str] = &[
+    "~*",
+    "~a*",
+    "~b",
+    "%R~c*",
+    "%W~c*",
+    "%RW~number",
+    "%R~*",
+    "%W~*",
+    "~?",
+    "~[a-c]",
+    "allkeys",
+    "%R~*:1",
+    "%W~*:[12]",
+    "~*:2",
+];
 
 const OTHERS: &[&str] =
     &["allcommands", "nocommands", "resetkeys", "on", "off", "nopass", "&ch*", "clearselectors", "reset"];
@@ -95,7 +120,8 @@ fn compare_users(kind: Reference) {
     let seed = setting("DIFFERENTIAL_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("DIFFERENTIAL_SEED={seed}");
     let (mut reference, mut candidate) = (Connection::open(&server, 2), Connection::open(&annulus, 2));
-    let (mut random, mut generator) = (Rng::with_seed(seed), Generator::new(seed));
+    let elements_max = usize::from(kind == Reference::Valkey9);
+    let (mut random, mut generator) = (Rng::with_seed(seed), Generator::new(seed, elements_max));
     let (mut allowed, mut forbidden) = (0, 0);
     for number in 0..USERS {
         let name = format!("user:{number}");

@@ -23,7 +23,12 @@ pub(crate) fn has_changed(command: &[Vec<u8>]) -> bool {
         // A command without arguments is looked up, instead of being refused as too short.
         b"command" => word_is(1, "getkeys") && command.len() == 3,
         // An unknown type is an error, instead of matching no key.
-        b"scan" => (1..command.len()).any(|place| word_is(place, "type") && !word_is(place + 1, "string")),
+        b"scan" => {
+            let is_type = |place| {
+                ["string", "hash", "set", "zset", "list", "stream"].iter().any(|it| word_is(place, it))
+            };
+            (1..command.len()).any(|place| word_is(place, "type") && !is_type(place + 1))
+        }
         _ => false,
     }
 }
@@ -36,6 +41,13 @@ pub(crate) fn has_added(command: &[Vec<u8>]) -> bool {
         b"msetex" => true,
         _ => false,
     }
+}
+
+/// Whether the next command must wait for the reply to this one. After a command that has blocked, Valkey 9.1.0 can
+/// leave the rest of a long pipeline unanswered.
+pub(crate) fn ends_pipeline(command: &[Vec<u8>]) -> bool {
+    let name = command[0].to_ascii_lowercase();
+    ["bl", "br", "bz", "xread"].iter().any(|start| name.starts_with(start.as_bytes()))
 }
 
 /// Whether two replies to `ACL DRYRUN` refuse for the same reason. Valkey names the user, and all bytes of a key.

@@ -1,0 +1,63 @@
+//! COMMAND and ACL CAT describe the commands as Valkey does, because clients find keys and route requests by that.
+
+use std::collections::BTreeSet;
+
+use crate::differential::servers::{Connection, Reference, Server, bulks};
+use crate::differential::tree::Tree;
+use crate::differential::words;
+
+const CATEGORIES: [&str; 7] = ["hash", "set", "sortedset", "list", "stream", "blocking", "pubsub"];
+
+/// Valkey blocks a client that waits for replicas. Here the write itself has waited.
+const NOT_BLOCKING: &str = "wait";
+
+/// Commands whose keys cannot be found.
+const WITHOUT_KEYS: &[&str] = &[
+    "XGROUP HELP",
+    "XGROUP NONE a",
+    "XREAD COUNT 1 x a",
+    "ZUNIONSTORE a 0 b",
+    "ZUNIONSTORE a 3 b",
+    "LMPOP 0 a LEFT",
+];
+
+fn names(connection: &mut Connection, command: &str) -> BTreeSet<String> {
+    bulks(&connection.ask(&words(command))).into_iter().map(|name| String::from_utf8(name).unwrap()).collect()
+}
+
+/// The name, the arity, the flags, the places of the keys, and the categories.
+fn information(connection: &mut Connection, name: &str) -> Vec<Tree> {
+    let described = Tree::of(&connection.ask(&words(&format!("COMMAND INFO {name}")))).items.remove(0);
+    described.items.into_iter().take(7).map(|item| item.sorted(1)).collect()
+}
+
+fn group(connection: &mut Connection, name: &str) -> Option<String> {
+    let texts = bulks(&connection.ask(&words(&format!("COMMAND DOCS {name}"))));
+    texts.windows(2).find(|pair| pair[0] == b"group").map(|pair| pair[1].escape_ascii().to_string())
+}
+
+#[test]
+fn commands_are_described_as_by_valkey() {
+    if !Reference::installed().contains(&Reference::Valkey9) {
+        return println!("NOT RUN: this test needs valkey-server 9 on the PATH");
+    }
+    let (server, annulus) = (Server::reference(Reference::Valkey9), Server::annulus());
+    let (there, here) = (&mut Connection::open(&server, 3), &mut Connection::open(&annulus, 3));
+    let shared = &names(there, "COMMAND LIST") & &names(here, "COMMAND LIST");
+    assert!(shared.len() > 150, "{shared:?}");
+    for name in &shared {
+        assert_eq!(group(here, name), group(there, name), "{name}");
+    }
+    for category in CATEGORIES {
+        let mut expected = names(there, &format!("ACL CAT {category}"));
+        expected.retain(|name| shared.contains(name.split('|').next().unwrap()) && name != NOT_BLOCKING);
+        assert_eq!(names(here, &format!("ACL CAT {category}")), expected, "@{category}");
+        for name in expected.iter().filter(|name| !name.contains('|')) {
+            assert_eq!(information(here, name), information(there, name), "{name}");
+        }
+    }
+    for command in WITHOUT_KEYS {
+        let asked = words(&format!("COMMAND GETKEYS {command}"));
+        assert_eq!(String::from_utf8(here.ask(&asked)), String::from_utf8(there.ask(&asked)), "{command}");
+    }
+}
