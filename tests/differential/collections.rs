@@ -231,7 +231,7 @@ pub(crate) const SHAPES: &[&[Part]] = &[
     &[Word("XDEL"), STREAM, Some(&[ID])],
     &[Word("XGROUP"), Word("CREATE"), STREAM, GROUP, GROUP_ID, Flag(&["MKSTREAM"]), ENTRIES_READ],
     &[Word("XGROUP"), OneOf(&[&[Word("CREATECONSUMER")], &[Word("DELCONSUMER")]]), STREAM, GROUP, CONSUMER],
-    &[Word("XGROUP"), OneOf(&[&[Word("DESTROY"), STREAM, GROUP], &[Word("HELP")], &[Word("NONE"), STREAM]])],
+    &[Word("XGROUP"), OneOf(&[&[Word("DESTROY"), STREAM, GROUP], &[Word("HELP")]])],
     &[Word("XGROUP"), Word("SETID"), STREAM, GROUP, GROUP_ID, ENTRIES_READ],
     &[Word("XINFO"), Word("CONSUMERS"), STREAM, GROUP],
     &[Word("XINFO"), Word("GROUPS"), STREAM],

@@ -11,6 +11,9 @@ const CATEGORIES: [&str; 7] = ["hash", "set", "sortedset", "list", "stream", "bl
 /// Valkey blocks a client that waits for replicas. Here the write itself has waited.
 const NOT_BLOCKING: &str = "wait";
 
+/// Valkey lists their channels as keys, by which its cluster clients find a node. Here any node serves any channel.
+const OF_SHARD_CHANNELS: [&str; 3] = ["spublish", "ssubscribe", "sunsubscribe"];
+
 /// Commands whose keys cannot be found.
 const WITHOUT_KEYS: &[&str] = &[
     "XGROUP HELP",
@@ -26,9 +29,13 @@ fn names(connection: &mut Connection, command: &str) -> BTreeSet<String> {
 }
 
 /// The name, the arity, the flags, the places of the keys, and the categories.
-fn information(connection: &mut Connection, name: &str) -> Vec<Tree> {
+fn information(connection: &mut Connection, name: &str) -> Vec<String> {
     let described = Tree::of(&connection.ask(&words(&format!("COMMAND INFO {name}")))).items.remove(0);
-    described.items.into_iter().take(7).map(|item| item.sorted(1)).collect()
+    let count = if OF_SHARD_CHANNELS.contains(&name) { 3 } else { 7 };
+    let parts = described.items.into_iter().take(count).map(|part| part.sorted(1));
+    let texts =
+        parts.flat_map(|part| [part.text].into_iter().chain(part.items.into_iter().map(|it| it.text)));
+    texts.map(|text| String::from_utf8(text).unwrap()).collect()
 }
 
 fn group(connection: &mut Connection, name: &str) -> Option<String> {

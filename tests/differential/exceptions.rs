@@ -27,6 +27,7 @@ pub(crate) const RELAYS: &[&str] =
 const UNORDERED: &str = "the order of a hash or a set is nobody's promise";
 const RANDOM: &str = "it is random; outside programs, a dialogue checks the members";
 const PAGED: &str = "pages and cursors follow the layout; outside programs, a dialogue compares whole scans";
+const LATE_ARITY: &str = "the arguments of a subcommand are counted only when it runs";
 const TIMED: &str = "times come from the server's clock, and the nodes of a radix tree from its layout";
 
 const ARGUMENTS_FIRST: &str = "wrong arguments are refused whether the key is present or not; redis-server 7.0 looks \
@@ -100,11 +101,21 @@ const EXCEPTIONS: &[Exception] = &[
     Exception { name: &["hrandfield"], reason: RANDOM, agree: same_shape },
     Exception { name: &["srandmember"], reason: RANDOM, agree: same_shape },
     Exception { name: &["zrandmember"], reason: RANDOM, agree: same_shape },
-    Exception { name: &["hscan"], reason: PAGED, agree: same_kind },
-    Exception { name: &["sscan"], reason: PAGED, agree: same_kind },
-    Exception { name: &["zscan"], reason: PAGED, agree: same_kind },
+    Exception { name: &["hscan"], reason: PAGED, agree: same_kind_or_no_cursor },
+    Exception { name: &["sscan"], reason: PAGED, agree: same_kind_or_no_cursor },
+    Exception { name: &["zscan"], reason: PAGED, agree: same_kind_or_no_cursor },
     Exception { name: &["xgroup", "help"], reason: "it tells what this server does", agree: same_kind },
     Exception { name: &["xinfo", "help"], reason: "it tells what this server does", agree: same_kind },
+    Exception {
+        name: &["command", "getkeysandflags", "xgroup"],
+        reason: LATE_ARITY,
+        agree: same_or_miscounted,
+    },
+    Exception {
+        name: &["command", "getkeysandflags", "xinfo"],
+        reason: LATE_ARITY,
+        agree: same_or_miscounted,
+    },
     Exception { name: &["xinfo"], reason: TIMED, agree: same_but_for_times },
     Exception { name: &["xpending"], reason: TIMED, agree: same_but_for_times },
 ];
@@ -166,14 +177,16 @@ pub(crate) fn judge(command: &[Vec<u8>], expected: &[u8], actual: &[u8]) -> Resu
     let is_relayed = command.len() > 3 && RELAYS.iter().any(|source| source.as_bytes() == command[1]);
     match of(if is_relayed { &command[3..] } else { command }) {
         _ if expected == actual => Ok(()),
-        // An error about a group quotes names as UTF-8 here.
-        _ if expected.starts_with(b"-NOGROUP") && String::from_utf8_lossy(expected).as_bytes() == actual => {
-            Ok(())
-        }
+        // The errors of streams quote arguments as UTF-8 here.
+        _ if quotes_argument(expected) && String::from_utf8_lossy(expected).as_bytes() == actual => Ok(()),
         Some(exception) => (exception.agree)(expected, actual),
         None if has_scores(command) && unsigned_zeros(expected) == unsigned_zeros(actual) => Ok(()),
         None => Err(differ(expected, actual)),
     }
+}
+
+fn quotes_argument(reply: &[u8]) -> bool {
+    reply.starts_with(b"-NOGROUP") || reply.starts_with(b"-ERR Unrecognized XCLAIM option")
 }
 
 /// Whether a command, or the one in a script's arguments, is about sorted sets.
@@ -312,6 +325,11 @@ fn same_or_too_long(expected: &[u8], actual: &[u8]) -> Result<(), String> {
         || actual.starts_with(b"-ERR values of ") && expected.starts_with(b"-ERR Insuff")
         || actual.starts_with(b"-ERR ") && expected.starts_with(b"-ERR The specified keys");
     if same { Ok(()) } else { Err(differ(expected, actual)) }
+}
+
+fn same_or_miscounted(expected: &[u8], actual: &[u8]) -> Result<(), String> {
+    let is_miscounted = expected.starts_with(b"-ERR Invalid number of arguments");
+    if is_miscounted || expected == actual { Ok(()) } else { Err(differ(expected, actual)) }
 }
 
 fn both_measured(expected: &[u8], actual: &[u8]) -> Result<(), String> {

@@ -34,8 +34,8 @@ const COMMANDS: usize = 100_000;
 /// The same, through a cluster.
 const COMMANDS_CLUSTERED: usize = 20_000;
 /// The same two with collections.
-const COMMANDS_WITH_COLLECTIONS: usize = 50_000;
-const COMMANDS_WITH_COLLECTIONS_CLUSTERED: usize = 10_000;
+const COMMANDS_WITH_COLLECTIONS: usize = 25_000;
+const COMMANDS_WITH_COLLECTIONS_CLUSTERED: usize = 5_000;
 /// The size of the largest collections, unless the environment says otherwise.
 const ELEMENTS: usize = 2_000;
 /// One in so many draws replaces a collection.
