@@ -6,7 +6,8 @@ pub(crate) mod audience;
 pub(crate) mod error;
 
 use crate::command::spec::{CommandId, entry};
-use crate::command::users::categories::{Action, has_subcommands};
+use crate::command::users::actions::Action;
+use crate::command::users::categories::has_subcommands;
 use crate::config::channels::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES};
 use crate::message::peer::Subscription;
 use crate::protocol::resp::request::Arguments;

@@ -3,6 +3,7 @@
 //! Invariant: everything here is a function of its arguments, without access to sockets, the store, output buffers or
 //! clocks. A command is parsed once and evaluated on its key's value, and its reply is encoded once, where it is sent.
 
+pub(crate) mod argument;
 pub mod budget;
 pub(crate) mod cells;
 pub(crate) mod channels;
@@ -10,6 +11,7 @@ pub(crate) mod codec;
 pub(crate) mod collections;
 pub(crate) mod counted;
 pub(crate) mod decide;
+mod encoding;
 pub(crate) mod error;
 mod evaluate;
 pub mod glob;

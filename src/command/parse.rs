@@ -11,6 +11,8 @@ use crate::protocol::resp::request::Arguments;
 use crate::space::Space;
 use crate::types::WallTime;
 
+pub(crate) use crate::command::argument::{integer, word};
+
 /// Limits and time for parsing.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
@@ -64,17 +66,6 @@ fn check_sizes(command: &Command<'_>, bounds: &Bounds) -> Result<(), CommandErro
     };
     bounds.check_key(key)?;
     if value_bytes > bounds.value_bytes_max { Err(CommandError::ValueTooLarge) } else { Ok(()) }
-}
-
-/// An argument that the arity guarantees.
-#[inline(always)]
-pub(super) fn word<'a>(arguments: &Arguments<'a>, at: usize) -> &'a [u8] {
-    arguments.get(at).expect("the arity says so")
-}
-
-/// Parses an integer.
-pub(crate) fn integer(argument: &[u8]) -> Result<i64, CommandError> {
-    string::parse_integer(argument).ok_or(CommandError::NotAnInteger)
 }
 
 /// Parses the offset of a bit within the longest value.

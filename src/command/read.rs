@@ -6,7 +6,7 @@
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
 use crate::cell_size::{SLOT_BYTES, cell_bytes};
-use crate::command::collections;
+use crate::command::encoding::of_collection;
 use crate::command::error::{DAMAGED, WRONG_TYPE};
 use crate::command::mutation::Current;
 use crate::command::reply::Reply;
@@ -102,7 +102,7 @@ impl Read {
             _ if is_collection && self.is_for_strings() => Reply::Error(WRONG_TYPE),
             (Self::ValueOrNil, _) => Reply::Nil,
             (Self::Encoding, Some(current)) if is_collection => {
-                let encoding = collections::encoding(current.value_type, current.value);
+                let encoding = of_collection(current.value_type, current.value);
                 encoding.map_or(Reply::Error(DAMAGED), |encoding| Reply::Value(encoding.as_bytes()))
             }
             (Self::Range { start, end }, _) => Reply::Value(string::range(value, start, end)),

@@ -334,7 +334,7 @@ impl Run<'_> {
         let mut call = Call {
             arguments,
             keys: Keys(&mut self.cells),
-            out: Replies { bytes: out, version, bytes_max: self.limits.reply_bytes_max },
+            out: Replies { bytes: out, version, bytes_max: start + self.limits.reply_bytes_max },
             now: bounds.now,
             random: &mut self.random,
             blocked: None,

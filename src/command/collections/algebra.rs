@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::arguments::at_least;
 use crate::collection::Damaged;
-use crate::command::CommandError;
+use crate::command::error::CommandError;
 
 /// A member with its score.
 pub(crate) type Scored<'a> = (Cow<'a, [u8]>, f64);

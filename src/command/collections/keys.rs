@@ -4,7 +4,7 @@
 //! expiry time while it exists.
 
 use crate::collection::{Collection, Damaged, Editor};
-use crate::command::CommandError;
+use crate::command::error::CommandError;
 use crate::patch::{Draft, View};
 use crate::types::ValueType;
 

@@ -1,4 +1,4 @@
-//! What the commands of hashes, sets, sorted sets, lists and streams share. Each type has its commands in its own folder.
+//! What the commands of hashes, sets, sorted sets, lists and streams share. Each type has its own folder.
 //!
 //! Invariant: such a command is one function, which always runs as a part of a program. It checks its arguments and the
 //! types of its keys before it changes anything, because an error does not undo changes. What it has written of its
@@ -15,11 +15,10 @@ pub(crate) mod shape;
 use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::collection::{Collection, Damaged};
-use crate::command::{CommandError, hash, list, set, sorted_set, stream};
+use crate::command::error::CommandError;
 use crate::protocol::resp::request::Arguments;
 use crate::space::Space;
-use crate::types::{ValueType, WallTime};
+use crate::types::WallTime;
 
 pub(crate) use keys::{Change, CollectionCells, Keys};
 pub(crate) use replies::Replies;
@@ -59,17 +58,4 @@ pub(crate) fn name_of(key: &[u8]) -> &[u8] {
 /// An error with this text, which begins with its code.
 pub(crate) fn refusal(text: impl Into<Cow<'static, str>>) -> CommandError {
     CommandError::Collection(text.into())
-}
-
-/// The encoding that Valkey would report for a collection.
-pub(crate) fn encoding(value_type: ValueType, value: &[u8]) -> Result<&'static str, Damaged> {
-    let collection = Collection::new(value.into())?;
-    Ok(match value_type {
-        ValueType::String => return Err(Damaged),
-        ValueType::Hash => hash::encoding(collection),
-        ValueType::Set => set::encoding(collection),
-        ValueType::SortedSet => sorted_set::encoding(collection),
-        ValueType::List => list::encoding(collection),
-        ValueType::Stream => stream::encoding(collection),
-    })
 }

@@ -11,8 +11,8 @@ use fastrand::Rng;
 use super::shape::Shape;
 use super::{Replies, refusal};
 use crate::collection::Damaged;
-use crate::command::CommandError;
-use crate::command::parse::integer;
+use crate::command::argument::integer;
+use crate::command::error::CommandError;
 use crate::protocol::resp::request::Arguments;
 
 /// Length of the shortest element of a reply: the empty string.

@@ -1,6 +1,6 @@
 //! Writes the replies of collections in RESP, element by element, because they may have millions.
 
-use crate::command::CommandError;
+use crate::command::error::CommandError;
 use crate::protocol::resp::{RespVersion, reply};
 
 /// The reply of one command.

@@ -4,9 +4,9 @@
 //! the scan ends. Cursors and their guarantee belong to [`Collection::scan`](crate::collection::Collection::scan).
 
 use super::{Replies, refusal};
-use crate::command::CommandError;
+use crate::command::argument::{integer, word};
+use crate::command::error::CommandError;
 use crate::command::glob::Pattern;
-use crate::command::parse::{integer, word};
 use crate::config::work::{PATTERN_BYTES_MAX, SCAN_KEYS};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;

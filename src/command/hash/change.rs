@@ -5,9 +5,9 @@
 use rustc_apfloat::Float;
 
 use super::FIELDS;
-use crate::command::CommandError;
+use crate::command::argument::integer;
 use crate::command::collections::{Call, refusal};
-use crate::command::parse::integer;
+use crate::command::error::CommandError;
 use crate::command::string::{float, parse_integer};
 use crate::types::ValueType::Hash;
 

@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use super::FIELDS;
 use crate::collection::{Collection, Damaged};
-use crate::command::CommandError;
 use crate::command::collections::random::Sample;
 use crate::command::collections::scan::{self, Page};
 use crate::command::collections::shape::Shape;
 use crate::command::collections::{Call, Replies};
+use crate::command::error::CommandError;
 use crate::types::ValueType::Hash;
 
 /// HGET key field

@@ -5,10 +5,10 @@
 use super::element::{self, Room};
 use super::layout::{STORED, length};
 use crate::collection::Collection;
+use crate::command::argument::integer;
 use crate::command::collections::arguments::positions;
 use crate::command::collections::{Call, refusal};
 use crate::command::error::CommandError;
-use crate::command::parse::integer;
 use crate::types::ValueType::List;
 
 /// The position of an index, if the list has it. A negative index counts from the end.

@@ -7,10 +7,10 @@ use std::ops::Range;
 use super::element::{Room, encode};
 use super::layout::{STORED, insert, length};
 use crate::collection::{Collection, Damaged};
+use crate::command::argument::integer;
 use crate::command::collections::arguments::at_least;
 use crate::command::collections::{Call, refusal};
 use crate::command::error::CommandError;
-use crate::command::parse::integer;
 use crate::types::ValueType::List;
 
 /// The positions at which the stored form `wanted` stands, among the first or the last `compared_max` elements.

@@ -3,10 +3,10 @@
 use std::iter::once;
 
 use super::layout::{self, Set};
-use crate::command::CommandError;
 use crate::command::collections::algebra::Members;
 use crate::command::collections::arguments::at_least;
 use crate::command::collections::{Call, random};
+use crate::command::error::CommandError;
 use crate::types::ValueType;
 
 /// SADD key member [member ...]

@@ -3,10 +3,10 @@
 //! Invariant: a destination is replaced whatever its type is, loses its expiry time, and may be among the sources.
 
 use super::layout::{self, INTEGERS_MAX, Set};
-use crate::command::CommandError;
 use crate::command::collections::algebra::{self, Aggregate, Operand, Operation};
 use crate::command::collections::arguments::at_least;
 use crate::command::collections::{Call, Keys, refusal};
+use crate::command::error::CommandError;
 use crate::command::string::parse_integer;
 use crate::types::ValueType;
 

@@ -1,11 +1,11 @@
 //! The commands that read one set.
 
 use super::layout::Set;
-use crate::command::CommandError;
 use crate::command::collections::algebra::Members;
 use crate::command::collections::random::Sample;
 use crate::command::collections::scan::{self, Page};
 use crate::command::collections::{Call, Keys, Replies};
+use crate::command::error::CommandError;
 use crate::types::ValueType;
 
 fn read<'k>(keys: &'k mut Keys<'_>, key: &[u8]) -> Result<Set<'k>, CommandError> {

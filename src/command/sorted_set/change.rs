@@ -5,9 +5,9 @@
 
 use super::layout::{self, SortedSet, write_score};
 use super::score;
-use crate::command::CommandError;
 use crate::command::collections::algebra::Members;
 use crate::command::collections::{Call, refusal};
+use crate::command::error::CommandError;
 use crate::protocol::resp::request::Arguments;
 use crate::types::ValueType;
 

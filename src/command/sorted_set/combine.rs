@@ -5,12 +5,12 @@
 
 use super::layout::{self, SortedSet, write_member};
 use super::score;
-use crate::command::CommandError;
+use crate::command::argument::integer;
 use crate::command::collections::algebra::{self, Aggregate, Members, Operand, Operation, Scored};
 use crate::command::collections::shape::Shape;
 use crate::command::collections::{Call, Keys, refusal};
+use crate::command::error::CommandError;
 use crate::command::error::small_letters;
-use crate::command::parse::integer;
 use crate::command::set::Set;
 use crate::protocol::resp::request::Arguments;
 use crate::types::ValueType;

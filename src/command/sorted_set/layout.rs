@@ -9,11 +9,11 @@ use std::ops::Range;
 use super::digits::Digits;
 use super::score::{self, Stored};
 use crate::collection::{Collection, Damaged, Editor, Entry, Order, SEQUENCES, Sequence};
-use crate::command::CommandError;
 use crate::command::collections::algebra::{Members, Scored};
 use crate::command::collections::scan::Page;
 use crate::command::collections::shape::Shape;
 use crate::command::collections::{Keys, Replies};
+use crate::command::error::CommandError;
 use crate::types::ValueType;
 
 const RANKED: Sequence = Sequence { number: 0, order: Order::Key };

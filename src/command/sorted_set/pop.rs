@@ -4,11 +4,11 @@
 
 use super::layout::Direction::{Ascending, Descending};
 use super::layout::{self, Direction, SortedSet};
-use crate::command::CommandError;
 use crate::command::collections::algebra::Members;
 use crate::command::collections::arguments::{MultiPop, at_least, timeout};
 use crate::command::collections::shape::Shape;
 use crate::command::collections::{Blocked, Call, Replies, name_of};
+use crate::command::error::CommandError;
 use crate::types::ValueType;
 
 /// ZPOPMIN key [count]

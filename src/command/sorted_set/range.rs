@@ -6,10 +6,10 @@ use super::layout::Direction::{Ascending, Descending};
 use super::layout::{self, Direction, SortedSet};
 use super::span::{By, Span};
 use crate::collection::Damaged;
-use crate::command::CommandError;
+use crate::command::argument::{integer, word};
 use crate::command::collections::shape::Shape;
 use crate::command::collections::{Call, refusal};
-use crate::command::parse::{integer, word};
+use crate::command::error::CommandError;
 use crate::protocol::resp::request::Arguments;
 use crate::types::ValueType;
 

@@ -1,11 +1,11 @@
 //! The commands that read single members of a sorted set, random ones, or all in pages.
 
 use super::layout::{Direction, SortedSet, write_score};
-use crate::command::CommandError;
 use crate::command::collections::algebra::Members;
 use crate::command::collections::random::Sample;
 use crate::command::collections::scan::{self, Page};
 use crate::command::collections::{Call, Replies};
+use crate::command::error::CommandError;
 use crate::types::ValueType;
 
 /// ZCARD key

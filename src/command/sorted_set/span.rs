@@ -7,11 +7,11 @@ use std::ops::Range;
 use super::layout::{Direction, SortedSet};
 use super::score;
 use crate::collection::Damaged;
-use crate::command::CommandError;
+use crate::command::argument::integer;
 use crate::command::collections::algebra::Members;
 use crate::command::collections::arguments::positions;
 use crate::command::collections::refusal;
-use crate::command::parse::integer;
+use crate::command::error::CommandError;
 
 /// What the ends of a span are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,9 +6,9 @@ use super::entries::{self, Stream, Totals};
 use super::id::Id;
 use super::layout::length;
 use super::trim::Trim;
+use crate::command::argument::integer;
 use crate::command::collections::{Call, refusal};
 use crate::command::error::CommandError;
-use crate::command::parse::integer;
 use crate::protocol::resp::request::Arguments;
 use crate::types::{ValueType, WallTime};
 

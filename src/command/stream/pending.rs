@@ -8,9 +8,9 @@ use super::errors::no_key_or_group;
 use super::groups::Group;
 use super::id::Id;
 use crate::collection::Collection;
+use crate::command::argument::integer;
 use crate::command::collections::{Call, Replies};
 use crate::command::error::CommandError;
-use crate::command::parse::integer;
 use crate::protocol::resp::request::Arguments;
 use crate::types::{ValueType, WallTime};
 

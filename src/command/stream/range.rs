@@ -5,9 +5,9 @@
 use super::entries::{self, Stream};
 use super::id::Id;
 use super::layout::length;
+use crate::command::argument::integer;
 use crate::command::collections::Call;
 use crate::command::error::CommandError;
-use crate::command::parse::integer;
 use crate::types::ValueType;
 
 pub(crate) fn xlen(call: &mut Call<'_>) -> Result<(), CommandError> {

@@ -7,9 +7,9 @@ use super::entries::{self, Head};
 use super::id::Id;
 use super::layout::{ENTRIES, length};
 use crate::collection::{Collection, Damaged, Editor};
+use crate::command::argument::integer;
 use crate::command::collections::refusal;
 use crate::command::error::CommandError;
-use crate::command::parse::integer;
 use crate::protocol::resp::request::Arguments;
 
 /// Maximum number of entries in a step.

@@ -4,6 +4,7 @@
 //! topology log and ACL LIST have the same text. A password is hashed only here. Hashing and checking take long, so
 //! only the `users` thread does them. A malformed request needs no permission, because it fails without an effect.
 
+pub(crate) mod actions;
 pub(crate) mod categories;
 pub(crate) mod databases;
 pub(crate) mod error;

@@ -7,7 +7,8 @@
 use crate::command::level::Leveled;
 use crate::command::program_error::ProgramError;
 use crate::command::spec::{CommandId, NodeCommand, ProgramCommand, Subject, entry, find};
-use crate::command::users::categories::{Action, has_subcommands};
+use crate::command::users::actions::Action;
+use crate::command::users::categories::has_subcommands;
 use crate::command::users::error::UserError;
 use crate::command::{CommandError, Dialect, error::WrongWord};
 use crate::program::evaluate::is_evaluated;
