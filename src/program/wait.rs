@@ -1,0 +1,314 @@
+//! A blocking command from its arrival to its reply: which try comes next, and when the command ends.
+//!
+//! Invariant: at most one try is under way, and it decides the reply, also after the timeout. A try is repeated only if
+//! it has surely taken nothing. This is a state machine: its owner calls [`Wait::next`], carries out the try that it
+//! asks for, and passes the result to [`Wait::note`].
+
+use std::time::Duration;
+
+use crate::command::CommandError;
+use crate::command::blocking::{Form, Lane, Shape};
+use crate::command::collections::{Blocked, refusal};
+use crate::command::program_error::ProgramError;
+use crate::command::spec::CommandId;
+use crate::command::words::Commands;
+use crate::config::blocking::{REFUSAL_PAUSE_MAX, REFUSAL_PAUSE_MIN, WAITED_KEY_BYTES};
+use crate::message::Refusal;
+use crate::message::failure::Failure;
+use crate::program::waiter::{Try, Waiter};
+use crate::program::{Outcome, Program};
+use crate::protocol::resp::request::Arguments;
+use crate::seeded_bug::seeded_bug;
+use crate::types::{KeyHash, Level, Timestamp, Version};
+
+/// A longer timeout is cut to this, so that its end can be computed.
+const TIMEOUT_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+/// A key that a command waits for.
+#[derive(Debug)]
+pub(crate) struct WaitedKey {
+    /// The stored key.
+    pub(crate) key: Box<[u8]>,
+    pub(crate) hash: KeyHash,
+    /// The highest version that a wake-up has told of. A try follows each wake-up, so this version needs no other.
+    pub(crate) seen: Version,
+    is_woken: bool,
+}
+
+impl WaitedKey {
+    pub(crate) fn new(key: &[u8], hash: KeyHash) -> Self {
+        Self { key: key.into(), hash, seen: Version::default(), is_woken: false }
+    }
+}
+
+/// What a try covers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Scope {
+    /// The command as its client has sent it.
+    Whole,
+    /// Only the key with this number. A move then only looks at its source.
+    Key(usize),
+}
+
+/// How CLIENT UNBLOCK ends a wait.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Unblocking {
+    Timeout,
+    Error,
+}
+
+/// What the owner of a wait does next.
+pub(crate) enum Next {
+    /// It carries out [`Wait::begin_try`].
+    Try,
+    /// It asks again after an event, and at this time.
+    Sleep(Option<Timestamp>),
+    /// It sends this reply; `None` stands for the nil of a timeout.
+    Reply(Result<Option<Vec<u8>>, CommandError>),
+    /// It closes the connection without a reply.
+    Close,
+}
+
+/// A blocking command.
+#[derive(Debug)]
+pub(crate) struct Wait {
+    pub(crate) id: CommandId,
+    pub(crate) waiter: Waiter,
+    /// What AT has asked for.
+    pub(crate) level: Option<Level>,
+    pub(crate) durable: bool,
+    command: Commands,
+    shape: Shape,
+    keys: Vec<WaitedKey>,
+    /// Whether one try covers all keys, as on a standalone node.
+    is_local: bool,
+    /// The number of keys, from the first on, at which a try has left the waiter.
+    registered: usize,
+    needs_whole: bool,
+    under_way: Option<Scope>,
+    arrived: Timestamp,
+    deadline: Option<Timestamp>,
+    /// Why the last try was refused, if it was; the pause after it, and the end of that pause.
+    refused: Option<CommandError>,
+    pause: Duration,
+    not_before: Timestamp,
+    unblocking: Option<Unblocking>,
+    /// The result of the try that has ended the command.
+    decided: Option<Result<Vec<u8>, CommandError>>,
+}
+
+impl Wait {
+    pub(crate) fn new(
+        (id, arguments): (CommandId, &Arguments<'_>),
+        shape: Shape,
+        keys: Vec<WaitedKey>,
+        waiter: Waiter,
+        is_local: bool,
+        arrived: Timestamp,
+    ) -> Self {
+        let mut command = Commands::default();
+        command.push(arguments.iter_from(0, 1));
+        // A read of several streams returns the entries that all of them have when it arrives.
+        let needs_whole = is_local || shape.form == Form::Move || shape.form == Form::Read && keys.len() > 1;
+        Self {
+            id,
+            waiter,
+            level: None,
+            durable: false,
+            command,
+            shape,
+            keys,
+            is_local,
+            registered: 0,
+            needs_whole,
+            under_way: None,
+            arrived,
+            deadline: None,
+            refused: None,
+            pause: Duration::ZERO,
+            not_before: arrived,
+            unblocking: None,
+            decided: None,
+        }
+    }
+
+    /// The words of the command.
+    pub(crate) fn arguments(&self) -> Arguments<'_> {
+        self.command.get(0).expect("it has one command")
+    }
+
+    pub(crate) const fn key_count(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// The memory that it is charged for.
+    pub(crate) fn held_bytes(&self) -> usize {
+        size_of::<Self>() + 3 * self.command.bytes() + self.keys.len() * WAITED_KEY_BYTES
+    }
+
+    /// Whether it has found nothing at any key, or waits for the cluster. Until then it cannot time out.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.registered == self.keys.len() || self.refused.is_some()
+    }
+
+    /// Whether it would make a try if it were woken now.
+    pub(crate) const fn can_try(&self) -> bool {
+        self.refused.is_none()
+    }
+
+    /// The keys at which the waiter is registered.
+    pub(crate) fn registered(&self) -> &[WaitedKey] {
+        &self.keys[..self.registered]
+    }
+
+    /// Has a key tried again, which had something at `version`.
+    pub(crate) fn wake(&mut self, key: &[u8], version: Version) {
+        let needs_whole = self.is_local || self.shape.form == Form::Move;
+        for waited in self.keys.iter_mut().filter(|waited| *waited.key == *key) {
+            (waited.seen, waited.is_woken) = (waited.seen.max(version), !needs_whole);
+        }
+        self.needs_whole |= needs_whole;
+    }
+
+    /// Ends it as soon as no try is under way.
+    pub(crate) fn unblock(&mut self, unblocking: Unblocking) {
+        self.unblocking.get_or_insert(unblocking);
+    }
+
+    /// Decides how it goes on. If its client `has_left`, it makes no further try.
+    pub(crate) fn next(&mut self, now: Timestamp, has_left: bool) -> Next {
+        let deadline = self.deadline.filter(|_| self.is_blocked());
+        let is_over = self.unblocking.is_some() || deadline.is_some_and(|deadline| now >= deadline);
+        let awaits_try = self.under_way.is_some();
+        seeded_bug!(TimeoutOvertakesTry => let awaits_try = awaits_try && !is_over);
+        if awaits_try {
+            return Next::Sleep(deadline.filter(|deadline| now < *deadline));
+        }
+        if let Some(decided) = self.decided.take() {
+            return Next::Reply(decided.map(Some));
+        }
+        if has_left {
+            return Next::Close;
+        }
+        if self.unblocking == Some(Unblocking::Error) {
+            return Next::Reply(Err(refusal("UNBLOCKED client unblocked via CLIENT UNBLOCK")));
+        }
+        if is_over {
+            // Nil would say that the keys are empty, which a refused try has not shown.
+            return Next::Reply(self.refused.take().map_or(Ok(None), Err));
+        }
+        match self.scope() {
+            Some(_) if now >= self.not_before => Next::Try,
+            Some(_) => Next::Sleep(Some(deadline.map_or(self.not_before, |at| at.min(self.not_before)))),
+            None => Next::Sleep(deadline),
+        }
+    }
+
+    /// The try that is due, if any.
+    fn scope(&self) -> Option<Scope> {
+        if self.needs_whole {
+            return Some(Scope::Whole);
+        }
+        let untried = Some(self.registered).filter(|number| *number < self.keys.len());
+        untried.or_else(|| self.keys.iter().position(|waited| waited.is_woken)).map(Scope::Key)
+    }
+
+    /// Returns the program of the try that is due, without the circumstances of its client.
+    pub(crate) fn begin_try(&mut self) -> Program {
+        let (scope, arguments, mut program) =
+            (self.scope().unwrap_or(Scope::Whole), self.arguments(), Program::default());
+        let only_looks = self.only_looks(scope);
+        match scope {
+            Scope::Whole => program.commands.push(arguments.iter_from(0, 1)),
+            Scope::Key(_) if only_looks => program.commands.push([&b"type"[..], &arguments[1]]),
+            Scope::Key(number) => program.commands.push(self.shape.narrowed(&arguments, number)),
+        }
+        let is_repeated = self.registered > 0 || matches!(scope, Scope::Key(_)) && self.keys.len() > 1;
+        program.blocking = Some(Try { waiter: self.waiter, is_repeated, only_looks });
+        program.setting.durable = self.durable;
+        self.set_due(scope, false);
+        self.under_way = Some(scope);
+        program
+    }
+
+    fn only_looks(&self, scope: Scope) -> bool {
+        scope != Scope::Whole && self.shape.form == Form::Move
+    }
+
+    fn set_due(&mut self, scope: Scope, is_due: bool) {
+        match scope {
+            Scope::Whole => self.needs_whole = is_due,
+            Scope::Key(number) => self.keys[number].is_woken = is_due,
+        }
+    }
+
+    /// Handles the result of the try that is under way.
+    pub(crate) fn note(&mut self, result: Result<Outcome, CommandError>, now: Timestamp) {
+        let Some(scope) = self.under_way.take() else { return };
+        let outcome = match result {
+            Ok(outcome) => outcome,
+            Err(error) => return self.note_failure(scope, error, now),
+        };
+        (self.refused, self.pause) = (None, Duration::ZERO);
+        match (outcome.blocked, scope) {
+            (Some(blocked), _) => self.note_blocked(scope, *blocked),
+            (None, _) if self.only_looks(scope) => {
+                self.registered = 1;
+                self.needs_whole |= outcome.reply == b"+list\r\n";
+            }
+            (None, Scope::Key(number)) => {
+                // The proposer of this key has removed the waiter.
+                if number < self.registered {
+                    self.registered -= 1;
+                    self.keys.swap(number, self.registered);
+                }
+                self.decided = Some(Ok(outcome.reply));
+            }
+            (None, Scope::Whole) => self.decided = Some(Ok(outcome.reply)),
+        }
+    }
+
+    fn note_blocked(&mut self, scope: Scope, Blocked { timeout, replaced }: Blocked) {
+        self.set_timeout(timeout);
+        if !replaced.is_empty() && (scope == Scope::Whole || self.keys.len() == 1) {
+            let (mut words, mut command) =
+                (self.arguments().iter_from(0, 1).collect::<Vec<_>>(), Commands::default());
+            for (index, new) in &replaced {
+                words.get_mut(*index).into_iter().for_each(|word| *word = new);
+            }
+            command.push(words);
+            self.command = command;
+        }
+        match scope {
+            Scope::Whole if self.is_local => self.registered = self.keys.len(),
+            // A transaction tells the proposers of its keys nothing of the waiter.
+            Scope::Whole => self.keys.iter_mut().for_each(|waited| waited.is_woken = true),
+            Scope::Key(number) => self.registered = self.registered.max(number + 1),
+        }
+    }
+
+    fn set_timeout(&mut self, timeout: Option<Duration>) {
+        self.deadline = timeout.map(|timeout| self.arrived.after(timeout.min(TIMEOUT_MAX)));
+    }
+
+    /// Has a try repeated after a pause if it has taken nothing and may succeed later, as after a failover.
+    fn note_failure(&mut self, scope: Scope, error: CommandError, now: Timestamp) {
+        let only_reads = self.only_looks(scope) || self.shape.lane == Lane::Stream;
+        seeded_bug!(UnknownTryRepeated => let only_reads = true);
+        let may_pass = match &error {
+            CommandError::Replicas(Failure::Refused(cause)) => {
+                matches!(cause.refusal(), Refusal::Unavailable | Refusal::Overloaded)
+            }
+            CommandError::Replicas(Failure::Unknown(_)) => only_reads,
+            error => matches!(error, CommandError::Program(ProgramError::Contended)),
+        };
+        let Some(timeout) = self.shape.timeout(&self.arguments()).filter(|_| may_pass) else {
+            self.decided = Some(Err(error));
+            return;
+        };
+        self.set_timeout(Some(timeout).filter(|timeout| !timeout.is_zero()));
+        self.pause = (2 * self.pause).clamp(REFUSAL_PAUSE_MIN, REFUSAL_PAUSE_MAX);
+        (self.refused, self.not_before) = (Some(error), now.after(self.pause));
+        self.set_due(scope, true);
+    }
+}

@@ -1,0 +1,29 @@
+//! A blocked client as the nodes of its keys know it.
+//!
+//! Invariant: the waiters of a lane sort by their age, the longest first.
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::blocking::Lane;
+use crate::types::NodeNumber;
+
+/// One blocking command of a client.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) struct Waiter {
+    pub(crate) lane: Lane,
+    /// When the command arrived, in microseconds of wall time. No other command of its node has this number.
+    pub(crate) since: u64,
+    pub(crate) node: NodeNumber,
+    pub(crate) worker: u16,
+    pub(crate) session: u64,
+}
+
+/// Marks a program as a try of a blocking command.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Try {
+    pub(crate) waiter: Waiter,
+    /// Whether an earlier try has used the same keys. If this one finds nothing, it then writes nothing either.
+    pub(crate) is_repeated: bool,
+    /// Whether it only looks at the key, so that its waiter stays whatever it finds.
+    pub(crate) only_looks: bool,
+}
