@@ -1,0 +1,209 @@
+//! The clients that wait for keys of this node, wherever they are connected.
+//!
+//! Invariant: a try that finds nothing adds its waiter before the next change of the key is evaluated, because both
+//! happen under the lock of the key's shard, or at its proposer. A waiter lasts only while its worker renews it, and
+//! each renewal looks at the stored value, which makes up for a lost wake-up. No shard is locked under a bucket's lock.
+
+pub(crate) mod notices;
+mod queue;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use crate::cells::change::CellAction;
+use crate::command::blocking::{Shape, only_consumes};
+use crate::command::spec::{entry, find};
+use crate::config::blocking::BUCKETS;
+use crate::message::peer::Kind;
+use crate::program::Program;
+use crate::program::overlay::Writes;
+use crate::program::waiter::Waiter;
+use crate::server::machine::clock::Clock;
+use crate::store::{LiveCell, Store};
+use crate::types::{KeyHash, Timestamp, ValueType, Version, WallTime};
+use notices::Notices;
+use queue::{Queue, Waking};
+
+/// A stored key and its hash.
+pub(crate) type Key<'a> = (KeyHash, &'a [u8]);
+
+/// Some of the keys that have waiters.
+#[derive(Default)]
+struct Bucket {
+    queues: Mutex<BTreeMap<Box<[u8]>, Queue>>,
+    /// Their number, so that a change takes no lock if there are none.
+    len: AtomicUsize,
+}
+
+/// The waiters of a node's keys, and the numbers of its own blocked clients.
+pub(crate) struct Waiters {
+    buckets: Box<[Bucket]>,
+    last_since: AtomicU64,
+    pub(crate) blocked_clients: AtomicU64,
+    /// The number of keys for which they wait.
+    pub(crate) waited_keys: AtomicUsize,
+}
+
+impl Default for Waiters {
+    fn default() -> Self {
+        Self {
+            buckets: (0..BUCKETS).map(|_| Bucket::default()).collect(),
+            last_since: AtomicU64::new(0),
+            blocked_clients: AtomicU64::new(0),
+            waited_keys: AtomicUsize::new(0),
+        }
+    }
+}
+
+impl Waiters {
+    /// The number of this node's clients that are blocked.
+    pub(crate) fn blocked(&self) -> u64 {
+        self.blocked_clients.load(Ordering::Relaxed)
+    }
+
+    /// The `since` of a command that arrives now.
+    pub(crate) fn next_since(&self, wall: WallTime) -> u64 {
+        self.last_since.fetch_max(wall.0 * 1000, Ordering::Relaxed);
+        self.last_since.fetch_add(1, Ordering::Relaxed)
+    }
+
+    fn bucket(&self, hash: KeyHash) -> &Bucket {
+        &self.buckets[hash.0 as usize % BUCKETS]
+    }
+
+    /// Passes the queue of a key to `act`, if it has one or `act` `adds` a waiter. Returns whether waiters are left.
+    fn with(&self, (hash, key): Key<'_>, adds: bool, act: &mut dyn FnMut(&mut Queue)) -> bool {
+        let bucket = self.bucket(hash);
+        if !adds && bucket.len.load(Ordering::Relaxed) == 0 {
+            return false;
+        }
+        let mut queues = bucket.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let queue = match queues.get_mut(key) {
+            Some(queue) => queue,
+            None if adds => queues.entry(key.into()).or_default(),
+            None => return false,
+        };
+        act(queue);
+        let is_empty = queue.is_empty();
+        if is_empty {
+            queues.remove(key);
+        }
+        bucket.len.store(queues.len(), Ordering::Relaxed);
+        !is_empty
+    }
+
+    /// Handles a program of a standalone node, whose shards are still locked. It has stored `writes`, and if it
+    /// `is_blocked`, it is a try that has found nothing.
+    #[inline]
+    pub(crate) fn note_program(
+        &self,
+        (program, is_blocked): (&Program, bool),
+        writes: &Writes,
+        (store, now): (&Store, Timestamp),
+        notices: &mut Notices,
+    ) {
+        for written in writes.as_slice() {
+            let value_type = written.new_value().map(|new| new.value_type);
+            self.note_change((written.hash(), &written.key), value_type, Some(program), notices);
+        }
+        let Some(blocking) = program.blocking.filter(|_| is_blocked) else { return };
+        let shape = program.commands.get(0).and_then(|words| Shape::of(entry(find(&words[0])?), &words));
+        let mut waited = shape.map(|shape| shape.keys).unwrap_or_default();
+        program.for_each_declared(&mut Vec::new(), |key| {
+            waited.next().into_iter().for_each(|_| self.add((store.hash(key), key), blocking.waiter, now));
+        });
+    }
+
+    /// Handles a step that the proposer of a key has evaluated. If it `ran` a program, that is given, and whether it is
+    /// a try that has found nothing. A try that is woken now is queued behind the step, and so sees it committed.
+    pub(crate) fn note_step(
+        &self,
+        key: Key<'_>,
+        action: CellAction,
+        ran: Option<(&Program, bool)>,
+        clock: Clock,
+        notices: &mut Notices,
+    ) {
+        match ran.and_then(|(program, is_blocked)| Some((program.blocking?, is_blocked))) {
+            Some((blocking, is_blocked)) if is_blocked || blocking.only_looks => {
+                self.add(key, blocking.waiter, clock.now())
+            }
+            Some((blocking, _)) => _ = self.remove(key, blocking.waiter, notices),
+            None => {}
+        }
+        if let CellAction::Store(kind) = action {
+            let value_type = if let Kind::Value { value_type, .. } = kind { Some(value_type) } else { None };
+            self.note_change(key, value_type, ran.map(|(program, _)| program), notices);
+        }
+    }
+
+    /// Adds a waiter whose try has found nothing at a key.
+    fn add(&self, key: Key<'_>, waiter: Waiter, now: Timestamp) {
+        self.with(key, true, &mut |queue| queue.keep(waiter, Version::default(), now));
+    }
+
+    /// Removes a waiter from a key; returns whether others are left.
+    pub(crate) fn remove(&self, key: Key<'_>, waiter: Waiter, notices: &mut Notices) -> bool {
+        self.with(key, false, &mut |queue| queue.remove(waiter, &mut Waking { key: key.1, notices }))
+    }
+
+    /// Wakes waiters of a key that now has a value of this type, or none. The `program` that has changed it is given if
+    /// it is known.
+    #[inline]
+    fn note_change(
+        &self,
+        key: Key<'_>,
+        value_type: Option<ValueType>,
+        program: Option<&Program>,
+        notices: &mut Notices,
+    ) {
+        self.with(key, false, &mut |queue| {
+            let consumes = |program: &Program| {
+                program.commands.iter().all(|command| command.get(0).is_none_or(only_consumes))
+            };
+            queue.note_change(
+                value_type,
+                !program.is_some_and(consumes),
+                &mut Waking { key: key.1, notices },
+            );
+        });
+    }
+
+    /// Renews the leases of these waiters, and wakes those of the key for whom the store has something new.
+    pub(crate) fn look(
+        &self,
+        key: Key<'_>,
+        renewed: &[(Waiter, Version)],
+        (store, now, wall): (&Store, Timestamp, WallTime),
+        notices: &mut Notices,
+    ) {
+        if renewed.is_empty() && self.bucket(key.0).len.load(Ordering::Relaxed) == 0 {
+            return;
+        }
+        let (stored, is_locked) = store.get(key.0, key.1, wall, |cell| {
+            let current = cell.map(LiveCell::current);
+            let is_locked = current.is_some_and(|it| it.expires_at.is_some_and(WallTime::marks_lock));
+            (current.map(|it| (it.value_type, it.version)), is_locked)
+        });
+        self.with(key, !renewed.is_empty(), &mut |queue| {
+            renewed.iter().for_each(|(waiter, seen)| queue.keep(*waiter, *seen, now));
+            // The end of a lock is a change.
+            if !is_locked {
+                queue.note_stored(stored, &mut Waking { key: key.1, notices });
+            }
+        });
+    }
+
+    /// Removes the waiters that were not renewed in time.
+    pub(crate) fn expire(&self, now: Timestamp, notices: &mut Notices) {
+        for bucket in self.buckets.iter().filter(|bucket| bucket.len.load(Ordering::Relaxed) > 0) {
+            let mut queues = bucket.queues.lock().unwrap_or_else(PoisonError::into_inner);
+            queues.retain(|key, queue| {
+                queue.expire(now, &mut Waking { key, notices });
+                !queue.is_empty()
+            });
+            bucket.len.store(queues.len(), Ordering::Relaxed);
+        }
+    }
+}

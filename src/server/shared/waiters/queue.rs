@@ -1,0 +1,165 @@
+//! The waiters of one key, and which of them are woken.
+//!
+//! Invariant: in a lane whose waiters compete, only the first one is woken. The next one is woken when that one has
+//! taken its share and left something, or is gone, so they are served in their order and no push wakes a crowd.
+
+use std::collections::VecDeque;
+
+use super::notices::{Notice, Notices};
+use crate::command::blocking::Lane;
+use crate::config::blocking::LEASE;
+use crate::program::waiter::Waiter;
+use crate::transaction::step::Blob;
+use crate::types::{Timestamp, ValueType, Version};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Asleep,
+    Woken,
+    /// There was a further reason to wake it, which another waiter gets if this one leaves.
+    WokenAgain,
+}
+
+struct Entry {
+    waiter: Waiter,
+    state: State,
+    /// The version for which it needs no wake-up.
+    seen: Version,
+    /// The end of its lease.
+    until: Timestamp,
+}
+
+/// The key of a queue, and where its wake-ups go.
+pub(super) struct Waking<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) notices: &'a mut Notices,
+}
+
+/// The waiters of a key, by their lanes and then by their ages.
+#[derive(Default)]
+pub(super) struct Queue(VecDeque<Entry>);
+
+impl Queue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds a waiter or renews its lease. It is asleep afterwards.
+    pub(super) fn keep(&mut self, waiter: Waiter, seen: Version, now: Timestamp) {
+        let entry = Entry { waiter, state: State::Asleep, seen, until: now.after(LEASE) };
+        match self.0.binary_search_by_key(&waiter, |entry| entry.waiter) {
+            Ok(place) => self.0[place] = entry,
+            Err(place) => self.0.insert(place, entry),
+        }
+    }
+
+    /// Removes a waiter. Unless a change of the key will tell what it has left, its wake-up is passed on.
+    pub(super) fn remove(&mut self, waiter: Waiter, waking: &mut Waking<'_>) {
+        let place = self.0.binary_search_by_key(&waiter, |entry| entry.waiter);
+        let passes_on = match (place.ok().and_then(|place| self.0.remove(place)), waiter.lane) {
+            (None, _) | (_, Lane::Stream) => false,
+            (Some(entry), Lane::Group(_)) => entry.state != State::Asleep,
+            (Some(entry), Lane::List | Lane::SortedSet) => entry.state == State::WokenAgain,
+        };
+        if passes_on {
+            self.wake(Version::default(), waking, |entry| entry.waiter.lane == waiter.lane);
+        }
+    }
+
+    /// Wakes those for whom a change may have brought something. It has left a value of this type, and `adds` says
+    /// whether a stream may have got more to read. A list or a sorted set that exists always has an element.
+    pub(super) fn note_change(&mut self, value_type: Option<ValueType>, adds: bool, waking: &mut Waking<'_>) {
+        if adds || value_type != Some(ValueType::Stream) {
+            self.wake(Version::default(), waking, |entry| entry.waiter.lane.suits(value_type));
+        }
+    }
+
+    /// Wakes those who have not been woken for the stored value, which has this type and version.
+    pub(super) fn note_stored(&mut self, stored: Option<(ValueType, Version)>, waking: &mut Waking<'_>) {
+        let (value_type, version) = stored.unzip();
+        self.wake(version.unwrap_or_default(), waking, |entry| {
+            entry.waiter.lane.suits(value_type) && version.is_none_or(|version| version > entry.seen)
+        });
+    }
+
+    /// Removes the waiters whose leases have ended, and passes their wake-ups on.
+    pub(super) fn expire(&mut self, now: Timestamp, waking: &mut Waking<'_>) {
+        let mut lanes = Vec::new();
+        self.0.retain(|entry| {
+            if entry.until <= now && entry.state != State::Asleep && entry.waiter.lane != Lane::Stream {
+                lanes.push(entry.waiter.lane);
+            }
+            entry.until > now
+        });
+        if !lanes.is_empty() {
+            self.wake(Version::default(), waking, |entry| lanes.binary_search(&entry.waiter.lane).is_ok());
+        }
+    }
+
+    /// Wakes the first waiter of each lane and all readers of the stream, as far as they are `due`.
+    fn wake(&mut self, version: Version, waking: &mut Waking<'_>, is_due: impl Fn(&Entry) -> bool) {
+        let mut place = 0;
+        while let Some(entry) = self.0.get_mut(place) {
+            let waiter = entry.waiter;
+            if is_due(entry) && entry.state == State::Asleep {
+                let notice = Notice::Wake { key: Blob(waking.key), waiter, version };
+                waking.notices.add((waiter.node, waiter.worker), &notice);
+                entry.state = State::Woken;
+            } else if is_due(entry) {
+                entry.state = State::WokenAgain;
+            }
+            place = match waiter.lane {
+                Lane::Stream => place + 1,
+                lane => self.0.partition_point(|entry| entry.waiter.lane <= lane),
+            };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{NodeNumber, Stamp};
+
+    fn waiter(lane: Lane, since: u64) -> Waiter {
+        Waiter { lane, since, node: NodeNumber(0), worker: 0, session: since }
+    }
+
+    /// The ages of the waiters that `act` wakes.
+    fn woken(act: impl FnOnce(&mut Waking<'_>)) -> Vec<u64> {
+        let mut notices = Notices::default();
+        act(&mut Waking { key: b"k", notices: &mut notices });
+        let batch: Vec<u8> = notices.take().flat_map(|(_, batch)| batch).collect();
+        let since = |notice| if let Notice::Wake { waiter, .. } = notice { waiter.since } else { 0 };
+        Notice::all_in(&batch).map(since).collect()
+    }
+
+    #[test]
+    fn one_waiter_of_a_list_is_woken_at_a_time_and_passes_on_what_it_does_not_use() {
+        let (mut queue, list) = (Queue::default(), Some(ValueType::List));
+        for (lane, since) in [(Lane::List, 3), (Lane::SortedSet, 1), (Lane::List, 2), (Lane::List, 4)] {
+            queue.keep(waiter(lane, since), Version::default(), Timestamp(since));
+        }
+        assert_eq!(woken(|waking| queue.note_change(list, true, waking)), [2]);
+        assert_eq!(woken(|waking| queue.note_change(list, true, waking)), [0; 0]);
+        assert_eq!(woken(|waking| queue.remove(waiter(Lane::List, 2), waking)), [3]);
+        assert_eq!(woken(|waking| queue.expire(Timestamp(3).after(LEASE), waking)), [4]);
+        let version = Version { stamp: Stamp(7), ..Version::default() };
+        for (seen, expected) in [(version, &[][..]), (Version::default(), &[4])] {
+            queue.keep(waiter(Lane::List, 4), seen, Timestamp(9));
+            assert_eq!(woken(|waking| queue.note_stored(Some((ValueType::List, version)), waking)), expected);
+        }
+    }
+
+    #[test]
+    fn a_new_entry_wakes_all_readers_and_one_consumer_of_each_group() {
+        let (mut queue, stream) = (Queue::default(), Some(ValueType::Stream));
+        let lanes = [Lane::Stream, Lane::Stream, Lane::Group(1), Lane::Group(1), Lane::Group(2)];
+        (1..)
+            .zip(lanes)
+            .for_each(|(since, lane)| queue.keep(waiter(lane, since), Version::default(), Timestamp(0)));
+        assert_eq!(woken(|waking| queue.note_change(stream, false, waking)), [0; 0]);
+        assert_eq!(woken(|waking| queue.note_change(stream, true, waking)), [1, 2, 3, 5]);
+        assert_eq!(woken(|waking| queue.remove(waiter(Lane::Group(1), 3), waking)), [4]);
+    }
+}
