@@ -251,7 +251,7 @@ enum Again {
 }
 
 /// Evaluates a program and stores what it writes, unless a key that the transaction watches has changed.
-fn carry_out(
+pub(super) fn carry_out(
     engine: &mut Engine,
     program: &mut Program,
     watching: Option<&Transaction>,
@@ -299,7 +299,9 @@ fn pass(
     all: bool,
     outcome: &mut Outcome,
 ) -> Result<Option<Again>, CommandError> {
-    let Engine { shared, clock, time, limits, budget, ends_turn, workbench, .. } = engine;
+    let turn_at = engine.now;
+    let Engine { shared, clock, time, limits, budget, ends_turn, workbench, notices, publishing, .. } =
+        engine;
     let (Workbench { evaluator, hashes, key: buffer, .. }, store, now) =
         (&mut **workbench, &shared.store, program.setting.now);
     let mut shards = if all { store.lock_all_shards() } else { store.lock_shards(hashes.iter().copied()) };
@@ -332,7 +334,12 @@ fn pass(
     buffer.clear();
     buffer.shrink_to(KEPT_BYTES_MAX);
     match written {
-        Ok(()) => Ok(None),
+        Ok(()) => {
+            let ran = (program, outcome.blocked.is_some());
+            shared.waiters.note_program(ran, &evaluator.writes, (store, turn_at), notices);
+            publishing.set_due(publishing.is_due() || !notices.is_empty());
+            Ok(None)
+        }
         Err((OutOfMemory::Values, bytes)) if store.evictor().evicts() => Ok(Some(Again::Room(bytes))),
         Err((full, _)) => Err(full.into()),
     }

@@ -104,6 +104,8 @@ pub(crate) struct Session {
     pub(crate) closing: bool,
     /// The connection waits for a query; later requests wait too.
     pub(crate) waiting: bool,
+    /// What it waits for is an element for a blocking command, which can take any time.
+    pub(crate) is_blocked: bool,
     /// A request that runs on this worker is durable, and the disk was not asked to sync all its changes yet.
     pub(crate) awaits_sync: bool,
     /// The client wants no reply to the query that it waits for.
@@ -140,6 +142,7 @@ impl Session {
             plain: trusted && !replicated,
             closing: false,
             waiting: false,
+            is_blocked: false,
             awaits_sync: false,
             drops_answer: false,
         }

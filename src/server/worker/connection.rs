@@ -125,6 +125,11 @@ impl Connection {
             || self.pending_replies.as_ref().is_some_and(|pending_replies| !pending_replies.is_empty())
     }
 
+    /// Whether published messages must wait for a reply. A blocked client gets them at once.
+    pub(crate) fn delays_messages(&self) -> bool {
+        self.session.waiting && !self.session.is_blocked || self.is_within_reply()
+    }
+
     /// Whether its password is being checked, or the error for a wrong one is due later.
     pub(crate) const fn awaits_login(&self) -> bool {
         self.session.waiting && self.login.is_some()
@@ -235,7 +240,8 @@ impl Connection {
         let idle = idle_timeout.is_some_and(|timeout| longer(self.active_at, timeout));
         // A client that has closed its sending side may be gone, and its guess would delay the logins of others.
         let abandoned = self.awaits_login() && self.read_closed && longer(self.active_at, work::AFTER_CLOSE);
-        first_byte_late || deaf || half_said || idle || abandoned
+        // Nothing is read from a blocked client, and it is not idle.
+        first_byte_late || deaf || abandoned || (half_said || idle) && !self.session.is_blocked
     }
 
     /// The state for CLIENT LIST.

@@ -26,6 +26,7 @@ use crate::server::net::input::Input;
 use crate::server::net::link::LimitedLog;
 use crate::server::net::output::Output;
 use crate::server::session::{Presence, Protocol};
+use crate::server::worker::blocking::BlockedClients;
 use crate::server::worker::channels::WorkerChannels;
 use crate::server::worker::connection::{Connection, Received};
 use crate::server::worker::saving::HeldReplies;
@@ -54,6 +55,7 @@ pub(super) struct Connections {
     /// Those whose replies wait until changes are saved.
     pub(super) held: HeldReplies,
     pub(super) channels: WorkerChannels,
+    pub(super) blocked: BlockedClients,
     /// Log lines about closed connections.
     pub(super) limited_log: LimitedLog,
 }
@@ -71,6 +73,7 @@ impl Connections {
             written_bytes: 0,
             held: HeldReplies::default(),
             channels: WorkerChannels::default(),
+            blocked: BlockedClients::default(),
             limited_log: LimitedLog::default(),
         }
     }
@@ -387,6 +390,9 @@ impl Connections {
         // Closing the descriptor also removes it from the poll.
         let connection = self.slab.remove(slot);
         let Connection { stream, session, peer, .. } = &connection;
+        if session.is_blocked {
+            self.blocked.stir(engine, session.id);
+        }
         // A client leaves out a certificate that this node could not verify, and then sees nothing but `NOAUTH`.
         if stream.is_encrypted() && !session.is_authenticated() && session.protocol != Protocol::Unknown {
             let why = match stream.is_certified() {

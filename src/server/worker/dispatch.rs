@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::command::blocking::Shape;
 use crate::command::counted::{operation_name, tells_secrets};
 use crate::command::level::Leveled;
 use crate::command::parse::parse;
@@ -20,7 +21,7 @@ use crate::server::execute::context::Context;
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::query::Query;
-use crate::server::execute::{native, programs, reads, updates};
+use crate::server::execute::{blocking, native, programs, reads, updates};
 use crate::server::net::output::Output;
 use crate::server::session::Session;
 use crate::server::shared::slow_log::{cut, excerpt};
@@ -88,7 +89,10 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
     match spec.subject {
         Subject::Node(command) => admin::run(context, arguments, command),
         Subject::Program(command) => programs::run(context, arguments, command),
-        Subject::Collection(_) => programs::run_alone(context, arguments),
+        Subject::Collection(_) => match Shape::of(spec, arguments) {
+            Some(shape) => blocking::begin(context, arguments, shape),
+            None => programs::run_alone(context, arguments),
+        },
         Subject::AtLevel => run_at_level(context, arguments),
         Subject::Keys(parser) => {
             let (space, mut words) = (context.session.database(), Words::default());
@@ -120,11 +124,14 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
         return programs::run_alone(context, arguments);
     }
     // If every command is timed, this one already is.
-    if spec.may_take_long() && !context.engine.times_all {
-        run_timed(context, arguments)
-    } else {
-        run(context, arguments)
+    let is_timed = spec.may_take_long() && !context.engine.times_all;
+    let result = if is_timed { run_timed(context, arguments) } else { run(context, arguments) };
+    if let Some(Query::Blocked(wait)) = context.query.as_deref_mut() {
+        (wait.level, wait.durable) = (Some(level), durable);
+        // In a cluster, the replicas sync.
+        context.session.awaits_sync &= context.engine.standalone;
     }
+    result
 }
 
 /// Runs a command that may take long, and logs it if it did.
@@ -170,11 +177,13 @@ fn note_time(
     excerpt: impl FnOnce() -> Vec<Vec<u8>>,
 ) {
     let spent_ns = engine.time.now().nanos_since(started);
-    if let Some(Query::Rest(rest)) = query.as_deref_mut() {
-        rest.spent_ns += spent_ns;
-        rest.excerpt = excerpt();
-    } else {
-        log_if_slow(engine, session, operation, spent_ns / 1000, excerpt);
+    match query.as_deref_mut() {
+        Some(Query::Rest(rest)) => {
+            rest.spent_ns += spent_ns;
+            rest.excerpt = excerpt();
+        }
+        Some(Query::Blocked(_)) => {}
+        _ => log_if_slow(engine, session, operation, spent_ns / 1000, excerpt),
     }
 }
 

@@ -85,6 +85,9 @@ impl Intake {
         let Some(connection) = connections.slab.get_mut(slot) else { return };
         if connection.session.waiting || connection.waiting_bytes() > 0 {
             if connection.session.waiting {
+                if connection.session.is_blocked {
+                    connections.blocked.stir(engine, connection.session.id);
+                }
                 return connections.settle(engine, slot);
             }
             if connection.session.closing || connection.is_full(&engine.limits) {

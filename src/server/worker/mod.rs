@@ -5,12 +5,13 @@
 //! turn are bounded, and the thread blocks only to wait for events.
 //!
 //! ```text
-//! poll -> read (parse, hash) -> execute (prefetch ahead, run in order) -> write -> other nodes -> messages -> accept
-//!      -> subscribers
+//! poll -> blocked clients -> read (parse, hash) -> execute (prefetch ahead, run in order) -> write -> other nodes
+//!      -> messages -> accept -> wake-ups and subscribers
 //! ```
 
 mod accept;
 mod batch;
+mod blocking;
 mod changes;
 mod channels;
 mod connection;
@@ -65,6 +66,8 @@ pub(crate) struct Worker {
     queries: Queries,
     unfinished: UnfinishedCommands,
     housekeeping: Housekeeping,
+    /// When housekeeping or a blocked client is due next.
+    due_at: Timestamp,
     /// Duration of busy polling after an event, and when it ends.
     spin: Duration,
     awake_until: Timestamp,
@@ -95,6 +98,7 @@ impl Worker {
             queries: Queries::new(index),
             unfinished: UnfinishedCommands::default(),
             housekeeping: Housekeeping::new(index, engine.shared.mailboxes.len()),
+            due_at: Timestamp::default(),
             spin,
             awake_until: Timestamp::default(),
             stop_at: None,
@@ -130,6 +134,7 @@ impl Worker {
             for event in &events {
                 self.note(event);
             }
+            self.attend_blocked();
             self.unfinished.resume(&mut self.engine, &mut self.connections);
             self.serve_active();
             self.peers.attend(&mut self.engine, &mut self.connections, self.poll.registry());
@@ -146,7 +151,9 @@ impl Worker {
             let (queries, mut context) = self.queries_with_context();
             queries.attend(&mut context);
             if self.engine.publishing.is_due() {
+                self.connections.exchange_notices(&mut self.engine, self.peers.get_mut());
                 self.connections.attend_channels(&mut self.engine, self.peers.get_mut());
+                self.due_at = self.housekeeping.next_at.min(self.connections.blocked.next_at);
             }
             if self.engine.shared.stopping.load(Ordering::Relaxed) && self.has_stopped() {
                 // Delayed messages to other nodes are sent before the worker ends.
@@ -166,7 +173,7 @@ impl Worker {
             return Duration::ZERO;
         }
         let now = self.engine.now;
-        self.peers.idle_for(Duration::from_nanos(self.housekeeping.next_at.nanos_since(now)), now)
+        self.peers.idle_for(Duration::from_nanos(self.due_at.nanos_since(now)), now)
     }
 
     /// Records an I/O event.
@@ -211,6 +218,15 @@ impl Worker {
             for asked in intake.asked.drain(..) {
                 self.queries.ask(asked, engine, connections, &mut self.unfinished);
             }
+            // In a cluster, the first try of a blocking command then leaves in this turn.
+            self.attend_blocked();
+        }
+    }
+
+    #[inline]
+    fn attend_blocked(&mut self) {
+        if self.engine.now >= self.connections.blocked.next_at {
+            self.connections.attend_blocked(&mut self.engine, self.peers.get_mut());
         }
     }
 
@@ -256,6 +272,10 @@ impl Worker {
             ToWorker::LoggedIn { login, requester, outcome } => {
                 self.queries.finish_login(engine, connections, login, requester, outcome);
             }
+            ToWorker::Notices(batch) => {
+                engine.notices.add_batch(engine.own_destination(), batch);
+                engine.publishing.set_due(true);
+            }
             ToWorker::Channels => engine.publishing.set_due(true),
             // These only wake the loop, which checks queries, users, what is saved and `stopping` in every turn.
             ToWorker::Collected | ToWorker::Saved | ToWorker::Stop | ToWorker::UsersChanged => {}
@@ -272,6 +292,7 @@ impl Worker {
             },
         };
         self.housekeeping.keep(engine, connections, frees);
+        connections.renew_waiters(engine, peers.get_mut().as_deref());
         self.acceptors.iter_mut().for_each(Acceptor::try_again);
         self.queries.answer_denied(engine, connections);
         // A wake-up for published messages is lost if the mailbox is full.
@@ -300,6 +321,10 @@ impl Worker {
                 connection.readable = false;
                 if answered {
                     connections.half_close(engine, slot);
+                } else if connection.session.is_blocked
+                    && !mem::replace(&mut connection.session.closing, true)
+                {
+                    connections.queue(slot);
                 }
             }
         }

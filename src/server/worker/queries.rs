@@ -47,7 +47,8 @@ struct PendingQuery {
 impl PendingQuery {
     /// Adds the data that the query needs to `wanted`; returns `false` if one collection cannot have more.
     fn add_to(&mut self, wanted: &mut Wanted) -> bool {
-        let has_room = wanted.lists.len() + wanted.kills.len() < work::FILTERS_AT_ONCE_MAX;
+        let has_room =
+            wanted.lists.len() + wanted.kills.len() + wanted.unblocks.len() < work::FILTERS_AT_ONCE_MAX;
         match &self.query {
             Query::Info { sections } => {
                 wanted.counters = true;
@@ -64,10 +65,14 @@ impl PendingQuery {
                 }
                 None => return false,
             },
-            Query::Kill { .. } if !has_room => return false,
+            Query::Kill { .. } | Query::Unblock(..) if !has_room => return false,
             Query::Kill { filter, .. } => {
                 self.place = wanted.kills.len();
                 wanted.kills.push(filter.clone());
+            }
+            Query::Unblock(id, unblocking) => {
+                self.place = wanted.unblocks.len();
+                wanted.unblocks.push((*id, *unblocking));
             }
             Query::Forget(what) => wanted.forgets.push(*what),
             Query::Denied { .. }
@@ -77,6 +82,7 @@ impl PendingQuery {
             | Query::ChangeTopology(_)
             | Query::ForceTopology(_)
             | Query::Survey
+            | Query::Blocked(_)
             | Query::Rest(_) => {}
         }
         true
@@ -176,6 +182,7 @@ impl Queries {
                 }
             }
             Query::Channels(query) => connections.channels.ask(engine, connection, session, query),
+            Query::Blocked(wait) => connections.park(engine, connection, wait),
             Query::Rest(rest) => unfinished.add(connection, session, rest),
             Query::ChangeTopology(command) => {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, false);
@@ -373,6 +380,11 @@ impl QueryContext<'_> {
             heaviest: if wanted.heaviest > 0 { self.heaviest(wanted.heaviest) } else { Vec::new() },
             lists: wanted.lists.iter().map(|filter| self.list(filter)).collect(),
             killed: wanted.kills.iter().map(|filter| self.kill(filter)).collect(),
+            unblocked: wanted
+                .unblocks
+                .iter()
+                .map(|(id, how)| self.connections.unblock(self.engine, *id, *how))
+                .collect(),
         }
     }
 
@@ -420,6 +432,9 @@ impl QueryContext<'_> {
             let session = &mut self.connections.slab[slot].session;
             if session.waiting {
                 session.closing = true;
+                if session.is_blocked {
+                    self.connections.blocked.stir(self.engine, session.id);
+                }
             } else {
                 self.connections.close(self.engine, slot);
             }
@@ -463,6 +478,9 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
         (Query::Kill { counted: false, .. }, _) if killed == 0 => {
             refuse(Dialect::Resp(version), "", &CommandError::NoSuchClient, out);
         }
+        (Query::Unblock(..), _) => {
+            reply::integer(out, (known.unblocked.get(pending.place) == Some(&true)).into())
+        }
         (Query::Kill { .. } | Query::Forget(_), _) => reply::ok(out),
         (Query::Info { .. } | Query::Stats { .. } | Query::Latencies { .. }, None)
         | (
@@ -473,6 +491,7 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
             | Query::ForceTopology(_)
             | Query::Survey
             | Query::Channels(_)
+            | Query::Blocked(_)
             | Query::Rest(_),
             _,
         ) => {}

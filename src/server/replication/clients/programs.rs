@@ -22,10 +22,10 @@ use crate::config::program::{
 use crate::message::failure::{Cause, Failure};
 use crate::message::topology::ProtocolVersions;
 use crate::message::{Condition, ExpiryChange};
-use crate::program::Program;
 use crate::program::evaluate::Environment;
 use crate::program::scripts::{compile, concerns_cells, key_of};
 use crate::program::watch::Watch;
+use crate::program::{Outcome, Program};
 use crate::protocol::resp::RespVersion;
 use crate::protocol::resp::request::Arguments;
 use crate::script::Sha;
@@ -52,6 +52,9 @@ use crate::types::{KeyHash, Level, RequestContext, Timestamp, Version, WallTime,
 /// The part of a request that stands for a scan inside a program.
 const LISTING: u32 = u32::MAX;
 
+/// The part that stands for a try of a blocking command.
+pub(super) const TRY: u32 = u32::MAX - 1;
+
 /// How long the transactions of a worker are advanced in one turn.
 const TURN_MAX: Duration = Duration::from_millis(2);
 
@@ -65,13 +68,18 @@ enum Form {
     Block,
 }
 
+/// The result of a try, with the session and the `since` of its waiter.
+pub(crate) type Tried = ((u64, u64), Result<Outcome, CommandError>);
+
 /// The programs of one worker.
 #[derive(Default)]
 pub(crate) struct Programs {
     pub(crate) transactions: Transactions,
-    clients: Slab<ReplyTo>,
+    pub(super) clients: Slab<ReplyTo>,
+    /// The results of tries that the worker has not taken yet.
+    pub(super) tried: Vec<Tried>,
     /// The number of the last attempt; `None` until the worker knows its writer.
-    last_number: Option<Version>,
+    pub(super) last_number: Option<Version>,
     /// Number of scans in progress for programs.
     listings: usize,
     offered: Offered,
@@ -300,7 +308,7 @@ impl Programs {
         self.listings > 0 && operations.outbox.replies.finished.iter().any(|it| it.reply_to.part == LISTING)
     }
 
-    fn with(
+    pub(super) fn with(
         &mut self,
         operations: &mut Operations,
         shared: &Shared,
@@ -376,6 +384,10 @@ impl Programs {
                     let reply_to = ReplyTo { sequence, part: LISTING, dialect, begun, ..self.clients[tag.0] };
                     self.listings += 1;
                     scans.begin(operations, shared, reply_to, *scan);
+                }
+                transaction::Output::Reply { tag, result } if self.clients[tag.0].part == TRY => {
+                    let ReplyTo { session, sequence, .. } = self.clients.remove(tag.0);
+                    self.tried.push(((session, sequence), result));
                 }
                 transaction::Output::Reply { tag, result } => {
                     let outbox = &mut operations.outbox;

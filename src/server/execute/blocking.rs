@@ -1,0 +1,84 @@
+//! The beginning of a blocking command, and its tries on a standalone node.
+//!
+//! Invariant: a command that cannot be answered at once is handed to its worker as a query, and is counted when it
+//! ends. In a cluster, the worker makes its first try too.
+
+use std::sync::atomic::Ordering;
+
+use crate::command::CommandError;
+use crate::command::blocking::Shape;
+use crate::command::collections::refusal;
+use crate::command::spec::entry;
+use crate::command::words::Words;
+use crate::config::blocking::WAITED_KEYS_MAX;
+use crate::program::wait::{Wait, WaitedKey};
+use crate::program::waiter::Waiter;
+use crate::program::{Outcome, Program};
+use crate::protocol::resp::request::Arguments;
+use crate::server::execute::context::Context;
+use crate::server::execute::engine::Engine;
+use crate::server::execute::programs::{carry_out, prepare};
+use crate::server::execute::query::Query;
+use crate::server::session::Session;
+use crate::server::shared::waiters::notices::Destination;
+use crate::types::NodeNumber;
+
+impl Engine {
+    /// The destination of notices for this worker.
+    pub(crate) fn own_destination(&self) -> Destination {
+        let node = self.shared.cluster.as_ref().map_or(NodeNumber(0), |cluster| cluster.own.node);
+        (node, self.publishing.worker as u16)
+    }
+}
+
+/// Begins a command that can block.
+pub(crate) fn begin(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+    shape: Shape,
+) -> Result<(), CommandError> {
+    let Context { engine, session, out, id, .. } = context;
+    let (waiters, store) = (&engine.shared.waiters, &engine.shared.store);
+    if waiters.waited_keys.load(Ordering::Relaxed) + shape.keys.len() > WAITED_KEYS_MAX {
+        return Err(refusal(format!(
+            "OVERLOADED the clients of a node may wait for at most {WAITED_KEYS_MAX} keys together: block on fewer \
+             keys, or through another node"
+        )));
+    }
+    let mut words = Words::default();
+    let stored = words.in_space(session.database(), entry(*id), arguments);
+    let keys =
+        shape.keys.clone().map(|place| WaitedKey::new(&stored[place], store.hash(&stored[place]))).collect();
+    let ((node, worker), since) = (engine.own_destination(), waiters.next_since(engine.clock.wall()));
+    let waiter = Waiter { lane: shape.lane, since, node, worker, session: session.id };
+    let mut wait = Wait::new((*id, arguments), shape, keys, waiter, engine.standalone, engine.time.now());
+    if engine.standalone {
+        let outcome = try_here(engine, session, &mut wait)?;
+        if outcome.blocked.is_none() {
+            out.give(outcome.reply);
+            return Ok(());
+        }
+        wait.note(Ok(outcome), engine.now);
+    }
+    engine.recorder.uncount(id.0.into());
+    context.ask(Query::Blocked(Box::new(wait)));
+    Ok(())
+}
+
+/// The program of the try that is due. The caller checks the rules of the user.
+pub(crate) fn next_try(engine: &mut Engine, session: &Session, wait: &mut Wait) -> Program {
+    let mut program = wait.begin_try();
+    prepare(&mut program, engine, session, false);
+    program.user = None;
+    program
+}
+
+/// Makes the try that is due, on a standalone node.
+pub(crate) fn try_here(
+    engine: &mut Engine,
+    session: &Session,
+    wait: &mut Wait,
+) -> Result<Outcome, CommandError> {
+    let (mut program, mut outcome) = (next_try(engine, session, wait), Outcome::default());
+    carry_out(engine, &mut program, None, &mut outcome).map(|()| outcome)
+}

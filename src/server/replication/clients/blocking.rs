@@ -1,0 +1,77 @@
+//! Starts the tries of blocked clients in a cluster, and tells their worker where the waiters of a key are kept.
+//!
+//! Invariant: a try is a program like any other. Its result goes to the worker's blocked clients, and not to the
+//! connection, because most results are no reply.
+
+use crate::command::{CommandError, Dialect};
+use crate::message::failure::{Cause, Failure};
+use crate::message::topology::{Denial, ProtocolVersions};
+use crate::program::Program;
+use crate::program::waiter::Waiter;
+use crate::server::execute::engine::Engine;
+use crate::server::replication::Replication;
+use crate::server::replication::clients::programs::{TRY, Tried};
+use crate::server::replication::clients::reply_to::{DiskWait, ReplyTo};
+use crate::transaction::ProgramTag;
+use crate::types::{KeyHash, NodeNumber};
+
+impl Replication {
+    /// Starts a try of a waiter.
+    ///
+    /// # Errors
+    /// The cluster cannot serve it now.
+    pub(crate) fn begin_try(
+        &mut self,
+        engine: &Engine,
+        waiter: Waiter,
+        program: Program,
+    ) -> Result<(), CommandError> {
+        let Self { operations, programs, .. } = self;
+        if programs.last_number.is_none() || operations.view.ring.replicas() == 0 {
+            return Err(Failure::Refused(Cause::NotOpen).into());
+        }
+        if operations.view.protocol < ProtocolVersions::V16 {
+            return Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V16)));
+        }
+        let tag = ProgramTag(programs.clients.insert(ReplyTo {
+            connection: 0,
+            session: waiter.session,
+            sequence: waiter.since,
+            part: TRY,
+            operation: 0,
+            level: None,
+            received: engine.now,
+            begun: engine.now,
+            local_ns: 0,
+            disk: DiskWait::default(),
+            dialect: Dialect::Resp(program.setting.resp),
+            read: None,
+        }));
+        programs.with(operations, &engine.shared, |transactions, surroundings| {
+            transactions.begin(tag, program, surroundings);
+        });
+        Ok(())
+    }
+
+    /// Whether tries have ended, or changes that this worker proposes have woken a waiter.
+    #[inline]
+    pub(crate) fn concerns_waiters(&self) -> bool {
+        !self.programs.tried.is_empty() || !self.operations.outbox.evaluation.notices.is_empty()
+    }
+
+    /// Takes the results of tries, and gives the engine the wake-ups.
+    pub(crate) fn take_tried(&mut self, engine: &mut Engine) -> Vec<Tried> {
+        engine.notices.append(&mut self.operations.outbox.evaluation.notices);
+        std::mem::take(&mut self.programs.tried)
+    }
+
+    /// The node to which tries of a key go.
+    pub(crate) fn proposer_of(&self, hash: KeyHash) -> Option<NodeNumber> {
+        self.operations.coordinator.proposer_of(hash)
+    }
+
+    /// The replicas of a key that a try has reached.
+    pub(crate) fn replicas_of(&self, hash: KeyHash) -> &[NodeNumber] {
+        self.operations.view.ring.preference_list(hash.token())
+    }
+}

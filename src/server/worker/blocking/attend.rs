@@ -1,0 +1,186 @@
+//! Carries out what the blocking commands of a worker ask for: their tries, and their replies.
+//!
+//! Invariant: a command is counted once, when it ends. The rules of its user are checked before each try.
+
+use std::sync::atomic::Ordering;
+
+use super::Parked;
+use crate::command::budget::Budget;
+use crate::command::spec::entry;
+use crate::command::users::error::{Forbidden, UserError};
+use crate::command::users::forbidden_of_command;
+use crate::command::{CommandError, Dialect};
+use crate::config::blocking::CLIENTS_PER_TURN_MAX;
+use crate::config::work;
+use crate::metrics::Timing;
+use crate::program::Outcome;
+use crate::program::wait::{Next, Unblocking, Wait};
+use crate::server::execute::blocking::{next_try, try_here};
+use crate::server::execute::context::fail;
+use crate::server::execute::engine::Engine;
+use crate::server::replication::Replication;
+use crate::server::session::{Presence, Session};
+use crate::server::shared::slow_log::excerpt;
+use crate::server::shared::users::refused;
+use crate::server::worker::connections::Connections;
+use crate::server::worker::dispatch::log_if_slow;
+use crate::types::{Level, Timestamp};
+
+impl Connections {
+    /// Adds a blocking command, whose connection already waits.
+    pub(crate) fn park(&mut self, engine: &Engine, slot: usize, wait: Box<Wait>) {
+        let session = wait.waiter.session;
+        engine.shared.waiters.waited_keys.fetch_add(wait.key_count(), Ordering::Relaxed);
+        if let Some(connection) = self.slab.get_mut(slot).filter(|it| it.session.id == session) {
+            connection.working_bytes = wait.held_bytes();
+            self.charge(slot);
+        }
+        let parked = Parked { slot, wait, timer: None, is_counted: false, tried_at: engine.now, tried_ns: 0 };
+        self.blocked.parked.insert(session, parked);
+        self.blocked.stir(engine, session);
+    }
+
+    /// Carries out CLIENT UNBLOCK; returns whether the client is blocked on this worker.
+    pub(crate) fn unblock(&mut self, engine: &Engine, session: u64, unblocking: Unblocking) -> bool {
+        let Some(parked) = self.blocked.parked.get_mut(&session).filter(|it| it.is_counted) else {
+            return false;
+        };
+        parked.wait.unblock(unblocking);
+        self.blocked.stir(engine, session);
+        true
+    }
+
+    /// Attends to the clients that were woken or stirred, or whose time has come.
+    #[cold]
+    pub(crate) fn attend_blocked(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>) {
+        let budget = std::mem::replace(&mut engine.budget, Budget::new(work::STEPS));
+        // No try is made under rules that have been replaced.
+        self.adopt_users(engine);
+        for _ in 0..CLIENTS_PER_TURN_MAX {
+            let due =
+                self.blocked.timers.first().filter(|(at, _)| *at <= engine.now && !engine.budget.is_spent());
+            let Some(&(_, session)) = due else { break };
+            self.advance(engine, replication.as_deref_mut(), session);
+        }
+        self.blocked.next_at = self.blocked.timers.first().map_or(Timestamp(u64::MAX), |(at, _)| *at);
+        (engine.budget, engine.ends_turn) = (budget, false);
+        engine.publishing.set_due(true);
+    }
+
+    /// Handles the tries that have ended in a cluster.
+    pub(super) fn conclude_tries(&mut self, engine: &mut Engine, replication: &mut Replication) {
+        for ((session, since), result) in replication.take_tried(engine) {
+            let parked = self.blocked.parked.get_mut(&session);
+            if let Some(parked) = parked.filter(|parked| parked.wait.waiter.since == since) {
+                parked.note(engine, result);
+                self.advance(engine, Some(replication), session);
+            }
+        }
+    }
+
+    /// Goes on with a command until it ends or must wait.
+    fn advance(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>, session: u64) {
+        while let Some(parked) = self.blocked.parked.get_mut(&session) {
+            let connection = self.slab.get_mut(parked.slot).filter(|it| it.session.id == session);
+            let has_left = match connection.as_ref().map_or(Presence::Gone, |it| it.presence()) {
+                Presence::Waits => false,
+                // As in Valkey, a client that has closed its sending side gets what is there when its command arrives.
+                Presence::Finished => parked.wait.is_blocked(),
+                Presence::Gone => true,
+            };
+            match (parked.wait.next(engine.now, has_left), connection) {
+                (Next::Try, Some(connection)) => {
+                    let Some(forbidden) = forbidden(&connection.session, &parked.wait) else {
+                        parked.make_try(engine, replication.as_deref_mut(), &connection.session);
+                        continue;
+                    };
+                    connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
+                    self.end(engine, session, Some(Err(UserError::Forbidden(forbidden).into())));
+                }
+                (Next::Sleep(until), connection) => {
+                    if parked.wait.is_blocked() && !std::mem::replace(&mut parked.is_counted, true) {
+                        engine.shared.waiters.blocked_clients.fetch_add(1, Ordering::Relaxed);
+                        connection.into_iter().for_each(|connection| connection.session.is_blocked = true);
+                    }
+                    return self.blocked.set_timer(session, until);
+                }
+                (Next::Reply(reply), _) => self.end(engine, session, Some(reply)),
+                (Next::Close | Next::Try, _) => self.end(engine, session, None),
+            }
+        }
+    }
+
+    /// Ends a command with a reply, or else closes its connection.
+    fn end(
+        &mut self,
+        engine: &mut Engine,
+        session: u64,
+        reply: Option<Result<Option<Vec<u8>>, CommandError>>,
+    ) {
+        self.blocked.set_timer(session, None);
+        let Some(parked) = self.blocked.parked.remove(&session) else { return };
+        let (waiters, slot) = (&engine.shared.waiters, parked.slot);
+        waiters.waited_keys.fetch_sub(parked.wait.key_count(), Ordering::Relaxed);
+        waiters.blocked_clients.fetch_sub(parked.is_counted.into(), Ordering::Relaxed);
+        let operation = u16::from(parked.wait.id.0);
+        let level = (!engine.standalone).then_some(Level::Linearizable);
+        let timing =
+            Timing { queue_ns: 0, local_ns: 0, replicas_ns: parked.tried_ns, disk_ns: 0, flush_ns: 0 };
+        engine.recorder.record_many(operation, level, &timing, 1);
+        if let Some(mut output) = self.resume(slot, session) {
+            let connection = &mut self.slab[slot];
+            (connection.working_bytes, connection.active_at, engine.peer) = (0, engine.now, connection.peer);
+            let session = &mut connection.session;
+            (session.is_blocked, session.closing) = (false, session.closing || reply.is_none());
+            log_if_slow(engine, session, operation, parked.tried_ns / 1000, || {
+                excerpt(&parked.wait.arguments())
+            });
+            if let Some(reply) = reply.as_ref().filter(|_| level.is_some() && entry(parked.wait.id).writes())
+            {
+                session.last_write =
+                    session.last_write.after(level, reply.as_ref().map(drop).map_err(CommandError::kind));
+            }
+            match reply {
+                Some(Ok(reply)) => output.give(reply.unwrap_or_else(|| Outcome::aborted(session.resp).reply)),
+                Some(Err(error)) => fail(engine, &mut output, Dialect::Resp(session.resp), operation, &error),
+                None => {}
+            }
+            self.deliver(engine, slot, output);
+        }
+        self.blocked.left.push(parked.wait);
+    }
+}
+
+impl Parked {
+    /// Makes the try that is due, or in a cluster starts it.
+    fn make_try(&mut self, engine: &mut Engine, replication: Option<&mut Replication>, session: &Session) {
+        self.tried_at = engine.time.now();
+        let Some(replication) = replication else {
+            let result = try_here(engine, session, &mut self.wait);
+            return self.note(engine, result);
+        };
+        let program = next_try(engine, session, &mut self.wait);
+        if let Err(error) = replication.begin_try(engine, self.wait.waiter, program) {
+            self.note(engine, Err(error));
+        }
+    }
+
+    fn note(&mut self, engine: &Engine, result: Result<Outcome, CommandError>) {
+        self.tried_ns = engine.time.now().nanos_since(self.tried_at);
+        self.wait.note(result, engine.now);
+    }
+}
+
+/// What the user of a session may no longer do of its blocking command.
+fn forbidden(session: &Session, wait: &Wait) -> Option<Forbidden> {
+    let (level, budget) =
+        (wait.level.unwrap_or(session.context.level), &mut Budget::new(work::STEPS_OF_PERMISSION));
+    forbidden_of_command(
+        session.restricted_user()?,
+        wait.id,
+        &wait.arguments(),
+        session.database(),
+        level,
+        budget,
+    )
+}
