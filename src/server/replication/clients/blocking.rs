@@ -12,7 +12,6 @@ use crate::server::execute::engine::Engine;
 use crate::server::replication::Replication;
 use crate::server::replication::clients::programs::{TRY, Tried};
 use crate::server::replication::clients::reply_to::{DiskWait, ReplyTo};
-use crate::transaction::ProgramTag;
 use crate::types::{KeyHash, NodeNumber};
 
 impl Replication {
@@ -33,7 +32,7 @@ impl Replication {
         if operations.view.protocol < ProtocolVersions::V16 {
             return Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V16)));
         }
-        let tag = ProgramTag(programs.clients.insert(ReplyTo {
+        let reply_to = ReplyTo {
             connection: 0,
             session: waiter.session,
             sequence: waiter.since,
@@ -46,10 +45,8 @@ impl Replication {
             disk: DiskWait::default(),
             dialect: Dialect::Resp(program.setting.resp),
             read: None,
-        }));
-        programs.with(operations, &engine.shared, |transactions, surroundings| {
-            transactions.begin(tag, program, surroundings);
-        });
+        };
+        programs.begin((program, reply_to), operations, &engine.shared);
         Ok(())
     }
 

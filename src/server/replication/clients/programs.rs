@@ -75,7 +75,7 @@ pub(crate) type Tried = ((u64, u64), Result<Outcome, CommandError>);
 #[derive(Default)]
 pub(crate) struct Programs {
     pub(crate) transactions: Transactions,
-    pub(super) clients: Slab<ReplyTo>,
+    clients: Slab<ReplyTo>,
     /// The results of tries that the worker has not taken yet.
     pub(super) tried: Vec<Tried>,
     /// The number of the last attempt; `None` until the worker knows its writer.
@@ -308,7 +308,7 @@ impl Programs {
         self.listings > 0 && operations.outbox.replies.finished.iter().any(|it| it.reply_to.part == LISTING)
     }
 
-    pub(super) fn with(
+    fn with(
         &mut self,
         operations: &mut Operations,
         shared: &Shared,
@@ -337,7 +337,7 @@ impl Programs {
         act(&mut self.transactions, surroundings);
     }
 
-    fn begin(
+    pub(super) fn begin(
         &mut self,
         (program, reply_to): (Program, ReplyTo),
         operations: &mut Operations,
