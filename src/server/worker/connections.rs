@@ -220,6 +220,16 @@ impl Connections {
         }
     }
 
+    /// The same for a connection that is not read now. If its client is blocked, the event may be that it has left.
+    #[inline(never)]
+    pub(super) fn settle_waiting(&mut self, engine: &mut Engine, slot: usize) {
+        let session = &self.slab[slot].session;
+        if session.is_blocked {
+            self.blocked.stir(engine, session.id);
+        }
+        self.settle(engine, slot);
+    }
+
     /// Reads input of a connection whose requests are not executed now: it is kept, or discarded if the connection is
     /// closing.
     #[cold]

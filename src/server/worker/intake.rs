@@ -77,7 +77,7 @@ impl Intake {
             return connections.drain(engine, slot, space);
         }
         if connection.unsaved > 0 {
-            return connections.settle(engine, slot);
+            return connections.settle_waiting(engine, slot);
         }
         if connection.waiting_bytes() > 0 {
             connections.write(engine, slot);
@@ -85,10 +85,7 @@ impl Intake {
         let Some(connection) = connections.slab.get_mut(slot) else { return };
         if connection.session.waiting || connection.waiting_bytes() > 0 {
             if connection.session.waiting {
-                if connection.session.is_blocked {
-                    connections.blocked.stir(engine, connection.session.id);
-                }
-                return connections.settle(engine, slot);
+                return connections.settle_waiting(engine, slot);
             }
             if connection.session.closing || connection.is_full(&engine.limits) {
                 return connections.read_ahead(engine, slot, space);
