@@ -25,7 +25,7 @@ pub(crate) enum Notice<'a> {
     },
     /// To the proposer of the key: the waiter is gone.
     Leave { key: Blob<'a>, waiter: Waiter },
-    /// To each replica of the key: these clients still wait, and each has been woken for this version.
+    /// To each replica of the key: these clients still wait, each with the version up to which it needs no wake-up.
     Renew { key: Blob<'a>, waiters: Vec<(Waiter, Version)> },
 }
 

@@ -15,6 +15,7 @@ use crate::server::shared::messages::ToWorker;
 use crate::server::shared::waiters::notices::Notice;
 use crate::server::worker::connections::Connections;
 use crate::transaction::step::Blob;
+use crate::types::{Stamp, Version};
 
 impl Connections {
     /// Handles the results of tries and the notices for this worker, and passes on those for others.
@@ -98,12 +99,20 @@ impl Connections {
         let mut all: Vec<(u64, &WaitedKey, &Waiter)> = Vec::with_capacity(blocked.parked.len());
         waits.for_each(|wait| all.extend(wait.registered().iter().map(|it| (it.hash.0, it, &wait.waiter))));
         all.sort_unstable_by_key(|(hash, ..)| *hash);
+        let young_since = (engine.clock.wall().0 * 1000).saturating_sub(RENEWAL_INTERVAL.as_micros() as u64);
+        let latest = Version { stamp: Stamp(u64::MAX), ..Version::default() };
         let keys = all.chunk_by(|one, next| one.0 == next.0 && one.1.key == next.1.key);
         for alike in keys.flat_map(|alike| alike.chunks(RENEWED_MAX)) {
             let WaitedKey { key, hash, .. } = alike[0].1;
-            let waiters = alike.iter().map(|(_, waited, waiter)| (**waiter, waited.seen)).collect();
-            let notice = Notice::Renew { key: Blob(key), waiters };
+            let has_young = alike.iter().any(|(_, _, waiter)| waiter.since > young_since);
+            let proposer = replication.filter(|_| has_young).and_then(|it| it.proposer_of(*hash));
             for node in replication.map_or(std::slice::from_ref(&own), |it| it.replicas_of(*hash)) {
+                // Another replica may not know the waiters ahead of a young one yet, and would wake it out of turn.
+                let is_other = proposer.is_some_and(|proposer| proposer != *node);
+                let waiters = alike.iter().map(|(_, waited, waiter)| {
+                    (**waiter, if is_other && waiter.since > young_since { latest } else { waited.seen })
+                });
+                let notice = Notice::Renew { key: Blob(key), waiters: waiters.collect() };
                 engine.notices.add((*node, worker), &notice);
             }
         }
