@@ -325,4 +325,10 @@ pub enum SeededBug {
     ProgramsOvertakeWrites,
     /// A key that was absent twice counts as unchanged.
     AbsencesAreAlike,
+    /// A blocking pop is answered with nil at its timeout, although a try is under way.
+    TimeoutOvertakesTry,
+    /// A try of a blocking pop is repeated although its outcome is unknown.
+    UnknownTryRepeated,
+    /// A blocked client is not renewed at the replicas of its keys.
+    WaitersNotRenewed,
 }

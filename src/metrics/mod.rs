@@ -266,9 +266,14 @@ impl Recorder {
 
     /// Moves a request of the present turn from the operation `counted` to `operation`.
     pub(crate) fn recount(&mut self, counted: u16, operation: u16) {
-        let entry = &mut self.operations[usize::from(counted)];
-        entry.pending = entry.pending.saturating_sub(1);
+        self.uncount(counted);
         self.count(operation);
+    }
+
+    /// Takes a request out of the present turn.
+    pub(crate) fn uncount(&mut self, operation: u16) {
+        let entry = &mut self.operations[usize::from(operation)];
+        entry.pending = entry.pending.saturating_sub(1);
     }
 
     /// Records the number of requests from time to time, to compute the rate.

@@ -146,6 +146,9 @@ impl Evaluator {
             }
         }
         *blocked = run.blocked.filter(|_| !setting.is_block && run.scripts == 0).map(Box::new);
+        if blocked.is_some() && program.blocking.is_some_and(|blocking| blocking.is_repeated) {
+            run.cells.writes.clear();
+        }
         *selected = Some(run.space).filter(|selected| *selected != space);
         run.unfinished.or(run.cells.exceeded.map(Unfinished::Failed)).map_or(Ok(()), Err)
     }

@@ -10,6 +10,8 @@ pub(crate) mod library;
 mod listings;
 pub(crate) mod overlay;
 pub(crate) mod scripts;
+pub(crate) mod wait;
+pub(crate) mod waiter;
 pub(crate) mod watch;
 
 use serde::{Deserialize, Serialize};
@@ -21,6 +23,7 @@ use crate::protocol::resp::RespVersion;
 use crate::protocol::resp::request::Arguments;
 use crate::space::Space;
 use crate::types::{Level, WallTime};
+use waiter::Try;
 use watch::Watch;
 
 pub(crate) use listings::Listings;
@@ -36,6 +39,8 @@ pub(crate) struct Program {
     /// In a cluster, the keys that must be unchanged.
     pub(crate) watches: Vec<Watch>,
     pub(crate) listings: Listings,
+    /// Set if it is a try of a blocking command, which must be evaluated where the changes of its keys are.
+    pub(crate) blocking: Option<Try>,
 }
 
 /// The circumstances in which a program has arrived.
@@ -59,7 +64,7 @@ impl Program {
     /// Makes it empty. Small buffers are kept.
     pub(crate) fn clear(&mut self) {
         self.commands.clear();
-        (self.setting, self.user, self.watches, self.listings) = Default::default();
+        (self.setting, self.user, self.watches, self.listings, self.blocking) = Default::default();
     }
 
     /// Passes the stored keys that its commands name to `visit`. Scripts may use others.

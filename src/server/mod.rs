@@ -150,6 +150,7 @@ impl RunningNode {
             client_buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
             identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
             channels: shared::channels::Channels::new(count),
+            waiters: shared::waiters::Waiters::default(),
             users,
             password: NodePassword::new(config.password.clone()),
             wrong_passwords: WrongPasswords::default(),

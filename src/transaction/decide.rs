@@ -15,6 +15,7 @@ use crate::message::settings::VALUE_BYTES_MAX_BOUND;
 use crate::patch::View;
 use crate::program::evaluate::{Environment, Evaluator, Unfinished};
 use crate::program::overlay::{Found, Source};
+use crate::program::waiter::Try;
 use crate::program::watch::Seen;
 use crate::program::{Outcome, Program};
 use crate::protocol::resp::reply;
@@ -37,6 +38,10 @@ pub(crate) trait Proposing: Environment {
 
     /// Whether the node knows a user.
     fn has_user(&self, name: &str) -> bool;
+
+    /// Tells the waiters of a key what a step does to it. If the step is a program, that is given, and whether it is a
+    /// blocking command that has found nothing.
+    fn tell_waiters(&mut self, key: &[u8], action: CellAction, ran: Option<(&Program, bool)>);
 }
 
 /// The lock of the cell on which a change is evaluated. A lock ends its round, so it is never among edits.
@@ -62,7 +67,9 @@ pub(crate) fn decide<N: Proposing>(
     let mut deciding = Deciding { input, present: found_in(input), node, evaluated };
     let Some(step) = Step::decode(input.change) else { return deciding.keep(&Answer::Impossible) };
     match (step, lock_of(input)) {
-        (Step::Run(_) | Step::Read { waits: true, .. }, Some(_)) => CellAction::Wait { locks: false },
+        (Step::Run(_) | Step::Try(..) | Step::Read { waits: true, .. }, Some(_)) => {
+            CellAction::Wait { locks: false }
+        }
         (Step::Lock { waits: true, .. }, Some(_)) => CellAction::Wait { locks: true },
         (Step::Fetch { attempt }, Some(lock)) if attempt == Some(lock.attempt) => {
             let whole = |(value, expires_at)| Value::whole(value, expires_at, deciding.value_type());
@@ -72,7 +79,8 @@ pub(crate) fn decide<N: Proposing>(
             deciding.keep(&Answer::Held(lock.attempt))
         }
         (Step::Fetch { .. }, None) => deciding.read(Some(usize::MAX)),
-        (Step::Run(shipped), None) => deciding.run(&shipped, evaluator),
+        (Step::Run(shipped), None) => deciding.run(&shipped, None, evaluator),
+        (Step::Try(blocking, shipped), None) => deciding.run(&shipped, Some(blocking), evaluator),
         (Step::Read { wants_value, .. }, None) => {
             let bytes_max = deciding.sent_bytes_max();
             deciding.read(wants_value.then_some(bytes_max))
@@ -198,6 +206,9 @@ impl<N: Proposing> Deciding<'_, N> {
         let seen = Seen { version: self.input.version, is_live: kind != Kind::Tombstone, ..self.seen() };
         Answer::Released(Some(seen)).encode(&mut self.evaluated.reply);
         self.use_reserve();
+        if new.is_some() {
+            self.node.tell_waiters(self.input.key, CellAction::Store(kind), None);
+        }
         CellAction::Store(kind)
     }
 
@@ -226,7 +237,12 @@ impl<N: Proposing> Deciding<'_, N> {
         self.store(record, &answer)
     }
 
-    fn run(&mut self, shipped: &ShippedProgram<'_>, evaluator: &mut Evaluator) -> CellAction {
+    fn run(
+        &mut self,
+        shipped: &ShippedProgram<'_>,
+        blocking: Option<Try>,
+        evaluator: &mut Evaluator,
+    ) -> CellAction {
         if shipped.watched.is_some_and(|watched| !watched.lasts_until(&self.seen())) {
             return self.keep(&Answer::Ran(Outcome::aborted(shipped.setting.resp)));
         }
@@ -239,7 +255,9 @@ impl<N: Proposing> Deciding<'_, N> {
         }
         let (mut source, mut outcome) =
             (OneKey { key: self.input.key, found: self.present, lacks: None }, Outcome::default());
-        let result = evaluator.evaluate(&program_of(shipped), &mut source, self.node, &mut outcome);
+        let program = Program { blocking, ..program_of(shipped) };
+        let result = evaluator.evaluate(&program, &mut source, self.node, &mut outcome);
+        let is_blocked = outcome.blocked.is_some();
         // Other programs of this round may take as long.
         self.evaluated.ends_round = result.is_err();
         let action = match (source.lacks, result, evaluator.writes.as_slice()) {
@@ -259,6 +277,7 @@ impl<N: Proposing> Deciding<'_, N> {
             }
         };
         evaluator.writes.clear();
+        self.node.tell_waiters(self.input.key, action, Some((&program, is_blocked)));
         action
     }
 

@@ -97,5 +97,8 @@ fn encode(job: &Job, with_sources: bool, surroundings: &Surroundings<'_>) -> Opt
         words: program.commands.iter().flat_map(|command| command.iter_from(0, 1)).map(Blob).collect(),
         sources: scripts.iter().map(|script| Blob(script.source())).collect(),
     };
-    Some(Step::Run(shipped).encode())
+    Some(match program.blocking {
+        Some(blocking) => Step::Try(blocking, shipped).encode(),
+        None => Step::Run(shipped).encode(),
+    })
 }

@@ -9,6 +9,7 @@ use crate::cells::lock::{ATTEMPT_BYTES, AttemptId};
 use crate::command::collections::Blocked;
 use crate::message::peer::Kind;
 use crate::patch::{Draft, Patch};
+use crate::program::waiter::Try;
 use crate::program::watch::Seen;
 use crate::program::{Outcome, Setting};
 use crate::space::{PREFIX_BYTES, Space};
@@ -85,6 +86,8 @@ pub(crate) enum Step<'a> {
     Forget,
     /// Reads the key with its value, however long that is, also under the lock of this attempt.
     Fetch { attempt: Option<AttemptId> },
+    /// Does what `Run` does, for a blocking command. If it finds nothing, its waiter stays at the key.
+    Try(Try, ShippedProgram<'a>),
 }
 
 /// A program on its way to the proposer of its key.

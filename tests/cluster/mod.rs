@@ -9,6 +9,7 @@
 
 mod agreement;
 mod backups;
+mod blocking;
 mod buffers;
 mod cache;
 mod clients;

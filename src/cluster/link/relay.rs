@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use crate::config::blocking::NOTICE_BYTES_MAX;
 use crate::config::channels::{
     BACKLOG_BYTES_HIGH, BACKLOG_BYTES_MAX, MESSAGE_BYTES, NODE_BYTES_MAX, PART_BYTES, SUBSCRIPTION_BYTES,
     WINDOW_BYTES,
@@ -83,6 +84,9 @@ pub struct StreamSender {
     counts: VecDeque<(Subscription, Bytes, u32)>,
     counts_bytes: usize,
     counts_total: u64,
+    /// Batches of notices about blocked clients that were not sent yet, and their length.
+    notices: VecDeque<Vec<u8>>,
+    notices_bytes: usize,
     /// Messages that were not sent completely.
     pub backlog: Backlog,
     /// Bytes of the first message that were sent.
@@ -102,6 +106,8 @@ impl StreamSender {
             counts: VecDeque::new(),
             counts_bytes: 0,
             counts_total: 0,
+            notices: VecDeque::new(),
+            notices_bytes: 0,
             backlog: Backlog::default(),
             offset: 0,
             sent_bytes: 0,
@@ -115,6 +121,14 @@ impl StreamSender {
         self.counts_bytes += SUBSCRIPTION_BYTES + name.len();
         self.counts_total += 1;
         self.counts.push_back((kind, name.clone(), subscribers));
+    }
+
+    /// Queues a batch of notices, which passes messages also during a pause. It is dropped if too many wait.
+    pub fn notify(&mut self, batch: Vec<u8>) {
+        if self.notices_bytes < NOTICE_BYTES_MAX {
+            self.notices_bytes += batch.len();
+            self.notices.push_back(batch);
+        }
     }
 
     /// Whether so many numbers wait that the link must be closed; a new stream tells only the present ones.
@@ -154,13 +168,19 @@ impl StreamSender {
     pub fn write(&mut self, out: &mut Vec<u8>) {
         while self.sent_bytes.saturating_sub(self.confirmed.bytes) < WINDOW_BYTES {
             let (start, mut ends_message) = (out.len(), false);
-            if self.counts.is_empty() && (self.backlog.is_empty() || self.confirmed.pauses) {
+            if self.counts.is_empty()
+                && self.notices.is_empty()
+                && (self.backlog.is_empty() || self.confirmed.pauses)
+            {
                 return;
             } else if self.sent_bytes == 0 {
                 encode_relayed(&Relayed::Open(self.id), out);
             } else if let Some((kind, name, subscribers)) = self.counts.pop_front() {
                 self.counts_bytes -= SUBSCRIPTION_BYTES + name.len();
                 encode_relayed(&Relayed::Count { kind, name: &name, subscribers }, out);
+            } else if let Some(batch) = self.notices.pop_front() {
+                self.notices_bytes -= batch.len();
+                encode_relayed(&Relayed::Notices(&batch), out);
             } else {
                 ends_message = self.write_part(out);
             }
@@ -196,6 +216,8 @@ pub enum Arrival<'a> {
     Count(Subscription, &'a [u8], u32),
     /// A message is complete.
     Message(Publication),
+    /// A batch of notices about blocked clients.
+    Notices(&'a [u8]),
     /// Further parts of a message follow.
     Incomplete,
 }
@@ -233,6 +255,7 @@ impl StreamReceiver {
                 self.handled.counts += 1;
                 Some((id, Arrival::Count(kind, name, subscribers)))
             }
+            (Some(id), Relayed::Notices(batch)) => Some((id, Arrival::Notices(batch))),
             (Some(id), Relayed::Part { sharded, channel_bytes, total_bytes, part }) => {
                 let missing = (total_bytes as usize).checked_sub(self.parts.len() + part.len())?;
                 self.parts.extend_from_slice(part);

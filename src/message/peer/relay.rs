@@ -88,6 +88,8 @@ pub enum Relayed<'a> {
         /// The next of these bytes.
         part: &'a [u8],
     },
+    /// A batch of notices about blocked clients. Since version 16.
+    Notices(&'a [u8]),
     /// The answer of the receiver.
     Receipt(Receipt),
 }

@@ -17,6 +17,7 @@ const PART: u8 = 4;
 const SHARDED_PART: u8 = 5;
 const RECEIPT: u8 = 6;
 const PAUSING_RECEIPT: u8 = 7;
+const NOTICES: u8 = 16;
 
 /// Appends a frame with `relayed` to `out`.
 pub fn encode_relayed(relayed: &Relayed<'_>, out: &mut Vec<u8>) {
@@ -39,6 +40,10 @@ pub fn encode_relayed(relayed: &Relayed<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(&channel_bytes.to_le_bytes());
             out.extend_from_slice(&total_bytes.to_le_bytes());
             out.extend_from_slice(part);
+        }
+        Relayed::Notices(batch) => {
+            head(NOTICES, out);
+            out.extend_from_slice(batch);
         }
         Relayed::Receipt(Receipt { stream, counts, bytes, pauses }) => {
             head(if pauses { PAUSING_RECEIPT } else { RECEIPT }, out);
@@ -79,6 +84,7 @@ pub(super) fn decode<'a>(
             }
             Ok(Relayed::Part { sharded: detail == SHARDED_PART, channel_bytes, total_bytes, part })
         }
+        NOTICES => Ok(Relayed::Notices(reader.rest())),
         RECEIPT | PAUSING_RECEIPT => {
             let (stream, counts, bytes) = (reader.u64(field)?, reader.u64(field)?, reader.u64(field)?);
             let pauses = detail == PAUSING_RECEIPT;

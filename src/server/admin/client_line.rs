@@ -42,8 +42,12 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     );
     let queuing = session.transaction.as_ref().filter(|_| session.stage() == Stage::Queuing);
     let multi = queuing.map_or(-1, |transaction| transaction.program.commands.len() as i64);
-    let marks =
-        [(session.is_subscriber(), 'P'), (multi >= 0, 'x'), (session.tracking() != Tracking::Off, 't')];
+    let marks = [
+        (session.is_subscriber(), 'P'),
+        (multi >= 0, 'x'),
+        (session.is_blocked, 'b'),
+        (session.tracking() != Tracking::Off, 't'),
+    ];
     let flags: String = marks.into_iter().filter_map(|(is_set, mark)| is_set.then_some(mark)).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };
     let [sub, psub, ssub] = session.subscriptions();

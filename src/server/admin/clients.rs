@@ -8,6 +8,7 @@ use crate::command::users::DEFAULT_USER;
 use crate::command::{Reply, string, write_resp};
 use crate::config::work::CLIENT_NAME_BYTES_MAX;
 use crate::message::{self, Outcome};
+use crate::program::wait::Unblocking;
 use crate::protocol::client::encode_response;
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
@@ -265,14 +266,14 @@ pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
     Ok(())
 }
 
-/// No command blocks, so there is never a client to unblock.
 fn unblock(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let known = |how: &[u8]| how.eq_ignore_ascii_case(b"timeout") || how.eq_ignore_ascii_case(b"error");
     if !arguments.get(3).is_none_or(known) {
         return Err(CommandError::UnblockReason);
     }
-    string::parse_integer(&arguments[2]).ok_or(CommandError::NotAnInteger)?;
-    reply::integer(context.out.bytes(), 0);
+    let id = string::parse_integer(&arguments[2]).ok_or(CommandError::NotAnInteger)?;
+    let fails = arguments.get(3).is_some_and(|how| how.eq_ignore_ascii_case(b"error"));
+    context.ask(Query::Unblock(id as u64, if fails { Unblocking::Error } else { Unblocking::Timeout }));
     Ok(())
 }
 
@@ -315,6 +316,8 @@ const CLIENT_HELP: &[&str] = &[
     "    Return a line for each connection of the node.",
     "KILL <ip:port> | <option> <value> ... (ADDR, LADDR, ID, USER, TYPE, SKIPME)",
     "    Close connections.",
+    "UNBLOCK <id> [TIMEOUT|ERROR]",
+    "    End the blocking command of a client of this node.",
     "REPLY ON|OFF|SKIP",
     "    Choose whether commands are replied to.",
     "TRACKING ON OPTIN | OFF",

@@ -125,8 +125,7 @@ fn server(text: &mut String, engine: &Engine, _merged: &Recorder) {
 fn clients(text: &mut String, engine: &Engine, merged: &Recorder) {
     line(text, "connected_clients", engine.shared.connections());
     line(text, "maxclients", engine.shared.settings.connections_max());
-    // No command blocks.
-    line(text, "blocked_clients", 0);
+    line(text, "blocked_clients", engine.shared.waiters.blocked());
     line(text, "pubsub_clients", engine.shared.channels.counts.subscribers.load(Ordering::Relaxed));
     line(text, "buffered_bytes", merged.totals.buffered_bytes);
     line(text, "unfinished_commands", merged.totals.unfinished_commands);
@@ -195,6 +194,7 @@ pub(crate) fn stats_counters(shared: &Shared, now: Timestamp, merged: &Recorder)
         ("turns", totals.turns),
         ("buffered_bytes", totals.buffered_bytes),
         ("unfinished_commands", totals.unfinished_commands),
+        ("blocked_clients", shared.waiters.blocked()),
         ("keys", shared.store.live_len() as u64),
         ("dead_cells", shared.store.dead_len() as u64),
         ("memory_used_bytes", shared.store.used_bytes()),

@@ -27,6 +27,7 @@ use crate::server::shared::Shared;
 use crate::server::shared::collection::Forget;
 use crate::server::shared::key_samples::KeySamples;
 use crate::server::shared::slow_log::SlowLog;
+use crate::server::shared::waiters::notices::Notices;
 use crate::space::Space;
 use crate::store::Shareable;
 use crate::types::{KeyHash, Timestamp, WallTime};
@@ -61,6 +62,8 @@ pub(crate) struct Engine {
     pub(crate) workbench: Box<Workbench>,
     pub(crate) key_samples: KeySamples,
     pub(crate) publishing: Publishing,
+    /// Notices about blocked clients, which the worker handles when it attends to channels.
+    pub(crate) notices: Notices,
     /// Whether the node is standalone: then its store has all keys.
     pub(crate) standalone: bool,
 }
@@ -87,6 +90,7 @@ impl Engine {
             workbench: Box::default(),
             key_samples: KeySamples::default(),
             publishing: Publishing::default(),
+            notices: Notices::default(),
         }
     }
 
@@ -179,6 +183,13 @@ impl Engine {
             return Err(CommandError::ValueTooLarge);
         }
         Ok(())
+    }
+
+    /// Wakes the blocked clients of a key that was changed outside a program.
+    pub(crate) fn wake_waiters(&mut self, key: &[u8]) {
+        let Shared { store, waiters, .. } = &*self.shared;
+        waiters.look((store.hash(key), key), &[], (store, self.now, self.clock.wall()), &mut self.notices);
+        self.publishing.set_due(self.publishing.is_due() || !self.notices.is_empty());
     }
 
     /// Resets the counters or the slow log.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cells::change::CellAction;
 use crate::cells::lock::LOCK_BYTES;
 use crate::command::budget::Budget;
 use crate::command::spec::entry;
@@ -14,11 +15,13 @@ use crate::command::users::forbidden_of_command;
 use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::config::program::{TIME_PER_COMMAND, WRITTEN_BYTES_BOUND};
 use crate::config::work::STEPS_OF_PERMISSION;
+use crate::program::Program;
 use crate::program::evaluate::{Asked, Environment, ProgramLimits};
 use crate::script::{Script, Sha};
 use crate::server::machine::clock::{Clock, thread_time};
 use crate::server::shared::Shared;
 use crate::server::shared::users::{Users, refused};
+use crate::server::shared::waiters::notices::Notices;
 use crate::space::Space;
 use crate::transaction::decide::Proposing;
 use crate::types::{Epoch, Stamp, Timestamp};
@@ -47,6 +50,8 @@ pub(crate) struct Node<'a> {
     pub(crate) epochs: (Epoch, Epoch),
     /// Whether all nodes have collections and patches.
     pub(crate) has_collections: bool,
+    /// The wake-ups that its steps have caused.
+    pub(crate) notices: Notices,
 }
 
 impl<'a> Node<'a> {
@@ -68,6 +73,7 @@ impl<'a> Node<'a> {
             users: None,
             epochs: (Epoch(0), Epoch(0)),
             has_collections: true,
+            notices: Notices::default(),
         }
     }
 }
@@ -163,5 +169,10 @@ impl Proposing for Node<'_> {
 
     fn has_user(&self, name: &str) -> bool {
         self.shared.users.current().get(name.as_bytes()).is_some()
+    }
+
+    fn tell_waiters(&mut self, key: &[u8], action: CellAction, ran: Option<(&Program, bool)>) {
+        let key = (self.shared.store.hash(key), key);
+        self.shared.waiters.note_step(key, action, ran, self.clock, &mut self.notices);
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: `command` decides the effect and the reply; this code applies the effect to the store, under the locks of
 //! the keys' shards, and writes the reply. A turn does a bounded amount of work.
 
+pub(crate) mod blocking;
 pub(crate) mod client_waits;
 pub(crate) mod context;
 pub(crate) mod engine;

@@ -124,6 +124,7 @@ pub(super) fn run(
             );
             let hashes = hashes_of(local.engine, multi_key, arguments);
             let reply = with_locked(local.engine, hashes, |cells| command.evaluate(cells, &bounds))?;
+            multi_key.keys(arguments).iter().for_each(|key| local.engine.wake_waiters(key));
             local.engine.charge_bytes(arguments.len() * work::STEPS_PER_FOUND * work::BYTES_PER_STEP);
             command::write(local.dialect, &reply, Version::default(), local.out.bytes());
             Ok(())

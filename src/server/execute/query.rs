@@ -2,6 +2,7 @@
 
 use crate::message::RequestId;
 use crate::message::topology::TopologyChange;
+use crate::program::wait::{Unblocking, Wait};
 use crate::server::execute::long_running::Unfinished;
 use crate::server::execute::publishing::ChannelQuery;
 use crate::server::session::client_filter::ClientFilter;
@@ -42,6 +43,10 @@ pub(crate) enum Query {
     Denied { at: Timestamp, user: Vec<u8>, reply: LoginReply },
     /// Nothing is queried: the rest of a command runs in later turns.
     Rest(Box<Unfinished>),
+    /// Nothing is queried: a blocking command waits for its keys.
+    Blocked(Box<Wait>),
+    /// End the blocking command of the client with this id.
+    Unblock(u64, Unblocking),
 }
 
 impl Query {
@@ -62,6 +67,8 @@ impl Query {
             | Self::Login(_)
             | Self::ChangeUsers(_)
             | Self::Denied { .. }
+            | Self::Blocked(_)
+            | Self::Unblock(..)
             | Self::Rest(_) => true,
         }
     }

@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 115] = [
+pub(super) static FAMILIES: [Family; 116] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -89,6 +89,7 @@ pub(super) static FAMILIES: [Family; 115] = [
     counter("written_bytes", "Bytes written to clients."),
     gauge("buffered_bytes", "Bytes in the buffers of all connections of clients."),
     // Publishing and subscribing.
+    gauge("blocked_clients", "Connections of this node that wait in a blocking command."),
     gauge("subscribers", "Connections of this node that have subscribed to a channel or pattern."),
     gauge("subscription_bytes", "Bytes that are charged for the subscriptions of these connections."),
     counter("messages_published", "Messages that clients have published through this node."),

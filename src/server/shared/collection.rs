@@ -12,6 +12,7 @@ use crate::config::metrics::{COLLECTION_PAUSE, COLLECTION_TIMEOUT};
 use crate::message::control::{ControlMessage, CopyState, KeyCopy, SlowEntry};
 use crate::message::peer::{Cell, Content};
 use crate::metrics::Recorder;
+use crate::program::wait::Unblocking;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::session::client_filter::ClientFilter;
 use crate::server::shared::cluster::ClusterHandle;
@@ -43,6 +44,8 @@ pub(crate) struct Wanted {
     pub(crate) lists: Vec<ClientFilter>,
     /// Filters for connections to close.
     pub(crate) kills: Vec<ClientFilter>,
+    /// Clients to unblock, by their ids.
+    pub(crate) unblocks: Vec<(u64, Unblocking)>,
     /// What to reset, before any data is collected.
     pub(crate) forgets: Vec<Forget>,
 }
@@ -59,6 +62,8 @@ pub(crate) struct Collected {
     pub(crate) lists: Vec<Vec<(u64, String)>>,
     /// Numbers of closed connections.
     pub(crate) killed: Vec<u64>,
+    /// Whether each client that was to be unblocked was blocked.
+    pub(crate) unblocked: Vec<bool>,
 }
 
 impl Collected {
@@ -71,6 +76,7 @@ impl Collected {
         self.heaviest.extend(other.heaviest);
         self.lists.iter_mut().zip(other.lists).for_each(|(ours, theirs)| ours.extend(theirs));
         self.killed.iter_mut().zip(other.killed).for_each(|(ours, theirs)| *ours += theirs);
+        self.unblocked.iter_mut().zip(other.unblocked).for_each(|(ours, theirs)| *ours |= theirs);
     }
 }
 

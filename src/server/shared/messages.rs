@@ -44,6 +44,8 @@ pub(crate) enum ToWorker {
     Saved,
     /// Your inbox has published messages, or that of another worker has room again.
     Channels,
+    /// A batch of notices about blocked clients.
+    Notices(Vec<u8>),
     /// Users have changed.
     UsersChanged,
     /// Check whether the node is stopping.

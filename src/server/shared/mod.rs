@@ -17,6 +17,7 @@ pub(crate) mod saving;
 pub(crate) mod slow_log;
 pub(crate) mod until_saved;
 pub(crate) mod users;
+pub(crate) mod waiters;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -61,6 +62,7 @@ pub(crate) struct Shared {
     pub(crate) client_buffers: LinkBuffers,
     pub(crate) channels: Channels,
     pub(crate) users: UserRegistry,
+    pub(crate) waiters: waiters::Waiters,
     /// The password of the default user.
     pub(crate) password: NodePassword,
     /// Addresses that have sent wrong passwords.

@@ -1,5 +1,6 @@
 //! Turns the requests of clients into operations on replicas, and their outcomes into replies.
 
+mod blocking;
 pub(super) mod combining;
 mod given;
 pub(super) mod key_operation;

@@ -3,6 +3,7 @@
 //! Invariant: a request is started, runs on this worker, or waits for earlier ones. Parts of a request with many keys
 //! may start later (`rest`).
 
+use crate::command::blocking::Shape;
 use crate::command::codec::OVERHEAD_BYTES_MAX;
 use crate::command::level::Leveled;
 use crate::command::parse::parse;
@@ -114,6 +115,7 @@ impl Dispatcher<'_, '_> {
             }
             Subject::Program(_) => return self.begin_other(),
             _ if !spec.fits(arguments.len()) => Err(CommandError::Arity),
+            Subject::Collection(_) if Shape::of(spec, arguments).is_some() => return self.begin_other(),
             Subject::Collection(_) => return self.begin_in_series(arguments, given),
             Subject::Keys(parser) if space == Space::DEFAULT => {
                 parse(parser, arguments, &self.engine.bounds(space))

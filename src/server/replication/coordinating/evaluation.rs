@@ -10,6 +10,7 @@ use crate::program::evaluate::Evaluator;
 use crate::server::execute::environment::Node;
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
+use crate::server::shared::waiters::notices::Notices;
 use crate::types::Epoch;
 
 #[derive(Default)]
@@ -22,6 +23,8 @@ pub(crate) struct Evaluation {
     /// The present epoch, and that of the last flush.
     epochs: (Epoch, Epoch),
     protocol: u8,
+    /// Wake-ups for blocked clients, until the worker sends them.
+    pub(crate) notices: Notices,
 }
 
 impl Evaluation {

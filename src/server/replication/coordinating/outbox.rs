@@ -252,7 +252,10 @@ impl Effects for Outbox {
         );
         if Step::is_one(input.change) {
             let (evaluator, mut node) = self.evaluation.parts();
-            return transaction::decide::decide(input, (evaluator, &mut node), evaluated);
+            let action = transaction::decide::decide(input, (evaluator, &mut node), evaluated);
+            let mut notices = node.notices;
+            self.evaluation.notices.append(&mut notices);
+            return action;
         }
         if transaction::decide::lock_of(input).is_some() {
             return CellAction::Wait { locks: false };

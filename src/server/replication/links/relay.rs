@@ -17,6 +17,7 @@ use crate::server::net::link::{LinkError, LinkEvent};
 use crate::server::replication::Replication;
 use crate::server::replication::links::inbound_links::Carrier;
 use crate::server::replication::serving::requests::next_message;
+use crate::server::shared::messages::ToWorker;
 use crate::types::NodeNumber;
 
 /// The state of a worker's streams, apart from their sending ends, which its engine has.
@@ -37,6 +38,7 @@ impl Replication {
         let Relay { link_changes, receipts, .. } = &self.relay;
         !(link_changes.is_empty() && receipts.is_empty() && self.received.relayed.is_empty())
             || self.inbound_links.has_closed_any
+            || self.concerns_waiters()
     }
 
     /// Begins and ends streams with their links, and handles what has arrived. `introduce` tells a new stream all
@@ -118,6 +120,7 @@ fn receive(
 ) -> Option<()> {
     // The window bounds this work.
     let (channels, budget) = (&engine.shared.channels, &mut Budget::unlimited());
+    let mut notices = Vec::new();
     while let Some((PeerMessage::Relayed(relayed), frame_bytes)) = next_message(frames, limits) {
         frames = &frames[frame_bytes..];
         match receiver.receive(relayed, frame_bytes)? {
@@ -128,8 +131,13 @@ fn receive(
             (stream, Arrival::Message(publication)) => {
                 engine.wake_for_messages(channels.post_relayed((node, stream), &publication, budget)?);
             }
+            (_, Arrival::Notices(batch)) => notices.extend_from_slice(batch),
             (_, Arrival::Incomplete) => {}
         }
+    }
+    if !notices.is_empty() {
+        // If the mailbox is full, the next renewal makes up for them.
+        drop(engine.shared.mailboxes[engine.publishing.worker].send(ToWorker::Notices(notices)));
     }
     Some(())
 }

@@ -54,8 +54,7 @@ impl Connections {
         let bytes = MESSAGE_BYTES + publication.bytes.len();
         let unread_bytes =
             connection.waiting_bytes() + deliveries.held.get(&slot).map_or(0, |held| held.bytes);
-        let waits =
-            connection.session.holds_messages || connection.session.waiting || connection.is_within_reply();
+        let waits = connection.session.holds_messages || connection.delays_messages();
         let holds_too_much = waits && deliveries.held_bytes > engine.shared.client_buffers.bytes_max();
         if unread_bytes + bytes > engine.limits.output_bytes_max || holds_too_much {
             engine.shared.channels.note_dropped(1);
@@ -99,7 +98,7 @@ impl Connections {
 
     /// Writes the held messages of the connections that have got their replies, and sends all messages of this turn.
     pub(super) fn send_messages(&mut self, engine: &mut Engine) {
-        let is_free = |slot: &usize| !self.slab[*slot].session.waiting && !self.slab[*slot].is_within_reply();
+        let is_free = |slot: &usize| !self.slab[*slot].delays_messages();
         let free: Vec<usize> = self.channels.deliveries.held.keys().copied().filter(is_free).collect();
         free.into_iter().for_each(|slot| self.release_messages(slot));
         let count = mem::take(&mut self.channels.deliveries.count);

@@ -1,6 +1,7 @@
 //! What happens to simulated clusters of whole nodes, and what must hold then.
 
 mod all_keys;
+mod blocking;
 mod clocks;
 mod collection;
 mod databases;

@@ -129,7 +129,7 @@ fn post(cluster: &Cluster, commands: &[&[&str]]) -> Verdict<Connection> {
 }
 
 /// An absent key whose changes node 0 forwards to `node`.
-fn key_at(cluster: &Cluster, node: usize) -> Verdict<String> {
+pub(super) fn key_at(cluster: &Cluster, node: usize) -> Verdict<String> {
     let is_found = Rc::new(Cell::new(false));
     let finds = Rc::clone(&is_found);
     let _trap = Trap::set(cluster, move |sent| {
