@@ -4,6 +4,7 @@
 //! clocks. A command is parsed once and evaluated on its key's value, and its reply is encoded once, where it is sent.
 
 pub(crate) mod argument;
+pub(crate) mod blocking;
 pub mod budget;
 pub(crate) mod cells;
 pub(crate) mod channels;

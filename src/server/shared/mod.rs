@@ -18,6 +18,7 @@ pub(crate) mod slow_log;
 pub(crate) mod tracking;
 pub(crate) mod until_saved;
 pub(crate) mod users;
+pub(crate) mod waiters;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -63,6 +64,7 @@ pub(crate) struct Shared {
     pub(crate) channels: Channels,
     pub(crate) tracking: tracking::SharedTracking,
     pub(crate) users: UserRegistry,
+    pub(crate) waiters: waiters::Waiters,
     /// The password of the default user.
     pub(crate) password: NodePassword,
     /// Addresses that have sent wrong passwords.
