@@ -77,8 +77,8 @@ impl<'a> Lock<'a> {
         Some(Self { attempt, under: (marker == WallTime::LOCKED).then_some((value, expires_at)) })
     }
 
-    /// Appends the lock of `attempt` to a value, and returns the expiry time of the locked cell. `expiry` is that of the
-    /// key, or `None` if the key is absent.
+    /// Appends the lock of `attempt` to a value, and returns the expiry time of the locked cell. `expiry` is that of
+    /// the key, or `None` if the key is absent.
     pub fn put(attempt: AttemptId, expiry: Option<Option<WallTime>>, value: &mut Draft<'_>) -> WallTime {
         let mut lock = Vec::with_capacity(LOCK_BYTES);
         attempt.put(&mut lock);

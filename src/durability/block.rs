@@ -155,8 +155,8 @@ impl<F: DiskFile> BlockFile<F> {
         Ok(file)
     }
 
-    /// Writes the first block again, with a format for this generation. That is safe only while the file is not on disk, and so
-    /// does not count yet.
+    /// Writes the first block again, with a format for this generation. That is safe only while the file is not on
+    /// disk, and so does not count yet.
     pub(super) fn extend_format(&mut self, number: u64, generation: Generation) -> io::Result<()> {
         let format = self.format.extended(generation);
         if self.format != format {

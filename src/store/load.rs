@@ -2,8 +2,9 @@
 //!
 //! Invariant: of two cells of a key the one with the higher rank stays, as in a replica, so a snapshot may have later
 //! cells than the beginning of the log that follows it. A cell that was stored again after its removal stays, even if
-//! its version is the same. A patch applies only to the very value that it was made from; one without that base is damage,
-//! unless a later record replaces or removes its key. The memory limit holds again when all is loaded. No client is served meanwhile.
+//! its version is the same. A patch applies only to the very value that it was made from; one without that base is
+//! damage, unless a later record replaces or removes its key. The memory limit holds again when all is loaded. No
+//! client is served meanwhile.
 
 mod lower;
 
@@ -120,8 +121,8 @@ impl<'s> Loader<'s> {
         Some(())
     }
 
-    /// Applies a [patch](Record::Patched), unless the key is already as new. That is so if the snapshot has read the key
-    /// later, or if the group has a whole cell that is newer.
+    /// Applies a [patch](Record::Patched), unless the key is already as new. That is so if the snapshot has read the
+    /// key later, or if the group has a whole cell that is newer.
     fn patch(&mut self, hash: KeyHash, patched: Record<'_>) {
         let Record::Patched { key, base, version, expires_at, patch } = patched else { return };
         self.latest = self.latest.max(version.stamp);

@@ -1,7 +1,7 @@
 //! Changes a part of a stored value, at the cost of that part.
 //!
-//! Invariant: a value is changed in place unless a reply, a message or a snapshot shares it; then it is copied once. The
-//! journal gets the patch, unless the value is short.
+//! Invariant: a value is changed in place unless a reply, a message or a snapshot shares it; then it is copied once.
+//! The journal gets the patch, unless the value is short.
 
 use std::ops::DerefMut;
 

@@ -326,8 +326,8 @@ impl Store {
         Ok(from)
     }
 
-    /// Applies a patch to the present value, which it fits, for a new version and expiry time. If there is enough space,
-    /// calls `sure` under the same lock.
+    /// Applies a patch to the present value, which it fits, for a new version and expiry time. If there is enough
+    /// space, calls `sure` under the same lock.
     fn put_patch<G: DerefMut<Target = Shard>>(
         &self,
         entry: Entry<'_, G>,

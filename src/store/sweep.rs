@@ -115,8 +115,8 @@ impl Store {
         })
     }
 
-    /// Records the removal of an expired cell if the log may end with a patch of it, and returns `true`. A snapshot that
-    /// lacks the cell would otherwise leave that patch without a base.
+    /// Records the removal of an expired cell if the log may end with a patch of it, and returns `true`. A snapshot
+    /// that lacks the cell would otherwise leave that patch without a base.
     fn note_expired(&self, cell: &Cell) -> bool {
         if self.journal().is_on() && cell.value().len() > PATCHED_BYTES_ABOVE {
             self.journal().record_dropped(self.hash(cell.key()), cell.key(), cell.version().stamp);

@@ -77,8 +77,8 @@ impl Cell {
         }
     }
 
-    /// Replaces version and expiry time, and applies a patch that fits the value, in place. Returns `false`, with nothing
-    /// changed, if this needs another cell, or if a reply or message shares the value.
+    /// Replaces version and expiry time, and applies a patch that fits the value, in place. Returns `false`, with
+    /// nothing changed, if this needs another cell, or if a reply or message shares the value.
     pub(in crate::store) fn patch_in_place(
         &mut self,
         version: Version,
