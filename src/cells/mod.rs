@@ -5,7 +5,7 @@
 pub mod change;
 pub mod lock;
 
-use crate::message::peer::{Cell, CollectionFloor, Room, SliceDigest, Splice, Supersession};
+use crate::message::peer::{Cell, CollectionFloor, Room, SliceDigest, Splice, Summary, Supersession};
 use crate::types::{Stamp, Token, TokenSpan, Version, WallTime};
 
 /// The cells of a replica.
@@ -48,6 +48,27 @@ pub trait Cells {
     /// # Errors
     /// [`Full`] if there is not enough memory; then nothing was changed.
     fn splice(&self, key: &[u8], splice: &Splice<'_>, now: WallTime) -> Result<Accepted, Full>;
+
+    /// Promises the version of `cell` like [`prepare`](Self::prepare). If the present cell is a value of version
+    /// `base`, applies the series of patches that `cell` has for a value, and stores the result like
+    /// [`accept`](Self::accept).
+    ///
+    /// # Errors
+    /// [`Full`] if there is not enough memory; then nothing was changed.
+    fn accept_patch(
+        &self,
+        key: &[u8],
+        base: Version,
+        cell: Cell<'_>,
+        next: Option<Version>,
+    ) -> Result<Accepted, Full>;
+
+    /// Stores a cell that a majority holds if it ranks above the present one and the collection floor, whatever was
+    /// promised. With a `base` it has a series of patches for a value, and needs a present value of that version.
+    ///
+    /// # Errors
+    /// [`Full`] if there is not enough memory; then nothing was changed.
+    fn catch_up(&self, key: &[u8], base: Option<Version>, cell: Cell<'_>) -> Result<Accepted, Full>;
 
     /// Whether they can survive a loss of power.
     fn can_sync(&self) -> bool {
@@ -111,8 +132,10 @@ pub enum Accepted {
     Superseded(Superseded),
     /// The version is not promised, or a higher one has replaced the promise.
     NotPromised,
-    /// The base of the splice is not present.
+    /// The base of the splice is not present, or a patch does not fit the value of its base's version.
     OtherBase,
+    /// This cell is present: another one than the base of a patch, or the one after catching up.
+    Holds(Option<Summary>),
 }
 
 /// Why a cell was not stored.

@@ -12,7 +12,7 @@ use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::config::CLOCK_AHEAD_MAX;
 use crate::message::peer::{
     Cell, Content, Promise, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
-    Supersession,
+    Room, Supersession,
 };
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, Version, WallTime};
@@ -31,8 +31,29 @@ impl Accepted {
             Self::Superseded(by) => by.result(version),
             Self::NotPromised => ReplicaResult::Refused(ReplicaRefusal::NotPromised),
             Self::OtherBase => ReplicaResult::Refused(ReplicaRefusal::NeedsWhole),
+            Self::Holds(cell) => ReplicaResult::Summary(cell),
         }
     }
+}
+
+/// The answer to a request to accept a cell of `version`, and to promise the next ballot.
+fn answer<'a>(
+    accepted: Result<Accepted, Full>,
+    version: Version,
+    next: Option<Version>,
+) -> ReplicaResult<'a> {
+    accepted.map_or_else(Full::result, |accepted| accepted.result(version, next))
+}
+
+/// The answer of a replica that has promised `ballot`, with its value if that is wanted `whole`.
+fn promised((cell, room): (Option<Cell<'_>>, Room), ballot: Version, whole: bool) -> ReplicaResult<'_> {
+    let is_below = cell.is_none_or(|cell| cell.version < ballot);
+    assert_invariants(first_violation!([(is_below, "a ballot is above the present version")]));
+    let value = match cell.map(|cell| cell.content) {
+        Some(Content::Value { value, .. }) if whole => Some(value),
+        _ => None,
+    };
+    ReplicaResult::Promised(Promise { summary: cell.as_ref().map(Cell::summary), value, room })
 }
 
 impl Full {
@@ -136,32 +157,22 @@ impl Replica {
             },
             ReplicaTask::Prepare { ballot, whole } => {
                 return cells.prepare(request.key, ballot, |found| {
-                    let result = match found {
-                        Ok((cell, room)) => {
-                            let is_below = cell.is_none_or(|cell| cell.version < ballot);
-                            assert_invariants(first_violation!([(
-                                is_below,
-                                "a ballot is above the present version"
-                            )]));
-                            let value = match cell.map(|cell| cell.content) {
-                                Some(Content::Value { value, .. }) if whole => Some(value),
-                                _ => None,
-                            };
-                            let summary = cell.as_ref().map(Cell::summary);
-                            ReplicaResult::Promised(Promise { summary, value, room })
-                        }
-                        Err(by) => by.result(ballot),
-                    };
+                    let result =
+                        found.map_or_else(|by| by.result(ballot), |found| promised(found, ballot, whole));
                     reply(ReplicaResponse { operation, result })
                 });
             }
             ReplicaTask::Accept { cell, next } => {
-                let accepted = cells.accept(request.key, cell, next, now);
-                accepted.map_or_else(Full::result, |accepted| accepted.result(cell.version, next))
+                answer(cells.accept(request.key, cell, next, now), cell.version, next)
             }
             ReplicaTask::Splice(splice) => {
-                let accepted = cells.splice(request.key, &splice, now);
-                accepted.map_or_else(Full::result, |accepted| accepted.result(splice.version, None))
+                answer(cells.splice(request.key, &splice, now), splice.version, None)
+            }
+            ReplicaTask::Patch { base, cell, next } => {
+                answer(cells.accept_patch(request.key, base, cell, next), cell.version, next)
+            }
+            ReplicaTask::CatchUp { base, cell } => {
+                answer(cells.catch_up(request.key, base, cell), cell.version, None)
             }
         };
         reply(ReplicaResponse { operation, result })
@@ -221,7 +232,7 @@ impl Replica {
         let wall_of_it = request.task.version()?.stamp.wall();
         // Another replica has stored it, so its version was within the drift there. But no correct clock is minutes
         // ahead.
-        let repairs = matches!(request.task, ReplicaTask::Repair(_));
+        let repairs = matches!(request.task, ReplicaTask::Repair(_) | ReplicaTask::CatchUp { .. });
         let ahead_max = if repairs { CLOCK_AHEAD_MAX } else { self.drift_max };
         if wall_of_it > now.after(ahead_max) {
             return Some(ReplicaRefusal::Drift);
@@ -234,7 +245,7 @@ impl Replica {
 mod tests {
     use super::*;
     use crate::cluster::invariant::violated;
-    use crate::message::peer::{Content, OperationId, Room, Splice};
+    use crate::message::peer::{Content, OperationId, Splice};
     use crate::types::{Stamp, WriterId};
 
     fn bounded_at(clock_bound: WallTime) -> Replica {
@@ -302,6 +313,20 @@ mod tests {
 
         fn splice(&self, _: &[u8], _: &Splice<'_>, _: WallTime) -> Result<Accepted, Full> {
             Ok(Accepted::Stored { promises_next: true })
+        }
+
+        fn accept_patch(
+            &self,
+            _: &[u8],
+            _: Version,
+            _: Cell<'_>,
+            _: Option<Version>,
+        ) -> Result<Accepted, Full> {
+            Ok(Accepted::Stored { promises_next: true })
+        }
+
+        fn catch_up(&self, _: &[u8], _: Option<Version>, _: Cell<'_>) -> Result<Accepted, Full> {
+            Ok(Accepted::Holds(None))
         }
     }
 

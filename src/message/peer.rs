@@ -7,6 +7,7 @@
 
 mod anti_entropy;
 mod relay;
+mod series;
 mod splice;
 
 use crate::message::Refusal;
@@ -15,6 +16,7 @@ use crate::types::{Epoch, Stamp, Token, ValueType, Version, WallTime};
 
 pub use anti_entropy::{CollectionFloor, RangeRequest, RangeStep, SliceDigest};
 pub use relay::{Publication, Receipt, Relayed, StreamId, Subscription};
+pub use series::Series;
 pub use splice::Splice;
 
 /// Identifies a request to other nodes. The worker that sends it chooses the id, and the answer repeats it. `slot` is
@@ -127,6 +129,24 @@ pub enum ReplicaTask<'a> {
     },
     /// The same for a cell that differs from the present one in a small part.
     Splice(Splice<'a>),
+    /// Promise the version of a cell, and accept the cell if the present one is its base. Otherwise return the present
+    /// one without its value. Since version 16.
+    Patch {
+        /// The version of the base.
+        base: Version,
+        /// The cell, with a [`Series`] of patches in the place of its value.
+        cell: Cell<'a>,
+        /// The next ballot, to be promised with the acceptance.
+        next: Option<Version>,
+    },
+    /// Store a cell that a majority holds, whatever was promised, and return the one that is present afterwards without
+    /// its value. Since version 16.
+    CatchUp {
+        /// If there is one, the cell has a [`Series`] of patches of this version in the place of its value.
+        base: Option<Version>,
+        /// The cell.
+        cell: Cell<'a>,
+    },
 }
 
 /// A request to the node that proposes for a key.
@@ -204,6 +224,7 @@ impl<'a> ReplicaTask<'a> {
     pub const fn value(&self) -> &'a [u8] {
         match self {
             Self::Write(cell) | Self::Repair(cell) | Self::Accept { cell, .. } => cell.value(),
+            Self::Patch { cell, .. } | Self::CatchUp { cell, .. } => cell.value(),
             Self::Splice(splice) => splice.part,
             Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } => &[],
         }
@@ -221,6 +242,10 @@ impl<'a> ReplicaTask<'a> {
             Self::Prepare { ballot, whole } => ReplicaTask::Prepare { ballot, whole },
             Self::Accept { cell, next } => ReplicaTask::Accept { cell: cell.summary().with(value), next },
             Self::Splice(splice) => ReplicaTask::Splice(Splice { part: value, ..splice }),
+            Self::Patch { base, cell, next } => {
+                ReplicaTask::Patch { base, cell: cell.summary().with(value), next }
+            }
+            Self::CatchUp { base, cell } => ReplicaTask::CatchUp { base, cell: cell.summary().with(value) },
         }
     }
 
@@ -229,6 +254,7 @@ impl<'a> ReplicaTask<'a> {
     pub const fn tells_cell(&self) -> bool {
         match self {
             Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } => true,
+            Self::Patch { .. } | Self::CatchUp { .. } => true,
             Self::Write(_) | Self::Repair(_) | Self::Accept { .. } | Self::Splice(_) => false,
         }
     }
@@ -240,7 +266,9 @@ impl<'a> ReplicaTask<'a> {
         match self {
             Self::Read | Self::ReadWhole | Self::ReadVersion => None,
             Self::Write(cell) | Self::Repair(cell) | Self::Accept { cell, next: None } => Some(cell.version),
+            Self::Patch { cell, next: None, .. } | Self::CatchUp { cell, .. } => Some(cell.version),
             Self::Prepare { ballot: version, .. }
+            | Self::Patch { next: Some(version), .. }
             | Self::Accept { next: Some(version), .. }
             | Self::Splice(Splice { version, .. }) => Some(*version),
         }
@@ -261,7 +289,7 @@ pub struct ReplicaResponse<'a> {
 pub enum ReplicaResult<'a> {
     /// To `Read`: the present cell, if any.
     Cell(Option<Cell<'a>>),
-    /// To `ReadVersion`: the present cell without its value.
+    /// To `ReadVersion` and `CatchUp`, and to a `Patch` with another base: the present cell without its value.
     Summary(Option<Summary>),
     /// To `Prepare`: the ballot is promised.
     Promised(Promise<'a>),
@@ -278,7 +306,7 @@ pub enum ReplicaResult<'a> {
         /// Its kind.
         what: Supersession,
     },
-    /// To `Accept`: the cell is stored, or was already.
+    /// To `Accept` and `Patch`: the cell is stored, or was already.
     Accepted {
         /// Whether the next ballot is promised too.
         promises_next: bool,
@@ -366,7 +394,8 @@ pub enum ReplicaRefusal {
     NotPromised,
     /// To `Repair`: a higher ballot is promised.
     Promised,
-    /// To `Splice`: the replica does not hold the base; it needs the whole cell.
+    /// To `Splice`: the replica does not hold the base. To `Patch` and `CatchUp`: it holds the version of the base, but
+    /// the patch does not fit. It needs the whole cell.
     NeedsWhole,
 }
 

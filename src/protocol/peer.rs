@@ -19,7 +19,7 @@ use crate::message::Refusal;
 use crate::message::peer::{
     Cell, Content, Fetch, LastAcceptance, List, OperationId, Promise, Proposal, ProposalOutcome,
     RangeRequest, Relayed, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask, Room,
-    Splice, Supersession,
+    Series, Splice, Supersession,
 };
 use crate::types::{Epoch, Version};
 
@@ -71,7 +71,7 @@ pub enum Heartbeat {
 }
 
 /// Maximum length of a message without its length field, key and value.
-pub const PEER_OVERHEAD_BYTES_MAX: u32 = 64;
+pub const PEER_OVERHEAD_BYTES_MAX: u32 = 68;
 
 /// Appends a frame with `request` to `out`.
 pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
@@ -84,6 +84,8 @@ pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
         ReplicaTask::Repair(cell) => (kind::REPAIR, Some(cell)),
         ReplicaTask::Prepare { .. } => (kind::PREPARE, None),
         ReplicaTask::Accept { cell, .. } => (kind::ACCEPT, Some(cell)),
+        ReplicaTask::Patch { cell, .. } => (kind::PATCH, Some(cell)),
+        ReplicaTask::CatchUp { cell, .. } => (kind::CATCH_UP, Some(cell)),
         ReplicaTask::Splice(Splice { version, expires_at, part: value, .. }) => {
             (kind::SPLICE, Some(Cell { version, content: Content::string(value, expires_at) }))
         }
@@ -99,6 +101,11 @@ pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
     match request.task {
         ReplicaTask::Prepare { ballot, .. } => out.extend_from_slice(&version_bytes(ballot)),
         ReplicaTask::Accept { next, .. } => out.extend_from_slice(&version_bytes(next.unwrap_or_default())),
+        ReplicaTask::Patch { base, next, .. } => {
+            out.extend_from_slice(&version_bytes(next.unwrap_or_default()));
+            out.extend_from_slice(&version_bytes(base));
+        }
+        ReplicaTask::CatchUp { base, .. } => out.extend_from_slice(&version_bytes(base.unwrap_or_default())),
         ReplicaTask::Splice(splice) => {
             out.extend_from_slice(&version_bytes(splice.base));
             out.extend_from_slice(&splice.offset.to_le_bytes());
@@ -146,19 +153,32 @@ fn splice<'a>(splice: Splice<'a>, limits: &FrameLimits) -> Result<ReplicaTask<'a
     }
 }
 
+/// Checks that a cell has a series of patches in the place of its value, and that none makes a value that is too long.
+fn patched<'a>(cell: Cell<'a>, limits: &FrameLimits) -> Result<Cell<'a>, Malformed> {
+    let series = Series::decode(cell.value()).ok_or(Malformed::new(Field::Value, Fault::Undefined))?;
+    let fits = series.patches().all(|patch| patch.new_bytes() <= limits.value_bytes_max as usize);
+    if fits { Ok(cell) } else { Err(Malformed::new(Field::Value, Fault::TooLarge)) }
+}
+
+/// Whether messages of this kind are requests to a replica.
+const fn is_task(kind: u8) -> bool {
+    matches!(kind, kind::READ..=kind::REPAIR | kind::PREPARE | kind::ACCEPT | kind::SPLICE)
+        || matches!(kind, kind::READ_WHOLE | kind::PATCH | kind::CATCH_UP)
+}
+
 fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, Malformed> {
     let mut reader = Reader::new(body);
     let kind = reader.u8(Field::Header)?;
     let (kind, durable) = (kind & !kind::DURABLE, kind & kind::DURABLE != 0);
     let detail = reader.u8(Field::Header)?;
     let remaining_ms = u16::from_le_bytes([reader.u8(Field::Header)?, reader.u8(Field::Header)?]);
-    let asks = matches!(kind, kind::READ..=kind::REPAIR | kind::PREPARE..=kind::PROPOSE | kind::SPLICE | kind::READ_WHOLE);
+    let asks = is_task(kind) || kind == kind::PROPOSE;
     if (remaining_ms != 0 || durable) && !asks {
         return Err(Malformed::new(Field::Reserved, Fault::Undefined));
     }
     let operation = OperationId::from_numbers(reader.u32(Field::Header)?, reader.u32(Field::Header)?);
     match kind {
-        kind::READ..=kind::REPAIR | kind::PREPARE | kind::ACCEPT | kind::SPLICE | kind::READ_WHOLE => {
+        kind if is_task(kind) => {
             let epoch = Epoch(reader.u64(Field::Operands)?);
             let (key, task) = task(kind, detail, reader, limits)?;
             let request = ReplicaRequest { operation, epoch, remaining_ms, key, task, durable };
@@ -212,17 +232,26 @@ fn task<'a>(
 ) -> Result<(&'a [u8], ReplicaTask<'a>), Malformed> {
     let key_bytes = key_bytes(&mut reader, limits)?;
     let ballot = match kind {
-        kind::PREPARE | kind::ACCEPT | kind::SPLICE => reader.version(Field::Version)?,
+        kind::PREPARE | kind::ACCEPT | kind::SPLICE | kind::PATCH | kind::CATCH_UP => {
+            reader.version(Field::Version)?
+        }
         _ => Version::default(),
     };
+    let optional = || (ballot != Version::default()).then_some(ballot);
+    let base = if kind == kind::PATCH { reader.version(Field::Version)? } else { Version::default() };
     let offset = if kind == kind::SPLICE { reader.u32(Field::Operands)? } else { 0 };
     let summary = if kind == kind::PREPARE { None } else { summary(detail, &mut reader)? };
     let key = reader.bytes(key_bytes, Field::Key)?;
     let cell = cell(summary, reader, limits)?;
     let task = match (kind, cell) {
         (kind::PREPARE, None) if detail <= 1 => ReplicaTask::Prepare { ballot, whole: detail == 1 },
-        (kind::ACCEPT, Some(cell)) => {
-            ReplicaTask::Accept { cell, next: (ballot != Version::default()).then_some(ballot) }
+        (kind::ACCEPT, Some(cell)) => ReplicaTask::Accept { cell, next: optional() },
+        (kind::PATCH, Some(cell)) => {
+            ReplicaTask::Patch { base, cell: patched(cell, limits)?, next: optional() }
+        }
+        (kind::CATCH_UP, Some(cell)) if optional().is_none() => ReplicaTask::CatchUp { base: None, cell },
+        (kind::CATCH_UP, Some(cell)) => {
+            ReplicaTask::CatchUp { base: optional(), cell: patched(cell, limits)? }
         }
         (kind::SPLICE, Some(Cell { version, content: Content::Value { value: part, expires_at, .. } })) => {
             splice(Splice { base: ballot, version, expires_at, offset, part }, limits)?
@@ -518,6 +547,7 @@ mod tests {
                 ReplicaTask::Accept { cell, next: None },
             ]);
             tasks.push(ReplicaTask::Accept { cell, next: Some(VERSION) });
+            tasks.push(ReplicaTask::CatchUp { base: None, cell });
             if let Content::Value { value: part, expires_at, .. } = cell.content {
                 let base = Version { writer: WriterId(8), ..VERSION };
                 tasks.push(ReplicaTask::Splice(Splice {

@@ -18,6 +18,8 @@ pub(super) mod kind {
     pub(crate) const SPLICE: u8 = 11;
     /// Since version 16.
     pub(crate) const READ_WHOLE: u8 = 49;
+    pub(crate) const PATCH: u8 = 15;
+    pub(crate) const CATCH_UP: u8 = 33;
     /// Added to the kind of a durable request about one key. Since version 13.
     pub(crate) const DURABLE: u8 = 128;
     pub(crate) const CELL: u8 = 16;

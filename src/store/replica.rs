@@ -6,10 +6,12 @@
 
 use std::ops::DerefMut;
 
+use bytes::Bytes;
+
 use crate::cell_size::cell_bytes;
 use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use crate::config::PROMISE_HOLDS_OFF_MS;
-use crate::message::peer::{Cell as PeerCell, Content, Kind, Rank, Room, Splice, Supersession};
+use crate::message::peer::{Cell as PeerCell, Content, Kind, Rank, Room, Series, Splice, Supersession};
 use crate::patch::{Draft, Edits, Patch};
 use crate::seeded_bug::seeded_bug;
 use crate::store::cell::{Cell, DeadCellKind};
@@ -20,7 +22,7 @@ use crate::store::promises::Bounds;
 use crate::store::sharing::{Shareable, is_long};
 use crate::store::table::Shard;
 use crate::store::unresolved::{is_locked, is_unresolved};
-use crate::store::{Store, is_live};
+use crate::store::{LiveCell, Store, is_live};
 use crate::types::{KeyHash, ValueType, Version, WallTime};
 
 /// A cell to be stored, and the bytes that its value may be a part of.
@@ -72,6 +74,41 @@ impl Cells for Store {
         let patch = edits.patch(base, &mut bytes);
         self.put_patch(entry, key, (splice.version, splice.expires_at), patch, Source::Client, || ())?;
         Ok(Accepted::Stored { promises_next: false })
+    }
+
+    fn accept_patch(
+        &self,
+        key: &[u8],
+        base: Version,
+        cell: PeerCell<'_>,
+        next: Option<Version>,
+    ) -> Result<Accepted, Full> {
+        let hash = self.hash(key);
+        let entry = self.table.entry(hash, key);
+        // A replica that holds the base holds nothing above it. So its promise would count, and need not come first.
+        let settled =
+            self.accepted(&entry, hash, cell.version, next).filter(|it| *it != Accepted::NotPromised);
+        seeded_bug!(PatchPassesPromise => let settled = settled.filter(|it| !matches!(it, Accepted::Superseded(_))));
+        if let Some(settled) = settled {
+            return Ok(settled);
+        }
+        let mut buffer = Vec::new();
+        let patch = match fitting_patch(entry.cell(), base, cell, &mut buffer) {
+            Ok(patch) => patch,
+            Err(other) => {
+                self.promises.promise(hash, cell.version);
+                return Ok(other);
+            }
+        };
+        // Near a limit the next ballot is not promised, so that the next change asks for memory first.
+        let next = next.filter(|_| self.memory.is_ample());
+        let promise = || self.promises.promise(hash, next.unwrap_or(cell.version));
+        self.put_patch(entry, key, (cell.version, expiry_of(cell)), patch, Source::Client, promise)?;
+        Ok(Accepted::Stored { promises_next: next.is_some() })
+    }
+
+    fn catch_up(&self, key: &[u8], base: Option<Version>, cell: PeerCell<'_>) -> Result<Accepted, Full> {
+        self.catch_up_shared(key, base, (cell, Shareable(None)))
     }
 
     fn can_sync(&self) -> bool {
@@ -132,6 +169,44 @@ impl Store {
         let from = if is_value { Source::Client } else { Source::Repair };
         self.put(entry, key, (cell, shareable), from, now, promise)?;
         Ok(Accepted::Stored { promises_next: next.is_some() })
+    }
+
+    /// Does what [`Cells::catch_up`] says.
+    pub(super) fn catch_up_shared(
+        &self,
+        key: &[u8],
+        base: Option<Version>,
+        (cell, shareable): Given<'_>,
+    ) -> Result<Accepted, Full> {
+        let hash = self.hash(key);
+        let entry = self.table.entry(hash, key);
+        let is_new = entry.cell().is_none_or(|present| rank(present) < cell.rank())
+            && self.too_old(hash, &cell, Source::Repair).is_none();
+        seeded_bug!(PromiseBindsCatchUp => let is_new =
+            is_new && self.promises.bounds(hash).above(cell.version).is_none());
+        if !is_new {
+            return Ok(holds(entry.cell()));
+        }
+        let mut buffer = Vec::new();
+        match base.map(|base| fitting_patch(entry.cell(), base, cell, &mut buffer)) {
+            Some(Err(other)) => return Ok(other),
+            Some(Ok(patch)) => {
+                self.put_patch(entry, key, (cell.version, expiry_of(cell)), patch, Source::Repair, || ())?;
+            }
+            None => {
+                _ = self.put(entry, key, (cell, shareable), Source::Repair, WallTime::default(), || ())?
+            }
+        }
+        Ok(Accepted::Holds(Some(cell.summary())))
+    }
+
+    /// The value of a key, also if it has expired, if it has this version. Only a short value is copied.
+    #[must_use]
+    pub fn value_of_version(&self, hash: KeyHash, key: &[u8], version: Version) -> Option<Bytes> {
+        self.table.read(hash, key, |cell| {
+            let cell = cell.filter(|cell| cell.version() == version && !cell.is_dead())?;
+            Some(LiveCell(cell).share_whole())
+        })
     }
 
     /// The result of accepting `version`, if it is known without storing the cell.
@@ -326,8 +401,8 @@ impl Store {
         Ok(from)
     }
 
-    /// Applies a patch to the present value, which it fits, for a new version and expiry time. If there is enough space,
-    /// calls `sure` under the same lock.
+    /// Applies a patch to the present value, which it fits, for a new version and expiry time. If there is enough
+    /// space, calls `sure` under the same lock.
     fn put_patch<G: DerefMut<Target = Shard>>(
         &self,
         entry: Entry<'_, G>,
@@ -392,6 +467,34 @@ impl Store {
         self.put_cell(entry, cell.of_type(value_type), growth);
         Ok(existed)
     }
+}
+
+fn holds(present: Option<&Cell>) -> Accepted {
+    Accepted::Holds(present.map(|present| describe(present).summary()))
+}
+
+const fn expiry_of(cell: PeerCell<'_>) -> Option<WallTime> {
+    if let Content::Value { expires_at, .. } = cell.content { expires_at } else { None }
+}
+
+/// The patch that makes `cell` of the present one, which must be a value of version `base`; or else the answer. A mark
+/// or a hollow cell of that version is no base.
+fn fitting_patch<'p>(
+    present: Option<&Cell>,
+    base: Version,
+    cell: PeerCell<'p>,
+    buffer: &'p mut Vec<u8>,
+) -> Result<Patch<'p>, Accepted> {
+    seeded_bug!(OtherBasePatched => let base = present.map_or(base, Cell::version));
+    let base = present.filter(|present| present.version() == base && !present.is_dead());
+    let base = base.ok_or_else(|| holds(present))?;
+    let patch = match cell.content {
+        Content::Value { value, value_type, .. } if value_type == base.value_type() => {
+            Series::decode(value).and_then(|series| series.join(base.value(), buffer))
+        }
+        _ => None,
+    };
+    patch.ok_or(Accepted::OtherBase)
 }
 
 /// Why `version` is refused, if it is. `present` is the present version if that is a reason.

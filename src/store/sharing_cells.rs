@@ -76,6 +76,20 @@ impl Cells for SharingCells<'_> {
         self.store.splice(key, splice, now)
     }
 
+    fn accept_patch(
+        &self,
+        key: &[u8],
+        base: Version,
+        cell: PeerCell<'_>,
+        next: Option<Version>,
+    ) -> Result<Accepted, Full> {
+        self.store.accept_patch(key, base, cell, next)
+    }
+
+    fn catch_up(&self, key: &[u8], base: Option<Version>, cell: PeerCell<'_>) -> Result<Accepted, Full> {
+        self.store.catch_up_shared(key, base, (cell, self.request))
+    }
+
     fn can_sync(&self) -> bool {
         self.store.can_sync()
     }
