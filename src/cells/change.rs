@@ -1,7 +1,5 @@
 //! What a proposer passes to the evaluation of a change, and what it gets back. Change and reply are opaque bytes.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 
 use crate::config::link::LONG_VALUE_BYTES_MIN;
@@ -60,12 +58,12 @@ pub struct Evaluated {
     pub edits: Edits,
     /// See `edits`.
     pub is_edited: bool,
-    /// The range of the new value that differs from the present one, if known.
-    pub changed: Option<Range<usize>>,
     /// The reply contains the new version although the value did not change, so the key must get that version.
     pub must_store_version: bool,
     /// The reply contains a version, so no later change can share this round: the key has only one version after it.
     pub ends_round: bool,
+    /// The evaluation may have read every byte of a long value, so no later change shares this round either.
+    pub has_read_all: bool,
     /// The new cell may take the memory that replicas reserve for repairs.
     pub uses_reserve: bool,
 }
@@ -75,8 +73,8 @@ impl Evaluated {
     pub(crate) fn clear(&mut self) {
         self.reply.clear();
         self.value.clear();
-        (self.long, self.changed, self.must_store_version, self.ends_round) = (None, None, false, false);
-        (self.uses_reserve, self.is_edited) = (false, false);
+        (self.long, self.must_store_version, self.ends_round) = (None, false, false);
+        (self.uses_reserve, self.is_edited, self.has_read_all) = (false, false, false);
     }
 
     /// Has the new value begin as `present`, which has the base of the input, and returns it for changing.
@@ -86,11 +84,20 @@ impl Evaluated {
         Draft::new(present.parts().0, &mut self.edits)
     }
 
-    /// Replaces its edits by the value that they make.
-    pub fn make_whole(&mut self, input: &ChangeInput<'_>) {
+    /// Replaces its edits by the value that they make of their `base`.
+    pub fn make_whole(&mut self, base: &[u8]) {
         if std::mem::take(&mut self.is_edited) {
-            self.set_value(View::new(input.view().parts().0, Some(&self.edits)).whole().into_owned());
+            let spare = std::mem::take(&mut self.value);
+            let whole = std::mem::replace(Draft::new(base, &mut self.edits).whole_mut(), spare);
+            self.set_value(whole);
         }
+    }
+
+    /// Forgets its edits, and keeps buffers of at most `bytes_max` bytes.
+    pub(crate) fn drop_edits(&mut self, bytes_max: usize) {
+        self.is_edited = false;
+        self.edits.reset(0);
+        self.edits.shrink_to(bytes_max);
     }
 
     /// Takes the new value, or an empty one.
@@ -109,7 +116,13 @@ impl Evaluated {
 
     /// Bytes of the new value, if there is one.
     pub(crate) fn value_bytes(&self) -> usize {
-        self.long.as_ref().map_or(self.value.len(), Bytes::len)
+        if self.is_edited { self.edits.value_bytes() } else { self.made_bytes() }
+    }
+
+    /// Bytes that were written for the new value.
+    pub(crate) fn made_bytes(&self) -> usize {
+        let whole_bytes = self.long.as_ref().map_or(self.value.len(), Bytes::len);
+        if self.is_edited { self.edits.held_bytes() } else { whole_bytes }
     }
 }
 

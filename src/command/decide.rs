@@ -5,23 +5,24 @@
 //!
 //! Invariant: the result depends only on the update, the key's value, and the given version and time, so a change can
 //! be evaluated again on another value. If an update is refused, the value stays and the reply has the reason. A long
-//! value is shared, not copied.
+//! value is shared, not copied, and a change of a part of a large one is kept as edits beside it.
 
-use std::ops::Range;
+use std::borrow::Cow;
 
 use bytes::Bytes;
 
 use crate::cells::change::{CellAction, ChangeInput, Evaluated};
-use crate::command::cells::Cells;
 use crate::command::codec::{ChangeReply, encode, encode_reply, replies, updates};
 use crate::command::mutation::{Current, Mutation, NewValue, Rejection};
 use crate::command::owned::OwnedCommand;
 use crate::command::parse::Bounds;
-use crate::command::{self, Command, CommandError, Dialect, Reply, Update};
+use crate::command::string::bits;
+use crate::command::{self, Command, CommandError, Computed, Dialect, Reply, Update};
 use crate::config::KEY_BYTES_MAX;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Content, Kind};
+use crate::patch::{Draft, PATCHED_BYTES_ABOVE, View};
 use crate::protocol::resp::RespVersion;
 use crate::space::Space;
 use crate::types::{Version, WallTime};
@@ -60,11 +61,11 @@ pub fn decide(
     share: impl Fn(&[u8]) -> Bytes,
     evaluated: &mut Evaluated,
 ) -> CellAction {
-    let ChangeInput { key, change, current, version, wall, .. } = *input;
+    let ChangeInput { change, current, version, wall, .. } = *input;
     let found = current.and_then(|cell| live(cell.version, cell.content));
-    let bounds = Bounds { now: wall, key_bytes_max: KEY_BYTES_MAX, value_bytes_max, space: Space::DEFAULT };
     let mut replies = std::mem::take(&mut evaluated.reply);
-    let mut overlay = Overlay { found, action: CellAction::Keep, version, share, evaluated };
+    let mut overlay =
+        Overlay { found, before: input.view(), action: CellAction::Keep, version, share, evaluated };
     let (mut count, mut all_combinable) = (0, true);
     for update in updates(change) {
         count += 1;
@@ -83,7 +84,7 @@ pub fn decide(
         };
         let reply = match update.profile().added_bytes {
             Some(bytes) if bytes > value_bytes_max => Some(Err(Rejection::ValueTooLarge)),
-            _ => update.apply(key, &mut overlay, &bounds, keep).transpose(),
+            _ => overlay.apply(&update, wall, value_bytes_max, keep).transpose(),
         };
         let Some(reply) = reply else { continue };
         let told = reply.as_ref().ok().filter(|_| returns_version).map(|reply| overlay.tell_version(reply));
@@ -107,6 +108,8 @@ pub(crate) fn is_combinable(returns_version: bool, update: &Update<'_>) -> bool 
 /// The cell of a change's key: the one that a majority holds, under what the updates have made of it so far.
 struct Overlay<'a, S> {
     found: Option<Current<'a>>,
+    /// Its value, with the edits of the round's earlier changes.
+    before: View<'a>,
     action: CellAction,
     /// The version of the new cell.
     version: Version,
@@ -126,44 +129,101 @@ impl<S> Overlay<'_, S> {
     }
 }
 
-impl<S: Fn(&[u8]) -> Bytes> Cells for Overlay<'_, S> {
-    type Error = Rejection;
-
-    fn read<R>(&mut self, _: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R {
-        let Evaluated { long, value, .. } = &*self.evaluated;
-        read(match self.action {
-            CellAction::Keep | CellAction::Wait { .. } => self.found,
-            CellAction::Store(kind) => live(self.version, kind.with(long.as_deref().unwrap_or(value))),
-        })
+impl<S: Fn(&[u8]) -> Bytes> Overlay<'_, S> {
+    /// The present cell and its value. If that has edits, the cell has only their base.
+    fn present(&self) -> Option<(Current<'_>, View<'_>)> {
+        let CellAction::Store(kind) = self.action else { return Some((self.found?, self.before)) };
+        let Evaluated { long, value, edits, is_edited, .. } = &*self.evaluated;
+        let base = if *is_edited { self.before.parts().0 } else { long.as_deref().unwrap_or(value) };
+        Some((live(self.version, kind.with(base))?, View::new(base, is_edited.then_some(edits))))
     }
 
-    fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), Rejection> {
-        let before_bytes = self.read(key, |current| current.map(|current| current.value.len()));
-        let Self { found, action, share, evaluated, .. } = self;
-        match mutation {
-            Mutation::Keep => {}
-            Mutation::Remove if before_bytes.is_none() => {}
-            Mutation::Remove => {
-                evaluated.value.clear();
-                (*action, evaluated.long, evaluated.changed) =
-                    (CellAction::Store(Kind::Tombstone), None, None);
+    /// Applies an update. `keep` gets the reply before that, because the reply may borrow the old value.
+    fn apply<R>(
+        &mut self,
+        update: &Update<'_>,
+        now: WallTime,
+        value_bytes_max: usize,
+        keep: impl FnOnce(Reply<'_>) -> R,
+    ) -> Result<R, Rejection> {
+        let (mut computed, mut byte, present) = (Computed::default(), [0], self.present());
+        let string = present.filter(|(current, _)| !current.value_type.is_collection());
+        let has_read_all =
+            !update.profile().is_short && string.is_some_and(|(_, view)| view.len() >= LONG_VALUE_BYTES_MIN);
+        let edited = string.filter(|(_, view)| view.parts().1.is_some());
+        let (mutation, kept) = if let Some((current, view)) = edited
+            && let Some((offset, part, reply)) = overwritten(update, view, &mut byte)
+        {
+            let mutation = Mutation::string(NewValue::Spliced { offset, part }, current.expires_at);
+            if !part.is_empty() && offset.checked_add(part.len()).is_none_or(|end| end > value_bytes_max) {
+                return Err(Rejection::ValueTooLarge);
             }
+            (if part.is_empty() { Mutation::Keep } else { mutation }, keep(reply))
+        } else {
+            let whole: Option<Cow<'_, [u8]>> =
+                edited.filter(|_| reads_value(update)).map(|(_, view)| view.whole());
+            let current = present
+                .map(|(current, _)| Current { value: whole.as_deref().unwrap_or(current.value), ..current });
+            let (mutation, reply) = update.evaluate(current, now, value_bytes_max, &mut computed)?;
+            (mutation, keep(reply))
+        };
+        self.evaluated.has_read_all |= has_read_all;
+        self.put(mutation);
+        Ok(kept)
+    }
+
+    fn put(&mut self, mutation: Mutation<'_>) {
+        let (value, kind) = match mutation {
+            Mutation::Remove if self.present().is_some() => (NewValue::Bytes(&[]), Kind::Tombstone),
+            Mutation::Keep | Mutation::Remove => return,
             Mutation::Store { value, expires_at, value_type } => {
-                let changed = before_bytes.and_then(|bytes| value.changed(bytes));
-                if *action == CellAction::Keep {
-                    write_new_value(value, found.map_or(&[], |found| found.value), &*share, evaluated);
-                    evaluated.changed = changed;
-                } else {
-                    let mut made = evaluated.take_value();
-                    value.apply_to(&mut made);
-                    evaluated.set_value(made);
-                    evaluated.changed = evaluated.changed.take().zip(changed).map(|(a, b)| join(a, b));
-                }
-                *action = CellAction::Store(Kind::Value { expires_at, value_type });
+                (value, Kind::Value { expires_at, value_type })
             }
+        };
+        let Self { before, action, share, evaluated, .. } = self;
+        let ((base, earlier), is_first) = (before.parts(), *action == CellAction::Keep);
+        let is_large = earlier.is_some() || base.len() > PATCHED_BYTES_ABOVE;
+        let is_made_from_present = value.length_from(0).is_some();
+        if is_made_from_present && is_first && is_large {
+            value.apply_to_draft(&mut evaluated.edit(*before));
+        } else if is_made_from_present && evaluated.is_edited {
+            value.apply_to_draft(&mut Draft::new(base, &mut evaluated.edits));
+        } else {
+            evaluated.is_edited = false;
+            write_whole(value, is_first.then_some(base), &*share, evaluated);
         }
-        Ok(())
+        *action = CellAction::Store(kind);
     }
+}
+
+/// Whether an update looks at the bytes of a string, or at its length.
+fn reads_value(update: &Update<'_>) -> bool {
+    let is_about_key = matches!(update, Update::Set { .. } | Update::Expire { .. } | Update::Remove { .. });
+    !is_about_key || !update.profile().is_short
+}
+
+/// If an update overwrites a part of a string: the offset, the new bytes and the reply. They are found without
+/// assembling the string from its edits. `byte` is a buffer.
+fn overwritten<'v>(
+    update: &Update<'v>,
+    string: View<'_>,
+    byte: &'v mut [u8; 1],
+) -> Option<(usize, &'v [u8], Reply<'static>)> {
+    let index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
+    let (offset, part) = match *update {
+        Update::Append { suffix } => (string.len(), suffix),
+        Update::SetRange { offset, part } => (index(offset), part),
+        Update::SetBit { offset, on } => {
+            let at = index(offset / 8);
+            let before = string.get(at..at.saturating_add(1)).and_then(|it| it.first().copied()).unwrap_or(0);
+            let was = bits::bit(&[before], offset % 8);
+            *byte = [before ^ u8::from(was != on) << (7 - offset % 8)];
+            return Some((at, byte, Reply::Integer(was.into())));
+        }
+        _ => return None,
+    };
+    let end = if part.is_empty() { 0 } else { offset.saturating_add(part.len()) };
+    Some((offset, part, Reply::Length(string.len().max(end))))
 }
 
 /// The cell as a command sees it.
@@ -172,31 +232,24 @@ const fn live(version: Version, content: Content<'_>) -> Option<Current<'_>> {
     Some(Current { version, expires_at, value, value_type })
 }
 
-/// The shortest range that contains both.
-fn join(one: Range<usize>, other: Range<usize>) -> Range<usize> {
-    if one.is_empty() {
-        return other;
-    }
-    if other.is_empty() { one } else { one.start.min(other.start)..one.end.max(other.end) }
-}
-
-/// Writes the value that is made from the one `before` into `evaluated`.
-fn write_new_value(
+/// Writes a whole new value into `evaluated`. The one before it is `found`, or else is there already.
+fn write_whole(
     value: NewValue<'_>,
-    before: &[u8],
+    found: Option<&[u8]>,
     share: impl Fn(&[u8]) -> Bytes,
     evaluated: &mut Evaluated,
 ) {
     let is_long = |value: &[u8]| value.len() >= LONG_VALUE_BYTES_MIN;
     match value {
-        NewValue::Held(value) if is_long(value) => evaluated.long = Some(value.clone()),
-        NewValue::Bytes(value) if is_long(value) => evaluated.long = Some(share(value)),
-        NewValue::Unchanged if is_long(before) => evaluated.long = Some(share(before)),
+        NewValue::Held(value) if is_long(value) && found.is_some() => evaluated.long = Some(value.clone()),
+        NewValue::Bytes(value) if is_long(value) && found.is_some() => evaluated.long = Some(share(value)),
         value => {
             let mut made = evaluated.take_value();
-            if let Some(bytes) = value.length_from(before.len()) {
+            if let Some(found) = found
+                && let Some(bytes) = value.length_from(found.len())
+            {
                 made.reserve_exact(bytes);
-                made.extend_from_slice(before);
+                made.extend_from_slice(found);
             }
             value.apply_to(&mut made);
             evaluated.set_value(made);
@@ -211,7 +264,8 @@ mod tests {
     use crate::command::update::{ExpiryRule, SetReply};
     use crate::message::peer::Cell;
     use crate::message::{Condition, ExpiryChange, Request};
-    use crate::types::{Stamp, WriterId};
+    use crate::patch::Edits;
+    use crate::types::{Stamp, ValueType, WriterId};
 
     const VERSION: Version = Version { stamp: Stamp(70 << 16), writer: WriterId(9) };
     const BEFORE: Version = Version { stamp: Stamp(60 << 16), writer: WriterId(3) };
@@ -291,6 +345,9 @@ mod tests {
         }
     }
 
+    /// So many of the assorted updates, from the first on, change only a part of a value.
+    const EDITING: usize = 12;
+
     fn assorted_updates() -> Vec<Update<'static>> {
         let condition = Condition::Always;
         let expire =
@@ -299,6 +356,14 @@ mod tests {
             Update::Append { suffix: b"42" },
             Update::SetRange { offset: 5, part: b"part" },
             Update::SetBit { offset: 8 * 7, on: true },
+            Update::SetBit { offset: 8 * 7, on: false },
+            Update::SetBit { offset: 8 * 6 + 1, on: true },
+            Update::SetBit { offset: 8 * (LARGE as u64 + 9) + 7, on: true },
+            Update::SetBit { offset: 16 * LARGE as u64, on: true },
+            Update::SetRange { offset: LARGE as u64 + 20, part: b"far" },
+            Update::SetRange { offset: 2 * LARGE as u64, part: b"" },
+            Update::SetRange { offset: 2 * LARGE as u64, part: b"x" },
+            Update::Append { suffix: b"" },
             expire(6000),
             Update::Add { delta: 1 },
             Update::Remove { condition },
@@ -317,60 +382,81 @@ mod tests {
         ]
     }
 
-    /// Evaluates `updates` on a value of 100,000 bytes, each in a change of its own and all in one.
-    #[test]
-    fn updates_in_one_change_make_what_they_make_one_after_the_other() {
-        const LONG: usize = 100_000;
-        let updates = assorted_updates();
-        let decide = |change: &[u8], current: Option<(&[u8], Option<WallTime>)>| {
-            let mut evaluated = Evaluated::default();
-            let current = current.map(|(value, expires_at)| Cell {
-                version: BEFORE,
-                content: Content::string(value, expires_at),
-            });
-            let input = ChangeInput {
-                key: b"k",
-                change,
-                current,
-                edits: None,
-                version: VERSION,
-                wall: WallTime(1000),
-                known: Default::default(),
-            };
-            let decided = decide(&input, 2 * LONG, Bytes::copy_from_slice, &mut evaluated);
-            (decided, resp_reply(&evaluated.reply), evaluated.changed.take(), evaluated.take_value())
-        };
-        for first in 0..updates.len() {
-            for last in first..updates.len() {
-                let found = vec![b'v'; LONG];
-                let (mut held, mut told, mut all) = (Some((found.clone(), None)), Vec::new(), Vec::new());
-                let mut one_by_one = CellAction::Keep;
-                for update in &updates[first..=last] {
-                    let change = encode(update, false);
-                    all.extend_from_slice(&change);
-                    let current = held.as_ref().map(|(value, expires_at)| (&value[..], *expires_at));
-                    let (decided, reply, _, value) = decide(&change, current);
-                    told.extend(reply);
-                    match decided {
-                        CellAction::Keep | CellAction::Wait { .. } => continue,
-                        CellAction::Store(Kind::Value { expires_at, .. }) => held = Some((value, expires_at)),
-                        CellAction::Store(_) => held = None,
-                    }
-                    one_by_one = decided;
-                }
-                let (decided, reply, changed, value) = decide(&all, Some((&found, None)));
-                let context = format!("{:?}", &updates[first..=last]);
-                assert_eq!((decided, &reply), (one_by_one, &told), "{context}");
-                assert!(
-                    decided == CellAction::Keep || value == held.map_or(Vec::new(), |held| held.0),
-                    "{context}"
-                );
-                if let Some(changed) = changed.filter(|_| matches!(decided, CellAction::Store(_))) {
-                    assert_eq!(value[..changed.start], found[..changed.start], "{context}");
-                    assert_eq!(value.get(changed.end..), found.get(changed.end..).or(Some(&[])), "{context}");
+    /// A key's cell as the next change of a round gets it.
+    #[derive(Clone)]
+    struct Present {
+        kind: Kind,
+        base: Vec<u8>,
+        edits: Option<Edits>,
+    }
+
+    impl Present {
+        fn whole(&self) -> Vec<u8> {
+            View::new(&self.base, self.edits.as_ref()).whole().into_owned()
+        }
+
+        /// Evaluates a change, and returns its reply.
+        fn change(&mut self, change: &[u8]) -> Vec<u8> {
+            let current = Some(Cell { version: BEFORE, content: self.kind.with(&self.base) });
+            let (current, edits) = (current.filter(|_| self.kind != Kind::Tombstone), self.edits.as_ref());
+            let (wall, known, mut evaluated) = (WallTime(1000), Default::default(), Evaluated::default());
+            let input = ChangeInput { key: b"k", change, current, edits, version: VERSION, wall, known };
+            if let CellAction::Store(kind) = decide(&input, 2 * LARGE, Bytes::copy_from_slice, &mut evaluated)
+            {
+                (self.kind, self.edits) = (kind, evaluated.is_edited.then(|| evaluated.edits.clone()));
+                if !evaluated.is_edited {
+                    self.base = evaluated.take_value();
                 }
             }
+            resp_reply(&evaluated.reply)
         }
+    }
+
+    const LARGE: usize = 100_000;
+
+    /// Evaluates updates each on a whole value, each on the edits of those before, and all in one change.
+    #[test]
+    fn updates_make_the_same_with_and_without_edits_and_in_one_change() {
+        let updates: Vec<_> = assorted_updates().iter().map(|update| encode(update, false)).collect();
+        let found = Present { kind: Kind::string(None), base: vec![b'v'; LARGE], edits: None };
+        for (first, last) in (0..updates.len()).flat_map(|last| (0..=last).map(move |first| (first, last))) {
+            let [mut whole, mut edited, mut at_once] = [(); 3].map(|()| found.clone());
+            let mut told = Vec::new();
+            for change in &updates[first..=last] {
+                let reply = whole.change(change);
+                (whole.base, whole.edits) = (whole.whole(), None);
+                assert_eq!(edited.change(change), reply, "{first} to {last}");
+                told.extend(reply);
+            }
+            assert_eq!(at_once.change(&updates[first..=last].concat()), told, "{first} to {last}");
+            for other in [edited, at_once] {
+                assert!(other.kind == whole.kind && other.whole() == whole.base, "{first} to {last}");
+                let held_bytes = other.edits.map(|edits| edits.held_bytes());
+                assert!(
+                    last >= EDITING || other.base == found.base && held_bytes < Some(100),
+                    "it is not copied"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_collection_with_edits_expires_and_is_replaced_but_is_no_string() {
+        let (base, mut edits) = (vec![1; LARGE], Edits::default());
+        edits.reset(LARGE);
+        Draft::new(&base, &mut edits).write(7, b"edit");
+        let kind = |expires_at| Kind::Value { expires_at, value_type: ValueType::List };
+        let mut list = Present { kind: kind(None), base, edits: Some(edits) };
+        let (before, mut removed) = (list.whole(), list.clone());
+        let change =
+            |request: &str| encode_update(format!("{request}\r\n").as_bytes(), WallTime(1000), 9).unwrap();
+        assert!(list.change(&change("APPEND k x")).starts_with(b"-WRONGTYPE"));
+        assert_eq!(list.change(&change("PEXPIRE k 5")), b":1\r\n");
+        assert!(list.kind == kind(Some(WallTime(1005))) && list.whole() == before && list.edits.is_some());
+        assert_eq!(list.change(&change("SET k v XX")), b"+OK\r\n");
+        assert_eq!((list.kind, list.whole()), (Kind::string(None), b"v".to_vec()));
+        assert_eq!(removed.change(&encode(&Update::REMOVE, false)), b":1\r\n");
+        assert_eq!((removed.kind, removed.whole()), (Kind::Tombstone, Vec::new()));
     }
 
     #[test]

@@ -19,6 +19,7 @@ use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Replicas;
 use crate::cluster::coordinator::timers::Timers;
 use crate::config::CoordinatorConfig;
+use crate::config::coordinator::HISTORY_BYTES_MAX;
 use crate::config::link::EXTENSION_MAX;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Proposed, ReplicaResponse};
@@ -100,6 +101,8 @@ pub(super) struct Proposers {
     count: usize,
     /// Their bytes.
     bytes: usize,
+    /// Bytes of the patches that are kept for replicas that have missed them.
+    history_bytes: usize,
 }
 
 impl Proposers {
@@ -239,18 +242,30 @@ impl Proposers {
     ) -> Option<R> {
         let proposer = self.proposers.get_mut(slot as usize)?;
         let (waiting, waiting_bytes) = (proposer.waiting(), proposer.waiting_bytes());
+        let history_bytes = proposer.history_bytes();
         env.slot = slot;
         env.remaining_ms = proposer.remaining_ms(env.now);
         let result = act(proposer, env);
         self.count = self.count + proposer.waiting() - waiting;
         self.bytes = self.bytes + proposer.waiting_bytes() - waiting_bytes;
+        self.history_bytes = self.history_bytes + proposer.history_bytes() - history_bytes;
         if proposer.is_unused() && !proposer.is_listed() {
             proposer.list();
             self.idle.push_back((slot, proposer.busy()));
             self.forget(env.config);
         }
+        while self.history_bytes > HISTORY_BYTES_MAX {
+            self.shorten_longest_history();
+        }
         self.check_invariants(slot, env.config);
         Some(result)
+    }
+
+    #[cold]
+    fn shorten_longest_history(&mut self) {
+        let longest = self.proposers.iter_mut().map(|(_, one)| one).max_by_key(|one| one.history_bytes());
+        let longest = longest.expect("the bytes belong to a proposer");
+        self.history_bytes -= longest.shorten_history(longest.history_bytes() / 4 * 3);
     }
 
     fn forget(&mut self, config: &CoordinatorConfig) {
@@ -273,9 +288,10 @@ impl Proposers {
     /// slot.
     fn vacate(&mut self, config: &CoordinatorConfig) -> Option<u32> {
         while let Some((slot, busy)) = self.idle.pop_front() {
-            let idle = self.proposers.get(slot as usize);
+            let idle = self.proposers.get_mut(slot as usize);
             let Some(idle) = idle.filter(|one| one.is_unused() && one.busy() == busy) else { continue };
             self.places.remove(&idle.hash());
+            self.history_bytes -= idle.shorten_history(0);
             if let Some(promised_ballot) = idle.promised_ballot() {
                 self.promised_ballots.keep(idle.hash(), promised_ballot, config.promised_ballots_max);
             }

@@ -1,11 +1,12 @@
 //! The proposer of one key: prepares at a majority, has the same replicas accept, and recovers if that fails.
 //!
 //! Invariants: an acceptance counts only if the replica's promise was counted in the same epoch, and if what it held
-//! then was no higher than the base of the decision. So no value that a majority holds is overlooked. If acceptances
-//! were requested but no majority accepted, the proposer prepares again and looks at the highest cell. If that is its
-//! own, it completes that round. If all cells are below its first attempt, a majority now refuses that attempt, and it
-//! evaluates the change again. Otherwise the outcome is unknown. An attempt that every replica has refused for good
-//! does not count: versions and promises only rise, so it will never be accepted.
+//! then was no higher than the base of the decision; a replica that applies a patch has just promised, and held exactly
+//! that base. So no value that a majority holds is overlooked. If acceptances were requested but no majority accepted,
+//! the proposer prepares again and looks at the highest cell. If that is its own, it completes that round. If all cells
+//! are below its first attempt, a majority now refuses that attempt, and it evaluates the change again. Otherwise the
+//! outcome is unknown. An attempt that every replica has refused for good does not count: versions and promises only
+//! rise, so it will never be accepted.
 //!
 //! ```text
 //!           the next ballot was promised with the last acceptance: if that is a while ago, the local replica
@@ -16,14 +17,21 @@
 //! ```
 
 mod acceptances;
+mod catch_up;
 mod decide;
+mod history;
 mod invariants;
+mod lag;
 mod late;
+mod made;
 mod parked;
 mod promises;
 mod timeout;
+mod values;
 
 use std::collections::VecDeque;
+
+use bytes::Bytes;
 
 use super::Change;
 use super::promised_ballots::PromisedBallot;
@@ -37,6 +45,8 @@ use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaResponse, R
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
 use acceptances::Acceptances;
+use history::History;
+use lag::Lag;
 use promises::Promises;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -127,9 +137,15 @@ pub(super) struct Proposer {
     next: Next,
     /// The cell on which the decision is based; after acceptance, the cell that a majority holds.
     base: Option<Summary>,
-    /// The value of `held`.
+    /// The value of `held`, and whether it came from the local replica.
     value: Value,
     held: Option<Rank>,
+    is_value_local: bool,
+    /// The last cell with a value that a majority was known to hold in this epoch.
+    chosen: Option<Summary>,
+    /// The latest patches, and by their places the replicas that get them. Both are empty for most keys.
+    history: History,
+    lags: Vec<Lag>,
     /// All versions that replicas were asked to accept for the present change.
     attempts: Vec<Attempt>,
     /// Number of failed rounds for it.
@@ -164,6 +180,10 @@ impl Proposer {
             base: None,
             value: Value::default(),
             held: None,
+            is_value_local: false,
+            chosen: None,
+            history: History::default(),
+            lags: Vec::new(),
             attempts: Vec::new(),
             failures: 0,
             competes_until: Timestamp::default(),
@@ -181,7 +201,8 @@ impl Proposer {
         (self.busy, self.listed, self.competes_until) = (0, 0, Timestamp::default());
         (self.round, self.next) = (Round::default(), Next::default());
         (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
-        (self.base, self.held) = (None, None);
+        (self.base, self.held, self.chosen) = (None, None, None);
+        self.forget_patches();
         self.value.clear(bytes_max);
         self.attempts.clear();
     }
@@ -265,7 +286,11 @@ impl Proposer {
 
     /// Begins the next changes, as long as it is idle.
     fn resume<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        while self.is_idle() && !self.queue.is_empty() {
+        while self.is_idle() {
+            self.clean_up(env);
+            if self.queue.is_empty() {
+                return;
+            }
             self.attempts.clear();
             self.failures = 0;
             env.remaining_ms = self.remaining_ms(env.now);
@@ -280,6 +305,11 @@ impl Proposer {
                 front.is_some_and(Change::changes) && self.quorum.is_met(self.next.given) && is_above;
             match self.next.ballot.take() {
                 Some(ballot) if promised && env.now < self.next.until => {
+                    // The local replica may not have applied the last patch yet. It will before it promises.
+                    if self.base.is_some_and(|base| !self.hold(base, env)) {
+                        self.prepare(env);
+                        continue;
+                    }
                     env.counts.rounds_fast_path += 1;
                     self.round.ballot = ballot;
                     self.promises.given = self.next.given.union(self.next.expected.common(reachable));
@@ -294,6 +324,18 @@ impl Proposer {
                 _ => self.prepare(env),
             }
         }
+    }
+
+    /// Sends replicas what they have missed, and lets go of the bytes of the last round.
+    #[inline]
+    fn clean_up<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        if !self.lags.is_empty() {
+            self.send_chosen(env);
+        }
+        if self.acceptances.is_patched {
+            self.acceptances.patch = Bytes::new();
+        }
+        self.release_value(env);
     }
 
     fn new_round<O>(&mut self, env: &mut Env<'_, O>) {
@@ -324,6 +366,7 @@ impl Proposer {
         let Some(place) = self.replicas.place_of(from) else { return };
         let result = &answer.result;
         let OperationId::Proposal { round, .. } = answer.operation else { return };
+        self.note_lag(place, round, result, env.now);
         if round == self.round.number {
             if !self.round.pending.remove(place) {
                 return;
@@ -335,6 +378,9 @@ impl Proposer {
                 Phase::Idle => self.handle_late(place, result, env),
                 Phase::Resting => {}
             }
+        } else if self.phase == Phase::Accepting && self.acceptances.unsupplied().contains(place) {
+            // The round may have waited for this end of a transfer.
+            self.judge_acceptances(env);
         } else if round == self.round.before {
             self.handle_late(place, result, env);
         }
@@ -383,6 +429,7 @@ impl Proposer {
         let Some(place) = self.replicas.place_of(node) else { return };
         self.round.parked.remove(place);
         self.promises.whole.remove(place);
+        self.lags.get_mut(place).into_iter().for_each(|lag| lag.link_lost(env.now));
         if self.round.pending.remove(place) {
             match self.phase {
                 Phase::Preparing => self.judge_promises(env),
@@ -396,6 +443,8 @@ impl Proposer {
     /// Ends changes that replicas may have accepted: the empty replicas would suggest that they had no effect. Late
     /// answers must not lead to the last value being sent again.
     pub(super) fn end_before_flush<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        self.chosen = None;
+        self.forget_patches();
         if !self.is_idle() && !self.attempts.is_empty() {
             self.give_up(env);
         }
@@ -419,5 +468,8 @@ impl Proposer {
         self.replicas = Replicas::of(env.view, self.hash.token());
         self.quorum = self.replicas.quorum(Level::Linearizable);
         self.forget_promises();
+        // The history stays: a node that returns begins a new epoch, and may lack just these patches.
+        self.lags.clear();
+        self.chosen = None;
     }
 }

@@ -10,6 +10,7 @@ use crate::program::evaluate::Evaluator;
 use crate::server::execute::environment::Node;
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
+use crate::store::Store;
 use crate::types::Epoch;
 
 #[derive(Default)]
@@ -34,6 +35,11 @@ impl Evaluation {
     pub(crate) fn adopt(&mut self, view: &RoutingView, timeout: Duration) {
         (self.epochs, self.time_max) = ((view.epoch, view.flushed), timeout * TIME_MAX_TENTHS / 10);
         self.protocol = view.protocol;
+    }
+
+    /// The store of the node.
+    pub(crate) fn store(&self) -> Option<&Store> {
+        self.node.as_ref().map(|(shared, _)| &shared.store)
     }
 
     /// The evaluator, and the node for it.

@@ -10,7 +10,7 @@ use crate::cluster::forwarding::OwnedProposal;
 use crate::cluster::replica::Replica;
 use crate::command::budget::Budget;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::message::peer::{Proposal, ReplicaRequest, ReplicaResponse};
+use crate::message::peer::{Proposal, ReplicaRequest, ReplicaResponse, ReplicaTask};
 use crate::protocol::peer::PeerMessage;
 use crate::server::machine::clock::Clock;
 use crate::server::replication::coordinating::operations::Operations;
@@ -143,6 +143,10 @@ impl LocalReplica<'_> {
         // What other parts of this turn depend on is no reason to wait.
         self.store.journal().take_awaited();
         let Operations { coordinator, outbox, view, value: short, .. } = operations;
+        // A value that is still shared would have to be copied for its patch.
+        if matches!(request.task, ReplicaTask::Patch { .. }) {
+            outbox.turn.forget_shareable();
+        }
         outbox.served.extend(coordinator.client_of(request.operation));
         let (mut long, mut told) = (Bytes::new(), None);
         // The value is copied, because the shard is locked and nothing may be sent meanwhile.

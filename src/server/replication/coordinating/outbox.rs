@@ -10,6 +10,7 @@ use crate::cluster::coordinator::{CellAction, ChangeInput, ClientTag, Effect, Ef
 use crate::command::codec::{ChangeReply, Unknown, replies};
 use crate::command::decide::decide;
 use crate::command::{CommandError, Reply};
+use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::{OperationId, ProposalOutcome, ReplicaResponse, ReplicaResult};
 use crate::protocol::peer::{encode_answer, encode_last_acceptance};
@@ -21,10 +22,9 @@ use crate::server::replication::coordinating::turn::Turn;
 use crate::server::replication::coordinating::waiting::{
     Destination, OwnOperation, ProposalRequester, Waiting,
 };
-use crate::store::is_long;
 use crate::transaction::step::Step;
 use crate::transaction::{self, Ticket};
-use crate::types::NodeNumber;
+use crate::types::{KeyHash, NodeNumber, Version};
 
 /// The receiver of the effects.
 #[derive(Default)]
@@ -246,18 +246,23 @@ impl Effects for Outbox {
         self.messages.is_in_transfer(node, operation)
     }
 
+    fn local_value(&mut self, hash: KeyHash, key: &[u8], version: Version) -> Option<Bytes> {
+        self.evaluation.store()?.value_of_version(hash, key, version)
+    }
+
     fn decide(&mut self, input: &ChangeInput<'_>, evaluated: &mut Evaluated) -> CellAction {
-        self.turn.note_work(
-            input.current.map(|cell| cell.value()).filter(|it| is_long(it)).map_or(0, <[u8]>::len),
-        );
-        if Step::is_one(input.change) {
+        let action = if Step::is_one(input.change) {
             let (evaluator, mut node) = self.evaluation.parts();
-            return transaction::decide::decide(input, (evaluator, &mut node), evaluated);
-        }
-        if transaction::decide::lock_of(input).is_some() {
-            return CellAction::Wait { locks: false };
-        }
-        decide(input, self.value_bytes_max, |value| self.turn.share(value), evaluated)
+            transaction::decide::decide(input, (evaluator, &mut node), evaluated)
+        } else if transaction::decide::lock_of(input).is_some() {
+            CellAction::Wait { locks: false }
+        } else {
+            decide(input, self.value_bytes_max, |value| self.turn.share(value), evaluated)
+        };
+        let read_bytes = if evaluated.has_read_all { input.view().len() } else { 0 };
+        let bytes = read_bytes + evaluated.made_bytes() + evaluated.reply.len();
+        self.turn.note_work(if bytes >= LONG_VALUE_BYTES_MIN { bytes } else { 0 });
+        action
     }
 }
 

@@ -1,16 +1,21 @@
 //! Has replicas accept a decision, and counts their answers.
 //!
-//! Invariant: every replica that is asked has promised the ballot. If a small part of a long value changes, only that
-//! part is sent: the replica builds the same cell from it, or asks for the whole value. The next ballot is promised
-//! only together with whole values.
+//! Invariant: a majority has promised the ballot before any replica is asked. A whole cell goes only to replicas that
+//! have promised. A patch goes to all of them at once, because a replica promises when it gets one, and applies it only
+//! to its base. Before version 16 of the protocol a splice takes the place of a patch; it needs a promise, and does not
+//! carry the next one.
 
 use std::ops::Range;
+
+use bytes::Bytes;
 
 use super::super::Change;
 use super::{Proposer, Replies};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
+use crate::cluster::view::RoutingView;
+use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::peer::{
     Kind, LastAcceptance, OperationId, Proposed, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Splice,
     Supersession,
@@ -43,23 +48,41 @@ pub(super) struct Acceptances {
     pub(super) changed: Option<Range<usize>>,
     /// Replicas that lack that cell.
     pub(super) lacking: Set,
+    /// Whether the round sends a patch, and until the round ends the series with that patch.
+    pub(super) is_patched: bool,
+    pub(super) patch: Bytes,
+    /// Replicas that lack the base of the patch, and were asked again with all that they need.
+    pub(super) supplied: Set,
+}
+
+impl Acceptances {
+    /// Replicas that lack the base of the patch, and were not asked again.
+    pub(super) fn unsupplied(&self) -> Set {
+        if self.is_patched { self.lacking.without(self.supplied) } else { Set::default() }
+    }
 }
 
 impl Proposer {
-    /// Asks all replicas that have promised. If the local replica may be `stale`, it is asked after another one has
+    /// The replicas that may be asked to accept.
+    pub(super) fn askable(&self, view: &RoutingView) -> Set {
+        let others = if self.acceptances.is_patched { self.replicas.reachable(view) } else { Set::default() };
+        self.promises.given.union(others)
+    }
+
+    /// Asks all replicas that may be asked. If the local replica may be `stale`, it is asked after another one has
     /// accepted; and so it is while another node proposes for the key too: if that one's ballot is in the way, nothing
     /// was accepted here, and the change can be tried again. The replica of the forwarding node comes last too, if it
     /// can complete the majority: then that node replies to its client.
     pub(super) fn ask_to_accept<O: Effects>(&mut self, stale: Option<usize>, env: &mut Env<'_, O>) {
         let competes = env.now < self.competes_until;
-        self.acceptances.tells = if competes { None } else { self.teller(stale, env) };
+        let (askable, is_patched) = (self.askable(env.view), self.acceptances.is_patched);
+        self.acceptances.tells = if competes || is_patched { None } else { self.teller(stale, env) };
         let own = || self.replicas.place_of(env.view.own).filter(|&own| self.promises.given.contains(own));
         let last = self.acceptances.tells.or(stale).or_else(|| if competes { own() } else { None });
-        let others =
-            last.map_or(self.promises.given, |last| self.promises.given.without(Set::default().with(last)));
+        let others = last.map_or(askable, |last| askable.without(Set::default().with(last)));
         self.acceptances.held_back = last.filter(|_| !others.is_empty());
         self.acceptances.spare = self.spare(env);
-        for place in if others.is_empty() { self.promises.given } else { others }.iter() {
+        for place in if others.is_empty() { askable } else { others }.iter() {
             self.send_accept(place, env);
         }
         seeded_bug!(RepliedBeforeTheOthers => if let Some(last) = self.acceptances.tells {
@@ -84,9 +107,10 @@ impl Proposer {
     }
 
     /// The replicas whose copies may be delayed until the next message. None if the round confirms a value: its reader
-    /// has found a difference, which the next read would find again.
+    /// has found a difference, which the next read would find again. None for a patch either: a
+    /// transaction is evaluated on the replica of its client's node, which should be up to date.
     fn spare<O>(&self, env: &Env<'_, O>) -> Set {
-        if !self.queue.front().is_some_and(Change::changes) {
+        if self.acceptances.is_patched || !self.queue.front().is_some_and(Change::changes) {
             return Set::default();
         }
         let own = self.replicas.place_of(env.view.own).map_or(Set::default(), |own| Set::default().with(own));
@@ -115,6 +139,20 @@ impl Proposer {
             self.round.pending.insert(place);
             return self.leave(env);
         }
+        let Some(decided_on) = self.acceptances.decided_on.filter(|_| self.acceptances.is_patched) else {
+            return self.send_whole(place, env);
+        };
+        let (patch, next) = (std::mem::take(&mut self.acceptances.patch), self.next.ballot);
+        if patch.len() >= LONG_VALUE_BYTES_MIN {
+            env.out.announce_shareable(&patch);
+        }
+        self.send(place, ReplicaTask::Patch { base: decided_on.version, cell: base.with(&patch), next }, env);
+        self.acceptances.patch = patch;
+    }
+
+    /// Asks a replica that has promised to accept the cell with the present value.
+    pub(super) fn send_whole<O: Effects>(&mut self, place: usize, env: &mut Env<'_, O>) {
+        let Some(base) = self.base else { return };
         let value = std::mem::take(&mut self.value);
         value.announce_shareable(env.out);
         let task = match self.splice(place, value.bytes(), env) {
@@ -175,6 +213,22 @@ impl Proposer {
                 }
                 seeded_bug!(HeldCountsAsRefused => self.acceptances.never.insert(place));
             }
+            ReplicaResult::Summary(holds) if self.acceptances.is_patched => {
+                self.handle_other_base(place, holds.map(|holds| holds.rank));
+            }
+            ReplicaResult::Refused(ReplicaRefusal::NeedsWhole) if self.acceptances.is_patched => {
+                // If the patches that it had missed do not fit, it gets the whole cell.
+                if self.lags.get(place).is_some_and(|lag| lag.transfer(env.now).is_none()) {
+                    self.acceptances.supplied.remove(place);
+                }
+                self.handle_other_base(place, None);
+            }
+            ReplicaResult::Refused(refusal)
+                if refusal.passes() && self.acceptances.supplied.remove(place) =>
+            {
+                self.acceptances.lacking.remove(place);
+                self.round.parked.insert(place);
+            }
             // A second refusal means that it answers a repeated message, or is faulty: the whole value was already
             // sent.
             ReplicaResult::Refused(ReplicaRefusal::NeedsWhole)
@@ -198,12 +252,37 @@ impl Proposer {
         self.judge_acceptances(env);
     }
 
+    /// Handles a replica that has promised the ballot, and could not apply the patch to the cell that it `holds`.
+    fn handle_other_base(&mut self, place: usize, holds: Option<Rank>) {
+        // It answers a repeated patch: the answer to what it was sent afterwards is still to come.
+        if self.acceptances.supplied.contains(place) {
+            return self.round.pending.insert(place);
+        }
+        self.acceptances.never.insert(place);
+        if holds <= self.acceptances.decided_on {
+            self.promises.given.insert(place);
+            self.acceptances.lacking.insert(place);
+        }
+    }
+
+    /// Whether a majority can still accept. Replicas that lack the base of a patch are sent it only if that needs them.
+    fn may_win<O: Effects>(&mut self, env: &mut Env<'_, O>) -> bool {
+        let last = self.acceptances.held_back.map_or(Set::default(), |last| Set::default().with(last));
+        let expected = self.acceptances.given.union(self.round.pending).union(self.round.parked).union(last);
+        if self.quorum.is_met(expected) {
+            return true;
+        }
+        if !self.quorum.is_met(expected.union(self.acceptances.unsupplied())) {
+            return false;
+        }
+        let receiving = self.supply(env);
+        self.quorum.is_met(expected.union(receiving).union(self.round.pending))
+    }
+
     pub(super) fn judge_acceptances<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         self.check_invariants();
         if !self.quorum.is_met(self.acceptances.given) {
-            let awaited = self.round.pending.union(self.round.parked);
-            let last = self.acceptances.held_back.map_or(Set::default(), |last| Set::default().with(last));
-            if self.quorum.is_met(self.acceptances.given.union(awaited).union(last)) {
+            if self.may_win(env) {
                 return;
             }
             let others = self.acceptances.asked.without(self.acceptances.never);
@@ -240,7 +319,10 @@ impl Proposer {
         self.evaluated.reply = replies.first;
         self.round.before = self.round.number;
         self.ride(next, promised_by, env);
-        self.catch_up(asked, env);
+        self.note_chosen();
+        if !self.acceptances.is_patched {
+            self.catch_up(asked, env);
+        }
         self.wake_if_unlocked(env);
     }
 }

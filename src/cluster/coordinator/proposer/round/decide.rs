@@ -5,7 +5,9 @@
 
 use super::super::Change;
 use super::acceptances::Acceptances;
+use super::made::Made;
 use super::promises::is_ample;
+use super::values::Sent;
 use super::{Attempt, Next, Phase, Proposer, Replies};
 use crate::cell_size::cell_bytes;
 use crate::cells::change::Known;
@@ -14,9 +16,11 @@ use crate::cluster::coordinator::effects::{CellAction, ChangeInput, Effect, Effe
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::view::RoutingView;
+use crate::config::AMPLE_BYTES;
+use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::failure::{Cause, Doubt, Failure};
-use crate::message::peer::{Cell, Content, Kind, Proposed, Rank, Room, Summary};
+use crate::message::peer::{Content, Kind, Proposed, Rank, Room, Summary};
 use crate::seeded_bug::seeded_bug;
 use crate::types::Version;
 
@@ -70,7 +74,7 @@ impl Proposer {
             }
             Proposed::Change(_) => {
                 let known = self.known(expired, promises_next, env.view);
-                self.evaluate(most, live, known, env)
+                self.evaluate(most, live, (known, if promises_next { most } else { self.prepared_for }), env)
             }
         };
         // A replica may have accepted an earlier attempt, which a later round would find unless this ballot is above
@@ -90,11 +94,15 @@ impl Proposer {
             CellAction::Keep if is_recalled => self.prepare(env),
             CellAction::Keep if !expired && !settles && !attempted && !told && self.is_settled(env.view) => {
                 let (ballot, promised) = (self.round.ballot, self.with_ample_room());
+                self.note_chosen();
+                self.note_if_fetched(env);
                 self.reply(&replies, env);
                 // The promised ballot can be used for the next change.
                 self.ride(Some(ballot), promised, env);
             }
             CellAction::Keep => self.accept(None, replies, env),
+            // The replicas have promised no more memory than is ample for small changes.
+            CellAction::Store(_) if promises_next && self.grows_much() => self.prepare(env),
             // A single change may fit where all of them do not.
             CellAction::Store(kind) if !promises_next && self.lacks_room(kind) && replies.count() > 1 => {
                 self.decide_on(1, promises_next, env);
@@ -128,49 +136,49 @@ impl Proposer {
     }
 
     /// Evaluates up to `most` of the waiting changes, each on the result of the one before, beginning with the `live`
-    /// value. One round decides them all; `evaluated` has the final value.
+    /// value. One round decides them all; `evaluated` has the final value. The replicas were asked after the first
+    /// `prepared_for` of them had arrived.
     fn evaluate<O: Effects>(
         &mut self,
         most: usize,
         live: Option<Summary>,
-        mut known: Known,
+        (mut known, prepared_for): (Known, usize),
         env: &mut Env<'_, O>,
     ) -> (CellAction, Replies) {
         let (wall, version) = (env.clock.wall(), self.round.ballot);
         // Changes in one round share its outcome, so a change with little time left gets a round of its own.
         let has_time = u128::from(env.remaining_ms) >= env.config.timeout.as_millis() / 4;
         let most = if has_time { most } else { 1 };
-        let (mut all, mut replies, mut made) = (CellAction::Keep, Replies::default(), Vec::new());
+        let (mut made, mut replies, mut reply_bytes) = (Made::default(), Replies::default(), 0);
         let (mut must_store_version, mut uses_reserve) = (false, true);
         for (place, change) in self.queue.iter().take(most).enumerate() {
             let Change { proposed: Proposed::Change(_), bytes: change, .. } = change else { break };
-            let so_far = all;
-            seeded_bug!(ChangesOfOneBase => let so_far = CellAction::Keep);
-            let current = match so_far {
-                CellAction::Store(kind) => {
-                    kind.is_live(wall).then(|| Cell { version, content: kind.with(&made) })
-                }
-                _ => {
-                    self.value.announce_shareable(env.out);
-                    live.map(|live| live.with(self.value.bytes()))
-                }
-            };
+            let (current, edits) = made.input(live, self.value.bytes(), version, wall);
+            let input = ChangeInput { key: &self.key, change, current, edits, version, wall, known };
             self.evaluated.clear();
-            let input = ChangeInput { key: &self.key, change, current, edits: None, version, wall, known };
             let decided = env.out.decide(&input, &mut self.evaluated);
-            self.evaluated.make_whole(&input);
+            self.evaluated.is_edited &= matches!(decided, CellAction::Store(Kind::Value { .. }));
+            // Only edits of the stored value can become a patch.
+            if !(self.is_large() && current.is_some() && (made.kind.is_none() || edits.is_some())) {
+                self.evaluated.make_whole(input.view().parts().0);
+            }
             let waits = matches!(decided, CellAction::Wait { .. });
             if place == 0 && waits {
                 return (decided, replies);
             }
+            // A round that stores nothing ends with the promises. They may be older than this change, and another
+            // proposer may have changed the key in between.
+            let is_late = place >= prepared_for && made.kind.is_none() && decided == CellAction::Keep;
+            seeded_bug!(LateReadCombined => let is_late = false);
             // A long value takes time, and gets a round of its own. So does a cell that may take the reserve: it must
             // not be refused with others, nor bring theirs in.
-            let is_other = all != CellAction::Keep && self.evaluated.uses_reserve != uses_reserve;
-            if place > 0 && (waits || is_other || self.evaluated.long.is_some()) {
+            let is_other = made.kind.is_some() && self.evaluated.uses_reserve != uses_reserve;
+            if place > 0 && (waits || is_late || is_other || self.evaluated.long.is_some()) {
                 self.evaluated.clear();
                 break;
             }
             let reply = std::mem::take(&mut self.evaluated.reply);
+            reply_bytes += reply.len();
             if place == 0 {
                 replies.first = reply;
             } else {
@@ -178,24 +186,27 @@ impl Proposer {
                 env.counts.changes_combined += 1;
             }
             must_store_version |= self.evaluated.must_store_version;
-            if decided != CellAction::Keep {
-                (all, uses_reserve) = (decided, self.evaluated.uses_reserve);
-                known.stored = Some(version);
-                std::mem::swap(&mut made, &mut self.evaluated.value);
+            if let CellAction::Store(kind) = decided {
+                (known.stored, uses_reserve) = (Some(version), self.evaluated.uses_reserve);
+                made.take(kind, &mut self.evaluated);
             }
-            // A long value is not copied for each of its changes.
-            let bytes = made.len().max(self.value.bytes().len());
-            let is_long = self.evaluated.long.is_some() || bytes > env.config.spare_bytes_max;
-            if self.evaluated.ends_round || is_long {
+            // Each further change would copy what was made so far.
+            let is_long = self.evaluated.long.is_some() || made.is_long(env.config.spare_bytes_max);
+            if self.evaluated.ends_round
+                || self.evaluated.has_read_all
+                || is_long
+                || reply_bytes >= LONG_VALUE_BYTES_MIN
+            {
                 break;
             }
         }
-        if !replies.others.is_empty() {
-            self.evaluated.changed = None;
-        }
-        self.evaluated.value = made;
         (self.evaluated.must_store_version, self.evaluated.uses_reserve) = (must_store_version, uses_reserve);
-        (all, replies)
+        (made.give(&mut self.evaluated), replies)
+    }
+
+    /// Whether the decision adds much to a large value.
+    fn grows_much(&self) -> bool {
+        self.is_large() && self.evaluated.value_bytes() > self.value.bytes().len() + AMPLE_BYTES as usize / 2
     }
 
     /// Whether too few replicas have promised memory for the decision. Always `false` once any was asked to accept it.
@@ -223,7 +234,9 @@ impl Proposer {
     /// The replicas that have promised and have ample memory. A fast-path round does not ask for memory, so the others
     /// do not take part in the next one.
     pub(super) fn with_ample_room(&self) -> Set {
-        let ample = |place: &usize| self.promises.rooms[*place].is_some_and(is_ample);
+        let value_bytes = self.held.map_or(0, |_| self.value.bytes().len());
+        let ample =
+            |place: &usize| self.promises.rooms[*place].is_some_and(|room| is_ample(room, value_bytes));
         self.promises.given.iter().filter(ample).fold(Set::default(), Set::with)
     }
 
@@ -251,28 +264,34 @@ impl Proposer {
 
     /// Asks the replicas that promised to accept the new cell, or the present one, under the ballot.
     pub(super) fn accept<O: Effects>(&mut self, new: Option<Kind>, replies: Replies, env: &mut Env<'_, O>) {
-        let live = self.base.filter(|base| base.kind.is_live(env.clock.wall()));
-        let (kind, changed) = match new {
-            Some(kind) => {
-                self.value.take(&mut self.evaluated);
-                (kind, self.evaluated.changed.take())
-            }
-            None => (live.map_or(Kind::Tombstone, |base| base.kind), Some(0..0)),
-        };
-        let rank = Rank { version: self.round.ballot, expired: false };
-        self.held = matches!(kind, Kind::Value { .. }).then_some(rank);
-        let decided_on = self.base.map(|base| base.rank);
-        self.acceptances = Acceptances { decided_on, changed, ..Acceptances::default() };
-        self.base = Some(Summary { rank, kind });
+        let live = self.base.map(|base| base.kind).filter(|kind| kind.is_live(env.clock.wall()));
+        let (kind, decided_on) = (new.or(live).unwrap_or(Kind::Tombstone), self.base.map(|base| base.rank));
+        self.note_if_fetched(env);
+        let sent = self.advance_value(live, new, env);
+        self.base = Some(Summary { rank: Rank { version: self.round.ballot, expired: false }, kind });
         seeded_bug!(LastRoundRemembered => self.attempts.clear());
         self.attempts.push(Attempt { version: self.round.ballot, replies });
         let stale = self.round.recalled.map(|(own, _)| own);
         self.new_round(env);
         self.phase = Phase::Accepting;
+        self.acceptances = Acceptances { decided_on, ..Acceptances::default() };
+        let bytes = match sent {
+            Sent::Patch(patch, value_bytes) => {
+                env.counts.rounds_patched += 1;
+                let base = decided_on.expect("a patch has a base").version;
+                self.keep_patch(base, patch.clone(), value_bytes);
+                (self.acceptances.is_patched, self.acceptances.patch) = (true, patch);
+                self.acceptances.patch.len()
+            }
+            Sent::Whole(changed) => {
+                self.forget_patches();
+                self.acceptances.changed = changed;
+                self.value.bytes().len()
+            }
+        };
         let next = env.clock.issue_ballot_above(self.round.ballot.stamp);
-        let bytes = self.value.bytes().len();
         self.extend(bytes, env);
-        let small = bytes <= env.config.spare_bytes_max;
+        let small = self.acceptances.is_patched || bytes <= env.config.spare_bytes_max;
         let ballot = (small && next.stamp.wall() <= env.clock_bound).then_some(next);
         self.next = Next { ballot, ..Next::default() };
         self.ask_to_accept(stale, env);

@@ -8,7 +8,7 @@ use super::{Phase, Proposer};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
-use crate::message::peer::{Promise, ReplicaRefusal, ReplicaResult, ReplicaTask};
+use crate::message::peer::{Promise, ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
 use crate::seeded_bug::seeded_bug;
 
 impl Proposer {
@@ -20,7 +20,7 @@ impl Proposer {
     }
 
     fn repair<O: Effects>(&mut self, place: usize, env: &mut Env<'_, O>) {
-        let Some(base) = self.base else { return };
+        let Some(base) = self.base.filter(|base| self.hold(*base, env)) else { return };
         let value = std::mem::take(&mut self.value);
         value.announce_shareable(env.out);
         // The request for the promise precedes this message on the link.
@@ -58,6 +58,14 @@ impl Proposer {
                 }
                 false
             }
+            // Catching up has the limits of a repair, too.
+            ReplicaResult::Refused(refusal) if self.phase == Phase::Idle && self.acceptances.is_patched => {
+                if matches!(refusal, ReplicaRefusal::OutOfMemory | ReplicaRefusal::Drift) {
+                    let before = self.acceptances.decided_on.zip(self.base);
+                    self.fall_behind(place, before.map(|(rank, base)| Summary { rank, ..base }));
+                }
+                false
+            }
             // The replica refuses the acceptance but may accept a repair: that needs no promise, has its own memory
             // limit, and may be further ahead of the clock.
             ReplicaResult::Refused(
@@ -75,7 +83,10 @@ impl Proposer {
             // asks for memory first.
             ReplicaResult::Promised(Promise { summary, room, .. }) if self.phase == Phase::Idle => {
                 let has = summary.map(|summary| summary.rank);
-                if is_ample(room) && self.next.ballot.is_some() && has <= self.base.map(|base| base.rank) {
+                if is_ample(room, self.value.bytes().len())
+                    && self.next.ballot.is_some()
+                    && has <= self.base.map(|base| base.rank)
+                {
                     self.next.given.insert(place);
                 }
                 false
@@ -84,7 +95,9 @@ impl Proposer {
         };
         if promised && !self.promises.given.contains(place) {
             self.promises.given.insert(place);
-            self.send_accept(place, env);
+            if !self.acceptances.asked.contains(place) {
+                self.send_accept(place, env);
+            }
         }
     }
 }

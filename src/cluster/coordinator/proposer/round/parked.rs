@@ -5,18 +5,18 @@
 //! after the others. Another proposer or a plain write may remove the lock too, so they are also tried at each timer.
 
 use super::{Change, Phase, Proposer};
-use crate::cells::lock::Lock;
 use crate::cluster::coordinator::effects::Reply;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Kind, Proposed, Summary};
+use crate::types::WallTime;
 
 impl Proposer {
     /// Whether the cell on which the next decision is based has a lock.
     pub(super) fn is_locked(&self) -> bool {
         let Some(Summary { kind: Kind::Value { expires_at, .. }, .. }) = self.base else { return false };
-        Lock::of(self.value.bytes(), expires_at).is_some()
+        expires_at.is_some_and(WallTime::marks_lock)
     }
 
     /// Parks the present change, which `locks` the key if it runs, and the reads and plain writes behind it. The ballot
@@ -53,7 +53,8 @@ impl Proposer {
         }
         let parked = self.parked.len();
         self.unpark();
-        if !self.base.is_some_and(|base| base.kind.is_unmarked(env.clock.wall())) {
+        let is_unmarked = self.base.is_some_and(|base| base.kind.is_unmarked(env.clock.wall()));
+        if !is_unmarked && self.base.is_none_or(|base| base.kind.is_collection() || self.hold(base, env)) {
             self.reply_to_reads(parked, env);
         }
     }

@@ -5,6 +5,7 @@
 
 use super::super::promised_ballots::PromisedBallot;
 use super::acceptances::Acceptances;
+use super::values::has_patches;
 use super::{Phase, Proposer};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
@@ -12,11 +13,12 @@ use crate::cluster::coordinator::newest::Newest;
 use crate::cluster::coordinator::replicas::Set;
 use crate::config::AMPLE_BYTES;
 use crate::config::coordinator::PLACES_MAX;
-use crate::message::peer::{Kind, Promise, ReplicaResult, ReplicaTask, Room};
+use crate::message::peer::{Promise, ReplicaResult, ReplicaTask, Room};
 
-/// Whether a replica has so much free memory that the next change need not ask for it.
-pub(super) const fn is_ample(room: Room) -> bool {
-    room.takes(AMPLE_BYTES as u32)
+/// Whether a replica has so much free memory that the next change need not ask for it. Its `room` includes that of the
+/// present value.
+pub(super) fn is_ample(room: Room, value_bytes: usize) -> bool {
+    room.takes(u32::try_from(AMPLE_BYTES as usize + value_bytes).unwrap_or(u32::MAX))
 }
 
 /// What the replicas reported with their promises.
@@ -36,6 +38,7 @@ impl Proposer {
     pub(super) fn prepare<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         env.counts.rounds_prepared += 1;
         self.prepared_for = self.queue.len();
+        self.release_value(env);
         self.forget_promises();
         (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
         (self.base, self.held) = (None, None);
@@ -48,7 +51,9 @@ impl Proposer {
         }
         let reachable = self.replicas.reachable(env.view);
         let own = self.replicas.place_of(env.view.own).filter(|&own| reachable.contains(own));
-        let first = own.or_else(|| reachable.iter().next());
+        // The value of the local replica is borrowed when it is needed, if it is the newest one.
+        let first =
+            own.map_or_else(|| reachable.iter().next(), |own| (!has_patches(env.view)).then_some(own));
         for place in reachable.iter() {
             self.send_prepare(place, Some(place) == first, env);
         }
@@ -67,7 +72,7 @@ impl Proposer {
         self.new_round(env);
         self.phase = Phase::Preparing;
         (self.round.ballot, self.round.recalled) = (promised_ballot.ballot, Some((own, promised_ballot)));
-        self.send_prepare(own, true, env);
+        self.send_prepare(own, !has_patches(env.view), env);
     }
 
     pub(super) fn send_prepare<O: Effects>(&mut self, place: usize, whole: bool, env: &mut Env<'_, O>) {
@@ -108,7 +113,7 @@ impl Proposer {
                     && self.held < rank
                 {
                     self.value.set(value, env.out);
-                    self.held = rank;
+                    (self.held, self.is_value_local) = (rank, self.replicas.node(place) == env.view.own);
                     self.extend(value.len(), env);
                 }
             }
@@ -142,8 +147,7 @@ impl Proposer {
         }
         let newest = self.promises.newest.cell;
         if let Some(newest) = newest
-            && matches!(newest.kind, Kind::Value { .. })
-            && self.held != Some(newest.rank)
+            && !self.hold(newest, env)
         {
             // A replica that reported its version but then returned no value is not asked again for a while.
             let holders = self.promises.newest.holders.without(self.promises.asked_whole);

@@ -3,6 +3,8 @@
 //! Invariant: each change gets an outcome by its deadline. The deadline of the present change is extended, within a
 //! bound, while a long message of it is in transfer.
 
+use super::acceptances::Acceptances;
+use super::values::has_patches;
 use super::{Change, HEDGES_MAX, Phase, Proposer};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
@@ -47,7 +49,7 @@ impl Proposer {
                     self.promises.asked_whole = Set::default();
                 }
                 for place in self.replicas.reachable(env.view).without(self.promises.given).iter() {
-                    self.send_prepare(place, true, env);
+                    self.send_prepare(place, !has_patches(env.view), env);
                 }
                 // The replica that was asked for the value is silent: any other holder may return it.
                 self.promises.whole = Set::default();
@@ -55,8 +57,14 @@ impl Proposer {
             }
             Phase::Accepting => {
                 (self.acceptances.spare, self.acceptances.tells) = (Set::default(), None);
-                for place in self.promises.given.without(self.acceptances.given).iter() {
+                let Acceptances { given, lacking, is_patched, .. } = self.acceptances;
+                let answered = if is_patched { given.union(lacking) } else { given };
+                for place in self.askable(env.view).without(answered).iter() {
                     self.send_accept(place, env);
+                }
+                // The silent replicas have not even promised, and may be gone.
+                if is_patched && !self.quorum.is_met(self.promises.given.without(lacking).union(given)) {
+                    self.supply(env);
                 }
                 self.judge_acceptances(env);
             }
@@ -66,15 +74,19 @@ impl Proposer {
 }
 
 impl Proposer {
-    /// Bytes of the present value.
+    /// Bytes of the present value or patch.
     pub(in crate::cluster::coordinator::proposer) fn value_bytes(&self) -> usize {
-        self.value.bytes().len()
+        self.value.bytes().len().max(self.acceptances.patch.len())
     }
 
-    /// Whether a long message of this round is still in transfer; then nothing is sent again.
+    /// Whether a long message of this round is still in transfer, or one that brings a replica the base of its patch;
+    /// then nothing is sent again.
     pub(super) fn is_in_transfer<O: Effects>(&self, env: &Env<'_, O>) -> bool {
-        let operation = OperationId::Proposal { slot: env.slot, round: self.round.number };
-        self.round.pending.iter().any(|place| env.out.is_in_transfer(self.replicas.node(place), operation))
+        let is_in_transfer = |(place, round)| {
+            env.out.is_in_transfer(self.replicas.node(place), OperationId::Proposal { slot: env.slot, round })
+        };
+        self.round.pending.iter().map(|place| (place, self.round.number)).any(is_in_transfer)
+            || self.round.parked.is_empty() && self.receiving(env.now).any(is_in_transfer)
     }
 
     /// Extends the deadline of the present change by the time that its value needs.

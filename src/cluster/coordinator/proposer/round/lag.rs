@@ -1,0 +1,136 @@
+//! What a proposer knows about a replica that gets its patches: whether it has missed one, and what is on its way.
+//!
+//! Invariant: at most one transfer to a replica is under way, and one that has failed is repeated only after a pause.
+//! All of this only decides what is sent; no quorum depends on it.
+
+use std::time::Duration;
+
+use crate::config::coordinator::{CATCH_UP_PAUSE, CATCH_UP_PAUSE_DOUBLINGS_MAX};
+use crate::message::peer::{Kind, ReplicaRefusal, ReplicaResult, Summary};
+use crate::types::{Timestamp, Version};
+
+/// A message that brings a replica up to date.
+#[derive(Clone, Copy)]
+pub(super) struct Transfer {
+    pub(super) round: u32,
+    /// The cell that the replica will hold.
+    pub(super) cell: Summary,
+    /// Whether it has the whole value, and whether it asks for an acceptance.
+    pub(super) is_whole: bool,
+    pub(super) is_acceptance: bool,
+    /// When it counts as lost.
+    pub(super) until: Timestamp,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Lag {
+    /// Whether the replica has refused a patch since the last transfer began, and the cell that it reported last.
+    is_behind: bool,
+    holds: Option<Summary>,
+    /// Answers to rounds before this one are out of date.
+    since: u32,
+    transfer: Option<Transfer>,
+    failures: u32,
+    paused_until: Timestamp,
+    /// The last round whose cell it has accepted.
+    accepted: Option<u32>,
+}
+
+/// Whether a round began before another one. Their numbers wrap around.
+const fn is_before(round: u32, other: u32) -> bool {
+    round.wrapping_sub(other).cast_signed() < 0
+}
+
+impl Lag {
+    /// A replica that is assumed to hold the base of this round.
+    pub(super) fn new(round: u32) -> Self {
+        Self { since: round, ..Self::default() }
+    }
+
+    /// Forgets what it knows before the numbers of rounds have wrapped around since.
+    pub(super) fn renew_if_old(&mut self, round: u32) {
+        if round.wrapping_sub(self.since) > u32::MAX / 4 {
+            *self = Self::new(round);
+        }
+    }
+
+    /// The version of the value that it holds, if that can be patched.
+    pub(super) fn base(&self) -> Option<Version> {
+        self.holds.filter(|holds| matches!(holds.kind, Kind::Value { .. })).map(|holds| holds.rank.version)
+    }
+
+    /// Whether it may still lack the patch of a round.
+    pub(super) fn needs(&self, round: u32) -> bool {
+        self.accepted.is_none_or(|accepted| is_before(accepted, round))
+    }
+
+    /// The round of the transfer that is under way.
+    pub(super) fn transfer(&self, now: Timestamp) -> Option<u32> {
+        self.transfer.filter(|transfer| now < transfer.until).map(|transfer| transfer.round)
+    }
+
+    /// Whether it is to be sent `cell` now.
+    pub(super) fn is_due(&self, cell: Summary, now: Timestamp) -> bool {
+        let lacks = self.holds.is_none_or(|holds| holds.rank < cell.rank);
+        self.is_behind && lacks && self.transfer(now).is_none() && now >= self.paused_until
+    }
+
+    /// Records that it is behind, and probably holds this cell.
+    pub(super) const fn fall_behind(&mut self, holds: Option<Summary>) {
+        (self.is_behind, self.holds) = (true, holds);
+    }
+
+    pub(super) const fn begin(&mut self, transfer: Transfer) {
+        (self.is_behind, self.since, self.transfer) = (false, transfer.round, Some(transfer));
+    }
+
+    /// Uses its answer to any round. Short messages overtake a long transfer, so the replica refuses the patches that
+    /// are sent meanwhile. It stays behind then, and gets those in the next transfer, which is shorter.
+    pub(super) fn note(&mut self, round: u32, result: &ReplicaResult<'_>, now: Timestamp) {
+        if is_before(round, self.since) {
+            return;
+        }
+        let Some(transfer) = self.transfer.take_if(|transfer| transfer.round == round) else {
+            match *result {
+                ReplicaResult::Accepted { .. } => {
+                    (self.is_behind, self.accepted, self.failures) = (false, Some(round), 0);
+                }
+                ReplicaResult::Summary(holds) => self.fall_behind(holds),
+                ReplicaResult::Refused(ReplicaRefusal::NeedsWhole) => self.fall_behind(None),
+                _ => {}
+            }
+            return;
+        };
+        match *result {
+            ReplicaResult::Accepted { .. } => {
+                (self.holds, self.accepted) = (Some(transfer.cell), Some(round))
+            }
+            // This answers a repeated patch of the same round.
+            ReplicaResult::Summary(_) if transfer.is_acceptance => self.transfer = Some(transfer),
+            ReplicaResult::Refused(ReplicaRefusal::NeedsWhole) if transfer.is_whole => {
+                self.transfer = Some(transfer);
+            }
+            ReplicaResult::Summary(Some(holds)) if holds.rank >= transfer.cell.rank => {
+                self.holds = Some(holds)
+            }
+            ReplicaResult::Summary(holds) if !transfer.is_whole && holds != self.holds => {
+                self.fall_behind(holds)
+            }
+            ReplicaResult::Refused(ReplicaRefusal::NeedsWhole) => self.fall_behind(None),
+            _ => self.pause(now),
+        }
+    }
+
+    /// Handles the loss of the link to it.
+    pub(super) fn link_lost(&mut self, now: Timestamp) {
+        if self.transfer.take().is_some() {
+            self.pause(now);
+        }
+    }
+
+    fn pause(&mut self, now: Timestamp) {
+        let pause: Duration = CATCH_UP_PAUSE * (1 << self.failures.min(CATCH_UP_PAUSE_DOUBLINGS_MAX));
+        (self.is_behind, self.failures) = (true, self.failures.saturating_add(1));
+        self.paused_until = now.after(pause);
+    }
+}
