@@ -1,11 +1,12 @@
 //! The messages of a worker's coordinator to nodes, until the turn sends them.
 //!
 //! Invariant: the bytes that wait for a node are bounded; a message beyond that is listed as unsendable. A long value
-//! is shared, and is staged apart from the short messages so that they can overtake it.
+//! is shared, and is staged apart from the short messages so that they can overtake it. A collection may be longer than
+//! that bound, so one huge value for each node does not count.
 
 use crate::cluster::link::{Long, Staged};
 use crate::config::link::{LONG_VALUE_BYTES_MIN, OUTPUT_BYTES_MAX, OUTPUT_VALUES_MAX};
-use crate::message::peer::{OperationId, Proposal, ReplicaRequest};
+use crate::message::peer::{OperationId, Proposal, ReplicaRequest, ReplicaTask};
 use crate::protocol::peer::{encode_proposal, encode_replica_request};
 use crate::server::replication::coordinating::replica_requests::ReplicaRequests;
 use crate::server::replication::coordinating::turn::Turn;
@@ -26,6 +27,8 @@ pub(crate) struct Messages {
     waiting_bytes_max: usize,
     /// Long messages that were not sent completely.
     pub(crate) unsent: Vec<(NodeNumber, OperationId)>,
+    /// The last value for each node that took more than half of the bound: its operation and its bytes.
+    huge: Vec<Option<(OperationId, usize)>>,
     /// The operation of the long message that is being received from each node.
     pub(crate) coming: Vec<Option<OperationId>>,
     /// Messages that were refused because too many bytes wait for the node.
@@ -61,6 +64,7 @@ impl Messages {
             self.staged.resize_with(nodes, Staged::default);
             self.waiting_bytes.resize(nodes, 0);
             self.coming.resize(nodes, None);
+            self.huge.resize(nodes, None);
         }
     }
 
@@ -77,8 +81,21 @@ impl Messages {
 
     /// Whether `bytes` more bytes may wait for a node.
     #[inline]
-    fn has_room(&self, node: usize, bytes: usize) -> bool {
-        self.waiting_bytes[node] + self.staged[node].bytes() + bytes <= self.waiting_bytes_max
+    fn has_room(&self, to: NodeNumber, bytes: usize) -> bool {
+        let total = self.waiting_bytes[usize::from(to.0)] + self.staged[usize::from(to.0)].bytes() + bytes;
+        let uncounted = || self.huge_bytes(to).or(self.is_huge(bytes).then_some(bytes)).unwrap_or(0);
+        total <= self.waiting_bytes_max || total <= self.waiting_bytes_max + uncounted()
+    }
+
+    const fn is_huge(&self, bytes: usize) -> bool {
+        bytes > self.waiting_bytes_max / 2
+    }
+
+    /// Bytes of the huge value that waits for a node.
+    #[cold]
+    fn huge_bytes(&self, to: NodeNumber) -> Option<usize> {
+        let (operation, bytes) = self.huge[usize::from(to.0)]?;
+        self.unsent.contains(&(to, operation)).then_some(bytes)
     }
 
     #[inline]
@@ -90,10 +107,13 @@ impl Messages {
         turn: &Turn,
     ) {
         let (node, value) = (usize::from(to.0), request.task.value());
-        if !self.has_room(node, value.len()) {
+        if !self.has_room(to, value.len()) {
             return self.unsendable.push((to, request.operation));
         }
-        if to.0 == self.own && value.len() < LONG_VALUE_BYTES_MIN {
+        // Patches keep their order: the local replica would lack the base of one that has overtaken another.
+        let is_patch =
+            || matches!(request.task, ReplicaTask::Patch { .. } | ReplicaTask::CatchUp { base: Some(_), .. });
+        if to.0 == self.own && (value.len() < LONG_VALUE_BYTES_MIN || is_patch()) {
             return self.replica_requests.push(request);
         }
         if value.len() < LONG_VALUE_BYTES_MIN {
@@ -109,7 +129,7 @@ impl Messages {
 
     pub(super) fn stage_proposal(&mut self, to: NodeNumber, proposal: &Proposal<'_>, turn: &Turn) {
         let (node, value) = (usize::from(to.0), proposal.proposed.value());
-        if !self.has_room(node, value.len()) {
+        if !self.has_room(to, value.len()) {
             return self.unsendable.push((to, proposal.operation));
         }
         if value.len() < LONG_VALUE_BYTES_MIN {
@@ -121,6 +141,9 @@ impl Messages {
     }
 
     fn stage_long(&mut self, to: NodeNumber, long: Long) {
+        if self.is_huge(long.value.len()) && self.huge_bytes(to).is_none() {
+            self.huge[usize::from(to.0)] = Some((long.operation, long.value.len()));
+        }
         self.unsent.push((to, long.operation));
         self.staged[usize::from(to.0)].long.push(long);
     }
@@ -148,8 +171,23 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::message::peer::{Cell, Content, ReplicaTask};
+    use crate::message::peer::{Cell, Content};
     use crate::types::Version;
+
+    #[test]
+    fn one_value_beyond_the_bound_may_wait_beside_short_messages() {
+        let (to, value) = (NodeNumber(1), Bytes::from(vec![0; OUTPUT_BYTES_MAX + (1 << 20)]));
+        let (mut messages, mut turn) = (Messages::new(NodeNumber(0), 1), Turn::default());
+        messages.make_room(2);
+        turn.announce_shareable(&value);
+        let operation = |slot: u32| OperationId::Proposal { slot, round: 1 };
+        let cell = Cell { version: Version::default(), content: Content::string(&value, None) };
+        let huge = ReplicaTask::CatchUp { base: None, cell };
+        for (slot, task) in (0..).zip([huge, ReplicaTask::Read, huge]) {
+            messages.stage_request(to, &ReplicaRequest::example(operation(slot), task), false, &turn);
+        }
+        assert_eq!(messages.unsendable, [(to, operation(2))]);
+    }
 
     #[test]
     fn a_link_takes_so_many_long_messages_and_knows_which_it_has_not_sent() {

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use crate::config::link::KEPT_BYTES_MAX;
 use crate::message::peer::ReplicaRequest;
 
 /// The queue.
@@ -57,6 +58,7 @@ impl ReplicaRequests {
             if self.is_empty() {
                 earlier.list.clear();
                 earlier.bytes.clear();
+                earlier.bytes.shrink_to(KEPT_BYTES_MAX);
                 *self = earlier;
             }
             return;

@@ -2,7 +2,9 @@
 //!
 //! Invariant: while the links of the node exceed their limit and this worker has its share or more, it frees memory on
 //! the largest link. It refuses long messages that have not been started, and closes the link only if there are none.
+//! A collection may be longer than the limit, so one message of each worker that is longer than any string is exempt.
 
+use crate::config::settings::PEER_MESSAGES_MIN;
 use crate::server::net::link::{Link, LinkError, LinkEvent};
 use crate::server::replication::Replication;
 use crate::server::shared::events::ClusterEvent;
@@ -19,16 +21,20 @@ impl Replication {
     }
 
     #[inline]
-    fn report_buffers(&self, repeated_bytes: usize) {
+    fn report_buffers(&self, uncounted_bytes: usize) {
         let proposed = self.operations.coordinator.proposed_bytes();
         let held = self.links.held_bytes() + self.inbound_links.held_bytes() + proposed;
-        self.cluster.link_buffers.report(self.index as usize, held - repeated_bytes);
+        self.cluster.link_buffers.report(self.index as usize, held.saturating_sub(uncounted_bytes));
     }
 
     /// Whether it is too much, counting each value that waits on several links once.
     fn holds_too_much(&mut self) -> bool {
-        let repeated_bytes = self.links.repeated_bytes();
-        self.report_buffers(repeated_bytes);
+        let wires = self.links.iter_mut().filter_map(Link::wire);
+        let longest =
+            wires.map(|wire| wire.longest_bytes()).fold(self.inbound_links.longest_bytes(), usize::max);
+        let is_exempt = longest > self.cluster.link_buffers.bytes_max() / PEER_MESSAGES_MIN;
+        let uncounted_bytes = self.links.repeated_bytes() + if is_exempt { longest } else { 0 };
+        self.report_buffers(uncounted_bytes);
         self.cluster.link_buffers.exceeds(self.index as usize)
     }
 

@@ -162,6 +162,11 @@ impl InboundLink {
         *total = *total + held_bytes - std::mem::replace(&mut self.charged_bytes, held_bytes);
     }
 
+    /// Bytes of the longest message in its buffers.
+    pub(crate) fn longest_bytes(&self) -> usize {
+        self.wire.longest_bytes()
+    }
+
     /// Frees unused capacity of its buffers.
     pub(crate) fn give_back(&mut self) {
         self.wire.give_back();

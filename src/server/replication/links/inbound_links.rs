@@ -295,6 +295,12 @@ impl InboundLinks {
         self.held_bytes
     }
 
+    /// Bytes of the longest message in their buffers.
+    #[cold]
+    pub(crate) fn longest_bytes(&self) -> usize {
+        self.inbound_links.iter().map(|(_, inbound_link)| inbound_link.longest_bytes()).max().unwrap_or(0)
+    }
+
     /// Frees unused capacity of all buffers.
     #[cold]
     pub(crate) fn give_back(&mut self) {
