@@ -84,11 +84,12 @@ impl Proposer {
         self.value.bytes().len() > PATCHED_BYTES_ABOVE
     }
 
-    /// Drops a large value, which the next round can borrow again.
+    /// Drops a large value, which the next round can borrow again, and its edits.
     #[inline]
     pub(super) fn release_value<O>(&mut self, env: &Env<'_, O>) {
         if self.is_large() && has_patches(env.view) {
             self.value.clear(env.config.spare_bytes_max);
+            self.evaluated.drop_edits(env.config.spare_bytes_max);
             self.held = None;
         }
     }
