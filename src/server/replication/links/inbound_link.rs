@@ -403,6 +403,8 @@ fn serve(
             answers.serve(request, long, host, output);
         }
         PeerMessage::Proposal(proposal) => said.proposals.push(OwnedProposal::of(proposal)),
+        // The page for the first copy of this request is still being sent.
+        PeerMessage::Fetch(fetch, _) if output.holds(fetch.operation) => {}
         PeerMessage::Fetch(fetch, held) => said.fetch = Some((*fetch, held.iter().collect())),
         PeerMessage::List(list) => {
             answers
