@@ -66,6 +66,9 @@ impl Effects for Replicas {
                     ReplicaTask::Write(_) | ReplicaTask::Repair(_) => Asked::Write,
                     ReplicaTask::Prepare { .. } => Asked::Promise,
                     ReplicaTask::Accept { .. } | ReplicaTask::Splice(_) => Asked::Acceptance,
+                    ReplicaTask::Patch { .. } | ReplicaTask::CatchUp { .. } => {
+                        unreachable!("values are short")
+                    }
                 };
                 self.asked.push((to, request.operation, asked));
             }

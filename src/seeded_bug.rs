@@ -131,6 +131,18 @@ pub enum SeededBug {
     OtherBaseSpliced,
     /// A late replica that cannot apply a splice never gets the whole value.
     RefusedSpliceForgotten,
+    /// A replica applies a patch to another version than its base.
+    OtherBasePatched,
+    /// A replica that accepts a patch without having promised its ballot ignores a higher promise.
+    PatchPassesPromise,
+    /// A proposer keeps no patches for replicas that have missed them.
+    PatchesNotKept,
+    /// A promise keeps a replica from catching up with a cell that a majority holds.
+    PromiseBindsCatchUp,
+    /// A replica is brought up to a cell that no majority holds, whatever it has promised.
+    UnchosenCellCopied,
+    /// A change that keeps its cell is answered from promises that were given before it arrived.
+    LateReadCombined,
     /// A write that replicas may have applied before a flush is sent again after it.
     WritesOutliveFlush,
     /// A replica serves the epoch of a flush before it has emptied its store.

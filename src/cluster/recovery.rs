@@ -36,6 +36,8 @@ struct Source {
     next: Option<Token>,
     /// Number of the requested page, and when it was requested; `None` if none is outstanding.
     asked: Option<(u32, Timestamp)>,
+    /// The epoch of the last request.
+    asked_in: Epoch,
     /// No page is requested before this time, to spare clients.
     rests_until: Timestamp,
     /// Whether it counted toward quorums when it began. What it delivers while it recovers itself may be incomplete.
@@ -138,6 +140,7 @@ impl Recovery {
             let source = self.sources.entry(node).or_insert(Source {
                 next: Some(Token(0)),
                 asked: None,
+                asked_in: view.epoch,
                 rests_until: now,
                 is_intact: view.in_quorum(node),
             });
@@ -154,9 +157,13 @@ impl Recovery {
             if view.protocol >= ProtocolVersions::V13 && source.asked.is_none() {
                 self.turn_at = now.after(self.page_timeout / TURNS_PER_TIMEOUT);
             }
-            self.rounds = self.rounds.wrapping_add(1);
-            source.asked = Some((self.rounds, now));
-            ask(node, Fetch { operation: page_of(node, self.rounds), epoch: view.epoch, from });
+            // A repeated request keeps its number, or a page with a value that takes longer than the timeout would
+            // never count.
+            let repeated = source.asked.filter(|_| source.asked_in == view.epoch).map(|(round, _)| round);
+            self.rounds = self.rounds.wrapping_add(repeated.is_none().into());
+            let round = repeated.unwrap_or(self.rounds);
+            (source.asked, source.asked_in) = (Some((round, now)), view.epoch);
+            ask(node, Fetch { operation: page_of(node, round), epoch: view.epoch, from });
         }
         assert_invariants(self.first_violation(view));
     }
@@ -363,9 +370,8 @@ mod tests {
         let again = ask(&mut recovery, 70, &view);
         assert_eq!((again.len(), again[0].0, again[0].1.from), (1, 3, Token(0)), "it begins again");
         assert_eq!(ask(&mut recovery, 170, &view).len(), 1, "what takes long is asked for again");
-        let last = recovery.rounds;
-        page(&mut recovery, 60, 3, page_of(NodeNumber(3), last), None);
-        assert!(recovery.is_recovered(&view));
+        page(&mut recovery, 180, 3, again[0].1.operation, None);
+        assert!(recovery.is_recovered(&view), "the answer to the first request counts too");
     }
 
     #[test]

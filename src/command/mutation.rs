@@ -3,8 +3,6 @@
 //! Invariant: a mutation stores nothing and issues no version. It describes the new value in parts, which the store
 //! assembles in one cell.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -107,17 +105,6 @@ impl NewValue<'_> {
             Self::Appended(suffix) => draft.write(draft.view().len(), suffix),
             Self::Spliced { offset, part } => draft.write(offset, part),
             Self::Held(_) | Self::Bytes(_) | Self::Integer(_) => self.apply_to(draft.replace()),
-        }
-    }
-
-    /// The only range in which it differs from a present value of `present_bytes` bytes, if that is known.
-    pub(crate) fn changed(self, present_bytes: usize) -> Option<Range<usize>> {
-        match self {
-            Self::Appended(suffix) => Some(present_bytes..present_bytes + suffix.len()),
-            // A gap is filled with zeros.
-            Self::Spliced { offset, part } => Some(offset.min(present_bytes)..offset + part.len()),
-            Self::Unchanged => Some(0..0),
-            Self::Patched(_) | Self::Bytes(_) | Self::Held(_) | Self::Integer(_) => None,
         }
     }
 }

@@ -115,6 +115,17 @@ pub const ROUNDS_AT_ONCE: u32 = 2;
 /// How often an accept request is repeated before the round starts again with a prepare.
 pub const HEDGES_MAX: u32 = 2;
 
+/// Maximum bytes of the patches that one worker keeps for replicas that have missed them.
+pub const HISTORY_BYTES_MAX: usize = 32 << 20;
+
+/// By how many bytes the patches that are kept of a key may exceed its value.
+pub const HISTORY_SLACK_BYTES: usize = 64 << 10;
+
+/// Pause after a replica could not be brought up to date, and how often it doubles with further failures.
+pub const CATCH_UP_PAUSE: Duration = Duration::from_secs(1);
+/// See [`CATCH_UP_PAUSE`].
+pub const CATCH_UP_PAUSE_DOUBLINGS_MAX: u32 = 6;
+
 /// Bytes of the replies that one connection may wait for, approximately.
 pub const WINDOW_BYTES: usize = 1 << 20;
 

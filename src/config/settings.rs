@@ -185,7 +185,7 @@ pub const BUFFERED_SHARE: u64 = 8;
 const PEER_BUFFERED_BYTES_MAX_DEFAULT: usize = 256 << 20;
 
 /// Those buffers have room for at least this many messages of the maximum size.
-const PEER_MESSAGES_MIN: usize = 4;
+pub(crate) const PEER_MESSAGES_MIN: usize = 4;
 
 /// Room in a request for names, numbers and framing, in addition to keys and values.
 const REQUEST_OVERHEAD_BYTES: usize = 64 << 10;

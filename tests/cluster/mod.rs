@@ -30,6 +30,7 @@ mod moves;
 mod mutated;
 mod nodes;
 mod operating;
+mod patches;
 mod power;
 mod programs;
 mod restarts;

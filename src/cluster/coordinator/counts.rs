@@ -29,12 +29,18 @@ pub struct Counts {
     pub rounds_lost: u64,
     /// Requests that have waited at this proposer for the lock of a transaction.
     pub requests_parked: u64,
+    /// Rounds that sent a patch instead of the value.
+    pub rounds_patched: u64,
+    /// Replicas that lacked the base of a patch, and were sent the patches that they had missed.
+    pub catch_ups_by_patches: u64,
+    /// Those that were sent the whole value.
+    pub catch_ups_whole: u64,
 }
 
 impl Counts {
     /// All counters with their names in reports.
     #[must_use]
-    pub fn named(&self) -> [(&'static str, u64); 12] {
+    pub fn named(&self) -> [(&'static str, u64); 15] {
         [
             ("reads_divergent", self.reads_divergent),
             ("reads_written_back", self.reads_written_back),
@@ -48,6 +54,9 @@ impl Counts {
             ("changes_combined", self.changes_combined),
             ("rounds_lost", self.rounds_lost),
             ("requests_parked", self.requests_parked),
+            ("rounds_patched", self.rounds_patched),
+            ("catch_ups_by_patches", self.catch_ups_by_patches),
+            ("catch_ups_whole", self.catch_ups_whole),
         ]
     }
 }

@@ -11,7 +11,7 @@ use crate::message::peer::{
     Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Rank, ReplicaRequest,
     ReplicaResponse, ReplicaResult, Summary,
 };
-use crate::types::{NodeNumber, Version, WallTime};
+use crate::types::{KeyHash, NodeNumber, Version, WallTime};
 
 /// The outcome of a read or a plain write that was done.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -157,6 +157,12 @@ pub trait Effects {
     fn is_in_transfer(&self, node: NodeNumber, operation: OperationId) -> bool {
         let _ = (node, operation);
         false
+    }
+
+    /// The value of a key at the local replica, if that has this version. A large one is shared.
+    fn local_value(&mut self, hash: KeyHash, key: &[u8], version: Version) -> Option<Bytes> {
+        let _ = (hash, key, version);
+        None
     }
 
     /// Evaluates a change on the present value of a key, and decides the reply. May be called again with another cell;

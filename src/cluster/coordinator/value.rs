@@ -31,6 +31,12 @@ impl Value {
         }
     }
 
+    /// Sets the value without copying it.
+    pub(super) fn share(&mut self, value: Bytes) {
+        self.short.clear();
+        self.long = Some(value);
+    }
+
     /// Clears the value, and keeps a buffer of at most `bytes_max` bytes.
     pub(super) fn clear(&mut self, bytes_max: usize) {
         self.short.clear();

@@ -82,6 +82,12 @@ impl Incoming {
         self.bytes.capacity() + self.assembly.bytes() + self.whole.as_ref().map_or(0, Bytes::len)
     }
 
+    /// Received bytes of the present long message.
+    #[must_use]
+    pub fn long_bytes(&self) -> usize {
+        self.whole.as_ref().map_or(self.assembly.bytes(), Bytes::len)
+    }
+
     /// Frees unused capacity.
     pub fn give_back(&mut self) {
         self.bytes.shrink_to_fit();

@@ -151,6 +151,11 @@ impl Outgoing {
         self.short.capacity() + self.long_bytes
     }
 
+    /// Bytes of the longest queued message; 0 if all are short.
+    pub fn longest_bytes(&self) -> usize {
+        self.long.iter().map(Long::total).max().unwrap_or(0)
+    }
+
     /// The values of queued long messages. Other links may share them.
     pub fn values(&self) -> impl Iterator<Item = &Bytes> {
         self.long.iter().map(|long| &long.value)

@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 115] = [
+pub(super) static FAMILIES: [Family; 118] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -179,6 +179,12 @@ pub(super) static FAMILIES: [Family; 115] = [
     counter("rounds_prepared", "Rounds of consensus that took two round trips."),
     counter("rounds_fast_path", "Rounds of consensus that took one round trip."),
     counter("rounds_lost", "Rounds of consensus that failed."),
+    counter("rounds_patched", "Rounds of consensus that sent a patch instead of the value."),
+    counter("catch_ups_by_patches", "Times that a replica was sent the patches of a key that it had missed."),
+    counter(
+        "catch_ups_whole",
+        "Times that a replica lacked the base of a patch and was sent the whole value.",
+    ),
     counter("changes_combined", "Changes that shared the round of an earlier change of their key."),
     counter("requests_parked", "Requests that waited at their key's proposer for the lock of a transaction."),
     counter("programs_at_proposer", "Transactions and scripts with one key, which its proposer evaluated."),

@@ -65,7 +65,7 @@ fn messages(mut bytes: &[u8]) -> Vec<(Asks, &[u8])> {
                 (asks, proposal.key)
             }
             Ok(PeerMessage::ReplicaRequest(request)) => {
-                let accepts = matches!(request.task, ReplicaTask::Accept { .. });
+                let accepts = matches!(request.task, ReplicaTask::Accept { .. } | ReplicaTask::Patch { .. });
                 (if accepts { Asks::Accept } else { Asks::Other }, request.key)
             }
             _ => (Asks::Other, &[][..]),

@@ -119,10 +119,8 @@ impl Effects for Sink {
     /// an absent key counts as 0. Returns the new number. `e` stores a value that has already expired, and returns its
     /// version. `l` stores a long value. `x` replaces the last byte of a value.
     fn decide(&mut self, input: &ChangeInput<'_>, decision: &mut Evaluated) -> CellAction {
-        if let (b"x", Some(cell)) = (input.change, input.current) {
-            let rest = &cell.content.value()[1..];
-            decision.value.extend([rest, b"x"].concat());
-            decision.changed = Some(rest.len()..rest.len() + 1);
+        if input.change == b"x" && input.current.is_some() {
+            decision.edit(input.view()).write(input.view().len() - 1, b"x");
             return CellAction::Store(Kind::string(None));
         }
         if input.change == b"l" {
@@ -254,10 +252,10 @@ impl Stage {
             ReplicaTask::Write(cell) => format!("Write {}", cell.version),
             ReplicaTask::Repair(cell) => format!("Repair {}", cell.version),
             ReplicaTask::Prepare { ballot, .. } => format!("Prepare {ballot}"),
-            other => format!("{other:?}"),
+            other => format!("{:?}", other.with_value(&[])),
         };
         replica.serve(&request, self.store(node), self.wall, |said| encode_answer(&said, &mut answer));
-        println!("   node {} {what}: {:?}", node.0, decode_answer(&answer).result);
+        println!("   node {} {what}: {:?}", node.0, decode_answer(&answer).result.with_value(&[]));
         answer
     }
 

@@ -86,6 +86,14 @@ impl Cells for Map {
     fn splice(&self, _key: &[u8], _splice: &Splice<'_>, _now: WallTime) -> Result<Accepted, Full> {
         unreachable!("nothing is agreed on here")
     }
+
+    fn accept_patch(&self, _: &[u8], _: Version, _: Cell<'_>, _: Option<Version>) -> Result<Accepted, Full> {
+        unreachable!("nothing is agreed on here")
+    }
+
+    fn catch_up(&self, _: &[u8], _: Option<Version>, _: Cell<'_>) -> Result<Accepted, Full> {
+        unreachable!("nothing is agreed on here")
+    }
 }
 
 /// A message in transit.

@@ -93,6 +93,11 @@ impl Wire {
         self.incoming.held_bytes() + self.outgoing.held_bytes() + self.stream.held_bytes()
     }
 
+    /// The part of them that belongs to its longest message.
+    pub(crate) fn longest_bytes(&self) -> usize {
+        self.incoming.long_bytes().max(self.outgoing.longest_bytes())
+    }
+
     /// Frees unused capacity of its buffers.
     pub(crate) fn give_back(&mut self) {
         self.incoming.give_back();

@@ -7,6 +7,7 @@ mod databases;
 mod delays;
 mod losses;
 mod messages;
+mod patches;
 mod power;
 mod random;
 mod ring;

@@ -9,6 +9,7 @@ mod expiry;
 mod guards;
 mod late_flush;
 mod leaves;
+mod patches;
 mod quorums;
 mod reads;
 mod rejoining;
