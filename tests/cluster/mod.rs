@@ -31,6 +31,7 @@ mod moves;
 mod mutated;
 mod nodes;
 mod operating;
+mod patches;
 mod power;
 mod programs;
 mod restarts;

@@ -162,6 +162,11 @@ impl InboundLink {
         *total = *total + held_bytes - std::mem::replace(&mut self.charged_bytes, held_bytes);
     }
 
+    /// Bytes of the longest message in its buffers.
+    pub(crate) fn longest_bytes(&self) -> usize {
+        self.wire.longest_bytes()
+    }
+
     /// What waits to be sent.
     pub(crate) fn outgoing(&mut self) -> &mut Outgoing {
         self.wire.outgoing()
@@ -403,6 +408,8 @@ fn serve(
             answers.serve(request, long, host, output);
         }
         PeerMessage::Proposal(proposal) => said.proposals.push(OwnedProposal::of(proposal)),
+        // The page for the first copy of this request is still being sent.
+        PeerMessage::Fetch(fetch, _) if output.holds(fetch.operation) => {}
         PeerMessage::Fetch(fetch, held) => said.fetch = Some((*fetch, held.iter().collect())),
         PeerMessage::List(list) => {
             answers
