@@ -212,8 +212,8 @@ impl Journal {
     /// Whether a change of this key may be recorded as a patch. If not, the caller must record its whole cell.
     pub(super) fn takes_patch(&self, hash: KeyHash) -> bool {
         let is_first = || self.based.lock().unwrap_or_else(PoisonError::into_inner).insert(hash);
-        !self.withholds_patches.load(Ordering::Relaxed)
-            && !(self.is_partial.load(Ordering::SeqCst) && is_first())
+        let lacks_base = || self.is_partial.load(Ordering::SeqCst) && is_first();
+        !(self.withholds_patches.load(Ordering::Relaxed) || lacks_base())
     }
 
     /// Records a [patch](Record::Patched), under the lock of the key's shard.

@@ -154,11 +154,8 @@ impl<'s> Loader<'s> {
     /// from. Such a key has an earlier value, or none.
     #[must_use]
     pub fn unpatched_keys(&self) -> usize {
-        let is_behind = |(key, version): &(&Box<[u8]>, &Version)| {
-            self.store
-                .inspect(self.store.hash(key), key, |cell| cell.is_none_or(|cell| cell.version < **version))
-        };
-        self.unpatched.iter().filter(is_behind).count()
+        let present = |key: &[u8]| self.store.inspect(self.store.hash(key), key, |cell| Some(cell?.version));
+        self.unpatched.iter().filter(|(key, version)| present(key) < Some(**version)).count()
     }
 
     fn clear(&mut self, until: Stamp, spaces: Spaces) {

@@ -110,7 +110,7 @@ fn pipelined_commands_of_collections_share_rounds_and_fail_one_by_one() {
     let commands = |number: usize| match number {
         300 | 650 => (request(&["RPUSH", "queue", &long]), None),
         ..300 => (request(&["RPUSH", "queue", &number.to_string()]), Some(number + 1)),
-        ..600 => (request(&["LLEN", "queue"]), Some(300)),
+        301..600 => (request(&["LLEN", "queue"]), Some(300)),
         _ => (request(&["HINCRBY", &format!("hash:{}", number % 100), "field", "1"]), Some(number / 100 - 5)),
     };
     client.send(&(0..700).flat_map(|number| commands(number).0).collect::<Vec<u8>>());
@@ -118,7 +118,7 @@ fn pipelined_commands_of_collections_share_rounds_and_fail_one_by_one() {
         match (client.reply(), commands(number).1) {
             (Reply::Error(text), None) => assert!(text.contains("collection-max"), "{text}"),
             (reply, expected) => {
-                assert_eq!(Some(reply), expected.map(|it| Reply::Integer(it as i64)), "{number}")
+                assert_eq!(Some(reply), expected.map(|it| Reply::Integer(it as i64)), "{number}");
             }
         }
     }

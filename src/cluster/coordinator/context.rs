@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::cluster::coordinator::ask::ClientTag;
-use crate::cluster::coordinator::effects::Reply;
+use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::forward::Forward;
@@ -202,7 +202,7 @@ impl OperationContext {
     }
 
     #[inline]
-    pub(super) fn reply<O: Effects>(&self, env: &mut Env<'_, O>, outcome: Result<Reply<'_>, Failure>) {
+    pub(super) fn reply<O: Effects>(&self, env: &mut Env<'_, O>, outcome: Result<KeyReply<'_>, Failure>) {
         self.announce_shareable(env);
         env.out.emit(Effect::Reply { client: self.client, outcome });
     }

@@ -15,7 +15,7 @@ use crate::types::{KeyHash, NodeNumber, Version, WallTime};
 
 /// The outcome of a read or a plain write that was done.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Reply<'a> {
+pub enum KeyReply<'a> {
     /// The key does not exist.
     Absent,
     /// The key has this string.
@@ -93,7 +93,7 @@ pub enum Effect<'a> {
         /// The client.
         client: ClientTag,
         /// The outcome of its operation.
-        outcome: Result<Reply<'a>, Failure>,
+        outcome: Result<KeyReply<'a>, Failure>,
     },
 }
 
@@ -114,16 +114,16 @@ impl<'a> Effect<'a> {
             Effect::Reply { client, outcome } => (*client, outcome),
         };
         let result = match *outcome {
-            Ok(Reply::Value { version, expires_at, value }) => {
+            Ok(KeyReply::Value { version, expires_at, value }) => {
                 ReplicaResult::Cell(Some(Cell { version, content: Content::string(value, expires_at) }))
             }
-            Ok(Reply::Written { version }) => {
+            Ok(KeyReply::Written { version }) => {
                 let rank = Rank { version, expired: false };
                 ReplicaResult::Summary(Some(Summary { rank, kind: Kind::string(None) }))
             }
-            Ok(Reply::Removed { existed }) => ReplicaResult::Applied { existed },
-            Ok(Reply::Collection(summary)) => ReplicaResult::Summary(Some(summary)),
-            Ok(Reply::Absent) => ReplicaResult::Cell(None),
+            Ok(KeyReply::Removed { existed }) => ReplicaResult::Applied { existed },
+            Ok(KeyReply::Collection(summary)) => ReplicaResult::Summary(Some(summary)),
+            Ok(KeyReply::Absent) => ReplicaResult::Cell(None),
             Err(Failure::Refused(cause)) => {
                 ReplicaResult::Proposal(ProposalOutcome::Refused(cause.refusal()))
             }

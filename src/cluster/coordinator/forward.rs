@@ -4,7 +4,7 @@
 //! unknown. A request that changes nothing may be sent to another node.
 
 use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
-use crate::cluster::coordinator::effects::Reply;
+use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::proposer::{Traces, Wanted};
@@ -14,8 +14,8 @@ use crate::cluster::invariant::first_violation;
 use crate::config::coordinator::EXTENSIONS_MAX;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{
-    Cell, Content, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
-    ReplicaResponse, ReplicaResult, ReplicaTask,
+    Cell, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
+    ReplicaResponse, ReplicaResult, ReplicaTask, Summary,
 };
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Stamp, Version};
@@ -190,31 +190,13 @@ impl Forward {
                 env.out.emit(Effect::ChangeDone { client: context.client(), reply });
                 Step::End
             }
-            ReplicaResult::Cell(cell) if self.reads_again => {
-                if context.read_again(env) {
-                    let confirmed = cell.map_or(Confirmed::Absence, |cell| Confirmed::Value(cell.version));
-                    return Step::Become(State::Read(Read::after(confirmed)));
-                }
-                context.refuse(env, Cause::ReadUnconfirmed)
-            }
-            ReplicaResult::Summary(Some(found)) if self.reads_again => {
-                if context.read_again(env) {
-                    return Step::Become(State::Read(Read::after(Confirmed::Value(found.rank.version))));
-                }
-                context.refuse(env, Cause::ReadUnconfirmed)
+            ReplicaResult::Cell(cell) if self.proposed_kind == ProposedKind::Confirm => {
+                self.confirmed(cell.as_ref().map(Cell::summary), result.value(), context, env)
             }
             ReplicaResult::Summary(Some(found))
                 if self.proposed_kind == ProposedKind::Confirm && found.kind.is_collection() =>
             {
-                read::reply(Some(found), context, env);
-                Step::End
-            }
-            ReplicaResult::Cell(cell) if self.proposed_kind == ProposedKind::Confirm => {
-                if let Some(Cell { content: Content::Value { value, .. }, .. }) = cell {
-                    context.set_value(value, env);
-                }
-                read::reply(cell.as_ref().map(Cell::summary), context, env);
-                Step::End
+                self.confirmed(Some(found), &[], context, env)
             }
             ReplicaResult::Proposal(ProposalOutcome::Extended { .. })
                 if self.extensions >= EXTENSIONS_MAX =>
@@ -229,14 +211,14 @@ impl Forward {
             ReplicaResult::Summary(Some(written))
                 if matches!(self.proposed_kind, ProposedKind::Write { .. }) =>
             {
-                context.reply(env, Ok(Reply::Written { version: written.rank.version }));
+                context.reply(env, Ok(KeyReply::Written { version: written.rank.version }));
                 Step::End
             }
             ReplicaResult::Applied { existed }
                 if matches!(self.proposed_kind, ProposedKind::Write { kind: Kind::Tombstone, .. }) =>
             {
                 let existed = existed || self.traces.existed;
-                context.reply(env, Ok(Reply::Removed { existed }));
+                context.reply(env, Ok(KeyReply::Removed { existed }));
                 Step::End
             }
             ReplicaResult::Proposal(ProposalOutcome::Refused(_)) if self.traces.touched => {
@@ -250,6 +232,26 @@ impl Forward {
             }
             _ => self.unknown(context, env),
         }
+    }
+
+    /// Goes on with the cell that the proposer has confirmed, and the `value` that it has sent.
+    fn confirmed<O: Effects>(
+        &self,
+        found: Option<Summary>,
+        value: &[u8],
+        context: &mut OperationContext,
+        env: &mut Env<'_, O>,
+    ) -> Step {
+        if !self.reads_again {
+            context.set_value(value, env);
+            read::reply(found, context, env);
+            return Step::End;
+        }
+        if context.read_again(env) {
+            let confirmed = found.map_or(Confirmed::Absence, |found| Confirmed::Value(found.rank.version));
+            return Step::Become(State::Read(Read::after(confirmed)));
+        }
+        context.refuse(env, Cause::ReadUnconfirmed)
     }
 
     pub(super) fn lost<O: Effects>(

@@ -52,7 +52,7 @@ use crate::types::{KeyHash, Level, NodeNumber, Timestamp, WallTime, WriterId};
 
 pub use ask::{Action, Ask, ClientTag};
 pub use counts::Counts;
-pub use effects::{CellAction, ChangeInput, Effect, Effects, Evaluated, Reply};
+pub use effects::{CellAction, ChangeInput, Effect, Effects, Evaluated, KeyReply};
 pub use share::Share;
 
 use claims::is_credible;

@@ -7,7 +7,7 @@
 use crate::cells::lock::Lock;
 use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
 use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::effects::Reply;
+use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::newest::Newest;
 use crate::cluster::coordinator::replicas::Set;
@@ -216,10 +216,7 @@ impl Read {
             return Step::Wait;
         }
         // The proposer answers when the lock is gone.
-        let waits = match newest.kind {
-            Kind::Value { expires_at, .. } if is_described => expires_at.is_some_and(WallTime::marks_lock),
-            _ => context.level() != Level::One && lock_of(newest, context).is_some(),
-        };
+        let waits = waits_for_lock(newest, context);
         seeded_bug!(ReadsPassLocks => let waits = false);
         if waits && !self.passes_locks {
             return Step::Agree;
@@ -334,18 +331,29 @@ impl Read {
 pub(super) fn reply<O: Effects>(newest: Option<Summary>, context: &OperationContext, env: &mut Env<'_, O>) {
     let Some(newest @ Summary { rank: Rank { version, .. }, kind: Kind::Value { expires_at, .. } }) = newest
     else {
-        return context.reply(env, Ok(Reply::Absent));
+        return context.reply(env, Ok(KeyReply::Absent));
     };
     if newest.kind.is_collection() {
-        return context.reply(env, Ok(Reply::Collection(newest)));
+        return context.reply(env, Ok(KeyReply::Collection(newest)));
     }
     // A read at level `one` does not wait for a lock, and gets what is under it.
     let found = lock_of(newest, context).map_or(Some((context.value(), expires_at)), |lock| {
         lock.under.filter(|(_, expires_at)| expires_at.is_none_or(|at| at > env.clock.wall()))
     });
     let outcome =
-        found.map_or(Reply::Absent, |(value, expires_at)| Reply::Value { version, expires_at, value });
+        found.map_or(KeyReply::Absent, |(value, expires_at)| KeyReply::Value { version, expires_at, value });
     context.reply(env, Ok(outcome));
+}
+
+/// Whether a read waits for a lock on the newest cell. At level `one` it gets the string under the lock instead.
+#[inline]
+fn waits_for_lock(newest: Summary, context: &OperationContext) -> bool {
+    match newest.kind {
+        Kind::Value { expires_at, .. } if newest.kind.is_collection() => {
+            expires_at.is_some_and(WallTime::marks_lock)
+        }
+        _ => context.level() != Level::One && lock_of(newest, context).is_some(),
+    }
 }
 
 /// The lock in the newest cell, whose value is in the buffer.

@@ -6,7 +6,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use super::*;
-use crate::cluster::coordinator::effects::Reply;
+use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::ring::{Member, Ring};
 use crate::message::peer::{Cell, Content, Proposal, Proposed, ReplicaTask};
 use crate::types::{Epoch, KeyHash, RequestContext, Stamp, Version, WriterId, Zone};
@@ -218,7 +218,7 @@ fn who_came_back_without_its_data_is_told_what_another_has_applied_and_counts_fo
     let mut keep = |effect: Effect<'_>| match effect {
         Effect::Send { to, request, .. } => sent.push((to.0, request.operation)),
         Effect::Reply { outcome, .. } => {
-            assert!(matches!(outcome, Ok(Reply::Written { .. })), "{outcome:?}");
+            assert!(matches!(outcome, Ok(KeyReply::Written { .. })), "{outcome:?}");
             replies += 1;
         }
         _ => unreachable!("nothing is agreed on here"),
@@ -240,7 +240,7 @@ fn who_came_back_without_its_data_is_told_what_another_has_applied_and_counts_fo
     assert_eq!((sent.iter().map(|(to, _)| *to).collect::<Vec<_>>(), replies), (vec![1, 0, 2], 0));
     let mut keep = |effect: Effect<'_>| {
         let Effect::Reply { outcome, .. } = effect else { return };
-        assert!(matches!(outcome, Ok(Reply::Written { .. })), "{outcome:?}");
+        assert!(matches!(outcome, Ok(KeyReply::Written { .. })), "{outcome:?}");
         replies += 1;
     };
     coordinator.answer(NodeNumber(0), &applied, &mut keep);

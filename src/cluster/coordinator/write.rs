@@ -12,7 +12,7 @@
 
 use crate::cluster::coordinator::context::{NoAnswer, OperationContext, Step};
 use crate::cluster::coordinator::effects::Effects;
-use crate::cluster::coordinator::effects::Reply;
+use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::proposer::Traces;
 use crate::cluster::coordinator::replicas::Set;
@@ -215,8 +215,8 @@ impl Write {
         let counted = self.applied.union(self.overtaken);
         if quorum.is_met(counted) {
             let reply = match self.kind {
-                Kind::Tombstone => Reply::Removed { existed: self.existed },
-                Kind::Value { .. } | Kind::Expired | Kind::Hollow { .. } => Reply::Written { version },
+                Kind::Tombstone => KeyReply::Removed { existed: self.existed },
+                Kind::Value { .. } | Kind::Expired | Kind::Hollow { .. } => KeyReply::Written { version },
             };
             context.reply(env, Ok(reply));
             return Step::End;

@@ -30,10 +30,6 @@ impl Replies<'_> {
         reply::ok(self.bytes);
     }
 
-    pub(crate) fn status(&mut self, text: &str) {
-        reply::simple(self.bytes, text);
-    }
-
     pub(crate) fn integer(&mut self, number: i64) {
         reply::integer(self.bytes, number);
     }

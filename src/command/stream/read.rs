@@ -143,9 +143,9 @@ fn read(call: &mut Call<'_>, is_of_group: bool) -> Result<(), CommandError> {
         // The number of streams stands before them.
         let end = call.out.bytes.len();
         if call.out.is_resp3() {
-            call.out.map(served)
+            call.out.map(served);
         } else {
-            call.out.array(served)
+            call.out.array(served);
         }
         let head_bytes = call.out.bytes.len() - end;
         call.out.bytes[start..].rotate_right(head_bytes);
@@ -218,7 +218,7 @@ impl Delivery<'_, '_> {
         let (stream, mut ids) = (Stream::open(editor.read())?, Vec::new());
         reply_name(self.key, self.out);
         stream.reply_range(entries::first(positions, self.request.count), false, self.out, &mut |id| {
-            ids.push(id)
+            ids.push(id);
         })?;
         let extent = Extent::of(&stream)?;
         ids.iter().for_each(|id| extent.advance(&mut self.group, *id));

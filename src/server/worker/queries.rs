@@ -479,7 +479,7 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
             refuse(Dialect::Resp(version), "", &CommandError::NoSuchClient, out);
         }
         (Query::Unblock(..), _) => {
-            reply::integer(out, (known.unblocked.get(pending.place) == Some(&true)).into())
+            reply::integer(out, (known.unblocked.get(pending.place) == Some(&true)).into());
         }
         (Query::Kill { .. } | Query::Forget(_), _) => reply::ok(out),
         (Query::Info { .. } | Query::Stats { .. } | Query::Latencies { .. }, None)

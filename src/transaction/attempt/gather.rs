@@ -103,7 +103,7 @@ impl Attempt {
                     self.window.add(place, &key.key, &Step::Read { waits: false, wants_value: true });
                 }
                 Miss::Behind | Miss::Absent => {
-                    self.window.add(place, &key.key, &Step::Fetch { attempt: self.id })
+                    self.window.add(place, &key.key, &Step::Fetch { attempt: self.id });
                 }
             }
         }

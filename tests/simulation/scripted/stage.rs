@@ -8,7 +8,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus::cluster::coordinator::Reply;
+use annulus::cluster::coordinator::KeyReply;
 use annulus::cluster::coordinator::{
     Action, Ask, CellAction, ChangeInput, ClientTag, Coordinator, Effect, Effects, Evaluated,
 };
@@ -97,13 +97,13 @@ impl Effects for Sink {
             Effect::ChangeDone { reply, .. } => {
                 self.told.push(format!("told {}", String::from_utf8_lossy(reply)));
             }
-            Effect::Reply { outcome: Ok(Reply::Value { value, .. }), .. } => {
+            Effect::Reply { outcome: Ok(KeyReply::Value { value, .. }), .. } => {
                 self.told.push(format!("reads {}", String::from_utf8_lossy(value)));
             }
-            Effect::Reply { outcome: Ok(Reply::Written { .. }), .. } => {
+            Effect::Reply { outcome: Ok(KeyReply::Written { .. }), .. } => {
                 self.told.push("written".into());
             }
-            Effect::Reply { outcome: Ok(Reply::Absent), .. } => self.told.push("absent".into()),
+            Effect::Reply { outcome: Ok(KeyReply::Absent), .. } => self.told.push("absent".into()),
             Effect::Reply { outcome: Err(Failure::Unknown(_)), .. } => self.told.push("unknown".into()),
             Effect::Reply { outcome: Err(Failure::Refused(_)), .. } => self.told.push("refused".into()),
             Effect::Reply { outcome, .. } => self.told.push(format!("{outcome:?}")),

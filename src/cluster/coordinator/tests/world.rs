@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use crate::cluster::coordinator::effects::Reply;
+use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::*;
 use crate::cluster::replica::{Accepted, Cells, Full, Merged, Replica, ReplicaRole, Source, Superseded};
 use crate::cluster::ring::{Member, Ring};
@@ -223,8 +223,8 @@ impl World {
             }
             Effect::Reply { client, outcome } => {
                 let done = match outcome {
-                    Ok(Reply::Written { version }) => Some((version, None)),
-                    Ok(Reply::Value { version, value, .. }) => Some((version, Some(number(value)))),
+                    Ok(KeyReply::Written { version }) => Some((version, None)),
+                    Ok(KeyReply::Value { version, value, .. }) => Some((version, Some(number(value)))),
                     Ok(_) => Some((Version::default(), None)),
                     Err(_) => None,
                 };

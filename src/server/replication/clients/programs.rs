@@ -345,7 +345,7 @@ impl Programs {
     ) {
         let tag = ProgramTag(self.clients.insert(reply_to));
         self.with(operations, shared, |transactions, surroundings| {
-            transactions.begin(tag, program, surroundings)
+            transactions.begin(tag, program, surroundings);
         });
     }
 

@@ -10,8 +10,8 @@ use crate::program::evaluate::Evaluator;
 use crate::server::execute::environment::Node;
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
-use crate::store::Store;
 use crate::server::shared::waiters::notices::Notices;
+use crate::store::Store;
 use crate::types::Epoch;
 
 #[derive(Default)]

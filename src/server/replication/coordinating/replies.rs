@@ -53,9 +53,9 @@ impl Replies {
 
     /// Replies to a client with a value, or that its write was done.
     #[inline]
-    pub(super) fn reply(&mut self, reply_to: ReplyTo, done: &coordinator::Reply<'_>, turn: &mut Turn) {
+    pub(super) fn reply(&mut self, reply_to: ReplyTo, done: &coordinator::KeyReply<'_>, turn: &mut Turn) {
         let current = match *done {
-            coordinator::Reply::Value { version, value, .. }
+            coordinator::KeyReply::Value { version, value, .. }
                 if matches!(reply_to.read, Some(Read::Versioned)) =>
             {
                 let (reply, decided) =
@@ -64,20 +64,20 @@ impl Replies {
                     Finished { reply_to, reply, short: 0..0, found: Some(true), decided, answers: None };
                 return self.finished.push(finished);
             }
-            coordinator::Reply::Value { version, expires_at, value } => {
+            coordinator::KeyReply::Value { version, expires_at, value } => {
                 Some(Current::string(version, expires_at, value))
             }
-            coordinator::Reply::Collection(Summary {
+            coordinator::KeyReply::Collection(Summary {
                 rank,
                 kind: Kind::Value { expires_at, value_type },
             }) => Some(Current { version: rank.version, expires_at, value: &[], value_type }),
-            coordinator::Reply::Written { version } => {
+            coordinator::KeyReply::Written { version } => {
                 let tells_version = reply_to.operation == SETV;
                 let reply =
                     if tells_version { versions::setv_reply(Reply::Done, version) } else { Reply::Done };
                 return self.write_reply(reply_to, reply, (version, None), None, turn);
             }
-            coordinator::Reply::Removed { existed } => {
+            coordinator::KeyReply::Removed { existed } => {
                 return self.write_reply(reply_to, Reply::Removed(existed), Default::default(), None, turn);
             }
             _ => None,

@@ -127,7 +127,7 @@ impl Waiters {
     ) {
         match ran.and_then(|(program, is_blocked)| Some((program.blocking?, is_blocked))) {
             Some((blocking, is_blocked)) if is_blocked || blocking.only_looks => {
-                self.add(key, blocking.waiter, clock.now())
+                self.add(key, blocking.waiter, clock.now());
             }
             Some((blocking, _)) => _ = self.remove(key, blocking.waiter, notices),
             None => {}

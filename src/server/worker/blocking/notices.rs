@@ -59,7 +59,7 @@ impl Connections {
         match *notice {
             // Any worker of a node may get the wake-ups for all of them.
             Notice::Wake { waiter, .. } if waiter.worker != own.1 => {
-                engine.notices.add((own.0, waiter.worker), notice)
+                engine.notices.add((own.0, waiter.worker), notice);
             }
             Notice::Wake { key: Blob(key), waiter, version } => {
                 let parked = self.blocked.parked.get_mut(&waiter.session);

@@ -10,7 +10,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use annulus::cluster::coordinator::Reply;
+use annulus::cluster::coordinator::KeyReply;
 use annulus::cluster::coordinator::{
     Action, Ask, CellAction, ChangeInput, ClientTag, Coordinator, Effect, Effects, Evaluated,
 };
@@ -46,7 +46,7 @@ impl Effects for Sink {
                 encode_replica_request(&request, &mut bytes);
                 self.sent.push((to, bytes));
             }
-            Effect::Reply { outcome: Ok(Reply::Value { value, .. }), .. } => {
+            Effect::Reply { outcome: Ok(KeyReply::Value { value, .. }), .. } => {
                 self.told.push(value.into());
             }
             _ => panic!("the reader proposes for the key itself, and what it reads is there"),

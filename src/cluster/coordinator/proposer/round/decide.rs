@@ -11,7 +11,7 @@ use super::values::Sent;
 use super::{Attempt, Next, Phase, Proposer, Replies};
 use crate::cell_size::cell_bytes;
 use crate::cells::change::Known;
-use crate::cluster::coordinator::effects::Reply;
+use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::effects::{CellAction, ChangeInput, Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
@@ -319,11 +319,11 @@ impl Proposer {
             (Proposed::Change(_), _) => Effect::ChangeDone { client, reply },
             (Proposed::Write { content: Content::Tombstone, .. }, _) => {
                 let existed = *reply == [1] || front.traces.existed;
-                Effect::Reply { client, outcome: Ok(Reply::Removed { existed }) }
+                Effect::Reply { client, outcome: Ok(KeyReply::Removed { existed }) }
             }
             (Proposed::Write { .. }, base) => {
                 let version = base.expect("what was written is there").rank.version;
-                Effect::Reply { client, outcome: Ok(Reply::Written { version }) }
+                Effect::Reply { client, outcome: Ok(KeyReply::Written { version }) }
             }
             (Proposed::Confirm, _) => Effect::Reply { client, outcome: Ok(self.confirmed(env)) },
         };

@@ -5,7 +5,7 @@
 //! after the others. Another proposer or a plain write may remove the lock too, so they are also tried at each timer.
 
 use super::{Change, Phase, Proposer};
-use crate::cluster::coordinator::effects::Reply;
+use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::message::failure::{Cause, Failure};
@@ -97,14 +97,14 @@ impl Proposer {
     }
 
     /// The reply to a read. A value was live when the decision was made.
-    pub(super) fn confirmed<O: Effects>(&self, env: &mut Env<'_, O>) -> Reply<'_> {
+    pub(super) fn confirmed<O: Effects>(&self, env: &mut Env<'_, O>) -> KeyReply<'_> {
         let Some(base @ Summary { rank, kind: Kind::Value { expires_at, value_type } }) = self.base else {
-            return Reply::Absent;
+            return KeyReply::Absent;
         };
         if value_type.is_collection() {
-            return Reply::Collection(base);
+            return KeyReply::Collection(base);
         }
         self.value.announce_shareable(env.out);
-        Reply::Value { version: rank.version, expires_at, value: self.value.bytes() }
+        KeyReply::Value { version: rank.version, expires_at, value: self.value.bytes() }
     }
 }
