@@ -1,0 +1,54 @@
+//! All that a collection has, for tools that read files.
+//!
+//! Invariant: it is the reply of the command that a client would send, so no tool knows the layout of a type.
+
+use crate::command::collections::{Call, Change, CollectionCells, Keys, Replies, Run};
+use crate::command::words::Words;
+use crate::command::{CommandError, hash, list, set, sorted_set, stream};
+use crate::patch::View;
+use crate::protocol::resp::RespVersion;
+use crate::types::{ValueType, WallTime};
+
+/// One value, which every key has.
+struct Only<'a>(ValueType, &'a [u8]);
+
+impl CollectionCells for Only<'_> {
+    fn open(&mut self, key: &[u8]) -> Option<(ValueType, View<'_>)> {
+        self.view(key)
+    }
+
+    fn view(&self, _: &[u8]) -> Option<(ValueType, View<'_>)> {
+        Some((self.0, self.1.into()))
+    }
+
+    fn change(&mut self, _: &[u8], _: ValueType, _: Change<'_>) -> Result<(), CommandError> {
+        unreachable!("only commands that read are run")
+    }
+
+    fn remove(&mut self, _: &[u8]) -> Result<(), CommandError> {
+        unreachable!("only commands that read are run")
+    }
+}
+
+/// The reply in RESP2 that lists a whole collection.
+pub(crate) fn listing(value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, CommandError> {
+    let (run, command): (Run, &str) = match value_type {
+        ValueType::String => return Err(CommandError::WrongType),
+        ValueType::Hash => (hash::hgetall, "HGETALL key"),
+        ValueType::Set => (set::smembers, "SMEMBERS key"),
+        ValueType::SortedSet => (sorted_set::zrange, "ZRANGE key 0 -1 WITHSCORES"),
+        ValueType::List => (list::lrange, "LRANGE key 0 -1"),
+        ValueType::Stream => (stream::xinfo, "XINFO STREAM key FULL COUNT 0"),
+    };
+    let (mut words, mut bytes) = (Words::default(), Vec::new());
+    command.split(' ').for_each(|word| words.push(word.as_bytes()));
+    run(&mut Call {
+        arguments: words.arguments(),
+        keys: Keys(&mut Only(value_type, value)),
+        out: Replies { bytes: &mut bytes, version: RespVersion::Two, bytes_max: usize::MAX },
+        now: WallTime(0),
+        random: &mut fastrand::Rng::with_seed(0),
+        blocked: None,
+    })?;
+    Ok(bytes)
+}

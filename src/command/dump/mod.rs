@@ -1,0 +1,79 @@
+//! Values of any type as bytes: DUMP and RESTORE, and their forms for values that exceed a request or a reply.
+//!
+//! Invariant: a key is read or written in one atomic step, and bytes from a client are checked before they are stored.
+
+pub(crate) mod blocks;
+pub(crate) mod contents;
+pub(crate) mod payload;
+mod restore;
+
+use crate::command::cells::Cells;
+use crate::command::parse::{Bounds, Parsed, multi_key, word};
+use crate::command::{CommandError, MultiKey, Reply};
+use crate::protocol::resp::request::Arguments;
+
+use restore::Restoring;
+pub(crate) use restore::TOO_LARGE;
+
+/// The commands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Dump {
+    /// DUMP.
+    Whole,
+    /// DUMPBLOCKS.
+    Blocks,
+    /// RESTORE.
+    Restore,
+    /// RESTOREPARTS.
+    RestoreParts,
+}
+
+impl Dump {
+    /// The keys among its arguments.
+    pub(crate) fn keys<'a>(self, arguments: &Arguments<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let (first, count) =
+            if self == Self::RestoreParts { (restore::KEY_OF_PARTS, usize::MAX) } else { (1, 1) };
+        arguments.iter_from(first, 1).take(count)
+    }
+
+    fn parse<'a>(self, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+        multi_key(MultiKey::Dump(self), self.keys(arguments), arguments, bounds)
+    }
+
+    /// Evaluates the command.
+    pub(crate) fn evaluate(
+        self,
+        arguments: &Arguments<'_>,
+        cells: &mut impl Cells<Error = CommandError>,
+        bounds: &Bounds,
+    ) -> Result<Reply<'static>, CommandError> {
+        match self {
+            Self::Whole => cells.read_view(word(arguments, 1), |found| {
+                found.map_or(Ok(Reply::Nil), |(cell, value)| payload::reply(cell.value_type, value, bounds))
+            }),
+            Self::Blocks => cells.read_view(word(arguments, 1), |found| blocks::reply(found, arguments)),
+            Self::Restore => Restoring::of_payload(arguments, bounds)?.store(&arguments[3], cells, bounds),
+            Self::RestoreParts => Restoring::of_parts(arguments)?.store_parts(arguments, cells, bounds),
+        }
+    }
+}
+
+/// DUMP key.
+pub(crate) fn dump<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    Dump::Whole.parse(arguments, bounds)
+}
+
+/// DUMPBLOCKS key first count digests.
+pub(crate) fn dumpblocks<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    Dump::Blocks.parse(arguments, bounds)
+}
+
+/// RESTORE key ttl payload \[REPLACE\] \[ABSTTL\] \[IDLETIME seconds | FREQ frequency\].
+pub(crate) fn restore<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    Dump::Restore.parse(arguments, bounds)
+}
+
+/// RESTOREPARTS KEEP|REPLACE unix-time-milliseconds key part \[part …\].
+pub(crate) fn restoreparts<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
+    Dump::RestoreParts.parse(arguments, bounds)
+}

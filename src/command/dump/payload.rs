@@ -1,0 +1,122 @@
+//! The payloads of DUMP and RESTORE.
+//!
+//! Invariant: a payload ends as one of Redis does, with a format number and a checksum. The number of Annulus is above
+//! all of Redis and Valkey, which therefore refuse its payloads. Users store payloads, so the layout never changes.
+//!
+//! ```text
+//! the stored bytes of the value | its type 1 | format 2 | XXH3 of all that precedes it 8
+//! ```
+
+use std::borrow::Cow;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::TOO_LARGE;
+use crate::collection::Collection;
+use crate::command::collections::refusal;
+use crate::command::parse::Bounds;
+use crate::command::rdb::{Decoder, ValueError, crc64};
+use crate::command::{CommandError, Reply, hash, list, set, sorted_set, stream};
+use crate::config::Limits;
+use crate::patch::View;
+use crate::types::ValueType;
+
+/// The number of this format, in little-endian order as the checksum is.
+const FORMAT: u16 = 0xA001;
+
+/// The lowest number of a format of Annulus.
+const FORMAT_OF_ANNULUS_MIN: u16 = 0xA000;
+
+/// The lowest number of a format that only Valkey has.
+const FORMAT_OF_VALKEY_MIN: u16 = 80;
+
+/// Bytes by which a payload is longer than its value.
+pub(crate) const TRAILER_BYTES: usize = 1 + 2 + 8;
+
+const WRONG_TRAILER: &str = "ERR DUMP payload version or checksum are wrong";
+const WRONG_VALUE: &str = "ERR Bad data format";
+
+/// Turns a value into its payload.
+pub(crate) fn seal(value_type: ValueType, value: &mut Vec<u8>) {
+    value.reserve_exact(TRAILER_BYTES);
+    value.push(value_type as u8);
+    value.extend_from_slice(&FORMAT.to_le_bytes());
+    value.extend_from_slice(&xxh3_64(value).to_le_bytes());
+}
+
+/// The longest request with the present limits.
+fn request_bytes_max(bounds: &Bounds) -> usize {
+    Limits::for_values_of(bounds.value_bytes_max).request_bytes_max
+}
+
+/// The reply of DUMP, unless it would be too long for a RESTORE.
+pub(super) fn reply(
+    value_type: ValueType,
+    value: View<'_>,
+    bounds: &Bounds,
+) -> Result<Reply<'static>, CommandError> {
+    let bytes_max = request_bytes_max(bounds);
+    if value.len() > bytes_max {
+        return Err(refusal(format!(
+            "ERR the value is longer than the limit of {bytes_max} bytes for a payload: `annulus backup` copies it"
+        )));
+    }
+    let mut payload = value.whole().into_owned();
+    seal(value_type, &mut payload);
+    Ok(Reply::Text(payload.into_iter().collect()))
+}
+
+/// The checked value in a payload of Annulus, Redis or Valkey.
+pub(super) fn open<'a>(
+    payload: &'a [u8],
+    bounds: &Bounds,
+) -> Result<(ValueType, Cow<'a, [u8]>), CommandError> {
+    let (checked, checksum) = payload.split_last_chunk().ok_or_else(|| refusal(WRONG_TRAILER))?;
+    let (body, format) = checked.split_last_chunk().ok_or_else(|| refusal(WRONG_TRAILER))?;
+    let (value_type, value) = match (u16::from_le_bytes(*format), u64::from_le_bytes(*checksum)) {
+        (FORMAT, checksum) if checksum == xxh3_64(checked) => {
+            let (value_type, value) = own(body).ok_or_else(|| refusal(WRONG_VALUE))?;
+            (value_type, value.into())
+        }
+        (format, checksum) if format < FORMAT_OF_ANNULUS_MIN && checksum == crc64(0, checked) => {
+            let (value_type, value) = foreign(body, format, bounds)?;
+            (value_type, value.into())
+        }
+        _ => return Err(refusal(WRONG_TRAILER)),
+    };
+    Ok((value_type, value))
+}
+
+fn own(body: &[u8]) -> Option<(ValueType, &[u8])> {
+    let (number, value) = body.split_last()?;
+    let value_type = ValueType::of(*number)?;
+    let orders = match value_type {
+        ValueType::String => return Some((value_type, value)),
+        ValueType::Hash => hash::ORDERS,
+        ValueType::Set => set::ORDERS,
+        ValueType::SortedSet => sorted_set::ORDERS,
+        ValueType::List => list::ORDERS,
+        ValueType::Stream => stream::ORDERS,
+    };
+    let collection = Collection::new(value.into()).ok()?;
+    (collection.check(orders).is_ok() && !collection.is_empty()).then_some((value_type, value))
+}
+
+/// Converts the value of another server. Compression must not let it cost more than the longest request does.
+fn foreign(body: &[u8], format: u16, bounds: &Bounds) -> Result<(ValueType, Vec<u8>), CommandError> {
+    let (kind, bytes) = body.split_first().ok_or_else(|| refusal(WRONG_VALUE))?;
+    let decoder = Decoder { is_valkey: format >= FORMAT_OF_VALKEY_MIN, ..Decoder::default() };
+    Err(refusal(match decoder.decode(*kind, bytes, request_bytes_max(bounds)) {
+        Ok((value_type, value)) if value_type == ValueType::String || !value.is_empty() => {
+            return Ok((value_type, value));
+        }
+        Ok(_) | Err(ValueError::Damaged) => WRONG_VALUE,
+        Err(ValueError::TooLarge) => TOO_LARGE,
+        Err(ValueError::OtherType) => {
+            "ERR Bad data format: only strings, hashes, sets, sorted sets, lists and streams are restored"
+        }
+        Err(ValueError::ExpiringFields) => {
+            "ERR the hash has fields with expiry times, which are not offered: remove them with HPERSIST before DUMP"
+        }
+    }))
+}
