@@ -6,7 +6,8 @@
 use std::ops::ControlFlow;
 use std::{io, mem};
 
-use super::description::BackupDescription;
+use super::commands::{Commands, is_of_collection};
+use super::description::{BackupDescription, generation_of};
 use super::file::KeyFileError;
 use super::layers::Unmet;
 use super::saved_key::{LONG_BYTES, SavedKey};
@@ -18,7 +19,7 @@ use crate::message::peer::{Cell, Content};
 use crate::message::{Reply, Request};
 use crate::protocol::record::Record;
 use crate::space::{Space, Spaces};
-use crate::store::Records;
+use crate::store::{Generation, Records};
 
 /// The size of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -43,6 +44,9 @@ pub enum BackupError {
     /// The operator has stopped it.
     #[error("it was interrupted")]
     Interrupted,
+    /// The beginning of a pipe has a format without collections.
+    #[error("the first collection was created while the backup was written to a pipe: repeat the command")]
+    FirstCollection,
     /// The backup that it continues was changed meanwhile.
     #[error("cannot read the earlier backup: {0}")]
     Earlier(#[from] KeyFileError),
@@ -62,8 +66,22 @@ pub fn back_up<F: DiskFile>(
     done: KeysDone<'_>,
 ) -> Result<Copied, BackupError> {
     let databases = used_databases(client)?;
-    let mut file = description.begin(file, databases)?;
-    let (keys, _) = copy_keys(client, databases, &mut Unmet::default(), &mut file, done)?;
+    // A file gets the format for collections with the first of them, but a pipe cannot return to its beginning.
+    let is_pipe = file.length().is_err();
+    let generation = if is_pipe && has_collection(client, databases, done)? {
+        Generation::Collections
+    } else {
+        generation_of(databases)
+    };
+    let mut file = description.begin(file, generation)?;
+    let (keys, _) = copy_keys(client, databases, &mut Unmet::default(), &mut file, done).map_err(
+        |error| match error {
+            BackupError::Io(error) if error.kind() == io::ErrorKind::NotSeekable => {
+                BackupError::FirstCollection
+            }
+            other => other,
+        },
+    )?;
     let bytes = file.end()?;
     Ok(Copied { keys, bytes, written_bytes: bytes })
 }
@@ -78,11 +96,12 @@ pub fn back_up_keys<F: DiskFile>(
     description: &BackupDescription,
     done: KeysDone<'_>,
 ) -> Result<Copied, BackupError> {
-    let databases = keys.iter().map(|saved| Space::of(&saved.key).0).collect();
-    let (mut file, mut records) = (description.begin(file, databases)?, Records::default());
-    for (count, SavedKey { key, value, expires_at, version }) in (1..).zip(keys) {
-        let content = Content::string(value, *expires_at);
-        records.push(&Record::Stored { key, cell: Cell { version: version.unwrap_or_default(), content } });
+    let generation =
+        keys.iter().map(|saved| Record::Stored { key: &saved.key, cell: saved.cell() }.generation());
+    let (mut file, mut records) =
+        (description.begin(file, generation.max().unwrap_or_default())?, Records::default());
+    for (count, saved) in (1..).zip(keys) {
+        records.push(&Record::Stored { key: &saved.key, cell: saved.cell() });
         if records.bytes() >= PAGE_BYTES {
             file.write(&mem::take(&mut records))?;
             if done(count).is_break() {
@@ -104,6 +123,49 @@ pub(super) fn used_databases(client: &mut ClusterClient) -> Result<Spaces, Error
     Ok(used.into_iter().collect())
 }
 
+/// Passes the stored keys of these databases to `each`, in pages of one database, until it breaks.
+fn each_page(
+    client: &mut ClusterClient,
+    databases: Spaces,
+    each: &mut dyn FnMut(&mut ClusterClient, &[Vec<u8>]) -> Result<ControlFlow<()>, BackupError>,
+) -> Result<ControlFlow<()>, BackupError> {
+    for database in databases.iter() {
+        let mut next = Some(0);
+        while let Some(position) = next {
+            let request = Request::Scan { cursor: database.cursor(position), count: PAGE_KEYS };
+            let Reply::Page { cursor, keys } = client.call(request)? else {
+                return Err(Error::UnexpectedAnswer.into());
+            };
+            let keys: Vec<Vec<u8>> = keys.list().map(|name| database.key(name)).collect();
+            if each(client, &keys)?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+            next = (cursor != 0).then_some(cursor);
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+/// Whether any key of these databases holds a collection. Other errors are left to the copy.
+fn has_collection(
+    client: &mut ClusterClient,
+    databases: Spaces,
+    done: KeysDone<'_>,
+) -> Result<bool, BackupError> {
+    let found = each_page(client, databases, &mut |client, keys| {
+        let requests: Vec<_> = keys.iter().map(|key| Request::GetRange { key, start: 0, end: 0 }).collect();
+        let mut found = ControlFlow::Continue(());
+        client.call_all(&requests, |_, reply| {
+            if reply.is_err_and(|error| is_of_collection(&error)) {
+                found = ControlFlow::Break(());
+            }
+            found
+        });
+        if done(0).is_break() { Err(BackupError::Interrupted) } else { Ok(found) }
+    });
+    Ok(found?.is_break())
+}
+
 /// Writes all keys of these databases but those that `earlier` has as they are. Returns how many exist, and how many
 /// were written.
 pub(super) fn copy_keys<F: DiskFile>(
@@ -113,21 +175,15 @@ pub(super) fn copy_keys<F: DiskFile>(
     file: &mut CellFileWriter<F>,
     done: KeysDone<'_>,
 ) -> Result<(u64, u64), BackupError> {
+    let mut commands = Commands::beside(client);
     let mut copy = Copier { earlier, records: Records::default(), unchanged: 0, written: 0 };
-    for database in databases.iter() {
-        let mut next = Some(0);
-        while let Some(position) = next {
-            let request = Request::Scan { cursor: database.cursor(position), count: PAGE_KEYS };
-            let Reply::Page { cursor, keys } = client.call(request)? else {
-                return Err(Error::UnexpectedAnswer.into());
-            };
-            let keys: Vec<Vec<u8>> = keys.list().map(|name| database.key(name)).collect();
-            copy.page(client, &keys, file)?;
-            if done(copy.unchanged + copy.written).is_break() {
-                return Err(BackupError::Interrupted);
-            }
-            next = (cursor != 0).then_some(cursor);
-        }
+    let ended = each_page(client, databases, &mut |client, keys| {
+        let collections = copy.strings(client, keys, file)?;
+        copy.collections(&mut commands, &collections, file)?;
+        Ok(done(copy.unchanged + copy.written))
+    });
+    if ended?.is_break() {
+        return Err(BackupError::Interrupted);
     }
     Ok((copy.unchanged + copy.written, copy.written))
 }
@@ -143,22 +199,22 @@ struct Copier<'e> {
 }
 
 impl Copier<'_> {
-    /// Copies the values of some keys.
-    fn page<F: DiskFile>(
+    /// Copies the strings among some keys, and returns the others.
+    fn strings<'k, F: DiskFile>(
         &mut self,
         client: &mut ClusterClient,
-        keys: &[Vec<u8>],
+        keys: &'k [Vec<u8>],
         file: &mut CellFileWriter<F>,
-    ) -> Result<(), BackupError> {
+    ) -> Result<Vec<&'k [u8]>, BackupError> {
         let parts = keys.iter().map(|key| Request::GetRange { key, start: 0, end: LONG_BYTES as i64 - 1 });
-        let (mut long, mut failed) = (Vec::new(), None);
+        let (mut long, mut collections, mut failed) = (Vec::new(), Vec::new(), None);
         client.call_all(&parts.collect::<Vec<_>>(), |index, reply| {
             match reply {
                 // It was removed or has expired since the page was made.
                 Ok(reply) if is_absent(&reply) => {}
                 Ok(Reply::Value { version, expires_at, value }) => {
                     let content = Content::string(value, expires_at);
-                    if self.earlier.meet_unchanged(&keys[index], version, content) {
+                    if self.earlier.meet_unchanged(&keys[index], Cell { version, content }) {
                         self.unchanged += 1;
                     } else if value.len() >= LONG_BYTES {
                         long.push(&keys[index]);
@@ -167,6 +223,7 @@ impl Copier<'_> {
                     }
                 }
                 Ok(_) => failed = Some(Error::UnexpectedAnswer),
+                Err(error) if is_of_collection(&error) => collections.push(&keys[index][..]),
                 Err(error) => failed = Some(error),
             }
             if failed.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -176,13 +233,38 @@ impl Copier<'_> {
         }
         file.write(&mem::take(&mut self.records))?;
         for key in long {
-            if let Some(entry) = client.get(key)? {
-                let content = Content::string(&entry.value, entry.expires_at);
-                self.push(key, Cell { version: entry.version, content });
-                file.write(&mem::take(&mut self.records))?;
+            match client.get(key) {
+                Ok(None) => {}
+                Ok(Some(entry)) => {
+                    let content = Content::string(&entry.value, entry.expires_at);
+                    self.push(key, Cell { version: entry.version, content });
+                    file.write(&mem::take(&mut self.records))?;
+                }
+                Err(error) if is_of_collection(&error) => collections.push(key),
+                Err(error) => return Err(error.into()),
             }
         }
-        Ok(())
+        Ok(collections)
+    }
+
+    fn collections<F: DiskFile>(
+        &mut self,
+        commands: &mut Commands,
+        keys: &[&[u8]],
+        file: &mut CellFileWriter<F>,
+    ) -> Result<(), BackupError> {
+        commands.fetch_all(keys, |saved| {
+            if self.earlier.meet_unchanged(&saved.key, saved.cell()) {
+                self.unchanged += 1;
+            } else {
+                self.push(&saved.key, saved.cell());
+            }
+            if self.records.bytes() >= PAGE_BYTES {
+                file.write(&mem::take(&mut self.records))?;
+            }
+            Ok::<_, BackupError>(())
+        })?;
+        Ok(file.write(&mem::take(&mut self.records))?)
     }
 
     fn push(&mut self, key: &[u8], cell: Cell<'_>) {

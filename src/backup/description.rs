@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::durability::{CellFileError, CellFileReader, CellFileWriter, DiskFile};
 use crate::message::topology::UserRules;
 use crate::space::{Space, Spaces};
+use crate::store::Generation;
 
 /// The rules of each user as ACL LIST shows them, with the hashes of its passwords.
 pub type SavedUsers = BTreeMap<String, UserRules>;
@@ -31,20 +32,23 @@ pub struct BackupDescription {
     pub missing_permille: u16,
 }
 
-/// Whether a backup of these databases needs the format that releases without databases refuse.
-pub(super) fn exceeds_default(databases: Spaces) -> bool {
-    databases.iter().any(|database| database != Space::DEFAULT)
+/// The generation of files that the strings of these databases need.
+pub(super) fn generation_of(databases: Spaces) -> Generation {
+    if databases.iter().all(|database| database == Space::DEFAULT) {
+        Generation::Strings
+    } else {
+        Generation::Databases
+    }
 }
 
 impl BackupDescription {
-    /// Begins a backup of these databases in an empty file.
-    pub(super) fn begin<F: DiskFile>(&self, file: F, databases: Spaces) -> io::Result<CellFileWriter<F>> {
-        CellFileWriter::begin_backup(
-            file,
-            fastrand::u64(..),
-            &serde_json::to_vec(self)?,
-            exceeds_default(databases),
-        )
+    /// Begins a backup in an empty file.
+    pub(super) fn begin<F: DiskFile>(
+        &self,
+        file: F,
+        generation: Generation,
+    ) -> io::Result<CellFileWriter<F>> {
+        CellFileWriter::begin_backup(file, fastrand::u64(..), &serde_json::to_vec(self)?, generation)
     }
 
     /// Reads it from a file that was just opened; `None` if its format has no description.

@@ -25,7 +25,7 @@ pub enum Found {
 /// Why a key of a file is left out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
 pub enum LeftOut {
-    /// Its type, which is not that of a string.
+    /// Its type, which Annulus lacks.
     #[error("{0}")]
     Type(&'static str),
     /// Its database.
@@ -34,6 +34,12 @@ pub enum LeftOut {
     /// Its name, which would make it a key of another database.
     #[error("reserved name")]
     Reserved,
+    /// It is a hash with fields that have expiry times, which Annulus lacks.
+    #[error("hash with expiring fields")]
+    ExpiringFields,
+    /// It is a collection that no node can store.
+    #[error("collection above 512 MiB")]
+    TooLarge,
 }
 
 impl SavedKey {

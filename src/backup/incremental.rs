@@ -14,7 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::copy::{BackupError, Copied, KeysDone, copy_keys, used_databases};
-use super::description::{BackupDescription, exceeds_default};
+use super::description::{BackupDescription, generation_of};
 use super::draft::{Draft, create_new, directory_of};
 use super::file::{Found, KeyFile, KeyFileError};
 use super::layers::{Layers, Unmet};
@@ -149,12 +149,8 @@ pub fn back_up_changes(
     let part = Part::new(earlier.parts.len() as u64 + 1, 1, fastrand::u64(..));
     let changes = Draft::create(directory_of(path))?;
     let databases = used_databases(client)?;
-    let mut file = CellFileWriter::begin_backup_part(
-        changes.file()?,
-        part.id,
-        part.snapshot,
-        exceeds_default(databases),
-    )?;
+    let mut file =
+        CellFileWriter::begin_backup_part(changes.file()?, part.id, part.snapshot, generation_of(databases))?;
     let (keys, written) = copy_keys(client, databases, &mut earlier.keys, &mut file, done)?;
     let cells = written + earlier.write_removals(&mut file)?;
     let mut written_bytes = file.end()?;
@@ -168,7 +164,7 @@ pub fn back_up_changes(
     } else {
         written_bytes = 0;
     }
-    description.begin(create_new(&directory.join(DESCRIPTION))?, databases)?.end()?;
+    description.begin(create_new(&directory.join(DESCRIPTION))?, generation_of(databases))?.end()?;
     list.write(create_new(&directory.join(LIST))?, fastrand::u64(..))?;
     draft.publish(path)?;
     Ok(Copied { keys, bytes: list.bytes(), written_bytes })

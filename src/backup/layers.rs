@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::saved_key::{LONG_BYTES, SavedKey};
 use crate::durability::{CellFileError, CellFileReader, DiskFile};
-use crate::message::peer::Content;
+use crate::message::peer::{Cell, Content};
 use crate::protocol::record::Record;
 use crate::types::Version;
 
@@ -58,9 +58,9 @@ impl<F: DiskFile> Layers<F> {
                         true => self.decided.is_empty() || !self.decided.contains(&id_of(key)),
                         false => self.decided.insert(id_of(key)),
                     };
-                    if let (true, Content::Value { value, expires_at, .. }) = (is_new, cell.content) {
+                    if let (true, Content::Value { value, value_type, expires_at }) = (is_new, cell.content) {
                         let (key, value, version) = (key.into(), value.into(), Some(cell.version));
-                        keys.push(SavedKey { key, value, expires_at, version });
+                        keys.push(SavedKey { key, value_type, value, expires_at, version });
                     }
                 }
                 Record::Dropped { key, .. } => _ = self.decided.insert(id_of(key)),
@@ -77,21 +77,22 @@ impl<F: DiskFile> Layers<F> {
 #[derive(Default, Debug)]
 pub(super) struct Unmet(HashMap<KeyId, u64>);
 
-/// The digest of a key's state. The version changes with the value, so the beginning of that is enough.
-fn state(version: Version, content: Content<'_>) -> u64 {
-    let Content::Value { value, expires_at, .. } = content else { return 0 };
+/// The digest of a key's state. A version changes with the value, so beside one the beginning of the value is enough.
+/// Collections are read without their versions.
+fn state(Cell { version, content }: Cell<'_>) -> u64 {
+    let Content::Value { value, value_type, expires_at } = content else { return 0 };
     let mut hasher = Xxh3::new();
-    let numbers = [version.stamp.0, version.writer.0.into(), expires_at.map_or(u64::MAX, |at| at.0)];
+    let numbers =
+        [version.stamp.0, version.writer.0.into(), expires_at.map_or(u64::MAX, |at| at.0), value_type as u64];
     numbers.iter().for_each(|number| hasher.update(&number.to_le_bytes()));
-    hasher.update(&value[..value.len().min(LONG_BYTES)]);
+    hasher.update(if version == Version::default() { value } else { &value[..value.len().min(LONG_BYTES)] });
     hasher.digest()
 }
 
 impl Unmet {
     /// Adds a key of the earlier backup.
-    pub(super) fn add(&mut self, SavedKey { key, value, expires_at, version }: &SavedKey) {
-        let content = Content::string(value, *expires_at);
-        self.0.insert(id_of(key), version.map_or(0, |version| state(version, content)));
+    pub(super) fn add(&mut self, saved: &SavedKey) {
+        self.0.insert(id_of(&saved.key), state(saved.cell()));
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -99,8 +100,8 @@ impl Unmet {
     }
 
     /// Meets a key if it is as it was; returns whether it is.
-    pub(super) fn meet_unchanged(&mut self, key: &[u8], version: Version, content: Content<'_>) -> bool {
-        !self.is_empty() && self.0.get(&id_of(key)) == Some(&state(version, content)) && self.meet(key)
+    pub(super) fn meet_unchanged(&mut self, key: &[u8], cell: Cell<'_>) -> bool {
+        !self.is_empty() && self.0.get(&id_of(key)) == Some(&state(cell)) && self.meet(key)
     }
 
     /// Meets a key; returns whether it was unmet.

@@ -77,7 +77,7 @@ pub enum Standing {
 #[derive(Debug)]
 struct NewestCell {
     rank: Rank,
-    value: Option<(Vec<u8>, Option<WallTime>)>,
+    value: Option<(Vec<u8>, Option<WallTime>, ValueType)>,
     /// Whether only sources that are outdated for this key have a cell of it.
     is_doubtful: bool,
 }
@@ -179,7 +179,9 @@ impl Merge {
             _ => false,
         };
         let value = || match cell.content {
-            Content::Value { value, expires_at, .. } => Some((value.to_vec(), expires_at)),
+            Content::Value { value, expires_at, value_type } => {
+                Some((value.to_vec(), expires_at, value_type))
+            }
             Content::Tombstone | Content::Expired | Content::Hollow { .. } => None,
         };
         match self.cells.entry(key.into()) {
@@ -211,13 +213,15 @@ impl Merge {
         };
         let (mut keys, mut outdated_keys) = (Vec::new(), 0);
         for (key, NewestCell { rank, value, is_doubtful }) in cells {
-            let Some((value, expires_at)) = value.filter(|(_, at)| at.is_none_or(|at| at > now)) else {
+            let Some((value, expires_at, value_type)) =
+                value.filter(|(_, at, _)| at.is_none_or(|at| at > now))
+            else {
                 continue;
             };
             if is_doubtful && is_covered(&key) {
                 outdated_keys += 1;
             } else {
-                keys.push(SavedKey { key, value, expires_at, version: Some(rank.version) });
+                keys.push(SavedKey { key, value_type, value, expires_at, version: Some(rank.version) });
             }
         }
         let permille = |lacks: &dyn Fn(usize, usize) -> bool| {
@@ -287,18 +291,67 @@ fn settle_locks(cells: &mut HashMap<Vec<u8>, NewestCell>) {
     let records = records.iter().filter_map(|(key, record)| Some((key, &record.value.as_ref()?.0)));
     let committed: BTreeMap<_, _> = records.flat_map(|(key, record)| committed_values(key, record)).collect();
     for (key, cell) in cells {
-        let Some(lock) = cell.value.as_ref().and_then(|(value, expiry)| Lock::of(value, *expiry)) else {
-            continue;
-        };
+        let Some((locked, marker, value_type)) = &cell.value else { continue };
+        let Some(lock) = Lock::of(locked, *marker) else { continue };
         let (under, mut edits) = (lock.under.unwrap_or_default().0, Edits::default());
         edits.reset(under.len());
         let mut value = Draft::new(under, &mut edits);
-        let new =
-            committed.get(&(lock.attempt, &key[..])).and_then(|new| new.apply(&mut value, ValueType::String));
+        let new = committed.get(&(lock.attempt, &key[..])).and_then(|new| new.apply(&mut value, *value_type));
         cell.value = match new {
-            Some(Kind::Value { expires_at, .. }) => Some((value.view().whole().into_owned(), expires_at)),
+            Some(Kind::Value { expires_at, value_type }) => {
+                Some((std::mem::take(value.whole_mut()), expires_at, value_type))
+            }
             Some(_) => None,
-            None => lock.under.map(|(value, expires_at)| (value.to_vec(), expires_at)),
+            None => lock.under.map(|(value, expires_at)| (value.to_vec(), expires_at, *value_type)),
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cells::lock::AttemptId;
+    use crate::transaction::step::{Blob, Value};
+    use crate::types::{Epoch, Version};
+
+    #[test]
+    fn a_locked_collection_gets_the_patch_or_the_value_of_its_record_or_stays_as_it_was() {
+        let attempt = AttemptId {
+            number: Version::default(),
+            deadline: WallTime(9),
+            flushed: Epoch(0),
+            durable: false,
+        };
+        let mut merge = Merge::new(&[CellOrigin::Alone { snapshot: None }]).expect("it is one source");
+        let mut add =
+            |key: &[u8], content: Content<'_>| merge.add(0, key, Cell { version: attempt.number, content });
+        let mut edits = Edits::default();
+        edits.reset(6);
+        let mut locked = Draft::new(b"before", &mut edits);
+        let expires_at = Some(Lock::put(attempt, Some(Some(WallTime(5))), &mut locked));
+        let locked = std::mem::take(locked.whole_mut());
+        for key in ["kept", "patched", "replaced", "removed"] {
+            add(key.as_bytes(), Content::Value { value: &locked, expires_at, value_type: ValueType::List });
+        }
+        let (mut patch, mut name) = (Vec::new(), Vec::new());
+        edits.reset(6);
+        Draft::new(b"before", &mut edits).write(6, b" and after");
+        let record = vec![
+            (Blob(b"patched"), Some(Value::Patched(Blob(edits.patch(b"before", &mut patch).bytes()), None))),
+            (Blob(b"replaced"), Some(Value::Collection(Blob(b"new"), None, ValueType::Set))),
+            (Blob(b"removed"), Some(Value::Absent)),
+        ];
+        attempt.put(&mut name);
+        let record = postcard::to_stdvec(&record).expect("a vector takes all");
+        add(&Space::RECORDS.key(&name), Content::string(&record, None));
+        let mut keys = merge.finish(WallTime(1)).keys;
+        keys.sort_by(|one, other| one.key.cmp(&other.key));
+        let found: Vec<_> = keys.iter().map(|it| (&it.value[..], it.value_type, it.expires_at)).collect();
+        let expected = [
+            (&b"before"[..], ValueType::List, Some(WallTime(5))),
+            (b"before and after", ValueType::List, None),
+            (b"new", ValueType::Set, None),
+        ];
+        assert_eq!(found, expected);
     }
 }

@@ -11,11 +11,14 @@
 //! surviving nodes ──► Merge ────────────┘     RDB file         │
 //! their directories ──► Merge ─────────────────────────────────┘
 //! ```
+//! The native protocol has only strings, so collections are read and written with [commands](crate::command::dump).
 
+mod checksummed;
+mod commands;
 mod copy;
-mod crc64;
 mod description;
 mod draft;
+mod fetch;
 mod file;
 mod incremental;
 mod layers;
@@ -23,7 +26,9 @@ mod merge;
 mod rdb;
 mod restore;
 mod saved_key;
+mod store;
 
+pub(crate) use commands::{Commands, is_of_collection};
 pub use copy::{BackupError, Copied, KeysDone, back_up, back_up_keys};
 pub use description::{BackupDescription, SavedUsers};
 pub use draft::{BACKUP_PREFIX, Draft, directory_of, remove_abandoned, remove_backup};

@@ -1,19 +1,21 @@
 //! Reads RDB files: the snapshots of Redis and Valkey.
 //!
 //! Invariant: a file that ends early, or whose checksum is wrong, is an error. Memory is taken only for what the file
-//! really has. Only strings are returned; other types are passed over and named.
+//! really has. A value is passed over to find its end, and a copy of its bytes is then
+//! [decoded](crate::command::rdb). Values of types that Annulus lacks are only named.
 //!
 //! Source: the files of Redis 3 to 8.8 and Valkey 7 to 9.1, and `rdb.h` of Redis 8. The metadata of keys and the
 //! templates of hashes follow descriptions of Redis 8.6 and 8.10.
 
-use std::collections::HashMap;
 use std::io::{self, Read};
 
-use super::crc64::Checksummed;
+use super::checksummed::Checksummed;
 use super::file::{Found, LeftOut};
 use super::saved_key::SavedKey;
+use crate::command::rdb::{Decoder, Length, ValueError, decompress, signed};
+use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::space::Space;
-use crate::types::WallTime;
+use crate::types::{ValueType, WallTime};
 
 /// Why an RDB file cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -57,25 +59,15 @@ const STRING_BYTES_MAX: u64 = 512 << 20;
 /// Length of the random mark that ends a snapshot which is sent to a replica. `redis-cli --rdb -` prints it too.
 const END_MARK_BYTES: usize = 40;
 
-/// The length of a string, or how it is encoded.
-enum Length {
-    Plain(u64),
-    Integer(usize),
-    Compressed,
-}
-
 /// An RDB file that is being read.
 #[derive(Debug)]
 pub struct RdbReader<R> {
     input: Checksummed<R>,
-    /// Valkey uses a number for another type than Redis.
-    is_valkey: bool,
+    decoder: Decoder,
     version: u32,
     /// The database of the present key, and the only one whose keys are returned.
     database: u64,
     wanted: Option<u64>,
-    /// The number of fields of each template of hashes, by its id.
-    templates: HashMap<u64, u64>,
 }
 
 impl<R: Read> RdbReader<R> {
@@ -86,14 +78,19 @@ impl<R: Read> RdbReader<R> {
     /// [`RdbError`], here and below.
     pub fn open(input: R, wanted: impl Into<Option<u64>>) -> Result<Self, RdbError> {
         let (input, wanted) = (Checksummed::new(input), wanted.into());
-        let mut reader =
-            Self { input, is_valkey: false, version: 0, database: 0, wanted, templates: HashMap::new() };
+        let mut reader = Self { input, decoder: Decoder::default(), version: 0, database: 0, wanted };
         let begin: [u8; 9] = reader.bytes()?;
-        reader.is_valkey = begin.starts_with(b"VALKEY");
+        reader.decoder.is_valkey = begin.starts_with(b"VALKEY");
         let digits = begin.strip_prefix(b"VALKEY").or_else(|| begin.strip_prefix(b"REDIS"));
         let version = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
         reader.version = version.ok_or(RdbError::Damaged(0))?;
         Ok(reader)
+    }
+
+    /// Has hashes with expiring fields returned: without the fields that expire by `now`, and without the expiry times
+    /// of the others.
+    pub const fn persist_fields_at(&mut self, now: WallTime) {
+        self.decoder.persists_fields_at = Some(now);
     }
 
     /// Returns the next key; `None` at the end of the file.
@@ -117,7 +114,7 @@ impl<R: Read> RdbReader<R> {
                 // Data of a module.
                 247 => self.skip_module()?,
                 // Slots that the server was importing: the name of the job, and ranges.
-                243 if self.is_valkey => {
+                243 if self.decoder.is_valkey => {
                     self.skip_strings(1)?;
                     self.repeat(|file| file.skip_numbers(2))?;
                 }
@@ -126,35 +123,64 @@ impl<R: Read> RdbReader<R> {
                     file.skip_bytes(4)?;
                     file.skip_module_values()
                 })?,
-                242 if !self.is_valkey => {
+                242 if !self.decoder.is_valkey => {
                     let (id, fields) = (self.number()?, self.number()?);
-                    self.skip_strings(fields)?;
-                    self.templates.insert(id, fields);
+                    let fields = (0..fields).map(|_| self.string()).collect::<Result<_, _>>()?;
+                    self.decoder.templates.insert(id, fields);
                 }
                 // A time before 1970 has passed too.
                 252 => expires_at = Some(WallTime(i64::from_le_bytes(self.bytes()?).max(0).cast_unsigned())),
                 253 => expires_at = Some(WallTime(1000 * u64::from(u32::from_le_bytes(self.bytes()?)))),
                 254 => self.database = self.number()?,
                 255 => return self.end(),
-                _ => return self.read_key(kind, expires_at).map(Some),
+                _ => {
+                    if let Some(found) = self.read_key(kind, expires_at.take())? {
+                        return Ok(Some(found));
+                    }
+                }
             }
         }
     }
 
-    /// Reads a key with a value of this kind.
-    fn read_key(&mut self, kind: u8, expires_at: Option<WallTime>) -> Result<Found, RdbError> {
+    /// Reads a key with a value of this kind; `None` for a collection without elements, which is no key.
+    fn read_key(&mut self, kind: u8, expires_at: Option<WallTime>) -> Result<Option<Found>, RdbError> {
         let space = match self.wanted {
             Some(wanted) => (wanted == self.database).then_some(Space::DEFAULT),
             None => Space::database(self.database.cast_signed()),
         };
-        let (0, Some(space)) = (kind, space) else {
-            let named = self.skip(kind)?;
-            return Ok(Found::LeftOut(
-                space.map_or(LeftOut::Database(self.database), |_| LeftOut::Type(named)),
-            ));
+        let other_type = match kind {
+            _ if self.decoder.type_of(kind).is_some() => None,
+            7 => Some("value of a module"),
+            28 if !self.decoder.is_valkey => Some("array"),
+            number => return Err(RdbError::Unknown { number, offset: self.input.offset }),
         };
-        let (name, value) = (self.string()?, self.string()?);
-        Ok(SavedKey { key: name, value, expires_at, version: None }.placed_in(space))
+        let Some(space) = space.filter(|_| other_type.is_none()) else {
+            self.skip_strings(1)?;
+            self.skip(kind)?;
+            let why = space.and(other_type).map_or(LeftOut::Database(self.database), LeftOut::Type);
+            return Ok(Some(Found::LeftOut(why)));
+        };
+        let key = self.string()?;
+        let value = if kind == 0 { Ok((ValueType::String, self.string()?)) } else { self.collection(kind)? };
+        Ok(Some(match value {
+            Ok((value_type, value)) if value_type.is_collection() && value.is_empty() => return Ok(None),
+            Ok((value_type, value)) => {
+                SavedKey { key, value_type, value, expires_at, version: None }.placed_in(space)
+            }
+            Err(ValueError::ExpiringFields) => Found::LeftOut(LeftOut::ExpiringFields),
+            Err(ValueError::TooLarge) => Found::LeftOut(LeftOut::TooLarge),
+            Err(ValueError::Damaged | ValueError::OtherType) => {
+                return Err(RdbError::Damaged(self.input.offset));
+            }
+        }))
+    }
+
+    /// Reads to the end of a collection, also if it cannot be returned.
+    fn collection(&mut self, kind: u8) -> Result<Result<(ValueType, Vec<u8>), ValueError>, RdbError> {
+        self.input.copy = Some((Vec::new(), 2 * VALUE_BYTES_MAX_BOUND));
+        self.skip(kind)?;
+        let copy = self.input.copy.take().ok_or(ValueError::TooLarge);
+        Ok(copy.and_then(|(bytes, _)| self.decoder.decode(kind, &bytes, VALUE_BYTES_MAX_BOUND)))
     }
 
     /// Reads a property of the file.
@@ -184,22 +210,8 @@ impl<R: Read> RdbReader<R> {
         }
     }
 
-    /// Passes over a key and its value, and returns the name of its type.
-    fn skip(&mut self, kind: u8) -> Result<&'static str, RdbError> {
-        let named = match kind {
-            0 => "string",
-            1 | 10 | 14 | 18 => "list",
-            2 | 11 | 20 => "set",
-            3 | 5 | 12 | 17 => "sorted set",
-            4 | 9 | 13 | 16 | 24 | 25 => "hash",
-            22 if self.is_valkey => "hash",
-            30 | 32 if !self.is_valkey => "hash",
-            28 if !self.is_valkey => "array",
-            7 => "value of a module",
-            15 | 19 | 21 | 26 | 27 => "stream",
-            number => return Err(RdbError::Unknown { number, offset: self.input.offset }),
-        };
-        self.skip_strings(1)?;
+    /// Passes over a value of a known kind.
+    fn skip(&mut self, kind: u8) -> Result<(), RdbError> {
         match kind {
             1 | 2 | 14 => self.repeat(|file| file.skip_strings(1))?,
             3 => self.repeat(|file| {
@@ -238,11 +250,12 @@ impl<R: Read> RdbReader<R> {
             // The values of the fields that a template names.
             32 => {
                 let id = self.number()?;
-                self.skip_strings(*self.templates.get(&id).ok_or(RdbError::Damaged(self.input.offset))?)?;
+                let fields = self.decoder.templates.get(&id).ok_or(RdbError::Damaged(self.input.offset))?;
+                self.skip_strings(fields.len() as u64)?;
             }
             _ => self.skip_strings(1)?,
         }
-        Ok(named)
+        Ok(())
     }
 
     fn skip_array(&mut self) -> Result<(), RdbError> {
@@ -366,17 +379,7 @@ impl<R: Read> RdbReader<R> {
     }
 
     fn length(&mut self) -> Result<Length, RdbError> {
-        let [first] = self.bytes()?;
-        let rest = u64::from(first & 0x3F);
-        Ok(match (first >> 6, first & 0x3F) {
-            (0, _) => Length::Plain(rest),
-            (1, _) => Length::Plain(rest << 8 | u64::from(self.bytes::<1>()?[0])),
-            (2, 0) => Length::Plain(u64::from(u32::from_be_bytes(self.bytes()?))),
-            (2, 1) => Length::Plain(u64::from_be_bytes(self.bytes()?)),
-            (3, power @ 0..=2) => Length::Integer(1 << power),
-            (3, 3) => Length::Compressed,
-            _ => return Err(RdbError::Damaged(self.input.offset)),
-        })
+        Length::read(|| self.bytes().map(|[byte]| byte))?.ok_or(RdbError::Damaged(self.input.offset))
     }
 
     fn number(&mut self) -> Result<u64, RdbError> {
@@ -389,13 +392,7 @@ impl<R: Read> RdbReader<R> {
     fn string(&mut self) -> Result<Vec<u8>, RdbError> {
         match self.length()? {
             Length::Plain(length) => self.many(length),
-            Length::Integer(length) => {
-                let bytes = self.many(length as u64)?;
-                let sign = if bytes.last().is_some_and(|last| *last >= 0x80) { 0xFF } else { 0 };
-                let mut number = [sign; 8];
-                number[..length].copy_from_slice(&bytes);
-                Ok(i64::from_le_bytes(number).to_string().into_bytes())
-            }
+            Length::Integer(length) => Ok(signed(&self.many(length as u64)?).to_string().into_bytes()),
             Length::Compressed => {
                 let (compressed, length) = (self.number()?, self.number()?);
                 if length > STRING_BYTES_MAX {
@@ -406,33 +403,6 @@ impl<R: Read> RdbReader<R> {
             }
         }
     }
-}
-
-/// Decompresses `LZF`: literal bytes, and references to what was written before. `None` if the result does not have
-/// this length.
-fn decompress(mut input: &[u8], length: u64) -> Option<Vec<u8>> {
-    let mut output: Vec<u8> = Vec::new();
-    let mut take = |count: usize| {
-        let (taken, rest) = input.split_at_checked(count)?;
-        input = rest;
-        Some(taken)
-    };
-    while let Some(&[control]) = take(1) {
-        let control = usize::from(control);
-        if control < 32 {
-            output.extend_from_slice(take(control + 1)?);
-        } else {
-            let more = if control >> 5 == 7 { usize::from(take(1)?[0]) } else { 0 };
-            let distance = (control & 31) << 8 | usize::from(take(1)?[0]);
-            let from = output.len().checked_sub(distance + 1)?;
-            // The reference may reach into what it writes.
-            (from..from + (control >> 5) + more + 2).for_each(|index| output.push(output[index]));
-        }
-        if output.len() as u64 > length {
-            return None;
-        }
-    }
-    (output.len() as u64 == length).then_some(output)
 }
 
 #[cfg(test)]
@@ -447,6 +417,7 @@ mod tests {
     fn key(key: &[u8], value: &[u8], expires_at: Option<u64>) -> Found {
         Found::Key(SavedKey {
             key: key.into(),
+            value_type: ValueType::String,
             value: value.into(),
             expires_at: expires_at.map(WallTime),
             version: None,
@@ -465,7 +436,7 @@ mod tests {
             b"\xFC\x05\0\0\0\0\0\0\0\0\x03key\x05value",
             b"\0\x01a\xC0\xFE\0\x01b\xC1\x00\x80\0\x01c\xC2\x01\0\0\0",
             b"\0\x01e\xC3\x05\x0A\x01ab\xC0\x01",
-            b"\x01\x04list\x02\x01a\x01b",
+            b"\x07\x06module\x01\x05\x01a\0",
             b"\xFE\x03\0\x01d\x01d",
         ]);
         let found = read(&bytes).expect("it is whole");
@@ -475,21 +446,11 @@ mod tests {
             key(b"b", b"-32768", None),
             key(b"c", b"1", None),
             key(b"e", b"ababababab", None),
-            Found::LeftOut(LeftOut::Type("list")),
+            Found::LeftOut(LeftOut::Type("value of a module")),
             Found::LeftOut(LeftOut::Database(3)),
         ];
         assert_eq!(found, expected);
         let shorter = (0..bytes.len()).map(|end| read(&bytes[..end]));
         shorter.for_each(|read| assert!(matches!(read, Err(RdbError::Incomplete(_)))));
-    }
-
-    #[test]
-    fn references_repeat_what_was_written_and_must_fit() {
-        // Two letters, and eight more that begin at the first.
-        let input = [1, b'a', b'b', 6 << 5, 1];
-        assert_eq!(decompress(&input, 10).as_deref(), Some(&b"ababababab"[..]));
-        assert_eq!(decompress(&input, 9), None);
-        assert_eq!(decompress(&input, 11), None);
-        assert_eq!(decompress(&[1, b'a', b'b', 6 << 5, 2], 10), None);
     }
 }

@@ -5,6 +5,7 @@
 
 use std::ops::ControlFlow;
 
+use super::commands::{Commands, REPETITIONS_MAX, is_of_collection};
 use super::saved_key::SavedKey;
 use crate::client::{ClusterClient, Error, Operations, is_absent};
 use crate::message::{Condition, ExpiryChange, Refusal, Request};
@@ -16,9 +17,6 @@ pub const KEYS_AT_ONCE: usize = 256;
 
 /// Bytes that are sent together.
 const BYTES_AT_ONCE: usize = 4 << 20;
-
-/// How often a write without a known outcome is repeated.
-const REPETITIONS_MAX: u32 = 5;
 
 /// What happens to keys that the cluster has already.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,6 +72,13 @@ pub struct RestoreError {
     pub error: Error,
 }
 
+impl RestoreError {
+    fn of(saved: &SavedKey, error: Error) -> Self {
+        let (database, name) = Space::of(&saved.key);
+        Self { key: String::from_utf8_lossy(name).into_owned(), database, error }
+    }
+}
+
 fn place_of(database: Space) -> String {
     if database == Space::DEFAULT { String::new() } else { format!(" of database {}", database.number()) }
 }
@@ -82,6 +87,7 @@ fn place_of(database: Space) -> String {
 #[derive(Debug)]
 pub struct Restorer<'c> {
     client: &'c mut ClusterClient,
+    commands: Commands,
     existing: Existing,
     now: WallTime,
     waiting: Vec<SavedKey>,
@@ -92,8 +98,8 @@ pub struct Restorer<'c> {
 impl<'c> Restorer<'c> {
     /// Begins a restoration at the time `now`.
     pub fn new(client: &'c mut ClusterClient, existing: Existing, now: WallTime) -> Self {
-        let (waiting, restored) = (Vec::new(), Restored::default());
-        Self { client, existing, now, waiting, waiting_bytes: 0, restored }
+        let (commands, waiting, restored) = (Commands::beside(client), Vec::new(), Restored::default());
+        Self { client, commands, existing, now, waiting, waiting_bytes: 0, restored }
     }
 
     /// Writes a key, now or with later ones.
@@ -128,6 +134,23 @@ impl<'c> Restorer<'c> {
     }
 
     fn write(&mut self) -> Result<(), RestoreError> {
+        let mut collections: Vec<_> =
+            self.waiting.extract_if(.., |it| it.value_type.is_collection()).collect();
+        self.write_strings()?;
+        for keys in collections.chunk_by_mut(|one, other| Space::of(&one.key).0 == Space::of(&other.key).0) {
+            let (outcomes, mut failed) = (self.commands.store_all(keys, self.existing), None);
+            for (saved, (outcome, is_in_doubt)) in keys.iter().zip(outcomes) {
+                if let Some(error) = self.restored.note(outcome) {
+                    self.restored.in_doubt |= is_in_doubt;
+                    failed.get_or_insert(RestoreError::of(saved, error));
+                }
+            }
+            failed.map_or(Ok(()), Err)?;
+        }
+        Ok(())
+    }
+
+    fn write_strings(&mut self) -> Result<(), RestoreError> {
         let Self { client, existing, waiting, restored, .. } = self;
         let condition = match existing {
             Existing::Keep => Condition::Absent,
@@ -164,8 +187,7 @@ impl<'c> Restorer<'c> {
             }
         }
         if let Some((index, error)) = failed {
-            let (database, name) = Space::of(&waiting[index].key);
-            return Err(RestoreError { key: String::from_utf8_lossy(name).into_owned(), database, error });
+            return Err(RestoreError::of(&waiting[index], error));
         }
         waiting.clear();
         self.waiting_bytes = 0;
@@ -196,6 +218,7 @@ pub fn count_absent(client: &mut ClusterClient, keys: &[Vec<u8>]) -> Result<u64,
         match reply {
             Ok(reply) => absent += u64::from(is_absent(&reply)),
             Err(Error::TooLarge { .. }) => absent += 1,
+            Err(error) if is_of_collection(&error) => {}
             Err(error) => failed = Some(error),
         }
         if failed.is_none() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -33,7 +33,7 @@ use crate::types::Level;
 use destination::Destination;
 use progress::Progress;
 pub use restore::Restore;
-pub(super) use source::{KeySource, each_cell, is_data_dir};
+pub(super) use source::{KeySource, TypeCounts, each_cell, is_data_dir};
 
 /// Options of the `backup` command.
 #[derive(Args, Clone, Debug)]

@@ -1,6 +1,7 @@
 //! `annulus inspect`: what a node has saved, or what is in a backup.
 
-use std::io;
+mod collections;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -8,22 +9,23 @@ use bytesize::ByteSize;
 use clap::Args;
 use serde_json::json;
 
-use super::backup::{KeySource, each_cell, is_data_dir};
-use super::output::{CliError, print, write};
+use super::backup::{KeySource, TypeCounts, each_cell, is_data_dir};
+use super::output::{CliError, note, print, write};
 use crate::backup::{Found, SavedKey};
+use crate::cells::lock::Lock;
 use crate::message::peer::Content;
-use crate::protocol::resp::reply::{array_head, bulk};
 use crate::server::{adopt_values, read_values};
 use crate::space::Space;
 use crate::store::Store;
-use crate::types::WallTime;
+use crate::types::{ValueType, WallTime};
+use collections::{Contents, put_command, shown};
 
 /// Options of the `inspect` command.
 #[derive(Args, Clone, Debug)]
 pub struct Inspect {
     /// The `--data-dir` of a node that is not running, a copy of it, a backup, or an RDB file; `-` is standard input.
     path: PathBuf,
-    /// Print all keys as SET commands of the Redis protocol, for `redis-cli --pipe`.
+    /// Print all keys as commands of the Redis protocol, for `redis-cli --pipe`.
     #[arg(long, conflicts_with = "json")]
     commands: bool,
     /// Print a line of JSON for each key. Keys and values that are not UTF-8 are lists of their bytes.
@@ -35,6 +37,9 @@ pub struct Inspect {
     /// Print the keys that can still be read of a node's damaged files. Some may be outdated, or were removed.
     #[arg(long, conflicts_with = "adopt")]
     accept_loss: bool,
+    /// Read the hashes of an RDB file whose fields have expiry times, as `annulus import` does with this option.
+    #[arg(long)]
+    drop_field_expiry: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -48,22 +53,41 @@ enum KeyFormat {
     Lines,
 }
 
+/// A stored key with what it holds.
+#[derive(Clone, Copy)]
+struct Key<'a> {
+    key: &'a [u8],
+    value_type: ValueType,
+    value: &'a [u8],
+    expires_at: Option<WallTime>,
+}
+
 impl KeyFormat {
-    /// Appends a stored key with its value and expiry time, unless it belongs to an internal space.
-    fn put(&mut self, out: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<WallTime>) {
-        let (database, name) = Space::of(key);
+    /// Appends a key of a database, and prints `out` when it has grown long.
+    fn put(&mut self, out: &mut Vec<u8>, key: Key<'_>) -> Result<(), CliError> {
+        let (database, name) = Space::of(key.key);
+        let damaged = || {
+            let (name, number) = (String::from_utf8_lossy(name), database.number());
+            CliError::NotDone(format!(
+                "the {} {name:?} of database {number} is damaged",
+                key.value_type.name()
+            ))
+        };
+        let contents = key.value_type.is_collection().then(|| Contents::of(key.value_type, key.value));
+        let contents = contents.map(|contents| contents.ok_or_else(damaged)).transpose()?;
         match self {
-            _ if !database.is_database() => {}
-            Self::Lines => put_line(out, database, name, value, expires_at),
+            Self::Lines => put_line(out, key, contents),
             Self::Commands(selected) => {
                 if std::mem::replace(selected, database) != database {
-                    array_head(out, 2);
-                    bulk(out, b"SELECT");
-                    bulk(out, database.number().to_string().as_bytes());
+                    put_command(out, &[b"SELECT", database.number().to_string().as_bytes()]);
                 }
-                put_command(out, name, value, expires_at);
+                put_commands(out, key, contents);
             }
         }
+        if out.len() >= PART_BYTES {
+            write(&std::mem::take(out))?;
+        }
+        Ok(())
     }
 }
 
@@ -93,22 +117,31 @@ impl Inspect {
         if self.adopt {
             adopt_values(&self.path).map_err(|error| failed(&error))?;
         }
-        if let Some(format) = self.format() {
-            print_keys(&store, format)?;
+        if let Some(mut format) = self.format() {
+            let mut out = Vec::new();
+            each_key(&store, &mut |key| format.put(&mut out, key))?;
+            write(&out)?;
             return Ok(ExitCode::SUCCESS);
         }
+        let mut types = TypeCounts::default();
+        each_key(&store, &mut |key| {
+            types.count(key.value_type);
+            Ok(())
+        })?;
         let (keys, expiring) = (store.live_len(), store.expiring_len());
         let values = json!({
             "keys": keys,
             "keys_expiring": expiring,
+            "types": types,
             "snapshot_bytes": loaded.snapshot.bytes(),
             "commit_log_bytes": loaded.log_bytes,
             "stopped_cleanly": loaded.has_ended,
         });
         print(self.json, &values, || {
             format!(
-                "{keys} keys, {expiring} of them with an expiry time\nsnapshot: {}, commit log: {}\nall files are \
+                "{keys} keys, {expiring} of them with an expiry time{}\nsnapshot: {}, commit log: {}\nall files are \
                  intact; the node {}",
+                types.remark(),
                 ByteSize(loaded.snapshot.bytes()).display().iec(),
                 ByteSize(loaded.log_bytes).display().iec(),
                 if loaded.has_ended { "was stopped" } else { "was killed or lost power" }
@@ -120,19 +153,21 @@ impl Inspect {
         if self.adopt {
             return Err(CliError::Usage("--adopt is for the --data-dir of a node".into()));
         }
-        let source = KeySource::of_file(&self.path)?;
+        let mut source = KeySource::of_file(&self.path)?;
+        if self.drop_field_expiry {
+            source.drop_field_expiry();
+        }
         let contents = source.check(None, self.json)?;
         let Some(mut format) = self.format() else {
             return print(self.json, &contents.json(), || format!("{contents}\nthe file is intact"));
         };
+        if !contents.left_out.is_empty() {
+            note(contents.remarks().trim_start());
+        }
         let mut out = Vec::new();
         for found in source.keys(None)? {
-            if let Found::Key(SavedKey { key, value, expires_at, .. }) = found? {
-                format.put(&mut out, &key, &value, expires_at);
-            }
-            if out.len() >= PART_BYTES {
-                write(&out)?;
-                out.clear();
+            if let Found::Key(SavedKey { ref key, value_type, ref value, expires_at, .. }) = found? {
+                format.put(&mut out, Key { key, value_type, value, expires_at })?;
             }
         }
         write(&out)?;
@@ -140,34 +175,45 @@ impl Inspect {
     }
 }
 
-/// Appends a SET command of the Redis protocol.
-fn put_command(out: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<WallTime>) {
-    array_head(out, if expires_at.is_some() { 5 } else { 3 });
-    [b"SET", key, value].into_iter().for_each(|argument| bulk(out, argument));
-    if let Some(at) = expires_at {
-        bulk(out, b"PXAT");
-        bulk(out, at.0.to_string().as_bytes());
+/// Appends the commands that replace a key. A collection has `contents`.
+fn put_commands(out: &mut Vec<u8>, Key { key, value, expires_at, .. }: Key<'_>, contents: Option<Contents>) {
+    let (name, expiry) = (Space::of(key).1, expires_at.map(|at| at.0.to_string()));
+    match (contents, expiry.as_ref().map(String::as_bytes)) {
+        (None, None) => put_command(out, &[b"SET", name, value]),
+        (None, Some(expiry)) => put_command(out, &[b"SET", name, value, b"PXAT", expiry]),
+        (Some(contents), expiry) => {
+            put_command(out, &[b"DEL", name]);
+            contents.put_commands(out, name);
+            if let Some(expiry) = expiry {
+                put_command(out, &[b"PEXPIREAT", name, expiry]);
+            }
+        }
     }
 }
 
 /// Appends a line of JSON.
-fn put_line(out: &mut Vec<u8>, database: Space, key: &[u8], value: &[u8], expires_at: Option<WallTime>) {
-    let shown = |bytes| str::from_utf8(bytes).map_or_else(|_| json!(bytes), |text| json!(text));
-    let mut line =
-        json!({ "key": shown(key), "value": shown(value), "expires_ms": expires_at.map(|at| at.0) });
+fn put_line(out: &mut Vec<u8>, key: Key<'_>, contents: Option<Contents>) {
+    let (database, name) = Space::of(key.key);
+    let mut line = json!({ "key": shown(name), "expires_ms": key.expires_at.map(|at| at.0) });
+    line["value"] = contents.map_or_else(|| shown(key.value), |contents| contents.json());
+    if key.value_type.is_collection() {
+        line["type"] = key.value_type.name().into();
+    }
     if database != Space::DEFAULT {
         line["database"] = database.number().into();
     }
     out.extend_from_slice(format!("{line}\n").as_bytes());
 }
 
-fn print_keys(store: &Store, mut format: KeyFormat) -> io::Result<()> {
-    let mut out = Vec::new();
+/// Visits the keys of the databases. A key that a transaction has locked has its value from before.
+fn each_key(store: &Store, visit: &mut dyn FnMut(Key<'_>) -> Result<(), CliError>) -> Result<(), CliError> {
     each_cell(store, |key, cell| {
-        if let Content::Value { value, expires_at, .. } = cell.content {
-            format.put(&mut out, key, value, expires_at);
+        let Content::Value { value, value_type, expires_at } = cell.content else { return Ok(()) };
+        match Lock::of(value, expires_at).map_or(Some((value, expires_at)), |lock| lock.under) {
+            Some((value, expires_at)) if Space::of(key).0.is_database() => {
+                visit(Key { key, value_type, value, expires_at })
+            }
+            _ => Ok(()),
         }
-        if out.len() >= PART_BYTES { write(&std::mem::take(&mut out)) } else { Ok(()) }
-    })?;
-    write(&out)
+    })
 }

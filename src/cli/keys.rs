@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
+use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
@@ -13,7 +14,8 @@ use super::output::CliError;
 use super::output::{EXIT_NO, bytes_as_json, escaped, print, write};
 use super::target::Target;
 use super::values::{Milliseconds, whole_number};
-use crate::client::{ClusterClient, ConditionalWrite, Operations};
+use crate::backup::{Commands, is_of_collection};
+use crate::client::{ClusterClient, ConditionalWrite, Error, Operations};
 use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::message::{Condition, ExpiryChange};
 use crate::types::{Level, Version};
@@ -129,6 +131,27 @@ impl RequestOptions {
         client.set_level(self.level);
         Ok(client)
     }
+
+    /// Makes a request that needs a string. If the key holds a collection, the error says which.
+    fn on_string<R>(
+        &self,
+        key: &[u8],
+        request: impl FnOnce(&mut ClusterClient) -> Result<R, Error>,
+    ) -> Result<R, CliError> {
+        let mut client = self.connect()?;
+        request(&mut client).map_err(|error| {
+            if !is_of_collection(&error) {
+                return error.into();
+            }
+            let held =
+                Commands::beside(&client).describe(key).ok().flatten().map_or("collection".into(), |head| {
+                    format!("{} of {}", head.value_type.name(), ByteSize(head.bytes as u64).display().iec())
+                });
+            CliError::NotDone(format!(
+                "the key holds a {held}, and this command is for strings: use a Redis client"
+            ))
+        })
+    }
 }
 
 impl KeyCommand {
@@ -150,7 +173,8 @@ impl KeyCommand {
                 Ok(if existed { ExitCode::SUCCESS } else { EXIT_NO.into() })
             }
             Self::Incr { key, delta, options } => {
-                let sum = options.connect()?.increment(&options.key(key)?, *delta)?;
+                let key = options.key(key)?;
+                let sum = options.on_string(&key, |client| client.increment(&key, *delta))?;
                 print(options.target.json, &json!({ "value": sum }), || sum.to_string())
             }
             Self::Scan { prefix, database, target } => scan(prefix.as_bytes(), database, target),
@@ -159,7 +183,7 @@ impl KeyCommand {
 }
 
 fn get(key: &[u8], options: &RequestOptions) -> Result<ExitCode, CliError> {
-    let Some(entry) = options.connect()?.get(key)? else {
+    let Some(entry) = options.on_string(key, |client| client.get(key))? else {
         if options.target.json {
             print(true, &Value::Null, String::new)?;
         } else {

@@ -8,7 +8,7 @@ use std::io;
 
 use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
 use crate::durability::disk::DiskFile;
-use crate::store::Records;
+use crate::store::{Generation, Records};
 
 /// The number of a file that no log follows: it is complete alone, like a backup.
 pub const NO_SEGMENT: u64 = 0;
@@ -34,19 +34,22 @@ impl<F: DiskFile> CellFileWriter<F> {
     ///
     /// # Errors
     /// An I/O error.
-    pub fn begin_backup_part(file: F, id: u64, number: u64, has_databases: bool) -> io::Result<Self> {
-        let format = if has_databases { Format::ExtendedBackup } else { Format::Records };
+    pub fn begin_backup_part(file: F, id: u64, number: u64, generation: Generation) -> io::Result<Self> {
+        let format = if generation == Generation::Strings {
+            Format::Records
+        } else {
+            Format::Backup.extended(generation)
+        };
         Ok(Self { file: BlockFile::begin(file, format, id, number)?, segment: number, pages: 0 })
     }
 
-    /// Begins a backup, whose first page is `description`. `has_databases` says whether it may have keys outside
-    /// database 0: the format of a pipe cannot be changed later.
+    /// Begins a backup, whose first page is `description`. `generation` says which records it may have,
+    /// because the format of a pipe cannot be changed later.
     ///
     /// # Errors
     /// An I/O error.
-    pub fn begin_backup(file: F, id: u64, description: &[u8], has_databases: bool) -> io::Result<Self> {
-        let format = if has_databases { Format::ExtendedBackup } else { Format::Backup };
-        let mut file = BlockFile::begin(file, format, id, NO_SEGMENT)?;
+    pub fn begin_backup(file: F, id: u64, description: &[u8], generation: Generation) -> io::Result<Self> {
+        let mut file = BlockFile::begin(file, Format::Backup.extended(generation), id, NO_SEGMENT)?;
         file.write(BlockHead { kind: BlockKind::Records, number: 1, saved: 0 }, &[description])?;
         Ok(Self { file, segment: NO_SEGMENT, pages: 1 })
     }

@@ -1,6 +1,8 @@
 //! Backups and RDB files: what is restored, and what is refused.
 
+mod collections;
 mod files;
+mod imports;
 
 use serde_json::Value;
 
@@ -14,16 +16,15 @@ fn files_with_keys_are_restored_whole_or_not_at_all() {
     let path = |name: &str| directory.join(name).to_str().expect("text").to_owned();
     let (backup, damaged) = (path("backup"), path("damaged"));
     let rdb = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/decoders/rdb/redis-7.rdb");
-    // Other types than strings are left out, which the exit code tells.
     let (code, told) = local.run(&["import", rdb]);
-    assert!(code == 5 && told.contains("9 keys restored") && told.contains("list: 2"), "{code}: {told}");
+    assert!(code == 0 && told.contains("22 keys restored") && told.contains("list: 2"), "{code}: {told}");
     assert_eq!(local.run(&["get", "int32"]), (0, "-70000\n".into()));
     assert_eq!(local.run(&["get", "other", "-n", "3"]), (0, "x\n".into()));
     assert_eq!(local.run(&["put", "int8", "mine"]).0, 0);
     let restored = local.json(&["restore", rdb, "--skip-other"]);
-    assert_eq!((&restored["restored"], &restored["kept"]), (&0.into(), &9.into()));
+    assert_eq!((&restored["restored"], &restored["kept"]), (&0.into(), &22.into()));
     assert_eq!(local.run(&["get", "int8"]), (0, "mine\n".into()));
-    assert_eq!(local.json(&["backup", &backup])["keys"], 9);
+    assert_eq!(local.json(&["backup", &backup])["keys"], 22);
     let (code, told) = local.run(&["backup", &backup]);
     assert!(code == 1 && told.contains("exists"), "{code}: {told}");
     assert_eq!(local.run(&["restore", rdb, "--replace", "--skip-other"]).0, 0);
@@ -43,7 +44,7 @@ fn files_with_keys_are_restored_whole_or_not_at_all() {
     assert_eq!(local.run(&["restore", &backup, "--replace"]).0, 0);
     assert_eq!(local.run(&["get", "int8"]), (0, "mine\n".into()));
     let inspected = annulus(&["inspect", &backup, "--json"]);
-    assert_eq!(serde_json::from_slice::<Value>(&inspected.stdout).expect("JSON")["keys"], 9);
+    assert_eq!(serde_json::from_slice::<Value>(&inspected.stdout).expect("JSON")["keys"], 22);
     // What is no backup is refused in words.
     let other = path("other");
     std::fs::write(&other, "nothing of that kind").expect("there is space");

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use annulus::backup::{Found, LeftOut, RdbReader, SavedKey};
+use annulus::types::{ValueType, WallTime};
 
 pub(crate) const FILES: [&[u8]; 3] = [
     include_bytes!("rdb/redis-7.rdb"),
@@ -13,9 +14,10 @@ pub(crate) const FILES: [&[u8]; 3] = [
     include_bytes!("rdb/valkey-9.rdb"),
 ];
 
-/// The strings of a file, and how many keys of each other type it has.
+/// The keys of a file, and how many are left out for each reason.
 fn read(file: &[u8], database: u64) -> (BTreeMap<String, SavedKey>, BTreeMap<LeftOut, u32>) {
     let mut reader = RdbReader::open(file, database).expect("it begins like an RDB file");
+    reader.persist_fields_at(WallTime(1));
     let (mut keys, mut others) = (BTreeMap::new(), BTreeMap::new());
     while let Some(found) = reader.read_next().expect("it is whole") {
         match found {
@@ -27,7 +29,7 @@ fn read(file: &[u8], database: u64) -> (BTreeMap<String, SavedKey>, BTreeMap<Lef
 }
 
 #[test]
-fn strings_of_other_servers_are_read_and_other_types_are_named() {
+fn the_keys_of_other_servers_are_read_and_other_types_are_named() {
     let long = "a".repeat(200) + &(1..=30).map(|number| format!("{number},")).collect::<String>();
     let values = [
         ("text", "value"),
@@ -45,17 +47,26 @@ fn strings_of_other_servers_are_read_and_other_types_are_named() {
             assert_eq!(keys[key].expires_at.is_some(), key == "later");
         }
         // Redis stores a HyperLogLog as a string.
-        assert!(keys.len() == values.len() + 1 && keys["hll"].value.starts_with(b"HYLL"));
-        let types = [("hash", 4), ("list", 2), ("set", 4), ("sorted set", 2), ("value of a module", modules)];
-        let types = types.into_iter().filter(|(_, count)| *count > 0);
-        let mut expected: BTreeMap<_, _> =
-            types.map(|(named, count)| (LeftOut::Type(named), count)).collect();
-        expected.insert(LeftOut::Type("stream"), 1);
+        assert!(keys["hll"].value.starts_with(b"HYLL"));
+        let counts =
+            ValueType::ALL.map(|wanted| keys.values().filter(|key| key.value_type == wanted).count());
+        assert_eq!(counts, [values.len() + 1, 4, 4, 2, 2, 1]);
+        let mut expected =
+            BTreeMap::from_iter((modules > 0).then_some((LeftOut::Type("value of a module"), modules)));
         expected.insert(LeftOut::Database(3), 1);
         assert_eq!(others, expected);
         assert_eq!(read(file, 3).0["other"].value, b"x");
         assert!(RdbReader::open(&file[..file.len() / 2], 0).is_ok_and(|mut half| {
             std::iter::from_fn(|| half.read_next().transpose()).any(|found| found.is_err())
         }));
+    }
+}
+
+#[test]
+fn no_changed_byte_makes_the_reader_panic() {
+    for file in FILES {
+        for (at, changed) in (0..file.len()).flat_map(|at| [1, 0x80].map(|bit| (at, file[at] ^ bit))) {
+            support::decoders::rdb(&[&file[..at], &[changed], &file[at + 1..]].concat());
+        }
     }
 }

@@ -73,8 +73,13 @@ fn only_the_part_with_a_key_of_another_database_is_extended_and_that_key_may_hav
 fn a_backup_is_extended_if_any_of_its_pages_is() {
     for (space, format) in [(0, "ANNULUS3"), (1, "ANNULUS5")] {
         let (disk, key) = (SimulatedDisk::new(Flaw::None), Space::database(space).unwrap().key(b"key"));
-        let mut backup =
-            CellFileWriter::begin_backup(disk.create("backup").unwrap(), 9, b"{}", false).unwrap();
+        let mut backup = CellFileWriter::begin_backup(
+            disk.create("backup").unwrap(),
+            9,
+            b"{}",
+            annulus::store::Generation::Strings,
+        )
+        .unwrap();
         [&b"before"[..], &key, b"after"].iter().for_each(|key| backup.write(&stored(key, None)).unwrap());
         backup.end().unwrap();
         assert_eq!(format_of(&disk, "backup"), format);

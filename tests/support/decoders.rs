@@ -347,9 +347,10 @@ pub fn rdb(bytes: &[u8]) {
     let Ok(mut file) = RdbReader::open(bytes, 0) else { return };
     let mut read = 0;
     while let Ok(Some(found)) = file.read_next() {
-        // Three compressed bytes stand for 264 at most, and each key takes bytes of the file.
+        // Three compressed bytes stand for 264 at most, and each key takes bytes of the file. A collection may repeat
+        // the fields of a stream's node or of a template, up to its limit.
         if let Found::Key(key) = found {
-            read += 1 + key.key.len() + key.value.len();
+            read += 1 + key.key.len() + if key.value_type.is_collection() { 0 } else { key.value.len() };
         }
         assert!(read <= 88 * bytes.len(), "{read} bytes of {}", bytes.len());
     }

@@ -46,6 +46,10 @@ pub struct Restore {
     /// Exit with 0 although keys of other types or databases were left out.
     #[arg(long)]
     skip_other: bool,
+    /// Import hashes whose fields have expiry times: fields that have expired are dropped, and the others never expire.
+    /// Without this option such hashes are left out.
+    #[arg(long)]
+    drop_field_expiry: bool,
     /// Restore what can still be read of damaged directories of nodes. Some keys may be old, or were removed.
     #[arg(long)]
     accept_loss: bool,
@@ -60,10 +64,16 @@ impl Restore {
     }
 
     pub(crate) fn run(&self) -> Result<ExitCode, CliError> {
-        let source = KeySource::of(&self.file, self.accept_loss, self.target.json)?;
+        let mut source = KeySource::of(&self.file, self.accept_loss, self.target.json)?;
+        if self.drop_field_expiry {
+            source.drop_field_expiry();
+        }
         let contents = source.check(self.chosen(), self.target.json)?;
         if contents.has_databases() {
             check_offered(&self.target)?;
+        }
+        if contents.types.has_collections() {
+            check_collections(&self.target)?;
         }
         let (users, missing_permille, mut remarks) = match &source {
             KeySource::Directories { users, missing_permille, remarks, .. } => {
@@ -158,6 +168,19 @@ impl Restore {
             }
         })?;
         Ok((restored, absent.saturating_sub(restored.too_large)))
+    }
+}
+
+/// Refuses nodes that have only strings, and a cluster that still has such nodes.
+fn check_collections(target: &Target) -> Result<(), CliError> {
+    match target.commands()?.call(&[b"LLEN", b""])? {
+        CommandReply::Error(text)
+            if text.contains("unknown command") || text.contains("upgrade all nodes") =>
+        {
+            let why = "the source has collections and these nodes have only strings, so nothing was changed";
+            Err(CliError::NotDone(format!("{why}: upgrade all nodes first")))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -19,16 +19,18 @@ use crate::backup::{
     BEGINNING_BYTES, BackupDescription, Draft, Found, KeyFile, KeyFileError, LeftOut, RdbError, SavedKey,
     SavedUsers, check_beginning, directory_of, is_incremental, open_incremental,
 };
+use crate::cli::clock::wall_time;
 use crate::cli::output::CliError;
 use crate::message::peer::Cell;
 use crate::space::Space;
 use crate::store::Store;
-use crate::types::Token;
+use crate::types::{Token, ValueType, WallTime};
 
 /// Something with keys.
 pub(crate) enum KeySource {
-    /// A backup or an RDB file. The draft is the copy of a pipe.
-    File { path: PathBuf, file: File, _copy: Option<Draft> },
+    /// A backup or an RDB file. The draft is the copy of a pipe. With a time, hashes are read as
+    /// [`RdbReader::persist_fields_at`](crate::backup::RdbReader::persist_fields_at) says.
+    File { path: PathBuf, file: File, _copy: Option<Draft>, persists_fields_at: Option<WallTime> },
     /// The directory of an incremental backup.
     Incremental(PathBuf),
     /// What was merged from the directories of nodes.
@@ -160,10 +162,22 @@ impl KeySource {
         };
         let file = file.map_err(failed)?;
         if file.metadata().map_err(failed)?.is_file() {
-            return Ok(Self::File { path: path.into(), file, _copy: None });
+            return Ok(Self::File { path: path.into(), file, _copy: None, persists_fields_at: None });
         }
         let copy = copy_of(path, file)?;
-        Ok(Self::File { path: path.into(), file: copy.file().map_err(failed)?, _copy: Some(copy) })
+        Ok(Self::File {
+            path: path.into(),
+            file: copy.file().map_err(failed)?,
+            _copy: Some(copy),
+            persists_fields_at: None,
+        })
+    }
+
+    /// Has the hashes of an RDB file read without the expiry times of their fields.
+    pub(crate) fn drop_field_expiry(&mut self) {
+        if let Self::File { persists_fields_at, .. } = self {
+            *persists_fields_at = Some(wall_time());
+        }
     }
 
     /// Begins to read it. Only one reading may be in progress.
@@ -186,7 +200,10 @@ impl KeySource {
                 )
             }
         };
-        let file = opened.map_err(|error| unreadable(path, &error))?;
+        let mut file = opened.map_err(|error| unreadable(path, &error))?;
+        if let (KeyFile::Rdb(reader), Self::File { persists_fields_at: Some(now), .. }) = (&mut file, self) {
+            reader.persist_fields_at(*now);
+        }
         // An RDB file can have more than 16 databases, so its reader has chosen already, and returns database 0.
         let is_rdb = matches!(file, KeyFile::Rdb(_));
         let choose = choose(chosen.map(|it| if is_rdb { Chosen { from: 0, ..it } } else { it }));
@@ -211,6 +228,7 @@ impl KeySource {
             match found? {
                 Found::Key(key) => {
                     contents.keys += 1;
+                    contents.types.count(key.value_type);
                     *contents.databases.entry(Space::of(&key.key).0.number()).or_default() += 1;
                     contents.keys_expiring += u64::from(key.expires_at.is_some());
                 }
@@ -223,15 +241,36 @@ impl KeySource {
     }
 }
 
+/// The number of keys of each type that occurs, by the names that TYPE replies with.
+#[derive(Default, Debug, serde::Serialize)]
+pub(crate) struct TypeCounts(BTreeMap<&'static str, u64>);
+
+impl TypeCounts {
+    pub(crate) fn count(&mut self, value_type: ValueType) {
+        *self.0.entry(value_type.name()).or_default() += 1;
+    }
+
+    pub(super) fn has_collections(&self) -> bool {
+        self.0.keys().any(|name| *name != ValueType::String.name())
+    }
+
+    /// A line that follows another one, unless there are only strings.
+    pub(crate) fn remark(&self) -> String {
+        let counts: Vec<_> = self.0.iter().map(|(name, keys)| format!("{name}: {keys}")).collect();
+        if self.has_collections() { format!("\nkeys by type: {}", counts.join(", ")) } else { String::new() }
+    }
+}
+
 /// What a source has.
 #[derive(Default, Debug)]
 pub(crate) struct FileContents {
     pub(super) keys: u64,
     keys_expiring: u64,
+    pub(super) types: TypeCounts,
     /// The number of keys in each database that has any.
     databases: BTreeMap<u8, u64>,
     /// The types of the keys that cannot be restored, and how many have each.
-    pub(super) left_out: BTreeMap<String, u64>,
+    pub(crate) left_out: BTreeMap<String, u64>,
     pub(super) description: Option<BackupDescription>,
 }
 
@@ -241,10 +280,10 @@ impl FileContents {
         self.databases.keys().any(|number| *number > 0)
     }
 
-    /// The databases of the keys, those that cannot be restored, and their origin, in lines that follow a first one.
-    pub(super) fn remarks(&self) -> String {
+    /// The types and databases of the keys, those that are left out, and their origin, in lines after a first one.
+    pub(crate) fn remarks(&self) -> String {
         let left_out: Vec<_> = self.left_out.iter().map(|(why, count)| format!("{why}: {count}")).collect();
-        let mut text = String::new();
+        let mut text = self.types.remark();
         if self.has_databases() {
             let counts: Vec<_> =
                 self.databases.iter().map(|(number, keys)| format!("{number}: {keys}")).collect();
@@ -252,6 +291,9 @@ impl FileContents {
         }
         if !left_out.is_empty() {
             text += &format!("\nleft out: {}", left_out.join(", "));
+        }
+        if self.left_out.contains_key(&LeftOut::ExpiringFields.to_string()) {
+            text += "\nfields cannot expire here: with --drop-field-expiry such hashes are taken, and keep their fields";
         }
         let Some(BackupDescription { made_at, cluster, nodes, missing_permille, .. }) = &self.description
         else {
@@ -277,6 +319,7 @@ impl FileContents {
             "keys": self.keys,
             "keys_expiring": self.keys_expiring,
             "databases": self.databases,
+            "types": self.types,
             "left_out": self.left_out,
             "made_at": description.map(|it| &it.made_at),
             "cluster": description.map(|it| &it.cluster),

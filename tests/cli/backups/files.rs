@@ -252,7 +252,6 @@ fn append_only_files_are_refused_and_what_later_servers_add_is_passed_over() {
         (redis(b"\xFA\x08aof-base\xC0\0", &[b'e'; 40]), json!({})),
         (redis(b"\x1C\x01a\x02\x01\x07\0\x03\x01x\x01\x0112345678", b""), json!({ "array": 1 })),
         (redis(b"\xF3\x01name\x02\x05\0", b""), json!({})),
-        (redis(b"\xF2\x07\x02\x01f\x01g\x20\x01h\x07\x011\x012\x1E\x01i\x02lp", b""), json!({ "hash": 2 })),
         (snapshot(b"VALKEY080", b"\xF3\x03job\x01\0\x4F\xA0", b""), json!({})),
     ] {
         let imported =

@@ -1,0 +1,154 @@
+//! Prints a collection: as JSON, or as the commands that build it in Annulus, Redis or Valkey.
+//!
+//! Invariant: only what commands reply is printed, never the stored bytes.
+
+use serde_json::{Map, Value, json};
+
+use crate::client::CommandReply;
+use crate::command::dump::contents::listing;
+use crate::protocol::resp::reply::{array_head, bulk};
+use crate::types::ValueType;
+
+/// A command gets no further element when it has so many, or so many bytes.
+const ELEMENTS_MAX: usize = 1000;
+const COMMAND_BYTES_HIGH: usize = 32 << 10;
+
+/// Bytes as text, or as a list of numbers if they are not UTF-8.
+pub(super) fn shown(bytes: &[u8]) -> Value {
+    str::from_utf8(bytes).map_or_else(|_| json!(bytes), |text| json!(text))
+}
+
+/// Appends a command of the Redis protocol.
+pub(super) fn put_command(out: &mut Vec<u8>, words: &[&[u8]]) {
+    array_head(out, words.len());
+    words.iter().for_each(|word| bulk(out, word));
+}
+
+/// The elements of a collection; of a stream, the names and values in the reply of XINFO.
+pub(super) struct Contents {
+    value_type: ValueType,
+    items: Vec<CommandReply>,
+}
+
+impl Contents {
+    /// `None` if the bytes are damaged.
+    pub(super) fn of(value_type: ValueType, value: &[u8]) -> Option<Self> {
+        match CommandReply::decode(&listing(value_type, value).ok()?)? {
+            CommandReply::Array(items) => Some(Self { value_type, items }),
+            _ => None,
+        }
+    }
+
+    /// Number of items that make an element.
+    const fn width(&self) -> usize {
+        if matches!(self.value_type, ValueType::Hash | ValueType::SortedSet) { 2 } else { 1 }
+    }
+
+    /// A list of its elements, which are pairs in a hash or sorted set. A stream is an object.
+    pub(super) fn json(&self) -> Value {
+        match self.width() {
+            _ if self.value_type == ValueType::Stream => object(&self.items),
+            1 => self.items.iter().map(plain).collect(),
+            _ => self.items.chunks(2).map(|pair| pair.iter().map(plain).collect::<Value>()).collect(),
+        }
+    }
+
+    /// Appends the commands that give an absent key these contents.
+    pub(super) fn put_commands(&self, out: &mut Vec<u8>, key: &[u8]) {
+        let name: &[u8] = match self.value_type {
+            ValueType::Hash => b"HSET",
+            ValueType::Set => b"SADD",
+            ValueType::SortedSet => b"ZADD",
+            ValueType::List => b"RPUSH",
+            ValueType::Stream | ValueType::String => return put_stream(out, key, &self.items),
+        };
+        let mut elements = self.items.chunks(self.width()).peekable();
+        while elements.peek().is_some() {
+            let (mut words, mut length) = (vec![name, key], 0);
+            while let Some(element) =
+                elements.next_if(|_| length < COMMAND_BYTES_HIGH && words.len() < ELEMENTS_MAX)
+            {
+                length += element.iter().map(|item| bytes(item).len()).sum::<usize>();
+                // ZADD has the score before the member.
+                match self.value_type {
+                    ValueType::SortedSet => words.extend(element.iter().rev().map(bytes)),
+                    _ => words.extend(element.iter().map(bytes)),
+                }
+            }
+            put_command(out, &words);
+        }
+    }
+}
+
+fn bytes(reply: &CommandReply) -> &[u8] {
+    if let CommandReply::Bulk(bytes) = reply { bytes } else { &[] }
+}
+
+fn items(reply: &CommandReply) -> &[CommandReply] {
+    if let CommandReply::Array(items) = reply { items } else { &[] }
+}
+
+/// A number as an argument; -1 stands for none.
+fn digits(reply: &CommandReply) -> Vec<u8> {
+    if let CommandReply::Integer(number) = reply { *number } else { -1 }.to_string().into_bytes()
+}
+
+/// The value after a name.
+fn field<'r>(pairs: &'r [CommandReply], name: &str) -> &'r CommandReply {
+    let found = pairs.chunks_exact(2).find(|pair| bytes(&pair[0]) == name.as_bytes());
+    found.map_or(&CommandReply::Null, |pair| &pair[1])
+}
+
+fn plain(reply: &CommandReply) -> Value {
+    match reply {
+        CommandReply::Bulk(bytes) => shown(bytes),
+        CommandReply::Integer(number) => json!(number),
+        CommandReply::Array(items) => items.iter().map(plain).collect(),
+        CommandReply::Null | CommandReply::Status(_) | CommandReply::Error(_) => Value::Null,
+    }
+}
+
+/// A stream, a group or a consumer.
+fn object(pairs: &[CommandReply]) -> Value {
+    let fields = pairs.chunks_exact(2).filter(|pair| !bytes(&pair[0]).starts_with(b"radix-tree"));
+    let fields = fields.map(|pair| {
+        let value = match bytes(&pair[0]) {
+            b"groups" | b"consumers" => items(&pair[1]).iter().map(|part| object(items(part))).collect(),
+            _ => plain(&pair[1]),
+        };
+        (String::from_utf8_lossy(bytes(&pair[0])).into_owned(), value)
+    });
+    fields.collect::<Map<_, _>>().into()
+}
+
+/// Appends the commands that build a stream. As in an append-only file of Redis, they cannot give back the times at
+/// which consumers were seen, nor pending entries that were deleted from the stream.
+fn put_stream(out: &mut Vec<u8>, key: &[u8], stream: &[CommandReply]) {
+    let entries = items(field(stream, "entries"));
+    for [id, fields] in entries.iter().filter_map(|entry| items(entry).first_chunk()) {
+        let words = [b"XADD", key, bytes(id)].into_iter().chain(items(fields).iter().map(bytes));
+        put_command(out, &words.collect::<Vec<_>>());
+    }
+    if entries.is_empty() {
+        put_command(out, &[b"XADD", key, b"MAXLEN", b"0", b"0-1", b"", b""]);
+    }
+    let (last, deleted) =
+        (bytes(field(stream, "last-generated-id")), bytes(field(stream, "max-deleted-entry-id")));
+    let added = digits(field(stream, "entries-added"));
+    put_command(out, &[b"XSETID", key, last, b"ENTRIESADDED", &added, b"MAXDELETEDID", deleted]);
+    for group in items(field(stream, "groups")).iter().map(items) {
+        let (name, last) = (bytes(field(group, "name")), bytes(field(group, "last-delivered-id")));
+        let read = digits(field(group, "entries-read"));
+        put_command(out, &[b"XGROUP", b"CREATE", key, name, last, b"ENTRIESREAD", &read]);
+        for consumer in items(field(group, "consumers")).iter().map(items) {
+            let (pending, consumer) = (items(field(consumer, "pending")), bytes(field(consumer, "name")));
+            put_command(out, &[b"XGROUP", b"CREATECONSUMER", key, name, consumer]);
+            for [id, time, count] in pending.iter().filter_map(|entry| items(entry).first_chunk()) {
+                let claim: [&[u8]; 6] = [b"XCLAIM", key, name, consumer, b"0", bytes(id)];
+                let (time, count) = (digits(time), digits(count));
+                let options: [&[u8]; 6] = [b"TIME", &time, b"RETRYCOUNT", &count, b"JUSTID", b"FORCE"];
+                put_command(out, &[claim, options].concat());
+            }
+        }
+    }
+}
