@@ -163,6 +163,22 @@ fn follow(address: SocketAddr) -> (String, BufReader<TcpStream>) {
 }
 
 #[test]
+fn debug_names_the_database_of_a_busy_key_and_the_type_of_a_large_one() {
+    let node = node(|config| {
+        config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), token: None });
+    });
+    let mut client = Client::connect(node.address());
+    assert_eq!(client.call(&["SELECT", "3"]), Reply::ok());
+    assert_eq!(client.call(&["RPUSH", "queue", "job"]), Reply::Integer(1));
+    (0..200).for_each(|_| _ = client.call(&["LLEN", "queue"]));
+    let (_, debug) = ask_as(node.http_address().expect("it has one"), "GET /debug HTTP/1.1", "localhost");
+    let debug: serde_json::Value = serde_json::from_str(&debug).unwrap();
+    let busiest = &debug["most_used_keys"]["keys"][0];
+    assert_eq!((&busiest["key"], &busiest["database"]), (&"queue".into(), &3.into()));
+    assert_eq!(debug["largest_keys"]["keys"][0]["type"], "list");
+}
+
+#[test]
 fn a_bounded_number_of_consoles_is_updated_and_debug_names_busy_keys() {
     let node = node(|config| {
         config.http = Some(HttpConfig { listen: ([127, 0, 0, 1], 0).into(), token: None });

@@ -86,21 +86,21 @@ fn largest(store: &Store, wall: WallTime) -> Value {
     let (mut sampled, mut largest) = (0_usize, HashMap::new());
     for _ in 0..PLACES_SAMPLED {
         let mut around = Around::from(fastrand::u64(..));
-        let mut found = None::<(usize, Vec<u8>)>;
+        let mut found = None::<(usize, (Vec<u8>, &str))>;
         store.scan_around(&mut around, CELLS_PER_PLACE, wall, |view| {
             sampled += 1;
             let bytes = view.key().len() + view.value().len();
             if found.as_ref().is_none_or(|(most, _)| bytes > *most) {
-                found = Some((bytes, view.key().to_vec()));
+                found = Some((bytes, (view.key().to_vec(), view.value_type().name())));
             }
         });
         largest.extend(found.map(|(bytes, key)| (key, bytes)));
     }
-    let mut largest: Vec<(Vec<u8>, usize)> = largest.into_iter().collect();
+    let mut largest: Vec<((Vec<u8>, &str), usize)> = largest.into_iter().collect();
     largest.sort_unstable_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
-    let key = |(key, bytes): &(Vec<u8>, usize)| {
+    let key = |((key, value_type), bytes): &((Vec<u8>, &str), usize)| {
         let database = Space::of(key).0.number();
-        json!({ "key": text(&cut(key)), "database": database, "bytes": bytes })
+        json!({ "key": text(&cut(key)), "database": database, "type": value_type, "bytes": bytes })
     };
     json!({
         "sampled_keys": sampled,
