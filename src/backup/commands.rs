@@ -2,12 +2,12 @@
 //!
 //! Invariant: a command that a node has not answered, or has refused for its own state, is sent to the next node. So
 //! only commands that may be repeated are sent here. No connection is opened before the first one.
-#![expect(clippy::disallowed_methods, reason = "the pauses between retries are in real time")]
+#![expect(clippy::disallowed_methods, reason = "retries have a deadline in real time")]
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::client::{ClientOptions, ClusterClient, CommandClient, CommandReply, Error};
 use crate::command::dump::TOO_LARGE;
@@ -69,20 +69,21 @@ impl Commands {
         let mut all: Vec<_> =
             commands.iter().map(|_| Sent { reply: Err(Error::NotConnected), doubts: 0 }).collect();
         let mut left: Vec<usize> = (0..commands.len()).collect();
-        let (mut pause, mut paused) = (PAUSE_MIN, Duration::ZERO);
+        let (mut pause, mut first_failure) = (PAUSE_MIN, None);
         while !left.is_empty() {
             let replies = self.exchange(database, left.iter().map(|index| &commands[*index][..]).collect());
             for (index, reply) in left.iter().zip(replies) {
                 all[*index].doubts += u32::from(reply.as_ref().is_err_and(Error::may_have_applied));
                 all[*index].reply = reply;
             }
-            left.retain(|index| paused < self.options.retry_for && all[*index].may_succeed_later());
+            let has_time = first_failure.get_or_insert_with(Instant::now).elapsed() < self.options.retry_for;
+            left.retain(|index| has_time && all[*index].may_succeed_later());
             if !left.is_empty() {
                 self.connection = None;
                 self.addresses.rotate_left(1);
                 // A cluster that has lost a node needs some time to notice that.
                 thread::sleep(pause);
-                (paused, pause) = (paused + pause, PAUSE_MAX.min(pause * 2));
+                pause = PAUSE_MAX.min(pause * 2);
             }
         }
         all
