@@ -23,7 +23,7 @@ const OPEN_FILES: &str = "/proc/self/fd";
 
 /// A file or a directory that is being written. Only its owner can read it.
 #[derive(Debug)]
-pub struct Draft {
+pub struct FileDraft {
     file: File,
     temporary: Option<PathBuf>,
 }
@@ -43,7 +43,7 @@ fn temporary_name(directory: &Path) -> PathBuf {
     directory.join(format!("{BACKUP_PREFIX}{:016x}{UNFINISHED}", fastrand::u64(..)))
 }
 
-impl Draft {
+impl FileDraft {
     /// Creates an empty file in a directory.
     ///
     /// # Errors
@@ -100,7 +100,7 @@ impl Draft {
     }
 }
 
-impl Drop for Draft {
+impl Drop for FileDraft {
     fn drop(&mut self) {
         // The error that has ended the backup is the one to report.
         let _ = self.temporary.as_deref().map(remove_backup);

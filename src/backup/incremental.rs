@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use super::copy::{BackupError, Copied, KeysDone, copy_keys, used_databases};
 use super::description::{BackupDescription, generation_of};
-use super::draft::{Draft, create_new, directory_of};
+use super::draft::{FileDraft, create_new, directory_of};
 use super::file::{Found, KeyFile, KeyFileError};
 use super::layers::{Layers, Unmet};
 use crate::client::ClusterClient;
@@ -147,7 +147,7 @@ pub fn back_up_changes(
     done: KeysDone<'_>,
 ) -> Result<Copied, BackupError> {
     let part = Part::new(earlier.parts.len() as u64 + 1, 1, fastrand::u64(..));
-    let changes = Draft::create(directory_of(path))?;
+    let changes = FileDraft::create(directory_of(path))?;
     let databases = used_databases(client)?;
     let mut file =
         CellFileWriter::begin_backup_part(changes.file()?, part.id, part.snapshot, generation_of(databases))?;
@@ -155,7 +155,7 @@ pub fn back_up_changes(
     let cells = written + earlier.write_removals(&mut file)?;
     let mut written_bytes = file.end()?;
     // A directory cannot be without a name, so it is made when the long work is done.
-    let (draft, directory) = Draft::create_directory(directory_of(path))?;
+    let (draft, directory) = FileDraft::create_directory(directory_of(path))?;
     earlier.share_with(&directory)?;
     let mut list = Manifest { parts: earlier.parts, ..Manifest::default() };
     if cells > 0 || list.parts.is_empty() {

@@ -31,7 +31,7 @@ mod store;
 pub(crate) use commands::{Commands, is_of_collection};
 pub use copy::{BackupError, Copied, KeysDone, back_up, back_up_keys};
 pub use description::{BackupDescription, SavedUsers};
-pub use draft::{BACKUP_PREFIX, Draft, directory_of, remove_abandoned, remove_backup};
+pub use draft::{BACKUP_PREFIX, FileDraft, directory_of, remove_abandoned, remove_backup};
 pub use file::{BEGINNING_BYTES, Found, KeyFile, KeyFileError, LeftOut, check_beginning};
 pub use incremental::{Earlier, back_up_changes, is_incremental, open_incremental};
 pub use merge::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergedKeys, Standing};

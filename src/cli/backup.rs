@@ -23,7 +23,7 @@ use super::clock::now_in_utc;
 use super::output::{CliError, EXIT_PART, note, print};
 use super::target::Target;
 use crate::backup::{
-    BackupDescription, BackupError, Copied, Draft, Earlier, MergedKeys, back_up, back_up_changes,
+    BackupDescription, BackupError, Copied, Earlier, FileDraft, MergedKeys, back_up, back_up_changes,
     back_up_keys, directory_of, is_incremental, remove_abandoned,
 };
 use crate::client::{ClusterClient, Error, Operations};
@@ -148,7 +148,7 @@ impl Backup {
             let done = &mut |keys| progress.note("saved", keys, None);
             return back_up_changes(client, earlier(&self.file)?, path, description, done);
         }
-        let draft = Draft::create(directory_of(path))?;
+        let draft = FileDraft::create(directory_of(path))?;
         let copied = job.write(draft.file()?)?;
         draft.publish(path)?;
         Ok(copied)

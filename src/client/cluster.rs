@@ -127,6 +127,12 @@ impl ClusterClient {
         others
     }
 
+    /// All known addresses, the most promising first, and the options of connections to them.
+    #[cfg(feature = "cli")]
+    pub(crate) fn addresses_and_options(&self) -> (Vec<SocketAddr>, ClientOptions) {
+        (self.others(&[]), self.options.clone())
+    }
+
     fn is_silent(&self, address: &SocketAddr) -> bool {
         self.silent.get(address).is_some_and(|since| since.elapsed() < KNOWLEDGE_LASTS)
     }

@@ -60,14 +60,33 @@ impl CommandClient {
 
     /// Sends a command, and returns its reply. An error of the node is a reply too.
     pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<CommandReply, Error> {
+        let mut last = CommandReply::Null;
+        self.call_all(&[words], |reply| last = reply).map(|()| last)
+    }
+
+    /// Sends all commands, and then passes their replies to `each`.
+    pub(crate) fn call_all(
+        &mut self,
+        commands: &[&[&[u8]]],
+        mut each: impl FnMut(CommandReply),
+    ) -> Result<(), Error> {
         let mut stream = self.stream.take().ok_or(Error::NotConnected)?;
         let mut request = Vec::new();
-        array_head(&mut request, words.len());
-        words.iter().for_each(|word| bulk(&mut request, word));
+        for words in commands {
+            array_head(&mut request, words.len());
+            words.iter().for_each(|word| bulk(&mut request, word));
+        }
         stream.get_ref().write_all(&request).map_err(Error::of_socket)?;
-        let reply = read_reply(&mut stream, 0)?;
+        commands.iter().try_for_each(|_| read_reply(&mut stream, 0).map(&mut each))?;
         self.stream = Some(stream);
-        Ok(reply)
+        Ok(())
+    }
+}
+
+impl CommandReply {
+    /// The reply at the beginning of these bytes.
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        read_reply(&mut bytes, 0).ok()
     }
 }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::command::mutation::{Current, Mutation, NewValue, Rejection};
+use crate::patch::View;
 use crate::types::{ValueType, Version, WallTime};
 
 /// The value and expiry time of a key, for use after the evaluation.
@@ -38,6 +39,16 @@ pub(crate) trait Cells {
             let Current { version, expires_at, value, value_type } = current?;
             Some(Held { version, expires_at, value: Bytes::copy_from_slice(value), value_type })
         })
+    }
+
+    /// Like [`read`](Self::read), with a view that has all edits of a long collection.
+    fn read_view<R>(&mut self, key: &[u8], read: impl FnOnce(Option<(Current<'_>, View<'_>)>) -> R) -> R {
+        self.read(key, |current| read(current.map(|current| (current, current.value.into()))))
+    }
+
+    /// Maximum length of a collection; `None` if they take none, as while some node of the cluster lacks collections.
+    fn collection_bytes_max(&self) -> Option<usize> {
+        None
     }
 
     /// The version of a key, if it exists.

@@ -69,6 +69,7 @@ impl Command<'_> {
                 }
                 MultiKey::Relocate { into } => relocate(&arguments[1], into, cells),
                 MultiKey::PutAll(put) => put.evaluate(&arguments, &[], cells, bounds.now),
+                MultiKey::Dump(dump) => dump.evaluate(&arguments, cells, bounds),
                 MultiKey::Fields => fields::evaluate(&arguments, cells, bounds.value_bytes_max),
                 MultiKey::Compare(asked) => Ok(asked.reply(&subsequence::values(&arguments, cells)?)),
                 MultiKey::Move { replace } => transfer([&arguments[1], &arguments[2]], true, replace, cells),

@@ -42,6 +42,32 @@ pub(crate) enum MultiKey {
     Fields,
     /// LCS.
     Compare(Subsequence),
+    /// DUMP, RESTORE and their forms for long values.
+    Dump(Dump),
+}
+
+/// The index of the first key of RESTOREPARTS.
+pub(crate) const KEY_OF_PARTS: usize = 3;
+
+/// The commands that copy values of any type as bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Dump {
+    /// DUMP.
+    Whole,
+    /// DUMPBLOCKS.
+    Blocks,
+    /// RESTORE.
+    Restore,
+    /// RESTOREPARTS.
+    RestoreParts,
+}
+
+impl Dump {
+    /// The keys among its arguments.
+    pub(crate) fn keys<'a>(self, arguments: &Arguments<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let (first, count) = if self == Self::RestoreParts { (KEY_OF_PARTS, usize::MAX) } else { (1, 1) };
+        arguments.iter_from(first, 1).take(count)
+    }
 }
 
 impl MultiKey {
@@ -57,6 +83,7 @@ impl MultiKey {
             Self::Move { .. } | Self::Compare(_) => keys(1, 1, 2).collect(),
             Self::PutIfNone => keys(1, 2, usize::MAX).collect(),
             Self::PutAll(put) => keys(2, 2, put.count).collect(),
+            Self::Dump(dump) => dump.keys(arguments).map(Cow::Borrowed).collect(),
             Self::Fields => keys(1, 1, 1).collect(),
         }
     }

@@ -6,6 +6,7 @@
 use std::num::{NonZeroU8, NonZeroUsize};
 
 use crate::command::collections::Run;
+use crate::command::dump;
 use crate::command::keyspace::{parse as keyspace, scan};
 use crate::command::parse::Parser;
 use crate::command::string::{fields, parse as string, parse_integer};
@@ -183,6 +184,7 @@ const ONE_KEY: Keys = Keys::fixed(1, 1, 1);
 const ALL_KEYS: Keys = Keys::fixed(1, -1, 1);
 const TWO_KEYS: Keys = Keys::fixed(1, 2, 1);
 const FROM_SECOND: Keys = Keys::fixed(2, -1, 1);
+const FROM_THIRD: Keys = Keys::fixed(3, -1, 1);
 const KEY_VALUE_PAIRS: Keys = Keys::fixed(1, -1, 2);
 const COUNTED_PAIRS: Keys = Keys::counted(1, 2);
 const COUNTED: Keys = Keys::counted(1, 1);
@@ -266,6 +268,7 @@ const PUBSUB: Categories = Categories::PUBSUB;
 const MULTI: Categories = Categories::TRANSACTION;
 const SCRIPTING: Categories = Categories::SCRIPTING;
 const DANGEROUS: Categories = Categories::DANGEROUS;
+const RESTORES: Categories = KEYSPACE.and(DANGEROUS);
 /// For commands that concern all keys.
 const SCANS: Categories = KEYSPACE.and(DANGEROUS);
 
@@ -471,6 +474,8 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("delv",        3,  OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::delv)),
     command("digest",      2,  READ,       STRING,    ONE_KEY,         READS,  Subject::Keys(string::digest)),
     command("discard",     1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  program(ProgramCommand::Discard)),
+    command("dump",        2,  READ_SLOW,  KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(dump::dump)),
+    command("dumpblocks",  5,  READ_SLOW,  KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(dump::dumpblocks)),
     command("echo",        2,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Echo)),
     command("eval",        -3, EVAL,       SCRIPTING, COUNTED_LATER,   BOTH,   eval(false, false)),
     command("eval_ro",     -3, EVAL_RO,    SCRIPTING, COUNTED_LATER,   READS,  eval(false, true)),
@@ -554,6 +559,8 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("rename",      3,  OOM_SLOW,   KEYSPACE,  TWO_KEYS,        MOVES,  Subject::Keys(keyspace::rename)),
     command("renamenx",    3,  OOM_OK,     KEYSPACE,  TWO_KEYS,        MOVES,  Subject::Keys(keyspace::renamenx)),
     command("reset",       1,  PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Reset)),
+    command("restore",     -4, WRITE_SLOW, RESTORES,  ONE_KEY,         WRITES, Subject::Keys(dump::restore)),
+    command("restoreparts", -5, WRITE_SLOW, RESTORES, FROM_THIRD,      STORES, Subject::Keys(dump::restoreparts)),
     command("rpop",        -2, OOM_OK,     LIST,      ONE_KEY,         BOTH,   run(list::rpop)),
     command("rpoplpush",   3,  WRITE_SLOW, LIST,      TWO_KEYS,        MOVES,  run(list::rpoplpush)),
     command("rpush",       -3, WRITE,      LIST,      ONE_KEY,         WRITES, run(list::rpush)),

@@ -30,10 +30,7 @@ const FAMILIES: Families = &[
     ("sorting is not offered; a sorted set keeps its members in order", &["sort", "sort_ro"]),
     ("any node takes any request, so that no client needs a map of the nodes", &["asking"]),
     ("databases are not swapped; MOVE and COPY with DB take a key to another one", &["swapdb"]),
-    (
-        "values are not exported; annulus backup, restore and import copy keys between servers",
-        &["dump", "migrate", "restore", "restore-asking"],
-    ),
+    ("a node connects to no other server; DUMP and RESTORE copy a key", &["migrate", "restore-asking"]),
     (
         "a node saves its data by itself if it was started with --durability",
         &["bgrewriteaof", "bgsave", "lastsave", "save"],

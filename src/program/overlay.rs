@@ -251,6 +251,14 @@ impl Cells for Overlay<'_> {
         Some(Held { version, expires_at, value_type, value: Bytes::from(found.view().whole().into_owned()) })
     }
 
+    fn read_view<R>(&mut self, key: &[u8], read: impl FnOnce(Option<(Current<'_>, View<'_>)>) -> R) -> R {
+        read(self.found(key).map(|found| (found.cell, found.view())))
+    }
+
+    fn collection_bytes_max(&self) -> Option<usize> {
+        Some(self.collection_bytes_max).filter(|bytes| *bytes > 0)
+    }
+
     fn version(&mut self, key: &[u8]) -> Option<Version> {
         self.found(key).map(|found| found.cell.version)
     }

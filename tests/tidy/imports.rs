@@ -37,6 +37,7 @@ const LAYERS: [(&str, &[&str]); 26] = [
         "backup",
         &[
             "cells",
+            "command",
             "transaction",
             "client",
             "cluster",

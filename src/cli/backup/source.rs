@@ -16,7 +16,7 @@ use super::progress::Progress;
 use super::rotation::backups_in;
 use super::survivors::{self, share};
 use crate::backup::{
-    BEGINNING_BYTES, BackupDescription, Draft, Found, KeyFile, KeyFileError, LeftOut, RdbError, SavedKey,
+    BEGINNING_BYTES, BackupDescription, FileDraft, Found, KeyFile, KeyFileError, LeftOut, RdbError, SavedKey,
     SavedUsers, check_beginning, directory_of, is_incremental, open_incremental,
 };
 use crate::cli::clock::wall_time;
@@ -30,7 +30,7 @@ use crate::types::{Token, ValueType, WallTime};
 pub(crate) enum KeySource {
     /// A backup or an RDB file. The draft is the copy of a pipe. With a time, hashes are read as
     /// [`RdbReader::persist_fields_at`](crate::backup::RdbReader::persist_fields_at) says.
-    File { path: PathBuf, file: File, _copy: Option<Draft>, persists_fields_at: Option<WallTime> },
+    File { path: PathBuf, file: File, _copy: Option<FileDraft>, persists_fields_at: Option<WallTime> },
     /// The directory of an incremental backup.
     Incremental(PathBuf),
     /// What was merged from the directories of nodes.
@@ -101,7 +101,7 @@ pub(crate) fn each_cell<E>(
 }
 
 /// Copies a pipe to a temporary file, unless its first bytes show that it has no keys: it may be endless.
-fn copy_of(path: &Path, mut pipe: File) -> Result<Draft, CliError> {
+fn copy_of(path: &Path, mut pipe: File) -> Result<FileDraft, CliError> {
     if pipe.is_terminal() {
         return Err(CliError::Usage(
             "a backup is not read from a terminal: name a file, or use a pipe".into(),
@@ -113,7 +113,7 @@ fn copy_of(path: &Path, mut pipe: File) -> Result<Draft, CliError> {
     check_beginning(&beginning).map_err(|error| unreadable(path, &error))?;
     let directory = std::env::temp_dir();
     let mut copy = || {
-        let draft = Draft::create(&directory)?;
+        let draft = FileDraft::create(&directory)?;
         draft.file()?.write_all(&beginning)?;
         io::copy(&mut pipe, &mut draft.file()?).map(|_| draft)
     };
@@ -293,7 +293,8 @@ impl FileContents {
             text += &format!("\nleft out: {}", left_out.join(", "));
         }
         if self.left_out.contains_key(&LeftOut::ExpiringFields.to_string()) {
-            text += "\nfields cannot expire here: with --drop-field-expiry such hashes are taken, and keep their fields";
+            text += "\nfields cannot expire here: with --drop-field-expiry such hashes are taken, and keep \
+                     their fields";
         }
         let Some(BackupDescription { made_at, cluster, nodes, missing_permille, .. }) = &self.description
         else {

@@ -8,6 +8,7 @@ pub(crate) mod payload;
 mod restore;
 
 use crate::command::cells::Cells;
+use crate::command::multi_key::Dump;
 use crate::command::parse::{Bounds, Parsed, multi_key, word};
 use crate::command::{CommandError, MultiKey, Reply};
 use crate::protocol::resp::request::Arguments;
@@ -15,27 +16,7 @@ use crate::protocol::resp::request::Arguments;
 use restore::Restoring;
 pub(crate) use restore::TOO_LARGE;
 
-/// The commands.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Dump {
-    /// DUMP.
-    Whole,
-    /// DUMPBLOCKS.
-    Blocks,
-    /// RESTORE.
-    Restore,
-    /// RESTOREPARTS.
-    RestoreParts,
-}
-
 impl Dump {
-    /// The keys among its arguments.
-    pub(crate) fn keys<'a>(self, arguments: &Arguments<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let (first, count) =
-            if self == Self::RestoreParts { (restore::KEY_OF_PARTS, usize::MAX) } else { (1, 1) };
-        arguments.iter_from(first, 1).take(count)
-    }
-
     fn parse<'a>(self, arguments: &Arguments<'a>, bounds: &Bounds) -> Parsed<'a> {
         multi_key(MultiKey::Dump(self), self.keys(arguments), arguments, bounds)
     }

@@ -6,6 +6,7 @@
 use super::payload::{self, TRAILER_BYTES};
 use crate::command::cells::Cells;
 use crate::command::collections::refusal;
+use crate::command::multi_key::KEY_OF_PARTS;
 use crate::command::mutation::{Mutation, NewValue};
 use crate::command::parse::{Bounds, integer, moment, word};
 use crate::command::{CommandError, Reply};
@@ -13,9 +14,6 @@ use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::message::topology::{Denial, ProtocolVersions};
 use crate::protocol::resp::request::Arguments;
 use crate::types::{ValueType, WallTime};
-
-/// The index of the first key of RESTOREPARTS.
-pub(super) const KEY_OF_PARTS: usize = 3;
 
 /// The error for a value above the limit of its type.
 pub(crate) const TOO_LARGE: &str = "ERR the value in the payload exceeds --value-max or --collection-max";

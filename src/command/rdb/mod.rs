@@ -210,8 +210,8 @@ impl<'a> Building<'a> {
     fn member(&mut self, member: &[u8]) -> Result<(), ValueError> {
         self.room.take(member.len())?;
         if self.value_type == ValueType::List {
-            let end = self.editor.read().len(list::ELEMENTS);
-            return Ok(self.editor.insert_at(list::ELEMENTS, end, member)?);
+            let end = list::length(self.editor.read());
+            return Ok(list::insert(&mut self.editor, end, member)?);
         }
         once(set::insert(&mut self.editor, member)?)
     }

@@ -37,6 +37,7 @@ struct Locked<'e> {
     /// Number of lookups, and of copied bytes.
     looks: usize,
     copied_bytes: usize,
+    collection_bytes_max: usize,
 }
 
 impl Locked<'_> {
@@ -66,6 +67,10 @@ impl Cells for Locked<'_> {
         })
     }
 
+    fn collection_bytes_max(&self) -> Option<usize> {
+        Some(self.collection_bytes_max)
+    }
+
     fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), CommandError> {
         let updated = self.places.update(self.store.hash(key), key, self.clock, |_| (mutation, ()));
         self.copied_bytes += updated.map_err(CommandError::from)?.copied_bytes;
@@ -81,8 +86,15 @@ fn with_locked<R>(
 ) -> R {
     let (result, looks, copied_bytes) = {
         let Engine { shared, clock, .. } = engine;
-        let store = &shared.store;
-        let mut cells = Locked { places: store.lock_shards(hashes), store, clock, looks: 0, copied_bytes: 0 };
+        let (store, collection_bytes_max) = (&shared.store, shared.settings.collection_bytes_max());
+        let mut cells = Locked {
+            places: store.lock_shards(hashes),
+            store,
+            clock,
+            looks: 0,
+            copied_bytes: 0,
+            collection_bytes_max,
+        };
         (act(&mut cells), cells.looks, cells.copied_bytes)
     };
     // Memory that was not in use costs as much again.
@@ -117,7 +129,11 @@ pub(super) fn run(
             local.engine.charge_value(subsequence::table_bits(values.map(|value| value.len())) / 8);
             Ok(())
         }
-        MultiKey::Copy { .. } | MultiKey::Move { .. } | MultiKey::Relocate { .. } | MultiKey::Fields => {
+        MultiKey::Copy { .. }
+        | MultiKey::Move { .. }
+        | MultiKey::Relocate { .. }
+        | MultiKey::Fields
+        | MultiKey::Dump(_) => {
             let (command, bounds) = (
                 Command::MultiKey { multi_key, arguments: *arguments },
                 local.engine.bounds(Space::of(&arguments[1]).0),

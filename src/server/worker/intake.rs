@@ -145,11 +145,14 @@ impl Intake {
         for request in self.batch.requests.iter().take(CELLS_AHEAD) {
             prefetch_cell(engine, request, here);
         }
+        let store = &engine.shared.store;
+        let hash_of = |index| {
+            super::sampling::stored_hash(&self.batch, index, (&self.input, connections), store.seed())
+        };
+        engine.key_samples.count(self.batch.requests.len(), hash_of);
         for index in 0..self.batch.spans.len() {
             self.execute_span(engine, replication.as_deref_mut(), connections, index);
         }
-        let requests = &self.batch.requests;
-        engine.key_samples.count(requests.len(), |index| requests[index].hash);
         self.batch.clear();
         self.used = 0;
         engine.worked_until = engine.time.now();

@@ -22,6 +22,7 @@ mod housekeeping;
 mod intake;
 mod peers;
 mod queries;
+mod sampling;
 mod saving;
 mod transactions;
 mod unfinished;
