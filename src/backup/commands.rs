@@ -71,7 +71,8 @@ impl Commands {
         let mut left: Vec<usize> = (0..commands.len()).collect();
         let (mut pause, mut first_failure) = (PAUSE_MIN, None);
         while !left.is_empty() {
-            let replies = self.exchange(database, left.iter().map(|index| &commands[*index][..]).collect());
+            let replies =
+                self.exchange(database, &left.iter().map(|index| &commands[*index][..]).collect::<Vec<_>>());
             for (index, reply) in left.iter().zip(replies) {
                 all[*index].doubts += u32::from(reply.as_ref().is_err_and(Error::may_have_applied));
                 all[*index].reply = reply;
@@ -90,13 +91,13 @@ impl Commands {
     }
 
     /// The outcome of each command. After an error of the connection, the first command without a reply has that error.
-    fn exchange(&mut self, database: Space, commands: Vec<&[&[u8]]>) -> Vec<Result<CommandReply, Error>> {
+    fn exchange(&mut self, database: Space, commands: &[&[&[u8]]]) -> Vec<Result<CommandReply, Error>> {
         let client = match self.connection_to(database) {
             Ok(client) => client,
             Err(error) => return commands.iter().map(|_| Err(unsent(&error))).collect(),
         };
         let mut replies = Vec::new();
-        let mut failure = client.call_all(&commands, |reply| replies.push(checked(reply))).err();
+        let mut failure = client.call_all(commands, |reply| replies.push(checked(reply))).err();
         if failure.is_some() {
             self.connection = None;
         }

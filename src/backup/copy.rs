@@ -123,12 +123,15 @@ pub(super) fn used_databases(client: &mut ClusterClient) -> Result<Spaces, Error
     Ok(used.into_iter().collect())
 }
 
+/// Whether a walk over pages goes on.
+type Paged = Result<ControlFlow<()>, BackupError>;
+
 /// Passes the stored keys of these databases to `each`, in pages of one database, until it breaks.
 fn each_page(
     client: &mut ClusterClient,
     databases: Spaces,
-    each: &mut dyn FnMut(&mut ClusterClient, &[Vec<u8>]) -> Result<ControlFlow<()>, BackupError>,
-) -> Result<ControlFlow<()>, BackupError> {
+    each: &mut dyn FnMut(&mut ClusterClient, &[Vec<u8>]) -> Paged,
+) -> Paged {
     for database in databases.iter() {
         let mut next = Some(0);
         while let Some(position) = next {

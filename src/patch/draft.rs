@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::{PATCHED_BYTES_ABOVE, Patch, encode};
+use super::{PATCHED_BYTES_ABOVE, Patch, encode, put_number};
 
 /// What was changed in a value.
 #[derive(Clone, Default, Debug)]
@@ -84,6 +84,21 @@ impl Edits {
             *place = buffer.len() - place.len()..buffer.len();
         }
         self.buffer = buffer;
+    }
+
+    /// The same with all bytes that were touched, and without a checksum. That is quicker, and enough for a patch that
+    /// is applied at once and not kept.
+    pub fn rough_patch<'o>(&self, out: &'o mut Vec<u8>) -> Patch<'o> {
+        out.clear();
+        put_number(self.value_bytes(), out);
+        put_number(0, out);
+        let parts = self.parts.iter().map(|(offset, place)| (*offset, &self.buffer[place.clone()]));
+        for (offset, part) in parts.chain([(self.kept_bytes, &self.tail[..])]) {
+            put_number(offset, out);
+            put_number(part.len(), out);
+            out.extend_from_slice(part);
+        }
+        Patch(out)
     }
 
     /// The parts that overlap a range, the last one first.

@@ -111,10 +111,12 @@ impl LockedShards<'_> {
             store.memory.exchange_anyway(&Exchange::new(entry.cell(), bytes, false, grows));
             let base = entry.cell().filter(|cell| cell.value_type() == value_type);
             let view = View::new(base.map_or(&[], Cell::value), Some(edits));
-            // Only the commit log gains by a patch for a value that is at hand as a whole.
-            if (edits.whole().is_none() || store.journal().is_on())
-                && let Some(patch) = view.as_patch(buffer)
-            {
+            // Only the commit log gains by a short patch. If it begins just now, it takes the whole cell first.
+            let patch = match store.journal().is_on() {
+                true => view.as_patch(buffer),
+                false => base.filter(|_| edits.whole().is_none()).map(|_| edits.rough_patch(buffer)),
+            };
+            if let Some(patch) = patch {
                 Store::patch(entry, version, expires_at, patch);
                 continue;
             }

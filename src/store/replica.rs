@@ -194,7 +194,7 @@ impl Store {
                 self.put_patch(entry, key, (cell.version, expiry_of(cell)), patch, Source::Repair, || ())?;
             }
             None => {
-                _ = self.put(entry, key, (cell, shareable), Source::Repair, WallTime::default(), || ())?
+                _ = self.put(entry, key, (cell, shareable), Source::Repair, WallTime::default(), || ())?;
             }
         }
         Ok(Accepted::Holds(Some(cell.summary())))

@@ -25,11 +25,6 @@ pub(super) const INTEGERS_MAX: usize = 512;
 const LISTPACK_MEMBERS_MAX: usize = 128;
 const LISTPACK_MEMBER_BYTES_MAX: usize = 64;
 
-/// Number of members.
-pub(crate) fn length(collection: Collection<'_>) -> usize {
-    Set::new(collection).map_or(0, |set| set.count())
-}
-
 /// The name of the encoding in Valkey that is closest to the form of the set.
 pub(crate) fn encoding(collection: Collection<'_>) -> &'static str {
     let mut lengths = collection.all(MEMBERS).map(|entry| entry.map_or(0, |entry| entry.key.len()));

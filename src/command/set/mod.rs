@@ -17,5 +17,5 @@ mod read;
 
 pub(crate) use change::{sadd, smove, spop, srem};
 pub(crate) use combine::{sdiff, sdiffstore, sinter, sintercard, sinterstore, sunion, sunionstore};
-pub(crate) use layout::{ORDERS, Set, encoding, insert, length};
+pub(crate) use layout::{ORDERS, Set, encoding, insert};
 pub(crate) use read::{scard, sismember, smembers, smismember, srandmember, sscan};

@@ -29,11 +29,6 @@ const UNINDEXED_MEMBER_BYTES_MAX: usize = 64;
 /// The value of an entry of sequence 0 whose score is -0.
 const NEGATIVE_ZERO: &[u8] = b"-";
 
-/// Number of members.
-pub(crate) fn length(collection: Collection<'_>) -> usize {
-    collection.len(RANKED)
-}
-
 /// The name of the encoding that Valkey would use.
 pub(crate) fn encoding(collection: Collection<'_>) -> &'static str {
     if SortedSet(collection).has_index() { "skiplist" } else { "listpack" }

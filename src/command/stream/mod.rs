@@ -26,7 +26,7 @@ pub(crate) use claim::{xautoclaim, xclaim};
 pub(crate) use entries::Totals;
 pub(crate) use id::Id;
 pub(crate) use info::xinfo;
-pub(crate) use layout::{ORDERS, encoding, length};
+pub(crate) use layout::{ORDERS, encoding};
 pub(crate) use manage::xgroup;
 pub(crate) use pending::{xack, xpending};
 pub(crate) use range::{xlen, xrange, xrevrange};

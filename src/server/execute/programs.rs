@@ -332,7 +332,7 @@ fn pass(
     let writes = evaluator.writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
     let written = shards.write_all(writes, clock, buffer);
     buffer.clear();
-    buffer.shrink_to(KEPT_BYTES_MAX);
+    buffer.shrink_to(4 * KEPT_BYTES_MAX);
     match written {
         Ok(()) => {
             let ran = (program, outcome.blocked.is_some());

@@ -189,6 +189,7 @@ fn a_list_that_never_rests_is_saved_as_it_was_at_one_moment() {
                 assert!(matches!(client.call(&["LMOVE", "ring", "ring", "LEFT", "RIGHT"]), Reply::Bulk(_)));
                 turns.fetch_add(1, Ordering::Relaxed);
                 // The list changes at a rate that a backup without optimization can follow.
+                #[expect(clippy::disallowed_methods, reason = "it sets the pace of a load")]
                 std::thread::sleep(std::time::Duration::from_millis(5));
             }
         });

@@ -66,6 +66,11 @@ struct Replies {
 }
 
 impl Replies {
+    /// The reply to a plain write, which says whether the key `existed`.
+    fn of_write(existed: bool) -> Self {
+        Self { first: vec![u8::from(existed)], others: Vec::new() }
+    }
+
     /// Number of changes, counted from the front of the queue.
     fn count(&self) -> usize {
         1 + self.others.len()

@@ -22,7 +22,7 @@ fn clock() -> HybridClock {
 
 fn locked<'e>(store: &'e Store, clock: &'e mut HybridClock, keys: &[&[u8]]) -> Locked<'e> {
     let places = store.lock_shards(keys.iter().map(|key| store.hash(key)));
-    Locked { places, store, clock, looks: 0, copied_bytes: 0 }
+    Locked { places, store, clock, looks: 0, copied_bytes: 0, collection_bytes_max: 0 }
 }
 
 fn msetnx(

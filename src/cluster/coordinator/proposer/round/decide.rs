@@ -67,10 +67,7 @@ impl Proposer {
             Proposed::Write { content, .. } => {
                 self.evaluated.clear();
                 self.evaluated.value.extend_from_slice(&front.bytes);
-                (
-                    CellAction::Store(content.kind()),
-                    Replies { first: vec![u8::from(live.is_some())], others: Vec::new() },
-                )
+                (CellAction::Store(content.kind()), Replies::of_write(live.is_some()))
             }
             Proposed::Change(_) => {
                 let known = self.known(expired, promises_next, env.view);

@@ -103,7 +103,7 @@ impl Lag {
         };
         match *result {
             ReplicaResult::Accepted { .. } => {
-                (self.holds, self.accepted) = (Some(transfer.cell), Some(round))
+                (self.holds, self.accepted) = (Some(transfer.cell), Some(round));
             }
             // This answers a repeated patch of the same round.
             ReplicaResult::Summary(_) if transfer.is_acceptance => self.transfer = Some(transfer),
@@ -111,10 +111,10 @@ impl Lag {
                 self.transfer = Some(transfer);
             }
             ReplicaResult::Summary(Some(holds)) if holds.rank >= transfer.cell.rank => {
-                self.holds = Some(holds)
+                self.holds = Some(holds);
             }
             ReplicaResult::Summary(holds) if !transfer.is_whole && holds != self.holds => {
-                self.fall_behind(holds)
+                self.fall_behind(holds);
             }
             ReplicaResult::Refused(ReplicaRefusal::NeedsWhole) => self.fall_behind(None),
             _ => self.pause(now),
