@@ -247,7 +247,8 @@ fn requests_about_long_values_are_spread_over_turns() {
         let set = client.call(&[b"SET", format!("long:{number}").as_bytes(), &vec![b'x'; LONG_BYTES]]);
         assert_eq!(set, Reply::ok());
     }
-    for (edit, reply) in [(&["BITCOUNT"][..], 4 * LONG_BYTES), (&["SETRANGE", "0", "y"], LONG_BYTES)] {
+    // A read and a change that look at every byte. No value has this digest, so none is removed.
+    for (edit, reply) in [(&["BITCOUNT"][..], 4 * LONG_BYTES), (&["DELEX", "IFDEQ", "0123456789abcdef"], 0)] {
         let before = observer.info("event_loop_turns");
         cluster.nodes[0].signal(Signal::STOP);
         for (number, client) in clients.iter_mut().enumerate() {

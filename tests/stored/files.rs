@@ -15,6 +15,8 @@ enum Stores {
     Users,
     Values,
     Databases,
+    /// Also hashes, sets, sorted sets, lists and streams, and patches of them.
+    Collections,
 }
 
 fn assert_keys(node: &Process) {
@@ -43,6 +45,26 @@ fn assert_databases(node: &Process) {
     }
 }
 
+fn assert_collections(node: &Process) {
+    let mut client = Client::connect(node.address);
+    let words = |text: &str| Reply::List(text.split(' ').map(Reply::bulk).collect());
+    let pending =
+        [Reply::Integer(1), Reply::bulk("5-1"), Reply::bulk("5-1"), Reply::List(vec![words("consumer 1")])];
+    for (command, expected) in [
+        ("HGETALL hash", words("field first later second")),
+        ("SMEMBERS set", words("member")),
+        ("SMEMBERS numbers", words("-70000")),
+        ("ZRANGE sorted 0 -1 WITHSCORES", words("member 1.5")),
+        ("LRANGE list 199 200", words("element:00000000000000000199 1234")),
+        ("LLEN list", Reply::Integer(400)),
+        ("PEXPIRETIME list", Reply::Integer(4_102_444_800_000)),
+        ("XRANGE stream - +", Reply::List(vec![Reply::List(vec![Reply::bulk("5-1"), words("field value")])])),
+        ("XPENDING stream group", Reply::List(pending.into())),
+    ] {
+        assert_eq!(client.call(&command.split(' ').collect::<Vec<_>>()), expected, "{command}");
+    }
+}
+
 fn assert_user(node: &Process) {
     let mut client = Client::connect(node.address);
     assert_eq!(client.call(&["AUTH", "reader", "sample-password"]), Reply::ok());
@@ -60,6 +82,9 @@ fn assert_contents(node: &Process, stores: Stores) {
     }
     if stores >= Stores::Databases {
         assert_databases(node);
+    }
+    if stores >= Stores::Collections {
+        assert_collections(node);
     }
 }
 
@@ -98,6 +123,9 @@ fn backups_are_restored(sample: &Sample, stores: Stores) {
         assert_keys(&node);
         if stores >= Stores::Databases {
             assert_databases(&node);
+        }
+        if stores >= Stores::Collections {
+            assert_collections(&node);
         }
     }
 }
@@ -157,6 +185,11 @@ fn the_files_of_protocol_15_open() {
             .len(),
         1
     );
+}
+
+#[test]
+fn the_files_of_protocol_16_open() {
+    opens("protocol-16", 16, Stores::Collections);
 }
 
 #[test]

@@ -177,31 +177,34 @@ fn a_collection_above_the_limit_of_requests_is_restored_in_parts_that_do_not_sta
 fn a_list_that_never_rests_is_saved_as_it_was_at_one_moment() {
     // More than two replies hold.
     const ELEMENTS: usize = 1700;
+    const BOTH_ENDS: &str =
+        "for at = -1, 0 do redis.call('LSET', KEYS[1], at, ARGV[1] .. ('v'):rep(10000)) end";
     let (node, scratch) = (Process::start(&[]), Scratch::new());
     let element = |number: usize| format!("{number:08}{}", "v".repeat(10_000));
     let mut client = Client::connect(node.address);
-    (0..ELEMENTS).for_each(|number| _ = client.call(&["RPUSH", "ring", &element(number)]));
+    (0..ELEMENTS).for_each(|number| _ = client.call(&["RPUSH", "list", &element(number)]));
     let (stop, turns) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         let _stops = StopOnDrop(&stop);
         scope.spawn(|| {
             while !stop.load(Ordering::Relaxed) {
-                assert!(matches!(client.call(&["LMOVE", "ring", "ring", "LEFT", "RIGHT"]), Reply::Bulk(_)));
-                turns.fetch_add(1, Ordering::Relaxed);
+                let turn = (turns.fetch_add(1, Ordering::Relaxed) % 1_000_000).to_string();
+                assert_eq!(
+                    client.call(&["EVAL", BOTH_ENDS, "1", "list", &format!("{turn:0>8}")]),
+                    Reply::Null
+                );
                 // The list changes at a rate that a backup without optimization can follow.
                 #[expect(clippy::disallowed_methods, reason = "it sets the pace of a load")]
                 std::thread::sleep(std::time::Duration::from_millis(5));
             }
         });
-        wait_until("the list turns", || turns.load(Ordering::Relaxed) > 0);
+        wait_until("the list changes", || turns.load(Ordering::Relaxed) > 1);
         assert_says(&at(&node, &["backup", &scratch.path("file")]), 0, "1 keys");
     });
     let (_node, mut restored) = restored(&scratch.path("file"));
-    let Reply::List(ring) = restored.call(&["LRANGE", "ring", "0", "-1"]) else { panic!("it is a list") };
-    let first = (0..ELEMENTS).find(|number| ring[0] == Reply::bulk(element(*number))).expect("it is whole");
-    assert!(
-        ring.into_iter().eq((first..first + ELEMENTS).map(|number| Reply::bulk(element(number % ELEMENTS))))
-    );
+    let Reply::List(list) = restored.call(&["LRANGE", "list", "0", "-1"]) else { panic!("it is a list") };
+    assert!(list.len() == ELEMENTS && list[0] == list[ELEMENTS - 1], "both ends change together");
+    assert!((1..ELEMENTS - 1).all(|number| list[number] == Reply::bulk(element(number))));
 }
 
 #[test]
