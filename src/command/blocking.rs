@@ -77,7 +77,9 @@ impl Shape {
         let mut places = spec.key_places(arguments);
         let first = places.next()?;
         let others = if form == Form::Move { 0 } else { places.count() };
-        Some(Self { lane, form, keys: first..first + 1 + others, timeout_at })
+        let keys = first..first + 1 + others;
+        // Without the word that follows its keys the command is an error, and too short once it is narrowed.
+        (keys.end <= last).then_some(Self { lane, form, keys, timeout_at })
     }
 
     /// The words of the same command with only the key of this number.
@@ -156,7 +158,9 @@ mod tests {
         ] {
             assert_eq!(second(command), Some((narrowed.to_owned(), timeout_ms)));
         }
-        for command in ["LPOP a", "XREAD STREAMS block 0", "XREADGROUP GROUP block 5 STREAMS a >"] {
+        let malformed = ["BLMPOP 1 3 a b c", "BZMPOP 1 2 a b"];
+        let never_block = ["LPOP a", "XREAD STREAMS block 0", "XREADGROUP GROUP block 5 STREAMS a >"];
+        for command in never_block.into_iter().chain(malformed) {
             assert_eq!(second(command), None, "{command}");
         }
     }

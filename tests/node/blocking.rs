@@ -92,6 +92,7 @@ pub(crate) fn assert_a_wait_ends(site: Site<'_>) {
     let (mut other, begun) = (site.0(1), Instant::now());
     says(&mut other, "BLMOVE q d LEFT LEFT 0.05;BLPOP p q 0.05", "*-1 *-1");
     assert!(begun.elapsed() >= Duration::from_millis(100));
+    says(&mut other, "BLMPOP 0 3 p q r;BZMPOP 0 2 p q", "-ERR syntax error -ERR syntax error");
     for (how, gets) in [("TIMEOUT", "*-1"), ("ERROR", "-UNBLOCKED client unblocked via CLIENT UNBLOCK")] {
         let (mut waiter, id) = site.block(1, site.0(1), "BLPOP q 0");
         assert_eq!(other.info("blocked_clients"), 1);
