@@ -98,7 +98,14 @@ pub(crate) fn assert_caches_follow(mut writers: Vec<Client>, readers: Vec<Client
             for step in 0..9 {
                 let writer = &mut writers[(round + step) % count];
                 let reply = match (step + round) % 2 {
-                    0 => writer.call(&["SET", KEYS[step % 3], &(3 * round + step / 3 + 1).to_string()]),
+                    // An INCR that meets a replica without the last SET may have an unknown outcome.
+                    0 => writer.call(&[
+                        "AT",
+                        "all",
+                        "SET",
+                        KEYS[step % 3],
+                        &(3 * round + step / 3 + 1).to_string(),
+                    ]),
                     _ => writer.call(&["INCR", KEYS[step % 3]]),
                 };
                 assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
