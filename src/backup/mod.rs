@@ -11,7 +11,7 @@
 //! surviving nodes ──► Merge ────────────┘     RDB file         │
 //! their directories ──► Merge ─────────────────────────────────┘
 //! ```
-//! The native protocol has only strings, so collections are read and written with [commands](crate::command::dump).
+//! The native protocol has only strings, so collections are read and written with the commands in `command::dump`.
 
 mod checksummed;
 mod commands;
