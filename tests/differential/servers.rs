@@ -114,13 +114,17 @@ impl Server {
             let peers = addresses[3 + node];
             LocalAddresses { clients: addresses[node], peers, advertised: peers }
         };
+        // The default directory is named after the process, in which several tests run at once.
+        let test = std::thread::current().name().expect("a test has a name").replace("::", "-");
+        let directory = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(test);
+        let _ = std::fs::remove_dir_all(&directory);
         let mut nodes = Nodes::new(Plan {
             program: env!("CARGO_BIN_EXE_annulus").into(),
             places: (0..3).map(place).collect(),
             prefix: "n",
             replication_factor: 3,
             workers: 2,
-            directory: None,
+            directory: Some(directory),
         })
         .expect("there is room");
         (0..3).for_each(|node| nodes.start(node).expect("a node starts"));
