@@ -136,7 +136,9 @@ fn neighbours_of_long_values_are_served() {
                 threads.spawn(move || {
                     let (key, written) = (format!("long:{writer}"), value(LIMIT, writer as u8));
                     for _ in 0..2 {
-                        assert_eq!(call(&mut client, &[b"SET", key.as_bytes(), &written]), Reply::ok());
+                        // A change that races the last copy of a plain write may have an unknown outcome.
+                        let set = call(&mut client, &[b"AT", b"all", b"SET", key.as_bytes(), &written]);
+                        assert_eq!(set, Reply::ok());
                         let reply = call(&mut client, &[b"SETBIT", key.as_bytes(), b"134217727", b"1"]);
                         assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
                     }

@@ -20,12 +20,16 @@ fn token(reply: Reply) -> String {
 pub(crate) fn versions_are_told_and_compared(address: SocketAddr, before: &str) {
     let (mut client, key) = (Client::connect(address), format!("key:{}", before.replace(' ', ":")));
     let mut native = NativeClient::connect(address).unwrap().with_level(Level::All);
-    let mut call = |name: &str, rest: &[&str]| {
+    let mut call_on = |key: &str, name: &str, rest: &[&str]| {
         client.call(
-            &before.split_whitespace().chain([name, &key]).chain(rest.iter().copied()).collect::<Vec<_>>(),
+            &before.split_whitespace().chain([name, key]).chain(rest.iter().copied()).collect::<Vec<_>>(),
         )
     };
-    assert_eq!((call("GETV", &[]), call("SETV", &["v", "XX"])), (Reply::Null, Reply::Null), "{before}");
+    // A condition leaves a promise at its key, and a plain write that meets one may be agreed on in a later version.
+    let absent = format!("absent:{key}");
+    let replies = (call_on(&absent, "GETV", &[]), call_on(&absent, "SETV", &["v", "XX"]));
+    assert_eq!(replies, (Reply::Null, Reply::Null), "{before}");
+    let mut call = |name: &str, rest: &[&str]| call_on(&key, name, rest);
     let first = token(call("SETV", &["plain"]));
     let entry = native.get(key.as_bytes()).unwrap().unwrap();
     assert_eq!(first.parse::<Version>(), Ok(entry.version), "{before}");
