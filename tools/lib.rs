@@ -1,5 +1,6 @@
-//! The load generator's options and report format, shared with programs that run the generator or read its reports.
+//! The load generator as a library, and what the tools share: its options and its report format.
 
+pub mod load;
 pub mod report;
 pub mod socket;
 pub mod targets;

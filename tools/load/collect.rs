@@ -8,14 +8,14 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use crate::counters::Counters;
-use crate::pool::StagePlan;
-use crate::process::{Moment, Unreadable};
-use crate::settings::Settings;
-use crate::stage::{Failed, Stage, WorkerMessage};
-use crate::stop::Stop;
-use crate::timeline::Timeline;
-use crate::watch::Watch;
+use crate::load::counters::Counters;
+use crate::load::pool::StagePlan;
+use crate::load::process::{Moment, Unreadable};
+use crate::load::settings::Settings;
+use crate::load::stage::{Failed, Stage, WorkerMessage};
+use crate::load::stop::Stop;
+use crate::load::timeline::Timeline;
+use crate::load::watch::Watch;
 
 /// Maximum delay until the start of the measurement or the end of a thread is noticed.
 const LOOK: Duration = Duration::from_millis(50);

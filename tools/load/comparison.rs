@@ -7,11 +7,11 @@ use std::fmt::Write;
 use std::fs;
 use std::io;
 
-use annulus_tools::report::{LoadSettings, Phase, Report};
+use crate::report::{LoadSettings, Phase, Report};
 use thiserror::Error;
 
-use crate::page;
-use crate::rank_test::p_value;
+use crate::load::page;
+use crate::load::rank_test::p_value;
 
 /// Minimum number of repetitions for reporting a difference.
 const REPETITIONS_MIN: usize = 4;

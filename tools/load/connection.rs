@@ -9,12 +9,12 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::ops::Range;
 use std::time::Instant;
 
-use annulus_tools::VALUE_BYTES_MAX;
+use crate::VALUE_BYTES_MAX;
 use thiserror::Error;
 
-use crate::dialect::{Dialect, Malformed, Outcome, Reply};
-use crate::distribution::Stream;
-use annulus_tools::socket::Socket;
+use crate::load::dialect::{Dialect, Malformed, Outcome, Reply};
+use crate::load::distribution::Stream;
+use crate::socket::Socket;
 
 /// Maximum number of bytes per read.
 const READ_BYTES_MAX: usize = 256 * 1024;
@@ -288,9 +288,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::dialect::{Native, Outcome, Request, Resp};
-    use crate::distribution::{Distribution, Shape};
-    use annulus_tools::socket::BlockingSocket;
+    use crate::load::dialect::{Native, Outcome, Request, Resp};
+    use crate::load::distribution::{Distribution, Shape};
+    use crate::socket::BlockingSocket;
 
     fn connection<D: Dialect>(dialect: D) -> (Connection<D>, std::net::TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -7,11 +7,11 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use annulus_tools::report::{Latency, Part};
+use crate::report::{Latency, Part};
 use hdrhistogram::Histogram;
 
-use crate::connection::UnderWay;
-use crate::dialect::Outcome;
+use crate::load::connection::UnderWay;
+use crate::load::dialect::Outcome;
 
 /// Longer latencies are recorded as this value.
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
@@ -302,7 +302,7 @@ pub(crate) fn latency_us(histogram: &Histogram<u64>) -> Latency {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connection::Times;
+    use crate::load::connection::Times;
 
     #[test]
     fn targets_and_operations_are_told_apart_and_summed() {

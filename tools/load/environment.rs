@@ -8,14 +8,14 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use crate::Protocol;
+use crate::report::Environment;
+use crate::targets::without_logins;
 use annulus::cli::now_in_utc;
-use annulus_tools::Protocol;
-use annulus_tools::report::Environment;
-use annulus_tools::targets::without_logins;
 
-use crate::dialect::{Dialect, Resp};
-use crate::settings::Settings;
-use annulus_tools::socket::BlockingSocket;
+use crate::load::dialect::{Dialect, Resp};
+use crate::load::settings::Settings;
+use crate::socket::BlockingSocket;
 
 /// Timeout of the query to a server.
 const ANSWERS_WITHIN: Duration = Duration::from_millis(500);

@@ -11,8 +11,8 @@ use annulus::tls::TlsOptions;
 use rustix::io::Errno;
 use thiserror::Error;
 
-use crate::dialect::{Dialect, Malformed, Outcome};
-use annulus_tools::socket::{BlockingSocket, Socket};
+use crate::load::dialect::{Dialect, Malformed, Outcome};
+use crate::socket::{BlockingSocket, Socket};
 
 /// Timeout of connecting and of the greeting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use fastrand::Rng;
 use thiserror::Error;
 
-use crate::weighted::Weighted;
+use crate::load::weighted::Weighted;
 
 /// An operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -187,7 +187,7 @@ mod tests {
         for workload in Workload::value_variants() {
             let mix: Mix = workload.mix().parse().unwrap();
             assert_eq!(mix.to_string(), workload.mix());
-            assert!(workload.distribution().parse::<crate::distribution::Shape>().is_ok());
+            assert!(workload.distribution().parse::<crate::load::distribution::Shape>().is_ok());
         }
     }
 

@@ -1,19 +1,19 @@
 //! The command line of the generator.
 //!
-//! Invariant: options are converted once, into [`Settings`](crate::settings::Settings). Defaults that do not depend on
+//! Invariant: options are converted once, into [`Settings`](crate::load::settings::Settings). Defaults that do not depend on
 //! other options are defined here; combinations are checked there.
 
 use std::time::Duration;
 
+use crate::targets::LoginOptions;
+use crate::{Protocol, Sending};
 use annulus::types::Level;
-use annulus_tools::targets::LoginOptions;
-use annulus_tools::{Protocol, Sending};
 use clap::{ArgGroup, Args, Parser};
 
-use crate::command::Template;
-use crate::mix::{Mix, Workload};
-use crate::schedule::Arrivals;
-use crate::values::Lengths;
+use crate::load::command::Template;
+use crate::load::mix::{Mix, Workload};
+use crate::load::schedule::Arrivals;
+use crate::load::values::Lengths;
 
 /// Generates load on key-value servers and measures latency and throughput.
 ///

@@ -6,12 +6,12 @@ mod plots;
 
 use std::fmt::Write;
 
-use annulus_tools::report::{Bound, Part, Report, SearchReport};
+use crate::report::{Bound, Part, Report, SearchReport};
 use plots::{Plotted, bounded, over_time, percentiles, plotted, processor, searches};
 use plotters::style::RGBColor;
 
-use crate::comparison::labels;
-use crate::table::Made;
+use crate::load::comparison::labels;
+use crate::load::table::Made;
 
 const STYLE: &str = "\
 :root{color-scheme:light dark;--ink:#1b1f24;--soft:#57606a;--paper:#fff;--line:#d0d7de;--bad:#b42318}\

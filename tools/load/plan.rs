@@ -6,14 +6,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use annulus_tools::Sending;
+use crate::Sending;
 
-use crate::connection::{Connection, Times, UnderWay};
-use crate::dialect::{Dialect, Request};
-use crate::inserts::Inserts;
-use crate::keys::KeyText;
-use crate::mix::{Mix, Operation};
-use crate::settings::Settings;
+use crate::load::connection::{Connection, Times, UnderWay};
+use crate::load::dialect::{Dialect, Request};
+use crate::load::inserts::Inserts;
+use crate::load::keys::KeyText;
+use crate::load::mix::{Mix, Operation};
+use crate::load::settings::Settings;
 
 /// Minimum pipeline length while preloading.
 const PRELOAD_PIPELINE_MIN: usize = 64;

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
-use crate::connection::Connection;
-use crate::dialect::Dialect;
-use crate::distribution::Stream;
-use crate::greeting::connect;
-use crate::settings::Settings;
+use crate::load::connection::Connection;
+use crate::load::dialect::Dialect;
+use crate::load::distribution::Stream;
+use crate::load::greeting::connect;
+use crate::load::settings::Settings;
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);

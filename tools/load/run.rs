@@ -5,19 +5,19 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use annulus_tools::report::{Bound, Environment, Phase, Report, SearchReport, Step, Verdict};
+use crate::report::{Bound, Environment, Phase, Report, SearchReport, Step, Verdict};
 
-use crate::cores::can_pin;
-use crate::dialect::Dialect;
-use crate::environment::Beginning;
-use crate::inserts::Inserts;
-use crate::mix::Mix;
-use crate::plan::{Plan, Shared};
-use crate::pool::{Failure, StagePlan, StageResult, WorkerPool};
-use crate::search::{Objective, Search};
-use crate::settings::{SearchSettings, Settings, Until};
-use crate::stop::Stop;
-use crate::watch::Watch;
+use crate::load::cores::can_pin;
+use crate::load::dialect::Dialect;
+use crate::load::environment::Beginning;
+use crate::load::inserts::Inserts;
+use crate::load::mix::Mix;
+use crate::load::plan::{Plan, Shared};
+use crate::load::pool::{Failure, StagePlan, StageResult, WorkerPool};
+use crate::load::search::{Objective, Search};
+use crate::load::settings::{SearchSettings, Settings, Until};
+use crate::load::stop::Stop;
+use crate::load::watch::Watch;
 
 /// Runs all stages of `settings`. Returns a report even if they fail.
 pub(crate) fn run<D: Dialect>(

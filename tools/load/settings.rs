@@ -5,21 +5,21 @@
 
 use std::time::Duration;
 
+use crate::report::LoadSettings;
+use crate::targets::{Login, Target, resolve};
+use crate::{Protocol, Sending};
 use annulus::tls::TlsOptions;
 use annulus::types::Level;
-use annulus_tools::report::LoadSettings;
-use annulus_tools::targets::{Login, Target, resolve};
-use annulus_tools::{Protocol, Sending};
 use thiserror::Error;
 
-use crate::command::Template;
-use crate::distribution::Distribution;
-use crate::keys::{KeyText, TooNarrow};
-use crate::mix::{Mix, Operation, Workload};
-use crate::options::{RunOptions, ServerOptions, WorkOptions};
-use crate::schedule::Arrivals;
-use crate::search::Objective;
-use crate::values::{Lengths, Values};
+use crate::load::command::Template;
+use crate::load::distribution::Distribution;
+use crate::load::keys::{KeyText, TooNarrow};
+use crate::load::mix::{Mix, Operation, Workload};
+use crate::load::options::{RunOptions, ServerOptions, WorkOptions};
+use crate::load::schedule::Arrivals;
+use crate::load::search::Objective;
+use crate::load::values::{Lengths, Values};
 
 /// Room for inserted keys: more than a day with a million per second.
 const INSERTS_MAX: u64 = 100_000_000_000;
@@ -91,7 +91,7 @@ pub(crate) enum Refused {
     )]
     NoCounters(usize),
     #[error("--distribution: {0}")]
-    Shape(#[from] crate::distribution::UnknownShape),
+    Shape(#[from] crate::load::distribution::UnknownShape),
     #[error(
         "{connections} connections are too few for each of {threads} threads to have one to each of {targets} targets; \
          give --connections {} or more", threads * targets
@@ -255,7 +255,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::options::Options;
+    use crate::load::options::Options;
 
     fn settings(arguments: &[&str]) -> Result<Settings, Refused> {
         Options::try_parse_from([&["annulus-load"], arguments].concat()).unwrap().run.settings()

@@ -7,10 +7,10 @@ use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use crate::connection::Broken;
-use crate::counters::{Counters, Shape};
-use crate::plan::Plan;
-use crate::served::Served;
+use crate::load::connection::Broken;
+use crate::load::counters::{Counters, Shape};
+use crate::load::plan::Plan;
+use crate::load::served::Served;
 
 /// Parameters of a stage, shared by all workers.
 pub(crate) struct Stage<'a> {

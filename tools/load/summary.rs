@@ -4,12 +4,12 @@
 
 use std::time::{Duration, Instant};
 
-use annulus_tools::report::{OpenLoop, Part, Phase, Probe};
+use crate::report::{OpenLoop, Part, Phase, Probe};
 
-use crate::counters::{Counters, latency_us, percentiles_us};
-use crate::dialect::Outcome;
-use crate::mix::Operation;
-use crate::process::Moment;
+use crate::load::counters::{Counters, latency_us, percentiles_us};
+use crate::load::dialect::Outcome;
+use crate::load::mix::Operation;
+use crate::load::process::Moment;
 
 /// If an open loop's server answers less than this fraction of the scheduled requests, it did not keep up with the
 /// rate.

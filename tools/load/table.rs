@@ -4,7 +4,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use annulus_tools::report::{Environment, Latency, LoadSettings, Part, Phase, Report, SearchReport, Verdict};
+use crate::report::{Environment, Latency, LoadSettings, Part, Phase, Report, SearchReport, Verdict};
 
 /// Formats a result as lines of the table.
 pub(crate) struct Table<'a, T>(pub(crate) &'a T);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::counters::{Counters, Shape};
+use crate::load::counters::{Counters, Shape};
 
 /// The intervals of a stage so far.
 pub(crate) struct Timeline {

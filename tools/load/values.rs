@@ -5,11 +5,11 @@
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
-use annulus_tools::{VALUE_BYTES_MAX, value_bytes};
+use crate::{VALUE_BYTES_MAX, value_bytes};
 use fastrand::Rng;
 use thiserror::Error;
 
-use crate::weighted::Weighted;
+use crate::load::weighted::Weighted;
 
 /// The lengths of `--value-bytes`.
 #[derive(Clone, PartialEq, Debug)]

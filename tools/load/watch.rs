@@ -7,19 +7,19 @@ use std::fs::File;
 use std::io::{self, LineWriter, Write};
 use std::time::{Duration, Instant, SystemTime};
 
-use annulus_tools::report::Slice;
+use crate::report::Slice;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{
     IntervalLogWriter, IntervalLogWriterBuilder, IntervalLogWriterError, Tag,
 };
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::counters::{Counters, Replies, latency_us};
-use crate::plan::Plan;
-use crate::pool::StagePlan;
-use crate::process::Moment;
-use crate::settings::Settings;
-use crate::stage::Stage;
+use crate::load::counters::{Counters, Replies, latency_us};
+use crate::load::plan::Plan;
+use crate::load::pool::StagePlan;
+use crate::load::process::Moment;
+use crate::load::settings::Settings;
+use crate::load::stage::Stage;
 
 /// Intervals shorter than this fraction of the configured length are omitted from the series, because their rates are
 /// imprecise.

@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 use mio::event::Event;
 use mio::{Events, Interest, Poll, Token};
 
-use crate::connection::{Broken, Connection, Read, ReadBuffer, Times};
-use crate::counters::{Counters, Shape};
-use crate::dialect::{Dialect, Outcome};
-use crate::plan::{Plan, Requests};
-use crate::reconnect::{Missing, Replacements};
-use crate::schedule::{LATE, Schedule};
-use crate::served::Served;
-use crate::stage::{Failed, Loss, Measurement, Stage, WorkerMessage};
+use crate::load::connection::{Broken, Connection, Read, ReadBuffer, Times};
+use crate::load::counters::{Counters, Shape};
+use crate::load::dialect::{Dialect, Outcome};
+use crate::load::plan::{Plan, Requests};
+use crate::load::reconnect::{Missing, Replacements};
+use crate::load::schedule::{LATE, Schedule};
+use crate::load::served::Served;
+use crate::load::stage::{Failed, Loss, Measurement, Stage, WorkerMessage};
 
 /// Event types of connections.
 const INTEREST: Interest = Interest::READABLE.add(Interest::WRITABLE);

@@ -3,13 +3,13 @@
 //! Invariant: a reply is complete only with its whole frame. Replies may arrive in any order; each contains the id of
 //! its request. Conditions and expiry are not supported.
 
+use crate::frame_limits;
 use annulus::message::{self, Condition, Envelope, ExpiryChange, RequestId};
 use annulus::protocol::FrameLimits;
 use annulus::protocol::client::{decode_response, encode_request};
 use annulus::protocol::frame::{Frame, Split, split_frame};
 use annulus::protocol::preamble::{Greeting, PREAMBLE_BYTES, Preamble, decode_greeting, encode_preamble};
 use annulus::types::Level;
-use annulus_tools::frame_limits;
 
 use super::{Dialect, Malformed, Outcome, Reply, Request};
 

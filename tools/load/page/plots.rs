@@ -4,11 +4,11 @@
 
 use std::ops::Range;
 
-use annulus_tools::report::{Phase, Report, SearchReport, Slice, Step, Verdict};
+use crate::report::{Phase, Report, SearchReport, Slice, Step, Verdict};
 use plotters::coord::ranged1d::{AsRangedCoord, DefaultFormatting, KeyPointHint, Ranged, ValueFormatter};
 use plotters::prelude::*;
 
-use crate::comparison::labels;
+use crate::load::comparison::labels;
 
 const WIDTH: u32 = 760;
 const HEIGHT: u32 = 340;
