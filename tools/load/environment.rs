@@ -40,7 +40,7 @@ impl Beginning {
             let text = fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
             text.trim().to_owned()
         };
-        let servers = settings.targets.iter().filter(|_| answer);
+        let servers = settings.targets.iter().filter(|_| answer && settings.is_program);
         let password = settings.password.as_deref();
         Environment {
             began_at: self.date,

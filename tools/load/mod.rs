@@ -58,6 +58,7 @@ use std::process::ExitCode;
 
 use crate::Protocol;
 use crate::report::Report;
+use crate::targets::without_logins;
 use clap::Parser;
 
 use crate::load::dialect::{Memcached, Native, Resp};
@@ -92,44 +93,76 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// Why [`measure`] has no result to rely on.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The arguments are invalid, and nothing was sent.
+    #[error("{0}")]
+    Arguments(String),
+    /// The run ended early, or got error replies. The report has what was counted until then.
+    #[error("{}", .0.failure.as_deref().unwrap_or_default())]
+    Failed(Box<Report>),
+    /// A file that the arguments name could not be written.
+    #[error("{0}")]
+    Unwritable(String),
+}
+
+/// Runs a load with the `arguments` of `annulus-load`, and returns its report.
+///
+/// It prints nothing, takes over no signals and does not ask the servers for their versions. With `--requests` it sends
+/// exactly so many, and the `duration_ms` of the measured phase does not include connecting.
+///
+/// # Errors
+/// Those for which `annulus-load` exits with 1 or 2. A missed rate or objective is no error: the report shows it.
+pub fn measure(arguments: &[&str]) -> Result<Report, Error> {
+    let invalid = |cause: &dyn Display| Error::Arguments(cause.to_string());
+    let parsed = Options::try_parse_from([&["annulus-load"], arguments].concat());
+    let Options { command: None, run: options } = parsed.map_err(|error| invalid(&error))? else {
+        return Err(invalid(&"only a load can be measured: give no subcommand"));
+    };
+    let settings = Settings { is_program: false, ..options.settings().map_err(|error| invalid(&error))? };
+    let (mut report, logged) = watched(&settings, &options.output, &Stop::default())?;
+    report.environment.arguments = arguments.iter().map(|argument| without_logins(argument)).collect();
+    write_files(&report, &options.output).and(logged)?;
+    if report.failure.is_some() { Err(Error::Failed(report.into())) } else { Ok(report) }
+}
+
 fn run(options: &RunOptions, settings: &Settings) -> ExitCode {
     let output = &options.output;
-    for path in [&output.html, &output.json].into_iter().flatten().filter(|path| *path != "-") {
-        // This keeps an earlier result until there is a new one.
-        if let Err(error) = File::options().append(true).create(true).open(path) {
-            return fail(&Unwritable(Some(path), error), 1);
-        }
-    }
     let stop = match Stop::on_signals() {
         Ok(stop) => stop,
         Err(error) => return fail(&format_args!("cannot take over signals: {error}"), 1),
     };
-    let mut log = match output.hdr_log.as_deref().map(LogFile::create).transpose() {
-        Ok(log) => log,
-        Err(error) => return fail(&Unwritable(output.hdr_log.as_deref(), &error), 1),
-    };
-    let mut watch = match Watch::new(settings, log.as_mut()) {
-        Ok(watch) => watch,
-        Err(error) => return fail(&Unwritable(output.hdr_log.as_deref(), &error), 1),
-    };
+    let reported = watched(settings, output, &stop).and_then(|(report, logged)| {
+        write_files(&report, output).and(print(&report, output)).and(logged).map(|()| report)
+    });
+    reported.map_or_else(|error| fail(&error, 1), |report| outcome(&report))
+}
+
+/// Runs the load. Returns its report, and whether its HdrHistogram log was written.
+fn watched(
+    settings: &Settings,
+    output: &OutputOptions,
+    stop: &Stop,
+) -> Result<(Report, Result<(), Error>), Error> {
+    for path in [&output.html, &output.json].into_iter().flatten().filter(|path| *path != "-") {
+        // This keeps an earlier result until there is a new one.
+        File::options().append(true).create(true).open(path).map_err(unwritable(path))?;
+    }
+    let log_path = output.hdr_log.as_deref().unwrap_or_default();
+    let mut log = output.hdr_log.as_deref().map(LogFile::create).transpose().map_err(unwritable(log_path))?;
+    let mut watch = Watch::new(settings, log.as_mut()).map_err(unwritable(log_path))?;
     let user = settings.user.as_deref();
     let report = match settings.protocol {
         Protocol::Resp => {
-            run::run(settings, &Resp::new(settings.level, settings.wait).of_user(user), &stop, &mut watch)
+            run::run(settings, &Resp::new(settings.level, settings.wait).of_user(user), stop, &mut watch)
         }
-        Protocol::Memcached => run::run(settings, &Memcached, &stop, &mut watch),
-        Protocol::Native => run::run(settings, &Native::new(settings.level, user), &stop, &mut watch),
+        Protocol::Memcached => run::run(settings, &Memcached, stop, &mut watch),
+        Protocol::Native => run::run(settings, &Native::new(settings.level, user), stop, &mut watch),
     };
-    let log_failed = watch.end();
-    if let Err(unwritable) = write(&report, output) {
-        return fail(&unwritable, 1);
-    }
-    if let Some(error) =
-        log_failed.or_else(|| log.and_then(|log| log.end().err()).map(|error| error.to_string()))
-    {
-        return fail(&Unwritable(output.hdr_log.as_deref(), &error), 1);
-    }
-    outcome(&report)
+    let failed = watch.end().or_else(|| log.and_then(|log| log.end().err()).map(|error| error.to_string()));
+    Ok((report, failed.map_or(Ok(()), Err).map_err(unwritable(log_path))))
 }
 
 /// Prints a line if the run did not go well, and returns the exit code.
@@ -142,33 +175,31 @@ fn outcome(report: &Report) -> ExitCode {
     page::marks(report).first().map_or(ExitCode::SUCCESS, |mark| fail(mark, code))
 }
 
-/// A file could not be written.
-struct Unwritable<'a, E>(Option<&'a str>, E);
-
-impl<E: Display> Display for Unwritable<'_, E> {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "cannot write {}: {}", self.0.unwrap_or("the report"), self.1)
-    }
+/// Converts the reason why `what` could not be written.
+fn unwritable<E: Display>(what: &str) -> impl FnOnce(E) -> Error {
+    move |cause| Error::Unwritable(format!("cannot write {what}: {cause}"))
 }
 
-/// Prints the report and writes the requested files. An error in one does not prevent the others.
-fn write<'a>(report: &Report, output: &'a OutputOptions) -> Result<(), Unwritable<'a, io::Error>> {
+/// Writes the requested files. An error in one does not prevent the other.
+fn write_files(report: &Report, output: &OutputOptions) -> Result<(), Error> {
     let page = output.html.as_deref().map_or(Ok(()), |path| {
-        let page = page::page(std::slice::from_ref(report), None);
-        fs::write(path, page).map_err(|error| Unwritable(Some(path), error))
+        fs::write(path, page::page(std::slice::from_ref(report), None)).map_err(unwritable(path))
     });
-    let json = output
-        .json
-        .as_deref()
-        .map_or(Ok(()), |path| json(report, path).map_err(|error| Unwritable(Some(path), error)));
-    let table =
-        if output.json.as_deref() == Some("-") { Ok(()) } else { write!(io::stdout(), "{}", Table(report)) };
-    page.and(json).and(table.map_err(|error| Unwritable(None, error)))
+    let json =
+        output.json.as_deref().filter(|path| *path != "-").map_or(Ok(()), |path| {
+            json(report).and_then(|text| fs::write(path, text)).map_err(unwritable(path))
+        });
+    page.and(json)
 }
 
-fn json(report: &Report, path: &str) -> io::Result<()> {
-    let text = serde_json::to_string_pretty(report)? + "\n";
-    if path == "-" { io::stdout().write_all(text.as_bytes()) } else { fs::write(path, text) }
+/// Prints the table, or the JSON with `--json -`.
+fn print(report: &Report, output: &OutputOptions) -> Result<(), Error> {
+    let text = if output.json.as_deref() == Some("-") { json(report) } else { Ok(Table(report).to_string()) };
+    text.and_then(|text| io::stdout().write_all(text.as_bytes())).map_err(unwritable("the report"))
+}
+
+fn json(report: &Report) -> io::Result<String> {
+    Ok(serde_json::to_string_pretty(report)? + "\n")
 }
 
 fn fail(cause: &dyn Display, code: u8) -> ExitCode {

@@ -48,6 +48,8 @@ pub(crate) struct Settings {
     /// The part that the report contains.
     pub(crate) load: LoadSettings,
     pub(crate) label: String,
+    /// Whether the run is that of `annulus-load`, which shows its progress and asks the servers for their versions.
+    pub(crate) is_program: bool,
     pub(crate) targets: Vec<Target>,
     pub(crate) protocol: Protocol,
     pub(crate) level: Option<Level>,
@@ -167,6 +169,7 @@ impl RunOptions {
                 probes_per_second: sending.probe,
             },
             label: output.label.clone().unwrap_or(target),
+            is_program: true,
             targets,
             protocol: servers.protocol,
             level: servers.level,

@@ -10,6 +10,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag::{register, register_conditional_default};
 
 /// Whether the run must end.
+#[derive(Default)]
 pub(crate) struct Stop {
     /// Set for any reason; all workers stop.
     abort: Arc<AtomicBool>,
@@ -19,7 +20,7 @@ pub(crate) struct Stop {
 impl Stop {
     /// Installs handlers for the signals that ask a process to end.
     pub(crate) fn on_signals() -> io::Result<Self> {
-        let stop = Self { abort: Arc::default(), interrupted: Arc::default() };
+        let stop = Self::default();
         for signal in [SIGINT, SIGTERM, SIGHUP] {
             // The order matters: the first signal finds the flag unset, the second one finds it set.
             register_conditional_default(signal, Arc::clone(&stop.interrupted))?;

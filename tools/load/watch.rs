@@ -67,7 +67,9 @@ pub(crate) struct Watch<'w> {
 impl<'w> Watch<'w> {
     /// Begins to watch a run, and writes `log` if there is one.
     pub(crate) fn new(settings: &Settings, log: Option<&'w mut LogFile>) -> io::Result<Self> {
-        let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
+        let line =
+            if settings.is_program { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
+        let bar = ProgressBar::with_draw_target(None, line);
         let style = ProgressStyle::with_template("{prefix:<10} {wide_bar} {elapsed} {msg}");
         bar.set_style(style.expect("the template is a constant that can be read"));
         let log = log.map(|LogFile { file, serializer }| {
