@@ -96,6 +96,8 @@ pub enum SeededBug {
     UnknownReportedAsRefused,
     /// A write forgets, when the epoch changes, that copies of it are under way.
     PendingForgotten,
+    /// A write at level `all` that has met a ballot is acknowledged when a majority has accepted it.
+    MajorityCountsAsAll,
     /// Answers of a round that was given up are counted in the one after it.
     OldRoundsCounted,
     /// A read answers from the first replica that has told its version.

@@ -15,7 +15,16 @@ use crate::cluster::coordinator::proposer::{Proposers, Traces, Wanted};
 use crate::cluster::coordinator::replicas::Replicas;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Kind, Proposal, Proposed};
+use crate::seeded_bug::seeded_bug;
 use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Stamp};
+
+impl Wanted<'_> {
+    /// Whether it is a plain write for which the majority of consensus is not enough.
+    pub(super) fn is_write_at_all(&self) -> bool {
+        seeded_bug!(MajorityCountsAsAll => return false);
+        self.context.level == Level::All && matches!(self.proposed, Proposed::Write { .. })
+    }
+}
 
 impl Coordinator {
     /// Returns what is to be proposed for an operation; `None` if the operation needs no consensus.
@@ -65,11 +74,15 @@ impl Coordinator {
         let Wanted { client, hash, traces, .. } = *wanted;
         let replicas = Replicas::of(&self.common.view, hash.token());
         let proposer = replicas.proposer(&self.common.view);
-        if proposer == Some(self.common.view.own) && self.share.has(hash) {
+        // A write at `all` stays an operation, which goes on when the proposer has answered.
+        let needs_all = wanted.is_write_at_all();
+        if proposer == Some(self.common.view.own) && self.share.has(hash) && !needs_all {
             return self.with_proposers(out, |proposers, env| proposers.propose(wanted, env));
         }
         let cause = if self.operations.len() >= self.common.config.operations_max {
             Some(Cause::TooManyOperations)
+        } else if needs_all && !replicas.quorum(Level::All).is_met(replicas.reachable(&self.common.view)) {
+            Some(Cause::TooFewReachable)
         } else {
             proposer.is_none().then_some(Cause::NoProposer)
         };

@@ -16,9 +16,9 @@ use crate::cluster::coordinator::value::long;
 use crate::cluster::coordinator::write::Write;
 use crate::cluster::coordinator::write_back::WriteBack;
 use crate::cluster::invariant::first_violation;
-use crate::message::failure::{Cause, Failure};
+use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
-use crate::types::{KeyHash, Level, RequestContext};
+use crate::types::{KeyHash, Level, RequestContext, Version};
 
 /// The next step of an operation.
 pub(super) enum Step {
@@ -80,6 +80,25 @@ pub(super) struct OperationContext {
     pub(super) long: Option<Bytes>,
     /// Remaining time in milliseconds, as reported by the node that carries out the change.
     pub(super) extended_ms: Option<u16>,
+    /// The reply to a write at level `all` that consensus has stored at a majority. The operation goes on as a read,
+    /// which brings that write or a newer one to every replica.
+    pub(super) owed: Option<Owed>,
+}
+
+/// The reply to a write.
+#[derive(Clone, Copy)]
+pub(super) enum Owed {
+    Written(Version),
+    Removed { existed: bool },
+}
+
+impl From<Owed> for KeyReply<'_> {
+    fn from(owed: Owed) -> Self {
+        match owed {
+            Owed::Written(version) => Self::Written { version },
+            Owed::Removed { existed } => Self::Removed { existed },
+        }
+    }
 }
 
 #[cfg(test)]
@@ -113,6 +132,7 @@ impl OperationContext {
             buffer: Vec::new(),
             long: None,
             extended_ms: None,
+            owed: None,
         }
     }
 }
@@ -203,6 +223,10 @@ impl OperationContext {
 
     #[inline]
     pub(super) fn reply<O: Effects>(&self, env: &mut Env<'_, O>, outcome: Result<KeyReply<'_>, Failure>) {
+        let outcome = match self.owed {
+            None => outcome,
+            Some(owed) => outcome.map(|_| owed.into()).or(Err(Failure::Unknown(Doubt::WriteUnconfirmed))),
+        };
         self.announce_shareable(env);
         env.out.emit(Effect::Reply { client: self.client, outcome });
     }

@@ -3,8 +3,7 @@
 //! Invariant: a change is sent to one node, once; if the link to it breaks, or if it stands still, the outcome is
 //! unknown. A request that changes nothing may be sent to another node.
 
-use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
-use crate::cluster::coordinator::effects::KeyReply;
+use crate::cluster::coordinator::context::{NoAnswer, OperationContext, Owed, State, Step};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::proposer::{Traces, Wanted};
@@ -18,7 +17,7 @@ use crate::message::peer::{
     ReplicaResponse, ReplicaResult, ReplicaTask, Summary,
 };
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Epoch, NodeNumber, Stamp, Version};
+use crate::types::{Epoch, Level, NodeNumber, Stamp, Version};
 
 #[derive(Default)]
 pub(super) struct Forward {
@@ -102,7 +101,7 @@ impl Forward {
             return Step::Wait;
         }
         let Some(to) = context.replicas.proposer(env.view) else { return self.ended(context, env) };
-        if to == env.view.own && env.proposes && !self.reads_again {
+        if to == env.view.own && env.proposes && context.level() != Level::All {
             return Step::Propose;
         }
         context.new_round(env);
@@ -211,15 +210,12 @@ impl Forward {
             ReplicaResult::Summary(Some(written))
                 if matches!(self.proposed_kind, ProposedKind::Write { .. }) =>
             {
-                context.reply(env, Ok(KeyReply::Written { version: written.rank.version }));
-                Step::End
+                Self::written(Owed::Written(written.rank.version), context, env)
             }
             ReplicaResult::Applied { existed }
                 if matches!(self.proposed_kind, ProposedKind::Write { kind: Kind::Tombstone, .. }) =>
             {
-                let existed = existed || self.traces.existed;
-                context.reply(env, Ok(KeyReply::Removed { existed }));
-                Step::End
+                Self::written(Owed::Removed { existed: existed || self.traces.existed }, context, env)
             }
             ReplicaResult::Proposal(ProposalOutcome::Refused(_)) if self.traces.touched => {
                 self.unknown(context, env)
@@ -232,6 +228,18 @@ impl Forward {
             }
             _ => self.unknown(context, env),
         }
+    }
+
+    /// Goes on with a write that a majority has accepted. The proposer does not wait for the other replicas, so at
+    /// level `all` a read at `one` could still miss the write.
+    fn written<O: Effects>(reply: Owed, context: &mut OperationContext, env: &mut Env<'_, O>) -> Step {
+        if context.level() != Level::All {
+            context.reply(env, Ok(reply.into()));
+            return Step::End;
+        }
+        context.owed = Some(reply);
+        context.forget_value();
+        Step::Become(State::Read(Read::new(false)))
     }
 
     /// Goes on with the cell that the proposer has confirmed, and the `value` that it has sent.

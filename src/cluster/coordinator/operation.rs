@@ -86,6 +86,7 @@ impl Operation {
             buffer,
             long,
             extended_ms: None,
+            owed: None,
         };
         Self { generation: 0, round: 0, deadline, context, state }
     }
@@ -100,7 +101,8 @@ impl Operation {
         let Wanted { client, key, hash, deadline, context, ref proposed, .. } = *wanted;
         // The bytes of any proposal are stored like those of a change.
         let action = Action::Change { change: proposed.value(), holds: None };
-        let ask = Ask { client, key, hash, context: context.with(Some(Level::Linearizable), false), action };
+        let level = if wanted.is_write_at_all() { Level::All } else { Level::Linearizable };
+        let ask = Ask { client, key, hash, context: context.with(Some(level), false), action };
         let mut operation = Self::new(&ask, replicas, buffer, deadline, false, out);
         operation.state = State::Forward(Forward::new(wanted));
         operation

@@ -54,6 +54,8 @@ impl WriteBack {
         });
         match *result {
             ReplicaResult::Applied { .. } => self.holders.insert(place),
+            // A write needs only that no replica is behind it, and a busy key may never stand still.
+            ReplicaResult::Superseded { .. } if context.owed.is_some() => self.holders.insert(place),
             // The cell that was read has been replaced. If it never reached a majority, it never will.
             ReplicaResult::Superseded { .. } if context.read_again(env) => {
                 return Step::Become(State::Read(Read::new(false)));
