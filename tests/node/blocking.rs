@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use annulus::config::blocking::{RENEWAL_INTERVAL, WAITED_KEYS_MAX};
+use annulus::config::blocking::WAITED_KEYS_MAX;
 use support::harness::{Client, Reply, node, request, wait_until};
 
 use crate::node::messages::says;
@@ -79,18 +79,17 @@ pub(crate) fn assert_the_longest_waiter_is_first(site: Site<'_>) {
         // Nodes compare the ages of their waiters in milliseconds.
         says(&mut pusher, "BLPOP other 0.003", "*-1");
     }
-    let begun = Instant::now();
     let elements = (0..WAITERS).map(|number| number.to_string());
     pusher.call(&["RPUSH".to_owned(), "q".to_owned()].into_iter().chain(elements).collect::<Vec<_>>());
     for (number, waiter) in waiters.iter_mut().enumerate() {
         assert_eq!(waiter.reply(), Reply::List(vec![Reply::bulk("q"), Reply::bulk(number.to_string())]));
     }
-    assert!(begun.elapsed() < RENEWAL_INTERVAL * WAITERS as u32 / 3, "only renewals have woken them");
 }
 
 pub(crate) fn assert_a_wait_ends(site: Site<'_>) {
     let (mut other, begun) = (site.0(1), Instant::now());
     says(&mut other, "BLMOVE q d LEFT LEFT 0.05;BLPOP p q 0.05", "*-1 *-1");
+    // A busy machine only makes this longer.
     assert!(begun.elapsed() >= Duration::from_millis(100));
     says(&mut other, "BLMPOP 0 3 p q r;BZMPOP 0 2 p q", "-ERR syntax error -ERR syntax error");
     for (how, gets) in [("TIMEOUT", "*-1"), ("ERROR", "-UNBLOCKED client unblocked via CLIENT UNBLOCK")] {
@@ -199,13 +198,11 @@ fn a_waiter_that_has_lost_its_permission_passes_the_element_on() {
 }
 
 #[test]
-fn a_node_that_stops_closes_blocked_clients_at_once() {
+fn a_node_that_stops_closes_blocked_clients_without_a_reply() {
     let node = node(|_| {});
     let mut waiter = Site(&|_| Client::connect(node.address())).blocked(0, "BLPOP q 0");
-    let begun = Instant::now();
     node.stopper().stop_when_free();
     assert_eq!(waiter.rest(), b"");
-    assert!(begun.elapsed() < annulus::config::turn::STOP_TIMEOUT);
 }
 
 #[test]

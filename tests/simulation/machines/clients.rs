@@ -20,11 +20,15 @@ use support::harness::Reply as RespReply;
 use super::cluster::{Cluster, Verdict};
 use super::connection::Connection;
 use super::invariants::{self, AGREED, CHAIN, CONTENDED, EXPIRING, KEYS, LIST, MIXED, Scan, WIDE};
+use super::queue::Queue;
 use super::system::OUTSIDE;
 use super::transactions::{self, Transactions};
 
 /// The clients with even numbers speak the native protocol, and the others RESP, whose replies have no versions.
 const CLIENTS: u32 = 8;
+
+/// The clients that pop from the queue.
+const CONSUMERS: u32 = 2;
 
 /// The length of a token in a list, which soon makes the list so long that only its changed part is sent.
 const TOKEN_BYTES: usize = 700;
@@ -37,6 +41,7 @@ pub(crate) struct Clients {
     history: RefCell<History>,
     pub(crate) scans: RefCell<Vec<Scan>>,
     pub(crate) transactions: Transactions,
+    pub(crate) queue: Queue,
     last_value: Cell<u64>,
     stops: Cell<bool>,
     threads: RefCell<Vec<Handle>>,
@@ -45,7 +50,7 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Starts the clients, one more that scans the keys, and those that send transactions.
+    /// Starts the clients, one more that scans the keys, those that send transactions, and those of the queue.
     pub(crate) fn start(cluster: &Rc<Cluster>, are_durable: bool) -> Rc<Self> {
         let clients = Rc::new(Self {
             cluster: Rc::clone(cluster),
@@ -53,17 +58,21 @@ impl Clients {
             history: RefCell::default(),
             scans: RefCell::default(),
             transactions: Transactions::new(cluster, are_durable),
+            queue: Queue::new(cluster, are_durable),
             last_value: Cell::new(0),
             stops: Cell::new(false),
             threads: RefCell::default(),
             outcomes: Cell::default(),
         });
-        for client in 0..=CLIENTS + transactions::CLIENTS {
+        const PRODUCER: u32 = CLIENTS + transactions::CLIENTS + 1;
+        for client in 0..=PRODUCER + CONSUMERS {
             let own = Rc::clone(&clients);
             let work = move || match client {
                 ..CLIENTS => own.work(client),
                 CLIENTS => own.scan(),
-                _ => own.transact(client),
+                PRODUCER => own.repeat(|open| own.queue.push(open)),
+                PRODUCER.. => own.repeat(|open| own.queue.pop(open)),
+                _ => own.repeat(|open| own.transactions.send_any(ClientId(client), open)),
             };
             clients.threads.borrow_mut().push(cluster.system.start(OUTSIDE, work));
         }
@@ -89,6 +98,7 @@ impl Clients {
             };
             self.cluster.wait_until("a healthy cluster serves every key", || matches!(read(), Ok(true)))?;
         }
+        self.queue.judge()?;
         let undecided = self.transactions.judge()?;
         Ok(undecided + invariants::judge(&self.history.borrow(), &self.scans.borrow())?)
     }
@@ -101,6 +111,7 @@ impl Clients {
         let send = || {
             let (began, reply) = (self.now(), open.call(&[command]));
             self.transactions.note_flush(began, reply.as_ref().ok());
+            self.queue.note_flush(reply.as_ref().ok());
             Ok(self.outcomes_of(reply?, &removals))
         };
         matches!(self.record(CLIENTS, Level::Linearizable, &removals, send), Ok(true))
@@ -122,14 +133,15 @@ impl Clients {
         self.cluster.system.sleep(Duration::from_micros(pause_us));
     }
 
-    fn transact(&self, client: u32) {
+    /// Sends requests in RESP, and changes the node when `send` says that one was not served.
+    fn repeat(&self, send: impl Fn(&mut Connection) -> bool) {
         let mut connection = None;
         while !self.stops.get() {
             self.rest();
             connection =
                 connection.or_else(|| Connection::resp(&self.cluster.system, self.cluster.any_member()).ok());
             let Some(open) = &mut connection else { continue };
-            if !(0..fastrand::u8(1..=2)).all(|_| self.transactions.send_any(ClientId(client), open)) {
+            if !(0..fastrand::u8(1..=2)).all(|_| send(open)) {
                 connection = None;
             }
         }

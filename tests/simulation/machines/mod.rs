@@ -1,8 +1,8 @@
 //! Whole nodes on simulated machines. The code under test is everything between a client's bytes and the disk: the
 //! start, the workers, the control thread and the saver.
 //!
-//! `system`, `cluster`, `connection`, `clients`, `transactions`, `faults`, `traps` and `operator` are the machinery,
-//! and `invariants` judges a run. `scenarios` has the tests.
+//! `system`, `cluster`, `connection`, `clients`, `transactions`, `queue`, `faults`, `traps` and `operator` are the
+//! machinery, and `invariants` judges a run. `scenarios` has the tests.
 
 mod clients;
 mod cluster;
@@ -10,6 +10,7 @@ mod connection;
 mod faults;
 mod invariants;
 mod operator;
+mod queue;
 mod scenarios;
 mod system;
 mod transactions;

@@ -1,11 +1,12 @@
 //! Clients that block, while tries are late, wake-ups are lost and nodes fail.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
+use annulus::config::blocking::RENEWAL_INTERVAL;
+use annulus::config::turn::STOP_TIMEOUT;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
@@ -14,15 +15,12 @@ use super::{Scenario, ensure, saving};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::connection::Connection;
 use crate::machines::faults::{cut, cuts_off};
+use crate::machines::queue::Queue;
 use crate::machines::system::Fate;
 use crate::machines::traps::{Asks, Sent, Trap, held_if};
 
 const LOST: &str = "an element is lost";
 const NOT_WOKEN: &str = "a waiter is not woken in time";
-
-/// Returns the elements of two lists at one moment.
-const BOTH_LISTS: &str = "local all = redis.call('LRANGE', KEYS[1], 0, -1) \
-    for _, element in ipairs(redis.call('LRANGE', KEYS[2], 0, -1)) do all[#all + 1] = element end return all";
 
 /// Sends a command, and gives it the time to block.
 fn block(cluster: &Cluster, node: usize, command: &[&str]) -> Verdict<Connection> {
@@ -149,47 +147,34 @@ fn idle_waiters_ask_no_replica_and_are_woken_at_once() {
     Scenario(Layout { nodes: 4, workers: 2, ..Layout::default() }, wait_idly).holds();
 }
 
-/// What the clients of a queue have been told.
-#[derive(Default)]
-struct Ledger {
-    acknowledged: BTreeSet<Vec<u8>>,
-    delivered: Vec<Vec<u8>>,
-    /// The number of pops whose outcome is unknown.
-    unknown: usize,
-    has_ended: bool,
+/// One push has an element for each of many waiters.
+fn push_for_all(cluster: &Rc<Cluster>) -> Verdict {
+    const WAITERS: usize = 30;
+    let waiters = (0..WAITERS).map(|number| block(cluster, number % 3, &["BLPOP", "q", "0"]));
+    let mut waiters = waiters.collect::<Verdict<Vec<_>>>()?;
+    cluster.served(0, &[&["RPUSH", "q"][..], &["a"; WAITERS]].concat())?;
+    let pushed_at = cluster.system.elapsed();
+    let are_served = waiters.iter_mut().all(|waiter| matches!(waiter.reply(), Ok(Reply::List(_))));
+    let waited = cluster.system.elapsed() - pushed_at;
+    ensure(are_served && waited < RENEWAL_INTERVAL, &format!("{NOT_WOKEN}: the last one after {waited:?}"))
 }
 
-fn produce(cluster: &Cluster, producer: usize, ledger: &RefCell<Ledger>) {
-    for number in (0..).take_while(|_| !ledger.borrow().has_ended) {
-        let (key, element) = (["a", "b"][number % 2], format!("{producer}.{number}"));
-        if let Some(Reply::Integer(_)) = cluster.call(fastrand::usize(..3), &["RPUSH", key, &element]) {
-            ledger.borrow_mut().acknowledged.insert(element.into());
-        }
-        cluster.sleep_ms(fastrand::u64(..120));
-    }
+#[test]
+fn a_waiter_that_is_served_wakes_the_next_without_a_renewal() {
+    Scenario(Layout::default(), push_for_all).holds();
 }
 
-fn consume(cluster: &Cluster, ledger: &RefCell<Ledger>) {
-    while !ledger.borrow().has_ended {
-        cluster.sleep_ms(fastrand::u64(..20));
-        let Ok(mut client) = Connection::resp(&cluster.system, fastrand::usize(..3)) else { continue };
-        let timeout = ["0.002", "0.05", "1"][fastrand::usize(..3)];
-        if fastrand::u8(..4) == 0 {
-            // A move loses nothing, whatever its outcome is.
-            drop(client.call(&["BLMOVE", "a", "b", "LEFT", "RIGHT", timeout]));
-            continue;
-        }
-        let reply = client.call(&["BLPOP", "a", "b", timeout]);
-        let mut ledger = ledger.borrow_mut();
-        match reply {
-            Ok(Reply::List(ref parts)) if let [_, Reply::Bulk(element)] = &parts[..] => {
-                ledger.delivered.push(element.clone());
-            }
-            Ok(Reply::Error(text)) => ledger.unknown += usize::from(text.starts_with("TIMEOUT")),
-            Ok(_) => {}
-            Err(_) => ledger.unknown += 1,
-        }
-    }
+fn stop_beside_a_waiter(cluster: &Rc<Cluster>) -> Verdict {
+    let _waiter = block(cluster, 0, &["BLPOP", "q", "0"])?;
+    let begun = cluster.system.elapsed();
+    cluster.stop(0)?;
+    let took = cluster.system.elapsed() - begun;
+    ensure(took < STOP_TIMEOUT, &format!("the stop has taken {took:?}"))
+}
+
+#[test]
+fn a_node_that_stops_does_not_wait_for_blocked_clients() {
+    Scenario(Layout::default(), stop_beside_a_waiter).holds();
 }
 
 fn disturb(cluster: &Cluster) -> Verdict {
@@ -213,33 +198,28 @@ fn disturb(cluster: &Cluster) -> Verdict {
 
 /// Two clients push and five pop, while nodes are killed, cut off and held.
 fn run_a_queue_under_faults(cluster: &Rc<Cluster>) -> Verdict {
-    let ledger = Rc::new(RefCell::new(Ledger::default()));
-    let shared = Rc::clone(&ledger);
+    let (queue, has_ended) = (Rc::new(Queue::new(cluster, false)), Cell::new(false));
+    let shared = Rc::clone(&queue);
     let verdicts = cluster.at_once(8, move |cluster, number| {
-        match number {
-            0 => {
-                let verdict = disturb(cluster);
-                shared.borrow_mut().has_ended = true;
-                return verdict;
+        if number == 0 {
+            let verdict = disturb(cluster);
+            has_ended.set(true);
+            return verdict;
+        }
+        while !has_ended.get() {
+            let (send, pause_ms): (fn(&Queue, &mut Connection) -> bool, _) =
+                if number < 3 { (Queue::push, 120) } else { (Queue::pop, 20) };
+            cluster.sleep_ms(fastrand::u64(..pause_ms));
+            if let Ok(mut open) = Connection::resp(&cluster.system, fastrand::usize(..3)) {
+                send(&shared, &mut open);
             }
-            1 | 2 => produce(cluster, number, &shared),
-            _ => consume(cluster, &shared),
         }
         Ok(())
     });
     verdicts.into_iter().collect::<Verdict>()?;
-    let Ledger { acknowledged, mut delivered, unknown, .. } = ledger.take();
-    ensure(delivered.len() > acknowledged.len() / 2 && delivered.len() > 10, "the queue stands still")?;
-    let Reply::List(left) = cluster.served(0, &["EVAL", BOTH_LISTS, "2", "a", "b"])? else {
-        return Err(LOST.into());
-    };
-    delivered.extend(
-        left.into_iter().filter_map(|it| if let Reply::Bulk(element) = it { Some(element) } else { None }),
-    );
-    let distinct: BTreeSet<Vec<u8>> = delivered.iter().cloned().collect();
-    ensure(distinct.len() == delivered.len(), "an element is delivered twice")?;
-    let lost = acknowledged.difference(&distinct).count();
-    ensure(lost <= unknown, &format!("{LOST}: {lost} after {unknown} pops of unknown outcome"))
+    let [acknowledged, delivered, _] = queue.counts();
+    ensure(delivered > acknowledged / 2 && delivered > 10, "the queue stands still")?;
+    queue.judge()
 }
 
 #[test]

@@ -25,6 +25,8 @@ struct Count {
     /// The same for the clients that send transactions, and the attempts that other nodes had to resolve.
     transactions: [u64; 3],
     resolved: u64,
+    /// Elements of the queue that were acknowledged and delivered, and pops of unknown outcome.
+    queue: [u64; 3],
     faults: [u64; Fault::ALL.len()],
     undecided: u64,
     /// Writes that a loss of power has undone, values that were evicted, and values that did not fit.
@@ -45,6 +47,7 @@ impl Total for Count {
         let pairs =
             self.outcomes.iter_mut().zip(other.outcomes).chain(self.faults.iter_mut().zip(other.faults));
         let pairs = pairs.chain(self.transactions.iter_mut().zip(other.transactions));
+        let pairs = pairs.chain(self.queue.iter_mut().zip(other.queue));
         pairs.for_each(|(sum, more)| *sum += more);
         self.resolved += other.resolved;
         self.undecided += other.undecided;
@@ -176,6 +179,7 @@ fn suffer(cluster: &Rc<Cluster>) -> Verdict<Count> {
     Ok(Count {
         outcomes: clients.outcomes.get(),
         transactions: clients.transactions.outcomes(),
+        queue: clients.queue.counts(),
         scans: clients.scans.borrow().len() as u64,
         undecided,
         lost_writes: state.machines.iter().map(|machine| machine.disk.lost_writes).sum(),
@@ -200,6 +204,7 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
         outcomes: [done, refused, unknown],
         transactions,
         resolved,
+        queue,
         faults,
         undecided,
         lost_writes,
@@ -220,12 +225,14 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
         seeds as f64 / (cpu_seconds() - started)
     );
     println!("transactions done, refused and unknown: {transactions:?}; {resolved} attempts resolved");
+    println!("elements pushed and delivered, and pops of unknown outcome: {queue:?}");
     println!("faults: {:?}", Fault::ALL.iter().zip(faults).collect::<Vec<_>>());
     assert!(
         faults
             .iter()
             .chain(&[refused, unknown, evicted, too_large, revoked, collected, scans, resolved])
             .chain(&transactions)
+            .chain(&queue)
             .all(|count| *count > 0),
         "{count:?}"
     );
@@ -237,6 +244,7 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
         transactions[0] > 2 * (transactions[1] + transactions[2]) && transactions[0] > 80 * seeds,
         "{count:?}"
     );
+    assert!(queue[1] > queue[0] / 2 && queue[1] > 10 * queue[2], "{count:?}");
 }
 
 #[test]
