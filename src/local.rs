@@ -160,6 +160,14 @@ impl Nodes {
     /// Starts a node. The first one creates the cluster, and others join through it. A node with metadata returns to
     /// its place.
     pub fn start(&mut self, node: usize) -> Result<(), LocalError> {
+        let mut command = self.command(node);
+        command.arg("--stop-at-eof");
+        self.spawn(node, command)
+    }
+
+    /// The command that runs a node as a member of the cluster.
+    #[must_use]
+    pub fn command(&self, node: usize) -> Command {
         let LocalAddresses { clients, peers, advertised } = self.plan.places[node];
         let name = self.name(node);
         let factor = self.plan.replication_factor;
@@ -176,9 +184,14 @@ impl Nodes {
         if node > 0 {
             command.args(["--join", &self.plan.places[0].advertised.to_string()]);
         }
+        command
+    }
+
+    /// Runs `command` in the place of a node. The caller sees to it that the process ends with its standard input.
+    pub fn spawn(&mut self, node: usize, mut command: Command) -> Result<(), LocalError> {
         let log = File::options().create(true).append(true).open(self.log(node))?;
         // Standard input is closed when this process ends for any reason.
-        command.arg("--stop-at-eof").stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
+        command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
         // A signal from the terminal goes only to this process, which then stops the nodes.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut command, 0);

@@ -1,7 +1,10 @@
 //! The load generator as a library, and what the tools share: its options and its report format.
 
+pub mod interrupt;
 pub mod load;
 pub mod report;
+pub mod resp;
+pub mod servers;
 pub mod socket;
 pub mod targets;
 

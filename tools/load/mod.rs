@@ -33,7 +33,7 @@ mod options;
 mod page;
 mod plan;
 mod pool;
-mod process;
+pub(crate) mod process;
 mod rank_test;
 mod reconnect;
 mod run;

@@ -16,7 +16,7 @@ const TICK_NS: u64 = 10_000_000;
 /// The process does not exist or may not be inspected; an error of the user.
 #[derive(Debug, Error)]
 #[error("cannot read the processor time of process {pid}: {source}")]
-pub(crate) struct Unreadable {
+pub struct Unreadable {
     pid: u32,
     source: io::Error,
 }
@@ -71,7 +71,7 @@ impl ProcessTime {
 }
 
 /// CPU times of all processes at one moment.
-pub(crate) struct Moment {
+pub struct Moment {
     pub(crate) at: Instant,
     /// Those of the servers with a configured process id.
     servers: Vec<ProcessTime>,

@@ -3,3 +3,4 @@
 mod check;
 mod deploy;
 mod load;
+mod servers;

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use annulus::history::serializability::Ending;
 
-use super::connection::{Command, Connection, Reply, command};
 use super::service::Attempt;
 use crate::load::Load;
+use annulus_tools::resp::{Command, Connection, Reply, command};
 
 /// The errors after which nothing has changed.
 const REFUSALS: [&str; 5] = ["UNAVAILABLE", "OVERLOADED", "LOADING", "OOM", "EXECABORT"];

@@ -9,8 +9,8 @@ use annulus::history::serializability::{Ending, KeyStep, ObservedTransaction};
 use annulus::history::{ClientId, Key};
 
 use super::client::{Client, Form, Sent};
-use super::connection::{Command, Reply, command};
 use crate::load::Load;
+use annulus_tools::resp::{Command, Reply, command};
 
 /// A token is a count of its client's tokens, followed by three digits for the client.
 const CLIENTS_MAX: u64 = 1000;

@@ -1,12 +1,11 @@
 //! A load of transactions over RESP, and the verdict on it.
 //!
-//! Each [`client`] has a [`connection`], and works on [`lists`], whose history must be strictly serializable, and on
+//! Each [`client`] has a connection, and works on [`lists`], whose history must be strictly serializable, and on
 //! [`transfers`], which must add up. [`service`] measures how long keys were not served, for the [`report`].
 //!
 //! Invariant: only keys below the prefix are used, and only commands that any Redis server has.
 
 mod client;
-mod connection;
 mod lists;
 mod report;
 mod service;
@@ -20,7 +19,6 @@ use std::time::{Duration, Instant};
 use annulus::history::serializability::{self, Ending, ObservedTransaction, SerialVerdict};
 
 use self::client::{Client, Form};
-use self::connection::command;
 use self::lists::Lists;
 pub(crate) use self::report::Figures;
 use self::report::Report;
@@ -29,6 +27,7 @@ use self::transfers::Transfers;
 use crate::judge::{Judged, Judgement};
 use crate::load::Load;
 use crate::options::LoadOptions;
+use annulus_tools::resp::command;
 
 /// How long failed reads are repeated at the end.
 const FINAL_READS_WITHIN: Duration = Duration::from_secs(30);

@@ -9,9 +9,9 @@ use std::time::Instant;
 use annulus::history::serializability::Ending;
 
 use super::client::{Client, Form};
-use super::connection::{Reply, command};
 use super::lists::tokens;
 use crate::load::Load;
+use annulus_tools::resp::{Reply, command};
 
 /// The transfers in one key of a journal, and the keys of journals that are read in one transaction.
 const PAGE_TRANSFERS: usize = 64;

@@ -8,45 +8,58 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use annulus::protocol::resp::reply;
-use annulus_tools::socket::BlockingSocket;
-use annulus_tools::targets::Login;
+
+use crate::socket::BlockingSocket;
+use crate::targets::Login;
 
 /// How long a client waits for a connection or a reply.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The bytes of one reply, and the depth of its arrays. The replies to this load stay far below both.
-const REPLY_BYTES_MAX: u64 = 16 << 20;
+/// The bytes of one reply, and the depth of its arrays. The replies that the tools ask for stay below both.
+const REPLY_BYTES_MAX: u64 = 32 << 20;
 const DEPTH_MAX: usize = 2;
 
 /// The words of a command.
-pub(super) type Command = Vec<String>;
+pub type Command = Vec<String>;
 
-pub(super) fn command(words: &[&str]) -> Command {
+/// A command of these words.
+pub fn command(words: &[&str]) -> Command {
     words.iter().map(|&word| word.to_owned()).collect()
 }
 
+/// A reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Reply {
+pub enum Reply {
+    /// No value.
     Nil,
     /// A status, a number or a string.
     Text(String),
+    /// An error, with its code.
     Error(String),
+    /// Several replies.
     Array(Vec<Reply>),
 }
 
 impl Reply {
     /// The text, which is empty for an absent key.
-    pub(super) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         if let Self::Text(text) = self { text } else { "" }
     }
 }
 
-pub(super) struct Connection(BufReader<BlockingSocket>);
+/// A connection to one server.
+pub struct Connection(BufReader<BlockingSocket>);
 
 impl Connection {
-    pub(super) fn open(address: SocketAddr, login: &Login) -> io::Result<Self> {
+    /// Connects and logs in.
+    pub fn open(address: SocketAddr, login: &Login) -> io::Result<Self> {
+        Self::with_patience(address, login, PATIENCE)
+    }
+
+    /// Connects and logs in. `patience` bounds the wait for the connection and for each reply.
+    pub fn with_patience(address: SocketAddr, login: &Login, patience: Duration) -> io::Result<Self> {
         let mut connection =
-            Self(BufReader::new(BlockingSocket::open(address, PATIENCE, login.tls.as_ref())?));
+            Self(BufReader::new(BlockingSocket::open(address, patience, login.tls.as_ref())?));
         if let Some(password) = &login.password {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
             words.extend(login.user.as_deref().map(str::as_bytes));
@@ -59,7 +72,7 @@ impl Connection {
     }
 
     /// Sends the commands as one pipeline, and returns a reply for each.
-    pub(super) fn call<Word: AsRef<[u8]>>(&mut self, commands: &[Vec<Word>]) -> io::Result<Vec<Reply>> {
+    pub fn call<Word: AsRef<[u8]>>(&mut self, commands: &[Vec<Word>]) -> io::Result<Vec<Reply>> {
         let mut bytes = Vec::new();
         for words in commands {
             reply::array_head(&mut bytes, words.len());
@@ -68,6 +81,14 @@ impl Connection {
         self.0.get_mut().write_all(&bytes)?;
         self.0.get_mut().flush()?;
         commands.iter().map(|_| read(&mut (&mut self.0).take(REPLY_BYTES_MAX), 0)).collect()
+    }
+
+    /// Sends one command and returns the text of its reply. An error reply is an error.
+    pub fn ask(&mut self, words: &[&str]) -> io::Result<String> {
+        match self.call(&[words.to_vec()])?.remove(0) {
+            Reply::Error(error) => Err(io::Error::other(format!("{}: {error}", words[0]))),
+            reply => Ok(reply.text().to_owned()),
+        }
     }
 }
 

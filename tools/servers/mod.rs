@@ -1,0 +1,342 @@
+//! Starts servers on loopback for the tools and benches: a node, a cluster, or a peer with its replicas.
+//!
+//! A [`Setup`] says what to start, and [`Servers`] owns the processes. They are kept by [`Nodes`], as those of
+//! `annulus local` are, whose methods kill and signal them. `software` has what differs between programs, and `tls`
+//! makes certificates. CPU time is read by the load generator's code.
+//!
+//! Invariant: the processes end with their owner, and with this process even if it is killed. Their temporary directory
+//! is removed with their owner; for that to happen on Ctrl-C too, a program calls [`interrupt::install`].
+
+#![expect(clippy::disallowed_methods, reason = "other processes are waited for")]
+
+mod software;
+mod tls;
+
+use std::net::SocketAddr;
+use std::ops::{Deref, DerefMut};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{env, fs, io};
+
+use annulus::cli::Durability;
+use annulus::local::{LocalAddresses, LocalError, Nodes, Plan, free_addresses};
+use thiserror::Error;
+
+pub use self::software::Software;
+use self::tls::TlsFiles;
+use crate::interrupt::{self, Interrupted};
+pub use crate::load::process::{Moment, Unreadable};
+use crate::resp::Connection;
+use crate::targets::Login;
+
+/// How long servers may take until they serve: they may have millions of keys to load, or run under valgrind.
+const READY_WITHIN: Duration = Duration::from_secs(180);
+/// The pause between two looks at servers that start.
+const READY_PAUSE: Duration = Duration::from_millis(10);
+/// How long a server may take for a reply.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Runs its arguments in the place of the shell, and leaves a watcher behind. When standard input is closed, because
+/// its owner has ended in whatever way, the watcher kills the process group that the server leads.
+const WATCHED: &str = r#"exec 3<&0; (read -r _ <&3; kill -s KILL -- -$$) & exec "$@" 3<&-"#;
+
+/// What to start.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    /// The kind of program.
+    pub software: Software,
+    /// Its executable. For Annulus, any program will do that runs `annulus::main` if its first argument is `node`.
+    pub program: PathBuf,
+    /// The number of processes. One node is standalone; several are a cluster with up to three copies of each key.
+    pub count: usize,
+    /// The threads with which each process serves.
+    pub workers: usize,
+    /// What is saved. A standalone node has a data directory only if this is given.
+    pub durability: Option<Durability>,
+    /// Whether there is a second port with TLS. The nodes of a cluster then use TLS with each other too.
+    pub tls: bool,
+    /// Further options of each process.
+    pub options: Vec<String>,
+    /// A command that runs the program in its own process, such as `taskset -c 0` or `valgrind`.
+    pub under: Vec<String>,
+    /// The directory for data and logs, which is kept; by default a temporary one.
+    pub directory: Option<PathBuf>,
+    /// The address at which the others reach each node of a cluster, if a proxy stands between them.
+    pub advertised: Vec<SocketAddr>,
+}
+
+/// Servers could not be started.
+#[derive(Debug, Error)]
+pub enum StartError {
+    /// The program does not exist.
+    #[error("cannot start {0}: there is no such program")]
+    Missing(PathBuf),
+    /// The system has refused a directory, a file or a port.
+    #[error("cannot prepare the servers: {0}")]
+    System(#[from] io::Error),
+    /// The system has refused a process.
+    #[error(transparent)]
+    Process(#[from] LocalError),
+    /// A server has ended.
+    #[error("{0}: {1}")]
+    Ended(PathBuf, String),
+    /// The servers were not ready in time.
+    #[error("{0} does not serve after {seconds} s; {1}", seconds = READY_WITHIN.as_secs())]
+    Late(PathBuf, String),
+    /// A signal has come.
+    #[error(transparent)]
+    Interrupted(#[from] Interrupted),
+}
+
+impl Setup {
+    /// `count` processes of a program, each with one thread, that save nothing.
+    pub fn new(software: Software, program: impl Into<PathBuf>, count: usize) -> Self {
+        Self {
+            software,
+            program: program.into(),
+            count,
+            workers: 1,
+            durability: None,
+            tls: false,
+            options: Vec::new(),
+            under: Vec::new(),
+            directory: None,
+            advertised: Vec::new(),
+        }
+    }
+
+    /// A standalone node, or a cluster of `count` nodes.
+    pub fn annulus(program: impl Into<PathBuf>, count: usize) -> Self {
+        Self::new(Software::Annulus, program, count)
+    }
+
+    /// The same with further options.
+    #[must_use]
+    pub fn with(mut self, options: &[&str]) -> Self {
+        self.options.extend(options.iter().map(|&option| option.to_owned()));
+        self
+    }
+
+    /// Starts all processes and waits until they serve.
+    pub fn start(self) -> Result<Servers, StartError> {
+        let mut servers = self.prepare()?;
+        servers.start_all()?;
+        Ok(servers)
+    }
+
+    /// Chooses the addresses and makes the directories and certificates, but starts no process.
+    pub fn prepare(mut self) -> Result<Servers, StartError> {
+        // The processes get another working directory than ours.
+        let found = find(&self.program).ok_or_else(|| StartError::Missing(self.program.clone()))?;
+        self.program = std::path::absolute(found)?;
+        let scratch = self.directory.is_none().then(Scratch::new).transpose()?;
+        let directory =
+            scratch.as_deref().or(self.directory.as_deref()).map(std::path::absolute).transpose()?;
+        let addresses = free_addresses(3 * self.count)?;
+        let place = |(node, three): (usize, &[SocketAddr])| {
+            let advertised = self.advertised.get(node).copied().unwrap_or(three[1]);
+            LocalAddresses { clients: three[0], peers: three[1], advertised }
+        };
+        let places: Vec<_> = addresses.chunks_exact(3).enumerate().map(place).collect();
+        let targets = addresses.chunks_exact(3).map(|three| three[if self.tls { 2 } else { 0 }]).collect();
+        let (program, workers) = (self.program.clone(), self.workers);
+        let plan =
+            Plan { program, places: places.clone(), prefix: "n", replication_factor: 3, workers, directory };
+        let nodes = Nodes::new(plan)?;
+        let names = (0..self.count).map(|node| nodes.name(node));
+        let tls = self.tls.then(|| TlsFiles::create(nodes.directory(), names)).transpose()?;
+        Ok(Servers { nodes, setup: self, places, targets, tls, scratch })
+    }
+}
+
+/// Servers that run. They are numbered from 0 and named from `n1`.
+#[derive(Debug)]
+pub struct Servers {
+    nodes: Nodes,
+    setup: Setup,
+    places: Vec<LocalAddresses>,
+    targets: Vec<SocketAddr>,
+    tls: Option<TlsFiles>,
+    /// It comes after `nodes`, so that it is removed when the processes have ended.
+    scratch: Option<Scratch>,
+}
+
+impl Deref for Servers {
+    type Target = Nodes;
+
+    fn deref(&self) -> &Nodes {
+        &self.nodes
+    }
+}
+
+impl DerefMut for Servers {
+    fn deref_mut(&mut self) -> &mut Nodes {
+        &mut self.nodes
+    }
+}
+
+impl Servers {
+    /// What was started. A change applies to the processes that are started afterwards.
+    pub fn setup(&mut self) -> &mut Setup {
+        &mut self.setup
+    }
+
+    /// Starts a server that does not run, with the files that it had. It does not wait for it.
+    pub fn start(&mut self, node: usize) -> Result<(), StartError> {
+        self.start_with(node, &[])
+    }
+
+    /// The same with further options for this one time.
+    pub fn start_with(&mut self, node: usize, options: &[&str]) -> Result<(), StartError> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(self.data_directory(node))?;
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", WATCHED, "sh"]).args(&self.setup.under).arg(&self.setup.program);
+        command.args(self.arguments(node)).args(options).current_dir(self.directory());
+        Ok(self.nodes.spawn(node, command)?)
+    }
+
+    /// Starts all servers that do not run, and waits until all serve.
+    pub fn start_all(&mut self) -> Result<(), StartError> {
+        for node in 0..self.count() {
+            if !self.runs(node) {
+                self.start(node)?;
+                // Nodes are numbered as they join, and a replica that finds no primary waits for a second.
+                self.wait_until(|servers| servers.has_joined(node))?;
+            }
+        }
+        self.wait_until(Self::are_ready)
+    }
+
+    fn has_joined(&self, node: usize) -> bool {
+        match self.setup.software {
+            Software::Annulus if self.count() > 1 => {
+                self.describe(0).is_some_and(|cluster| cluster.nodes.len() > node)
+            }
+            Software::Redis => self.ask(node, &["PING"]).is_ok(),
+            _ => true,
+        }
+    }
+
+    fn wait_until(&mut self, holds: impl Fn(&Self) -> bool) -> Result<(), StartError> {
+        let deadline = Instant::now() + READY_WITHIN;
+        while !holds(self) {
+            if let Some(ended) = self.ended() {
+                return Err(StartError::Ended(self.setup.program.clone(), ended));
+            }
+            if Instant::now() > deadline {
+                return Err(StartError::Late(self.setup.program.clone(), self.logs()));
+            }
+            interrupt::pause(READY_PAUSE)?;
+        }
+        Ok(())
+    }
+
+    /// The address for a load: that with TLS if there is one. [`Nodes::address`] is always without TLS.
+    #[must_use]
+    pub fn target(&self, node: usize) -> SocketAddr {
+        self.targets[node]
+    }
+
+    /// The address at which a node listens for the others.
+    #[must_use]
+    pub fn peer_address(&self, node: usize) -> SocketAddr {
+        self.places[node].peers
+    }
+
+    /// The directory of a server's data.
+    #[must_use]
+    pub fn data_directory(&self, node: usize) -> PathBuf {
+        self.directory().join(self.name(node))
+    }
+
+    /// Leaves the temporary directory, with the logs, where it is.
+    pub fn keep_directory(&mut self) {
+        std::mem::forget(self.scratch.take());
+    }
+
+    /// The ids of the processes that run.
+    #[must_use]
+    pub fn pids(&self) -> Vec<u32> {
+        (0..self.count()).filter_map(|node| self.process(node)).collect()
+    }
+
+    /// The arguments with which the load generator connects to one server and reads the CPU time of all.
+    #[must_use]
+    pub fn load_arguments(&self, node: usize) -> Vec<String> {
+        let mut arguments = vec![format!("--target={}", self.target(node))];
+        arguments.extend(self.pids().iter().map(|pid| format!("--server-pid={pid}")));
+        if let Some(TlsFiles { ca, client: [certificate, key], .. }) = &self.tls {
+            arguments.extend([format!("--tls-ca={ca}"), format!("--tls-cert={certificate}")]);
+            arguments.push(format!("--tls-key={key}"));
+        }
+        arguments
+    }
+
+    /// Connects to a server over RESP, without TLS.
+    pub fn connect(&self, node: usize) -> io::Result<Connection> {
+        Connection::with_patience(self.address(node), &Login::default(), PATIENCE)
+    }
+
+    /// Sends a server one command on a new connection, and returns the text of the reply. An error reply is an error.
+    pub fn ask(&self, node: usize, words: &[&str]) -> io::Result<String> {
+        self.connect(node)?.ask(words)
+    }
+
+    /// Reads the CPU time of the processes that run.
+    pub fn moment(&self) -> Result<Moment, Unreadable> {
+        Moment::now(&self.pids())
+    }
+
+    /// The CPU time of all processes since `earlier`, in nanoseconds. None of them may have ended meanwhile.
+    pub fn cpu_ns_since(&self, earlier: &Moment) -> Result<u64, Unreadable> {
+        Ok(self
+            .moment()?
+            .server_nanos_since(earlier)
+            .expect("the same processes run as at the earlier moment"))
+    }
+}
+
+/// A temporary directory that is removed with this value.
+#[derive(Debug)]
+pub struct Scratch(PathBuf);
+
+impl Scratch {
+    /// Makes one that only this user can read.
+    pub fn new() -> io::Result<Self> {
+        let path = env::temp_dir().join(format!("annulus-{}-{:08x}", std::process::id(), fastrand::u32(..)));
+        fs::DirBuilder::new().mode(0o700).create(&path).map(|()| Self(path))
+    }
+}
+
+impl Deref for Scratch {
+    type Target = Path;
+
+    fn deref(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// The file that a shell would run for `program`: a name is looked up in PATH.
+pub fn find(program: impl AsRef<Path>) -> Option<PathBuf> {
+    let program = program.as_ref();
+    if program.components().count() > 1 {
+        return program.is_file().then(|| program.to_owned());
+    }
+    env::split_paths(&env::var_os("PATH")?)
+        .map(|directory| directory.join(program))
+        .find(|path| path.is_file())
+}
+
+/// The place of the program `name` in the directory of this one.
+#[must_use]
+pub fn beside_us(name: &str) -> PathBuf {
+    env::current_exe().unwrap_or_default().with_file_name(name)
+}

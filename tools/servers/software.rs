@@ -1,0 +1,146 @@
+//! What differs between the programs that serve: their command lines, and how one sees that they are ready.
+//!
+//! Invariant: a server listens on loopback only, serves with one thread unless it is told otherwise, and writes to disk
+//! only if it is told to save.
+
+use std::ffi::{OsStr, OsString};
+use std::net::TcpStream;
+
+use annulus::cli::Durability;
+use annulus::message::description::Cluster;
+
+use super::Servers;
+
+/// The kinds of programs that serve.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Software {
+    /// `annulus`: a standalone node, or the nodes of a cluster.
+    Annulus,
+    /// `annulus-echo`, the baseline.
+    Echo,
+    /// A program with the options of redis-server. The first server is the primary, and the others are its replicas.
+    Redis,
+    /// memcached.
+    Memcached,
+    /// The members of an etcd cluster.
+    Etcd,
+    /// Any server of RESP. Its options are its whole command line, with `{port}` and `{directory}` to be filled in.
+    Other,
+}
+
+/// Splits a line at its spaces, and replaces each `{}` with the next of `paths`, which may contain spaces.
+fn words(line: &str, paths: &[&dyn AsRef<OsStr>]) -> Vec<OsString> {
+    let mut paths = paths.iter();
+    let word = |word| match word {
+        "{}" => paths.next().expect("there is a path for each place").into(),
+        _ => OsString::from(word),
+    };
+    line.split_whitespace().map(word).collect()
+}
+
+impl Servers {
+    /// The arguments of a server, with the options of its setup.
+    pub(super) fn arguments(&self, node: usize) -> Vec<OsString> {
+        let (address, directory) = (self.address(node), self.data_directory(node));
+        let mut arguments = match self.setup.software {
+            Software::Annulus => self.annulus_arguments(node),
+            Software::Redis => self.redis_arguments(node),
+            Software::Etcd => self.etcd_arguments(node),
+            Software::Echo => words(&format!("--listen {address}"), &[]),
+            // memcached refuses to run as root unless it is told who to be; for anyone else `-u` has no effect.
+            Software::Memcached => {
+                words(&format!("-t 1 -m 8192 -U 0 -l 127.0.0.1 -p {} -u root", address.port()), &[])
+            }
+            Software::Other => Vec::new(),
+        };
+        let (port, directory) = (address.port().to_string(), directory.display().to_string());
+        let filled =
+            |option: &String| option.replace("{port}", &port).replace("{directory}", &directory).into();
+        arguments.extend(self.setup.options.iter().map(filled));
+        arguments
+    }
+
+    fn annulus_arguments(&self, node: usize) -> Vec<OsString> {
+        let (address, workers, durability) = (self.address(node), self.setup.workers, self.setup.durability);
+        let mut arguments = match self.count() {
+            1 => words(&format!("node --listen {address} --workers {workers}"), &[]),
+            _ => self.command(node).get_args().map(OsStr::to_owned).collect(),
+        };
+        if let Some(durability) = durability {
+            arguments.extend(words(&format!("--durability {}", durability.name()), &[]));
+            if self.count() == 1 {
+                arguments.extend(words("--data-dir {}", &[&self.data_directory(node)]));
+            }
+        }
+        if let Some(tls) = &self.tls {
+            let [certificate, key] = &tls.servers[node];
+            let line =
+                format!("--tls-listen {} --tls-cert {{}} --tls-key {{}} --tls-ca {{}}", self.target(node));
+            arguments.extend(words(&line, &[certificate, key, &tls.ca]));
+        }
+        arguments
+    }
+
+    fn redis_arguments(&self, node: usize) -> Vec<OsString> {
+        // The log is never rewritten, because that is the work of another process, whose CPU time would be missed.
+        let log = match self.setup.durability.unwrap_or_default() {
+            Durability::None => "no",
+            Durability::Interval => "yes --appendfsync everysec --auto-aof-rewrite-percentage 0",
+            Durability::Always => "yes --appendfsync always --auto-aof-rewrite-percentage 0",
+        };
+        let (port, threads) = (self.address(node).port(), self.setup.workers);
+        let line = format!("--bind 127.0.0.1 --port {port} --io-threads {threads} --appendonly {log}");
+        let mut arguments = words(&line, &[]);
+        arguments.extend(words(
+            "--repl-diskless-sync-delay 0 --save {} --dir {}",
+            &[&"", &self.data_directory(node)],
+        ));
+        if node > 0 {
+            arguments.extend(words(&format!("--replicaof 127.0.0.1 {}", self.address(0).port()), &[]));
+        }
+        if let Some(tls) = &self.tls {
+            let [certificate, key] = &tls.servers[node];
+            let files = "--tls-cert-file {} --tls-key-file {} --tls-ca-cert-file {}";
+            let line = format!("--tls-port {} {files}", self.target(node).port());
+            arguments.extend(words(&line, &[certificate, key, &tls.ca]));
+        }
+        arguments
+    }
+
+    fn etcd_arguments(&self, node: usize) -> Vec<OsString> {
+        let member = |node: usize| format!("{}=http://{}", self.name(node), self.places[node].peers);
+        let members = (0..self.count()).map(member).collect::<Vec<_>>().join(",");
+        let (name, clients, peers) = (self.name(node), self.address(node), self.places[node].peers);
+        let line = format!(
+            "--name {name} --data-dir {{}} --initial-cluster {members} --listen-client-urls http://{clients} \
+             --advertise-client-urls http://{clients} --listen-peer-urls http://{peers} \
+             --initial-advertise-peer-urls http://{peers}"
+        );
+        words(&line, &[&self.data_directory(node)])
+    }
+
+    /// Whether all servers that were started serve.
+    pub(super) fn are_ready(&self) -> bool {
+        let mut running = (0..self.count()).filter(|&node| self.runs(node));
+        let ask = |node, words: &[&str]| self.ask(node, words).unwrap_or_default();
+        match self.setup.software {
+            Software::Annulus if self.count() > 1 => {
+                // A node that has just joined may still lack a link to another one.
+                let others = running.clone().count().saturating_sub(1);
+                let is_linked =
+                    |cluster: Cluster| cluster.nodes.iter().filter(|other| other.links > 0).count() >= others;
+                self.whole().is_some() && running.all(|node| self.describe(node).is_some_and(is_linked))
+            }
+            Software::Redis if self.count() > 1 => {
+                ask(0, &["INFO", "replication"]).matches("state=online").count() + 1 == running.count()
+            }
+            // A server that still loads its files answers with an error.
+            Software::Annulus | Software::Redis | Software::Other => {
+                running.all(|node| ask(node, &["PING"]) == "PONG")
+            }
+            Software::Echo | Software::Memcached | Software::Etcd => {
+                running.all(|node| TcpStream::connect(self.address(node)).is_ok())
+            }
+        }
+    }
+}
