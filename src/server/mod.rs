@@ -59,7 +59,7 @@ pub use control::{BeginError, MetadataFileError, NewClusterError, force_new_clus
 use control::{Beginning, Control, Ports};
 pub(crate) use control::{OldValues, read_metadata};
 pub use disk::{
-    ValuesError, {adopt_values, read_values},
+    Directory, ValuesError, {adopt_values, read_values},
 };
 pub use embedded::EmbeddedNode;
 use execute::engine::Engine;

@@ -61,7 +61,7 @@ const PARTS_MAX: usize = 1024;
 
 /// The directory; clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Directory {
+pub struct Directory {
     path: PathBuf,
     /// Locked while the node runs.
     lock: Arc<File>,
@@ -73,7 +73,7 @@ impl Directory {
     ///
     /// # Errors
     /// An I/O error.
-    pub(super) fn open(path: &Path) -> io::Result<Option<Self>> {
+    pub fn open(path: &Path) -> io::Result<Option<Self>> {
         Self::check_formats(path)?;
         create_directory(path)?;
         // A process may have ended between the creation of the directory and the sync of its name.

@@ -40,7 +40,8 @@ use crate::store::Loader;
 
 use acknowledged::Acknowledged;
 pub(crate) use damage::Remedies;
-use files::{Directory, names_in};
+pub use files::Directory;
+use files::names_in;
 pub use inspect::{adopt_values, read_values};
 pub(crate) use switch::save_while_wanted;
 
