@@ -17,6 +17,7 @@ pub mod link;
 pub mod local;
 mod memory;
 pub mod metrics;
+pub mod monitor;
 pub mod process;
 pub mod program;
 pub mod script;

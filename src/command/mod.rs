@@ -22,6 +22,7 @@ pub(crate) mod key_flags;
 pub mod keyspace;
 pub(crate) mod level;
 pub(crate) mod list;
+pub(crate) mod monitor;
 pub(crate) mod multi_key;
 pub mod mutation;
 pub(crate) mod owned;

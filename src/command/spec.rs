@@ -74,6 +74,7 @@ pub(crate) enum NodeCommand {
     Latency,
     /// Publishing and subscribing.
     Messages,
+    Monitor,
     Ping,
     Quit,
     Readonly,
@@ -268,6 +269,7 @@ const PUBSUB: Categories = Categories::PUBSUB;
 const MULTI: Categories = Categories::TRANSACTION;
 const SCRIPTING: Categories = Categories::SCRIPTING;
 const DANGEROUS: Categories = Categories::DANGEROUS;
+const OPERATOR: Categories = Categories::ADMIN.and(DANGEROUS);
 const RESTORES: Categories = KEYSPACE.and(DANGEROUS);
 /// For commands that concern all keys.
 const SCANS: Categories = KEYSPACE.and(DANGEROUS);
@@ -535,6 +537,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("ltrim",       4,  OOM_SLOW,   LIST,      ONE_KEY,         WRITES, run(list::ltrim)),
     command("memory",      -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  NAMES,  Subject::Keys(keyspace::memory)),
     command("mget",        -2, READ,       STRING,    ALL_KEYS,        READS,  Subject::Keys(string::mget)),
+    command("monitor",     -1, SUBSCRIBES, OPERATOR,  NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Monitor)),
     command("move",        3,  OOM_OK,     KEYSPACE,  ONE_KEY,         BOTH,   Subject::Keys(keyspace::relocate)),
     command("mset",        -3, WRITE_SLOW, STRING,    KEY_VALUE_PAIRS, WRITES, Subject::Keys(string::mset)),
     command("msetex",      -4, WRITE_SLOW, STRING,    COUNTED_PAIRS,   WRITES, Subject::Keys(string::msetex)),

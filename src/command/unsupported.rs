@@ -41,7 +41,6 @@ const FAMILIES: Families = &[
     ),
     ("modules are not offered", &["module"]),
     ("it is not offered: annulus is stopped by SIGTERM", &["shutdown"]),
-    ("watching other clients' commands is not offered", &["monitor"]),
     ("debugging commands are not offered", &["debug"]),
     ("it is not offered, alas", &["lolwut"]),
 ];

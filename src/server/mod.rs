@@ -152,6 +152,7 @@ impl RunningNode {
             channels: shared::channels::Channels::new(count),
             waiters: shared::waiters::Waiters::default(),
             tracking: shared::tracking::SharedTracking::new(count),
+            monitors: shared::monitors::Monitors::default(),
             users,
             password: NodePassword::new(config.password.clone()),
             wrong_passwords: WrongPasswords::default(),

@@ -413,3 +413,9 @@ fn what_waited_longer_than_its_operation_is_not_done() {
         assert_eq!(there.call(&["GET", key]), Reply::bulk("value"));
     }
 }
+
+#[test]
+fn a_monitor_is_shown_each_command_of_its_node_once() {
+    let cluster = Cluster::start_patient(3, 2);
+    crate::node::monitor::assert_commands_are_shown(cluster.nodes[1].address);
+}

@@ -15,6 +15,7 @@ mod http;
 mod limits;
 mod long_commands;
 pub(crate) mod messages;
+pub(crate) mod monitor;
 mod password;
 mod pipelines;
 mod power;

@@ -1,8 +1,9 @@
-//! Why a command about channels can fail, in the words that its client reads.
+//! Why a command about channels, or MONITOR, can fail, in the words that its client reads.
 
 use crate::config::channels::{
     CONNECTION_BYTES_MAX, NAME_BYTES_MAX, NODE_BYTES_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX, SUBSCRIPTION_BYTES,
 };
+use crate::config::monitor::MONITORS_MAX;
 
 /// Why a command about channels failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -35,4 +36,14 @@ pub(crate) enum ChannelError {
     TooManyPatterns,
     #[error("ERR too many messages wait for their subscribers, and this one was not published: try again")]
     Overloaded,
+    #[error("ERR SAMPLE takes a number from 1 to {}: MONITOR SAMPLE 100 shows one command in 100", u32::MAX)]
+    Sample,
+    #[error(
+        "ERR this node has {MONITORS_MAX} monitors already: close one of those with flags=O in CLIENT LIST"
+    )]
+    TooManyMonitors,
+    #[error("ERR MONITOR isn't allowed for DENY BLOCKING client")]
+    MonitorInTransaction,
+    #[error("ERR Replica can't interact with the keyspace")]
+    Monitoring,
 }

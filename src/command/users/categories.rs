@@ -44,7 +44,7 @@ impl Categories {
     pub(crate) const BITMAP: Self = Self(1 << 8);
     pub(crate) const STREAM: Self = Self(1 << 11);
     pub(crate) const PUBSUB: Self = Self(1 << 12);
-    const ADMIN: Self = Self(1 << 13);
+    pub(crate) const ADMIN: Self = Self(1 << 13);
     pub(super) const FAST: Self = Self(1 << 14);
     pub(super) const SLOW: Self = Self(1 << 15);
     pub(crate) const BLOCKING: Self = Self(1 << 16);

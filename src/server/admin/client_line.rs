@@ -42,7 +42,10 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     let queuing = session.transaction.as_ref().filter(|_| session.stage() == Stage::Queuing);
     let multi = queuing.map_or(-1, |transaction| transaction.program.commands.len() as i64);
     let marks = [(session.is_subscriber(), 'P'), (multi >= 0, 'x'), (session.is_blocked, 'b')];
-    let marks = marks.into_iter().chain(tracking::marks(session.tracking()));
+    let marks = [(session.monitoring.is_monitor, 'O')]
+        .into_iter()
+        .chain(marks)
+        .chain(tracking::marks(session.tracking()));
     let flags: String = marks.filter_map(|(is_set, mark)| is_set.then_some(mark)).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };
     let [sub, psub, ssub] = session.subscriptions();

@@ -70,6 +70,9 @@ pub(super) fn quit(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Res
 }
 
 pub(super) fn reset(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    if context.session.monitoring.is_monitor {
+        context.engine.publishing.set_due(true);
+    }
     context.session.reset();
     if context.session.is_subscriber() {
         context.session.set_subscriptions(SubscriptionCounts::default());

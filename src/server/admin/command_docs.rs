@@ -194,8 +194,9 @@ fn group(command: &Spec) -> &'static str {
 
 /// The names of a command's flags, with those that follow from its categories.
 fn flag_names(command: &Spec) -> impl Iterator<Item = &'static str> {
-    let implied = [(Categories::PUBSUB, "pubsub"), (Categories::BLOCKING, "blocking")].into_iter();
-    let implied = implied.filter(|(category, _)| command.group.overlaps(*category));
+    let implied =
+        [(Categories::ADMIN, "admin"), (Categories::PUBSUB, "pubsub"), (Categories::BLOCKING, "blocking")];
+    let implied = implied.into_iter().filter(|(category, _)| command.group.overlaps(*category));
     command.flag_names().chain(implied.map(|(_, name)| name))
 }
 

@@ -209,6 +209,7 @@ pub(crate) fn stats_counters(shared: &Shared, now: Timestamp, merged: &Recorder)
     ];
     counters.extend(ErrorKind::ALL.map(|kind| (error_counter(kind), merged.errors(kind))));
     counters.extend(shared.channels.named());
+    counters.extend(shared.monitors.named());
     counters.extend(&merged.counters);
     counters.extend(shared.background.read(Background::counters));
     let cluster = shared.cluster.as_ref();
@@ -249,6 +250,7 @@ fn stats(text: &mut String, engine: &Engine, merged: &Recorder) {
     line(text, "evicted_keys", engine.shared.store.evictor().evicted());
     engine.shared.channels.sizes().into_iter().for_each(|(name, size)| line(text, name, size));
     engine.shared.channels.named().into_iter().for_each(|(name, value)| line(text, name, value));
+    engine.shared.monitors.named().into_iter().for_each(|(name, value)| line(text, name, value));
     engine.shared.tracking.named()[1..].iter().for_each(|(name, count)| line(text, name, count));
     line(text, "event_loop_turns", totals.turns);
     line(text, "total_error_replies", ErrorKind::ALL.map(|kind| merged.errors(kind)).iter().sum::<u64>());

@@ -12,6 +12,7 @@ mod command_docs;
 mod config;
 pub(crate) mod info;
 mod messages;
+mod monitor;
 mod node;
 mod ring;
 mod slots;
@@ -44,6 +45,7 @@ pub(crate) fn run(
         NodeCommand::Info => info::ask(context, arguments),
         NodeCommand::Latency => node::latency(context, arguments),
         NodeCommand::Messages => messages::run(context, arguments),
+        NodeCommand::Monitor => monitor::monitor(context, arguments),
         NodeCommand::Ping => clients::ping(context, arguments),
         NodeCommand::Quit => clients::quit(context, arguments),
         NodeCommand::Readonly => node::any_node_serves(context, arguments),

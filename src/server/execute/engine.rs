@@ -202,6 +202,7 @@ impl Engine {
                 self.recorder = Recorder::new(OPERATIONS);
                 self.shared.store.evictor().forget();
                 self.shared.channels.forget_counts();
+                self.shared.monitors.forget_counts();
             }
             Forget::SlowLog => self.slow_log.clear(),
         }

@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -37,6 +38,8 @@ pub(crate) enum ChannelQuery {
     Forbidden(Forbidden),
     /// The client begins to track keys. If it names a recipient, the worker adds the search for that.
     Track(Box<Tracking>, Option<Arc<Search>>),
+    /// The client begins to monitor one of so many commands.
+    Monitor(NonZeroU32),
 }
 
 /// What the publishers of one worker share.

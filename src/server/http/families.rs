@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 119] = [
+pub(super) static FAMILIES: [Family; 121] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -95,6 +95,9 @@ pub(super) static FAMILIES: [Family; 119] = [
     counter("messages_published", "Messages that clients have published through this node."),
     counter("messages_delivered", "Messages written to subscribers of this node, once for each."),
     counter("messages_dropped", "Messages given up at a broken link, a full queue or a closed subscriber."),
+    // MONITOR.
+    gauge("monitors", "Connections of this node that have sent MONITOR."),
+    counter("monitor_lines_dropped", "Lines of MONITOR that were dropped because a monitor read too slowly."),
     // Keys and memory.
     gauge("keys", "Keys that exist on this node."),
     gauge("keys_expiring", "Keys on this node that have an expiry time."),

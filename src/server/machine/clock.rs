@@ -33,6 +33,12 @@ impl Clock {
         let since_epoch = system_time().duration_since(UNIX_EPOCH).unwrap_or_default();
         WallTime(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
     }
+
+    /// The same in microseconds since 1970.
+    pub(crate) fn wall_us(&self) -> u64 {
+        let since_epoch = system_time().duration_since(UNIX_EPOCH).unwrap_or_default();
+        u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX)
+    }
 }
 
 #[inline]

@@ -4,6 +4,7 @@
 
 pub(crate) mod client_filter;
 pub(crate) mod last_write;
+pub(crate) mod monitoring;
 pub(crate) mod password;
 pub(crate) mod subscriptions;
 pub(crate) mod tracking;
@@ -15,6 +16,7 @@ use crate::command::spec::CommandId;
 use crate::command::users::{DEFAULT_USER, User};
 use crate::protocol::resp::RespVersion;
 use crate::server::session::last_write::LastWrite;
+use crate::server::session::monitoring::Monitoring;
 use crate::server::session::password::Account;
 use crate::server::session::subscriptions::SubscriptionCounts;
 use crate::server::session::tracking::Tracking;
@@ -96,6 +98,7 @@ pub(crate) struct Session {
     /// Its choices for client-side caching, if it tracks.
     tracking: Option<Box<Tracking>>,
     subscriptions: SubscriptionCounts,
+    pub(crate) monitoring: Monitoring,
     /// Published messages wait until the replies to earlier requests are complete.
     pub(crate) holds_messages: bool,
     /// Whether requests run without further checks: computed from the fields above.
@@ -138,6 +141,7 @@ impl Session {
             refuses_transaction: false,
             tracking: None,
             subscriptions: SubscriptionCounts::default(),
+            monitoring: Monitoring::default(),
             holds_messages: false,
             plain: trusted && !replicated,
             closing: false,
@@ -305,7 +309,7 @@ impl Session {
     fn update_plain(&mut self) {
         let unguarded = self.replies == Replies::All && !self.refuses_transaction && self.tracking.is_none();
         let unguarded = unguarded && self.database == Space::DEFAULT && !self.is_subscriber();
-        let unguarded = unguarded && self.stage == Stage::None;
+        let unguarded = unguarded && !self.is_monitored() && self.stage == Stage::None;
         self.plain = self.authenticated && !self.replicated && !self.restricted && unguarded;
     }
 
@@ -321,5 +325,6 @@ impl Session {
         self.resp = RespVersion::Two;
         self.context.level = Level::default();
         self.name = Box::default();
+        self.monitoring.is_monitor = false;
     }
 }

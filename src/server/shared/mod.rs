@@ -11,6 +11,7 @@ pub(crate) mod events;
 pub(crate) mod freeing;
 pub(crate) mod key_samples;
 pub(crate) mod messages;
+pub(crate) mod monitors;
 pub(crate) mod programs;
 pub(crate) mod published_view;
 pub(crate) mod saving;
@@ -63,6 +64,7 @@ pub(crate) struct Shared {
     pub(crate) client_buffers: LinkBuffers,
     pub(crate) channels: Channels,
     pub(crate) tracking: tracking::SharedTracking,
+    pub(crate) monitors: monitors::Monitors,
     pub(crate) users: UserRegistry,
     pub(crate) waiters: waiters::Waiters,
     /// The password of the default user.

@@ -259,6 +259,11 @@ impl UserRegistry {
         self.version.load(Ordering::Acquire)
     }
 
+    /// Has each worker review its sessions before it runs another request, as it does after a change of users.
+    pub(crate) fn review_sessions(&self) {
+        self.version.fetch_add(1, Ordering::Release);
+    }
+
     /// Replaces the users; returns whether anything changed.
     pub(crate) fn replace(&self, table: UserTable) -> bool {
         let before = self.current();

@@ -110,6 +110,7 @@ impl Connection {
         let users = shared.users.current();
         let (account, needs_no_login) = self.first_user(&users, shared);
         self.session.begin_as(account, needs_no_login);
+        self.session.set_monitored(shared.monitors.are_present());
     }
 
     /// Whether a request is being processed elsewhere.
@@ -236,7 +237,8 @@ impl Connection {
         let deaf = self.waiting_bytes() > 0 && longer(self.active_at, limits.stalled_timeout);
         let half_said =
             !self.input.is_empty() && !self.has_requests() && longer(self.active_at, limits.stalled_timeout);
-        let idle_timeout = idle_timeout.filter(|_| !self.session.is_subscriber());
+        let idle_timeout =
+            idle_timeout.filter(|_| !self.session.is_subscriber() && !self.session.monitoring.is_monitor);
         let idle = idle_timeout.is_some_and(|timeout| longer(self.active_at, timeout));
         // A client that has closed its sending side may be gone, and its guess would delay the logins of others.
         let abandoned = self.awaits_login() && self.read_closed && longer(self.active_at, work::AFTER_CLOSE);

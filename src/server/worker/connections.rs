@@ -90,7 +90,7 @@ impl Connections {
     }
 
     /// If users have changed, gives the sessions their new rules, and closes the connections of deleted users, and
-    /// those of subscribers that have lost a channel.
+    /// those of subscribers that have lost a channel. The same step tells the sessions whether the node has a monitor.
     #[inline]
     pub(super) fn adopt_users(&mut self, engine: &Engine) {
         if engine.shared.users.version() != self.users_version {
@@ -102,7 +102,9 @@ impl Connections {
     fn adopt_changed_users(&mut self, engine: &Engine) {
         self.users_version = engine.shared.users.version();
         let users = engine.shared.users.current();
+        let is_monitored = engine.shared.monitors.are_present();
         for (slot, connection) in &mut self.slab {
+            connection.session.set_monitored(is_monitored);
             let (first, trusted) = connection.first_user(&users, &engine.shared);
             let present = users.get(connection.session.user_name().as_bytes());
             match present.filter(|present| connection.session.is_user(present)) {

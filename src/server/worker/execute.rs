@@ -6,7 +6,8 @@ use std::mem;
 use std::ops::Range;
 
 use crate::command::budget::Budget;
-use crate::command::channels::refusal_of_subscriber;
+use crate::command::channels::{ChannelError, refusal_of_subscriber};
+use crate::command::monitor::is_refused_of_monitor;
 use crate::command::spec::CommandId;
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::users::{forbidden_of_command, forbidden_of_frame};
@@ -166,6 +167,9 @@ impl Ran<'_> {
         request: &Request,
     ) -> Result<Option<Box<Query>>, Later> {
         match connection.session.tracking() {
+            _ if connection.session.is_monitored() => {
+                self.run_monitored(engine, replication, connection, output, request)
+            }
             None => self.run_checked(engine, replication, connection, output, request),
             Some(_) => self.run_tracked(engine, replication, connection, output, request),
         }
@@ -285,15 +289,27 @@ impl Ran<'_> {
         Arguments::new(&self.input[request.start..], &self.batch.scratch, list)
     }
 
-    /// The error for a request that the mode of its session rules out: it only listens.
+    /// The error for a request that the mode of its session rules out: it only listens, or it monitors.
     #[inline]
     fn barred(&self, session: &Session, request: &Request) -> Option<CommandError> {
         match request.kind {
             Kind::Command(id) if session.only_listens() => {
                 refusal_of_subscriber(id, &self.arguments(request)).map(CommandError::from)
             }
+            Kind::Command(id) if session.monitoring.is_monitor => {
+                let (id, arguments, _) = transactions::behind_level(id, &self.arguments(request)).ok()?;
+                is_refused_of_monitor(id, &arguments).then(|| ChannelError::Monitoring.into())
+            }
             _ => None,
         }
+    }
+
+    /// Whether [`Self::run_checked`] will run or queue a request, and not refuse it.
+    pub(super) fn is_admitted(&self, engine: &mut Engine, session: &Session, request: &Request) -> bool {
+        (session.is_authenticated() && !session.refuses_transaction()
+            || self.is_allowed_unauthenticated(request))
+            && self.forbidden(engine, session, request).is_none()
+            && self.barred(session, request).is_none()
     }
 
     /// What the client's user may not do, if the request needs it. A request that fails anyway is not refused here.

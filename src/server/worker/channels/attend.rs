@@ -45,6 +45,7 @@ impl Connections {
         }
         self.send_invalidations(engine);
         self.send_messages(engine);
+        let has_lines = self.send_monitor_lines(engine);
         let WorkerChannels { subscribers, deliveries, delayed, .. } = &self.channels;
         let has_relayed = replication.is_some_and(|replication| replication.has_relayed());
         let has_more = is_unfinished || subscribers.has_untold() || has_relayed;
@@ -52,7 +53,7 @@ impl Connections {
             // If the mailbox is full, the worker does not sleep either.
             let _ = engine.shared.mailboxes[self.index].send(ToWorker::Channels);
         }
-        let is_waiting = has_paused || deliveries.holds_any() || !delayed.is_empty();
+        let is_waiting = has_paused || has_lines || deliveries.holds_any() || !delayed.is_empty();
         engine.publishing.set_due(has_more || is_waiting || engine.shared.store.is_followed());
     }
 
@@ -123,7 +124,14 @@ impl Connections {
                 connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
                 return Err(CommandError::User(UserError::Forbidden(forbidden)));
             }
-            ChannelQuery::Subscribe(..) | ChannelQuery::Track(..) if is_gone => return Ok(Awaited::Nothing),
+            ChannelQuery::Subscribe(..) | ChannelQuery::Track(..) | ChannelQuery::Monitor(_) if is_gone => {
+                return Ok(Awaited::Nothing);
+            }
+            ChannelQuery::Monitor(sample) => {
+                self.channels.monitors.begin(engine, (slot, &mut connection.session), sample)?;
+                reply::ok(&mut replies.bytes);
+                return Ok(Awaited::Nothing);
+            }
             ChannelQuery::Track(tracking, search) => {
                 self.begin_tracking(engine, slot, tracking, search.as_deref())?;
                 reply::ok(&mut replies.bytes);

@@ -12,6 +12,7 @@
 mod attend;
 mod delivery;
 mod held;
+mod monitors;
 mod subscribers;
 mod tracking;
 
@@ -25,6 +26,7 @@ use crate::server::shared::channels::Route;
 use crate::types::{NodeNumber, Timestamp};
 
 use held::Deliveries;
+use monitors::WorkerMonitors;
 use subscribers::Subscribers;
 use tracking::WorkerTracking;
 
@@ -84,6 +86,7 @@ pub(super) struct WorkerChannels {
     taken: u64,
     delayed: Vec<Delayed>,
     tracking: WorkerTracking,
+    monitors: WorkerMonitors,
 }
 
 impl WorkerChannels {
@@ -94,10 +97,11 @@ impl WorkerChannels {
         engine.publishing.set_due(true);
     }
 
-    /// Ends the subscriptions and the tracking of a connection that is closed, and drops its held messages.
+    /// Ends the subscriptions, the tracking and the monitoring of a closed connection, and drops its held messages.
     pub(super) fn forget(&mut self, engine: &Engine, slot: usize) {
         self.subscribers.remove(engine, slot);
         self.tracking.forget(engine, slot);
+        self.monitors.forget(engine, slot);
         let dropped = self.deliveries.take_held(slot).len();
         if dropped > 0 {
             engine.shared.channels.note_dropped(dropped);

@@ -1,0 +1,37 @@
+//! A session's part in MONITOR: whether it is a monitor, and whether its requests are shown to monitors.
+
+use crate::server::session::Session;
+use crate::space::Space;
+
+/// What the lines of one transaction have in common, so that a sample has all of them or none.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ShownTransaction {
+    pub(crate) lot: u32,
+    /// The database in which the next queued command will run.
+    pub(crate) database: Space,
+}
+
+/// What a session knows of monitors.
+#[derive(Default, Debug)]
+pub(crate) struct Monitoring {
+    /// Whether the client has sent MONITOR, and no RESET since.
+    pub(crate) is_monitor: bool,
+    /// Whether the node has a monitor.
+    pub(super) is_monitored: bool,
+    /// The transaction that is being queued, if its MULTI was shown.
+    pub(crate) transaction: Option<ShownTransaction>,
+}
+
+impl Session {
+    /// Whether its requests are shown to monitors. Such a session is not plain, so a plain one tests nothing.
+    #[inline]
+    pub(crate) const fn is_monitored(&self) -> bool {
+        self.monitoring.is_monitored
+    }
+
+    pub(crate) fn set_monitored(&mut self, is_monitored: bool) {
+        self.monitoring.is_monitored = is_monitored;
+        self.monitoring.transaction.take_if(|_| !is_monitored);
+        self.update_plain();
+    }
+}

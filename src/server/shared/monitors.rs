@@ -1,0 +1,108 @@
+//! The connections of a node that monitor, and the lines that wait for them.
+//!
+//! Invariant: a line is added without waiting for any socket. If a backlog has no room, that line and all further ones
+//! are dropped until the backlog is taken, so the gap is at its end.
+
+use std::mem;
+use std::num::NonZeroU32;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+
+use crate::config::monitor::{ALL_BACKLOGS_BYTES_MAX, BACKLOG_BYTES_MAX, MONITORS_MAX};
+
+/// The lines that wait for a monitor, and the number of those that were dropped behind them.
+#[derive(Default)]
+pub(crate) struct Backlog {
+    pub(crate) lines: Vec<u8>,
+    pub(crate) dropped: u64,
+}
+
+impl Backlog {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.lines.is_empty() && self.dropped == 0
+    }
+}
+
+/// A connection that monitors.
+pub(crate) struct Monitor {
+    worker: u16,
+    /// It gets one of so many commands.
+    sample: NonZeroU32,
+    backlog: Mutex<Backlog>,
+}
+
+impl Monitor {
+    pub(crate) fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn take(&self) -> Backlog {
+        mem::take(&mut self.backlog())
+    }
+}
+
+/// The monitors of a node.
+#[derive(Default)]
+pub(crate) struct Monitors {
+    all: RwLock<Vec<Arc<Monitor>>>,
+    dropped: AtomicU64,
+}
+
+impl Monitors {
+    fn all(&self) -> RwLockReadGuard<'_, Vec<Arc<Monitor>>> {
+        self.all.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn are_present(&self) -> bool {
+        !self.all().is_empty()
+    }
+
+    /// Adds a connection of a worker; returns `None` if there are too many.
+    pub(crate) fn add(&self, worker: u16, sample: NonZeroU32) -> Option<Arc<Monitor>> {
+        let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
+        let monitor = Arc::new(Monitor { worker, sample, backlog: Mutex::default() });
+        (all.len() < MONITORS_MAX).then(|| all.push(Arc::clone(&monitor)))?;
+        Some(monitor)
+    }
+
+    pub(crate) fn remove(&self, monitor: &Arc<Monitor>) {
+        self.all.write().unwrap_or_else(PoisonError::into_inner).retain(|other| !Arc::ptr_eq(other, monitor));
+    }
+
+    /// Gives a line to each monitor whose sample has the random number `lot`, and calls `wake` with the workers that
+    /// must learn of it. `write` is called only if a monitor may have room. Returns the length of the line.
+    pub(crate) fn show(&self, lot: u32, write: impl Fn(&mut Vec<u8>), mut wake: impl FnMut(u16)) -> usize {
+        let (all, mut line) = (self.all(), Vec::new());
+        let bytes_max = BACKLOG_BYTES_MAX.min(ALL_BACKLOGS_BYTES_MAX / all.len().max(1));
+        for monitor in all.iter().filter(|monitor| lot % monitor.sample == 0) {
+            let has_gap = monitor.backlog().dropped > 0;
+            if !has_gap && line.is_empty() {
+                write(&mut line);
+            }
+            let mut backlog = monitor.backlog();
+            let was_empty = backlog.is_empty();
+            let fits = was_empty || backlog.dropped == 0 && backlog.lines.len() + line.len() <= bytes_max;
+            if fits && !has_gap {
+                backlog.lines.extend_from_slice(&line);
+            } else {
+                backlog.dropped += 1;
+                self.dropped.fetch_add(1, Ordering::Relaxed);
+            }
+            drop(backlog);
+            if was_empty {
+                wake(monitor.worker);
+            }
+        }
+        line.len()
+    }
+
+    /// The figures for INFO and the metrics.
+    pub(crate) fn named(&self) -> [(&'static str, u64); 2] {
+        let dropped = self.dropped.load(Ordering::Relaxed);
+        [("monitors", self.all().len() as u64), ("monitor_lines_dropped", dropped)]
+    }
+
+    pub(crate) fn forget_counts(&self) {
+        self.dropped.store(0, Ordering::Relaxed);
+    }
+}

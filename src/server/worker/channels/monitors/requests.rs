@@ -1,0 +1,116 @@
+//! Shows requests to the monitors of the node.
+//!
+//! Invariant: a request is shown once, when it has run or begun, and before its reply is sent. A request that was
+//! refused for its user or for the state of its connection is not shown.
+
+use crate::command::monitor::{Origin, is_shown, words_of, write_command, write_words};
+use crate::command::parse::database;
+use crate::command::spec::{CommandId, named};
+use crate::message::Request as NativeRequest;
+use crate::protocol::client::decode_request;
+use crate::protocol::frame::{Split, split_frame};
+use crate::protocol::resp::request::Arguments;
+use crate::server::execute::engine::Engine;
+use crate::server::execute::query::Query;
+use crate::server::net::output::Output;
+use crate::server::replication::Replication;
+use crate::server::session::Session;
+use crate::server::session::monitoring::ShownTransaction;
+use crate::server::session::transaction::Stage;
+use crate::server::worker::batch::{Kind, Request};
+use crate::server::worker::connection::Connection;
+use crate::server::worker::execute::{Later, Ran};
+use crate::server::worker::transactions::behind_level;
+use crate::space::Space;
+
+const SELECT: CommandId = named("select");
+
+impl Ran<'_> {
+    /// Runs a request while the node has a monitor.
+    #[cold]
+    pub(in crate::server::worker) fn run_monitored(
+        &self,
+        engine: &mut Engine,
+        replication: Option<&mut Replication>,
+        connection: &mut Connection,
+        output: &mut Output,
+        request: &Request,
+    ) -> Result<Option<Box<Query>>, Later> {
+        let before = connection.session.stage();
+        let is_admitted = self.is_admitted(engine, &connection.session, request);
+        let result = match connection.session.tracking() {
+            None => self.run_checked(engine, replication, connection, output, request),
+            Some(_) => self.run_tracked(engine, replication, connection, output, request),
+        };
+        // An EXEC may begin, and then run again until its reply is complete.
+        let has_begun = match before {
+            Stage::None => result.is_ok(),
+            Stage::Queuing => result.is_ok() || connection.session.stage() != before,
+            _ => false,
+        };
+        match request.kind {
+            _ if !is_admitted || !has_begun => {}
+            Kind::Command(id) => {
+                show_command(engine, &mut connection.session, before, id, &self.arguments(request));
+            }
+            Kind::Frame => self.show_frame(engine, request),
+            Kind::UnknownCommand | Kind::Preamble => {}
+        }
+        result
+    }
+
+    /// Shows a native request, or each request of a batch.
+    fn show_frame(&self, engine: &mut Engine, request: &Request) {
+        let limits = &self.batch.frame_limits;
+        let Ok(Split::Frame(frame)) = split_frame(&self.input[request.start..], limits) else { return };
+        let Ok(envelope) = decode_request(frame, limits) else { return };
+        let mut show_native = |request: &NativeRequest<'_>| {
+            let Some(words) = words_of(request) else { return };
+            show(engine, fastrand::u32(..), Space::DEFAULT, |out, origin| write_words(out, origin, &words));
+        };
+        match envelope.request {
+            NativeRequest::Batch(batch) => {
+                batch.requests(*limits).flatten().for_each(|inner| show_native(&inner.request));
+            }
+            request => show_native(&request),
+        }
+    }
+}
+
+/// Shows a command that has found its session in the stage `before`.
+fn show_command(
+    engine: &mut Engine,
+    session: &mut Session,
+    before: Stage,
+    id: CommandId,
+    arguments: &Arguments<'_>,
+) {
+    let Ok((id, own, _)) = behind_level(id, arguments) else { return };
+    let mut context = match (before, session.monitoring.transaction) {
+        (Stage::Queuing, Some(transaction)) => transaction,
+        // The transaction began before anyone monitored.
+        (Stage::Queuing, None) => return,
+        _ => ShownTransaction { lot: fastrand::u32(..), database: session.database() },
+    };
+    if !is_shown(id, &own) {
+        return;
+    }
+    if id == SELECT {
+        context.database = database(&own[1]).unwrap_or(context.database);
+    }
+    session.monitoring.transaction = Some(context).filter(|_| session.stage() == Stage::Queuing);
+    let command = (id, arguments.len() - own.len());
+    show(engine, context.lot, context.database, |out, origin| write_command(out, origin, command, arguments));
+}
+
+/// Gives the line of the running request to the monitors whose samples have `lot`.
+fn show(engine: &mut Engine, lot: u32, database: Space, write: impl Fn(&mut Vec<u8>, Origin)) {
+    let client = engine.peer.unwrap_or(engine.shared.address);
+    let write = |out: &mut Vec<u8>| write(out, Origin { at_us: engine.time.wall_us(), database, client });
+    let wake = |worker| {
+        engine.wake_for_messages([worker]);
+        engine.publishing.set_due(true);
+    };
+    let bytes = engine.shared.monitors.show(lot, write, wake);
+    engine.charge_value(bytes);
+}
