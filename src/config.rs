@@ -24,6 +24,7 @@ pub mod script;
 pub(crate) mod settings;
 pub mod streaming;
 pub mod topology;
+pub mod trace;
 pub mod tracking;
 pub mod turn;
 pub mod users;

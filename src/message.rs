@@ -16,6 +16,7 @@ cfg_if::public! { if #[cfg(feature = "internals")] {
     #[cfg(feature = "node")] mod gossip;
     #[cfg(feature = "node")] mod peer;
     #[cfg(feature = "node")] mod topology;
+    #[cfg(feature = "node")] mod trace;
 }}
 
 use serde::{Deserialize, Serialize};

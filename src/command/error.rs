@@ -208,6 +208,8 @@ pub(crate) enum CommandError {
     NegativeTimeout,
     #[error("ERR latency events are not recorded: see LATENCY HISTOGRAM, INFO latencystats and SLOWLOG")]
     NoLatencyEvents,
+    #[error("ERR {0} clients read the trace of this node already: try again when one has ended")]
+    TraceReaders(usize),
     #[error("ERR count should be greater than or equal to -1")]
     SlowLogCount,
     #[error("ERR The server is running without a config file")]

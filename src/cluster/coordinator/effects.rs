@@ -153,6 +153,11 @@ pub trait Effects {
         let _ = (client, remaining_ms);
     }
 
+    /// Tells that the operation goes on without a node that it has waited for. This is only for measurements.
+    fn note_late(&mut self, client: ClientTag, node: NodeNumber) {
+        let _ = (client, node);
+    }
+
     /// Whether a long message of `operation` to or from `node` is still in transfer.
     fn is_in_transfer(&self, node: NodeNumber, operation: OperationId) -> bool {
         let _ = (node, operation);

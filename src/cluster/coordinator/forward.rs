@@ -271,6 +271,7 @@ impl Forward {
         if self.asked != Some(node) {
             return Step::Wait;
         }
+        env.out.note_late(context.client(), node);
         if self.done {
             return self.ended(context, env);
         }

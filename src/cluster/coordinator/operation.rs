@@ -292,6 +292,10 @@ impl Operation {
         if !matches!(self.state, State::BackgroundRepair(_) | State::Forward(_)) {
             env.counts.operations_hedged += u64::from(!std::mem::replace(&mut self.context.hedged, true));
         }
+        // A write has asked all replicas, so it waits for the one that answers.
+        if let (State::Read(_), Some(late)) = (&self.state, self.context.pending.iter().next()) {
+            env.out.note_late(self.context.client, self.context.replicas.node(late));
+        }
         self.no_answer(NoAnswer::Late, env)
     }
 

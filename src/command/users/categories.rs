@@ -168,7 +168,7 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
     ("config", PLAIN, &["help"]),
     ("config", OPERATOR, &["get", "resetstat", "rewrite", "set"]),
     ("latency", PLAIN, &["help"]),
-    ("latency", OPERATOR, &["doctor", "graph", "histogram", "history", "latest", "reset"]),
+    ("latency", OPERATOR, &["doctor", "graph", "histogram", "history", "latest", "reset", "trace"]),
     ("memory", PLAIN, &["doctor", "help", "malloc-stats", "purge", "stats"]),
     ("memory", READER, &["usage"]),
     ("object", PLAIN.and(Categories::KEYSPACE), &["help"]),

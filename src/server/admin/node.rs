@@ -1,11 +1,15 @@
 //! Commands about the node: TIME, WAIT, READONLY, READWRITE, LATENCY and SLOWLOG.
 
+use std::sync::PoisonError;
+
 use crate::command::error::{CommandError, check_names};
 use crate::command::parse::integer;
 use crate::command::spec::find;
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::command::{Reply, string};
+use crate::config::trace::READERS_MAX;
 use crate::config::work::SLOW_ENTRIES_TOLD;
+use crate::message::trace::Head;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
@@ -18,6 +22,9 @@ const LATENCY_HELP: &[&str] = &[
     "    Return how many calls took at most so many microseconds.",
     "RESET, LATEST, HISTORY <event>",
     "    Answered as if no event had been recorded: events are not, histograms are.",
+    "TRACE",
+    "    Trace new connections until this one ends, and return the records since the last call, in binary.",
+    "    `annulus-load --explain` reads them.",
     "HELP",
     "    Prints this help.",
 ];
@@ -76,6 +83,7 @@ enum Latency {
     Events,
     ForgetEvents,
     Advice,
+    Trace,
 }
 
 const LATENCY: Subcommands<Latency> = Subcommands::new(
@@ -88,6 +96,7 @@ const LATENCY: Subcommands<Latency> = Subcommands::new(
         ("history", 3..=3, Latency::Events),
         ("latest", 2..=2, Latency::Events),
         ("reset", ANY, Latency::ForgetEvents),
+        ("trace", 2..=2, Latency::Trace),
     ],
 );
 
@@ -107,7 +116,24 @@ pub(super) fn latency(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         Latency::Events => context.reply(&Reply::array([])),
         Latency::ForgetEvents => reply::integer(context.out.bytes(), 0),
         Latency::Advice => return Err(CommandError::NoLatencyEvents),
+        Latency::Trace => return trace(context),
     }
+    Ok(())
+}
+
+/// Makes the client a reader of the trace, and returns the records that it has not taken yet.
+fn trace(Context { engine, session, out, .. }: &mut Context<'_>) -> Result<(), CommandError> {
+    session.trace = session.trace.take().or_else(|| engine.shared.traces.add_reader());
+    let unread = session.trace.as_ref().ok_or(CommandError::TraceReaders(READERS_MAX))?;
+    let records = std::mem::take(&mut *unread.lock().unwrap_or_else(PoisonError::into_inner));
+    let snapshot = engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot());
+    let nodes = snapshot.iter().flat_map(|snapshot| &snapshot.topology.nodes);
+    let nodes = nodes.map(|(number, node)| (*number, node.name.to_string())).collect();
+    let head = Head { now: engine.time.now(), peer: engine.peer, nodes }.encoded();
+    reply::bulk_head(out.bytes(), head.len() + records.len());
+    out.bytes().extend_from_slice(&head);
+    out.give(records);
+    out.bytes().extend_from_slice(reply::END);
     Ok(())
 }
 

@@ -12,6 +12,7 @@ use crate::config::durability::{
     SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL, SPACE_INTERVAL_BYTES,
 };
 use crate::durability::{CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full};
+use crate::message::trace::EventKind;
 use crate::server::disk::files::Directory;
 use crate::server::disk::pace::Pace;
 use crate::server::disk::space::Space;
@@ -156,6 +157,7 @@ impl Snapshots {
         let now = self.clock.now();
         self.frees_at = now.after(SPACE_INTERVAL.max(Duration::from_nanos(now.nanos_since(begun))));
         self.space_at = None;
+        self.shared.traces.note(now..now, EventKind::Snapshot, "A snapshot ended.");
         match thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread has panicked"))) {
             Ok(Some(manifest)) => {
                 let new = manifest.parts.iter().filter(|part| part.snapshot == manifest.segment);
@@ -215,7 +217,9 @@ impl Snapshots {
             }
         };
         let thread = threads::spawn("snapshot", write)?;
-        self.writing = Some(Writing { thread, replaces_bytes, begun: self.clock.now() });
+        let begun = self.clock.now();
+        self.shared.traces.note(begun..begun, EventKind::Snapshot, "A snapshot began.");
+        self.writing = Some(Writing { thread, replaces_bytes, begun });
         Ok(())
     }
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::config::durability::SYNC_INTERVAL;
+use crate::config::trace::SLOW_SYNC;
 use crate::durability::{CommitLog, DiskFile};
+use crate::message::trace::EventKind;
 use crate::server::disk::files::Directory;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::threads::{self, JoinHandle};
@@ -28,6 +30,12 @@ pub(super) struct SyncedLog {
     syncing: Option<Syncing>,
 }
 
+fn trace_if_slow(shared: &Shared, begun: Timestamp, ended: Timestamp) {
+    if ended >= begun.after(SLOW_SYNC) {
+        shared.traces.note(begun..ended, EventKind::SlowSync, "A sync of the commit log was slow.");
+    }
+}
+
 impl SyncedLog {
     pub(super) fn new(file: CommitLog<Directory>, shared: Arc<Shared>, clock: Clock) -> Self {
         Self { file, shared, clock, synced_at: Timestamp::default(), syncing: None }
@@ -42,6 +50,7 @@ impl SyncedLog {
             let begun = self.clock.now();
             self.file.sync()?;
             self.synced_at = self.clock.now();
+            trace_if_slow(&self.shared, begun, self.synced_at);
             let took = self.synced_at.nanos_since(begun);
             self.shared.saving.sync_ns.store(took, Ordering::Relaxed);
         }
@@ -56,7 +65,9 @@ impl SyncedLog {
         }
         if self.syncing.is_none() && self.file.is_dirty() && now >= self.synced_at.after(SYNC_INTERVAL) {
             let (mut file, group) = self.file.begin_sync()?;
-            let thread = threads::spawn("sync", move || file.sync())?;
+            let (shared, clock) = (Arc::clone(&self.shared), self.clock);
+            let sync = move || file.sync().inspect(|()| trace_if_slow(&shared, now, clock.now()));
+            let thread = threads::spawn("sync", sync)?;
             self.syncing = Some(Syncing { thread, group, begun: now });
             self.synced_at = now;
         }

@@ -7,4 +7,5 @@ pub(crate) mod mailbox;
 pub(crate) mod output;
 pub(crate) mod stream;
 pub mod sync;
+pub(crate) mod tap;
 mod tls;

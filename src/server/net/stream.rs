@@ -9,6 +9,7 @@ use std::os::fd::AsRawFd;
 use rustls::StreamOwned;
 
 use crate::server::machine::sockets::{BlockingStream, TcpStream, receive_into};
+use crate::server::net::tap::Tap;
 pub(crate) use crate::server::net::tls::explain;
 use crate::server::net::tls::{Tls, explained};
 use crate::tls::{Identity, Principal, client_names};
@@ -16,7 +17,38 @@ use crate::tls::{Identity, Principal, client_names};
 /// A non-blocking socket, and its TLS session if it has one.
 pub(crate) struct Stream {
     socket: TcpStream,
+    layers: Option<Box<Layers>>,
+}
+
+/// What the bytes of a connection pass through. One test tells that a plain connection has neither.
+#[derive(Default)]
+struct Layers {
     tls: Option<Box<Tls>>,
+    tap: Option<Box<Tap>>,
+}
+
+impl Layers {
+    #[inline(never)]
+    fn read(&mut self, socket: &mut TcpStream, space: &mut [u8]) -> io::Result<Read> {
+        let read = match &mut self.tls {
+            Some(tls) => tls.read(socket, space),
+            None => read_plain(socket, space),
+        };
+        self.tap.iter_mut().for_each(|tap| tap.note_read(&read));
+        read
+    }
+
+    #[inline(never)]
+    fn write(&mut self, socket: &mut TcpStream, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        let mut write = || match &mut self.tls {
+            Some(tls) => tls.write(socket, slices),
+            None => socket.write_vectored(slices),
+        };
+        match &mut self.tap {
+            Some(tap) => tap.write(write),
+            None => write(),
+        }
+    }
 }
 
 /// The result of a read.
@@ -31,7 +63,33 @@ pub(crate) struct Read {
 impl Stream {
     /// A connection without TLS.
     pub(crate) const fn open(socket: TcpStream) -> Self {
-        Self { socket, tls: None }
+        Self { socket, layers: None }
+    }
+
+    fn with(socket: TcpStream, tls: Option<Tls>) -> Self {
+        Self { socket, layers: tls.map(|tls| Box::new(Layers { tls: Some(Box::new(tls)), tap: None })) }
+    }
+
+    #[inline]
+    fn tls(&self) -> Option<&Tls> {
+        self.layers.as_ref()?.tls.as_deref()
+    }
+
+    /// The TLS session with its socket.
+    #[inline]
+    fn tls_mut(&mut self) -> Option<(&mut Tls, &mut TcpStream)> {
+        Some((self.layers.as_mut()?.tls.as_mut()?, &mut self.socket))
+    }
+
+    /// What records its reads and writes, if it is traced.
+    pub(crate) fn tap(&mut self) -> Option<&mut Tap> {
+        self.layers.as_mut()?.tap.as_deref_mut()
+    }
+
+    /// Begins or ends to record its reads and writes.
+    pub(crate) fn set_tap(&mut self, tap: Option<Tap>) {
+        self.layers.get_or_insert_default().tap = tap.map(Box::new);
+        self.layers.take_if(|layers| layers.tls.is_none() && layers.tap.is_none());
     }
 
     /// The client side of a connection; with TLS if there is an identity.
@@ -39,7 +97,7 @@ impl Stream {
     /// # Errors
     /// The operating system has no random numbers.
     pub(crate) fn connect(socket: TcpStream, identity: Option<Identity>) -> io::Result<Self> {
-        Ok(Self { socket, tls: identity.map(Tls::connect).transpose()?.map(Box::new) })
+        Ok(Self::with(socket, identity.map(Tls::connect).transpose()?))
     }
 
     /// The server side of a connection; with TLS if there is an identity.
@@ -47,7 +105,7 @@ impl Stream {
     /// # Errors
     /// As [`Self::connect`].
     pub(crate) fn accept(socket: TcpStream, identity: Option<Identity>) -> io::Result<Self> {
-        Ok(Self { socket, tls: identity.map(Tls::accept).transpose()?.map(Box::new) })
+        Ok(Self::with(socket, identity.map(Tls::accept).transpose()?))
     }
 
     /// The server side of a connection with a client, which may present a certificate.
@@ -55,7 +113,7 @@ impl Stream {
     /// # Errors
     /// As [`Self::connect`].
     pub(crate) fn serve(socket: TcpStream, identity: Identity) -> io::Result<Self> {
-        Ok(Self { socket, tls: Some(Box::new(Tls::serve(identity)?)) })
+        Ok(Self::with(socket, Some(Tls::serve(identity)?)))
     }
 
     pub(crate) const fn socket(&mut self) -> &mut TcpStream {
@@ -68,40 +126,40 @@ impl Stream {
     }
 
     /// Whether the connection uses TLS.
-    pub(crate) const fn is_encrypted(&self) -> bool {
-        self.tls.is_some()
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.tls().is_some()
     }
 
     /// Whether the other end has presented a valid certificate.
     pub(crate) fn is_certified(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| !tls.certificates().is_empty())
+        self.tls().is_some_and(|tls| !tls.certificates().is_empty())
     }
 
     /// The names in the client's certificate, the most specific first.
     pub(crate) fn client_names(&self) -> Vec<String> {
-        self.tls.as_ref().map_or_else(Vec::new, |tls| client_names(tls.certificates()))
+        self.tls().map_or_else(Vec::new, |tls| client_names(tls.certificates()))
     }
 
     /// The authenticated identity of the other end. Valid once data was received.
     pub(crate) fn principal(&self) -> Principal {
-        self.tls.as_ref().map_or(Principal::AnyNode, |tls| tls.principal())
+        self.tls().map_or(Principal::AnyNode, Tls::principal)
     }
 
     /// Bytes that were accepted and are not written to the socket yet.
     #[inline]
     pub(crate) fn unsent_bytes(&self) -> usize {
-        self.tls.as_ref().map_or(0, |tls| tls.unsent_bytes())
+        self.tls().map_or(0, Tls::unsent_bytes)
     }
 
     /// Memory held by the buffers, in bytes.
     #[inline]
     pub(crate) fn held_bytes(&self) -> usize {
-        self.tls.as_ref().map_or(0, |tls| tls.held_bytes())
+        self.tls().map_or(0, Tls::held_bytes)
     }
 
     /// Frees unused capacity.
     pub(crate) fn give_back(&mut self) {
-        self.tls.iter_mut().for_each(|tls| tls.give_back());
+        self.tls_mut().into_iter().for_each(|(tls, _)| tls.give_back());
     }
 
     /// Reads once from the socket and appends the data to `buffer`, which must have spare capacity.
@@ -109,9 +167,9 @@ impl Stream {
     /// # Errors
     /// An I/O error, or the other end could not be authenticated.
     pub(crate) fn receive(&mut self, buffer: &mut Vec<u8>) -> io::Result<Read> {
-        match &mut self.tls {
+        match self.tls_mut() {
             None => read(&mut self.socket, buffer),
-            Some(tls) => tls.receive(&mut self.socket, buffer),
+            Some((tls, socket)) => tls.receive(socket, buffer),
         }
     }
 
@@ -121,11 +179,10 @@ impl Stream {
     /// As [`Self::receive`].
     #[inline]
     pub(crate) fn read(&mut self, space: &mut [u8]) -> io::Result<Read> {
-        if let Some(tls) = &mut self.tls {
-            return tls.read(&mut self.socket, space);
+        match &mut self.layers {
+            None => read_plain(&mut self.socket, space),
+            Some(layers) => layers.read(&mut self.socket, space),
         }
-        let bytes = io::Read::read(&mut self.socket, space)?;
-        Ok(Read { bytes, is_full: bytes == space.len() })
     }
 
     /// Ends the sending direction; the other end learns of it after the last byte.
@@ -133,9 +190,15 @@ impl Stream {
     /// # Errors
     /// The other end is gone.
     pub(crate) fn shut_down(&mut self) -> io::Result<()> {
-        self.tls.as_mut().map_or(Ok(()), |tls| tls.close(&mut self.socket))?;
+        self.tls_mut().map_or(Ok(()), |(tls, socket)| tls.close(socket))?;
         self.socket.shutdown(Shutdown::Write)
     }
+}
+
+#[inline(always)]
+fn read_plain(socket: &mut TcpStream, space: &mut [u8]) -> io::Result<Read> {
+    let bytes = io::Read::read(socket, space)?;
+    Ok(Read { bytes, is_full: bytes == space.len() })
 }
 
 /// Reads into uninitialised memory: clearing it first would cost more than most reads.
@@ -148,23 +211,23 @@ pub(super) fn read(socket: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<R
 impl Write for Stream {
     #[inline]
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match &mut self.tls {
+        match &mut self.layers {
             None => self.socket.write(bytes),
-            Some(tls) => tls.write(&mut self.socket, &[IoSlice::new(bytes)]),
+            Some(layers) => layers.write(&mut self.socket, &[IoSlice::new(bytes)]),
         }
     }
 
     #[inline]
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        match &mut self.tls {
+        match &mut self.layers {
             None => self.socket.write_vectored(slices),
-            Some(tls) => tls.write(&mut self.socket, slices),
+            Some(layers) => layers.write(&mut self.socket, slices),
         }
     }
 
     /// Writes what was accepted to the socket. A full socket is not an error.
     fn flush(&mut self) -> io::Result<()> {
-        self.tls.as_mut().map_or(Ok(()), |tls| tls.send(&mut self.socket))
+        self.tls_mut().map_or(Ok(()), |(tls, socket)| tls.send(socket))
     }
 }
 

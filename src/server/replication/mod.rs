@@ -282,7 +282,7 @@ impl Replication {
         self.wall = wall;
         let Operations { coordinator, outbox, turn_at, .. } = &mut self.operations;
         coordinator.observe(now, wall);
-        (outbox.turn.wall_ms, outbox.turn.now, *turn_at) = (wall.0, now, now);
+        (outbox.turn.wall_ms, outbox.turn.now, outbox.turn.heard, *turn_at) = (wall.0, now, None, now);
         self.cluster.want_clock_bound(coordinator.latest());
         self.replica.clock_bound = self.cluster.clock_bound();
         coordinator.set_clock_bound(self.replica.clock_bound);

@@ -10,7 +10,7 @@ pub(crate) mod subscriptions;
 pub(crate) mod tracking;
 pub(crate) mod transaction;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use crate::command::spec::CommandId;
 use crate::command::users::{DEFAULT_USER, User};
@@ -97,6 +97,8 @@ pub(crate) struct Session {
     refuses_transaction: bool,
     /// Its choices for client-side caching, if it tracks.
     tracking: Option<Box<Tracking>>,
+    /// The encoded records that it has not taken yet, if it reads the node's trace.
+    pub(crate) trace: Option<Arc<Mutex<Vec<u8>>>>,
     subscriptions: SubscriptionCounts,
     pub(crate) monitoring: Monitoring,
     /// Published messages wait until the replies to earlier requests are complete.
@@ -140,6 +142,7 @@ impl Session {
             stage: Stage::None,
             refuses_transaction: false,
             tracking: None,
+            trace: None,
             subscriptions: SubscriptionCounts::default(),
             monitoring: Monitoring::default(),
             holds_messages: false,
@@ -319,7 +322,7 @@ impl Session {
         self.user.clone_from(&self.first_user);
         self.restricted = self.user.as_ref().is_some_and(|account| !account.user.is_unrestricted());
         (self.refuses_transaction, self.transaction, self.stage) = (false, None, Stage::None);
-        (self.tracking, self.database) = (None, Space::DEFAULT);
+        (self.tracking, self.trace, self.database) = (None, None, Space::DEFAULT);
         // The reply to RESET itself may have to be skipped.
         self.set_replies(if self.replies == Replies::SkipThis { self.replies } else { Replies::All });
         self.resp = RespVersion::Two;

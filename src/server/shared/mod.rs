@@ -16,6 +16,7 @@ pub(crate) mod programs;
 pub(crate) mod published_view;
 pub(crate) mod saving;
 pub(crate) mod slow_log;
+pub(crate) mod traces;
 pub(crate) mod tracking;
 pub(crate) mod until_saved;
 pub(crate) mod users;
@@ -63,6 +64,7 @@ pub(crate) struct Shared {
     /// The memory account of clients' buffers.
     pub(crate) client_buffers: LinkBuffers,
     pub(crate) channels: Channels,
+    pub(crate) traces: traces::Traces,
     pub(crate) tracking: tracking::SharedTracking,
     pub(crate) monitors: monitors::Monitors,
     pub(crate) users: UserRegistry,

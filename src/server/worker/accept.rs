@@ -172,6 +172,9 @@ pub(super) fn serve(
     let mut connection = Connection::new(stream, peer, session, engine.now);
     connection.begin_session(&engine.shared);
     entry.insert(connection);
+    if engine.shared.traces.is_on() {
+        connections.trace(engine, token.0 - FIRST_CONNECTION);
+    }
 }
 
 /// The number of connections that clients at this address may use, of `most` in total: some are reserved for clients on

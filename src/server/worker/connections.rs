@@ -30,6 +30,7 @@ use crate::server::worker::blocking::BlockedClients;
 use crate::server::worker::channels::WorkerChannels;
 use crate::server::worker::connection::{Connection, Received};
 use crate::server::worker::saving::HeldReplies;
+use crate::server::worker::tracer::Tracer;
 use crate::tls::KEYS;
 
 /// The connections of a worker.
@@ -56,6 +57,8 @@ pub(super) struct Connections {
     pub(super) held: HeldReplies,
     pub(super) channels: WorkerChannels,
     pub(super) blocked: BlockedClients,
+    /// Present while connections of this worker are traced.
+    pub(super) tracer: Option<Box<Tracer>>,
     /// Log lines about closed connections.
     pub(super) limited_log: LimitedLog,
 }
@@ -74,6 +77,7 @@ impl Connections {
             held: HeldReplies::default(),
             channels: WorkerChannels::default(),
             blocked: BlockedClients::default(),
+            tracer: None,
             limited_log: LimitedLog::default(),
         }
     }

@@ -65,7 +65,7 @@ impl Intake {
     }
 
     /// Reads the requests of a connection.
-    #[inline]
+    #[inline(always)]
     pub(super) fn read(&mut self, engine: &mut Engine, connections: &mut Connections, slot: usize) {
         let space = &mut self.input[self.used..][..turn::READ_BYTES];
         let Some(connection) = connections.slab.get_mut(slot) else { return };

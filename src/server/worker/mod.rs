@@ -24,6 +24,7 @@ mod peers;
 mod queries;
 mod sampling;
 mod saving;
+mod tracer;
 mod transactions;
 mod unfinished;
 
@@ -119,7 +120,10 @@ impl Worker {
         self.peers.get_mut().map_or(Ok(()), |replication| replication.register(self.poll.registry()))?;
         loop {
             let awake = self.engine.now < self.awake_until;
-            let timeout = if awake { Duration::ZERO } else { self.idle_for() };
+            let mut timeout = if awake { Duration::ZERO } else { self.idle_for() };
+            if self.connections.tracer.is_some() {
+                timeout = self.end_traced_turn(timeout);
+            }
             match self.poll.poll(&mut events, Some(timeout)) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 result => result?,
@@ -137,6 +141,9 @@ impl Worker {
             }
             self.attend_blocked();
             self.unfinished.resume(&mut self.engine, &mut self.connections);
+            if self.connections.tracer.is_some() {
+                self.serve_traced(&events);
+            }
             self.serve_active();
             self.peers.attend(&mut self.engine, &mut self.connections, self.poll.registry());
             self.receive_messages();

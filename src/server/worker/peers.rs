@@ -107,6 +107,9 @@ fn attend_cluster(
     if finished.is_empty() && searching.is_empty() {
         return replication.give_back(finished, bytes);
     }
+    if connections.tracer.is_some() {
+        connections.trace_replies(&finished);
+    }
     let is_there = |owner: &Owner| {
         connections.slab.get(owner.slot).is_some_and(|connection| connection.session.id == owner.session)
     };

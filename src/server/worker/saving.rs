@@ -11,6 +11,7 @@ use crate::command::counted::{is_write, operation_name};
 use crate::command::level::Leveled;
 use crate::command::spec::{self, Subject};
 use crate::config::work::SLOW_ARGUMENT_BYTES_MAX;
+use crate::message::trace::Step;
 use crate::metrics::{HeldRequests, Timing};
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::engine::Engine;
@@ -151,6 +152,13 @@ impl Connections {
         }
         let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
         let (ran_ns, disk_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
+        if self.tracer.is_some() {
+            self.trace_step(
+                slot,
+                session,
+                Step::Waited { time: held_at..engine.now, disk_ns, replica: None },
+            );
+        }
         let flush_ns = engine.time.now().nanos_since(engine.now);
         let timing = Timing { queue_ns: 0, local_ns: ran_ns, replicas_ns: ran_ns, disk_ns, flush_ns };
         self.held

@@ -1,4 +1,5 @@
-//! Records what happens to the cluster: as events for the console, and as audit lines for nodes that come and go.
+//! Records what happens to the cluster: as events for the console and the trace, and as audit lines for nodes that
+//! come and go.
 //!
 //! Invariant: it compares what the control thread has published, so it notices a change whichever way it was made.
 
@@ -25,6 +26,13 @@ pub(super) struct Chronicle {
 
 impl Chronicle {
     pub(super) fn attend(&mut self, core: &Core, now: Timestamp) {
+        self.compare(core, now);
+        for (kind, text) in core.cluster.events.history().take_new() {
+            core.shared.traces.note(now..now, kind, text);
+        }
+    }
+
+    fn compare(&mut self, core: &Core, now: Timestamp) {
         let is_full = core.shared.store.journal().is_full();
         if is_full != std::mem::replace(&mut self.disk_was_full, is_full) {
             let (tone, state) = if is_full { (Tone::Bad, "is full") } else { (Tone::Good, "has room again") };

@@ -43,6 +43,7 @@ impl Replication {
             begun: engine.now,
             local_ns: 0,
             disk: DiskWait::default(),
+            awaited: None,
             dialect: Dialect::Resp(program.setting.resp),
             read: None,
         };

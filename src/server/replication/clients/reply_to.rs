@@ -16,7 +16,7 @@ use crate::protocol::resp::reply;
 use crate::server::execute::walk::write_keys;
 use crate::server::net::output::Output;
 use crate::store::is_long;
-use crate::types::{Level, Timestamp, Version, WallTime};
+use crate::types::{Level, NodeNumber, Timestamp, Version, WallTime};
 
 /// The part of a client's request that an operation belongs to.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +41,8 @@ pub(crate) struct ReplyTo {
     pub(crate) local_ns: u64,
     /// The time in which its answers waited for the disk.
     pub(crate) disk: DiskWait,
+    /// The other node that it has waited for: one that was late, or else the one whose answer ended the operation.
+    pub(crate) awaited: Option<NodeNumber>,
     /// The protocol of the client.
     pub(crate) dialect: Dialect,
     /// What to return of the value, for a read.

@@ -305,6 +305,7 @@ impl Dispatcher<'_, '_> {
             begun,
             local_ns: 0,
             disk: DiskWait::default(),
+            awaited: None,
             dialect: given.dialect,
             read: None,
         };

@@ -273,6 +273,7 @@ impl Operations {
             begun: owner.begun,
             local_ns: 0,
             disk: DiskWait::default(),
+            awaited: None,
             dialect: part.dialect,
             read: part.key_operation.read(),
         };

@@ -242,6 +242,10 @@ impl Effects for Outbox {
         }
     }
 
+    fn note_late(&mut self, client: ClientTag, node: NodeNumber) {
+        self.for_each_part(client, |reply_to| _ = reply_to.awaited.get_or_insert(node));
+    }
+
     fn is_in_transfer(&self, node: NodeNumber, operation: OperationId) -> bool {
         self.messages.is_in_transfer(node, operation)
     }

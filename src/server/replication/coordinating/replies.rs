@@ -2,6 +2,8 @@
 //!
 //! Invariant: a reply borrows nothing from its outcome. A long value is shared, and a short one is copied once.
 
+use std::ops::Range;
+
 use crate::cluster::coordinator;
 use crate::command::codec::{ChangeReply, Unknown};
 use crate::command::mutation::Current;
@@ -58,11 +60,8 @@ impl Replies {
             coordinator::KeyReply::Value { version, value, .. }
                 if matches!(reply_to.read, Some(Read::Versioned)) =>
             {
-                let (reply, decided) =
-                    (Some(KeptReply::Versioned { version, value: turn.share(value) }), turn.now);
-                let finished =
-                    Finished { reply_to, reply, short: 0..0, found: Some(true), decided, answers: None };
-                return self.finished.push(finished);
+                let reply = KeptReply::Versioned { version, value: turn.share(value) };
+                return self.push(reply_to, reply, 0..0, Some(true), turn);
             }
             coordinator::KeyReply::Value { version, expires_at, value } => {
                 Some(Current::string(version, expires_at, value))
@@ -114,13 +113,25 @@ impl Replies {
                 KeptReply::Value { version, expires_at, held: None }
             }
         };
-        let (reply, short) = (Some(reply), start..self.bytes.len());
-        self.finished.push(Finished { reply_to, reply, short, found, decided: turn.now, answers: None });
+        self.push(reply_to, reply, start..self.bytes.len(), found, turn);
     }
 
     /// Replies to a client with a value that borrows nothing.
     pub(crate) fn finish(&mut self, reply_to: ReplyTo, reply: KeptReply, turn: &Turn) {
+        self.push(reply_to, reply, 0..0, None, turn);
+    }
+
+    #[inline(always)]
+    fn push(
+        &mut self,
+        mut reply_to: ReplyTo,
+        reply: KeptReply,
+        short: Range<usize>,
+        found: Option<bool>,
+        turn: &Turn,
+    ) {
+        reply_to.awaited = reply_to.awaited.or(turn.heard);
         let (reply, decided) = (Some(reply), turn.now);
-        self.finished.push(Finished { reply_to, reply, short: 0..0, found: None, decided, answers: None });
+        self.finished.push(Finished { reply_to, reply, short, found, decided, answers: None });
     }
 }

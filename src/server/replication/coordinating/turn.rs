@@ -5,13 +5,15 @@ use bytes::Bytes;
 use crate::command::budget::Budget;
 use crate::config::work;
 use crate::store::Shareable;
-use crate::types::Timestamp;
+use crate::types::{NodeNumber, Timestamp};
 
 #[derive(Default)]
 pub(crate) struct Turn {
     /// The time for replies, and the wall time for those with relative times.
     pub(crate) now: Timestamp,
     pub(crate) wall_ms: u64,
+    /// The node whose message was handled last in this turn.
+    pub(crate) heard: Option<NodeNumber>,
     /// Shared bytes that contain the long values of effects.
     shareable: Vec<Bytes>,
     /// Bytes of long values that were processed and not charged yet.

@@ -79,6 +79,7 @@ impl Listeners<'_> {
     fn handle_message(&mut self, node: NodeNumber, incoming: ReceivedMessage<'_>) -> Result<(), LinkError> {
         let ReceivedMessage { frame, long } = incoming;
         let Operations { coordinator, outbox, limits, .. } = self.operations;
+        outbox.turn.heard = Some(node);
         long.iter().for_each(|long| outbox.announce_shareable(long));
         match decode_peer(frame, limits)? {
             PeerMessage::ReplicaResponse(answer) if matches!(answer.operation, OperationId::Keys { .. }) => {

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::config::metrics::EVENTS_KEPT;
 use crate::message::description::{Cluster, ClusterNode};
+use crate::message::trace::EventKind;
 use crate::types::{Timestamp, WallTime};
 
 /// How the console colours an event.
@@ -27,6 +28,8 @@ pub(crate) struct Event {
     at_ms: u64,
     text: String,
     tone: Tone,
+    #[serde(skip)]
+    kind: EventKind,
 }
 
 /// The events since this process started.
@@ -36,12 +39,24 @@ pub(crate) struct History {
     pub(crate) events: VecDeque<Event>,
     /// When this process last learnt of a new loss.
     pub(crate) loss_at: Option<Timestamp>,
+    /// Number of the latest events that [`take_new`](Self::take_new) has not returned.
+    new: usize,
 }
 
 impl History {
     pub(crate) fn add(&mut self, at: WallTime, tone: Tone, text: impl Into<String>) {
-        self.events.push_front(Event { at_ms: at.0, text: text.into(), tone });
+        self.add_about(EventKind::Cluster, at, tone, text);
+    }
+
+    fn add_about(&mut self, kind: EventKind, at: WallTime, tone: Tone, text: impl Into<String>) {
+        self.events.push_front(Event { at_ms: at.0, text: text.into(), tone, kind });
         self.events.truncate(EVENTS_KEPT);
+        self.new += 1;
+    }
+
+    /// The events since the last call, the oldest first.
+    pub(crate) fn take_new(&mut self) -> impl Iterator<Item = (EventKind, &str)> {
+        self.events.iter().take(std::mem::take(&mut self.new)).rev().map(|event| (event.kind, &*event.text))
     }
 
     /// Adds what has changed between two descriptions.
@@ -58,8 +73,13 @@ impl History {
         }
         match &after.leader {
             same if *same == before.leader => {}
-            Some(leader) => self.add(at, Tone::Plain, format!("{leader} leads in term {}.", after.term)),
-            None => self.add(at, Tone::Bad, "No node leads."),
+            Some(leader) => self.add_about(
+                EventKind::Election,
+                at,
+                Tone::Plain,
+                format!("{leader} leads in term {}.", after.term),
+            ),
+            None => self.add_about(EventKind::Election, at, Tone::Bad, "No node leads."),
         }
         let since = |cluster: &Cluster| cluster.rebalance.as_ref().map(|rebalance| rebalance.since);
         let moves_otherwise = since(before) != since(after);
@@ -92,7 +112,9 @@ impl History {
             self.add(at, tone, format!("{name} is {liveness}."));
         }
         if before.state != *state {
-            self.add(
+            let recovers = [state, &before.state].iter().any(|state| *state == "recovering");
+            self.add_about(
+                if recovers { EventKind::Recovery } else { EventKind::Cluster },
                 at,
                 if state == "active" { Tone::Good } else { Tone::Plain },
                 format!("{name} is {state}."),
