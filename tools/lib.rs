@@ -2,6 +2,7 @@
 
 pub mod interrupt;
 pub mod load;
+pub mod quantities;
 pub mod report;
 pub mod resp;
 pub mod servers;

@@ -3,6 +3,8 @@
 //! Invariant: units are part of the names. The report of a failed run contains the reason in `failure` and everything
 //! that was counted before. This module only defines the format.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// Time, machine and command line of a run.
@@ -44,6 +46,12 @@ pub struct Report {
     /// The search for the highest rate, if there was one; `measured` is then the step with the rate that was found.
     #[serde(default)]
     pub search: Option<SearchReport>,
+    /// The objectives, and whether the measured phase met them; absent without any.
+    #[serde(default)]
+    pub objectives: Option<Objectives>,
+    /// Facts about the recording of `--replay`.
+    #[serde(default)]
+    pub replay: Option<ReplayReport>,
     /// Lost connections of a run with `--keep-going`.
     #[serde(default)]
     pub losses: Vec<TargetLoss>,
@@ -84,9 +92,15 @@ pub struct LoadSettings {
     pub distribution: String,
     /// Seed of the random numbers.
     pub seed: u64,
-    /// Requests per second in an open loop; absent in a closed one.
+    /// Requests per second in an open loop, or their mean; absent in a closed loop and in a replay.
     #[serde(default)]
     pub rate_per_second: Option<f64>,
+    /// The ramps, steps and bursts of the rate; absent if it is steady.
+    #[serde(default)]
+    pub rates: Option<String>,
+    /// The speed of a replay, such as `2x` or `max`. Its keys and values are then those of the recording.
+    #[serde(default)]
+    pub replay_speed: Option<String>,
     /// Distribution of the intervals between requests.
     #[serde(default)]
     pub arrivals: Option<String>,
@@ -209,6 +223,62 @@ pub struct TargetLoss {
     pub reason: String,
 }
 
+/// Facts about the part of a recording that was read.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ReplayReport {
+    /// `monitor` or `twitter`.
+    pub format: String,
+    /// Numbers of the commands that were not sent, by their kind.
+    pub skipped: BTreeMap<String, u64>,
+    /// Number of commands that MONITOR has dropped from the recording.
+    pub missing: u64,
+    /// Whether there were more clients than connections.
+    pub shared_connections: bool,
+}
+
+/// The objectives of a phase, and whether it met them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Objectives {
+    /// Whether all were met.
+    pub met: bool,
+    /// The limits of percentiles.
+    pub latencies: Vec<LatencyObjective>,
+    /// The limit of errors.
+    pub errors: Option<ErrorObjective>,
+}
+
+/// The limit of a percentile.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LatencyObjective {
+    /// The percentile, such as `p99`.
+    pub percentile: String,
+    /// Its limit.
+    pub limit_us: f64,
+    /// Its latency; absent if no request has one.
+    pub latency_us: Option<f64>,
+    /// Whether the latency is within the limit.
+    pub met: bool,
+    /// Whether the slowest request stands for the percentile, because there are too few.
+    pub by_maximum: bool,
+    /// Whether the generator's own lateness is a large part of the latency.
+    pub discredited: bool,
+}
+
+/// The limit of error replies and unanswered requests.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ErrorObjective {
+    /// The limit, such as `10` or `0.1%`.
+    pub limit: String,
+    /// The number that it allows.
+    pub allowed: u64,
+    /// The number that occurred.
+    pub errors: u64,
+    /// Whether there were requests, and no more errors than allowed.
+    pub met: bool,
+    /// The first error reply.
+    pub first: Option<String>,
+}
+
 /// The result of a search for the highest rate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SearchReport {
@@ -249,6 +319,9 @@ pub struct Step {
     pub sent_late: f64,
     /// Whether the step was ended early because its result was certain.
     pub cut_short: bool,
+    /// Each objective, and whether the step met it.
+    #[serde(default)]
+    pub objectives: Option<Objectives>,
 }
 
 /// The result of a step of a search.
@@ -265,12 +338,52 @@ pub enum Verdict {
 
 /// Maximum fraction of requests sent late. Above it, the generator is assumed to be the bottleneck.
 const LATE_SHARE_MAX: f64 = 0.01;
+/// Lateness discredits a percentile if it adds more than this many microseconds, and more than this fraction of it.
+const LATENESS_US_MAX: f64 = 100.0;
+const LATENESS_SHARE_MAX: f64 = 0.2;
 
-impl Step {
-    /// Whether the generator sent too many requests late.
+impl Phase {
+    /// The percentiles of which the generator's own lateness is a large part, such as `p99`.
+    #[must_use]
+    pub fn discredited(&self) -> Vec<&'static str> {
+        let Some(open) = &self.open_loop else { return Vec::new() };
+        let pairs = self.latency_us.named().into_iter().zip(open.service_us.named());
+        let is_large =
+            |us: f64, service_us: f64| us - service_us > LATENESS_US_MAX.max(LATENESS_SHARE_MAX * us);
+        pairs
+            .filter(|((_, us), (_, service_us))| is_large(*us, *service_us))
+            .map(|((name, _), _)| name)
+            .collect()
+    }
+
+    /// Whether the generator was late so often and by so much that it discredits p50, p90 or p99.
     #[must_use]
     pub fn is_late(&self) -> bool {
-        self.sent_late > LATE_SHARE_MAX
+        self.open_loop.is_some_and(|open| open.is_late())
+            && self.discredited().iter().any(|name| ["p50", "p90", "p99"].contains(name))
+    }
+}
+
+impl Latency {
+    /// The percentiles with their names.
+    pub(crate) const fn named(&self) -> [(&'static str, f64); 5] {
+        [
+            ("p50", self.p50),
+            ("p90", self.p90),
+            ("p99", self.p99),
+            ("p99.9", self.p99_9),
+            ("p99.99", self.p99_99),
+        ]
+    }
+}
+
+impl Step {
+    /// Whether the generator's own lateness is a large part of a percentile that exceeds its limit.
+    #[must_use]
+    pub fn is_late(&self) -> bool {
+        self.objectives.as_ref().map_or(self.sent_late > LATE_SHARE_MAX, |objectives| {
+            objectives.latencies.iter().any(|latency| latency.discredited && !latency.met)
+        })
     }
 }
 
@@ -281,7 +394,7 @@ impl OpenLoop {
         self.sent_late as f64 / self.due.max(1) as f64
     }
 
-    /// Whether that fraction is too large for reliable latencies.
+    /// Whether that fraction is large. [`Phase::is_late`] also asks whether the delays matter.
     #[must_use]
     pub fn is_late(&self) -> bool {
         self.late_share() > LATE_SHARE_MAX

@@ -9,6 +9,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use crate::load::counters::Counters;
+use crate::load::dialect::Outcome;
 use crate::load::pool::StagePlan;
 use crate::load::process::{Moment, Unreadable};
 use crate::load::settings::Settings;
@@ -101,7 +102,8 @@ fn is_lost(stage_plan: &StagePlan, sum: &Counters) -> bool {
     else {
         return false;
     };
-    objective.is_lost(&sum.all().latency_ns, rate * length.as_secs_f64())
+    let all = sum.all();
+    objective.is_lost(&all.latency_ns, all.of(Outcome::Error), rate * length.as_secs_f64())
 }
 
 fn recycle(stage: &Stage<'_>, spare: Option<Counters>) {

@@ -10,6 +10,8 @@ use fastrand::Rng;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::load::random;
+
 /// Default exponent of a zipfian distribution, as in YCSB.
 const THETA: f64 = 0.99;
 
@@ -137,64 +139,22 @@ fn greatest_common_divisor(mut a: u64, mut b: u64) -> u64 {
     a
 }
 
-/// Draws ranks from a power-law distribution in constant time, for any exponent above 0.
-///
-/// Source: Hörmann and Derflinger, "Rejection-inversion to generate variates from monotone discrete distributions"
-/// (1996), section 4, with the stable forms near exponent 1 that Apache Commons RNG uses.
+/// Draws ranks from a power-law distribution in constant time.
 struct Zipf {
-    keys: f64,
-    exponent: f64,
-    integral_at_first: f64,
-    integral_at_last: f64,
-    acceptance: f64,
+    keys: u64,
+    law: rand_distr::Zipf<f64>,
 }
 
 impl Zipf {
     fn new(keys: u64, exponent: f64) -> Self {
-        let mut zipf = Self {
-            keys: keys as f64,
-            exponent,
-            integral_at_first: 0.0,
-            integral_at_last: 0.0,
-            acceptance: 0.0,
-        };
-        zipf.integral_at_first = zipf.integral(1.5) - 1.0;
-        zipf.integral_at_last = zipf.integral(zipf.keys + 0.5);
-        zipf.acceptance = 2.0 - zipf.inverse_of_integral(zipf.integral(2.5) - zipf.density(2.0));
-        zipf
+        let law = rand_distr::Zipf::new(keys as f64, exponent);
+        Self { keys, law: law.expect("there is a key, and the exponent is above 0") }
     }
 
     /// A rank; 0 is the most likely one.
     fn rank(&self, rng: &mut Rng) -> u64 {
-        loop {
-            let u = self.integral_at_last + rng.f64() * (self.integral_at_first - self.integral_at_last);
-            let x = self.inverse_of_integral(u);
-            let rank = (x + 0.5).floor().clamp(1.0, self.keys);
-            if rank - x <= self.acceptance || u >= self.integral(rank + 0.5) - self.density(rank) {
-                return rank as u64 - 1;
-            }
-        }
-    }
-
-    /// x^-exponent.
-    fn density(&self, x: f64) -> f64 {
-        (-self.exponent * x.ln()).exp()
-    }
-
-    /// An integral of the density.
-    fn integral(&self, x: f64) -> f64 {
-        let ln = x.ln();
-        let scaled = (1.0 - self.exponent) * ln;
-        // (e^y - 1) / y, which approaches 1 for exponents near 1.
-        let quotient = if scaled.abs() > 1e-8 { scaled.exp_m1() / scaled } else { 1.0 + scaled / 2.0 };
-        quotient * ln
-    }
-
-    fn inverse_of_integral(&self, y: f64) -> f64 {
-        // Rounding may yield values below -1, for which the logarithm is undefined.
-        let scaled = (y * (1.0 - self.exponent)).max(-1.0);
-        let quotient = if scaled.abs() > 1e-8 { scaled.ln_1p() / scaled } else { 1.0 - scaled / 2.0 };
-        (quotient * y).exp()
+        // Rounding may yield a rank beyond the last.
+        (random::draw(&self.law, rng) as u64).clamp(1, self.keys) - 1
     }
 }
 

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use crate::Protocol;
 use crate::report::Environment;
-use crate::targets::without_logins;
 use annulus::cli::now_in_utc;
 
 use crate::load::dialect::{Dialect, Resp};
@@ -52,7 +51,7 @@ impl Beginning {
             servers: servers
                 .map(|target| server(target.address, settings, password).unwrap_or_default())
                 .collect(),
-            arguments: std::env::args().skip(1).map(|argument| without_logins(&argument)).collect(),
+            arguments: settings.arguments.clone(),
         }
     }
 }

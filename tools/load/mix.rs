@@ -29,8 +29,8 @@ pub(crate) enum Operation {
     Delete,
     /// Increments a counter. Counters have keys of their own.
     Increment,
-    /// The command of `--command`, which is the only operation of its mix.
-    Command,
+    /// The `--command` with this number, or a kind of request in a recording.
+    Command(usize),
 }
 
 impl Operation {
@@ -46,40 +46,59 @@ impl Operation {
             Self::ReadModifyWrite => "rmw",
             Self::Delete => "del",
             Self::Increment => "incr",
-            Self::Command => "command",
+            Self::Command(_) => "command",
         }
     }
 }
 
 /// Operations with their weights.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Mix(Weighted<Operation>);
+pub(crate) struct Mix {
+    weighted: Weighted<Operation>,
+    /// The names of their results.
+    names: Vec<String>,
+}
 
 impl Mix {
+    fn of(weighted: Weighted<Operation>) -> Self {
+        let names = weighted.things().iter().map(|operation| operation.name().to_owned()).collect();
+        Self { weighted, names }
+    }
+
     /// Only gets.
     pub(crate) fn gets() -> Self {
         Self::reads(1.0)
     }
 
-    /// Only the command of `--command`.
-    pub(crate) fn commands() -> Self {
-        Self(Weighted::new([(Operation::Command, 1.0)]).expect("its weight is above 0"))
+    /// Commands with their names and weights; `None` if none has weight.
+    pub(crate) fn commands(commands: &[(String, f64)]) -> Option<Self> {
+        let weights =
+            commands.iter().enumerate().map(|(number, (_, weight))| (Operation::Command(number), *weight));
+        let weighted = Weighted::new(weights)?;
+        let is_drawn = |number: &usize| weighted.things().contains(&Operation::Command(*number));
+        let names = (0..commands.len()).filter(is_drawn).map(|number| commands[number].0.clone()).collect();
+        Some(Self { weighted, names })
     }
 
     /// Gets with a fraction of `ratio`, 0 to 1, and sets.
     pub(crate) fn reads(ratio: f64) -> Self {
         let weighted = Weighted::new([(Operation::Get, ratio), (Operation::Set, 1.0 - ratio)]);
-        Self(weighted.expect("one of two shares of 1 is above 0"))
+        Self::of(weighted.expect("one of two shares of 1 is above 0"))
     }
 
     /// Draws the next operation, as a position in [`operations`](Self::operations).
     #[inline]
     pub(crate) fn draw(&self, rng: &mut Rng) -> usize {
-        self.0.draw(rng)
+        self.weighted.draw(rng)
     }
 
     pub(crate) fn operations(&self) -> &[Operation] {
-        self.0.things()
+        self.weighted.things()
+    }
+
+    /// The names of the operations, in the same order.
+    pub(crate) fn names(&self) -> &[String] {
+        &self.names
     }
 
     pub(crate) fn has(&self, operation: Operation) -> bool {
@@ -89,11 +108,11 @@ impl Mix {
 
 impl Display for Mix {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
-        for (place, (operation, share)) in self.0.shares().enumerate() {
+        for (place, ((_, share), name)) in self.weighted.shares().zip(&self.names).enumerate() {
             let comma = if place == 0 { "" } else { "," };
             // Shares are rounded to a ten-thousandth of a percent.
             let percent = (share * 1e6).round() / 1e4;
-            write!(formatter, "{comma}{}={percent}", operation.name())?;
+            write!(formatter, "{comma}{name}={percent}")?;
         }
         Ok(())
     }
@@ -121,7 +140,7 @@ impl FromStr for Mix {
             }
             weighted.push((operation, weight.parse().map_err(|_| NoMix)?));
         }
-        Weighted::new(weighted).map(Self).ok_or(NoMix)
+        Weighted::new(weighted).map(Self::of).ok_or(NoMix)
     }
 }
 

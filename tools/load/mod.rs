@@ -29,14 +29,19 @@ mod greeting;
 mod inserts;
 mod keys;
 mod mix;
+mod objective;
 mod options;
 mod page;
 mod plan;
 mod pool;
 pub(crate) mod process;
+mod random;
 mod rank_test;
+mod rates;
 mod reconnect;
+mod replay;
 mod run;
+mod run_file;
 mod schedule;
 mod search;
 mod served;
@@ -51,6 +56,7 @@ mod watch;
 mod weighted;
 mod worker;
 
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -59,7 +65,7 @@ use std::process::ExitCode;
 use crate::Protocol;
 use crate::report::Report;
 use crate::targets::without_logins;
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 
 use crate::load::dialect::{Memcached, Native, Resp};
 use crate::load::options::{Options, OutputOptions, RunOptions, Subcommand};
@@ -70,7 +76,7 @@ use crate::load::watch::{LogFile, Watch};
 
 /// The command line is invalid.
 const WRONG_OPTIONS: u8 = 2;
-/// An open loop did not reach its rate or was late, or no rate met the objective.
+/// An objective was missed, or an open loop did not reach its rate or was late.
 const MISSED: u8 = 3;
 /// Connections were lost, with `--keep-going`.
 const LOST_CONNECTIONS: u8 = 4;
@@ -80,7 +86,11 @@ const INTERRUPTED: u8 = 128 + 2;
 /// Runs `annulus-load` with the arguments of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    let Options { command, run: options } = Options::parse();
+    let arguments = match run_file::with_file(Options::command, std::env::args_os().collect()) {
+        Ok(arguments) => arguments,
+        Err(reason) => return fail(&reason, WRONG_OPTIONS),
+    };
+    let Options { command, run: options } = Options::parse_from(&arguments);
     if let Some(Subcommand::Compare { results, html, baseline, force }) = command {
         return match comparison::compare(&results, baseline.as_deref(), html.as_deref(), force) {
             Ok(()) => ExitCode::SUCCESS,
@@ -88,7 +98,7 @@ pub fn main() -> ExitCode {
         };
     }
     match options.settings() {
-        Ok(settings) => run(&options, &settings),
+        Ok(settings) => run(&options, &Settings { arguments: shown(&arguments), ..settings }),
         Err(refused) => fail(&refused, WRONG_OPTIONS),
     }
 }
@@ -117,15 +127,22 @@ pub enum Error {
 /// Those for which `annulus-load` exits with 1 or 2. A missed rate or objective is no error: the report shows it.
 pub fn measure(arguments: &[&str]) -> Result<Report, Error> {
     let invalid = |cause: &dyn Display| Error::Arguments(cause.to_string());
-    let parsed = Options::try_parse_from([&["annulus-load"], arguments].concat());
+    let arguments = ["annulus-load"].iter().chain(arguments).map(OsString::from).collect();
+    let arguments = run_file::with_file(Options::command, arguments).map_err(Error::Arguments)?;
+    let parsed = Options::try_parse_from(&arguments);
     let Options { command: None, run: options } = parsed.map_err(|error| invalid(&error))? else {
         return Err(invalid(&"only a load can be measured: give no subcommand"));
     };
-    let settings = Settings { is_program: false, ..options.settings().map_err(|error| invalid(&error))? };
-    let (mut report, logged) = watched(&settings, &options.output, &Stop::default())?;
-    report.environment.arguments = arguments.iter().map(|argument| without_logins(argument)).collect();
+    let settings = options.settings().map_err(|error| invalid(&error))?;
+    let settings = Settings { is_program: false, arguments: shown(&arguments), ..settings };
+    let (report, logged) = watched(&settings, &options.output, &Stop::default())?;
     write_files(&report, &options.output).and(logged)?;
     if report.failure.is_some() { Err(Error::Failed(report.into())) } else { Ok(report) }
+}
+
+/// The arguments behind the program's name, as the report shows them.
+fn shown(arguments: &[OsString]) -> Vec<String> {
+    arguments.iter().skip(1).map(|argument| without_logins(&argument.to_string_lossy())).collect()
 }
 
 fn run(options: &RunOptions, settings: &Settings) -> ExitCode {
@@ -170,7 +187,8 @@ fn outcome(report: &Report) -> ExitCode {
     if let Some(failure) = &report.failure {
         return fail(failure, if report.interrupted { INTERRUPTED } else { 1 });
     }
-    let code = if report.losses.is_empty() { MISSED } else { LOST_CONNECTIONS };
+    let is_missed = report.objectives.as_ref().is_some_and(|objectives| !objectives.met);
+    let code = if is_missed || report.losses.is_empty() { MISSED } else { LOST_CONNECTIONS };
     // The first warning about the result determines the line and the code.
     page::marks(report).first().map_or(ExitCode::SUCCESS, |mark| fail(mark, code))
 }

@@ -3,8 +3,10 @@
 //! Invariant: options are converted once, into [`Settings`](crate::load::settings::Settings). Defaults that do not depend on
 //! other options are defined here; combinations are checked there.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::quantities::{count, duration, rate, share};
 use crate::targets::LoginOptions;
 use crate::{Protocol, Sending};
 use annulus::types::Level;
@@ -12,6 +14,9 @@ use clap::{ArgGroup, Args, Parser};
 
 use crate::load::command::Template;
 use crate::load::mix::{Mix, Workload};
+use crate::load::objective::ErrorsMax;
+use crate::load::rates::{Burst, Rates};
+use crate::load::replay::Speed;
 use crate::load::schedule::Arrivals;
 use crate::load::values::Lengths;
 
@@ -20,11 +25,11 @@ use crate::load::values::Lengths;
 /// With --rate the loop is open: requests are sent at scheduled times, whether or not earlier ones were answered, and
 /// latency is measured from the scheduled time. Without it the loop is closed: each connection has at most --pipeline
 /// outstanding requests, so a server that stalls receives fewer requests. --find-max searches for the highest rate at
-/// which latencies meet an objective.
+/// which latencies meet an objective. Counts and rates may end in k or M, as in 50k.
 ///
-/// Exit codes: 0 for success; 1 if the run failed or ended early; 2 for an invalid command line; 3 if an open loop fell
-/// short of its rate by more than 1%, or the generator sent more than 1% of the requests late, or no rate met the
-/// objective; 4 if connections were lost with --keep-going; 130 if the run was interrupted. The results until then are
+/// Exit codes: 0 for success; 1 if the run failed or ended early; 2 for an invalid command line; 3 if an objective was
+/// missed, or an open loop fell short of its rate by more than 1%, or the generator was too late for the latencies to be
+/// of use; 4 if connections were lost with --keep-going; 130 if the run was interrupted. The results until then are
 /// always printed.
 #[derive(Parser)]
 #[command(name = "annulus-load", version, args_conflicts_with_subcommands = true, max_term_width = 110)]
@@ -59,6 +64,9 @@ pub(crate) enum Subcommand {
 /// Options of a run.
 #[derive(Args)]
 pub(crate) struct RunOptions {
+    /// TOML file that describes the run; its keys are the names of options. Options on the command line override it.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) servers: ServerOptions,
     #[command(flatten)]
@@ -67,6 +75,10 @@ pub(crate) struct RunOptions {
     pub(crate) length: LengthOptions,
     #[command(flatten)]
     pub(crate) work: WorkOptions,
+    #[command(flatten)]
+    pub(crate) replay: ReplayOptions,
+    #[command(flatten)]
+    pub(crate) objectives: ObjectiveOptions,
     #[command(flatten)]
     pub(crate) search: SearchOptions,
     #[command(flatten)]
@@ -95,7 +107,7 @@ pub(crate) struct ServerOptions {
     pub(crate) level: Option<Level>,
     /// Send WAIT with this number of replicas after each write, and count both replies as one; for redis-server with
     /// replicas.
-    #[arg(long, value_name = "REPLICAS", value_parser = clap::value_parser!(u8).range(1..))]
+    #[arg(long, value_name = "REPLICAS", value_parser = count(1..=u8::MAX))]
     pub(crate) wait: Option<u8>,
     #[command(flatten)]
     pub(crate) login: LoginOptions,
@@ -112,24 +124,28 @@ pub(crate) struct ServerOptions {
 #[derive(Args)]
 #[command(next_help_heading = "Load")]
 pub(crate) struct SendingOptions {
-    /// Number of connections, over all servers and threads.
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=65_536))]
-    pub(crate) connections: u32,
+    /// Number of connections, over all servers and threads [default: 50, or one for each client of --replay].
+    #[arg(long, value_parser = count(1..=65_536_u32))]
+    pub(crate) connections: Option<u32>,
     /// Maximum number of outstanding requests per connection.
-    #[arg(long, short = 'P', default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65_536))]
+    #[arg(long, short = 'P', default_value_t = 1, value_parser = count(1..=65_536_u32))]
     pub(crate) pipeline: u32,
     /// When a connection sends requests: in batches, each after all replies to the last, or one new request for each
     /// reply.
     #[arg(long, value_enum, default_value_t = Sending::Batch)]
     pub(crate) send: Sending,
-    /// Open loop with this many requests per second, over all connections.
-    #[arg(long, value_parser = rate)]
-    pub(crate) rate: Option<f64>,
+    /// Open loop with this many requests per second, over all connections: one rate as in 50k, a ramp as in 1k..50k, or
+    /// several with their lengths as in '1k..50k for 1m, 50k for 5m'.
+    #[arg(long)]
+    pub(crate) rate: Option<Rates>,
+    /// Another rate at the end of each period, as in '100k for 200ms every 5s'.
+    #[arg(long)]
+    pub(crate) burst: Option<Burst>,
     /// Distribution of the intervals between requests in an open loop.
     #[arg(long, value_enum, default_value_t = Arrivals::Fixed)]
     pub(crate) arrivals: Arrivals,
     /// Number of threads, each with a share of the connections and its own event loop.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    #[arg(long, default_value_t = 1, value_parser = count(1..=1024_u32))]
     pub(crate) threads: u32,
     /// Cores to which the threads are pinned, in order; for example 2,3.
     #[arg(long, value_delimiter = ',', value_name = "CORES")]
@@ -144,12 +160,12 @@ pub(crate) struct SendingOptions {
 #[derive(Args)]
 #[command(next_help_heading = "Length")]
 pub(crate) struct LengthOptions {
-    /// Duration of the measured phase; for example 500ms, 10s or 2m. The default without --requests is 10s. With
+    /// Duration of the measured phase; for example 500ms, 10s or 1h. The default without --requests is 10s. With
     /// --find-max, the duration of each step, 3s by default.
     #[arg(long, value_parser = phase, conflicts_with = "requests")]
     pub(crate) duration: Option<Duration>,
     /// Number of operations in the measured phase.
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_parser = count(1..=u64::MAX))]
     pub(crate) requests: Option<u64>,
     /// Duration of the warm-up, which is not counted. With --find-max, it precedes each step and is 500ms by default.
     #[arg(long, value_parser = duration)]
@@ -171,20 +187,22 @@ pub(crate) struct WorkOptions {
     #[arg(long, conflicts_with = "read_ratio")]
     pub(crate) mix: Option<Mix>,
     /// Fraction of gets, 0 to 1; the other requests are sets. 0.9 by default.
-    #[arg(long, value_parser = ratio)]
+    #[arg(long, value_parser = share)]
     pub(crate) read_ratio: Option<f64>,
     /// Send this command over RESP instead. Each {key} is replaced by another key, and {value} by a value, for example
-    /// 'SET {key} {value} EX 60' or 'MGET {key} {key}'.
+    /// 'SET {key} {value} EX 60' or 'MGET {key} {key}'. Repeat the option for several commands, each with its own
+    /// results and a weight, as in '80: GET {key}' or 'read=80: GET {key}'. Commands with ' ; ' between them are one
+    /// operation.
     #[arg(long, conflicts_with_all = ["workload", "mix", "read_ratio"])]
-    pub(crate) command: Option<Template>,
+    pub(crate) command: Vec<Template>,
     /// Number of keys.
-    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..=1_u64 << 40))]
+    #[arg(long, default_value_t = 1_000_000, value_parser = count(1..=1_u64 << 40))]
     pub(crate) keys: u64,
     /// Index of the first key.
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_u64 << 40))]
+    #[arg(long, default_value_t = 0, value_parser = count(0..=1_u64 << 40))]
     pub(crate) first_key: u64,
     /// Length of each key in bytes.
-    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=250))]
+    #[arg(long, default_value_t = 16, value_parser = count(1..=250_u32))]
     pub(crate) key_bytes: u32,
     /// Lengths of the values in bytes: a number (64 by default), a range such as 16..1024, or lengths with weights such
     /// as 64:80,1024:15,65536:5.
@@ -205,25 +223,54 @@ pub(crate) struct WorkOptions {
     pub(crate) preload_only: bool,
 }
 
-/// Options of the search for the highest rate.
+/// Options of a replay.
 #[derive(Args)]
-#[command(next_help_heading = "Search", group = ArgGroup::new("objective").multiple(true))]
-pub(crate) struct SearchOptions {
-    /// Find the highest rate at which latencies meet --p50, --p99 and --p99.9: the rate is doubled until they do not,
-    /// then bisected.
-    #[arg(long, conflicts_with_all = ["rate", "requests", "preload_only"], requires = "objective")]
-    pub(crate) find_max: bool,
+#[command(next_help_heading = "Replay")]
+pub(crate) struct ReplayOptions {
+    /// Send the requests of this recording instead: the output of MONITOR, or one of Twitter's cache traces; - is
+    /// standard input.
+    #[arg(long, value_name = "FILE", conflicts_with_all = [
+        "rate", "burst", "arrivals", "send", "wait", "workload", "mix", "read_ratio", "command", "keys", "first_key",
+        "key_bytes", "value_bytes", "distribution", "preload", "preload_only", "find_max",
+    ])]
+    pub(crate) replay: Option<String>,
+    /// Speed of the replay: a factor such as 0.5 or 10x, or max for a closed loop [default: 1].
+    #[arg(long)]
+    pub(crate) speed: Option<Speed>,
+}
+
+/// Limits that a run must keep.
+#[derive(Args)]
+#[command(next_help_heading = "Objectives (a missed one exits with 3)", group = ArgGroup::new("objective").multiple(true))]
+pub(crate) struct ObjectiveOptions {
     /// Maximum median latency, for example 200us or 1ms.
-    #[arg(long, value_parser = duration, group = "objective", requires = "find_max", value_name = "DURATION")]
+    #[arg(long, value_parser = duration, group = "objective", value_name = "DURATION")]
     pub(crate) p50: Option<Duration>,
+    /// Maximum 90th percentile of latency.
+    #[arg(long, value_parser = duration, group = "objective", value_name = "DURATION")]
+    pub(crate) p90: Option<Duration>,
     /// Maximum 99th percentile of latency.
-    #[arg(long, value_parser = duration, group = "objective", requires = "find_max", value_name = "DURATION")]
+    #[arg(long, value_parser = duration, group = "objective", value_name = "DURATION")]
     pub(crate) p99: Option<Duration>,
     /// Maximum 99.9th percentile of latency.
-    #[arg(
-        long = "p99.9", value_parser = duration, group = "objective", requires = "find_max", value_name = "DURATION"
-    )]
+    #[arg(long = "p99.9", value_parser = duration, group = "objective", value_name = "DURATION")]
     pub(crate) p99_9: Option<Duration>,
+    /// Maximum 99.99th percentile of latency.
+    #[arg(long = "p99.99", value_parser = duration, group = "objective", value_name = "DURATION")]
+    pub(crate) p99_99: Option<Duration>,
+    /// Maximum number of error replies and unanswered requests, as in 10, or their share, as in 0.1%. Without it, an
+    /// error reply fails the run.
+    #[arg(long, group = "objective", value_name = "COUNT")]
+    pub(crate) errors_max: Option<ErrorsMax>,
+}
+
+/// Options of the search for the highest rate.
+#[derive(Args)]
+#[command(next_help_heading = "Search")]
+pub(crate) struct SearchOptions {
+    /// Find the highest rate that meets the objectives: the rate is doubled until they are missed, then bisected.
+    #[arg(long, conflicts_with_all = ["rate", "burst", "requests", "preload_only"], requires = "objective")]
+    pub(crate) find_max: bool,
     /// First rate of the search.
     #[arg(long, value_parser = rate, default_value = "1000", value_name = "RATE")]
     pub(crate) start_rate: f64,
@@ -255,25 +302,10 @@ pub(crate) struct OutputOptions {
     pub(crate) interval: Option<Duration>,
 }
 
-fn ratio(text: &str) -> Result<f64, &'static str> {
-    match text.parse() {
-        Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok(ratio),
-        _ => Err("expected a number from 0 to 1"),
-    }
-}
-
 fn precision(text: &str) -> Result<f64, &'static str> {
-    match text.parse() {
+    match share(text) {
         Ok(precision) if (0.001..=1.0).contains(&precision) => Ok(precision),
         _ => Err("expected a share from 0.001 to 1"),
-    }
-}
-
-fn rate(text: &str) -> Result<f64, &'static str> {
-    const RATE_MAX: f64 = 1e8;
-    match text.parse() {
-        Ok(rate) if (0.001..=RATE_MAX).contains(&rate) => Ok(rate),
-        _ => Err("expected requests a second, from 0.001 to 100000000"),
     }
 }
 
@@ -281,20 +313,6 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
     match duration(text) {
         Ok(interval) if interval >= Duration::from_millis(10) => Ok(interval),
         _ => Err("expected a duration of at least 10ms, as in 100ms or 1s"),
-    }
-}
-
-/// Parses a number with the unit `us`, `ms`, `s` (the default) or `m`, up to a day.
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    const DAY_S: f64 = 86_400.0;
-    const UNITS_S: [(&str, f64); 4] = [("us", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0)];
-    let with_unit = UNITS_S.iter().find_map(|(unit, unit_s)| Some((text.strip_suffix(unit)?, *unit_s)));
-    let (number, unit_s) = with_unit.unwrap_or((text, 1.0));
-    match number.parse::<f64>() {
-        Ok(number) if (0.0..=DAY_S).contains(&(number * unit_s)) => {
-            Ok(Duration::from_secs_f64(number * unit_s))
-        }
-        _ => Err("expected a duration up to a day, as in 500us, 500ms, 10s or 2m"),
     }
 }
 
@@ -325,27 +343,9 @@ mod tests {
     }
 
     #[test]
-    fn durations() {
-        assert_eq!(duration("250us"), Ok(Duration::from_micros(250)));
-        assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
-        assert_eq!(duration("1.5s"), Ok(Duration::from_millis(1500)));
-        assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
-        assert_eq!(duration("3"), Ok(Duration::from_secs(3)));
-        for text in ["", "s", "-1s", "1h", "NaN", "inf", "1e99"] {
-            assert!(duration(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
     fn a_phase_takes_time() {
         assert!(refuses(&["--duration", "0"]) && refuses(&["--duration", "0ms"]));
         assert!(!refuses(&["--duration", "1ms", "--warm-up", "0s"]));
-    }
-
-    #[test]
-    fn ratios() {
-        assert_eq!(ratio("0.9"), Ok(0.9));
-        assert!(ratio("1.1").is_err() && ratio("NaN").is_err() && ratio("x").is_err());
     }
 
     #[test]
@@ -354,7 +354,7 @@ mod tests {
         assert!(refuses(&["--mix", "get=1", "--read-ratio", "0.5"]));
         assert!(refuses(&["--workload", "a", "--mix", "get=1"]));
         assert!(refuses(&["--find-max"]), "without an objective");
-        assert!(refuses(&["--p99", "1ms"]), "without a search");
+        assert!(refuses(&["--replay", "file", "--rate", "5"]));
         assert!(refuses(&["--find-max", "--p99", "1ms", "--rate", "5"]));
         assert!(!refuses(&["--find-max", "--p99.9", "1ms"]));
         assert!(!refuses(&["--find-max", "--p99", "1ms", "--p50", "1ms", "--p99.9", "2ms"]));

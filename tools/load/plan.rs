@@ -29,6 +29,8 @@ pub(crate) enum Plan {
     Mix,
     /// The same, until the number of operations shared by all threads is reached.
     MixOf,
+    /// The requests of a recording, which are not drawn here.
+    Replay,
 }
 
 /// State shared by all threads.
@@ -67,7 +69,7 @@ impl<'a> Requests<'a> {
     /// Whether further operations are drawn.
     pub(crate) fn more(&self) -> bool {
         match self.plan {
-            Plan::Drain | Plan::Preload => false,
+            Plan::Drain | Plan::Preload | Plan::Replay => false,
             Plan::Mix => true,
             Plan::MixOf => self.shared.budget.load(Ordering::Relaxed) > 0,
         }
@@ -84,7 +86,7 @@ impl<'a> Requests<'a> {
         let pipeline = self.settings.load.pipeline;
         let sending = self.settings.sending;
         let batch = match self.plan {
-            Plan::Drain => 0,
+            Plan::Drain | Plan::Replay => 0,
             Plan::Preload => {
                 let left = connection.to_preload.end - connection.to_preload.start;
                 let left = usize::try_from(left).unwrap_or(usize::MAX);
@@ -137,25 +139,27 @@ impl<'a> Requests<'a> {
             }
             Operation::Delete => Request::Delete { key: self.keys.of(at) },
             Operation::Increment => Request::Increment { key: self.counters.of(at) },
-            Operation::Command => return self.command(connection, under_way),
+            Operation::Command(number) => return self.command(number, connection, under_way),
         };
         connection.dialect.encode(request, &mut connection.output);
         connection.push(under_way);
     }
 
-    /// Encodes the command of `--command`. The first key was already drawn; further ones are drawn here.
-    fn command<D: Dialect>(&mut self, connection: &mut Connection<D>, under_way: UnderWay) {
-        let Settings { command, values, distribution, load, .. } = self.settings;
-        let command = command.as_ref().expect("who sends commands was given one");
+    /// Encodes the `--command` with this number. The first key was already drawn; further ones are drawn here.
+    fn command<D: Dialect>(&mut self, number: usize, connection: &mut Connection<D>, under_way: UnderWay) {
+        let Settings { commands, values, distribution, load, .. } = self.settings;
         let (keys, inserts) = (&mut self.keys, &self.shared.inserts);
-        let Connection { stream, output, .. } = connection;
+        let Connection { stream, output, dialect, .. } = connection;
         let value = values.draw(&mut stream.rng);
-        let mut drawn = Some(under_way.index);
-        let push_key = |output: &mut Vec<u8>| {
-            let index = drawn.take().unwrap_or_else(|| stream.next_index(distribution, inserts.answered()));
+        let (mut index, mut is_used) = (under_way.index, false);
+        let push_key = |is_another: bool, output: &mut Vec<u8>| {
+            if std::mem::replace(&mut is_used, true) && is_another {
+                index = stream.next_index(distribution, inserts.answered());
+            }
             output.extend_from_slice(keys.of(load.first_key + index));
         };
-        command.encode(value, load.key_bytes, push_key, output);
+        commands[number].encode(value, load.key_bytes, push_key, output);
+        dialect.expect(commands[number].replies());
         connection.push(under_way);
     }
 

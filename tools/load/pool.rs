@@ -21,11 +21,13 @@ use crate::load::counters::{Counters, Shape};
 use crate::load::dialect::{Dialect, Outcome};
 use crate::load::greeting::{Unwelcome, connect, password_advice, refusal};
 use crate::load::mix::{Mix, Operation};
+use crate::load::objective::Objective;
 use crate::load::plan::{Plan, Requests, Shared, replies_per_read};
 use crate::load::process::{Moment, Unreadable};
+use crate::load::rates::Rates;
 use crate::load::reconnect::Reconnector;
-use crate::load::schedule::{Arrivals, Schedule};
-use crate::load::search::Objective;
+use crate::load::replay::{Feed, Speed};
+use crate::load::schedule::{Arrivals, Lane, Schedule};
 use crate::load::served::Served;
 use crate::load::settings::Settings;
 use crate::load::stage::{Failed, Loss, Stage, WorkerMessage};
@@ -43,6 +45,11 @@ const LEAD: Duration = Duration::from_millis(5);
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Approximate number of intervals in a stage.
 const INTERVALS: u32 = 120;
+
+/// The length of the intervals in a stage of this length, unless it is configured.
+pub(crate) fn usual_interval(length: Duration) -> Duration {
+    INTERVAL_MIN.max(length / INTERVALS)
+}
 
 /// What to do about a server that does not understand the first request.
 fn other_protocol(error: &Broken, answered: u64) -> &'static str {
@@ -63,6 +70,8 @@ pub(crate) enum Failure {
     Refused { target: String, errors: u64, first: String },
     #[error("interrupted; what was measured until then is reported")]
     Interrupted,
+    #[error("{0}")]
+    Recording(String),
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
     #[error(transparent)]
@@ -74,7 +83,7 @@ pub(crate) enum Failure {
 /// A stage to run.
 pub(crate) struct StagePlan {
     pub(crate) plan: Plan,
-    /// Requests per second in an open loop.
+    /// Requests per second in an open loop; their mean if the settings have ramps or bursts.
     pub(crate) rate: Option<f64>,
     pub(crate) warm_up: Duration,
     /// Length of the measurement; `None` for a plan that ends by itself.
@@ -99,6 +108,8 @@ pub(crate) struct WorkerPool<'a, D> {
     stop: &'a Stop,
     workers: Vec<Worker<'a, D>>,
     probe: Option<Worker<'a, D>>,
+    /// The requests of `--replay` for each worker, until they are sent.
+    feeds: Vec<Feed>,
     /// Lost connections, and the servers of those that were replaced.
     losses: Vec<Loss>,
     replaced: Vec<usize>,
@@ -173,8 +184,10 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         for number in 0..load.threads {
             workers.push(maker.worker(number, &settings.mix, OUTSTANDING_MAX, &mut reconnector)?);
         }
+        let mut routes = Vec::new();
         for number in 0..load.connections {
             let (target, worker) = place(number, targets.len(), load.threads);
+            routes.push((worker, workers[worker].live));
             workers[worker].add(maker.connection(number, target)?)?;
         }
         let mut probe = None;
@@ -183,7 +196,18 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             worker.add(maker.connection(load.connections, 0)?)?;
             probe = Some(worker);
         }
-        Ok(Self { settings, stop, workers, probe, losses: Vec::new(), replaced: Vec::new(), reconnector })
+        let feeds =
+            settings.replay.as_ref().map_or(Ok(Vec::new()), |replay| replay.feeds(load.threads, routes))?;
+        Ok(Self {
+            settings,
+            stop,
+            workers,
+            probe,
+            feeds,
+            losses: Vec::new(),
+            replaced: Vec::new(),
+            reconnector,
+        })
     }
 
     /// Runs a stage on all threads. Waits for outstanding replies at its end, unless the run is over.
@@ -195,7 +219,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             } else {
                 self.settings.mix.operations().len()
             },
-            open: stage_plan.rate.is_some(),
+            open: stage_plan.rate.is_some() || self.is_paced_replay(),
         };
         let staged = self.staged(stage_plan, shape, watch).unwrap_or_else(|failure| StageResult {
             phase: None,
@@ -209,6 +233,10 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         staged
     }
 
+    fn is_paced_replay(&self) -> bool {
+        self.settings.replay.as_ref().is_some_and(|replay| replay.speed != Speed::Max)
+    }
+
     fn staged(
         &mut self,
         stage_plan: &StagePlan,
@@ -219,7 +247,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         let start = Moment::now(&self.settings.server_pids)?;
         let begin = Instant::now() + if shape.open { LEAD } else { Duration::ZERO };
         let (enough, spares) = (AtomicBool::new(false), Mutex::default());
-        let interval = stage_plan.length.map_or(INTERVAL_MIN, |length| INTERVAL_MIN.max(length / INTERVALS));
+        let interval = usual_interval(stage_plan.length.unwrap_or_default());
         let count_from = begin + stage_plan.warm_up;
         let served = Served::from(count_from);
         let stage = Stage {
@@ -243,6 +271,10 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             failed: None,
             cut_short: false,
         };
+        let outstanding_max = if shape.open { OUTSTANDING_MAX } else { self.settings.load.pipeline };
+        for (worker, feed) in self.workers.iter_mut().zip(self.feeds.drain(..)) {
+            worker.replay(feed, begin, outstanding_max);
+        }
         watch.begin(stage_plan, count_from);
         self.run_lanes(stage_plan, &stage, begin, &mut collected, watch);
         for worker in self.workers.iter_mut().chain(&mut self.probe) {
@@ -276,11 +308,10 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             let (tell, heard) = mpsc::channel();
             for (number, worker) in self.workers.iter_mut().enumerate() {
                 let schedule = stage_plan.rate.map(|rate| {
-                    // Schedules with equal intervals are offset, so that requests are evenly spaced.
-                    let turn = Duration::from_secs_f64(number as f64 / rate);
+                    let rates = settings.rates.clone().unwrap_or_else(|| Rates::steady(rate));
                     let share = worker.live.max(1) as f64 / live.max(1) as f64;
-                    let seed = seed.wrapping_add(number as u64);
-                    Schedule::new(rate * share, settings.arrivals, seed, begin + turn)
+                    let lane = Lane { share, turn: number, seed: seed.wrapping_add(number as u64) };
+                    Schedule::new(rates, settings.arrivals, lane, begin..stage.count_from)
                 });
                 let (tell, core) = (tell.clone(), core(&settings.pins, number));
                 scope.spawn(move || {
@@ -290,7 +321,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             }
             let (tell_probe, heard_probe) = mpsc::channel();
             if let Some((probe, rate)) = self.probe.as_mut().zip(probe_rate) {
-                let schedule = Schedule::new(rate, Arrivals::Fixed, seed, begin.max(Instant::now()));
+                let (alone, begin) = (Lane { share: 1.0, turn: 0, seed }, begin.max(Instant::now()));
+                let schedule = Schedule::new(Rates::steady(rate), Arrivals::Fixed, alone, begin..begin);
                 let stage = &probed;
                 let tell = tell_probe.clone();
                 scope.spawn(move || probe.run(stage, Some(schedule), &tell));
@@ -334,8 +366,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                 Ends { start: &start, end: &end, count_from, duration: ended_at - count_from, drained_at };
             let targets: Vec<&str> = targets.iter().map(|target| &*target.name).collect();
             let operations = match stage_plan.plan {
-                Plan::Preload => &[Operation::Set],
-                _ => mix.operations(),
+                Plan::Preload => &[Operation::Set.name().to_owned()],
+                _ => mix.names(),
             };
             let phase = summary::phase(&sum, &ends, operations, &targets);
             Phase {
@@ -345,11 +377,11 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                 ..phase
             }
         });
-        Ok(StageResult { phase, cut_short, failure: self.judged(&sum, failed).err(), sum })
+        Ok(StageResult { phase, cut_short, failure: self.judged(stage_plan, &sum, failed).err(), sum })
     }
 
     /// Whether a finished stage counts as failed, and why.
-    fn judged(&self, sum: &Counters, failed: Option<Failed>) -> Result<(), Failure> {
+    fn judged(&self, stage_plan: &StagePlan, sum: &Counters, failed: Option<Failed>) -> Result<(), Failure> {
         if self.stop.is_interrupted() {
             return Err(Failure::Interrupted);
         }
@@ -370,7 +402,9 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             Some(Failed::Loop(error)) => return Err(error.into()),
             None => {}
         }
-        match &sum.first_error {
+        // An objective judges the error replies of a measurement, unless the password is wrong.
+        let is_judged = stage_plan.plan != Plan::Preload && self.settings.objective.errors.is_some();
+        match sum.first_error.as_ref().filter(|(_, first)| !is_judged || !password_advice(first).is_empty()) {
             Some((target, first)) => Err(Failure::Refused {
                 target: name(*target),
                 errors: sum.all().of(Outcome::Error),

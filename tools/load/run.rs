@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::report::{Bound, Environment, Phase, Report, SearchReport, Step, Verdict};
+use crate::report::{Bound, Environment, Objectives, Phase, Report, SearchReport, Step, Verdict};
 
 use crate::load::cores::can_pin;
 use crate::load::dialect::Dialect;
@@ -14,7 +14,7 @@ use crate::load::inserts::Inserts;
 use crate::load::mix::Mix;
 use crate::load::plan::{Plan, Shared};
 use crate::load::pool::{Failure, StagePlan, StageResult, WorkerPool};
-use crate::load::search::{Objective, Search};
+use crate::load::search::Search;
 use crate::load::settings::{SearchSettings, Settings, Until};
 use crate::load::stop::Stop;
 use crate::load::watch::Watch;
@@ -34,6 +34,8 @@ pub(crate) fn run<D: Dialect>(
         preload: None,
         measured: None,
         search: None,
+        objectives: None,
+        replay: None,
         losses: Vec::new(),
         interrupted: false,
         failure: None,
@@ -95,10 +97,33 @@ impl Run<'_, '_> {
                 self.shared.budget.store(requests, Ordering::Relaxed);
                 StagePlan { plan: Plan::MixOf, ..stage_plan }
             }
+            Until::Replayed(length) => StagePlan { plan: Plan::Replay, warm_up, length, ..stage_plan },
         };
         let staged = pool.run(&stage_plan, self.watch);
+        self.report.objectives = self.judge(&staged);
         self.report.measured = staged.phase;
-        staged.failure.map_or(Ok(()), Err)
+        let replayed = self.conclude_replay();
+        staged.failure.map_or(replayed, Err)
+    }
+
+    /// Compares a stage with the objectives, if there are any.
+    fn judge(&self, staged: &StageResult) -> Option<Objectives> {
+        let first_error = staged.sum.first_error.as_ref().map(|(_, first)| first.as_str());
+        self.settings.objective.judge(staged.phase.as_ref()?, first_error)
+    }
+
+    /// Adds what is known about the recording to the report, if there is one.
+    fn conclude_replay(&mut self) -> Result<(), Failure> {
+        let Some(replay) = &self.settings.replay else { return Ok(()) };
+        let (report, failure) = replay.report();
+        self.report.replay = Some(report);
+        if let Some(measured) = &mut self.report.measured {
+            measured.by_operation.retain(|part| part.operations + part.unanswered > 0);
+        }
+        let is_empty = self.report.measured.is_none();
+        let too_short =
+            || is_empty.then(|| "the recording has ended within --warm-up; give a shorter one".to_owned());
+        failure.or_else(too_short).map(Failure::Recording).map_or(Ok(()), Err)
     }
 
     fn search<D: Dialect>(
@@ -106,17 +131,15 @@ impl Run<'_, '_> {
         pool: &mut WorkerPool<'_, D>,
         settings: &SearchSettings,
     ) -> Result<(), Failure> {
-        let SearchSettings { objective, length, start_rate, precision } = *settings;
+        let SearchSettings { length, start_rate, precision } = *settings;
+        let objective = self.settings.objective;
         let bounds = objective.bounds().map(|(_, percentile, bound)| Bound {
             percentile: percentile.to_owned(),
             latency_us: bound.as_secs_f64() * 1e6,
         });
-        let report = self.report.search.insert(SearchReport {
-            bounds: bounds.collect(),
-            precision,
-            steps: Vec::new(),
-            found_per_second: None,
-        });
+        let mut report =
+            SearchReport { bounds: bounds.collect(), precision, steps: Vec::new(), found_per_second: None };
+        let mut outcome = Ok(());
         let mut search = Search::new(start_rate, objective.least_rate(length), precision);
         while let Some(rate) = search.next() {
             let stage_plan = StagePlan {
@@ -127,32 +150,37 @@ impl Run<'_, '_> {
                 objective: Some(objective),
             };
             let staged = pool.run(&stage_plan, self.watch);
-            let verdict = verdict(&staged, &objective);
+            let objectives = self.judge(&staged);
+            let verdict = verdict(&staged, objectives.as_ref());
             if let Some(phase) = &staged.phase {
-                report.steps.push(step(rate, phase, verdict, staged.cut_short));
+                report.steps.push(Step {
+                    objectives: objectives.clone(),
+                    ..step(rate, phase, verdict, staged.cut_short)
+                });
             }
             if let Some(failure) = staged.failure {
-                return Err(failure);
+                outcome = Err(failure);
+                break;
             }
             search.tell(verdict == Verdict::Met);
             report.found_per_second = search.found();
             if verdict == Verdict::Met {
-                self.report.measured = staged.phase;
+                (self.report.measured, self.report.objectives) = (staged.phase, objectives);
             }
         }
-        Ok(())
+        self.report.search = Some(report);
+        outcome
     }
 }
 
-fn verdict(staged: &StageResult, objective: &Objective) -> Verdict {
+fn verdict(staged: &StageResult, objectives: Option<&Objectives>) -> Verdict {
     if staged.failure.is_some() {
         return Verdict::Unfinished;
     }
     let open = staged.phase.as_ref().and_then(|phase| phase.open_loop);
     let kept_up = open.is_some_and(|open| open.due > 0 && !open.short_of_rate) && !staged.cut_short;
     // The age of an unanswered request may be within the objective; its latency is not.
-    let all = staged.sum.all();
-    if kept_up && all.unanswered == 0 && objective.is_met(&all.latency_ns) {
+    if kept_up && staged.sum.all().unanswered == 0 && objectives.is_some_and(|objectives| objectives.met) {
         Verdict::Met
     } else {
         Verdict::Missed
@@ -168,5 +196,6 @@ fn step(rate: f64, phase: &Phase, verdict: Verdict, cut_short: bool) -> Step {
         unanswered: phase.unanswered,
         sent_late: phase.open_loop.map_or(0.0, |open| open.late_share()),
         cut_short,
+        objectives: None,
     }
 }

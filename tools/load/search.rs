@@ -4,52 +4,7 @@
 //! and the lowest missed rate is tested again at the end, so that a brief disturbance does not determine the result.
 //! This module only chooses rates; the caller runs the steps.
 
-use std::time::Duration;
-
-use hdrhistogram::Histogram;
-
-/// The highest rate that is tested.
-const RATE_MAX: f64 = 1e8;
-
-/// A latency objective.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Objective {
-    pub(crate) p50: Option<Duration>,
-    pub(crate) p99: Option<Duration>,
-    pub(crate) p99_9: Option<Duration>,
-}
-
-impl Objective {
-    /// The quantile, name and maximum latency of each bounded percentile.
-    pub(crate) fn bounds(&self) -> impl Iterator<Item = (f64, &'static str, Duration)> {
-        [(0.5, "p50", self.p50), (0.99, "p99", self.p99), (0.999, "p99.9", self.p99_9)]
-            .into_iter()
-            .filter_map(|(quantile, name, bound)| Some((quantile, name, bound?)))
-    }
-
-    /// The lowest rate that a step of this length can test: at least one request must lie above each percentile.
-    pub(crate) fn least_rate(&self, length: Duration) -> f64 {
-        let rate = |quantile: f64| 1.0 / ((1.0 - quantile) * length.as_secs_f64().max(1e-3));
-        self.bounds().map(|(quantile, ..)| rate(quantile)).fold(0.0, f64::max)
-    }
-
-    /// Whether latencies meet the objective.
-    pub(crate) fn is_met(&self, latency_ns: &Histogram<u64>) -> bool {
-        self.bounds().all(|(quantile, _, bound)| {
-            u128::from(latency_ns.value_at_quantile(quantile)) <= bound.as_nanos()
-        })
-    }
-
-    /// Whether a step with `expected` operations cannot meet the objective any more.
-    pub(crate) fn is_lost(&self, latency_ns: &Histogram<u64>, expected: f64) -> bool {
-        self.bounds().any(|(quantile, _, bound)| {
-            let bound_ns = u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX);
-            // Latencies in the same histogram bucket as the limit count as within it.
-            let within = latency_ns.count_between(0, bound_ns);
-            (latency_ns.len() - within) as f64 > (1.0 - quantile) * expected
-        })
-    }
-}
+use crate::quantities::RATE_MAX;
 
 /// The state of a search.
 pub(crate) struct Search {
@@ -118,9 +73,12 @@ impl Search {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use fastrand::Rng;
 
     use super::*;
+    use crate::load::objective::Objective;
 
     /// Latency of a simulated server with one queue and random arrivals: exponentially distributed, with a mean that
     /// grows without limit as the rate approaches the capacity.
@@ -180,8 +138,8 @@ mod tests {
 
     #[test]
     fn no_rate_is_tried_that_cannot_be_judged() {
-        let objective =
-            Objective { p50: Some(Duration::from_secs(1)), p99: None, p99_9: Some(Duration::from_secs(1)) };
+        let second = Some(Duration::from_secs(1));
+        let objective = Objective { latencies: [second, None, None, second, None], errors: None };
         let least = objective.least_rate(Duration::from_secs(2));
         assert!((least - 500.0).abs() < 1e-6, "a thousand requests a step: {least}");
         let mut search = Search::new(3.0, least, 0.1);
@@ -189,24 +147,5 @@ mod tests {
         search.tell(false);
         search.tell(false);
         assert_eq!((search.next(), search.found()), (None, None));
-    }
-
-    #[test]
-    fn an_objective_is_met_or_lost_by_its_quantiles() {
-        let objective = Objective {
-            p50: None,
-            p99: Some(Duration::from_micros(100)),
-            p99_9: Some(Duration::from_millis(1)),
-        };
-        let mut latency_ns = Histogram::<u64>::new_with_bounds(1, 60_000_000_000, 3).unwrap();
-        latency_ns.record_n(50_000, 990).unwrap();
-        assert!(objective.is_met(&latency_ns) && !objective.is_lost(&latency_ns, 1000.0));
-        latency_ns.record_n(500_000, 10).unwrap();
-        assert!(objective.is_met(&latency_ns) && !objective.is_lost(&latency_ns, 1000.0));
-        latency_ns.record_n(500_000, 10).unwrap();
-        assert!(!objective.is_met(&latency_ns));
-        assert!(objective.is_lost(&latency_ns, 1000.0) && !objective.is_lost(&latency_ns, 3000.0));
-        latency_ns.record_n(50_000_000, 4).unwrap();
-        assert!(objective.is_lost(&latency_ns, 3000.0), "by the 99.9th percentile");
     }
 }

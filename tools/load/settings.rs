@@ -16,13 +16,20 @@ use crate::load::command::Template;
 use crate::load::distribution::Distribution;
 use crate::load::keys::{KeyText, TooNarrow};
 use crate::load::mix::{Mix, Operation, Workload};
-use crate::load::options::{RunOptions, ServerOptions, WorkOptions};
+use crate::load::objective::{ErrorsMax, Objective};
+use crate::load::options::{ObjectiveOptions, RunOptions, ServerOptions, WorkOptions};
+use crate::load::rates::Rates;
+use crate::load::replay::{Replay, Speed};
 use crate::load::schedule::Arrivals;
-use crate::load::search::Objective;
 use crate::load::values::{Lengths, Values};
 
 /// Room for inserted keys: more than a day with a million per second.
 const INSERTS_MAX: u64 = 100_000_000_000;
+/// Number of connections unless it is given, and the most that a replay chooses by itself.
+const CONNECTIONS: usize = 50;
+const REPLAY_CONNECTIONS_MAX: usize = 500;
+/// Maximum number of `--command`s. Each has its histograms.
+const COMMANDS_MAX: usize = 64;
 
 /// The end of the measured phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,12 +38,13 @@ pub(crate) enum Until {
     Elapsed(Duration),
     /// After this number of replies.
     Answered(u64),
+    /// At the end of the recording, or after this time.
+    Replayed(Option<Duration>),
 }
 
 /// Settings of the search for the highest rate.
 #[derive(Clone, Copy)]
 pub(crate) struct SearchSettings {
-    pub(crate) objective: Objective,
     /// Duration of each step.
     pub(crate) length: Duration,
     pub(crate) start_rate: f64,
@@ -50,6 +58,8 @@ pub(crate) struct Settings {
     pub(crate) label: String,
     /// Whether the run is that of `annulus-load`, which shows its progress and asks the servers for their versions.
     pub(crate) is_program: bool,
+    /// The command line for the report, with the options of `--config`.
+    pub(crate) arguments: Vec<String>,
     pub(crate) targets: Vec<Target>,
     pub(crate) protocol: Protocol,
     pub(crate) level: Option<Level>,
@@ -65,8 +75,12 @@ pub(crate) struct Settings {
     /// Cores for the threads, in order; empty if they are not pinned.
     pub(crate) pins: Vec<usize>,
     pub(crate) mix: Mix,
-    /// The command of `--command`.
-    pub(crate) command: Option<Template>,
+    /// The values of `--command`.
+    pub(crate) commands: Vec<Template>,
+    /// The rate over time, if it is not steady.
+    pub(crate) rates: Option<Rates>,
+    pub(crate) replay: Option<Replay>,
+    pub(crate) objective: Objective,
     pub(crate) distribution: Distribution,
     pub(crate) values: Values,
     /// Generators of the keys for values and counters.
@@ -107,12 +121,24 @@ pub(crate) enum Refused {
     NoCommands,
     #[error("--arrivals is for an open loop; give --rate or --find-max")]
     NoRate,
+    #[error("{0}")]
+    Combination(&'static str),
+    #[error("--command: two are named {0}; give each a name of its own")]
+    SameName(String),
+    #[error("{0}")]
+    Recording(String),
 }
 
 impl RunOptions {
-    /// Whether this is an open loop.
+    /// Whether this is an open loop at a rate.
     const fn is_open(&self) -> bool {
         self.sending.rate.is_some() || self.search.find_max
+    }
+
+    /// The name of the arrivals of an open loop.
+    fn arrivals(&self) -> Option<&'static str> {
+        let is_paced = self.replay.replay.is_some() && self.replay.speed != Some(Speed::Max);
+        if is_paced { Some("recorded") } else { self.is_open().then(|| self.sending.arrivals.name()) }
     }
 
     /// Refuses options that exclude each other.
@@ -127,49 +153,121 @@ impl RunOptions {
         {
             return Err(Refused::NotSpoken);
         }
-        if work.command.is_some() && (!speaks_resp || servers.wait.is_some()) {
+        if !work.command.is_empty() && (!speaks_resp || servers.wait.is_some()) {
             return Err(Refused::NoCommands);
         }
-        Ok(())
+        let (is_replay, length) = (self.replay.replay.is_some(), &self.length);
+        let faults = [
+            (
+                sending.burst.is_some() && sending.rate.is_none(),
+                "--burst needs the --rate between the bursts",
+            ),
+            (self.replay.speed.is_some() && !is_replay, "--speed needs --replay; otherwise give --rate"),
+            (
+                is_replay && servers.protocol == Protocol::Native,
+                "--replay is for RESP and memcached's protocol",
+            ),
+            (
+                is_replay && length.requests.is_some() && length.warm_up.is_some_and(|time| !time.is_zero()),
+                "--replay with --warm-up is limited by --duration, not by --requests",
+            ),
+            (
+                work.preload_only && self.objectives.meant(false) != Objective::default(),
+                "--preload-only measures nothing that could meet an objective; give --preload",
+            ),
+            (work.command.len() > COMMANDS_MAX, "--command can be given up to 64 times"),
+        ];
+        faults
+            .into_iter()
+            .find(|(is_so, _)| *is_so)
+            .map_or(Ok(()), |(_, fault)| Err(Refused::Combination(fault)))
+    }
+
+    /// When requests are sent, and for how long.
+    fn pace(&self) -> Result<Pace, Refused> {
+        let Self { sending, length, search, .. } = self;
+        let refuse = |fault| Err(Refused::Combination(fault));
+        let own_length = sending.rate.as_ref().and_then(Rates::length);
+        let usual = Duration::from_secs(if search.find_max { 3 } else { 10 });
+        let duration = length.duration.or(own_length).unwrap_or(usual);
+        let until = match length.requests {
+            _ if self.replay.replay.is_some() => Until::Replayed(length.duration),
+            Some(requests) => Until::Answered(requests),
+            None => Until::Elapsed(duration),
+        };
+        let Some(rates) = sending.rate.clone() else {
+            return Ok(Pace { duration, until, mean: None, rates: None });
+        };
+        let Some(rates) = rates.over(duration, sending.burst) else {
+            return refuse("--burst: the run would end before the first burst; give a longer --duration");
+        };
+        let steady = rates.as_steady();
+        let mean = steady.unwrap_or_else(|| rates.mean(duration));
+        match length.requests {
+            _ if mean <= 0.0 => refuse("--rate: no request would be sent; give a rate above 0"),
+            Some(_) if steady.is_none() || own_length.is_some() => {
+                refuse("ramps, steps and bursts last for a time; give --duration instead of --requests")
+            }
+            _ => Ok(Pace { duration, until, mean: Some(mean), rates: steady.is_none().then_some(rates) }),
+        }
+    }
+
+    /// Opens the recording of `--replay`.
+    fn recording(&self) -> Result<Option<Replay>, Refused> {
+        let speed = self.replay.speed.unwrap_or(Speed::Times(1.0));
+        let open = |path| Replay::open(path, speed, self.servers.protocol, self.length.requests);
+        self.replay.replay.as_deref().map(open).transpose().map_err(Refused::Recording)
+    }
+
+    /// The number of connections to so many `targets`.
+    fn connections(&self, targets: usize, replay: Option<&Replay>) -> Result<usize, Refused> {
+        let threads = self.sending.threads as usize;
+        // More clients may appear behind the beginning of a long recording.
+        let for_clients = |replay: &Replay| {
+            let least = if replay.span.is_some() { 1 } else { CONNECTIONS };
+            replay.clients.clamp(least, REPLAY_CONNECTIONS_MAX).max(targets * threads)
+        };
+        let usual = replay.map_or(CONNECTIONS, for_clients);
+        let connections = self.sending.connections.map_or(usual, |connections| connections as usize);
+        if connections < targets * threads {
+            return Err(Refused::TooFewConnections { connections, targets, threads });
+        }
+        Ok(connections)
     }
 
     /// Converts the options to settings.
     pub(crate) fn settings(&self) -> Result<Settings, Refused> {
-        let Self { servers, sending, length, work, search, output } = self;
+        let Self { servers, sending, length, work, search, output, .. } = self;
         let (targets, Login { user, password, tls }) = servers.resolve()?;
         self.check_together()?;
-        let open = self.is_open();
-        let connections = sending.connections as usize;
-        let threads = sending.threads as usize;
-        if connections < targets.len() * threads {
-            return Err(Refused::TooFewConnections { connections, targets: targets.len(), threads });
-        }
-        let Work { mix, shape, lengths, key_text, counter_text } = work.meant()?;
-        let (seconds, warm_up_ms) = if search.find_max { (3, 500) } else { (10, 0) };
-        let duration = length.duration.unwrap_or(Duration::from_secs(seconds));
-        let until = length.requests.map_or(Until::Elapsed(duration), Until::Answered);
+        let Pace { duration, until, mean, rates } = self.pace()?;
+        let replay = self.recording()?;
+        let Work { mix, mix_text, shape, lengths, key_text, counter_text } = work.meant(replay.as_ref())?;
         let target = targets.iter().map(|target| &*target.name).collect::<Vec<_>>().join(",");
         Ok(Settings {
             load: LoadSettings {
                 target: target.clone(),
                 protocol: servers.protocol.name().to_owned(),
-                connections,
-                threads,
+                connections: self.connections(targets.len(), replay.as_ref())?,
+                threads: sending.threads as usize,
                 pipeline: sending.pipeline as usize,
                 send: sending.send.name().to_owned(),
                 keys: work.keys,
                 first_key: work.first_key,
                 key_bytes: work.key_bytes as usize,
                 value_bytes: lengths.to_string(),
-                mix: work.command.as_ref().map_or_else(|| mix.to_string(), ToString::to_string),
+                mix: mix_text,
                 distribution: shape.clone(),
                 seed: work.seed,
-                rate_per_second: sending.rate,
-                arrivals: open.then(|| sending.arrivals.name().to_owned()),
+                rate_per_second: mean,
+                rates: rates.as_ref().map(Rates::to_string),
+                replay_speed: replay.as_ref().map(|replay| replay.speed.to_string()),
+                arrivals: self.arrivals().map(String::from),
                 probes_per_second: sending.probe,
             },
             label: output.label.clone().unwrap_or(target),
             is_program: true,
+            arguments: Vec::new(),
             targets,
             protocol: servers.protocol,
             level: servers.level,
@@ -183,19 +281,23 @@ impl RunOptions {
             arrivals: sending.arrivals,
             pins: sending.pin.clone(),
             mix,
-            command: work.command.clone(),
+            commands: work.command.clone(),
+            rates,
+            objective: self.objectives.meant(search.find_max),
             distribution: Distribution::new(shape.parse()?, work.keys),
             values: Values::new(lengths),
             key_text,
             counter_text,
             until,
-            warm_up: length.warm_up.unwrap_or(Duration::from_millis(warm_up_ms)),
-            interval: output.interval,
+            warm_up: length.warm_up.unwrap_or(Duration::from_millis(if search.find_max { 500 } else { 0 })),
+            interval: output
+                .interval
+                .or_else(|| replay.as_ref()?.interval().filter(|_| length.duration.is_none())),
+            replay,
             reply_timeout: length.reply_timeout,
             preload: work.preload || work.preload_only,
             preload_only: work.preload_only,
             search: search.find_max.then_some(SearchSettings {
-                objective: Objective { p50: search.p50, p99: search.p99, p99_9: search.p99_9 },
                 length: duration,
                 start_rate: search.start_rate,
                 precision: search.precision,
@@ -214,9 +316,30 @@ impl ServerOptions {
     }
 }
 
+impl ObjectiveOptions {
+    /// In a search, a step with errors is missed unless they are allowed.
+    fn meant(&self, is_search: bool) -> Objective {
+        Objective {
+            latencies: [self.p50, self.p90, self.p99, self.p99_9, self.p99_99],
+            errors: self.errors_max.or(is_search.then_some(ErrorsMax::Count(0))),
+        }
+    }
+}
+
+/// When requests are sent, and for how long.
+struct Pace {
+    duration: Duration,
+    until: Until,
+    /// The mean rate of an open loop, and its course unless it is steady.
+    mean: Option<f64>,
+    rates: Option<Rates>,
+}
+
 /// The requests to send.
 struct Work {
     mix: Mix,
+    /// The description of the mix in the report.
+    mix_text: String,
     shape: String,
     lengths: Lengths,
     key_text: KeyText,
@@ -224,10 +347,35 @@ struct Work {
 }
 
 impl WorkOptions {
-    fn meant(&self) -> Result<Work, Refused> {
+    /// The names and weights of the commands. Without a name of its own, one of several is named by its first word.
+    fn named_commands(&self) -> Result<Vec<(String, f64)>, Refused> {
+        let mut named: Vec<(String, f64)> = Vec::new();
+        for command in &self.command {
+            let is_used = |name: &String| named.iter().any(|(used, _)| used == name);
+            let is_given = |name: &String| self.command.iter().any(|other| other.name.as_ref() == Some(name));
+            let verb =
+                command.verb().filter(|_| self.command.len() > 1).unwrap_or_else(|| "command".to_owned());
+            let mut names =
+                std::iter::once(verb.clone()).chain((2..).map(|number| format!("{verb}-{number}")));
+            let name = match command.name.clone() {
+                Some(name) if is_used(&name) => return Err(Refused::SameName(name)),
+                Some(name) => name,
+                None => names.find(|name| !is_used(name) && !is_given(name)).expect("numbers do not run out"),
+            };
+            named.push((name, command.weight));
+        }
+        Ok(named)
+    }
+
+    fn meant(&self, replay: Option<&Replay>) -> Result<Work, Refused> {
         const CONSTANT: &str = "defaults are constants that can be read";
+        let commands = match replay {
+            Some(replay) => replay.names.iter().map(|name| (name.clone(), 1.0)).collect(),
+            None => self.named_commands()?,
+        };
         let mix = match (&self.mix, self.workload) {
-            _ if self.command.is_some() => Mix::commands(),
+            _ if !commands.is_empty() => Mix::commands(&commands)
+                .ok_or(Refused::Combination("--command: give one a weight above 0"))?,
             (Some(mix), _) => mix.clone(),
             (None, Some(workload)) => workload.mix().parse().expect(CONSTANT),
             (None, None) => Mix::reads(self.read_ratio.unwrap_or(0.9)),
@@ -243,8 +391,14 @@ impl WorkOptions {
             }
             None => key_text.clone(),
         };
+        let mix_text = match replay {
+            Some(replay) => format!("replay of {}", replay.path),
+            None if self.command.is_empty() => mix.to_string(),
+            None => self.command.iter().map(Template::to_string).collect::<Vec<_>>().join(" | "),
+        };
         Ok(Work {
             mix,
+            mix_text,
             shape: self.distribution.clone().unwrap_or_else(|| shape.to_owned()),
             lengths: self.value_bytes.clone().unwrap_or_else(|| lengths.parse().expect(CONSTANT)),
             key_text,
@@ -304,6 +458,32 @@ mod tests {
         assert_eq!(settings(&command).unwrap().load.mix, command[1]);
         for others in [["--protocol", "native"], ["--wait", "1"]] {
             assert!(matches!(settings(&[command, others].concat()), Err(Refused::NoCommands)));
+        }
+    }
+
+    #[test]
+    fn each_command_has_a_name_of_its_own() {
+        let names = |commands: &[&str]| {
+            let arguments: Vec<&str> = commands.iter().flat_map(|command| ["--command", command]).collect();
+            settings(&arguments).map(|settings| settings.mix.names().join(" "))
+        };
+        assert_eq!(names(&["GET a"]).unwrap(), "command");
+        assert_eq!(names(&["GET a", "0: DEL a", "get b", "get-2=1: GET c"]).unwrap(), "get get-3 get-2");
+        assert!(matches!(names(&["a=1: GET a", "a=1: GET b"]), Err(Refused::SameName(_))));
+        assert!(names(&["0: GET a"]).is_err() && names(&["PING"; COMMANDS_MAX + 1]).is_err());
+    }
+
+    #[test]
+    fn options_that_would_have_no_effect_are_refused() {
+        for arguments in [
+            &["--burst", "1k for 1s every 2s"][..],
+            &["--rate", "5", "--burst", "1k for 1s every 1m"],
+            &["--rate", "0"],
+            &["--rate", "1..5", "--requests", "9"],
+            &["--rate", "5", "--speed", "2"],
+            &["--preload-only", "--p99", "1ms"],
+        ] {
+            assert!(matches!(settings(arguments), Err(Refused::Combination(_))), "{arguments:?}");
         }
     }
 

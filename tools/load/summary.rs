@@ -8,7 +8,6 @@ use crate::report::{OpenLoop, Part, Phase, Probe};
 
 use crate::load::counters::{Counters, latency_us, percentiles_us};
 use crate::load::dialect::Outcome;
-use crate::load::mix::Operation;
 use crate::load::process::Moment;
 
 /// If an open loop's server answers less than this fraction of the scheduled requests, it did not keep up with the
@@ -38,7 +37,7 @@ impl Ends<'_> {
 }
 
 /// Computes the results of a phase, with the names of its operations and servers.
-pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[Operation], targets: &[&str]) -> Phase {
+pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targets: &[&str]) -> Phase {
     let all = sum.all();
     let Part {
         operations: answered,
@@ -68,7 +67,7 @@ pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[Operation], t
         replies_per_read: answered as f64 / sum.reads.max(1) as f64,
         latency_us: latency,
         by_operation: by_operation
-            .map(|(place, operation)| sum.of_operation(place).part(operation.name(), ends.duration))
+            .map(|(place, operation)| sum.of_operation(place).part(operation, ends.duration))
             .collect(),
         by_target: by_target.map(|(place, name)| sum.of_target(place).part(name, ends.duration)).collect(),
         probe: None,

@@ -55,7 +55,7 @@ pub(crate) struct Watch<'w> {
     log_failed: Option<String>,
     began: Instant,
     /// Names of the operations, used as tags in the log.
-    operations: Vec<&'static str>,
+    operations: Vec<String>,
     /// Of the current stage: the start of the measurement, the end of the last interval, and the servers' CPU times
     /// then.
     count_from: Instant,
@@ -87,7 +87,7 @@ impl<'w> Watch<'w> {
             log: log.transpose()?,
             log_failed: None,
             began: now,
-            operations: settings.mix.operations().iter().map(|operation| operation.name()).collect(),
+            operations: settings.mix.names().to_vec(),
             count_from: now,
             seen_until: now,
             servers: None,

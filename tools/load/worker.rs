@@ -5,6 +5,8 @@
 //! it is sent, which hides requests delayed by a stall. In an open loop it is due at its scheduled time. A lost
 //! connection ends the stage, or is left out until it is replaced; earlier counters are kept.
 
+mod recorded;
+
 use std::io;
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +25,7 @@ use crate::load::reconnect::{Missing, Replacements};
 use crate::load::schedule::{LATE, Schedule};
 use crate::load::served::Served;
 use crate::load::stage::{Failed, Loss, Measurement, Stage, WorkerMessage};
+use recorded::Replaying;
 
 /// Event types of connections.
 const INTEREST: Interest = Interest::READABLE.add(Interest::WRITABLE);
@@ -32,6 +35,8 @@ const READS_PER_TURN_MAX: usize = 16;
 const DUE_PER_TURN_MAX: usize = 4096;
 /// Maximum wait for events, after which a worker checks whether the stage has ended.
 const WAIT_MAX: Duration = Duration::from_millis(50);
+/// The loop polls without waiting if a request is due within this time.
+const TIMER: Duration = Duration::from_millis(2);
 
 /// Limits for connections.
 #[derive(Clone, Copy)]
@@ -56,6 +61,8 @@ pub(crate) struct Worker<'a, D> {
     abort: &'a AtomicBool,
     /// The schedule of requests in an open loop.
     schedule: Option<Schedule>,
+    /// The requests of a recording.
+    replaying: Option<Replaying>,
     /// The connection for the next scheduled request.
     next_connection: usize,
     /// Connections with new scheduled requests; empty between turns.
@@ -99,6 +106,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             buffer,
             abort,
             schedule: None,
+            replaying: None,
             next_connection: 0,
             touched: Vec::new(),
             outstanding: 0,
@@ -143,6 +151,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         self.measurement.end(at);
         // Requests that came due during the last turn are still sent, but none that is due at the end itself.
         let driven = driven.and_then(|()| self.send_due(at - Duration::from_micros(1), now));
+        self.end_replay(at);
         let unsent = self.schedule.take().filter(|_| self.requests.more());
         let failed = driven.and_then(|()| self.drain(stage, tell)).err();
         let drained_at = Instant::now();
@@ -213,6 +222,10 @@ impl<'a, D: Dialect> Worker<'a, D> {
         {
             return true;
         }
+        if let Some(replaying) = &self.replaying {
+            return self.outstanding == 0 && replaying.is_finished()
+                || stage.until.is_some_and(|until| now >= until);
+        }
         let more_due = self.schedule.is_some() && self.requests.more();
         stage.until.map_or(self.outstanding == 0 && !more_due, |until| now >= until)
     }
@@ -244,11 +257,10 @@ impl<'a, D: Dialect> Worker<'a, D> {
     /// How long to wait for events. The kernel's timer has a resolution of a millisecond, so the loop polls shortly
     /// before a request is due.
     fn wait(&self, until: Option<Instant>, now: Instant) -> Duration {
-        const TIMER: Duration = Duration::from_millis(2);
         let wake_at = [until, self.cut_at].into_iter().flatten().min();
         let wait = wake_at.map_or(WAIT_MAX, |wake_at| WAIT_MAX.min(wake_at.saturating_duration_since(now)));
         let due = self.schedule.as_ref().map(|schedule| schedule.due().saturating_duration_since(now));
-        match due {
+        match due.or_else(|| Some(self.replaying.as_ref()?.pause(now, self.outstanding))) {
             Some(pause) if pause < TIMER => Duration::ZERO,
             Some(pause) => wait.min(pause - TIMER / 2),
             None => wait,
@@ -393,7 +405,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
 
     /// Sends the requests that are scheduled `until` this time, regardless of outstanding ones.
     fn send_due(&mut self, until: Instant, now: Instant) -> Result<(), Failed> {
-        let Some(schedule) = &mut self.schedule else { return Ok(()) };
+        let Some(schedule) = &mut self.schedule else { return self.send_recorded(until, now) };
         while schedule.due() <= until && self.touched.len() < DUE_PER_TURN_MAX && self.live > 0 {
             let number = self.next_connection % self.connections.len();
             let Some(connection) = &mut self.connections[number] else {
@@ -415,7 +427,11 @@ impl<'a, D: Dialect> Worker<'a, D> {
             self.touched.push(number);
             self.next_connection = number + 1;
         }
-        // All requests of a connection are sent in one write.
+        self.send_touched()
+    }
+
+    /// Writes the new requests, all of a connection in one write.
+    fn send_touched(&mut self) -> Result<(), Failed> {
         for touch in 0..self.touched.len() {
             let number = self.touched[touch];
             let sent = self.send(number);

@@ -1,9 +1,9 @@
 //! The text protocol of memcached: `get`, `set`, `delete` and `incr` with one key each.
 //!
-//! Invariant: a reply is complete only with its last byte; a hit ends with `END`. Flags, expiry, passwords and other
-//! commands are not supported.
+//! Invariant: a reply is complete only with its last byte; a hit ends with `END`. Flags and passwords are not
+//! supported, and only a replay sends other commands.
 
-use super::{Dialect, Malformed, Outcome, Reply, Request, decimal_line, line_bytes, push_decimal};
+use super::{Dialect, Malformed, Outcome, Reply, Request, line_bytes, push_decimal};
 
 /// What follows the value of a hit.
 const END_OF_HIT: &[u8] = b"\r\nEND\r\n";
@@ -49,11 +49,11 @@ impl Dialect for Memcached {
             return hit(line, bytes);
         }
         let outcome = match line {
-            b"END\r\n" | b"NOT_FOUND\r\n" => Outcome::Miss,
+            b"END\r\n" | b"NOT_FOUND\r\n" | b"NOT_STORED\r\n" => Outcome::Miss,
             b"STORED\r\n" | b"DELETED\r\n" => Outcome::Stored,
             // The new value of a counter.
             [b'0'..=b'9', ..] => Outcome::Stored,
-            b"ERROR\r\n" | b"NOT_STORED\r\n" => Outcome::Error,
+            b"ERROR\r\n" => Outcome::Error,
             _ if line.starts_with(b"CLIENT_ERROR ") || line.starts_with(b"SERVER_ERROR ") => Outcome::Error,
             _ => return Err(Malformed),
         };
@@ -61,11 +61,12 @@ impl Dialect for Memcached {
     }
 }
 
-/// Parses a hit: `VALUE key flags bytes\r\n`, the value, and the end of the reply.
+/// Parses a hit: `VALUE key flags bytes\r\n` with a version after `gets`, the value, and the end of the reply.
 fn hit(line: &[u8], bytes: &[u8]) -> Result<Option<Reply>, Malformed> {
-    let length_at = line.iter().rposition(|&byte| byte == b' ').map_or(0, |at| at + 1);
-    let Some((value_bytes, _)) = decimal_line(&line[length_at..])? else { return Err(Malformed) };
-    let value_end = line.len() + value_bytes;
+    let length = line.trim_ascii_end().split(|&byte| byte == b' ').nth(3);
+    let value_bytes: u32 =
+        length.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()).ok_or(Malformed)?;
+    let value_end = line.len() + value_bytes as usize;
     let reply = Reply { bytes: value_end + END_OF_HIT.len(), outcome: Outcome::Hit, answers: None };
     match bytes.get(value_end..reply.bytes) {
         None => Ok(None),

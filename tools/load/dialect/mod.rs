@@ -11,7 +11,7 @@ mod resp;
 
 pub(crate) use memcached::Memcached;
 pub(crate) use native::Native;
-pub(crate) use resp::Resp;
+pub(crate) use resp::{Resp, push_command, push_head};
 
 use thiserror::Error;
 
@@ -26,6 +26,17 @@ pub(crate) enum Request<'a> {
     Delete { key: &'a [u8] },
     /// Adds 1 to the number at `key`.
     Increment { key: &'a [u8] },
+}
+
+/// An operation of a recording, which is already encoded.
+#[derive(Default)]
+pub(crate) struct Recorded {
+    pub(crate) bytes: Vec<u8>,
+    /// Number of commands in it, and so of replies.
+    pub(crate) replies: usize,
+    /// The database that must be selected before it, and the one that it selects.
+    pub(crate) database: Option<u32>,
+    pub(crate) selects: Option<u32>,
 }
 
 /// The result in a reply.
@@ -69,6 +80,15 @@ pub(crate) trait Dialect: Clone + Send {
 
     /// Appends a request.
     fn encode(&mut self, request: Request<'_>, output: &mut Vec<u8>);
+
+    /// Notes an operation of this many commands that was encoded elsewhere; their replies count as one. Only RESP has
+    /// such operations, and they are not outstanding together with those of [`encode`](Self::encode).
+    fn expect(&mut self, _replies: usize) {}
+
+    /// Appends an operation of a recording.
+    fn pass(&mut self, recorded: &Recorded, output: &mut Vec<u8>) {
+        output.extend_from_slice(&recorded.bytes);
+    }
 
     /// The reply at the start of `bytes`; `None` while it is incomplete.
     fn reply(&mut self, bytes: &[u8]) -> Result<Option<Reply>, Malformed>;

@@ -2,9 +2,11 @@
 //!
 //! Invariant: a reply is complete only with its last byte.
 
+use std::collections::VecDeque;
+
 use annulus::types::Level;
 
-use super::{Dialect, Malformed, Outcome, Reply, Request, decimal_line, line_bytes, push_decimal};
+use super::{Dialect, Malformed, Outcome, Recorded, Reply, Request, decimal_line, line_bytes, push_decimal};
 
 /// The dialect with its consistency level, the number of replicas for WAIT after each write, and the state of the
 /// greeting.
@@ -16,6 +18,10 @@ pub(crate) struct Resp {
     wait: Option<u8>,
     /// Number of missing replies to the greeting.
     greetings: usize,
+    /// Number of replies to each outstanding operation that was encoded elsewhere.
+    expected: VecDeque<usize>,
+    /// The selected database.
+    database: u32,
 }
 
 impl Resp {
@@ -26,6 +32,27 @@ impl Resp {
 
     pub(crate) fn new(level: Option<Level>, wait: Option<u8>) -> Self {
         Self { level, wait, ..Self::default() }
+    }
+
+    /// Parses the reply to one command.
+    #[inline]
+    fn single(&mut self, bytes: &[u8]) -> Result<Option<Reply>, Malformed> {
+        let Some((&kind, rest)) = bytes.split_first() else { return Ok(None) };
+        let outcome = match kind {
+            b'$' if rest.first() != Some(&b'-') => return bulk(rest),
+            b'*' if rest.first() != Some(&b'-') => return array(bytes),
+            b'$' | b'_' | b'*' => Outcome::Miss,
+            b'+' | b':' => Outcome::Stored,
+            b'-' => Outcome::Error,
+            _ => return Err(Malformed),
+        };
+        let Some(first_bytes) = line_bytes(bytes) else { return Ok(None) };
+        if self.greetings > 0 {
+            self.greetings -= 1;
+        } else if self.wait.is_some() && matches!(kind, b'+' | b':' | b'-') {
+            return self.waited(bytes, first_bytes, outcome);
+        }
+        Ok(Some(Reply { bytes: first_bytes, outcome, answers: None }))
     }
 
     /// Parses the reply to a write, which has a length of `first_bytes`, and to the WAIT after it.
@@ -84,7 +111,22 @@ impl Dialect for Resp {
         }
     }
 
+    fn expect(&mut self, replies: usize) {
+        self.expected.push_back(replies);
+    }
+
+    fn pass(&mut self, recorded: &Recorded, output: &mut Vec<u8>) {
+        let other = recorded.database.filter(|database| *database != self.database);
+        if let Some(database) = other {
+            push_command(output, &["SELECT", itoa::Buffer::new().format(database)]);
+        }
+        output.extend_from_slice(&recorded.bytes);
+        self.database = recorded.selects.or(other).unwrap_or(self.database);
+        self.expect(recorded.replies + usize::from(other.is_some()));
+    }
+
     fn describe(&self, reply: &[u8]) -> String {
+        let reply = if self.wait.is_some() { reply } else { from_first_error(reply) };
         let mut lines =
             reply.split(|&byte| byte == b'\r').map(|line| String::from_utf8_lossy(line.trim_ascii()));
         let first = lines.next().unwrap_or_default();
@@ -98,22 +140,17 @@ impl Dialect for Resp {
     }
 
     fn reply(&mut self, bytes: &[u8]) -> Result<Option<Reply>, Malformed> {
-        let Some((&kind, rest)) = bytes.split_first() else { return Ok(None) };
-        let outcome = match kind {
-            b'$' if rest.first() != Some(&b'-') => return bulk(rest),
-            b'*' if rest.first() != Some(&b'-') => return array(bytes),
-            b'$' | b'_' | b'*' => Outcome::Miss,
-            b'+' | b':' => Outcome::Stored,
-            b'-' => Outcome::Error,
-            _ => return Err(Malformed),
-        };
-        let Some(first_bytes) = line_bytes(bytes) else { return Ok(None) };
-        if self.greetings > 0 {
-            self.greetings -= 1;
-        } else if self.wait.is_some() && matches!(kind, b'+' | b':' | b'-') {
-            return self.waited(bytes, first_bytes, outcome);
+        let Some(&replies) = self.expected.front() else { return self.single(bytes) };
+        let mut all = Reply { bytes: 0, outcome: Outcome::Stored, answers: None };
+        for _ in 0..replies {
+            let Some(one) = self.single(&bytes[all.bytes..])? else { return Ok(None) };
+            all.bytes += one.bytes;
+            if all.outcome != Outcome::Error {
+                all.outcome = one.outcome;
+            }
         }
-        Ok(Some(Reply { bytes: first_bytes, outcome, answers: None }))
+        self.expected.pop_front();
+        Ok(Some(all))
     }
 }
 
@@ -124,38 +161,62 @@ fn bulk(rest: &[u8]) -> Result<Option<Reply>, Malformed> {
     Ok((reply.bytes <= 1 + rest.len()).then_some(reply))
 }
 
-/// Parses an array with any content.
+/// Parses an array with any content. It is an error if it contains one, as the reply to EXEC can.
 fn array(bytes: &[u8]) -> Result<Option<Reply>, Malformed> {
-    let (mut taken, mut missing) = (0, 1_usize);
+    let (mut taken, mut missing, mut outcome) = (0, 1_usize, Outcome::Hit);
     while missing > 0 {
-        let rest = &bytes[taken..];
-        let Some(line_bytes) = line_bytes(rest) else { return Ok(None) };
-        let is_null = rest.get(1) == Some(&b'-');
-        let count = || Ok(decimal_line(&rest[1..])?.map_or(0, |(number, _)| number));
-        let behind = match rest[0] {
-            b'$' if !is_null => count()? + 2,
-            b'*' if !is_null => {
-                missing += count()?;
-                0
-            }
-            b'$' | b'*' | b'+' | b'-' | b':' | b'_' => 0,
-            _ => return Err(Malformed),
-        };
-        taken += line_bytes + behind;
-        missing -= 1;
-        if taken > bytes.len() {
-            return Ok(None);
+        let Some((element_bytes, children)) = element(&bytes[taken..])? else { return Ok(None) };
+        if bytes[taken] == b'-' {
+            outcome = Outcome::Error;
         }
+        taken += element_bytes;
+        missing = missing - 1 + children;
     }
-    Ok(Some(Reply { bytes: taken, outcome: Outcome::Hit, answers: None }))
+    Ok(Some(Reply { bytes: taken, outcome, answers: None }))
+}
+
+/// The length of a complete element without the elements in it, and the number of those.
+#[inline]
+fn element(bytes: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
+    let Some(line_bytes) = line_bytes(bytes) else { return Ok(None) };
+    let is_null = bytes.get(1) == Some(&b'-');
+    let count = || Ok(decimal_line(&bytes[1..])?.map_or(0, |(number, _)| number));
+    let (length, children) = match bytes[0] {
+        b'$' if !is_null => (line_bytes + count()? + 2, 0),
+        b'*' if !is_null => (line_bytes, count()?),
+        b'$' | b'*' | b'+' | b'-' | b':' | b'_' => (line_bytes, 0),
+        _ => return Err(Malformed),
+    };
+    Ok((length <= bytes.len()).then_some((length, children)))
+}
+
+/// The rest of `replies` from the first error in them on.
+fn from_first_error(mut replies: &[u8]) -> &[u8] {
+    while !replies.starts_with(b"-")
+        && let Ok(Some((length, _))) = element(replies)
+    {
+        replies = &replies[length..];
+    }
+    replies
+}
+
+/// Appends the line that begins an array or a bulk string.
+pub(crate) fn push_head(output: &mut Vec<u8>, kind: u8, length: usize) {
+    output.push(kind);
+    push_decimal(output, length);
+    output.extend_from_slice(b"\r\n");
 }
 
 fn push_bulk(output: &mut Vec<u8>, bytes: &[u8]) {
-    output.push(b'$');
-    push_decimal(output, bytes.len());
-    output.extend_from_slice(b"\r\n");
+    push_head(output, b'$', bytes.len());
     output.extend_from_slice(bytes);
     output.extend_from_slice(b"\r\n");
+}
+
+/// Appends a command.
+pub(crate) fn push_command(output: &mut Vec<u8>, words: &[impl AsRef<[u8]>]) {
+    push_head(output, b'*', words.len());
+    words.iter().for_each(|word| push_bulk(output, word.as_ref()));
 }
 
 #[cfg(test)]
@@ -202,6 +263,19 @@ mod tests {
         for split in 0..=stream.len() {
             assert_eq!(outcomes_split_at(Resp::default(), stream, split), expected);
         }
+    }
+
+    #[test]
+    fn the_replies_of_an_operation_are_one_and_fail_with_any_error_in_them() {
+        let failed = b"+OK\r\n+QUEUED\r\n*2\r\n$2\r\n-a\r\n-WRONGTYPE no\r\n";
+        let stream = [&b"+OK\r\n$1\r\na\r\n"[..], failed, b"-ERR no\r\n:1\r\n", b"$-1\r\n"].concat();
+        for split in 0..=stream.len() {
+            let mut resp = Resp::default();
+            [2, 3, 2, 1].into_iter().for_each(|replies| resp.expect(replies));
+            let expected = [Outcome::Hit, Outcome::Error, Outcome::Error, Outcome::Miss];
+            assert_eq!(outcomes_split_at(resp, &stream, split), expected);
+        }
+        assert_eq!(Resp::default().describe(failed), "-WRONGTYPE no");
     }
 
     #[test]

@@ -1,0 +1,167 @@
+//! Hands the requests of a recording to the workers, from a thread of its own.
+//!
+//! Invariant: all requests of a client go to one connection, in their order, and their times never decrease. The thread
+//! reads ahead by a bounded number of batches, and ends when a worker drops its feed.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{io, thread};
+
+use super::{Entry, Notes, Recording, Replay, Speed};
+use crate::load::dialect::Recorded;
+
+/// Maximum number and length of the requests in one batch for each worker, taken together.
+const BATCH_MAX: usize = 1024;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of batches that wait for a worker.
+const BATCHES_MAX: usize = 64;
+/// A batch is followed by an empty one for each multiple of this length, so that few long requests fill the queue.
+const LONG_BYTES: usize = 2 * BATCH_BYTES_MAX;
+
+/// A request for a worker.
+pub(crate) struct Routed {
+    /// When it is due, from the start of the replay; `None` for as soon as there is room.
+    pub(crate) after: Option<Duration>,
+    /// Number of its connection among those of the worker.
+    pub(crate) connection: usize,
+    /// Position of its results.
+    pub(crate) place: usize,
+    pub(crate) request: Recorded,
+}
+
+/// The requests of one worker.
+pub(crate) struct Feed {
+    batches: Receiver<VecDeque<Routed>>,
+    batch: VecDeque<Routed>,
+    is_finished: bool,
+}
+
+impl Feed {
+    /// The next request, if it has been read.
+    pub(crate) fn peek(&mut self) -> Option<&Routed> {
+        while self.batch.is_empty() {
+            match self.batches.try_recv() {
+                Ok(batch) => self.batch = batch,
+                Err(error) => {
+                    self.is_finished = error == TryRecvError::Disconnected;
+                    break;
+                }
+            }
+        }
+        self.batch.front()
+    }
+
+    /// The request that the last look has found.
+    pub(crate) fn front(&self) -> Option<&Routed> {
+        self.batch.front()
+    }
+
+    pub(crate) fn pop(&mut self) {
+        self.batch.pop_front();
+    }
+
+    /// Whether the last look has found the end of the recording.
+    pub(crate) const fn is_finished(&self) -> bool {
+        self.is_finished
+    }
+}
+
+impl Replay {
+    /// Begins to read the recording, and returns the feeds of `workers` once each has its first batch. `routes` has the
+    /// worker of each connection, and its number there.
+    pub(crate) fn feeds(&self, workers: usize, routes: Vec<(usize, usize)>) -> io::Result<Vec<Feed>> {
+        let recording = self.recording.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let recording = recording.ok_or_else(|| io::Error::other("a recording can be replayed only once"))?;
+        let (senders, receivers): (_, Vec<_>) = (0..workers).map(|_| mpsc::sync_channel(BATCHES_MAX)).unzip();
+        let dealer = Dealer {
+            recording,
+            speed: self.speed,
+            last_place: self.names.len() - 1,
+            routes,
+            clients: HashMap::new(),
+            times: None,
+            senders,
+        };
+        let notes = Arc::clone(&self.notes);
+        // Nobody waits for the thread, because it may wait for standard input for ever.
+        thread::Builder::new().name("replay".to_owned()).spawn(move || dealer.run(&notes))?;
+        let feed = |batches: Receiver<_>| Feed {
+            batch: batches.recv().unwrap_or_default(),
+            batches,
+            is_finished: false,
+        };
+        Ok(receivers.into_iter().map(feed).collect())
+    }
+}
+
+/// The reading thread's state.
+struct Dealer {
+    recording: Recording,
+    speed: Speed,
+    last_place: usize,
+    routes: Vec<(usize, usize)>,
+    /// The connections of the first clients. Later clients share them.
+    clients: HashMap<u64, usize>,
+    /// The recorded times of the first request and of the latest.
+    times: Option<(Duration, Duration)>,
+    senders: Vec<SyncSender<VecDeque<Routed>>>,
+}
+
+impl Dealer {
+    fn run(mut self, notes: &Mutex<Notes>) {
+        let mut is_finished = false;
+        while !is_finished {
+            let mut batches: Vec<VecDeque<Routed>> = self.senders.iter().map(|_| VecDeque::new()).collect();
+            let (mut count, mut bytes) = (0, 0);
+            while count < BATCH_MAX && bytes < BATCH_BYTES_MAX {
+                let Some(entry) = self.next() else {
+                    is_finished = true;
+                    break;
+                };
+                (count, bytes) = (count + 1, bytes + entry.request.bytes.len());
+                let (worker, routed) = self.route(entry);
+                batches[worker].push_back(routed);
+            }
+            notes.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&self.recording.notes);
+            for (sender, batch) in self.senders.iter().zip(batches) {
+                is_finished |= sender.send(batch).is_err();
+            }
+            for _ in 0..(bytes / LONG_BYTES).min(BATCHES_MAX) {
+                is_finished |= self.senders.iter().any(|sender| sender.send(VecDeque::new()).is_err());
+            }
+        }
+    }
+
+    fn next(&mut self) -> Option<Entry> {
+        let recording = &mut self.recording;
+        recording.ahead.pop_front().or_else(|| {
+            recording.read().unwrap_or_else(|failure| {
+                recording.notes.failure = Some(failure);
+                None
+            })
+        })
+    }
+
+    fn route(&mut self, entry: Entry) -> (usize, Routed) {
+        let Entry { at, client, place, request } = entry;
+        let known = self.clients.len();
+        let number = if known < self.routes.len() {
+            *self.clients.entry(client).or_insert(known)
+        } else {
+            self.clients.get(&client).copied().unwrap_or_else(|| {
+                self.recording.notes.is_shared = true;
+                (client % known as u64) as usize
+            })
+        };
+        let (first, latest) = self.times.get_or_insert((at, at));
+        *latest = at.max(*latest);
+        let after = match self.speed {
+            Speed::Times(times) => Some((*latest - *first).div_f64(times)),
+            Speed::Max => None,
+        };
+        let (worker, connection) = self.routes[number];
+        (worker, Routed { after, connection, place: place.min(self.last_place), request })
+    }
+}

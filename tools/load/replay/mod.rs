@@ -1,0 +1,252 @@
+//! Replays a recording: the output of MONITOR, or one of Twitter's cache traces.
+//!
+//! `lines` reads the file, `monitor` and `twitter` turn its lines into requests, and `feed` hands these to the workers.
+//! Invariant: a recording is read once, as a stream, so it may be of any length and may come from a pipe. Only its
+//! beginning is read before the run, to choose the number of connections and the names of the results.
+
+mod feed;
+mod lines;
+mod monitor;
+mod twitter;
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::fmt::{self, Display, Formatter};
+use std::str::FromStr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+pub(crate) use feed::Feed;
+
+use crate::Protocol;
+use crate::load::command::is_name;
+use crate::load::dialect::Recorded;
+use crate::load::pool::usual_interval;
+use crate::report::ReplayReport;
+use lines::Lines;
+use monitor::Monitor;
+use twitter::Twitter;
+
+/// Maximum number and length of the requests that are read before the run.
+const AHEAD_MAX: usize = 100_000;
+const AHEAD_BYTES_MAX: usize = 32 << 20;
+/// Maximum number of commands with results of their own.
+const NAMES_MAX: usize = 32;
+
+/// The value of `--speed`.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(crate) enum Speed {
+    /// An open loop at this multiple of the recorded speed.
+    Times(f64),
+    /// A closed loop, which ignores the recorded times.
+    Max,
+}
+
+impl FromStr for Speed {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, &'static str> {
+        match text.strip_suffix('x').unwrap_or(text).parse() {
+            _ if text.eq_ignore_ascii_case("max") => Ok(Self::Max),
+            Ok(times) if (0.001..=1e6).contains(&times) => Ok(Self::Times(times)),
+            _ => Err("expected a factor from 0.001 to 1000000, as in 0.5 or 10x, or max"),
+        }
+    }
+}
+
+impl Display for Speed {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Times(times) => write!(formatter, "{times}x"),
+            Self::Max => formatter.write_str("max"),
+        }
+    }
+}
+
+/// A request of the recording.
+struct Entry {
+    /// When it was recorded, from any origin.
+    at: Duration,
+    /// A hash of its client's name.
+    client: u64,
+    /// Position of its command among the names; beyond them if it has no results of its own.
+    place: usize,
+    request: Recorded,
+}
+
+/// What is known about the lines so far.
+#[derive(Clone, Default)]
+struct Notes {
+    /// The commands that have results of their own, in lowercase.
+    names: Vec<String>,
+    /// Numbers of commands that are not replayed, by their kind.
+    skipped: BTreeMap<&'static str, u64>,
+    /// Number of commands that the recording itself says it lacks.
+    missing: u64,
+    /// Whether clients have had to share a connection.
+    is_shared: bool,
+    /// Why the recording could not be read to its end.
+    failure: Option<String>,
+}
+
+impl Notes {
+    /// The position of `command` among the names, to which it is added if there is room.
+    fn place(&mut self, command: &[u8]) -> usize {
+        if let Some(place) = self.names.iter().position(|name| name.as_bytes().eq_ignore_ascii_case(command))
+        {
+            return place;
+        }
+        match str::from_utf8(command) {
+            Ok(name) if self.names.len() < NAMES_MAX && is_name(name) => {
+                self.names.push(name.to_ascii_lowercase());
+                self.names.len() - 1
+            }
+            _ => NAMES_MAX,
+        }
+    }
+
+    fn skip(&mut self, kind: &'static str, count: usize) {
+        *self.skipped.entry(kind).or_default() += count as u64;
+    }
+}
+
+enum Format {
+    Monitor(Monitor),
+    Twitter(Twitter),
+}
+
+/// The requests of a recording, in order.
+struct Recording {
+    lines: Lines,
+    format: Format,
+    notes: Notes,
+    /// Requests that were read before the run.
+    ahead: VecDeque<Entry>,
+    /// Number of requests that may still be read.
+    left: u64,
+}
+
+impl Recording {
+    fn open(path: &str, protocol: Protocol, left: u64) -> Result<Self, String> {
+        let mut lines = Lines::open(path)?;
+        let format = match lines.peek()? {
+            Some(first) if !monitor::begins(first) && !twitter::begins(first) => {
+                return Err(lines.fault(
+                    "expected the output of MONITOR, or a trace with the columns time, key, key size, value size, \
+                     client, operation and TTL between commas",
+                ));
+            }
+            Some(first) if !monitor::begins(first) => Format::Twitter(Twitter::new(protocol)),
+            Some(_) if protocol != Protocol::Resp => {
+                return Err("the output of MONITOR is replayed over RESP".into());
+            }
+            _ => Format::Monitor(Monitor::default()),
+        };
+        Ok(Self { lines, format, notes: Notes::default(), ahead: VecDeque::new(), left })
+    }
+
+    /// Reads the request behind those that are `ahead`.
+    fn read(&mut self) -> Result<Option<Entry>, String> {
+        if self.left == 0 {
+            return Ok(None);
+        }
+        let entry = match &mut self.format {
+            Format::Monitor(monitor) => monitor.next(&mut self.lines, &mut self.notes),
+            Format::Twitter(twitter) => twitter.next(&mut self.lines, &mut self.notes),
+        }?;
+        self.left = if entry.is_some() { self.left - 1 } else { 0 };
+        Ok(entry)
+    }
+}
+
+/// A recording whose beginning has been read.
+pub(crate) struct Replay {
+    pub(crate) path: String,
+    pub(crate) speed: Speed,
+    format: &'static str,
+    /// Names of the results.
+    pub(crate) names: Vec<String>,
+    /// Number of clients in the beginning.
+    pub(crate) clients: usize,
+    /// The recorded time from the first request to the last, if the beginning is the whole recording.
+    pub(crate) span: Option<Duration>,
+    /// Taken by the thread that reads the rest.
+    recording: Mutex<Option<Recording>>,
+    /// That thread's notes.
+    notes: Arc<Mutex<Notes>>,
+}
+
+impl Replay {
+    /// Opens the recording at `path`, of which at most `requests` are sent in `protocol`.
+    ///
+    /// # Errors
+    /// A line that says what is wrong with the file, and where.
+    pub(crate) fn open(
+        path: &str,
+        speed: Speed,
+        protocol: Protocol,
+        requests: Option<u64>,
+    ) -> Result<Self, String> {
+        let mut recording = Recording::open(path, protocol, requests.unwrap_or(u64::MAX))?;
+        let mut bytes = 0;
+        while recording.ahead.len() < AHEAD_MAX
+            && bytes < AHEAD_BYTES_MAX
+            && let Some(entry) = recording.read()?
+        {
+            bytes += entry.request.bytes.len();
+            recording.ahead.push_back(entry);
+        }
+        let Recording { ahead, notes, left, format, .. } = &recording;
+        let (first, last) =
+            ahead.front().zip(ahead.back()).ok_or(format!("{path} has no request to replay"))?;
+        let span = (*left == 0).then(|| last.at.saturating_sub(first.at));
+        let mut names = notes.names.clone();
+        if span.is_none() || ahead.iter().any(|entry| entry.place >= names.len()) {
+            names.push("other".to_owned());
+        }
+        Ok(Self {
+            path: path.to_owned(),
+            speed,
+            format: if matches!(format, Format::Monitor(_)) { "monitor" } else { "twitter" },
+            names,
+            clients: ahead.iter().map(|entry| entry.client).collect::<HashSet<u64>>().len(),
+            span,
+            notes: Arc::new(Mutex::new(notes.clone())),
+            recording: Mutex::new(Some(recording)),
+        })
+    }
+
+    /// The length of the intervals in the report, unless it is the shortest usual one.
+    pub(crate) fn interval(&self) -> Option<Duration> {
+        match (self.span, self.speed) {
+            (None, _) => Some(Duration::from_secs(1)),
+            (Some(span), Speed::Times(times)) => Some(usual_interval(span.div_f64(times))),
+            (Some(_), Speed::Max) => None,
+        }
+    }
+
+    /// What was not replayed as it was recorded, and why the recording could not be read to its end.
+    pub(crate) fn report(&self) -> (ReplayReport, Option<String>) {
+        let notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let report = ReplayReport {
+            format: self.format.to_owned(),
+            skipped: notes.skipped.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),
+            missing: notes.missing,
+            shared_connections: notes.is_shared,
+        };
+        (report, notes.failure)
+    }
+}
+
+/// Parses a whole number.
+fn number<T: FromStr>(digits: &[u8]) -> Option<T> {
+    str::from_utf8(digits).ok()?.parse().ok()
+}
+
+/// Parses seconds, with or without a fraction.
+fn seconds(text: &[u8]) -> Option<Duration> {
+    let (whole, fraction) =
+        str::from_utf8(text).ok().map(|text| text.split_once('.').unwrap_or((text, "0")))?;
+    let digits = fraction.get(..fraction.len().min(9))?;
+    let nanos = digits.parse::<u32>().ok()? * 10_u32.pow(9 - digits.len() as u32);
+    Some(Duration::new(whole.parse::<u32>().ok()?.into(), nanos))
+}

@@ -1,0 +1,224 @@
+//! Reads the output of MONITOR: lines such as `1700000000.123456 [0 127.0.0.1:50000] "SET" "key" "value"`.
+//!
+//! Invariant: every request gets exactly one reply for each of its commands, and leaves its connection fit for another
+//! client. A transaction is therefore one request, and commands that take over or end a connection are skipped.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::lines::Lines;
+use super::{Entry, Notes, number, seconds};
+use crate::VALUE_BYTES_MAX;
+use crate::load::dialect::{Recorded, push_command};
+
+/// Commands that are not replayed.
+const SKIPPED: [&str; 15] = [
+    "auth",
+    "hello",
+    "monitor",
+    "psubscribe",
+    "psync",
+    "punsubscribe",
+    "quit",
+    "replconf",
+    "reset",
+    "shutdown",
+    "ssubscribe",
+    "subscribe",
+    "sunsubscribe",
+    "sync",
+    "unsubscribe",
+];
+/// Subcommands of CLIENT that are not replayed: they change replies, or name connections of the recording.
+const SKIPPED_OF_CLIENT: [&str; 5] = ["caching", "kill", "reply", "tracking", "unblock"];
+/// A node's MONITOR shortens arguments above this length.
+const SHORTENED_ABOVE: usize = 1 << 20;
+/// Maximum length of all transactions whose end has not been read.
+const OPEN_BYTES_MAX: usize = 64 << 20;
+
+/// Whether a recording with this first line is the output of MONITOR.
+pub(super) fn begins(line: &[u8]) -> bool {
+    let line = line.strip_prefix(b"+").unwrap_or(line);
+    line == b"OK" || split(line, b" [").is_some_and(|(time, _)| seconds(time).is_some())
+}
+
+/// A line.
+#[derive(PartialEq, Eq, Debug)]
+struct Line {
+    at: Duration,
+    database: u32,
+    /// A hash of the client's address; `None` for a command of a script.
+    client: Option<u64>,
+    /// At least one.
+    words: Vec<Vec<u8>>,
+}
+
+/// The state between lines.
+#[derive(Default)]
+pub(super) struct Monitor {
+    /// The transactions whose end has not been read, by client, and their length.
+    open: HashMap<u64, Recorded>,
+    open_bytes: usize,
+}
+
+impl Monitor {
+    /// The next request.
+    pub(super) fn next(&mut self, lines: &mut Lines, notes: &mut Notes) -> Result<Option<Entry>, String> {
+        while let Some(text) = lines.next()? {
+            // The plus is there if the recorder has saved the replies as they came.
+            let text = text.strip_prefix(b"+").unwrap_or(text);
+            if text == b"OK" {
+                continue;
+            }
+            match parse(text) {
+                Some(line) => {
+                    if let Some(entry) = self.take(line, notes) {
+                        return Ok(Some(entry));
+                    }
+                }
+                None if lines.may_be_cut() => notes.skip("incomplete", 1),
+                None => {
+                    return Err(lines.fault(r#"expected a line of MONITOR, as in 1.5 [0 host:1] "GET" "key""#));
+                }
+            }
+            if self.open_bytes > OPEN_BYTES_MAX {
+                return Err(lines.fault("more than 64 MiB of commands follow a MULTI without its EXEC"));
+            }
+        }
+        self.open.drain().for_each(|(_, open)| notes.skip("incomplete", open.replies));
+        Ok(None)
+    }
+
+    /// The request that `line` completes, if any.
+    fn take(&mut self, line: Line, notes: &mut Notes) -> Option<Entry> {
+        let Line { at, database, client, words } = line;
+        let is = |place: usize, name: &str| {
+            words.get(place).is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
+        };
+        if is(0, "monitor") && is(1, "dropped") {
+            notes.missing =
+                notes.missing.saturating_add(words.get(2).and_then(|count| number(count)).unwrap_or(1));
+            return None;
+        }
+        let is_end = is(0, "exec") || is(0, "discard");
+        let is_shortened = words
+            .last()
+            .is_some_and(|last| last.starts_with(b"... (") && last.ends_with(b" more arguments)"));
+        let skipped = match client {
+            // The script itself is replayed.
+            None => Some("of scripts"),
+            Some(client) if is_shortened || is_end && !self.open.contains_key(&client) => Some("incomplete"),
+            _ if is(0, "client") && SKIPPED_OF_CLIENT.iter().any(|name| is(1, name)) => Some("client"),
+            _ => SKIPPED.into_iter().find(|name| is(0, name)),
+        };
+        if let Some(kind) = skipped {
+            notes.skip(kind, 1);
+            return None;
+        }
+        let client = client?;
+        let mut open = self.open.remove(&client);
+        self.open_bytes -= open.as_ref().map_or(0, |open| open.bytes.len());
+        if let Some(unfinished) = open.take_if(|_| is(0, "multi")) {
+            notes.skip("incomplete", unfinished.replies);
+        }
+        let stays_open = is(0, "multi") || open.is_some() && !is_end;
+        let database = (!is(0, "select")).then_some(database);
+        let mut request = open.unwrap_or(Recorded { database, ..Recorded::default() });
+        push_command(&mut request.bytes, &words);
+        request.replies += 1;
+        if is(0, "select") || is(0, "discard") {
+            request.selects = words.get(1).and_then(|database| number(database));
+        }
+        if stays_open {
+            self.open_bytes += request.bytes.len();
+            self.open.insert(client, request);
+            return None;
+        }
+        let place = notes.place(if is_end { b"multi" } else { &words[0] });
+        Some(Entry { at, client, place, request })
+    }
+}
+
+/// The bytes before and after the first `separator`.
+fn split<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let at = bytes.windows(separator.len()).position(|window| window == separator)?;
+    Some((&bytes[..at], &bytes[at + separator.len()..]))
+}
+
+fn parse(text: &[u8]) -> Option<Line> {
+    let (time, rest) = split(text, b" [")?;
+    let (origin, mut rest) = split(rest, b"] \"")?;
+    let (database, client) = split(origin, b" ")?;
+    let (mut words, mut room) = (Vec::new(), VALUE_BYTES_MAX);
+    loop {
+        let (word, behind) = unquote(rest)?;
+        let word = at_full_length(word, room)?;
+        room = room.checked_sub(word.len())?;
+        words.push(word);
+        if behind.is_empty() {
+            let client = (client != b"lua").then(|| xxh3_64(client));
+            return Some(Line { at: seconds(time)?, database: number(database)?, client, words });
+        }
+        rest = behind.strip_prefix(b" \"")?;
+    }
+}
+
+/// The word whose opening quote is before `text`, and the bytes behind its closing one.
+fn unquote(mut text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let mut word = Vec::new();
+    loop {
+        let (plain, special) = text.split_at(text.iter().position(|byte| b"\"\\".contains(byte))?);
+        word.extend_from_slice(plain);
+        let digit = |digit: &u8| char::from(*digit).to_digit(16).map(|digit| digit as u8);
+        let (byte, behind) = match special {
+            [b'"', behind @ ..] => return Some((word, behind)),
+            [_, b'x', high, low, behind @ ..] => (digit(high)? << 4 | digit(low)?, behind),
+            [_, letter, behind @ ..] => {
+                (b"\\\"\n\r\t\x07\x08"[br#"\"nrtab"#.iter().position(|known| known == letter)?], behind)
+            }
+            _ => return None,
+        };
+        word.push(byte);
+        text = behind;
+    }
+}
+
+/// Fills up a word that ends in `... (N more bytes)`; `None` if it would be longer than `room`.
+fn at_full_length(mut word: Vec<u8>, room: usize) -> Option<Vec<u8>> {
+    let note = word
+        .get(SHORTENED_ABOVE..)
+        .and_then(|tail| tail.strip_prefix(b"... (")?.strip_suffix(b" more bytes)"));
+    if let Some(more) = note.and_then(number::<usize>) {
+        word.truncate(SHORTENED_ABOVE);
+        word.resize(SHORTENED_ABOVE.checked_add(more).filter(|length| *length <= room)?, b'x');
+    }
+    Some(word)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_read_to_the_byte() {
+        let line = parse(br#"17.000250 [3 [::1]:5000] "SET" "a\"] \"\\" "\x00\xFf\r\n\t\a\b" """#).unwrap();
+        assert_eq!((line.at, line.database), (Duration::from_micros(17_000_250), 3));
+        assert_eq!(line.words, [&b"SET"[..], b"a\"] \"\\", b"\0\xff\r\n\t\x07\x08", b""]);
+        for text in
+            [r#"1 [0 a] "GET" "k"#, r#"1 [0 a] "\x0""#, r#"1 [0 a] "a""b""#, r#"x [0 a] "a""#, "1 [0 a]"]
+        {
+            assert_eq!(parse(text.as_bytes()), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_shortened_argument_gets_its_length_back() {
+        let line =
+            |more: u64| format!(r#"1.0 [0 a] "SET" "k" "{}... ({more} more bytes)""#, "v".repeat(1 << 20));
+        assert_eq!(parse(line(500).as_bytes()).unwrap().words[2].len(), (1 << 20) + 500);
+        assert_eq!(parse(line(u64::MAX).as_bytes()), None);
+        assert_eq!(parse(br#"1.0 [0 a] "a... (5 more bytes)""#).unwrap().words, [b"a... (5 more bytes)"]);
+    }
+}

@@ -1,0 +1,154 @@
+//! Reads a run from the TOML file of `--config`, whose keys are the names of options.
+//!
+//! Invariant: the file only adds arguments to the command line, so every option can be in it and is checked as it is
+//! there. An option of the command line replaces the same option of the file, and those that it excludes.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{Arg, Command};
+use serde::Deserialize;
+use toml::{Spanned, Value};
+
+use crate::targets::without_logins;
+
+/// Maximum length of the file.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// A table `[[command]]`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CommandTable {
+    send: String,
+    weight: Option<f64>,
+    name: Option<String>,
+}
+
+/// Returns `arguments`, which begin with the program's name, with those of the file that their `--config` names.
+///
+/// # Errors
+/// A line that says what is wrong with the file, and where.
+pub(crate) fn with_file(command: fn() -> Command, arguments: Vec<OsString>) -> Result<Vec<OsString>, String> {
+    if !arguments.iter().any(|argument| argument.as_encoded_bytes().starts_with(b"--config")) {
+        return Ok(arguments);
+    }
+    let mut command = command();
+    // Faults of the command line are reported when it is parsed together with the file.
+    let Ok(given) = command.clone().ignore_errors(true).try_get_matches_from(&arguments) else {
+        return Ok(arguments);
+    };
+    let Some(path) = given.get_one::<PathBuf>("config") else { return Ok(arguments) };
+    command.build();
+    let is_given =
+        |option: &Arg| given.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine);
+    let excludes = |one: &Arg, other: &Arg| command.get_arg_conflicts_with(one).contains(&other);
+    let is_replaced = |option: &Arg| {
+        let mut given = command.get_arguments().filter(|other| is_given(other));
+        given.any(|other| other == option || excludes(option, other) || excludes(other, option))
+    };
+    let text = read(path).map_err(|reason| format!("cannot read {}: {reason}", path.display()))?;
+    let at = |offset: usize, reason: &str| {
+        let line = text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1;
+        format!("{}, line {line}: {}", path.display(), reason.replace(char::is_control, " "))
+    };
+    let entries: BTreeMap<Spanned<String>, Value> = toml::from_str(&text).map_err(|error| {
+        let advice = if text.contains("p99.9") { "; write p99.9 as \"p99.9\", in quotes" } else { "" };
+        at(error.span().map_or(0, |span| span.start), &format!("{}{advice}", error.message()))
+    })?;
+    let mut added = Vec::new();
+    for (key, value) in &entries {
+        let at = |reason: String| at(key.span().start, &reason);
+        for (name, value) in undotted(key.get_ref(), value) {
+            let option = option(&command, &name).map_err(at)?;
+            let own = converted(option, value, path).map_err(|reason| at(format!("{name}: {reason}")))?;
+            check(&command, &own).map_err(at)?;
+            added.extend(own.into_iter().filter(|_| !is_replaced(option)).map(OsString::from));
+        }
+    }
+    Ok([arguments, added].concat())
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| error.to_string())?;
+    if bytes.len() as u64 > BYTES_MAX {
+        return Err("it is longer than 1 MiB; --config takes a TOML file, and --replay a recording".into());
+    }
+    String::from_utf8(bytes).map_err(|_| "it is not UTF-8; save it in that encoding".into())
+}
+
+/// TOML reads `p99.9` without quotes as the key `9` of a table `p99`.
+fn undotted<'a>(key: &str, value: &'a Value) -> Vec<(String, &'a Value)> {
+    match value {
+        Value::Table(table) if key == "p99" => {
+            table.iter().map(|(digits, value)| (format!("{key}.{digits}"), value)).collect()
+        }
+        _ => vec![(key.to_owned(), value)],
+    }
+}
+
+/// The option that a key names. An underscore may stand for a hyphen or a dot.
+fn option<'a>(command: &'a Command, name: &str) -> Result<&'a Arg, String> {
+    let plain = |name: &str| name.replace(['_', '.'], "-");
+    let is_named = |long: &str| plain(long) == plain(name) && !["config", "help", "version"].contains(&long);
+    command.get_arguments().find(|option| option.get_long().is_some_and(is_named)).ok_or_else(|| {
+        format!(
+            "{name} is not an option of a run; the keys are the options of annulus-load --help, in no section"
+        )
+    })
+}
+
+/// The arguments that give `option` this value. Paths start from the folder of the file at `path`.
+fn converted(option: &Arg, value: &Value, path: &Path) -> Result<Vec<String>, String> {
+    let long = option.get_long().unwrap_or_default();
+    if !option.get_action().takes_values() {
+        let is_set = value.as_bool().ok_or("expected true or false")?;
+        return Ok(is_set.then(|| format!("--{long}")).into_iter().collect());
+    }
+    let is_path = option.get_value_names().is_some_and(|names| names == ["FILE"]);
+    let text = |value: &Value| match value {
+        Value::String(text) if is_path && text != "-" => {
+            Ok(path.parent().unwrap_or(Path::new("")).join(text).to_string_lossy().into_owned())
+        }
+        Value::String(text) => Ok(text.clone()),
+        Value::Integer(number) => Ok(number.to_string()),
+        Value::Float(number) => Ok(number.to_string()),
+        Value::Table(_) if long == "command" => {
+            let CommandTable { send, weight, name } =
+                value.clone().try_into().map_err(|error: toml::de::Error| error.message().to_owned())?;
+            let name = name.map(|name| name + "=").unwrap_or_default();
+            Ok(format!("{name}{}: {send}", weight.unwrap_or(1.0)))
+        }
+        _ => Err(format!("expected a string or a number, not this {}", value.type_str())),
+    };
+    let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+    let texts = values.iter().map(text).collect::<Result<Vec<String>, String>>()?;
+    match texts.len() {
+        0 => Err("the list is empty".into()),
+        // These options take a list in one argument.
+        _ if ["rate", "mix", "value-bytes"].contains(&long) => {
+            Ok(vec![format!("--{long}={}", texts.join(","))])
+        }
+        _ => Ok(texts.iter().map(|text| format!("--{long}={text}")).collect()),
+    }
+}
+
+/// Checks the arguments of one key by themselves, so that an error can name its line.
+fn check(command: &Command, own: &[String]) -> Result<(), String> {
+    let arguments = std::iter::once("annulus-load").chain(own.iter().map(String::as_str));
+    match command.clone().try_get_matches_from(arguments) {
+        Err(error) if error.kind() != ErrorKind::MissingRequiredArgument => {
+            let text = error.to_string();
+            let reason = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
+            Err(reason.split_whitespace().map(without_logins).collect::<Vec<_>>().join(" "))
+        }
+        _ => Ok(()),
+    }
+}

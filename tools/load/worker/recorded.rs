@@ -1,0 +1,108 @@
+//! How a worker sends the requests of a recording.
+//!
+//! Invariant: requests are sent in the order of the feed, so one whose connection has no room holds back those behind
+//! it. The requests of a lost connection go over the next open one until it is replaced.
+
+use std::time::{Duration, Instant};
+
+use super::{DUE_PER_TURN_MAX, WAIT_MAX, Worker};
+use crate::load::connection::{Connection, Times, UnderWay};
+use crate::load::dialect::Dialect;
+use crate::load::replay::Feed;
+use crate::load::schedule::LATE;
+use crate::load::stage::Failed;
+
+/// A connection with more unwritten bytes takes no further request.
+const UNWRITTEN_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of requests that are counted as not sent at the end.
+const UNSENT_MAX: u64 = 1_000_000;
+
+/// A worker's part of a replay.
+pub(super) struct Replaying {
+    feed: Feed,
+    /// The start of the replay.
+    begin: Instant,
+    /// Maximum number of outstanding requests per connection.
+    outstanding_max: usize,
+    /// Whether the next request waits for room on its connection.
+    is_held: bool,
+}
+
+impl Replaying {
+    /// Whether all requests have been sent.
+    pub(super) const fn is_finished(&self) -> bool {
+        self.feed.is_finished()
+    }
+
+    /// The time until there may be a request to send, unless an event comes first.
+    pub(super) fn pause(&self, now: Instant, outstanding: usize) -> Duration {
+        match self.feed.front() {
+            _ if self.is_held => WAIT_MAX,
+            Some(next) => (self.begin + next.after.unwrap_or_default()).saturating_duration_since(now),
+            None if self.feed.is_finished() && outstanding == 0 => Duration::ZERO,
+            None if self.feed.is_finished() => WAIT_MAX,
+            // The reading thread is behind.
+            None => super::TIMER,
+        }
+    }
+}
+
+impl<D: Dialect> Worker<'_, D> {
+    /// Lets the next stage send the requests of `feed` from `begin` on, with at most `outstanding_max` on a connection.
+    pub(crate) fn replay(&mut self, feed: Feed, begin: Instant, outstanding_max: usize) {
+        self.replaying = Some(Replaying { feed, begin, outstanding_max, is_held: false });
+    }
+
+    /// Sends the recorded requests that are due `until` this time.
+    pub(super) fn send_recorded(&mut self, until: Instant, now: Instant) -> Result<(), Failed> {
+        let Some(replaying) = &mut self.replaying else { return Ok(()) };
+        replaying.is_held = false;
+        while self.touched.len() < DUE_PER_TURN_MAX
+            && let Some(next) = replaying.feed.peek()
+        {
+            let scheduled = next.after.map(|after| replaying.begin + after);
+            if scheduled.unwrap_or(now) > until {
+                break;
+            }
+            let has_room = |connection: &Connection<D>| {
+                connection.outstanding < replaying.outstanding_max
+                    && connection.output.len() < UNWRITTEN_BYTES_MAX
+            };
+            let mut numbers = (next.connection..self.connections.len()).chain(0..next.connection);
+            let number = numbers.find(|number| self.connections[*number].is_some()).unwrap_or_default();
+            let Some(connection) =
+                self.connections[number].as_mut().filter(|connection| has_room(connection))
+            else {
+                replaying.is_held = true;
+                break;
+            };
+            connection.dialect.pass(&next.request, &mut connection.output);
+            let times = scheduled.map_or_else(|| Times::both(Instant::now()), |due| Times { due, sent: now });
+            connection.push(UnderWay { times, index: 0, place: next.place, writes_next: false });
+            self.outstanding += 1;
+            if let Some(due) = scheduled.filter(|due| self.measurement.counts(*due)) {
+                self.counters.sent(now - due, now - due > LATE);
+            }
+            self.touched.push(number);
+            replaying.feed.pop();
+        }
+        // Writing makes room without an event.
+        replaying.is_held &= self.touched.is_empty();
+        self.send_touched()
+    }
+
+    /// Ends the replay `at` this time, and counts the requests that were due and have not been sent.
+    pub(super) fn end_replay(&mut self, at: Instant) {
+        let Some(Replaying { mut feed, begin, .. }) = self.replaying.take() else { return };
+        let (mut unsent, mut first) = (0, None);
+        while unsent < UNSENT_MAX
+            && let Some(due) = feed.peek().and_then(|next| Some(begin + next.after?)).filter(|due| *due < at)
+        {
+            if self.measurement.counts(due) {
+                (unsent, first) = (unsent + 1, first.or(Some(due)));
+            }
+            feed.pop();
+        }
+        self.counters.owe(unsent, first.unwrap_or(at)..at, Instant::now().max(at));
+    }
+}
