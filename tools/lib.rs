@@ -3,10 +3,13 @@
 pub mod interrupt;
 pub mod load;
 pub mod quantities;
+pub mod readable;
 pub mod report;
 pub mod resp;
 pub mod servers;
 pub mod socket;
+pub mod statistics;
+pub mod table;
 pub mod targets;
 
 use annulus::cli::{OutOfBounds, Size};

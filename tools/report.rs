@@ -69,6 +69,15 @@ pub struct LoadSettings {
     pub target: String,
     /// Protocol.
     pub protocol: String,
+    /// Whether the connections use TLS.
+    #[serde(default)]
+    pub tls: bool,
+    /// The consistency level of `--level`.
+    #[serde(default)]
+    pub level: Option<String>,
+    /// The number of replicas of `--wait`.
+    #[serde(default)]
+    pub wait: Option<u8>,
     /// Number of connections.
     pub connections: usize,
     /// Number of threads that share the connections.
@@ -110,7 +119,7 @@ pub struct LoadSettings {
 }
 
 /// The result of a phase: of the requests that were due within it, whenever they were answered.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Phase {
     /// Number of replies, including errors.
     pub operations: u64,
@@ -158,6 +167,9 @@ pub struct Phase {
     /// The longest time without a successful reply on any connection.
     #[serde(default)]
     pub longest_gap_ms: f64,
+    /// The long times in which requests waited or failed, and none succeeded.
+    #[serde(default)]
+    pub outages: Vec<Outage>,
     /// CPU time of the servers per operation; absent without `--server-pid`.
     pub server_cpu_us_per_operation: Option<f64>,
     /// CPU time of the generator per operation.
@@ -416,8 +428,20 @@ pub struct OpenLoop {
     pub short_of_rate: bool,
 }
 
-/// The result of one interval.
+/// A time without a successful reply.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Outage {
+    /// Its start, relative to the start of the phase.
+    pub from_ms: f64,
+    /// Its length.
+    pub duration_ms: f64,
+}
+
+/// Number of bands of [`Slice::samples_up_to_ns`] in a power of ten.
+pub const BANDS_PER_DECADE: f64 = 8.0;
+
+/// The result of one interval.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Slice {
     /// End of the interval, relative to the start of the phase.
     pub at_ms: f64,
@@ -429,12 +453,29 @@ pub struct Slice {
     pub p99_us: f64,
     /// Maximum latency in microseconds.
     pub max_us: f64,
+    /// Number of latencies; absent in the reports of earlier versions.
+    #[serde(default)]
+    pub samples: Option<u64>,
+    /// These numbers by the upper ends of bands of latency, without the empty bands.
+    #[serde(default)]
+    pub samples_up_to_ns: BTreeMap<u64, u64>,
+    /// Error replies.
+    #[serde(default)]
+    pub errors: u64,
     /// CPU time of the servers per operation.
     pub server_cpu_us_per_operation: Option<f64>,
 }
 
+impl Slice {
+    /// Whether the interval has enough samples for a quantile.
+    #[must_use]
+    pub fn has_enough(&self, quantile: f64) -> bool {
+        self.samples.map_or(self.max_us > 0.0, |samples| samples >= samples_min(quantile))
+    }
+}
+
 /// Latency percentiles in microseconds.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Latency {
     /// Mean.
     pub mean: f64,
@@ -451,4 +492,30 @@ pub struct Latency {
     pub p99_99: f64,
     /// Maximum.
     pub max: f64,
+    /// Number of latencies; absent in the reports of earlier versions.
+    #[serde(default)]
+    pub samples: Option<u64>,
+}
+
+/// The names and quantiles of the percentiles of a [`Latency`].
+pub const PERCENTILES: [(&str, f64); 5] =
+    [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999)];
+
+/// The number of samples that a quantile needs: with fewer, none lies above it, and it is merely the maximum.
+#[must_use]
+pub fn samples_min(quantile: f64) -> u64 {
+    (1.0 / (1.0 - quantile)).round() as u64
+}
+
+impl Latency {
+    /// The latency at `max` or one of the [`PERCENTILES`], if there are enough samples for it.
+    #[must_use]
+    pub fn at(&self, name: &str) -> Option<f64> {
+        let latencies_us = [self.p50, self.p90, self.p99, self.p99_9, self.p99_99];
+        let mut all = PERCENTILES.into_iter().zip(latencies_us).chain([(("max", 0.0), self.max)]);
+        let ((_, quantile), latency_us) = all.find(|((known, _), _)| *known == name)?;
+        self.samples
+            .map_or(latency_us > 0.0, |samples| samples >= samples_min(quantile))
+            .then_some(latency_us)
+    }
 }

@@ -211,37 +211,13 @@ fn cell(spread: Option<Spread>, format: impl Fn(Spread) -> String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulus_tools::report::Latency;
 
     fn cell_of(round: usize, row: usize, cpu_us: f64) -> Cell {
-        let latency_us =
-            Latency { mean: 0.0, p50: 0.0, p90: 0.0, p99: 0.0, p99_9: 0.0, p99_99: 0.0, max: 0.0 };
         Cell {
             round,
             row,
             pipeline: 16,
-            phase: Phase {
-                longest_gap_ms: 0.0,
-                operations: 1,
-                hits: 1,
-                misses: 0,
-                stored: 0,
-                errors: 0,
-                unanswered: 0,
-                error_latency_us: None,
-                duration_ms: 1.0,
-                operations_per_second: 1.0,
-                replies_per_read: 1.0,
-                latency_us,
-                by_operation: Vec::new(),
-                by_target: Vec::new(),
-                probe: None,
-                open_loop: None,
-                percentiles_us: Vec::new(),
-                series: Vec::new(),
-                server_cpu_us_per_operation: Some(cpu_us),
-                generator_cpu_us_per_operation: 0.0,
-            },
+            phase: Phase { server_cpu_us_per_operation: Some(cpu_us), ..Phase::default() },
         }
     }
 

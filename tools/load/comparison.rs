@@ -1,17 +1,23 @@
 //! The `compare` subcommand: compares results as ratios to the first one, with the variation between repetitions.
 //!
-//! Invariant: results with the same label are repetitions. Their median and range are shown, and a difference is
-//! reported only if its probability by chance is at most 5%. Results of different loads are refused without `--force`.
+//! Invariant: the repetitions of each of the [`sides`] are shown by their median and range, and a difference is reported
+//! only if its probability by chance is at most 5%. Results of different loads are refused without `--force`.
 
-use std::fmt::Write;
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 
 use crate::report::{LoadSettings, Phase, Report};
 use thiserror::Error;
 
+use crate::load::marks::marks;
 use crate::load::page;
-use crate::load::rank_test::p_value;
+use crate::load::sections::or_dash;
+use crate::load::sheet::Sheet;
+use crate::load::sides::{Side, is_labelled, sides};
+use crate::readable::{latency, rate};
+use crate::statistics::rank_sum::p_value;
+use crate::statistics::{Spread, median};
+use crate::table::Table;
 
 /// Minimum number of repetitions for reporting a difference.
 const REPETITIONS_MIN: usize = 4;
@@ -50,25 +56,29 @@ pub(crate) fn compare(
         }
     }
     let baseline = baseline.map(read).transpose()?;
-    print!("{}", table(&results));
+    let sides = sides(paths, &results);
+    let printed = io::stdout().write_all(text(&sides).as_bytes());
     if let Some(path) = html {
         let baseline_us =
             baseline.as_ref().and_then(|baseline| baseline.measured.as_ref()?.server_cpu_us_per_operation);
-        fs::write(path, page::page(&results, baseline_us))
+        fs::write(path, page::page(&sides, baseline_us))
             .map_err(|source| Incomparable::Write { path: path.to_owned(), source })?;
     }
-    Ok(())
+    printed.map_err(|source| Incomparable::Write { path: "the table".to_owned(), source })
 }
 
 fn read(path: &str) -> Result<Report, Incomparable> {
     let text =
         fs::read_to_string(path).map_err(|source| Incomparable::Read { path: path.to_owned(), source })?;
-    let result: Report = serde_json::from_str(&text)
+    let mut result: Report = serde_json::from_str(text.trim_start_matches('\u{feff}'))
         .map_err(|source| Incomparable::NoResult { path: path.to_owned(), source })?;
-    if result.measured.is_none() {
+    let Some(phase) = &mut result.measured else {
         let failure = result.failure.unwrap_or_else(|| "only keys were set".to_owned());
         return Err(Incomparable::Unmeasured { path: path.to_owned(), failure });
-    }
+    };
+    // Earlier versions did not record this number.
+    let samples = phase.operations.saturating_add(phase.unanswered).saturating_sub(phase.errors);
+    phase.latency_us.samples.get_or_insert(samples);
     Ok(result)
 }
 
@@ -92,100 +102,70 @@ fn targets(load: &LoadSettings) -> usize {
     load.target.split(',').count()
 }
 
-/// Returns a figure of a phase, if the phase has it.
-type Figure = fn(&Phase) -> Option<f64>;
+/// A figure that is compared: its name, its value if a phase has it, and how it is shown.
+type Figure = (&'static str, fn(&Phase) -> Option<f64>, fn(f64) -> String);
 
-const FIGURES: &[(&str, Figure)] = &[
-    ("server CPU us/op", |phase| phase.server_cpu_us_per_operation),
-    ("operations/s", |phase| Some(phase.operations_per_second)),
-    ("latency p50 us", |phase| Some(phase.latency_us.p50)),
-    ("latency p99 us", |phase| Some(phase.latency_us.p99)),
-    ("latency p99.9 us", |phase| Some(phase.latency_us.p99_9)),
-    ("latency max us", |phase| Some(phase.latency_us.max)),
+const FIGURES: &[Figure] = &[
+    ("server CPU/operation", |phase| phase.server_cpu_us_per_operation, latency),
+    ("operations/s", |phase| Some(phase.operations_per_second), rate),
+    ("latency p50", |phase| phase.latency_us.at("p50"), latency),
+    ("latency p99", |phase| phase.latency_us.at("p99"), latency),
+    ("latency p99.9", |phase| phase.latency_us.at("p99.9"), latency),
+    ("latency max", |phase| phase.latency_us.at("max"), latency),
 ];
 
-/// The median and range of repetitions.
-#[derive(Clone, PartialEq, Debug)]
-struct Spread {
-    median: f64,
-    least: f64,
-    most: f64,
-    /// All values, in ascending order.
-    values: Vec<f64>,
+/// Whether the difference between the repetitions of two sides is larger than chance explains.
+fn verdict(one: &[f64], other: &[f64]) -> &'static str {
+    if one.len().min(other.len()) < REPETITIONS_MIN {
+        "undecided: repeat each 4 times"
+    } else if p_value(one, other) <= CHANCE_MAX {
+        "differs"
+    } else {
+        "undecided"
+    }
 }
 
-impl Spread {
-    fn of(mut values: Vec<f64>) -> Option<Self> {
-        values.sort_by(f64::total_cmp);
-        let (&least, &most) = (values.first()?, values.last()?);
-        let middle = values.len() / 2;
-        let median = if values.len() % 2 == 1 {
-            values[middle]
-        } else {
-            f64::midpoint(values[middle - 1], values[middle])
+fn table(sides: &[Side<'_>]) -> Table {
+    let mut table = Table::new(["", "label", "runs", "median", "least", "greatest", "ratio", "verdict"]);
+    for &(name, figure, shown) in FIGURES {
+        let values = |side: &Side<'_>| -> Vec<f64> {
+            side.runs.iter().filter_map(|run| figure(run.measured.as_ref()?)).collect()
         };
-        Some(Self { median, least, most, values })
-    }
-
-    /// Whether the difference from `other` is larger than chance explains.
-    fn verdict(&self, other: &Self) -> &'static str {
-        if self.values.len().min(other.values.len()) < REPETITIONS_MIN {
-            "undecided: repeat each 4 times"
-        } else if p_value(&self.values, &other.values) <= CHANCE_MAX {
-            "differs"
-        } else {
-            "undecided"
+        let first = values(&sides[0]);
+        let unit = median(first.iter().copied()).filter(|unit| *unit > 0.0);
+        for (place, side) in sides.iter().enumerate() {
+            let own = values(side);
+            let Some(Spread { median, min, max }) = Spread::of(own.iter().copied()) else { continue };
+            let [min, max] = [min, max].map(|end| or_dash((own.len() > 1).then(|| shown(end))));
+            let ratio = or_dash(unit.map(|unit| format!("{:.3}", median / unit)));
+            let verdict = if place == 0 { "-" } else { verdict(&first, &own) };
+            table.row([
+                name,
+                &side.name,
+                &own.len().to_string(),
+                &shown(median),
+                &min,
+                &max,
+                &ratio,
+                verdict,
+            ]);
         }
     }
+    table.without_empty_columns()
 }
 
-/// The labels in the order of their first occurrence.
-pub(crate) fn labels(results: &[Report]) -> Vec<&str> {
-    let mut labels: Vec<&str> = Vec::new();
-    for result in results {
-        if !labels.contains(&result.label.as_str()) {
-            labels.push(&result.label);
+fn text(sides: &[Side<'_>]) -> String {
+    let mut sheet = Sheet::terminal();
+    sheet.table(&table(sides));
+    if sides.len() > 2 && sides.iter().any(|side| !is_labelled(side.runs[0])) {
+        sheet.line("not pooled", "results without a label; give the repetitions of a run the same --label");
+    }
+    for Side { name, runs } in sides {
+        for mark in runs.iter().flat_map(|run| marks(run)) {
+            sheet.warning("MARKED", format_args!("{name}: {mark}"));
         }
     }
-    labels
-}
-
-fn spread(results: &[Report], label: &str, figure: Figure) -> Option<Spread> {
-    let phases =
-        results.iter().filter(|result| result.label == label).filter_map(|result| result.measured.as_ref());
-    Spread::of(phases.filter_map(figure).collect())
-}
-
-fn table(results: &[Report]) -> String {
-    let labels = labels(results);
-    let width = labels.iter().map(|label| label.len()).max().unwrap_or(0).max("label".len());
-    let mut text = String::new();
-    // Writing to a string cannot fail.
-    let _ = writeln!(
-        text,
-        "{:<18} {:<width$} {:>12} {:>25} {:>8}  verdict",
-        "", "label", "median", "least..greatest", "ratio"
-    );
-    for &(name, figure) in FIGURES {
-        let Some(first) = spread(results, labels[0], figure) else { continue };
-        for label in &labels {
-            let Some(own) = spread(results, label, figure) else { continue };
-            let range = format!("{:.3}..{:.3}", own.least, own.most);
-            let verdict = if *label == labels[0] { "-" } else { first.verdict(&own) };
-            let ratio = own.median / first.median;
-            let _ = writeln!(
-                text,
-                "{name:<18} {label:<width$} {:>12.3} {range:>25} {ratio:>8.3}  {verdict}",
-                own.median
-            );
-        }
-    }
-    for result in results {
-        for mark in page::marks(result) {
-            let _ = writeln!(text, "MARKED {}: {mark}", result.label);
-        }
-    }
-    text
+    sheet.finish()
 }
 
 #[cfg(test)]
@@ -194,10 +174,7 @@ mod tests {
 
     #[test]
     fn a_difference_is_one_when_chance_seldom_makes_it() {
-        let spread = |values: &[f64]| Spread::of(values.to_vec()).unwrap();
-        let first = spread(&[1.2, 1.0, 1.1, 1.3]);
-        assert_eq!((first.median, first.least, first.most), (1.15, 1.0, 1.3));
-        let verdict = |values: &[f64]| first.verdict(&spread(values));
+        let verdict = |values: &[f64]| verdict(&[1.2, 1.0, 1.1, 1.3], values);
         assert_eq!(verdict(&[1.4, 1.5, 1.6, 1.7]), "differs");
         assert_eq!(verdict(&[0.6, 0.7, 0.8, 0.9]), "differs");
         assert_eq!(verdict(&[1.25, 1.5, 1.6, 1.7]), "undecided");

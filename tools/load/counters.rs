@@ -296,6 +296,7 @@ pub(crate) fn latency_us(histogram: &Histogram<u64>) -> Latency {
         p99_9: quantile_us(0.999),
         p99_99: quantile_us(0.9999),
         max: us(histogram.max()),
+        samples: Some(histogram.len()),
     }
 }
 

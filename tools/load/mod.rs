@@ -7,8 +7,9 @@
 //! with a share of the connections, pinned to one of the `cores`. `pool` runs a `stage` on all workers,
 //! `run` defines the stages, `search` chooses rates, and `stop` handles signals. `counters` counts,
 //! `collect`, `timeline` and `summary` combine the counters, `process` reads CPU times, `watch` shows the
-//! progress, and `environment` records the circumstances. [`report`](crate::report) and `table` format the
-//! result; `comparison` and `page` compare several.
+//! progress, and `environment` records the circumstances. The [`report`](crate::report) is the result, and
+//! its `marks` decide the exit code. Its `sections` are written on a `sheet`, for the terminal or for a `page`.
+//! `comparison` compares several results, which `sides` has grouped.
 //!
 //! Invariant: each error is one line on standard error and a non-zero exit code; earlier results are printed
 //! nevertheless.
@@ -28,6 +29,7 @@ mod environment;
 mod greeting;
 mod inserts;
 mod keys;
+mod marks;
 mod mix;
 mod objective;
 mod options;
@@ -36,7 +38,6 @@ mod plan;
 mod pool;
 pub(crate) mod process;
 mod random;
-mod rank_test;
 mod rates;
 mod reconnect;
 mod replay;
@@ -44,12 +45,14 @@ mod run;
 mod run_file;
 mod schedule;
 mod search;
+mod sections;
 mod served;
 mod settings;
+mod sheet;
+mod sides;
 mod stage;
 mod stop;
 mod summary;
-mod table;
 mod timeline;
 mod values;
 mod watch;
@@ -70,8 +73,8 @@ use clap::{CommandFactory, Parser};
 use crate::load::dialect::{Memcached, Native, Resp};
 use crate::load::options::{Options, OutputOptions, RunOptions, Subcommand};
 use crate::load::settings::Settings;
+use crate::load::sides::Side;
 use crate::load::stop::Stop;
-use crate::load::table::Table;
 use crate::load::watch::{LogFile, Watch};
 
 /// The command line is invalid.
@@ -190,7 +193,7 @@ fn outcome(report: &Report) -> ExitCode {
     let is_missed = report.objectives.as_ref().is_some_and(|objectives| !objectives.met);
     let code = if is_missed || report.losses.is_empty() { MISSED } else { LOST_CONNECTIONS };
     // The first warning about the result determines the line and the code.
-    page::marks(report).first().map_or(ExitCode::SUCCESS, |mark| fail(mark, code))
+    marks::marks(report).first().map_or(ExitCode::SUCCESS, |mark| fail(mark, code))
 }
 
 /// Converts the reason why `what` could not be written.
@@ -201,7 +204,7 @@ fn unwritable<E: Display>(what: &str) -> impl FnOnce(E) -> Error {
 /// Writes the requested files. An error in one does not prevent the other.
 fn write_files(report: &Report, output: &OutputOptions) -> Result<(), Error> {
     let page = output.html.as_deref().map_or(Ok(()), |path| {
-        fs::write(path, page::page(std::slice::from_ref(report), None)).map_err(unwritable(path))
+        fs::write(path, page::page(&[Side::of(report)], None)).map_err(unwritable(path))
     });
     let json =
         output.json.as_deref().filter(|path| *path != "-").map_or(Ok(()), |path| {
@@ -212,7 +215,7 @@ fn write_files(report: &Report, output: &OutputOptions) -> Result<(), Error> {
 
 /// Prints the table, or the JSON with `--json -`.
 fn print(report: &Report, output: &OutputOptions) -> Result<(), Error> {
-    let text = if output.json.as_deref() == Some("-") { json(report) } else { Ok(Table(report).to_string()) };
+    let text = if output.json.as_deref() == Some("-") { json(report) } else { Ok(sections::text(report)) };
     text.and_then(|text| io::stdout().write_all(text.as_bytes())).map_err(unwritable("the report"))
 }
 

@@ -370,12 +370,13 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
                 _ => mix.names(),
             };
             let phase = summary::phase(&sum, &ends, operations, &targets);
-            Phase {
+            let phase = Phase {
                 probe: probed.map(|counters| summary::probe(&counters)),
                 series: watch.take_series(),
                 longest_gap_ms: served.longest_gap(ended_at - count_from).as_secs_f64() * 1e3,
                 ..phase
-            }
+            };
+            Phase { outages: served.outages(&phase), ..phase }
         });
         Ok(StageResult { phase, cut_short, failure: self.judged(stage_plan, &sum, failed).err(), sum })
     }

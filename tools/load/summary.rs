@@ -81,6 +81,7 @@ pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targ
         percentiles_us: percentiles_us(&all.latency_ns),
         series: Vec::new(),
         longest_gap_ms: 0.0,
+        outages: Vec::new(),
         server_cpu_us_per_operation: server_ns.map(|nanos| ends.per_operation_us(nanos, answered)),
         generator_cpu_us_per_operation: ends.per_operation_us(ends.end.own_nanos_since(ends.start), answered),
     }

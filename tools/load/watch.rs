@@ -3,18 +3,22 @@
 //! Invariant: watching does not affect the run. Without a terminal there is no live line, and an error while writing
 //! the log is reported at the end.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, LineWriter, Write};
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::report::Slice;
+use crate::readable::{latency, rate};
+use crate::report::{BANDS_PER_DECADE, Slice};
+use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{
     IntervalLogWriter, IntervalLogWriterBuilder, IntervalLogWriterError, Tag,
 };
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::load::counters::{Counters, Replies, latency_us};
+use crate::load::counters::{Counters, Replies};
+use crate::load::dialect::Outcome;
 use crate::load::plan::Plan;
 use crate::load::pool::StagePlan;
 use crate::load::process::Moment;
@@ -102,7 +106,7 @@ impl<'w> Watch<'w> {
         self.bar.reset();
         let name = match (stage_plan.plan, &stage_plan.objective) {
             (Plan::Preload, _) => "preloading".to_owned(),
-            (_, Some(_)) => format!("{:.0}/s", stage_plan.rate.unwrap_or_default()),
+            (_, Some(_)) => rate(stage_plan.rate.unwrap_or_default()),
             (_, None) => "measuring".to_owned(),
         };
         self.bar.set_prefix(name);
@@ -133,10 +137,7 @@ impl<'w> Watch<'w> {
         let (length, all) = (end - self.seen_until, counters.all());
         let slice = self.slice(end, length, &all, servers.as_ref());
         self.bar.set_position(millis(self.bar.elapsed()));
-        self.bar.set_message(format!(
-            "{:.0}/s, p50 {:.0} us, p99 {:.0} us, max {:.0} us",
-            slice.operations_per_second, slice.p50_us, slice.p99_us, slice.max_us
-        ));
+        self.bar.set_message(live(&slice));
         if stage.plan != Plan::Preload {
             self.log_interval(length, counters);
         }
@@ -148,15 +149,18 @@ impl<'w> Watch<'w> {
     }
 
     fn slice(&self, end: Instant, length: Duration, all: &Replies, servers: Option<&Moment>) -> Slice {
-        let latency = latency_us(&all.latency_ns);
+        let quantile_us = |quantile| all.latency_ns.value_at_quantile(quantile) as f64 / 1e3;
         let spent_ns =
             servers.zip(self.servers.as_ref()).and_then(|(now, then)| now.server_nanos_since(then));
         Slice {
             at_ms: (end - self.count_from).as_secs_f64() * 1e3,
             operations_per_second: all.in_time() as f64 / length.as_secs_f64().max(1e-9),
-            p50_us: latency.p50,
-            p99_us: latency.p99,
-            max_us: latency.max,
+            p50_us: quantile_us(0.5),
+            p99_us: quantile_us(0.99),
+            max_us: all.latency_ns.max() as f64 / 1e3,
+            samples: Some(all.latency_ns.len()),
+            samples_up_to_ns: bands(&all.latency_ns),
+            errors: all.of(Outcome::Error),
             server_cpu_us_per_operation: spent_ns.map(|nanos| nanos as f64 / 1e3 / all.count().max(1) as f64),
         }
     }
@@ -192,6 +196,43 @@ impl<'w> Watch<'w> {
     }
 }
 
+/// The figures of the live line.
+fn live(slice: &Slice) -> String {
+    let mut figures = vec![rate(slice.operations_per_second)];
+    for (name, quantile, us) in
+        [("p50", 0.5, slice.p50_us), ("p99", 0.99, slice.p99_us), ("max", 0.0, slice.max_us)]
+    {
+        figures.extend(slice.has_enough(quantile).then(|| format!("{name} {}", latency(us))));
+    }
+    figures.join(", ")
+}
+
+/// The numbers of latencies by the upper ends of their bands.
+fn bands(latency_ns: &Histogram<u64>) -> BTreeMap<u64, u64> {
+    let (mut bands, mut up_to_ns) = (BTreeMap::new(), 0);
+    for recorded in latency_ns.iter_recorded() {
+        let nanos = recorded.value_iterated_to().max(1);
+        if nanos > up_to_ns {
+            let band = ((nanos as f64).log10() * BANDS_PER_DECADE).ceil();
+            up_to_ns = 10_f64.powf(band / BANDS_PER_DECADE).round() as u64;
+        }
+        *bands.entry(up_to_ns).or_default() += recorded.count_at_value();
+    }
+    bands
+}
+
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_latency_is_counted_in_the_band_around_it() {
+        let mut latency_ns = Histogram::new(3).unwrap();
+        [990, 1000, 1001, 1300, 455_000_000].into_iter().for_each(|nanos| latency_ns += nanos);
+        assert_eq!(Vec::from_iter(bands(&latency_ns)), [(1000, 2), (1334, 2), (562_341_325, 1)]);
+    }
 }

@@ -80,7 +80,9 @@ impl Monitor {
                 }
                 None if lines.may_be_cut() => notes.skip("incomplete", 1),
                 None => {
-                    return Err(lines.fault(r#"expected a line of MONITOR, as in 1.5 [0 host:1] "GET" "key""#));
+                    return Err(
+                        lines.fault(r#"expected a line of MONITOR, as in 1.5 [0 host:1] "GET" "key""#)
+                    );
                 }
             }
             if self.open_bytes > OPEN_BYTES_MAX {

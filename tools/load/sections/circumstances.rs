@@ -1,0 +1,65 @@
+//! The section that says when, where and with which settings a run was made.
+
+use std::fmt::Write;
+
+use crate::load::sheet::Sheet;
+use crate::readable::{count, latency, rate};
+use crate::report::{Environment, LoadSettings, Report};
+
+pub(crate) fn write(report: &Report, sheet: &mut Sheet) {
+    let Report { load, environment, .. } = report;
+    if sheet.is_page() {
+        sheet.heading("The run");
+        let quoted = |word: &String| if word.contains(' ') { format!("'{word}'") } else { word.clone() };
+        let arguments: Vec<String> = environment.arguments.iter().map(quoted).collect();
+        sheet.line("command", format_args!("annulus-load {}", arguments.join(" ")));
+    }
+    sheet.line("made", made(environment));
+    sheet.line("target", target(load));
+    sheet.line("load", sending(load));
+    let LoadSettings { key_bytes, first_key, distribution, seed, value_bytes, .. } = load;
+    let keys = format!("{} of {key_bytes} bytes from {first_key}", count(load.keys));
+    sheet.line("keys", format_args!("{keys}, {distribution}, seed {seed}; values of {value_bytes} bytes"));
+    sheet.line("mix", &load.mix);
+    if let Some(preload) = &report.preload {
+        let (sets, errors) = (count(preload.operations), count(preload.errors));
+        sheet.line(
+            "preload",
+            format_args!("{sets} sets, {errors} errors, {}", rate(preload.operations_per_second)),
+        );
+    }
+}
+
+/// Time, machine and servers.
+fn made(environment: &Environment) -> String {
+    let Environment { began_at, seconds, host, kernel, cores, generator, servers, .. } = environment;
+    let took = latency(seconds * 1e6);
+    let made = format!("{began_at}, in {took}, by {generator} on {host} ({cores} cores, Linux {kernel})");
+    let mut servers: Vec<&str> = servers.iter().map(String::as_str).filter(|name| !name.is_empty()).collect();
+    servers.dedup();
+    if servers.is_empty() { made } else { format!("{made}, against {}", servers.join(", ")) }
+}
+
+/// The servers, and how they are spoken to.
+pub(super) fn target(load: &LoadSettings) -> String {
+    let mut how = vec![load.protocol.clone()];
+    how.extend(load.tls.then(|| "TLS".to_owned()));
+    how.extend(load.level.as_ref().map(|level| format!("level {level}")));
+    how.extend(load.wait.map(|replicas| format!("WAIT {replicas}")));
+    format!("{} ({})", load.target, how.join(", "))
+}
+
+/// The connections, and when they send.
+fn sending(load: &LoadSettings) -> String {
+    let mut text = format!("{} connections", load.connections);
+    if load.threads > 1 {
+        let _ = write!(text, " on {} threads", load.threads);
+    }
+    let arrivals = load.arrivals.as_deref().unwrap_or("fixed");
+    let _ = match (load.rate_per_second, &load.arrivals) {
+        (Some(per_second), _) => write!(text, ", open loop, {}, {arrivals}", rate(per_second)),
+        (None, Some(_)) => write!(text, ", open loop, {arrivals}, searching for the highest rate"),
+        (None, None) => write!(text, " x {} of {}, closed loop", load.send, load.pipeline),
+    };
+    text
+}

@@ -1,0 +1,63 @@
+//! The sections of a report, each of which is written once for both the terminal and the page.
+//!
+//! To add a section, add a file here and a line to one of the two lists. Invariant: a section that has nothing to say
+//! writes nothing, and no percentile is shown without enough samples. Nothing is measured here.
+
+mod circumstances;
+mod losses;
+mod parts;
+mod search;
+mod totals;
+
+use crate::load::sheet::Sheet;
+use crate::readable;
+use crate::report::{Latency, Report};
+
+type Section = fn(&Report, &mut Sheet);
+
+/// The details of a run, in order.
+pub(crate) const SECTIONS: &[Section] = &[
+    totals::write,
+    parts::write,
+    losses::write,
+    // Add a section above this line.
+];
+
+/// The answers to what the user has asked: the last lines in a terminal, and the first ones on a page.
+pub(crate) const VERDICTS: &[Section] = &[
+    search::write,
+    // Add a verdict above this line.
+];
+
+pub(crate) use circumstances::write as circumstances;
+
+/// The report as text for a terminal.
+pub(crate) fn text(report: &Report) -> String {
+    let mut sheet = Sheet::terminal();
+    circumstances(report, &mut sheet);
+    for section in SECTIONS.iter().chain(VERDICTS) {
+        section(report, &mut sheet);
+    }
+    sheet.finish()
+}
+
+/// The percentile `name` with its unit, or a dash if there are too few samples for it.
+pub(crate) fn percentile(latency: &Latency, name: &str) -> String {
+    or_dash(latency.at(name).map(readable::latency))
+}
+
+/// The text of a cell that may have no value.
+pub(crate) fn or_dash(cell: Option<String>) -> String {
+    cell.unwrap_or_else(|| "-".to_owned())
+}
+
+/// A count that is worth a column only if it is not zero in some row.
+pub(crate) fn unless_zero(count: u64) -> String {
+    or_dash((count > 0).then(|| readable::count(count)))
+}
+
+/// The percentiles `names` as a list, without those that have too few samples.
+pub(crate) fn percentiles(latency: &Latency, names: &[&str]) -> String {
+    let named = |name: &&str| Some(format!("{name} {}", readable::latency(latency.at(name)?)));
+    names.iter().filter_map(named).collect::<Vec<_>>().join(", ")
+}

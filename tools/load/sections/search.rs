@@ -1,0 +1,38 @@
+//! The section with the steps and the result of a search for the highest rate.
+
+use super::percentile;
+use crate::load::sheet::Sheet;
+use crate::readable::{latency, rate};
+use crate::report::{Bound, Report, Step, Verdict};
+use crate::table::Table;
+
+const LATENCIES: [&str; 5] = ["p50", "p99", "p99.9", "p99.99", "max"];
+
+pub(super) fn write(report: &Report, sheet: &mut Sheet) {
+    let Some(search) = &report.search else { return };
+    sheet.heading("Search for the highest rate");
+    let mut table = Table::new([&["step", "rate", "answered"][..], &LATENCIES, &["objective"]].concat());
+    for (number, step) in (1_usize..).zip(&search.steps) {
+        let cells = [number.to_string(), rate(step.rate_per_second), rate(step.operations_per_second)];
+        let latencies = LATENCIES.map(|name| percentile(&step.latency_us, name));
+        table.row(cells.into_iter().chain(latencies).chain([verdict(step)]));
+    }
+    let bound = |bound: &Bound| format!("{} within {}", bound.percentile, latency(bound.latency_us));
+    sheet.line("objective", search.bounds.iter().map(bound).collect::<Vec<_>>().join(", "));
+    match search.found_per_second {
+        Some(found) => sheet.line("highest rate", format_args!("{found:.0} a second")),
+        None => sheet.warning("highest rate", "NONE met the objective"),
+    }
+    sheet.table(&table.without_empty_columns());
+}
+
+fn verdict(step: &Step) -> String {
+    let verdict = match step.verdict {
+        Verdict::Met => "met",
+        Verdict::Missed if step.unanswered > 0 => "missed, with unanswered requests",
+        Verdict::Missed if step.is_late() => "missed, and the generator was late",
+        Verdict::Missed => "missed",
+        Verdict::Unfinished => "unfinished",
+    };
+    format!("{verdict}{}", if step.cut_short { " (cut short)" } else { "" })
+}

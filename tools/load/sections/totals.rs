@@ -1,0 +1,81 @@
+//! The section with the counts, latencies and CPU times of the whole measurement.
+//!
+//! Invariant: scripts read the counts, the rate and the CPU times, so those lines have bare numbers.
+
+use super::percentiles;
+use crate::load::sheet::Sheet;
+use crate::readable::{count, latency, percent};
+use crate::report::{OpenLoop, PERCENTILES, Phase, Report, samples_min};
+
+/// Number of outages that are listed.
+const OUTAGES_MAX: usize = 5;
+
+pub(super) fn write(report: &Report, sheet: &mut Sheet) {
+    let Some(phase) = &report.measured else { return };
+    sheet.heading(if report.search.is_some() { "Totals at the highest rate" } else { "Totals" });
+    sheet.line("count", phase.operations);
+    sheet.line("errors", phase.errors);
+    sheet.line("misses", phase.misses);
+    sheet.line("duration", latency(phase.duration_ms * 1e3));
+    if phase.unanswered > 0 {
+        sheet.warning("UNANSWERED", format_args!("{} (in the latencies at their age)", phase.unanswered));
+    }
+    if phase.operations + phase.unanswered == 0 {
+        return; // Nothing was due, so there are no latencies.
+    }
+    sheet.line("operations/s", format_args!("{:.0}", phase.operations_per_second));
+    sheet.line("replies per read", format_args!("{:.1}", phase.replies_per_read));
+    latencies(phase, sheet);
+    if let Some(open) = &phase.open_loop {
+        open_loop(open, sheet);
+    }
+    outages(phase, sheet);
+    match phase.server_cpu_us_per_operation {
+        Some(cpu_us) => sheet.line("server CPU us/operation", format_args!("{cpu_us:.3}")),
+        None => sheet.line("server CPU us/operation", "unknown without --server-pid"),
+    }
+    sheet.line("own CPU us/operation", format_args!("{:.3}", phase.generator_cpu_us_per_operation));
+}
+
+fn latencies(phase: &Phase, sheet: &mut Sheet) {
+    if phase.operations + phase.unanswered > phase.errors {
+        sheet.line("latency mean", latency(phase.latency_us.mean));
+        for (name, quantile) in PERCENTILES {
+            let too_few = || format!("- (needs {} samples)", count(samples_min(quantile)));
+            sheet.line(&format!("latency {name}"), phase.latency_us.at(name).map_or_else(too_few, latency));
+        }
+        sheet.line("latency max", latency(phase.latency_us.max));
+    }
+    if let Some(errors) = &phase.error_latency_us {
+        sheet.line("latency of errors", percentiles(errors, &["p50", "p99", "max"]));
+    }
+}
+
+fn open_loop(open: &OpenLoop, sheet: &mut Sheet) {
+    if open.service_us.at("max").is_some() {
+        sheet.line("service time", percentiles(&open.service_us, &["p50", "p99", "max"]));
+    }
+    sheet.line("due", open.due);
+    sheet.line("sent late", format_args!("{} (the latest by {})", open.sent_late, latency(open.late_us_max)));
+    if open.short_of_rate {
+        sheet.warning("SHORT OF ITS RATE", "answered less than 99% of what was due in time");
+    }
+    if open.is_late() {
+        let share = percent(open.late_share());
+        sheet.warning(
+            "SENT LATE",
+            format_args!("{share} of what was due, by the generator: latencies say little of the target"),
+        );
+    }
+}
+
+fn outages(phase: &Phase, sheet: &mut Sheet) {
+    sheet.line("longest without success", latency(phase.longest_gap_ms * 1e3));
+    for outage in phase.outages.iter().take(OUTAGES_MAX) {
+        let (length, from) = (latency(outage.duration_ms * 1e3), latency(outage.from_ms * 1e3));
+        sheet.warning("OUTAGE", format_args!("no successful reply for {length}, from {from} on"));
+    }
+    if phase.outages.len() > OUTAGES_MAX {
+        sheet.warning("OUTAGE", format_args!("{} more", phase.outages.len() - OUTAGES_MAX));
+    }
+}

@@ -1,0 +1,114 @@
+//! A table of results, for a terminal, for Markdown or for a page.
+//!
+//! Invariant: cells are text, whatever they contain. A column of figures is aligned to the right, any other to the
+//! left.
+
+use std::fmt::Write;
+
+use comfy_table::{CellAlignment, presets};
+
+use crate::readable::{escaped, printable};
+
+/// A header and rows.
+pub struct Table {
+    header: Vec<String>,
+    rows: Vec<Vec<String>>,
+}
+
+impl Table {
+    /// A table with these columns.
+    pub fn new(header: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { header: header.into_iter().map(Into::into).collect(), rows: Vec::new() }
+    }
+
+    /// Adds a row. Missing cells are empty.
+    pub fn row(&mut self, cells: impl IntoIterator<Item = impl Into<String>>) {
+        let mut cells: Vec<String> = cells.into_iter().map(Into::into).collect();
+        assert!(cells.len() <= self.header.len(), "a row has more cells than the table has columns");
+        cells.resize(self.header.len(), String::new());
+        self.rows.push(cells);
+    }
+
+    /// Whether there are no rows.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Leaves out the columns in which every cell is empty or a dash.
+    #[must_use]
+    pub fn without_empty_columns(mut self) -> Self {
+        for column in (0..self.header.len()).rev() {
+            if self.rows.iter().all(|row| matches!(&*row[column], "" | "-")) {
+                self.rows.iter_mut().chain([&mut self.header]).for_each(|row| drop(row.remove(column)));
+            }
+        }
+        self
+    }
+
+    /// Lines with aligned columns.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let mut table = self.laid_out(printable);
+        table
+            .load_style(presets::NOTHING)
+            .column_iter_mut()
+            .for_each(|column| _ = column.set_padding((0, 2)));
+        table.trim_fmt() + "\n"
+    }
+
+    /// A table of Markdown, with aligned columns.
+    #[must_use]
+    pub fn markdown(&self) -> String {
+        let mut table = self.laid_out(|cell| printable(cell).replace('|', "\\|"));
+        table.load_style(presets::ASCII_MARKDOWN).trim_fmt() + "\n"
+    }
+
+    /// A `table` element. Its cells with figures have the class `figure`.
+    #[must_use]
+    pub fn html(&self) -> String {
+        let classes = (0..self.header.len()).map(|column| self.has_figures(column));
+        let classes: Vec<&str> = classes.map(|figures| if figures { " class=figure" } else { "" }).collect();
+        let mut html = String::from("<table>");
+        for (tag, row) in [("th", &self.header)].into_iter().chain(self.rows.iter().map(|row| ("td", row))) {
+            html.push_str("<tr>");
+            for (cell, class) in row.iter().zip(&classes) {
+                let _ = write!(html, "<{tag}{class}>{}", escaped(cell));
+            }
+        }
+        html + "</table>"
+    }
+
+    fn laid_out(&self, safe: impl Fn(&str) -> String) -> comfy_table::Table {
+        let safe = |row: &Vec<String>| row.iter().map(|cell| safe(cell)).collect::<Vec<_>>();
+        let mut table = comfy_table::Table::new();
+        table.set_header(safe(&self.header)).add_rows(self.rows.iter().map(safe));
+        for (_, column) in table.column_iter_mut().enumerate().filter(|(place, _)| self.has_figures(*place)) {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+        table
+    }
+
+    /// The first column names the rows, even if it does so by addresses.
+    fn has_figures(&self, column: usize) -> bool {
+        let is_figure =
+            |cell: &str| cell.chars().next().is_none_or(|c| c.is_ascii_digit() || "+-<".contains(c));
+        column > 0 && self.rows.iter().all(|row| is_figure(&row[column]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_are_aligned_to_the_right_and_cells_stay_text() {
+        let mut table = Table::new(["name", "p99", "unknown", "verdict"]);
+        table.row(["a|<b>", "1.20 ms", "-", "met"]);
+        table.row(["\n", "-"]);
+        let table = table.without_empty_columns();
+        assert_eq!(table.text(), "name       p99  verdict\na|<b>  1.20 ms  met\n\\n           -\n");
+        assert_eq!(table.markdown().lines().nth(2), Some("| a\\|<b> | 1.20 ms | met     |"));
+        assert!(table.html().contains("<tr><td>a|&lt;b&gt;<td class=figure>1.20 ms<td>met<tr>"));
+    }
+}
