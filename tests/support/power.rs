@@ -62,7 +62,7 @@ struct Change {
     sent_us: u64,
     /// When the client was told that it is done.
     done_us: u64,
-    value: Option<String>,
+    value: Reply,
 }
 
 /// All changes of a key, by one client.
@@ -72,20 +72,15 @@ pub struct KeyHistory {
 }
 
 impl KeyHistory {
-    /// Changes a key until `stop`, or until the node has ended. Values of different lengths are torn in different ways.
-    /// Each command begins with the words of `prefix`.
+    /// Changes a key until `stop`, or until the node has ended. Each command begins with the words of `prefix`.
     pub fn write(address: SocketAddr, key: String, prefix: &[&str], stop: &AtomicBool) -> Self {
         let mut client = Client::connect(address);
-        let mut changes = vec![Change { sent_us: 0, done_us: 0, value: None }];
+        let mut changes = vec![Change { sent_us: 0, done_us: 0, value: Reply::Null }];
         while !stop.load(Ordering::Relaxed) {
-            let number = changes.len();
-            let value = || format!("{number}:{}", "v".repeat(number * 37 % 3000));
-            let value = (!number.is_multiple_of(5)).then(value);
-            let sent_us = now_us();
-            let asked = match &value {
-                Some(value) => request(&[prefix, &["SET", &key, value]].concat()),
-                None => request(&[prefix, &["DEL", &key]].concat()),
-            };
+            let known = changes.last().filter(|last| last.done_us != u64::MAX).map(|last| &last.value);
+            let (command, arguments, value) = next_change(changes.len(), known);
+            let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+            let (sent_us, asked) = (now_us(), request(&[prefix, &[command, &key], &arguments].concat()));
             let reply = client.try_send(&asked).then(|| client.next_reply()).flatten();
             // A change that was refused or has timed out is not acknowledged, but may still have taken effect.
             let is_done = !matches!(reply, None | Some(Reply::Error(_)));
@@ -104,11 +99,33 @@ impl KeyHistory {
         let mut found = Reply::Null;
         wait_until("the key is served", || {
             found = client.call(&["GET", &self.key]);
+            if matches!(&found, Reply::Error(text) if text.starts_with("WRONGTYPE")) {
+                found = client.call(&["LRANGE", &self.key, "0", "-1"]);
+            }
             !matches!(found, Reply::Error(_))
         });
-        let is_value = |change: &Change| found == change.value.as_ref().map_or(Reply::Null, Reply::bulk);
-        let kept = self.changes[told..=sent].iter().any(is_value);
+        let kept = self.changes[told..=sent].iter().any(|change| change.value == found);
         assert!(kept, "{} has {found:?}, not one of the changes {told} to {sent}", self.key);
+    }
+}
+
+/// The command with this number, its arguments behind the key, and the value that it leaves. Values of different
+/// lengths are torn in different ways. Long strings and lists are changed in part, which the log has as patches, if
+/// their present value is `known`.
+fn next_change(number: usize, known: Option<&Reply>) -> (&'static str, Vec<String>, Reply) {
+    let text = |bytes: usize| format!("{number}:{}", "v".repeat(bytes));
+    match (number % 12, known) {
+        (3..=5, Some(Reply::Bulk(value))) if value.len() > 100 => {
+            let (offset, part, mut value) = (number * 7 % (value.len() - 50), text(10), value.clone());
+            value[offset..offset + part.len()].copy_from_slice(part.as_bytes());
+            ("SETRANGE", vec![offset.to_string(), part], Reply::Bulk(value))
+        }
+        (1..=5, _) => ("SET", vec![text(number * 37 % 3000)], Reply::bulk(text(number * 37 % 3000))),
+        (7.., Some(Reply::Null)) => ("RPUSH", vec![text(1500)], Reply::List(vec![Reply::bulk(text(1500))])),
+        (7.., Some(Reply::List(elements))) => {
+            ("RPUSH", vec![text(100)], Reply::List([&elements[..], &[Reply::bulk(text(100))]].concat()))
+        }
+        _ => ("DEL", Vec::new(), Reply::Null),
     }
 }
 
