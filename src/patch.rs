@@ -10,6 +10,7 @@
 //! covers the length of the base, and the bytes of the base that the ranges replace.
 
 mod draft;
+mod parts;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -75,12 +76,35 @@ impl<'a> Patch<'a> {
     /// Changes its base into the new value.
     pub fn apply(self, value: &mut Vec<u8>) {
         value.resize(self.new_bytes(), 0);
-        self.overwrite(value);
+        Difference::Patch(self).overwrite(value);
+    }
+}
+
+/// How a value differs from its base. Edits save the making of a patch if nothing would keep that.
+#[derive(Clone, Copy)]
+#[allow(missing_docs, reason = "the types say it")]
+pub enum Difference<'a> {
+    Patch(Patch<'a>),
+    Edits(&'a Edits),
+}
+
+impl Difference<'_> {
+    /// The length of the new value.
+    #[must_use]
+    pub fn new_bytes(self) -> usize {
+        match self {
+            Self::Patch(patch) => patch.new_bytes(),
+            Self::Edits(edits) => edits.value_bytes(),
+        }
     }
 
-    /// The same for a base that was already cut or filled to the new length.
+    /// Changes a base that was already cut or filled to the new length.
     pub fn overwrite(self, value: &mut [u8]) {
-        self.ranges().for_each(|(offset, part)| value[offset..offset + part.len()].copy_from_slice(part));
+        let write = |(offset, part): (usize, &[u8])| value[offset..offset + part.len()].copy_from_slice(part);
+        match self {
+            Self::Patch(patch) => patch.ranges().for_each(write),
+            Self::Edits(edits) => edits.ranges().for_each(write),
+        }
     }
 }
 

@@ -4,18 +4,18 @@
 //! the value. [`Edits`] have a meaning only together with the base that they were made on.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::{PATCHED_BYTES_ABOVE, Patch, encode, put_number};
+use super::parts::{Part, Parts};
+use super::{PATCHED_BYTES_ABOVE, Patch, encode};
 
 /// What was changed in a value.
 #[derive(Clone, Default, Debug)]
 pub struct Edits {
     /// The value is so many bytes of the base with the `parts` in them, followed by the `tail`.
     kept_bytes: usize,
-    /// By their offsets, the places of the changed parts in `buffer`. They do not overlap.
-    parts: BTreeMap<usize, Range<usize>>,
+    /// The changed parts, whose bytes are in `buffer`.
+    parts: Parts,
     buffer: Vec<u8>,
     tail: Vec<u8>,
 }
@@ -33,7 +33,7 @@ impl Edits {
     pub fn start_from(&mut self, view: View<'_>) {
         self.reset(view.edits.map_or(view.base.len(), |edits| edits.kept_bytes));
         if let Some(edits) = view.edits {
-            self.parts.clone_from(&edits.parts);
+            edits.parts.iter().for_each(|part| self.parts.insert(part));
             self.buffer.extend_from_slice(&edits.buffer);
             self.tail.extend_from_slice(&edits.tail);
         }
@@ -71,40 +71,33 @@ impl Edits {
 
     /// Replaces the content of `out` by the patch that makes these edits in `base`.
     pub fn patch<'o>(&self, base: &[u8], out: &'o mut Vec<u8>) -> Patch<'o> {
-        let parts = self.parts.iter().map(|(offset, place)| (*offset, &self.buffer[place.clone()]));
-        encode(base, self.value_bytes(), parts.chain([(self.kept_bytes, &self.tail[..])]), out)
+        encode(base, self.value_bytes(), self.ranges(), out)
+    }
+
+    /// The bytes that may differ from the base, each range with its offset.
+    pub fn ranges(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        let parts = self.parts.iter().map(|part| (part.offset, &self.buffer[part.place()]));
+        parts.chain([(self.kept_bytes, &self.tail[..])])
     }
 
     /// Frees the bytes of parts that later ones have replaced. A script could otherwise pile them up without a bound.
     #[cold]
     fn drop_replaced_parts(&mut self) {
         let mut buffer = Vec::new();
-        for place in self.parts.values_mut() {
-            buffer.extend_from_slice(&self.buffer[place.clone()]);
-            *place = buffer.len() - place.len()..buffer.len();
+        for part in self.parts.iter_mut() {
+            buffer.extend_from_slice(&self.buffer[part.place()]);
+            part.start = buffer.len() - part.bytes;
         }
         self.buffer = buffer;
     }
 
-    /// The same with all bytes that were touched, and without a checksum. That is quicker, and enough for a patch that
-    /// is applied at once and not kept.
-    pub fn rough_patch<'o>(&self, out: &'o mut Vec<u8>) -> Patch<'o> {
-        out.clear();
-        put_number(self.value_bytes(), out);
-        put_number(0, out);
-        let parts = self.parts.iter().map(|(offset, place)| (*offset, &self.buffer[place.clone()]));
-        for (offset, part) in parts.chain([(self.kept_bytes, &self.tail[..])]) {
-            put_number(offset, out);
-            put_number(part.len(), out);
-            out.extend_from_slice(part);
-        }
-        Patch(out)
-    }
-
-    /// The parts that overlap a range, the last one first.
-    fn overlapping(&self, range: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>)> {
-        let before = self.parts.range(..range.end).rev().map(|(offset, place)| (*offset, place.clone()));
-        before.take_while(move |(offset, place)| offset + place.len() > range.start)
+    /// Makes a range that has no part a part with these `bytes`.
+    #[inline]
+    fn add_part(&mut self, offset: usize, bytes: &[u8]) -> Part {
+        let part = Part { offset, bytes: bytes.len(), start: self.buffer.len() };
+        self.buffer.extend_from_slice(bytes);
+        self.parts.insert(part);
+        part
     }
 }
 
@@ -167,8 +160,8 @@ impl<'a> View<'a> {
         };
         let found = if range.end > edits.kept_bytes {
             within(edits.kept_bytes, &edits.tail)
-        } else if let Some((offset, place)) = edits.overlapping(range.clone()).next() {
-            within(offset, &edits.buffer[place])
+        } else if let Some(part) = edits.parts.last_in(range.clone()) {
+            within(part.offset, &edits.buffer[part.place()])
         } else {
             return self.base.get(range).map(Cow::Borrowed);
         };
@@ -180,10 +173,9 @@ impl<'a> View<'a> {
         let kept_end = range.end.min(edits.kept_bytes);
         let mut bytes = Vec::with_capacity(range.len());
         bytes.extend_from_slice(self.base.get(range.start..kept_end)?);
-        for (offset, place) in edits.overlapping(range.start..kept_end) {
-            let (start, end) = (offset.max(range.start), (offset + place.len()).min(kept_end));
-            let part = &edits.buffer[place][start - offset..end - offset];
-            bytes[start - range.start..end - range.start].copy_from_slice(part);
+        for part in edits.parts.overlapping(range.start..kept_end).map(|it| it.within(range.start..kept_end))
+        {
+            bytes[part.offset - range.start..][..part.bytes].copy_from_slice(&edits.buffer[part.place()]);
         }
         bytes.extend_from_slice(&edits.tail[..range.end - kept_end]);
         Some(bytes)
@@ -243,44 +235,23 @@ impl<'a> Draft<'a> {
             let kept_bytes = self.edits.kept_bytes;
             return self.edits.tail.get_mut(range.start - kept_bytes..range.end - kept_bytes);
         }
-        let last = self.edits.overlapping(range.clone()).next();
-        let (offset, place) = match last {
-            Some((offset, place)) if offset <= range.start && range.end <= offset + place.len() => {
-                (offset, place)
-            }
-            Some(_) => self.join(range.clone())?,
-            None => {
-                let Edits { parts, buffer, .. } = self.edits;
-                buffer.extend_from_slice(&self.base[range.clone()]);
-                let place = buffer.len() - range.len()..buffer.len();
-                parts.insert(range.start, place.clone());
-                (range.start, place)
-            }
+        let part = match self.edits.parts.last_in(range.clone()) {
+            Some(part) if part.offset <= range.start && range.end <= part.end() => part.within(range),
+            Some(_) => self.join(range)?,
+            None => self.edits.add_part(range.start, &self.base[range]),
         };
-        self.edits.buffer[place].get_mut(range.start - offset..range.end - offset)
+        self.edits.buffer.get_mut(part.place())
     }
 
-    /// Makes `range` one part, and cuts the parts that overlap it. Returns its offset and its place.
-    fn join(&mut self, range: Range<usize>) -> Option<(usize, Range<usize>)> {
+    /// Makes `range` one part, and cuts the parts that overlap it.
+    #[inline(never)]
+    fn join(&mut self, range: Range<usize>) -> Option<Part> {
         if self.edits.buffer.len() > 2 * self.edits.kept_bytes {
             self.edits.drop_replaced_parts();
         }
         let bytes = self.view().get(range.clone())?.into_owned();
-        let overlapping: Vec<_> = self.edits.overlapping(range.clone()).collect();
-        let Edits { parts, buffer, .. } = self.edits;
-        for (offset, place) in overlapping {
-            parts.remove(&offset);
-            if offset < range.start {
-                parts.insert(offset, place.start..place.start + range.start - offset);
-            }
-            if offset + place.len() > range.end {
-                parts.insert(range.end, place.start + range.end - offset..place.end);
-            }
-        }
-        buffer.extend_from_slice(&bytes);
-        let place = buffer.len() - bytes.len()..buffer.len();
-        parts.insert(range.start, place.clone());
-        Some((range.start, place))
+        self.edits.parts.cut_out(range.clone());
+        Some(self.edits.add_part(range.start, &bytes))
     }
 
     /// Moves the bytes from `offset` on into the tail.
@@ -299,12 +270,8 @@ impl<'a> Draft<'a> {
 
     /// Drops the bytes of the base from `offset` on, and the parts in them.
     fn cut(&mut self, offset: usize) {
-        let Edits { kept_bytes, parts, .. } = self.edits;
-        *kept_bytes = offset;
-        parts.split_off(&offset);
-        if let Some((start, place)) = parts.iter_mut().next_back() {
-            place.end = place.end.min(place.start + offset - start);
-        }
+        self.edits.kept_bytes = offset;
+        self.edits.parts.cut_out(offset..usize::MAX);
     }
 
     /// Cuts the value to this length, or fills it with zeros.
@@ -346,6 +313,7 @@ impl<'a> Draft<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::patch::Difference;
 
     #[test]
     fn a_draft_and_its_patch_make_what_the_same_changes_make_of_a_copy() {
@@ -355,8 +323,8 @@ mod tests {
             let (mut model, mut edits) = (base.clone(), Edits::default());
             edits.reset(base.len());
             let mut draft = Draft::new(&base, &mut edits);
-            for _ in 0..random.usize(..12) {
-                let (offset, bytes) = (random.usize(..model.len() + 20), random.usize(..60));
+            for _ in 0..random.usize(..40) {
+                let (offset, bytes) = (random.usize(..model.len() + 20), random.usize(..=1 << (seed % 7)));
                 match random.u8(..20) {
                     0 => assert_eq!(*draft.whole_mut(), model),
                     1 | 2 => {
@@ -377,6 +345,10 @@ mod tests {
             assert_eq!(draft.view().whole(), model, "seed {seed}");
 
             let (mut bytes, mut patched) = (Vec::new(), base.clone());
+            let mut edited = base.clone();
+            edited.resize(model.len(), 0);
+            Difference::Edits(&edits).overwrite(&mut edited);
+            assert_eq!(edited, model, "seed {seed}");
             let patch = edits.patch(&base, &mut bytes);
             assert_eq!(Patch::decode(patch.bytes()), Some(patch), "seed {seed}");
             assert!(patch.fits(&base) && !patch.fits(&[&base[..], b"x"].concat()), "seed {seed}");

@@ -11,7 +11,7 @@ use dashmap::{RwLockWriteGuard, SharedValue};
 use hashbrown::raw::Bucket;
 
 use crate::cell_size::SLOT_BYTES;
-use crate::patch::{PATCHED_BYTES_ABOVE, Patch};
+use crate::patch::{Difference, PATCHED_BYTES_ABOVE};
 use crate::protocol::record::Record;
 use crate::store::cell::Cell;
 use crate::store::peer_cell::describe;
@@ -74,7 +74,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     }
 
     /// Stores a `cell` that `patch` has made of the present one, which has the version `base`, and returns that.
-    pub(super) fn put_patched(self, cell: Cell, base: Version, patch: Patch<'_>) -> Option<Cell> {
+    pub(super) fn put_patched(self, cell: Cell, base: Version, patch: Difference<'_>) -> Option<Cell> {
         self.record_patched(&cell, base, patch);
         self.replace(cell).0
     }
@@ -114,16 +114,18 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     }
 
     /// Records for the commit log that `patch` was applied in place, to the version `base`.
-    pub(super) fn record_patch(&self, base: Version, patch: Patch<'_>) {
+    pub(super) fn record_patch(&self, base: Version, patch: Difference<'_>) {
         self.cell().into_iter().for_each(|cell| self.record_patched(cell, base, patch));
     }
 
-    fn record_patched(&self, cell: &Cell, base: Version, patch: Patch<'_>) {
+    fn record_patched(&self, cell: &Cell, base: Version, patch: Difference<'_>) {
         self.table.feed_stored(cell);
         let (journal, bytes) = (&self.table.journal, cell.value().len());
         if !journal.is_on() {
             return;
         }
+        // Edits mean that the journal has begun just now.
+        let Difference::Patch(patch) = patch else { return self.record(cell) };
         if bytes <= PATCHED_BYTES_ABOVE || patch.bytes().len() > bytes / 2 || !journal.takes_patch(self.hash)
         {
             return self.record(cell);

@@ -13,6 +13,7 @@ use std::collections::HashMap;
 use crate::cell_size::cell_bytes;
 use crate::cells::Source;
 use crate::message::peer::{Cell as PeerCell, Content};
+use crate::patch::Difference;
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
 use crate::space::{Space, Spaces};
@@ -147,7 +148,7 @@ impl<'s> Loader<'s> {
             exchange = exchange.reserving(entry.cell(), key.len(), expires_at.is_some());
         }
         store.memory.exchange(&exchange, Source::Repair).expect("there is no limit");
-        Store::patch(entry, version, expires_at, patch);
+        Store::patch(entry, version, expires_at, Difference::Patch(patch));
     }
 
     /// Number of keys whose last changes could not be applied, because the files lack the values that they were made

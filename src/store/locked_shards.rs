@@ -5,7 +5,7 @@
 
 use crate::cell_size::{SLOT_BYTES, cell_bytes};
 use crate::command::mutation::{Edited, Mutation};
-use crate::patch::View;
+use crate::patch::{Difference, View};
 use crate::store::cell::Cell;
 use crate::store::memory::Exchange;
 use crate::store::table::Locked;
@@ -113,8 +113,8 @@ impl LockedShards<'_> {
             let view = View::new(base.map_or(&[], Cell::value), Some(edits));
             // Only the commit log gains by a short patch. If it begins just now, it takes the whole cell first.
             let patch = match store.journal().is_on() {
-                true => view.as_patch(buffer),
-                false => base.filter(|_| edits.whole().is_none()).map(|_| edits.rough_patch(buffer)),
+                true => view.as_patch(buffer).map(Difference::Patch),
+                false => base.filter(|_| edits.whole().is_none()).map(|_| Difference::Edits(edits)),
             };
             if let Some(patch) = patch {
                 Store::patch(entry, version, expires_at, patch);

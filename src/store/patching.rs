@@ -7,7 +7,7 @@ use std::ops::DerefMut;
 
 use crate::cell_size::cell_bytes;
 use crate::command::mutation::NewValue;
-use crate::patch::{Draft, Edits, Patch};
+use crate::patch::{Difference, Draft, Edits};
 use crate::store::cell::Cell;
 use crate::store::entry::Entry;
 use crate::store::memory::{Exchange, OutOfMemory};
@@ -42,19 +42,19 @@ impl Store {
         };
         let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
         self.charge(&Exchange::new(entry.cell(), bytes, false, 0))?;
-        Ok(Self::patch(entry, version, expires_at, patch))
+        Ok(patch.bytes().len() + Self::patch(entry, version, expires_at, Difference::Patch(patch)))
     }
 
-    /// Applies a patch to the value in `entry`, which it fits, and returns how many bytes were copied. The type stays.
+    /// Applies a difference from the value in `entry`, and returns how many bytes of that were copied. The type stays.
     /// The caller has charged the memory of the new cell.
     pub(super) fn patch<G: DerefMut<Target = Shard>>(
         mut entry: Entry<'_, G>,
         version: Version,
         expires_at: Option<WallTime>,
-        patch: Patch<'_>,
+        patch: Difference<'_>,
     ) -> usize {
         let cell = entry.cell_mut().expect("a patch has a base");
-        let (base, mut copied_bytes) = (cell.version(), patch.bytes().len());
+        let (base, mut copied_bytes) = (cell.version(), 0);
         if cell.patch_in_place(version, expires_at, patch) {
             entry.record_patch(base, patch);
             return copied_bytes;

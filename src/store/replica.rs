@@ -12,6 +12,7 @@ use crate::cell_size::cell_bytes;
 use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use crate::config::PROMISE_HOLDS_OFF_MS;
 use crate::message::peer::{Cell as PeerCell, Content, Kind, Rank, Room, Series, Splice, Supersession};
+use crate::patch::Difference;
 use crate::patch::{Draft, Edits, Patch};
 use crate::seeded_bug::seeded_bug;
 use crate::store::cell::{Cell, DeadCellKind};
@@ -417,7 +418,7 @@ impl Store {
         let exchange = Exchange::new(entry.cell(), bytes, false, 0);
         self.memory.exchange(&exchange.reserving(entry.cell(), key.len(), expires_at.is_some()), from)?;
         sure();
-        Self::patch(entry, version, expires_at, patch);
+        Self::patch(entry, version, expires_at, Difference::Patch(patch));
         Ok(())
     }
 

@@ -161,11 +161,20 @@ impl Table {
     /// Locks the shards of `hashes` exclusively, in ascending order to avoid deadlocks. This is the only way to hold
     /// more than one.
     pub(super) fn lock_all(&self, hashes: impl Iterator<Item = KeyHash>) -> Locked<'_> {
-        let mut indexes: Vec<usize> = hashes.map(|hash| self.shard_of(hash.token())).collect();
-        indexes.sort_unstable();
-        indexes.dedup();
-        let shards = indexes.into_iter().map(|index| (index, self.lock(index).write())).collect();
-        Locked { table: self, shards }
+        let mut indexes = hashes.map(|hash| self.shard_of(hash.token()));
+        let lock = |index: usize| (index, self.lock(index).write());
+        // Most programs have one key, and allocate nothing here.
+        let Some(first) = indexes.next() else {
+            return Locked { table: self, only: None, several: Vec::new() };
+        };
+        let mut others: Vec<usize> = indexes.filter(|index| *index != first).collect();
+        if others.is_empty() {
+            return Locked { table: self, only: Some(lock(first)), several: Vec::new() };
+        }
+        others.push(first);
+        others.sort_unstable();
+        others.dedup();
+        Locked { table: self, only: None, several: others.into_iter().map(lock).collect() }
     }
 
     /// Passes each cell of a shard, with its token, to `visit` under the shared lock.
@@ -438,13 +447,20 @@ pub(super) struct Replaced {
 /// Several locked shards.
 pub(super) struct Locked<'t> {
     table: &'t Table,
-    /// In ascending order of their indexes.
-    shards: Vec<(usize, RwLockWriteGuard<'t, Shard>)>,
+    /// The shard and its index, if there is exactly one. Otherwise they are in `several`, by ascending indexes.
+    only: Option<(usize, RwLockWriteGuard<'t, Shard>)>,
+    several: Vec<(usize, RwLockWriteGuard<'t, Shard>)>,
 }
 
-impl Locked<'_> {
+impl<'t> Locked<'t> {
+    #[inline]
+    fn shards(&self) -> &[(usize, RwLockWriteGuard<'t, Shard>)] {
+        self.only.as_ref().map_or(&self.several, std::slice::from_ref)
+    }
+
+    #[inline]
     fn place(&self, hash: KeyHash) -> Option<usize> {
-        self.shards.binary_search_by_key(&self.table.shard_of(hash.token()), |(index, _)| *index).ok()
+        self.shards().binary_search_by_key(&self.table.shard_of(hash.token()), |(index, _)| *index).ok()
     }
 
     /// Whether the shard of this hash is locked.
@@ -455,14 +471,14 @@ impl Locked<'_> {
     /// The cell of the key, whose shard must be locked.
     pub(super) fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<&Cell> {
         self.table.journal.note_seen(hash);
-        let (_, shard) = &self.shards[self.place(hash).expect("locked by the caller")];
+        let (_, shard) = &self.shards()[self.place(hash).expect("locked by the caller")];
         shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell)
     }
 
     /// The slot of the key, whose shard must be locked.
     pub(super) fn entry(&mut self, hash: KeyHash, key: &[u8]) -> Entry<'_, &mut Shard> {
         let place = self.place(hash).expect("locked by the caller");
-        let (index, shard) = &mut self.shards[place];
+        let (index, shard) = self.only.as_mut().unwrap_or_else(|| &mut self.several[place]);
         Entry::find(self.table, &mut **shard, *index, hash, key)
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{Cell, HEADER_BYTES, Header, Shape, Wide, pointer_to};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::store::SPARE_SHARE;
-use crate::patch::Patch;
+use crate::patch::Difference;
 use crate::types::{ValueType, Version, WallTime};
 
 impl Cell {
@@ -77,15 +77,15 @@ impl Cell {
         }
     }
 
-    /// Replaces version and expiry time, and applies a patch that fits the value, in place. Returns `false`, with
+    /// Replaces version and expiry time, and applies a difference from the value, in place. Returns `false`, with
     /// nothing changed, if this needs another cell, or if a reply or message shares the value.
     pub(in crate::store) fn patch_in_place(
         &mut self,
         version: Version,
         expires_at: Option<WallTime>,
-        patch: Patch<'_>,
+        difference: Difference<'_>,
     ) -> bool {
-        let (before, length) = (self.shape(), patch.new_bytes());
+        let (before, length) = (self.shape(), difference.new_bytes());
         let after = Shape { held: before.held, ..Shape::new(before.key_bytes, length, expires_at.is_some()) };
         let fits = (after.wide, after.expires, after.allocated_bytes())
             == (before.wide, before.expires, before.allocated_bytes());
@@ -96,17 +96,17 @@ impl Cell {
         if before.held {
             let Some(mut value) = self.take_value() else { return false };
             Self::resize(&mut value, length);
-            patch.overwrite(&mut value);
+            difference.overwrite(&mut value);
             // SAFETY: the shape says that a handle was written there; `&mut self` is the only reference to the cell.
             *unsafe { base.add(before.handle_offset()).cast::<Bytes>().as_mut() } = Bytes::from(value);
         } else {
             // SAFETY: `&mut self` is the only reference to the cell. Both shapes have the same size and offsets, so the
-            // new value lies within the allocation, and what it adds is written before it is read. `patch` borrows from
-            // elsewhere.
+            // new value lies within the allocation, and what it adds is written before it is read. `difference` borrows
+            // from elsewhere.
             unsafe {
                 let value = base.add(before.value_offset());
                 value.add(before.value_bytes).write_bytes(0, length.saturating_sub(before.value_bytes));
-                patch.overwrite(std::slice::from_raw_parts_mut(value.as_ptr(), length));
+                difference.overwrite(std::slice::from_raw_parts_mut(value.as_ptr(), length));
             }
         }
         // SAFETY: as above; the cell has a wide part and an expiry time if its shape says so.
