@@ -67,14 +67,14 @@ fn splice(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("splice");
     group.throughput(Throughput::Elements(1));
     for value_bytes in [64, 16 * KIB, 1024 * KIB] {
-        let (store, mut clock) = (Store::new(&StoreConfig::default()), HybridClock::new(WriterId(1)));
-        clock.observe(NOW);
-        let mut base = clock.issue_ballot_above(Default::default());
-        let value = vec![b'v'; value_bytes];
-        let cell = Cell { version: base, content: Content::string(&value, None) };
-        store.prepare(b"k", base, |promised| assert!(promised.is_ok()));
-        assert!(matches!(store.accept(b"k", cell, None, NOW), Ok(Accepted::Stored { .. })));
         group.bench_function(format!("a byte of {value_bytes}, promised and accepted"), |bencher| {
+            let (store, mut clock) = (Store::new(&StoreConfig::default()), HybridClock::new(WriterId(1)));
+            clock.observe(NOW);
+            let mut base = clock.issue_ballot_above(Default::default());
+            let value = vec![b'v'; value_bytes];
+            let cell = Cell { version: base, content: Content::string(&value, None) };
+            store.prepare(b"k", base, |promised| assert!(promised.is_ok()));
+            assert!(matches!(store.accept(b"k", cell, None, NOW), Ok(Accepted::Stored { .. })));
             bencher.iter(|| {
                 let version = clock.issue_ballot_above(base.stamp);
                 store.prepare(b"k", version, |promised| assert!(promised.is_ok()));

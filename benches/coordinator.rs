@@ -3,6 +3,9 @@
 //! ratios of one run mean anything.
 #![allow(clippy::disallowed_methods, missing_docs)]
 
+mod arguments;
+
+use std::cell::LazyCell;
 use std::hint::black_box;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -30,8 +33,6 @@ use dashmap::DashMap;
 
 const SEED: u64 = 3;
 const ENTRIES: u64 = 1_000_000;
-/// The number of a key that node 0 proposes for.
-const PROPOSED: u64 = 1;
 const VALUE: [u8; 64] = [b'v'; 64];
 
 fn key(number: u64) -> [u8; 16] {
@@ -80,7 +81,8 @@ impl Effects for Replicas {
                 black_box(reply);
                 self.replies += 1;
             }
-            Effect::Propose { .. } => unreachable!("this node proposes"),
+            // Such a change gets no reply.
+            Effect::Propose { .. } => {}
             Effect::Respond { .. } | Effect::Leave { .. } | Effect::Forget { .. } => {
                 unreachable!("no other node asks")
             }
@@ -106,10 +108,14 @@ fn coordinator() -> Coordinator {
 }
 
 /// Begins an operation and answers everything that is asked, until nothing is.
-fn carry_out(coordinator: &mut Coordinator, replicas: &mut Replicas, now: u64, action: Action<'_>) {
+fn carry_out(
+    coordinator: &mut Coordinator,
+    replicas: &mut Replicas,
+    now: u64,
+    number: u64,
+    action: Action<'_>,
+) {
     let cell = Cell { version: Version::default(), content: Content::string(&VALUE, None) };
-    // What is agreed on is one key that this node proposes for.
-    let number = if matches!(action, Action::Change { .. }) { PROPOSED } else { now % ENTRIES };
     let key = key(number);
     let hash = KeyHash::of(&key, SEED);
     let ask =
@@ -134,12 +140,23 @@ fn carry_out(coordinator: &mut Coordinator, replicas: &mut Replicas, now: u64, a
     coordinator.handle_timeout(Timestamp(now * 1000), replicas);
 }
 
+/// The number of a key that this node proposes for, so that it carries out a change itself.
+fn own_key(change: Action<'_>) -> u64 {
+    let is_own = |number: &u64| {
+        let mut replicas = Replicas::default();
+        carry_out(&mut coordinator(), &mut replicas, 1, *number, change);
+        replicas.replies == 1
+    };
+    (0..100).find(is_own).expect("a third of the keys are")
+}
+
 fn operations(criterion: &mut Criterion) {
-    let map: DashMap<Box<[u8]>, [u8; 64]> = (0..ENTRIES).map(|number| (key(number).into(), VALUE)).collect();
+    let map: LazyCell<DashMap<Box<[u8]>, [u8; 64]>> =
+        LazyCell::new(|| (0..arguments::size(ENTRIES)).map(|number| (key(number).into(), VALUE)).collect());
     let mut group = criterion.benchmark_group("coordinator");
     group.throughput(Throughput::Elements(1));
     group.bench_function("DashMap get among a million", |bencher| {
-        let mut random = fastrand::Rng::with_seed(1);
+        let (map, mut random) = (&*map, fastrand::Rng::with_seed(1));
         bencher.iter(|| map.get(&key(random.u64(..ENTRIES))[..]).map(|found| found[0]));
     });
     for (name, action) in [
@@ -149,9 +166,10 @@ fn operations(criterion: &mut Criterion) {
     ] {
         group.bench_function(format!("{name}, three replicas"), |bencher| {
             let (mut coordinator, mut replicas, mut now) = (coordinator(), Replicas::default(), 0);
+            let only_key = matches!(action, Action::Change { .. }).then(|| own_key(action));
             bencher.iter(|| {
                 now += 1;
-                carry_out(&mut coordinator, &mut replicas, now, action);
+                carry_out(&mut coordinator, &mut replicas, now, only_key.unwrap_or(now % ENTRIES), action);
             });
             assert_eq!(replicas.replies, now);
         });

@@ -1,9 +1,11 @@
 //! How long one put takes at worst while the store grows from nothing: a table that doubles must not stall a worker.
 //!
 //! `cargo bench --bench growth` puts 20 million small entries (`-- COUNT` another number), timing each put by the
-//! thread's CPU time and by the wall. As part of `cargo test --benches` it puts a few thousand, to see that it runs.
+//! thread's CPU time and by the wall. With `--test` it puts a few thousand, to see that it runs.
 //! It needs some 3 GB. It judges nothing: what the control shows decides what the figures of a machine are worth.
 #![allow(clippy::disallowed_methods, missing_docs)]
+
+mod arguments;
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -21,7 +23,6 @@ use rustix::time::{ClockId, clock_gettime};
 static ALLOCATOR: annulus::store::Allocator = annulus::store::Allocator;
 
 const COUNT_DEFAULT: u64 = 20_000_000;
-const COUNT_IN_TESTS: u64 = 10_000;
 const VALUE: [u8; 64] = [b'v'; 64];
 const NOW: WallTime = WallTime(1);
 
@@ -107,11 +108,8 @@ fn control(count: u64) {
 }
 
 fn main() {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let in_bench = arguments.iter().any(|argument| argument == "--bench");
-    let asked = arguments.iter().find_map(|argument| argument.parse().ok());
-    let count = asked.unwrap_or(if in_bench { COUNT_DEFAULT } else { COUNT_IN_TESTS });
-    if !arguments.iter().any(|argument| argument == "--huge-pages") {
+    let Some(count) = arguments::entries_of("growth", COUNT_DEFAULT) else { return };
+    if !arguments::has("--huge-pages") {
         // As the node does unless it is told otherwise.
         rustix::thread::disable_transparent_huge_pages(true).expect("Linux since 3.15 lets a process choose");
     }

@@ -3,6 +3,7 @@
 //! one core judges in a second.
 #![allow(missing_docs)]
 
+use std::cell::LazyCell;
 use std::hint::black_box;
 use std::time::Duration;
 
@@ -25,12 +26,13 @@ fn judged(criterion: &mut Criterion) {
     for (name, mix) in MIXES {
         for (operations, tells_versions) in [(300, true), (300, false), (1_000, true), (1_000, false)] {
             let plan = Plan { clients: 12, operations, keys: 5, mix, tells_versions, unknown_permille: 30 };
-            let histories: Vec<_> =
-                (0..HISTORIES).map(|seed| histories::history(&mut Rng::with_seed(seed), &plan)).collect();
+            let history = |seed| histories::history(&mut Rng::with_seed(seed), &plan);
+            let histories = LazyCell::new(|| (0..HISTORIES).map(history).collect::<Vec<_>>());
             let told = if tells_versions { "versions told" } else { "no versions" };
             let mut group = criterion.benchmark_group(format!("{name}, {operations} operations, {told}"));
             group.throughput(Throughput::Elements(HISTORIES * u64::from(operations)));
             group.bench_function("linearizability", |bencher| {
+                let histories = &*histories;
                 bencher.iter(|| {
                     for key in histories.iter().flat_map(History::keys) {
                         let verdict = linearizability::check(black_box(&key), &SearchLimits::default());
@@ -39,6 +41,7 @@ fn judged(criterion: &mut Criterion) {
                 });
             });
             group.bench_function("regularity", |bencher| {
+                let histories = &*histories;
                 bencher.iter(|| {
                     for key in histories.iter().flat_map(History::keys) {
                         assert_eq!(regularity::check(black_box(&key)), Verdict::Holds);

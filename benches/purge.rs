@@ -2,9 +2,11 @@
 //!
 //! `cargo bench --bench purge` fills a node of one worker with a million small values (`-- COUNT` another number),
 //! clears it, and asks it for a sign of life until its memory has gone back: what its thread has spent by the answer is
-//! what a neighbour may have to wait. As part of `cargo test --benches` it fills in a few thousand, to see that it
-//! runs. It judges nothing.
+//! what a neighbour may have to wait. With `--test` it fills in a few thousand, to see that it runs.
+//! It judges nothing.
 #![allow(clippy::disallowed_methods, missing_docs)]
+
+mod arguments;
 
 use std::time::{Duration, Instant};
 
@@ -14,9 +16,8 @@ use support::harness::{Client, Reply, node, request};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const COUNT_DEFAULT: usize = 1_000_000;
-const COUNT_IN_TESTS: usize = 10_000;
-const PIPELINE: usize = 1000;
+const COUNT_DEFAULT: u64 = 1_000_000;
+const PIPELINE: u64 = 1000;
 
 /// How long it is looked at: memory has gone back by then.
 const LOOKED_AT: Duration = Duration::from_secs(4);
@@ -36,25 +37,22 @@ fn worker_cpu_ns() -> u64 {
 }
 
 fn main() {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let in_bench = arguments.iter().any(|argument| argument == "--bench");
-    let asked = arguments.iter().find_map(|argument| argument.parse().ok());
-    let count = asked.unwrap_or(if in_bench { COUNT_DEFAULT } else { COUNT_IN_TESTS });
+    let Some(count) = arguments::entries_of("purge", COUNT_DEFAULT) else { return };
     let node = node(|config| {
         config.workers = WorkerCount::new(1).expect("in bounds");
         config.owns_process = true;
     });
     let mut client = Client::connect(node.address());
     let value = "v".repeat(64);
-    for first in (0..count).step_by(PIPELINE) {
-        let set = |key: usize| request(&["SET", &format!("key:{key:09}"), &value]);
+    for first in (0..count).step_by(PIPELINE as usize) {
+        let set = |key: u64| request(&["SET", &format!("key:{key:09}"), &value]);
         client.send(&(first..first + PIPELINE).flat_map(set).collect::<Vec<u8>>());
         (0..PIPELINE).for_each(|_| assert_eq!(client.reply(), Reply::ok()));
     }
     let before = client.info("used_memory_rss") >> 20;
     let (begun, mut spent_before, mut spent) = (Instant::now(), worker_cpu_ns(), Vec::new());
     assert_eq!(client.call(&["FLUSHALL"]), Reply::ok());
-    while begun.elapsed() < if in_bench { LOOKED_AT } else { Duration::ZERO } {
+    while begun.elapsed() < if arguments::measures() { LOOKED_AT } else { Duration::ZERO } {
         assert_eq!(client.call(&["PING"]), Reply::Simple("PONG".into()));
         let now = worker_cpu_ns();
         spent.push(now - std::mem::replace(&mut spent_before, now));

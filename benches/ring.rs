@@ -1,6 +1,9 @@
 //! What finding a key's replicas costs, beside what getting a value from a bare DashMap costs in the same run.
 #![allow(missing_docs)]
 
+mod arguments;
+
+use std::cell::LazyCell;
 use std::hint::black_box;
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -38,17 +41,17 @@ fn lookups(criterion: &mut Criterion) {
             virtual_nodes: VIRTUAL_NODES,
         })
         .collect();
-    let ring = Ring::new(&members, REPLICATION_FACTOR, SEED);
-    let map: DashMap<Box<[u8]>, [u8; 64]> =
-        (0..ENTRIES).map(|number| (key(number).into(), [7; 64])).collect();
+    let ring = LazyCell::new(|| Ring::new(&members, REPLICATION_FACTOR, SEED));
+    let map: LazyCell<DashMap<Box<[u8]>, [u8; 64]>> =
+        LazyCell::new(|| (0..arguments::size(ENTRIES)).map(|number| (key(number).into(), [7; 64])).collect());
     let mut group = criterion.benchmark_group("ring");
     group.throughput(Throughput::Elements(1));
     group.bench_function("DashMap get among a million", |bencher| {
-        let mut random = fastrand::Rng::with_seed(1);
+        let (map, mut random) = (&*map, fastrand::Rng::with_seed(1));
         bencher.iter(|| map.get(&key(random.u64(..ENTRIES))[..]).map(|found| found[0]));
     });
     group.bench_function("preference list, 100 nodes x 256", |bencher| {
-        let mut random = fastrand::Rng::with_seed(1);
+        let (ring, mut random) = (&*ring, fastrand::Rng::with_seed(1));
         bencher.iter(|| {
             let hash = KeyHash::of(&key(random.u64(..ENTRIES)), SEED);
             black_box(ring.preference_list(hash.token())[0])

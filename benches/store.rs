@@ -4,8 +4,11 @@
 //! are per operation; only ratios of one run mean anything.
 #![allow(clippy::disallowed_methods, missing_docs)]
 
+mod arguments;
+
+use std::cell::LazyCell;
 use std::hint::black_box;
-use std::sync::Barrier;
+use std::sync::{Barrier, LazyLock};
 use std::time::{Duration, Instant};
 
 use annulus::command::string;
@@ -17,7 +20,7 @@ use annulus::types::{KeyHash, WallTime, WriterId};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use dashmap::DashMap;
 
-const KEYS: u64 = 1_000_000;
+static STORED: LazyLock<u64> = LazyLock::new(|| arguments::size(1_000_000));
 const VALUE: [u8; 64] = [b'v'; 64];
 const NOW: WallTime = WallTime(1);
 
@@ -56,22 +59,28 @@ fn key(number: u64) -> [u8; 16] {
     key
 }
 
-struct Random(u64);
+/// A source of keys, with its state and the number of keys that are stored.
+struct Random(u64, u64);
 
 impl Random {
+    fn new(seed: u64) -> Self {
+        Self(seed, *STORED)
+    }
+
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         self.0 >> 33
     }
 
     fn key(&mut self) -> [u8; 16] {
-        key(self.next() % KEYS)
+        // A number of 31 bits is scaled, because a division would be a part of what is measured.
+        key((self.next() * self.1) >> 31)
     }
 
     /// The key of rank r as likely as 1/r: a Zipfian distribution, whose ranks have logarithms that are uniform.
     fn hot_key(&mut self) -> [u8; 16] {
         let uniform = self.next() as f64 / (1_u64 << 31) as f64;
-        key((KEYS as f64).powf(uniform) as u64 - 1)
+        key((self.1 as f64).powf(uniform) as u64 - 1)
     }
 }
 
@@ -80,7 +89,7 @@ fn filled_store() -> Store {
     let shards = shards.and_then(ShardCount::new).unwrap_or_default();
     let store = Store::new(&StoreConfig { shards, ..StoreConfig::default() });
     let mut clock = HybridClock::new(WriterId(0));
-    for number in 0..KEYS {
+    for number in 0..*STORED {
         put(&store, &mut clock, &key(number));
     }
     store
@@ -88,7 +97,7 @@ fn filled_store() -> Store {
 
 fn filled_bare() -> Bare {
     let bare = Bare::default();
-    for number in 0..KEYS {
+    for number in 0..*STORED {
         bare.insert(Box::from(key(number)), Box::from(VALUE));
     }
     bare
@@ -148,36 +157,39 @@ fn timed(threads: u64, operations: u64, work: impl Fn(u64, u64) + Sync) -> Durat
 }
 
 fn reads(criterion: &mut Criterion) {
-    let (store, bare) = (filled_store(), filled_bare());
+    let (store, bare) = (LazyCell::new(filled_store), LazyCell::new(filled_bare));
     let mut group = criterion.benchmark_group("get");
     group.throughput(Throughput::Elements(1));
     for threads in [1, 2] {
         group.bench_function(format!("bare dashmap, {threads} threads"), |bencher| {
+            let bare = &*bare;
             bencher.iter_custom(|operations| {
                 timed(threads, operations, |thread, operations| {
-                    let (mut random, mut out) = (Random(thread), [0; 64]);
+                    let (mut random, mut out) = (Random::new(thread), [0; 64]);
                     for _ in 0..operations {
-                        get_bare(&bare, &random.key(), black_box(&mut out));
+                        get_bare(bare, &random.key(), black_box(&mut out));
                     }
                 })
             });
         });
         group.bench_function(format!("store, {threads} threads"), |bencher| {
+            let store = &*store;
             bencher.iter_custom(|operations| {
                 timed(threads, operations, |thread, operations| {
-                    let (mut random, mut out) = (Random(thread), [0; 64]);
+                    let (mut random, mut out) = (Random::new(thread), [0; 64]);
                     for _ in 0..operations {
-                        get(&store, &random.key(), black_box(&mut out));
+                        get(store, &random.key(), black_box(&mut out));
                     }
                 })
             });
         });
         group.bench_function(format!("store, batches of 16, {threads} threads"), |bencher| {
+            let store = &*store;
             bencher.iter_custom(|operations| {
                 timed(threads, operations, |thread, operations| {
-                    let (mut random, mut out) = (Random(thread), [0; 64]);
+                    let (mut random, mut out) = (Random::new(thread), [0; 64]);
                     for _ in 0..operations.div_ceil(16) {
-                        get_batch::<16>(&store, &mut random, &mut out);
+                        get_batch::<16>(store, &mut random, &mut out);
                     }
                 })
             });
@@ -187,37 +199,40 @@ fn reads(criterion: &mut Criterion) {
 }
 
 fn writes(criterion: &mut Criterion) {
-    let (store, bare) = (filled_store(), filled_bare());
+    let (store, bare) = (LazyCell::new(filled_store), LazyCell::new(filled_bare));
     let mut group = criterion.benchmark_group("put");
     group.throughput(Throughput::Elements(1));
     group.bench_function("bare dashmap", |bencher| {
-        let mut random = Random(1);
+        let bare = &*bare;
+        let mut random = Random::new(1);
         bencher.iter(|| bare.insert(Box::from(random.key()), Box::from(VALUE)));
     });
     group.bench_function("store", |bencher| {
-        let (mut random, mut clock) = (Random(1), HybridClock::new(WriterId(0)));
-        bencher.iter(|| put(&store, &mut clock, &random.key()));
+        let store = &*store;
+        let (mut random, mut clock) = (Random::new(1), HybridClock::new(WriterId(0)));
+        bencher.iter(|| put(store, &mut clock, &random.key()));
     });
     group.finish();
 }
 
 fn hot(criterion: &mut Criterion) {
-    let store = filled_store();
+    let store = LazyCell::new(filled_store);
     let mut group = criterion.benchmark_group("9 gets to 1 put of hot keys");
     group.throughput(Throughput::Elements(1));
     let cores = std::thread::available_parallelism().map_or(2, |cores| cores.get() as u64);
     for threads in [1, cores.max(2)] {
         group.bench_function(format!("store, {threads} threads"), |bencher| {
+            let store = &*store;
             bencher.iter_custom(|operations| {
                 timed(threads, operations, |thread, operations| {
                     let mut clock = HybridClock::new(WriterId(thread as u32));
-                    let (mut random, mut out) = (Random(thread), [0; 64]);
+                    let (mut random, mut out) = (Random::new(thread), [0; 64]);
                     for operation in 0..operations {
                         let key = random.hot_key();
                         if operation % 10 == 0 {
-                            put(&store, &mut clock, &key);
+                            put(store, &mut clock, &key);
                         } else {
-                            get(&store, &key, black_box(&mut out));
+                            get(store, &key, black_box(&mut out));
                         }
                     }
                 })

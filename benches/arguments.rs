@@ -1,0 +1,48 @@
+//! What the command line asks of a bench. All benches get criterion's arguments, also those that do not use criterion.
+#![allow(dead_code, reason = "each bench uses a part of this")]
+
+use std::env;
+
+use regex::Regex;
+
+/// The options that take no value.
+const SWITCHES: &str = "--bench --discard-baseline --exact --huge-pages --ignored --include-ignored --list \
+    --nocapture --noplot --quick --quiet --show-output --test --verbose -n -v";
+
+pub(crate) fn has(switch: &str) -> bool {
+    env::args().any(|argument| argument == switch)
+}
+
+/// Whether the cases are measured. Under `cargo test` and with `--test` they only run once, to show that they work.
+pub(crate) fn measures() -> bool {
+    has("--bench") && !has("--test")
+}
+
+/// A size of data: `full` if it is measured, and otherwise one that takes no time.
+pub(crate) fn size(full: u64) -> u64 {
+    if measures() { full } else { full.min(10_000) }
+}
+
+/// Decides whether a bench without criterion runs its one case, and with how many entries. A number among the arguments
+/// replaces `full`, and anything else is a filter as for criterion. With `--list` the case is only printed.
+pub(crate) fn entries_of(case: &str, full: u64) -> Option<u64> {
+    let (mut arguments, mut entries, mut is_named) = (env::args().skip(1), size(full), !has("--ignored"));
+    while let Some(argument) = arguments.next() {
+        if argument.starts_with('-') {
+            if !argument.contains('=') && !SWITCHES.split(' ').any(|switch| switch == argument) {
+                arguments.next();
+            }
+        } else if let Ok(count) = argument.parse() {
+            entries = count;
+        } else if has("--exact") {
+            is_named &= argument == case;
+        } else {
+            is_named &= Regex::new(&argument).expect("a filter is a regular expression").is_match(case);
+        }
+    }
+    if is_named && has("--list") {
+        println!("{case}: benchmark");
+        return None;
+    }
+    is_named.then_some(entries)
+}
