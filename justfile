@@ -20,6 +20,10 @@ unit *ARGUMENTS:
 check:
     .ci/run
 
+# Measure real nodes under load; a filter or options of criterion may follow
+bench *ARGUMENTS:
+    cargo bench --bench load -- {{ARGUMENTS}}
+
 # Check the rules of the code base
 tidy:
     cargo test --test tidy
