@@ -27,7 +27,8 @@ pub(crate) struct Stretch {
 impl Stretch {
     /// Change of the rate per second.
     pub(crate) fn slope(&self) -> f64 {
-        self.length.map_or(0.0, |length| (self.to - self.from) / length.as_secs_f64())
+        let length = self.length.filter(|length| !length.is_zero());
+        length.map_or(0.0, |length| (self.to - self.from) / length.as_secs_f64())
     }
 
     /// Number of requests within the first `seconds`.
