@@ -3,14 +3,14 @@
 //! Invariant: a result has a mark if and only if its exit code is not 0, and the first mark is the line on standard
 //! error.
 
-use std::fmt::Write;
-
-use crate::readable::{latency, rate};
-use crate::report::{Bound, Report, SearchReport};
+use crate::readable::{count, latency, rate};
+use crate::report::{ErrorObjective, LatencyObjective, Objectives, Report, SearchReport};
 
 /// Warnings about the reliability of a result.
 pub(crate) fn marks(result: &Report) -> Vec<String> {
     let mut marks: Vec<String> = result.failure.iter().cloned().collect();
+    let objectives = result.objectives.as_ref();
+    marks.extend(objectives.and_then(missed).map(|missed| format!("missed the objective: {missed}")));
     for loss in &result.losses {
         marks.push(format!(
             "lost {} connections to {}, {} of which were made anew: {}",
@@ -29,8 +29,9 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
             let share = 100.0 * in_time / open.due.max(1) as f64;
             marks.push(format!("short of its rate: {share:.1}% of what was due was answered in time"));
         }
-        // With a search, the rate met its objective even though some requests were late.
-        if open.is_late() && result.search.is_none() {
+        // Lateness only adds to latencies, so it casts no doubt on limits that were met, nor on a rate that was found.
+        let is_judged = objectives.is_some_and(|objectives| !objectives.latencies.is_empty());
+        if phase.is_late() && !is_judged && result.search.is_none() {
             let share = 100.0 * open.late_share();
             marks.push(format!(
                 "the generator sent {share:.1}% of what was due late: latencies say little of the target"
@@ -47,15 +48,51 @@ fn unmet(search: &SearchReport) -> Option<String> {
     }
     let lowest =
         search.steps.iter().min_by(|one, other| one.rate_per_second.total_cmp(&other.rate_per_second))?;
-    let mut text =
-        format!("no rate met the objective: at {}, the lowest tried,", rate(lowest.rate_per_second));
-    for (place, Bound { percentile, latency_us }) in search.bounds.iter().enumerate() {
-        let comma = if place == 0 { "" } else { "," };
-        let measured = lowest.latency_us.at(percentile).map_or_else(|| "unknown".to_owned(), latency);
-        let _ = write!(text, "{comma} {percentile} was {measured} with a bound of {}", latency(*latency_us));
-    }
-    if lowest.is_late() {
-        text.push_str("; the generator was late itself: give it cores of its own with --pin");
-    }
-    Some(text)
+    let reason = lowest.objectives.as_ref().and_then(missed).unwrap_or_else(|| {
+        format!(
+            "{} were answered in time, and {} never",
+            rate(lowest.operations_per_second),
+            count(lowest.unanswered)
+        )
+    });
+    Some(format!(
+        "no rate met the objective: at {}, the lowest tried, {reason}",
+        rate(lowest.rate_per_second)
+    ))
+}
+
+/// The objectives that were missed, if any.
+fn missed(objectives: &Objectives) -> Option<String> {
+    let latencies = objectives.latencies.iter().filter(|one| !one.met).map(latency_against_limit);
+    let errors = objectives.errors.iter().filter(|errors| !errors.met).map(errors_against_limit);
+    (!objectives.met).then(|| latencies.chain(errors).collect::<Vec<_>>().join("; "))
+}
+
+/// A percentile beside its limit.
+pub(crate) fn latency_against_limit(objective: &LatencyObjective) -> String {
+    let LatencyObjective { percentile, limit_us, latency_us, met, by_maximum, discredited } = objective;
+    let limit = latency(*limit_us);
+    let Some(measured) = latency_us.map(latency) else {
+        return format!("{percentile} is unknown, because no request has succeeded");
+    };
+    let few = if *by_maximum { " (the slowest of too few requests)" } else { "" };
+    let late = if *discredited && !met {
+        ", but the generator was late itself: give it cores of its own with --pin"
+    } else {
+        ""
+    };
+    format!("{percentile} was {measured}{few} with a bound of {limit}{late}")
+}
+
+/// The errors beside their limit.
+pub(crate) fn errors_against_limit(objective: &ErrorObjective) -> String {
+    let ErrorObjective { limit, allowed, errors, first, .. } = objective;
+    let share = if limit.ends_with('%') { format!(" ({limit})") } else { String::new() };
+    let first = first.as_ref().map(|first| format!(", the first: {}", first.replace(char::is_control, " ")));
+    format!(
+        "errors were {} with a bound of {}{share}{}",
+        count(*errors),
+        count(*allowed),
+        first.unwrap_or_default()
+    )
 }

@@ -10,11 +10,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 
 use crate::quantities;
-use crate::report::{ErrorObjective, LatencyObjective, Objectives, Phase};
-
-/// The percentiles that can be limited: their quantiles and names.
-const PERCENTILES: [(f64, &str); 5] =
-    [(0.5, "p50"), (0.9, "p90"), (0.99, "p99"), (0.999, "p99.9"), (0.9999, "p99.99")];
+use crate::report::{ErrorObjective, LatencyObjective, Objectives, PERCENTILES, Phase, samples_min};
 
 /// The value of `--errors-max`.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -58,7 +54,7 @@ impl ErrorsMax {
 /// The limits of a run.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
 pub(crate) struct Objective {
-    /// The maximum latency of p50, p90, p99, p99.9 and p99.99.
+    /// The maximum latency of each of the [`PERCENTILES`].
     pub(crate) latencies: [Option<Duration>; 5],
     /// Without it, an error reply fails the run.
     pub(crate) errors: Option<ErrorsMax>,
@@ -68,7 +64,7 @@ impl Objective {
     /// The quantile, name and maximum latency of each bounded percentile.
     pub(crate) fn bounds(&self) -> impl Iterator<Item = (f64, &'static str, Duration)> {
         let bounds = PERCENTILES.into_iter().zip(self.latencies);
-        bounds.filter_map(|((quantile, name), bound)| Some((quantile, name, bound?)))
+        bounds.filter_map(|((name, quantile), bound)| Some((quantile, name, bound?)))
     }
 
     /// The lowest rate that a step of this length can test: at least one request must lie above each percentile.
@@ -94,7 +90,7 @@ impl Objective {
                 limit_us,
                 latency_us: latency_us.map(|(_, us)| us),
                 met: latency_us.is_some_and(|(_, us)| us <= limit_us),
-                by_maximum: (samples as f64) < (1.0 / (1.0 - quantile)).round(),
+                by_maximum: samples < samples_min(quantile),
                 discredited: discredited.contains(&name),
             }
         };

@@ -52,6 +52,9 @@ impl Lines {
                 Ok(bytes) if bytes as u64 > LINE_BYTES_MAX => {
                     return Err(self.fault("it is longer than 64 MiB"));
                 }
+                Ok(_) if self.current().contains(&b'\r') => {
+                    return Err(self.fault("it contains a carriage return; end each line with LF or CRLF"));
+                }
                 Ok(_) => self.is_kept = !self.current().is_empty(),
                 Err(error) => return Err(self.fault(&error.to_string())),
             }

@@ -19,7 +19,10 @@ pub(crate) fn write(report: &Report, sheet: &mut Sheet) {
     sheet.line("load", sending(load));
     let LoadSettings { key_bytes, first_key, distribution, seed, value_bytes, .. } = load;
     let keys = format!("{} of {key_bytes} bytes from {first_key}", count(load.keys));
-    sheet.line("keys", format_args!("{keys}, {distribution}, seed {seed}; values of {value_bytes} bytes"));
+    if load.replay_speed.is_none() {
+        sheet
+            .line("keys", format_args!("{keys}, {distribution}, seed {seed}; values of {value_bytes} bytes"));
+    }
     sheet.line("mix", &load.mix);
     if let Some(preload) = &report.preload {
         let (sets, errors) = (count(preload.operations), count(preload.errors));
@@ -57,7 +60,13 @@ fn sending(load: &LoadSettings) -> String {
     }
     let arrivals = load.arrivals.as_deref().unwrap_or("fixed");
     let _ = match (load.rate_per_second, &load.arrivals) {
-        (Some(per_second), _) => write!(text, ", open loop, {}, {arrivals}", rate(per_second)),
+        (Some(per_second), _) => match &load.rates {
+            Some(rates) => write!(text, ", open loop, {} on average ({rates}), {arrivals}", rate(per_second)),
+            None => write!(text, ", open loop, {}, {arrivals}", rate(per_second)),
+        },
+        (None, Some(_)) if let Some(speed) = &load.replay_speed => {
+            write!(text, ", open loop, replayed at {speed}")
+        }
         (None, Some(_)) => write!(text, ", open loop, {arrivals}, searching for the highest rate"),
         (None, None) => write!(text, " x {} of {}, closed loop", load.send, load.pipeline),
     };

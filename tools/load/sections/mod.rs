@@ -5,7 +5,9 @@
 
 mod circumstances;
 mod losses;
+mod objectives;
 mod parts;
+mod replay;
 mod search;
 mod totals;
 
@@ -20,11 +22,13 @@ pub(crate) const SECTIONS: &[Section] = &[
     totals::write,
     parts::write,
     losses::write,
+    replay::write,
     // Add a section above this line.
 ];
 
 /// The answers to what the user has asked: the last lines in a terminal, and the first ones on a page.
 pub(crate) const VERDICTS: &[Section] = &[
+    objectives::write,
     search::write,
     // Add a verdict above this line.
 ];

@@ -3,7 +3,7 @@
 use super::percentile;
 use crate::load::sheet::Sheet;
 use crate::readable::{latency, rate};
-use crate::report::{Bound, Report, Step, Verdict};
+use crate::report::{Bound, ErrorObjective, Report, Step, Verdict};
 use crate::table::Table;
 
 const LATENCIES: [&str; 5] = ["p50", "p99", "p99.9", "p99.99", "max"];
@@ -18,7 +18,8 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
         table.row(cells.into_iter().chain(latencies).chain([verdict(step)]));
     }
     let bound = |bound: &Bound| format!("{} within {}", bound.percentile, latency(bound.latency_us));
-    sheet.line("objective", search.bounds.iter().map(bound).collect::<Vec<_>>().join(", "));
+    let errors = search.steps.first().and_then(errors).map(|errors| format!("errors up to {}", errors.limit));
+    sheet.line("objective", search.bounds.iter().map(bound).chain(errors).collect::<Vec<_>>().join(", "));
     match search.found_per_second {
         Some(found) => sheet.line("highest rate", format_args!("{found:.0} a second")),
         None => sheet.warning("highest rate", "NONE met the objective"),
@@ -26,10 +27,17 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     sheet.table(&table.without_empty_columns());
 }
 
+fn errors(step: &Step) -> Option<&ErrorObjective> {
+    step.objectives.as_ref()?.errors.as_ref()
+}
+
 fn verdict(step: &Step) -> String {
     let verdict = match step.verdict {
         Verdict::Met => "met",
         Verdict::Missed if step.unanswered > 0 => "missed, with unanswered requests",
+        Verdict::Missed if errors(step).is_some_and(|errors| !errors.met && errors.errors > 0) => {
+            "missed, with error replies"
+        }
         Verdict::Missed if step.is_late() => "missed, and the generator was late",
         Verdict::Missed => "missed",
         Verdict::Unfinished => "unfinished",

@@ -27,7 +27,7 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     sheet.line("replies per read", format_args!("{:.1}", phase.replies_per_read));
     latencies(phase, sheet);
     if let Some(open) = &phase.open_loop {
-        open_loop(open, sheet);
+        open_loop(phase, open, sheet);
     }
     outages(phase, sheet);
     match phase.server_cpu_us_per_operation {
@@ -51,7 +51,7 @@ fn latencies(phase: &Phase, sheet: &mut Sheet) {
     }
 }
 
-fn open_loop(open: &OpenLoop, sheet: &mut Sheet) {
+fn open_loop(phase: &Phase, open: &OpenLoop, sheet: &mut Sheet) {
     if open.service_us.at("max").is_some() {
         sheet.line("service time", percentiles(&open.service_us, &["p50", "p99", "max"]));
     }
@@ -60,11 +60,15 @@ fn open_loop(open: &OpenLoop, sheet: &mut Sheet) {
     if open.short_of_rate {
         sheet.warning("SHORT OF ITS RATE", "answered less than 99% of what was due in time");
     }
-    if open.is_late() {
+    let mut discredited = phase.discredited();
+    discredited.retain(|name| phase.latency_us.at(name).is_some());
+    if !discredited.is_empty() || phase.is_late() {
         let share = percent(open.late_share());
+        let what =
+            if discredited.is_empty() { "the slowest latencies".to_owned() } else { discredited.join(", ") };
         sheet.warning(
             "SENT LATE",
-            format_args!("{share} of what was due, by the generator: latencies say little of the target"),
+            format_args!("{share} of what was due, by the generator; this discredits {what}"),
         );
     }
 }

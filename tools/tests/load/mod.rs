@@ -7,12 +7,16 @@
 
 mod delays;
 mod failures;
+mod objectives;
 mod open_loop;
 mod processes;
+mod recorder;
+mod replay;
 mod results;
 mod search;
 mod targets;
 mod work;
+mod workloads;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
