@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use annulus::cli::{OutOfBounds, Seconds};
+use annulus_tools::quantities::count;
 use annulus_tools::targets::LoginOptions;
 use annulus_tools::value_bytes;
 use clap::{Args, Parser, Subcommand};
@@ -35,15 +36,15 @@ pub(crate) struct LoadOptions {
     pub(crate) seconds: u64,
 
     /// Clients, each with a connection of its own.
-    #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = count(1..=1000_u32))]
     pub(crate) clients: u32,
 
     /// Operations a second of all clients, if the cluster answers in time.
-    #[arg(long, value_name = "COUNT", default_value_t = 4000, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "COUNT", default_value_t = 4000, value_parser = count(1..=u32::MAX))]
     pub(crate) rate: u32,
 
     /// Keys of each kind that clients use at the same time. Every two seconds they use others.
-    #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = count(1..=1000_u64))]
     pub(crate) keys: u64,
 
     /// Bytes of the longest values. Most values have 64.
@@ -99,11 +100,11 @@ pub(crate) struct FailoverOptions {
     pub(crate) workers: u8,
 
     /// Clients, each with a connection of its own.
-    #[arg(long, value_name = "COUNT", default_value_t = 9, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(long, value_name = "COUNT", default_value_t = 9, value_parser = count(1..=1000_u32))]
     pub(crate) clients: u32,
 
     /// Operations a second of all clients.
-    #[arg(long, value_name = "COUNT", default_value_t = 3000, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "COUNT", default_value_t = 3000, value_parser = count(1..=u32::MAX))]
     pub(crate) rate: u32,
 
     /// Program that runs a node [default: `annulus` in the directory of this program].
@@ -126,11 +127,11 @@ pub(crate) struct SaturatedOptions {
     pub(crate) workers: u8,
 
     /// Clients, each with a connection of its own.
-    #[arg(long, value_name = "COUNT", default_value_t = 9, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(long, value_name = "COUNT", default_value_t = 9, value_parser = count(1..=1000_u32))]
     pub(crate) clients: u32,
 
     /// Operations a second of all clients.
-    #[arg(long, value_name = "COUNT", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "COUNT", default_value_t = 500, value_parser = count(1..=u32::MAX))]
     pub(crate) rate: u32,
 
     /// Program that runs a node [default: `annulus` in the directory of this program].
