@@ -1,6 +1,6 @@
 //! Parses the counts, rates, shares and durations of the tools' options, such as `50k`, `5%` and `1h30m`.
 //!
-//! Invariant: a value is within its range, and an error gives the range and an example.
+//! Invariant: a value is within its range, and an error gives the range and the form.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -30,7 +30,13 @@ where
         let exact = |number: &f64| number.fract() == 0.0 && *number < 2_f64.powi(53);
         let whole = text.parse().ok().or_else(|| number(text).filter(exact).map(|number| number as u64));
         whole.and_then(|whole| T::try_from(whole).ok()).filter(|count| range.contains(count)).ok_or_else(
-            || format!("expected a whole number from {} to {}, as in 500 or 2k", range.start(), range.end()),
+            || {
+                format!(
+                    "expected a whole number from {} to {}, which may end in k or M",
+                    range.start(),
+                    range.end()
+                )
+            },
         )
     }
 }

@@ -11,6 +11,9 @@
 //! its `marks` decide the exit code. Its `sections` are written on a `sheet`, for the terminal or for a `page`.
 //! `comparison` compares several results, which `sides` has grouped.
 //!
+//! `run_file` adds the options of a TOML file, `rates` describes ramps and bursts, `replay` supplies recorded requests
+//! instead of generated ones, and `objective` judges a result.
+//!
 //! Invariant: each error is one line on standard error and a non-zero exit code; earlier results are printed
 //! nevertheless.
 

@@ -1,7 +1,7 @@
 //! The command line of the generator.
 //!
-//! Invariant: options are converted once, into [`Settings`](crate::load::settings::Settings). Defaults that do not depend on
-//! other options are defined here; combinations are checked there.
+//! Invariant: options are converted once, into [`Settings`](crate::load::settings::Settings). Defaults that do not
+//! depend on other options are defined here; combinations are checked there.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -28,8 +28,8 @@ use crate::load::values::Lengths;
 /// which latencies meet an objective. Counts and rates may end in k or M, as in 50k.
 ///
 /// Exit codes: 0 for success; 1 if the run failed or ended early; 2 for an invalid command line; 3 if an objective was
-/// missed, or an open loop fell short of its rate by more than 1%, or the generator was too late for the latencies to be
-/// of use; 4 if connections were lost with --keep-going; 130 if the run was interrupted. The results until then are
+/// missed, or an open loop fell short of its rate by more than 1%, or the generator was too late for the latencies to
+/// be of use; 4 if connections were lost with --keep-going; 130 if the run was interrupted. The results until then are
 /// always printed.
 #[derive(Parser)]
 #[command(name = "annulus-load", version, args_conflicts_with_subcommands = true, max_term_width = 110)]
@@ -241,7 +241,7 @@ pub(crate) struct ReplayOptions {
 
 /// Limits that a run must keep.
 #[derive(Args)]
-#[command(next_help_heading = "Objectives (a missed one exits with 3)", group = ArgGroup::new("objective").multiple(true))]
+#[command(next_help_heading = "Objectives", group = ArgGroup::new("objective").multiple(true))]
 pub(crate) struct ObjectiveOptions {
     /// Maximum median latency, for example 200us or 1ms.
     #[arg(long, value_parser = duration, group = "objective", value_name = "DURATION")]
