@@ -41,7 +41,9 @@ pub(crate) struct Tap {
 
 impl Tap {
     pub(crate) const fn new(connection: u64, clock: Clock, recording: Recording) -> Self {
-        Self { connection, clock, recording, read_bytes: 0, written_bytes: 0, unseen_since: None }
+        // The first bytes may have waited for any time before the connection was accepted.
+        let unseen_since = Some(Timestamp(0));
+        Self { connection, clock, recording, read_bytes: 0, written_bytes: 0, unseen_since }
     }
 
     pub(crate) fn add(&self, step: Step) {
