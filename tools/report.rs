@@ -3,9 +3,13 @@
 //! Invariant: units are part of the names. The report of a failed run contains the reason in `failure` and everything
 //! that was counted before. This module only defines the format.
 
+mod explanation;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+
+pub use explanation::{Explanation, NodeEvent, RequestGroup, SlowRequest, Stages};
 
 /// Time, machine and command line of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -146,6 +150,9 @@ pub struct Phase {
     /// Latency of error replies; absent without any.
     #[serde(default)]
     pub error_latency_us: Option<Latency>,
+    /// Where the time went; only with `--explain`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub explanation: Option<Explanation>,
     /// The result per operation.
     #[serde(default)]
     pub by_operation: Vec<Part>,

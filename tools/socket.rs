@@ -41,6 +41,15 @@ impl BlockingSocket {
         Ok(Self::Tls(Box::new(stream)))
     }
 
+    /// The socket of the system.
+    #[must_use]
+    pub fn stream(&self) -> &TcpStream {
+        match self {
+            Self::Plain(socket) => socket,
+            Self::Tls(stream) => &stream.sock,
+        }
+    }
+
     /// The same connection for an event loop.
     pub fn polled(self) -> io::Result<Socket> {
         let (socket, session) = match self {

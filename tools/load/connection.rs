@@ -14,6 +14,7 @@ use thiserror::Error;
 
 use crate::load::dialect::{Dialect, Malformed, Outcome, Reply};
 use crate::load::distribution::Stream;
+use crate::load::explain::Tap;
 use crate::socket::Socket;
 
 /// Maximum number of bytes per read.
@@ -125,6 +126,10 @@ pub(crate) struct Connection<D> {
     /// Encoded requests that are not completely written.
     pub(crate) output: Vec<u8>,
     written: usize,
+    /// Number of bytes that were written and have left `output`.
+    drained: u64,
+    /// Records the times of its requests, with `--explain`.
+    pub(crate) tap: Option<Box<Tap>>,
     /// The incomplete reply at the end of the last read.
     partial: Vec<u8>,
     /// Outstanding requests; the first has the number `first`. Answered ones after an older outstanding one are `None`.
@@ -149,6 +154,8 @@ impl<D: Dialect> Connection<D> {
             to_preload: 0..0,
             output: Vec::new(),
             written: 0,
+            drained: 0,
+            tap: None,
             partial: Vec::new(),
             under_way: VecDeque::new(),
             first: 0,
@@ -165,6 +172,9 @@ impl<D: Dialect> Connection<D> {
         }
         self.outstanding += 1;
         self.under_way.push_back(Some(under_way));
+        if let Some(tap) = &mut self.tap {
+            tap.add_request(self.drained + self.output.len() as u64);
+        }
     }
 
     /// Sets the times of the last `count` requests: those of a batch are sent when all are encoded.
@@ -191,6 +201,15 @@ impl<D: Dialect> Connection<D> {
 
     /// Writes as much output as the socket accepts.
     pub(crate) fn flush(&mut self) -> Result<(), Broken> {
+        let begun = self.tap.is_some().then(Instant::now);
+        let written = self.write();
+        if let (Some(tap), Some(begun)) = (&mut self.tap, begun) {
+            tap.note_write(begun);
+        }
+        written
+    }
+
+    fn write(&mut self) -> Result<(), Broken> {
         match self.socket.flush() {
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
             flushed => flushed?,
@@ -208,7 +227,7 @@ impl<D: Dialect> Connection<D> {
         // Waiting for half of them keeps a long value from being moved after each write.
         if self.written >= self.output.len().div_ceil(2) {
             self.output.drain(..self.written);
-            self.written = 0;
+            self.drained += std::mem::take(&mut self.written) as u64;
         }
         Ok(())
     }

@@ -5,6 +5,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::time::Duration;
 
 use annulus::tls::TlsOptions;
@@ -12,6 +13,7 @@ use rustix::io::Errno;
 use thiserror::Error;
 
 use crate::load::dialect::{Dialect, Malformed, Outcome};
+use crate::load::explain::{Follower, Tap};
 use crate::socket::{BlockingSocket, Socket};
 
 /// Timeout of connecting and of the greeting.
@@ -55,20 +57,22 @@ pub(crate) fn password_advice(reply: &str) -> &'static str {
     }
 }
 
-/// Connects to `address`, which is `target` in error messages, and sends the greeting of `dialect`.
+/// Connects to `address`, which is `target` in error messages, and sends the greeting of `dialect`. With a
+/// `follower`, the connection gets a tap.
 pub(crate) fn connect<D: Dialect>(
     target: &str,
     address: SocketAddr,
     dialect: &mut D,
     password: Option<&[u8]>,
     tls: Option<&TlsOptions>,
-) -> Result<Socket, Unwelcome> {
+    follower: Option<&Arc<Follower>>,
+) -> Result<(Socket, Option<Box<Tap>>), Unwelcome> {
     let unreachable = |source| Unwelcome::Unreachable { target: target.to_owned(), source };
     let mut socket = BlockingSocket::open(address, CONNECT_TIMEOUT, tls).map_err(unreachable)?;
     let mut greeting = Vec::new();
     let expected = dialect.greet(password, &mut greeting);
     socket.write_all(&greeting).map_err(unreachable)?;
-    let mut received = Vec::new();
+    let (mut received, mut received_bytes) = (Vec::new(), 0);
     for _ in 0..expected {
         let (outcome, taken) = loop {
             match dialect.reply(&received) {
@@ -87,8 +91,11 @@ pub(crate) fn connect<D: Dialect>(
             return Err(Unwelcome::Refused { target: target.to_owned(), says });
         }
         received.drain(..taken);
+        received_bytes += taken;
     }
-    socket.polled().map_err(unreachable)
+    let tap = follower.map(|follower| follower.tap(&mut socket, greeting.len(), received_bytes));
+    let tap = tap.transpose().map_err(unreachable)?;
+    Ok((socket.polled().map_err(unreachable)?, tap))
 }
 
 /// The error message that a server sends on a new connection, for example because it has too many. Only a client that

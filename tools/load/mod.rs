@@ -29,6 +29,7 @@ mod counters;
 mod dialect;
 mod distribution;
 mod environment;
+mod explain;
 mod greeting;
 mod inserts;
 mod keys;

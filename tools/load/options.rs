@@ -13,6 +13,7 @@ use annulus::types::Level;
 use clap::{ArgGroup, Args, Parser};
 
 use crate::load::command::Template;
+use crate::load::explain::ExplainOptions;
 use crate::load::mix::{Mix, Workload};
 use crate::load::objective::ErrorsMax;
 use crate::load::rates::{Burst, Rates};
@@ -83,6 +84,8 @@ pub(crate) struct RunOptions {
     pub(crate) search: SearchOptions,
     #[command(flatten)]
     pub(crate) output: OutputOptions,
+    #[command(flatten)]
+    pub(crate) explain: ExplainOptions,
 }
 
 /// Options about servers.

@@ -19,6 +19,7 @@ use crate::load::connection::{Broken, Connection, ReadBuffer};
 use crate::load::cores::{Unpinnable, core, pin};
 use crate::load::counters::{Counters, Shape};
 use crate::load::dialect::{Dialect, Outcome};
+use crate::load::explain::Explainer;
 use crate::load::greeting::{Unwelcome, connect, password_advice, refusal};
 use crate::load::mix::{Mix, Operation};
 use crate::load::objective::Objective;
@@ -115,6 +116,7 @@ pub(crate) struct WorkerPool<'a, D> {
     replaced: Vec<usize>,
     /// Replaces lost connections, with `--keep-going`.
     reconnector: Option<Reconnector<D>>,
+    explainer: Explainer,
 }
 
 /// The server and the thread of connection `number`, distributed evenly: for each server, the threads' numbers of
@@ -129,6 +131,7 @@ struct Maker<'a, 'd, D> {
     shared: &'a Shared,
     stop: &'a Stop,
     dialect: &'d D,
+    explainer: &'d Explainer,
 }
 
 impl<'a, D: Dialect> Maker<'a, '_, D> {
@@ -157,9 +160,13 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
         let Settings { load, targets, distribution, password, tls, .. } = self.settings;
         let mut dialect = self.dialect.clone();
         let server = &targets[target];
-        let socket = connect(&server.name, server.address, &mut dialect, password.as_deref(), tls.as_ref())?;
+        // The probe is no part of the load, and is not explained.
+        let follower = self.explainer.of(target).filter(|_| number < load.connections);
+        let (socket, tap) =
+            connect(&server.name, server.address, &mut dialect, password.as_deref(), tls.as_ref(), follower)?;
         let stream = distribution.stream(load.seed, number as u64, load.connections as u64);
         let mut connection = Connection::new(socket, dialect, stream, target, Instant::now());
+        connection.tap = tap;
         // The connection's part of the keys, among all connections to the same server.
         let (place, places) = (number / targets.len(), (load.connections - target).div_ceil(targets.len()));
         let part = |place: usize| (u128::from(load.keys) * place as u128 / places as u128) as u64;
@@ -178,7 +185,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         stop: &'a Stop,
     ) -> Result<Self, Failure> {
         let Settings { load, targets, .. } = settings;
-        let maker = Maker { settings, shared, stop, dialect };
+        let explainer = Explainer::start(settings);
+        let maker = Maker { settings, shared, stop, dialect, explainer: &explainer };
         let mut reconnector = settings.keep_going.then(|| Reconnector::new(dialect.clone()));
         let mut workers = Vec::new();
         for number in 0..load.threads {
@@ -207,6 +215,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             losses: Vec::new(),
             replaced: Vec::new(),
             reconnector,
+            explainer,
         })
     }
 
@@ -329,7 +338,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             }
             drop((tell, tell_probe));
             if let Some(reconnector) = &mut self.reconnector {
-                scope.spawn(|| reconnector.run(settings, stage.enough));
+                scope.spawn(|| reconnector.run(settings, &self.explainer, stage.enough));
             }
             collect(settings, stop, stage_plan, stage, &heard, collected, watch);
             stage.enough.store(true, Ordering::Relaxed);
@@ -360,6 +369,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             Err(_) if failed.is_some() || *keep_going => Moment::now(&[])?,
             end => end?,
         };
+        let explanation = self.explainer.end_stage(count_from, mix.names());
         let sum = timeline.sum;
         let phase = start.filter(|_| ended_at > count_from).map(|start| {
             let ends =
@@ -372,6 +382,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             let phase = summary::phase(&sum, &ends, operations, &targets);
             let phase = Phase {
                 probe: probed.map(|counters| summary::probe(&counters)),
+                explanation: explanation.filter(|_| stage_plan.plan != Plan::Preload),
                 series: watch.take_series(),
                 longest_gap_ms: served.longest_gap(ended_at - count_from).as_secs_f64() * 1e3,
                 ..phase

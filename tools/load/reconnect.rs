@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use crate::load::connection::Connection;
 use crate::load::dialect::Dialect;
 use crate::load::distribution::Stream;
+use crate::load::explain::Explainer;
 use crate::load::greeting::connect;
 use crate::load::settings::Settings;
 
@@ -58,26 +59,34 @@ impl<D: Dialect> Reconnector<D> {
     }
 
     /// Replaces connections until the stage is `over`.
-    pub(crate) fn run(&mut self, settings: &Settings, over: &AtomicBool) {
+    pub(crate) fn run(&mut self, settings: &Settings, explainer: &Explainer, over: &AtomicBool) {
         while !over.load(Ordering::Relaxed) {
             self.waiting.extend(self.missing.recv_timeout(PAUSE));
             self.waiting.extend(self.missing.try_iter());
             for missing in std::mem::take(&mut self.waiting) {
-                let (mut dialect, server) = (self.dialect.clone(), &settings.targets[missing.target]);
+                let server = &settings.targets[missing.target];
                 let made = if over.load(Ordering::Relaxed) {
                     None
                 } else {
                     let Settings { password, tls, .. } = settings;
-                    connect(&server.name, server.address, &mut dialect, password.as_deref(), tls.as_ref())
-                        .ok()
+                    let (password, follower) = (password.as_deref(), explainer.of(missing.target));
+                    let open = || {
+                        let mut dialect = self.dialect.clone();
+                        connect(&server.name, server.address, &mut dialect, password, tls.as_ref(), follower)
+                            .map(|(socket, tap)| (socket, tap, dialect))
+                    };
+                    match follower {
+                        Some(follower) => follower.traced(open).ok(),
+                        None => open().ok(),
+                    }
                 };
-                let Some(socket) = made else {
+                let Some((socket, tap, dialect)) = made else {
                     self.waiting.push(missing);
                     continue;
                 };
                 let Missing { worker, number, target, stream, to_preload } = missing;
                 let mut connection = Connection::new(socket, dialect, stream, target, Instant::now());
-                connection.to_preload = to_preload;
+                (connection.to_preload, connection.tap) = (to_preload, tap);
                 // The receiver exists as long as the run.
                 let _ = self.workers[worker].send((number, connection));
             }

@@ -69,6 +69,8 @@ pub(crate) struct Settings {
     /// How to connect with TLS.
     pub(crate) tls: Option<TlsOptions>,
     pub(crate) keep_going: bool,
+    /// Number of the slowest requests to list, if the latency is to be explained.
+    pub(crate) slowest: Option<usize>,
     pub(crate) server_pids: Vec<u32>,
     pub(crate) sending: Sending,
     pub(crate) arrivals: Arrivals,
@@ -278,6 +280,7 @@ impl RunOptions {
             user,
             password,
             tls,
+            slowest: self.explain.slowest(),
             keep_going: servers.keep_going,
             server_pids: servers.server_pids.clone(),
             sending: sending.send,

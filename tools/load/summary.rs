@@ -71,6 +71,7 @@ pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targ
             .collect(),
         by_target: by_target.map(|(place, name)| sum.of_target(place).part(name, ends.duration)).collect(),
         probe: None,
+        explanation: None,
         open_loop: sum.service_ns.as_ref().map(|service_ns| OpenLoop {
             due: sum.due,
             sent_late: sum.sent_late,

@@ -20,6 +20,7 @@ use mio::{Events, Interest, Poll, Token};
 use crate::load::connection::{Broken, Connection, Read, ReadBuffer, Times};
 use crate::load::counters::{Counters, Shape};
 use crate::load::dialect::{Dialect, Outcome};
+use crate::load::explain::Absences;
 use crate::load::plan::{Plan, Requests};
 use crate::load::reconnect::{Missing, Replacements};
 use crate::load::schedule::{LATE, Schedule};
@@ -51,6 +52,7 @@ pub(crate) struct Worker<'a, D> {
     number: usize,
     connection_limits: ConnectionLimits,
     poll: Poll,
+    absences: Absences,
     /// Connections by token; `None` for a lost one.
     connections: Vec<Option<Connection<D>>>,
     /// Number of open connections.
@@ -100,6 +102,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
             number,
             connection_limits,
             poll: Poll::new()?,
+            absences: Absences::default(),
             connections: Vec::new(),
             live: 0,
             requests,
@@ -127,6 +130,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
     pub(crate) fn add(&mut self, mut connection: Connection<D>) -> io::Result<()> {
         let token = Token(self.connections.len());
         self.poll.registry().register(&mut connection.socket.stream, token, INTEREST)?;
+        connection.tap.iter().for_each(|_| self.absences.measure());
         self.connections.push(Some(connection));
         self.live += 1;
         Ok(())
@@ -200,8 +204,9 @@ impl<'a, D: Dialect> Worker<'a, D> {
             self.take_replacements()?;
             self.send_due(now, now)?;
             self.look_for_silence(now)?;
-            match self.poll.poll(&mut events, Some(self.wait(stage.until, now))) {
-                Ok(()) => {}
+            let wait = self.absences.begin_poll(self.wait(stage.until, now));
+            match self.poll.poll(&mut events, Some(wait)) {
+                Ok(()) => self.absences.end_poll(&events),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(Failed::Loop(error)),
             }
@@ -365,6 +370,15 @@ impl<'a, D: Dialect> Worker<'a, D> {
             let (bytes, behind) = rest.split_at(reply.bytes);
             rest = behind;
             connection.heard_at = now;
+            if let Some(tap) = &mut connection.tap {
+                tap.add_reply(
+                    &reply,
+                    &answered,
+                    self.measurement.counts(answered.times.due),
+                    now,
+                    &self.absences,
+                );
+            }
             if answered.writes_next && reply.outcome != Outcome::Error {
                 self.requests.write_read(connection, answered);
                 continue;

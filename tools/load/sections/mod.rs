@@ -4,6 +4,7 @@
 //! writes nothing, and no percentile is shown without enough samples. Nothing is measured here.
 
 mod circumstances;
+mod explanation;
 mod losses;
 mod objectives;
 mod parts;
@@ -23,12 +24,14 @@ pub(crate) const SECTIONS: &[Section] = &[
     parts::write,
     losses::write,
     replay::write,
+    explanation::write,
     // Add a section above this line.
 ];
 
 /// The answers to what the user has asked: the last lines in a terminal, and the first ones on a page.
 pub(crate) const VERDICTS: &[Section] = &[
     objectives::write,
+    explanation::write_verdict,
     search::write,
     // Add a verdict above this line.
 ];

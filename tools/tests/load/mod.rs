@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod delays;
+mod explain;
 mod failures;
 mod objectives;
 mod open_loop;

@@ -278,5 +278,9 @@ fn a_load_over_tls_is_answered_in_whole() {
         assert_eq!((&measured["errors"], &measured["misses"]), (&0.into(), &0.into()));
         assert_eq!(measured["operations"].to_string(), requests);
     }
+    super::explain::assert_is_explained(
+        &node.tls_address().unwrap().to_string(),
+        &[&tls[..], &["-P", "4"]].concat(),
+    );
     std::fs::remove_dir_all(directory).unwrap();
 }

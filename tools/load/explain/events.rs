@@ -1,0 +1,102 @@
+//! The events of one node during a stage.
+//!
+//! Invariant: a bounded number is kept. The shortest stalls, commands and syncs go first, and moments such as elections
+//! last.
+
+use std::ops::Range;
+
+use annulus::message::trace::{Absence, EventKind};
+
+use crate::report::{Explanation, NodeEvent};
+
+const EVENTS_MAX: usize = 100;
+/// The time from which the absence of a worker is an event.
+const ABSENCE_NS_MIN: i64 = 10_000_000;
+/// Nodes that report the same change of their cluster do so within this time.
+const SAME_WITHIN_MS: f64 = 2000.0;
+
+struct Event {
+    /// By the generator's clock.
+    time: Range<i64>,
+    kind: &'static str,
+    text: String,
+}
+
+#[derive(Default)]
+pub(super) struct Events {
+    kept: Vec<Event>,
+    left_out: u64,
+}
+
+impl Events {
+    pub(super) fn add(&mut self, time: Range<i64>, kind: EventKind, text: String) {
+        let kind = match kind {
+            EventKind::Election => "election",
+            EventKind::Recovery => "recovery",
+            EventKind::Cluster => "cluster",
+            EventKind::Snapshot => "snapshot",
+            EventKind::SlowSync => "slow_sync",
+        };
+        self.keep(Event { time, kind, text });
+    }
+
+    pub(super) fn add_absence(&mut self, time: Range<i64>, worker: usize, absence: &Absence) {
+        if time.end - time.start < ABSENCE_NS_MIN {
+            return;
+        }
+        let (kind, text) = match absence {
+            Absence::Stalled => ("stall", format!("Worker {worker} did not run.")),
+            Absence::Worked(Some(name)) => {
+                ("long_command", format!("Worker {worker} executed {}.", name.to_uppercase()))
+            }
+            Absence::Worked(None) => ("long_command", format!("Worker {worker} did one long piece of work.")),
+        };
+        self.keep(Event { time, kind, text });
+    }
+
+    fn keep(&mut self, event: Event) {
+        self.kept.push(event);
+        if self.kept.len() > EVENTS_MAX {
+            let weight = |Event { time, .. }: &Event| (time.is_empty(), time.end - time.start);
+            let lightest = (0..self.kept.len()).min_by_key(|place| weight(&self.kept[*place]));
+            self.kept.remove(lightest.unwrap_or_default());
+            self.left_out += 1;
+        }
+    }
+
+    /// Moves the events of a measurement that began at `from_ns` to its explanation.
+    pub(super) fn report(&mut self, target: &str, from_ns: i64, explanation: &mut Explanation) {
+        explanation.events_left_out += std::mem::take(&mut self.left_out);
+        for Event { time, kind, text } in self.kept.drain(..).filter(|event| event.time.end >= from_ns) {
+            let at_ms = (time.start - from_ns).max(0) as f64 / 1e6;
+            let is_same = |known: &NodeEvent| {
+                known.target != target && known.text == text && (known.at_ms - at_ms).abs() < SAME_WITHIN_MS
+            };
+            if matches!(kind, "election" | "recovery" | "cluster") && explanation.events.iter().any(is_same) {
+                continue;
+            }
+            let duration_ms = (!time.is_empty()).then(|| (time.end - time.start) as f64 / 1e6);
+            let (target, kind) = (target.to_owned(), kind.to_owned());
+            explanation.events.push(NodeEvent { at_ms, duration_ms, target, kind, text });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_election_outlasts_many_slow_syncs_and_is_reported_once() {
+        let mut explanation = Explanation::default();
+        for target in ["a", "b"] {
+            let mut events = Events::default();
+            events.add(5..5, EventKind::Election, "b leads.".to_owned());
+            (1..=150).for_each(|ms| events.add(0..ms * 1_000_000, EventKind::SlowSync, String::new()));
+            events.report(target, 0, &mut explanation);
+        }
+        assert_eq!(explanation.events.iter().filter(|event| event.kind == "election").count(), 1);
+        let shortest = explanation.events.iter().filter_map(|event| event.duration_ms).reduce(f64::min);
+        assert_eq!((explanation.events.len(), explanation.events_left_out, shortest), (199, 102, Some(52.0)));
+    }
+}

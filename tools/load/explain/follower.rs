@@ -1,0 +1,205 @@
+//! Follows the trace of one target on a thread of its own, so that a node that stalls delays no other.
+//!
+//! Invariant: the workers only append to a bounded inbox, and never wait for the network or for the joiner.
+
+use std::io::{self, BufReader, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::joiner::Joiner;
+use super::nanos;
+use super::reader::{NoTrace, Reader, Source, line};
+use super::tap::{Client, Sample, Tap};
+use crate::Protocol;
+use crate::load::settings::Settings;
+use crate::socket::BlockingSocket;
+
+/// The pause between two requests for the trace.
+const PAUSE: Duration = Duration::from_millis(10);
+/// How long a new connection waits for the trace of a node that is back.
+const RESUME_TIMEOUT: Duration = Duration::from_millis(50);
+/// Maximum number of requests that wait for the joiner.
+const INBOX_MAX: usize = 1 << 20;
+
+/// What the workers have reported.
+#[derive(Default)]
+struct Inbox {
+    samples: Vec<Sample>,
+    closed: Vec<Client>,
+    dropped: u64,
+}
+
+/// The state of one target.
+pub(crate) struct Follower {
+    pub(super) name: String,
+    /// Number of the slowest requests to keep.
+    pub(super) slowest: usize,
+    /// Whether connections are known by their ids, because the node sees other addresses.
+    asks_for_ids: bool,
+    /// Whether the target gave a trace at first.
+    had_trace: bool,
+    inbox: Mutex<Inbox>,
+    joiner: Mutex<Joiner>,
+    has_ended: AtomicBool,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Follower {
+    pub(super) fn start(settings: &Settings, target: usize, slowest: usize) -> Arc<Self> {
+        let (source, mut joiner) = (Source::of(settings, target), Joiner::new(target, slowest));
+        let opened =
+            if settings.protocol == Protocol::Memcached { Err(NoTrace::Memcached) } else { source.open() };
+        let (mut reader, mut is_translated) = (None, false);
+        match opened {
+            Ok((opened, first)) => {
+                is_translated = first.head.peer.map(Client::at) != opened.address().ok().map(Client::at);
+                joiner.add_trace(first);
+                reader = Some(opened);
+            }
+            Err(error) => joiner.obstacle = Some(error.to_string()),
+        }
+        let asks_for_ids = is_translated && settings.protocol == Protocol::Resp;
+        if is_translated && !asks_for_ids {
+            let why = "a proxy or NAT hides the addresses of the connections; use --protocol resp, or connect directly";
+            (reader, joiner) = (None, Joiner::new(target, slowest));
+            joiner.obstacle = Some(why.to_owned());
+        }
+        let (name, inbox, has_ended) =
+            (settings.targets[target].name.clone(), Mutex::default(), false.into());
+        let had_trace = reader.is_some();
+        let follower = Arc::new(Self {
+            name,
+            slowest,
+            asks_for_ids,
+            had_trace,
+            inbox,
+            joiner: joiner.into(),
+            has_ended,
+        });
+        let own = Arc::clone(&follower);
+        // It is not joined: it may wait for a node that has stopped.
+        thread::spawn(move || own.follow(had_trace.then_some(&source), reader));
+        follower
+    }
+
+    /// Reads the trace until the run ends. It is opened again at `source` if the node restarts.
+    fn follow(&self, source: Option<&Source>, mut reader: Option<Reader>) {
+        while !self.has_ended.load(Ordering::Relaxed) {
+            let fetched = match (&mut reader, source) {
+                (Some(reader), _) => Some(reader.fetch()),
+                (None, Some(source)) => source.open().ok().map(|(opened, first)| {
+                    reader = Some(opened);
+                    Ok(first)
+                }),
+                (None, None) => None,
+            };
+            let mut joiner = locked(&self.joiner);
+            match fetched {
+                Some(Ok(fetched)) => joiner.add_trace(fetched),
+                Some(Err(error)) => {
+                    reader = None;
+                    self.empty_inbox(&mut joiner);
+                    joiner.end_trace(error.to_string());
+                }
+                None => {}
+            }
+            self.empty_inbox(&mut joiner);
+            drop(joiner);
+            // Records are fetched in batches.
+            thread::sleep(PAUSE);
+        }
+    }
+
+    fn empty_inbox(&self, joiner: &mut Joiner) {
+        let mut inbox = locked(&self.inbox);
+        let (samples, closed) = (std::mem::take(&mut inbox.samples), std::mem::take(&mut inbox.closed));
+        drop(inbox);
+        joiner.join(samples, &closed);
+    }
+
+    /// Opens a connection with `open`. If the node has restarted, and its trace begins only after that, the connection
+    /// is opened once more.
+    pub(crate) fn traced<C, E>(&self, mut open: impl FnMut() -> Result<C, E>) -> Result<C, E> {
+        let is_missed = || self.had_trace && !locked(&self.joiner).has_trace();
+        let (was_missed, connection) = (is_missed(), open()?);
+        let deadline = Instant::now() + RESUME_TIMEOUT;
+        while was_missed && is_missed() && Instant::now() < deadline {
+            // The other thread opens the trace.
+            thread::sleep(PAUSE / 2);
+        }
+        if was_missed && !is_missed() { open() } else { Ok(connection) }
+    }
+
+    /// The tap for a connection whose greeting took `sent` bytes, and the replies to it `received`.
+    pub(crate) fn tap(
+        self: &Arc<Self>,
+        socket: &mut BlockingSocket,
+        sent: usize,
+        received: usize,
+    ) -> io::Result<Box<Tap>> {
+        const ASK_ID: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$2\r\nID\r\n";
+        let (mut client, mut sent, mut received) =
+            (Client::at(socket.stream().local_addr()?), sent, received);
+        if self.asks_for_ids {
+            socket.write_all(ASK_ID)?;
+            let reply = line(&mut BufReader::new(socket))?;
+            client = reply.strip_prefix(':').and_then(|id| id.parse().ok()).map_or(client, Client::Id);
+            (sent, received) = (sent + ASK_ID.len(), received + reply.len() + 2);
+        }
+        let mut joiner = locked(&self.joiner);
+        // An earlier connection may have had the same name.
+        self.empty_inbox(&mut joiner);
+        joiner.open(client);
+        Ok(Box::new(Tap::new(Arc::clone(self), client, sent as u64, received as u64)))
+    }
+
+    pub(super) fn add(&self, sample: Sample) {
+        let mut inbox = locked(&self.inbox);
+        if inbox.samples.len() < INBOX_MAX {
+            inbox.samples.push(sample);
+        } else {
+            inbox.dropped += u64::from(sample.counts);
+        }
+    }
+
+    pub(super) fn close(&self, client: Client) {
+        locked(&self.inbox).closed.push(client);
+    }
+
+    /// Waits until the trace has what happened before `ended`, or for the deadline. Then no request is left to join.
+    pub(super) fn settled(&self, ended: Instant, deadline: Instant) -> MutexGuard<'_, Joiner> {
+        loop {
+            let mut joiner = locked(&self.joiner);
+            self.empty_inbox(&mut joiner);
+            if joiner.is_settled(nanos(ended)) || Instant::now() >= deadline {
+                joiner.give_up();
+                return joiner;
+            }
+            drop(joiner);
+            // The other thread fetches the rest.
+            thread::sleep(PAUSE / 2);
+        }
+    }
+
+    /// Why the stage that has ended, in which so many requests were `unexplained`, is not explained in full.
+    pub(super) fn obstacle(&self, joiner: &mut Joiner, unexplained: u64) -> Option<String> {
+        let (name, dropped) = (&self.name, std::mem::take(&mut locked(&self.inbox).dropped));
+        match &joiner.obstacle {
+            _ if dropped > 0 => {
+                Some(format!("{dropped} requests to {name} are left out: they came too fast to explain"))
+            }
+            _ if unexplained == 0 => None,
+            Some(why) => Some(format!("{name} cannot explain {unexplained} requests: {why}")),
+            None => Some(format!("{name} cannot explain {unexplained} requests: they are not in its trace")),
+        }
+    }
+
+    pub(super) fn end(&self) {
+        self.has_ended.store(true, Ordering::Relaxed);
+    }
+}

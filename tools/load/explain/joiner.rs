@@ -1,0 +1,269 @@
+//! Finds the requests to one target in its trace, and computes their stages.
+//!
+//! Invariant: the clocks of the generator and the node need not agree. The quickest request so far tells when a later
+//! one could have arrived at the earliest, and the quickest reply tells the same for the way back. Every answered
+//! request is tallied once, as unexplained if the trace lacks it. Nothing here reads a clock or a socket.
+
+use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
+
+use annulus::message::trace::{Record, Step};
+use annulus::types::NodeNumber;
+
+use super::events::Events;
+use super::reader::Fetched;
+use super::stages::{Stage, StageTimes};
+use super::tally::{Explained, Tally};
+use super::tap::{Client, Sample};
+use super::traced_nanos;
+use super::track::{Absences, Cause, Track, range};
+
+/// The clocks drift apart by at most one part in so many.
+const DRIFT: i64 = 5000;
+/// Maximum number of absences that are kept of a worker, and of requests that wait for their records.
+const ABSENCES_MAX: usize = 1 << 14;
+const WAITING_MAX: usize = 1 << 20;
+/// The time within which the trace and the generator must both have reported a new connection.
+const CLAIM_WITHIN_NS: i64 = 2_000_000_000;
+/// The time within which a worker that runs has published its records.
+const PUBLISHED_WITHIN_NS: i64 = 5_000_000;
+
+/// The least differences between a time of the receiver and the time at which the other side sent.
+#[derive(Clone, Copy)]
+struct Transit {
+    there: i64,
+    back: i64,
+}
+
+/// A connection of this run.
+#[derive(Default)]
+struct Own {
+    /// Its id in the trace.
+    id: Option<u64>,
+    /// Answered requests whose records have not come.
+    waiting: VecDeque<Sample>,
+    /// The first requests of operations that go on, and when they were answered.
+    begun: VecDeque<(Explained, i64)>,
+    is_closed: bool,
+}
+
+/// The state of one target.
+pub(super) struct Joiner {
+    target: usize,
+    /// `None` while there is no trace.
+    transit: Option<Transit>,
+    /// When the trace was last asked for.
+    asked_at: i64,
+    nodes: Vec<(NodeNumber, String)>,
+    absences: HashMap<usize, Absences>,
+    tracks: HashMap<u64, Track>,
+    /// The ids of the connections that may belong to this run, and since when they are known.
+    unclaimed: HashMap<Client, (u64, i64)>,
+    own: HashMap<Client, Own>,
+    waiting: usize,
+    pub(super) tally: Tally,
+    pub(super) events: Events,
+    /// The last reason for which records were missing.
+    pub(super) obstacle: Option<String>,
+}
+
+impl Joiner {
+    pub(super) fn new(target: usize, slowest: usize) -> Self {
+        Self {
+            target,
+            transit: None,
+            asked_at: 0,
+            nodes: Vec::new(),
+            absences: HashMap::new(),
+            tracks: HashMap::new(),
+            unclaimed: HashMap::new(),
+            own: HashMap::new(),
+            waiting: 0,
+            tally: Tally::new(slowest),
+            events: Events::default(),
+            obstacle: None,
+        }
+    }
+
+    /// Adds a connection of this run.
+    pub(super) fn open(&mut self, client: Client) {
+        self.waiting -= self.own.insert(client, Own::default()).map_or(0, |earlier| earlier.waiting.len());
+        self.claim(client);
+    }
+
+    fn claim(&mut self, client: Client) {
+        let Some(own) = self.own.get_mut(&client).filter(|own| own.id.is_none()) else { return };
+        own.id = self.unclaimed.remove(&client).map(|(id, _)| id);
+        own.id.and_then(|id| self.tracks.get_mut(&id)).into_iter().for_each(|track| track.is_claimed = true);
+    }
+
+    pub(super) fn add_trace(&mut self, Fetched { time, head, records }: Fetched) {
+        let (now, drift) = (traced_nanos(head.now), (time.start - self.asked_at) / DRIFT);
+        let (there, back) = (now - time.start, time.end - now);
+        let aged =
+            |old: Transit| Transit { there: there.min(old.there + drift), back: back.min(old.back + drift) };
+        let transit = *self.transit.insert(self.transit.map_or(Transit { there, back }, aged));
+        (self.asked_at, self.nodes) = (time.start, head.nodes);
+        let offset = (transit.there - transit.back) / 2;
+        let own_time = |time: &Range<i64>| time.start - offset..time.end - offset;
+        for record in records {
+            match record {
+                Record::Connection(id, step) => self.add_step(id, step),
+                Record::Worker(worker, time, absence) => {
+                    self.events.add_absence(own_time(&range(&time)), worker, &absence);
+                    let absences = self.absences.entry(worker).or_default();
+                    absences.drain(..absences.len().saturating_sub(ABSENCES_MAX));
+                    absences.push_back((range(&time), absence));
+                }
+                Record::Event(time, kind, text) => self.events.add(own_time(&range(&time)), kind, text),
+                Record::Lost => {
+                    self.tracks.values_mut().for_each(Track::clear);
+                    self.obstacle =
+                        Some("the generator read its trace too slowly; lower the rate".to_owned());
+                }
+            }
+        }
+        for (_, (id, _)) in self.unclaimed.extract_if(|_, (_, since)| time.start > *since + CLAIM_WITHIN_NS) {
+            if self.tracks.get(&id).is_some_and(|track| !track.is_claimed) {
+                self.tracks.remove(&id);
+            }
+        }
+    }
+
+    fn add_step(&mut self, id: u64, step: Step) {
+        if let Step::Opened { peer, .. } = step {
+            self.tracks.insert(id, Track::default());
+            for client in peer.map(Client::at).into_iter().chain([Client::Id(id)]) {
+                self.unclaimed.insert(client, (id, self.asked_at));
+                self.claim(client);
+            }
+        }
+        if let Some(track) = self.tracks.get_mut(&id) {
+            track.add(step);
+        }
+    }
+
+    /// Ends a trace whose connection has failed. The node may come back with other ids and another clock.
+    pub(super) fn end_trace(&mut self, why: String) {
+        (self.transit, self.obstacle) = (None, Some(why));
+        (self.tracks, self.unclaimed, self.absences) = Default::default();
+        self.own.values_mut().for_each(|own| own.id = None);
+    }
+
+    /// Adds answered requests and closed connections, and tallies the requests whose records have come.
+    pub(super) fn join(&mut self, samples: Vec<Sample>, closed: &[Client]) {
+        for sample in samples {
+            if let Some(own) = self.own.get_mut(&sample.client) {
+                own.waiting.push_back(sample);
+                self.waiting += 1;
+            }
+        }
+        for client in closed {
+            self.own.get_mut(client).into_iter().for_each(|own| own.is_closed = true);
+        }
+        self.tally_waiting(WAITING_MAX);
+    }
+
+    pub(super) const fn has_trace(&self) -> bool {
+        self.transit.is_some()
+    }
+
+    /// Whether everything before `ended` has been joined that ever will be.
+    pub(super) fn is_settled(&self, ended: i64) -> bool {
+        self.waiting == 0 && (self.transit.is_none() || self.asked_at > ended + PUBLISHED_WITHIN_NS)
+    }
+
+    /// Tallies the requests whose records have not come.
+    pub(super) fn give_up(&mut self) {
+        self.tally_waiting(0);
+    }
+
+    fn tally_waiting(&mut self, waiting_max: usize) {
+        let mut all = std::mem::take(&mut self.own);
+        all.retain(|_, own| {
+            while let Some(sample) = own.waiting.front() {
+                let may_come = match own.id.and_then(|id| self.tracks.get(&id)) {
+                    Some(track) => !track.has_reached(sample.reply_end),
+                    None => self.transit.is_some() && self.asked_at < sample.received + CLAIM_WITHIN_NS,
+                };
+                if may_come && self.waiting <= waiting_max {
+                    return true;
+                }
+                self.tally_next(own);
+            }
+            own.id.filter(|_| own.is_closed).into_iter().for_each(|id| drop(self.tracks.remove(&id)));
+            !own.is_closed
+        });
+        self.own = all;
+    }
+
+    fn tally_next(&mut self, own: &mut Own) {
+        let Some(sample) = own.waiting.pop_front() else { return };
+        self.waiting -= 1;
+        let Sample { due, place, received, .. } = sample;
+        let is_begun =
+            |(first, _): &mut (Explained, i64)| !sample.goes_on && (first.due, first.place) == (due, place);
+        let new = || (Explained { due, place, target: self.target, ..Explained::default() }, due);
+        let (mut request, since) = own.begun.pop_front_if(is_begun).unwrap_or_else(new);
+        request.latency_ns = received - due;
+        request.stages[Stage::Generator] += sample.write.start - since;
+        let traced = own.id.and_then(|id| self.traced_stages(id, &sample, &mut request));
+        request.stages += traced.unwrap_or_else(|| {
+            let mut stages = StageTimes::default();
+            stages[Stage::Unexplained] = received - sample.write.start;
+            stages.shift(
+                Stage::Unexplained,
+                Stage::Generator,
+                sample.unseen_ns.min(stages[Stage::Unexplained] - 1),
+            );
+            stages
+        });
+        if sample.goes_on {
+            own.begun.push_back((request, received));
+        } else if sample.counts {
+            self.tally.add(request);
+        }
+    }
+
+    /// The stages from the write of a request to its reply. A `request` that may be listed gets its causes.
+    fn traced_stages(&mut self, id: u64, sample: &Sample, request: &mut Explained) -> Option<StageTimes> {
+        let (track, transit) = (self.tracks.get_mut(&id)?, self.transit.as_mut()?);
+        let (read, write) = track.find(sample.request_end, sample.reply_end)?;
+        transit.there = transit.there.min(read.at - sample.write.start);
+        transit.back = transit.back.min(sample.received - write.start);
+        // The node may be preempted in its write, when the client has the reply already.
+        let (arrival, departure) = (sample.write.start + transit.there, sample.received - transit.back);
+        let written = write.end.min(departure).max(arrival);
+        let unseen_since = read.unseen_since.clamp(arrival, written);
+        track.divide(arrival, &write, self.absences.entry(track.worker).or_default());
+
+        let mut stages = track.stages(arrival..unseen_since, Stage::Socket);
+        stages.shift(Stage::Socket, Stage::Generator, sample.write.end - sample.write.start);
+        stages += track.stages(unseen_since..written, Stage::Queue);
+        let late_ns = (departure - written).max(0);
+        stages[Stage::Socket] += (transit.there + transit.back).max(0) + late_ns;
+        stages.shift(Stage::Socket, Stage::Generator, late_ns.min(sample.unseen_ns));
+
+        if self.tally.may_list(request.latency_ns) {
+            for cause in track.causes(&(arrival..written)) {
+                match cause {
+                    Cause::Replica(number) => {
+                        let name = self
+                            .nodes
+                            .iter()
+                            .find(|(known, _)| known == number)
+                            .map(|(_, name)| name.clone());
+                        request
+                            .replica
+                            .get_or_insert_with(|| name.unwrap_or_else(|| format!("node {}", number.0)));
+                    }
+                    Cause::Command(name) => _ = request.command.get_or_insert_with(|| name.clone()),
+                }
+            }
+        }
+        Some(stages)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,123 @@
+//! `--explain`: splits the latency of every request into stages, with the help of the nodes' traces.
+//!
+//! A `tap` records the generator's times of each request of a connection. For each target a `follower` fetches the
+//! trace through a `reader`, and its `joiner` finds each request in the `track` of its connection, and adds the stages
+//! to a `tally`. `events` keeps what happened on the node.
+//!
+//! Invariant: the load is the same with and without an explanation, except that event loops sleep for at most a
+//! millisecond. A server without a trace is measured all the same, and the report says why its time is not split.
+
+mod events;
+mod follower;
+mod joiner;
+mod reader;
+mod stages;
+mod tally;
+mod tap;
+mod track;
+
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+use annulus::types::Timestamp;
+use clap::Args;
+
+use crate::load::settings::Settings;
+use crate::quantities;
+use crate::report::{Explanation, SlowRequest};
+
+pub(crate) use follower::Follower;
+use tally::Tally;
+pub(crate) use tap::{Absences, Tap};
+
+/// Number of the slowest requests that are listed, by default and at most.
+const SLOWEST_DEFAULT: u32 = 10;
+const SLOWEST_MAX: u32 = 10_000;
+/// How long the end of a stage waits for the rest of the traces.
+const LAST_RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Options about explanations.
+#[derive(Args)]
+#[command(next_help_heading = "Where the time went")]
+pub(crate) struct ExplainOptions {
+    /// Split the latency into generator, socket, queue, execution, replicas, disk and reply, and list the events of
+    /// the nodes. The server must be Annulus, and the user needs the permission +latency|trace.
+    #[arg(long)]
+    explain: bool,
+    /// List the N slowest requests with their stages; implies --explain, which lists 10.
+    #[arg(long, value_name = "N", value_parser = quantities::count(0..=SLOWEST_MAX))]
+    slowest: Option<u32>,
+}
+
+impl ExplainOptions {
+    /// Number of the slowest requests to list; `None` if nothing is to be explained.
+    pub(crate) fn slowest(&self) -> Option<usize> {
+        self.slowest.or(self.explain.then_some(SLOWEST_DEFAULT)).map(|count| count as usize)
+    }
+}
+
+/// A time of the generator, in nanoseconds since the first one. The times of a node have another origin.
+fn nanos(at: Instant) -> i64 {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    match at.checked_duration_since(*ORIGIN) {
+        Some(after) => after.as_nanos() as i64,
+        None => -((*ORIGIN - at).as_nanos() as i64),
+    }
+}
+
+/// A time of a trace in nanoseconds. The bound, nine years, keeps sums from overflowing whatever a server sends.
+fn traced_nanos(at: Timestamp) -> i64 {
+    at.0.min(1 << 58) as i64
+}
+
+/// The followers of all targets; none if the run is not explained.
+pub(crate) struct Explainer(Vec<Arc<Follower>>);
+
+impl Explainer {
+    /// Begins the traces. A node traces only the connections that are opened afterwards.
+    pub(crate) fn start(settings: &Settings) -> Self {
+        let Some(slowest) = settings.slowest else { return Self(Vec::new()) };
+        Self((0..settings.targets.len()).map(|target| Follower::start(settings, target, slowest)).collect())
+    }
+
+    /// The follower of the target with this index.
+    pub(crate) fn of(&self, target: usize) -> Option<&Arc<Follower>> {
+        self.0.get(target)
+    }
+
+    /// Explains the stage that has just ended, whose measurement began at `count_from`. `operations` are the names of
+    /// its mix.
+    pub(crate) fn end_stage(&self, count_from: Instant, operations: &[String]) -> Option<Explanation> {
+        let (ended, mut all) = (Instant::now(), Tally::new(self.0.first()?.slowest));
+        let (mut explanation, from_ns) = (Explanation::default(), nanos(count_from));
+        for follower in &self.0 {
+            let mut joiner = follower.settled(ended, ended + LAST_RECORDS_TIMEOUT);
+            let tally = std::mem::replace(&mut joiner.tally, Tally::new(follower.slowest));
+            explanation.obstacles.extend(follower.obstacle(&mut joiner, tally.unexplained));
+            joiner.events.report(&follower.name, from_ns, &mut explanation);
+            all.merge(tally);
+        }
+        explanation.events.sort_by(|one, other| one.at_ms.total_cmp(&other.at_ms));
+        explanation.groups = all.groups();
+        for slow in all.into_slowest() {
+            let stages_us = slow.stages.mean_us(1.0);
+            explanation.slowest.push(SlowRequest {
+                at_ms: (slow.due - from_ns) as f64 / 1e6,
+                operation: operations.get(slow.place).cloned().unwrap_or_default(),
+                target: self.0[slow.target].name.clone(),
+                latency_us: slow.latency_ns as f64 / 1e3,
+                stages_us,
+                blamed: stages_us.longest().0.to_owned(),
+                replica: slow.replica,
+                command: slow.command,
+            });
+        }
+        Some(explanation)
+    }
+}
+
+impl Drop for Explainer {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|follower| follower.end());
+    }
+}

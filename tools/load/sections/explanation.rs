@@ -1,0 +1,112 @@
+//! The sections of `--explain`: where the time went, the slowest requests, and the events of the nodes.
+
+use super::or_dash;
+use crate::load::sheet::Sheet;
+use crate::readable::{count, latency, percent};
+use crate::report::{Explanation, NodeEvent, Report, SlowRequest, Stages};
+use crate::table::Table;
+
+/// Maximum number of events in a terminal.
+const EVENTS_SHOWN: usize = 12;
+
+const STAGES: &str = "Mean times. Generator: it sent late, or did not read the reply. Socket: the kernels and the \
+    network. Queue: the node served other connections, or did not run. Execution: the request, or a long command that \
+    it waited for. Replicas and disk: the waits for other nodes and for the commit log. Reply: writing it.";
+
+fn explanation(report: &Report) -> Option<&Explanation> {
+    report.measured.as_ref()?.explanation.as_ref()
+}
+
+/// A table with a column for each stage between these.
+fn table_with(before: &[&str], after: &[&str]) -> Table {
+    Table::new([before, &Stages::default().named().map(|(name, _)| name), after].concat())
+}
+
+fn cells(stages: &Stages) -> [String; 8] {
+    stages.named().map(|(_, us)| or_dash((us >= 0.05).then(|| latency(us))))
+}
+
+fn seconds(at_ms: f64) -> String {
+    format!("{:.3} s", at_ms / 1e3)
+}
+
+pub(super) fn write(report: &Report, sheet: &mut Sheet) {
+    let Some(explanation) = explanation(report) else { return };
+    sheet.heading("Where the time went");
+    explanation.obstacles.iter().for_each(|obstacle| sheet.warning("NOT EXPLAINED", obstacle));
+    let mut table = table_with(&["requests", "count", "mean"], &[]);
+    for group in &explanation.groups {
+        let first = [group.name.clone(), count(group.requests), latency(group.latency_us)];
+        table.row(first.into_iter().chain(cells(&group.stages_us)));
+    }
+    sheet.table(&table.without_empty_columns());
+    sheet.note(STAGES);
+    write_slowest(&explanation.slowest, report.load.target.contains(','), sheet);
+    write_events(explanation, sheet);
+}
+
+/// The longest stage of a request, with its replica or command.
+fn blame(request: &SlowRequest) -> String {
+    match (&*request.blamed, &request.command) {
+        ("execution", Some(command)) => format!("execution of {}", command.to_uppercase()),
+        (stage, _) => stage.to_owned(),
+    }
+}
+
+fn write_slowest(slowest: &[SlowRequest], has_targets: bool, sheet: &mut Sheet) {
+    if slowest.is_empty() {
+        return;
+    }
+    sheet.heading("The slowest requests");
+    let mut table = table_with(&["due at", "operation", "target", "latency"], &["waited for", "blamed"]);
+    for request in slowest {
+        let target = or_dash(has_targets.then(|| request.target.clone()));
+        let first = [seconds(request.at_ms), request.operation.clone(), target, latency(request.latency_us)];
+        let last = [or_dash(request.replica.clone()), blame(request)];
+        table.row(first.into_iter().chain(cells(&request.stages_us)).chain(last));
+    }
+    sheet.table(&table.without_empty_columns());
+}
+
+fn write_events(explanation: &Explanation, sheet: &mut Sheet) {
+    let mut events: Vec<&NodeEvent> = explanation.events.iter().collect();
+    if events.is_empty() {
+        return;
+    }
+    if !sheet.is_page() {
+        let weight = |event: &NodeEvent| event.duration_ms.unwrap_or(f64::MAX);
+        events.sort_by(|one, other| weight(other).total_cmp(&weight(one)));
+        events.truncate(EVENTS_SHOWN);
+        events.sort_by(|one, other| one.at_ms.total_cmp(&other.at_ms));
+    }
+    sheet.heading("Events on the nodes");
+    let mut table = Table::new(["at", "took", "target", "event"]);
+    for event in &events {
+        let took = or_dash(event.duration_ms.map(|ms| latency(ms * 1e3)));
+        table.row([seconds(event.at_ms), took, event.target.clone(), event.text.clone()]);
+    }
+    sheet.table(&table.without_empty_columns());
+    let left_out = explanation.events_left_out + (explanation.events.len() - events.len()) as u64;
+    if left_out > 0 {
+        sheet.line("events not shown", count(left_out));
+    }
+}
+
+/// Names the longest stage of the slowest share that has ten requests, or else of all.
+pub(super) fn write_verdict(report: &Report, sheet: &mut Sheet) {
+    let Some(Explanation { groups, obstacles, .. }) = explanation(report) else { return };
+    let Some(group) = groups.iter().rfind(|group| group.requests >= 10).or(groups.first()) else { return };
+    let (stage, us) = group.stages_us.longest();
+    let who = if group.name == "all" {
+        "The requests".to_owned()
+    } else {
+        format!("The {} of requests", group.name)
+    };
+    let (mean, share) = (latency(group.latency_us), percent(us / group.latency_us.max(1e-9)));
+    let spent = if stage == "unexplained" {
+        "is unexplained".to_owned()
+    } else {
+        format!("in the stage \"{stage}\"")
+    };
+    sheet.verdict(obstacles.is_empty(), &format!("{who} took {mean} on average, {share} of it {spent}."));
+}

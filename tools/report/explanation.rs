@@ -1,0 +1,116 @@
+//! The part of a report that `--explain` adds: where the time of the requests went.
+//!
+//! Invariant: the stages of a request, and their means in a group, add up to its latency. Error replies and unanswered
+//! requests are left out.
+
+use serde::{Deserialize, Serialize};
+
+/// Where the time of a phase went.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Explanation {
+    /// Why some or all of the time is `unexplained`: a sentence for each target that is concerned.
+    pub obstacles: Vec<String>,
+    /// All requests, and the slowest shares of them.
+    pub groups: Vec<RequestGroup>,
+    /// The slowest requests, the slowest first.
+    pub slowest: Vec<SlowRequest>,
+    /// What happened on the nodes, in the order of time.
+    pub events: Vec<NodeEvent>,
+    /// Number of further events; the shortest ones are left out.
+    pub events_left_out: u64,
+}
+
+/// The time in each stage, in microseconds.
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub struct Stages {
+    /// The generator sent the request late, or did not read the reply.
+    pub generator: f64,
+    /// The kernels, the network and TLS, in both directions.
+    pub socket: f64,
+    /// The node's worker served other connections, or did not run.
+    pub queue: f64,
+    /// It executed this request, earlier ones of its connection, or a long command of any client.
+    pub execution: f64,
+    /// It waited for other nodes.
+    pub replicas: f64,
+    /// It waited for its commit log.
+    pub disk: f64,
+    /// The reply was ready, and was being written.
+    pub reply: f64,
+    /// The time outside the generator, if the server did not trace the request.
+    pub unexplained: f64,
+}
+
+impl Stages {
+    /// The stages with their names, in the order of the fields.
+    #[must_use]
+    pub const fn named(&self) -> [(&'static str, f64); 8] {
+        [
+            ("generator", self.generator),
+            ("socket", self.socket),
+            ("queue", self.queue),
+            ("execution", self.execution),
+            ("replicas", self.replicas),
+            ("disk", self.disk),
+            ("reply", self.reply),
+            ("unexplained", self.unexplained),
+        ]
+    }
+
+    /// The name and the time of the longest stage.
+    #[must_use]
+    pub fn longest(&self) -> (&'static str, f64) {
+        self.named().into_iter().max_by(|one, other| one.1.total_cmp(&other.1)).unwrap_or_default()
+    }
+}
+
+/// The means of some requests.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RequestGroup {
+    /// `all`, or a share such as `slowest 0.1%`.
+    pub name: String,
+    /// Their number.
+    pub requests: u64,
+    /// Their mean latency.
+    pub latency_us: f64,
+    /// Their mean time in each stage.
+    pub stages_us: Stages,
+    /// The name of the longest stage.
+    pub blamed: String,
+}
+
+/// One of the slowest requests.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SlowRequest {
+    /// When it was due, since the start of the measurement.
+    pub at_ms: f64,
+    /// The name of its operation.
+    pub operation: String,
+    /// The server that it was sent to.
+    pub target: String,
+    /// Its latency.
+    pub latency_us: f64,
+    /// Its time in each stage.
+    pub stages_us: Stages,
+    /// The name of the longest stage.
+    pub blamed: String,
+    /// The name of the node that it waited for longest in the stage `replicas`.
+    pub replica: Option<String>,
+    /// The long command, its own or another client's, that took most of the stage `execution`.
+    pub command: Option<String>,
+}
+
+/// Something that happened on a node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeEvent {
+    /// When it began, since the start of the measurement.
+    pub at_ms: f64,
+    /// How long it took; absent for a moment.
+    pub duration_ms: Option<f64>,
+    /// The server that has reported it.
+    pub target: String,
+    /// `election`, `recovery`, `cluster`, `snapshot`, `slow_sync`, `stall` or `long_command`.
+    pub kind: String,
+    /// A sentence.
+    pub text: String,
+}

@@ -1,0 +1,200 @@
+//! Causes of slow requests that are put in on purpose, and the stages that they are blamed on.
+//!
+//! A busy machine adds stalls of its own, so the tests of the gate ask only that some request has most of a long fault
+//! in the right stage. `.ci/deep explain` asks that of nine of the ten slowest requests.
+
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use annulus_tools::report::{Phase, Report, SlowRequest};
+use annulus_tools::servers::{Scratch, Setup};
+use rustix::process::Signal;
+use support::harness::{Client, Process, Reply, kill, program};
+use support::power::strace;
+
+use super::assert_adds_up;
+use crate::load::processes::wait_until;
+
+const SCRIPT: &str = "local n = 0 for i = 1, 10000000 do n = n + i end return 1";
+
+/// How a cause is put in.
+#[derive(Clone, Copy)]
+struct Trial {
+    /// The options of the load.
+    load: &'static [&'static str],
+    /// The length of a stop or a sync.
+    fault: Duration,
+}
+
+const GATE: Trial = Trial { load: &["--connections", "4"], fault: Duration::from_millis(700) };
+
+/// Runs a load until `harm` is done, which gets the id of the generator's process.
+fn explained(trial: Trial, target: SocketAddr, more: &[&str], harm: impl FnOnce(u32)) -> Phase {
+    let generator = Command::new(env!("CARGO_BIN_EXE_annulus-load"))
+        .args([
+            "--target",
+            &target.to_string(),
+            "--json",
+            "-",
+            "--explain",
+            "--keys",
+            "1000",
+            "--duration",
+            "60s",
+        ])
+        .args([&["--reply-timeout", "30s"], trial.load, more].concat())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let mut client = Client::connect(target);
+    // More than may be outstanding, so that the generator has read the replies that the fault has delayed.
+    let mut wait_for_requests = || {
+        let mut goal =
+            client.info("total_commands_processed") + if trial.load == GATE.load { 20 } else { 1000 };
+        wait_until("the load goes on", || {
+            // Each INFO is a command too.
+            goal += 1;
+            client.info("total_commands_processed") > goal
+        });
+    };
+    wait_for_requests();
+    harm(generator.id());
+    wait_for_requests();
+    kill(generator.id(), Signal::INT);
+    let report: Report = serde_json::from_slice(&generator.wait_with_output().unwrap().stdout).unwrap();
+    report.measured.unwrap()
+}
+
+fn stop(process: u32, trial: Trial) {
+    kill(process, Signal::STOP);
+    // The fault that is to be measured.
+    std::thread::sleep(trial.fault);
+    kill(process, Signal::CONT);
+}
+
+const SETS: [&str; 2] = ["--read-ratio", "0"];
+
+fn stopped_generator(trial: Trial) -> Phase {
+    let node = Process::start(&[]);
+    explained(trial, node.address, &SETS, |generator| stop(generator, trial))
+}
+
+fn stopped_node(trial: Trial) -> Phase {
+    let node = Process::start(&[]);
+    explained(trial, node.address, &SETS, |_| stop(node.child.id(), trial))
+}
+
+/// Also returns the name of the replica.
+fn stopped_replica(trial: Trial) -> (Phase, String) {
+    let nodes = Setup::annulus(program("annulus"), 3).start().unwrap();
+    let more = [&SETS[..], &["--level", "all"]].concat();
+    (explained(trial, nodes.address(0), &more, |_| stop(nodes.process(2).unwrap(), trial)), nodes.name(2))
+}
+
+/// `None` without strace.
+fn slow_sync(trial: Trial) -> Option<Phase> {
+    const SLOW_CALL: u64 = 100;
+    let directory = Scratch::new().unwrap();
+    let inject = format!("inject=fdatasync:delay_enter={}:when={SLOW_CALL}", trial.fault.as_micros());
+    let traced = strace(&directory, &["--seccomp-bpf", "-e", "trace=fdatasync", "-e", &inject])?;
+    let data = directory.join("data").display().to_string();
+    let mut command = Process::command_of(&traced, &["--data-dir", &data, "--durability", "always"]);
+    let node = Process::spawn(command.stderr(Stdio::null()));
+    let log = directory.join(format!("calls-{}", node.child.id()));
+    let is_over = || std::fs::read_to_string(&log).is_ok_and(|calls| calls.contains("(DELAYED)"));
+    Some(explained(trial, node.address, &SETS, |_| wait_until("a sync was slow", is_over)))
+}
+
+fn long_script(trial: Trial) -> Phase {
+    let node = Process::start(&["--workers", "1"]);
+    let run = |_| assert_eq!(Client::connect(node.address).call(&["EVAL", SCRIPT, "0"]), Reply::Integer(1));
+    explained(trial, node.address, &SETS, run)
+}
+
+/// The request that has most of the fault in `stage`, and the kinds of the events that took as long.
+fn victim<'p>(phase: &'p Phase, stage: &str, fault: Duration) -> (&'p SlowRequest, Vec<&'p str>) {
+    let (explanation, least_us) = (phase.explanation.as_ref().unwrap(), fault.as_secs_f64() * 1e6 / 2.0);
+    assert_adds_up(explanation);
+    let has_it =
+        |request: &&SlowRequest| request.stages_us.named().iter().any(|it| it.0 == stage && it.1 >= least_us);
+    let request =
+        explanation.slowest.iter().find(has_it).unwrap_or_else(|| panic!("{stage}: {explanation:#?}"));
+    let long = explanation.events.iter().filter(|event| event.duration_ms >= Some(least_us / 1e3));
+    (request, long.map(|event| &*event.kind).collect())
+}
+
+#[test]
+fn a_stopped_generator_is_blamed() {
+    let open = Trial { load: &["--connections", "4", "--rate", "1000"], ..GATE };
+    victim(&stopped_generator(open), "generator", GATE.fault);
+}
+
+#[test]
+fn a_stopped_node_is_blamed_on_its_queue() {
+    assert!(victim(&stopped_node(GATE), "queue", GATE.fault).1.contains(&"stall"));
+}
+
+#[test]
+fn a_stopped_replica_is_named() {
+    // After a longer stop, or on a busy machine, the requests end in errors, which are not explained.
+    let trial = Trial { fault: Duration::from_millis(300), ..GATE };
+    let mut runs = std::iter::repeat_with(|| stopped_replica(trial)).take(10);
+    let (phase, name) = runs.find(|(phase, _)| phase.errors == 0).expect("a run has no errors");
+    assert_eq!(victim(&phase, "replicas", trial.fault).0.replica, Some(name));
+}
+
+#[test]
+fn a_slow_sync_is_blamed_on_the_disk() {
+    let Some(phase) = slow_sync(GATE) else { return };
+    assert!(victim(&phase, "disk", GATE.fault).1.contains(&"slow_sync"));
+}
+
+#[test]
+fn a_long_script_of_another_client_is_blamed_on_execution() {
+    let phase = long_script(GATE);
+    let (request, events) = victim(&phase, "execution", Duration::from_millis(20));
+    assert_eq!(request.command.as_deref(), Some("eval"));
+    assert!(events.contains(&"long_command"));
+}
+
+#[test]
+// Its verdict depends on how busy the machine is.
+#[ignore = "run it with .ci/deep explain"]
+fn nine_of_the_ten_slowest_requests_are_blamed_on_each_cause() {
+    let mut missed = Vec::new();
+    for (name, load) in [
+        ("open loop", &["--rate", "2000"][..]),
+        ("closed loop, native, pipeline 4", &["--connections", "16", "--protocol", "native", "-P", "4"]),
+    ] {
+        let trial = Trial { load, fault: Duration::from_millis(200) };
+        let (replicated, replica) = stopped_replica(trial);
+        for (cause, stage, phase) in [
+            ("a stopped generator", "generator", stopped_generator(trial)),
+            ("a stopped node", "queue", stopped_node(trial)),
+            ("a stopped replica", "replicas", replicated),
+            ("a slow sync", "disk", slow_sync(trial).expect("strace is installed")),
+            ("a long script", "execution", long_script(trial)),
+        ] {
+            let slowest = &phase.explanation.as_ref().unwrap().slowest;
+            let is_named = |it: &SlowRequest| stage != "replicas" || it.replica.as_ref() == Some(&replica);
+            let right = slowest.iter().filter(|it| it.blamed == stage && is_named(it)).count();
+            let sum = |it: &SlowRequest| it.stages_us.named().iter().map(|(_, us)| us).sum::<f64>();
+            // The histogram has measured the slowest request by itself.
+            let errors = slowest
+                .iter()
+                .map(|it| sum(it) / it.latency_us)
+                .chain([sum(&slowest[0]) / phase.latency_us.max]);
+            let error = errors.map(|ratio| (ratio - 1.0).abs()).fold(0.0, f64::max);
+            println!(
+                "{cause}, {name}: {right} of {} blamed on {stage}; the slowest took {:.0} ms; sums within {:.2}%",
+                slowest.len(),
+                slowest[0].latency_us / 1e3,
+                error * 100.0
+            );
+            missed.extend((right < 9 || error > 0.1).then(|| format!("{cause}, {name}: {slowest:#?}")));
+        }
+    }
+    assert!(missed.is_empty(), "{}", missed.join("\n"));
+}

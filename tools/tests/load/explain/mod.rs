@@ -1,0 +1,123 @@
+//! `--explain`: every request is found in the trace, however it is sent, and a server without a trace is named.
+
+mod causes;
+
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::thread;
+
+use annulus_tools::report::{Explanation, Report};
+use annulus_tools::servers::Scratch;
+use support::harness::{Client, Reply};
+
+use crate::load::processes::{Baseline, load};
+
+fn assert_adds_up(explanation: &Explanation) {
+    for request in &explanation.slowest {
+        let stages = request.stages_us.named().map(|(_, us)| us);
+        assert!(stages.iter().all(|us| *us >= 0.0), "{request:?}");
+        assert!((stages.iter().sum::<f64>() / request.latency_us - 1.0).abs() < 0.1, "{request:?}");
+    }
+}
+
+/// The explanation of 600 requests, which agrees with the histogram of the run.
+fn explained(target: &str, arguments: &[&str]) -> Explanation {
+    let common = ["--slowest", "7", "--requests", "600", "--connections", "6", "--keys", "50"];
+    let output = load(target, &[&common, arguments].concat());
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let phase = serde_json::from_slice::<Report>(&output.stdout).unwrap().measured.unwrap();
+    let explanation = phase.explanation.unwrap();
+    assert_eq!((explanation.groups[0].requests, explanation.slowest.len()), (600, 7), "{arguments:?}");
+    assert!((explanation.slowest[0].latency_us / phase.latency_us.max - 1.0).abs() < 0.01, "{arguments:?}");
+    assert!((explanation.groups[0].latency_us / phase.latency_us.mean - 1.0).abs() < 0.02, "{arguments:?}");
+    assert_adds_up(&explanation);
+    explanation
+}
+
+pub(super) fn assert_is_explained(target: &str, arguments: &[&str]) {
+    let Explanation { obstacles, groups, .. } = explained(target, arguments);
+    let stages = groups[0].stages_us;
+    assert!(obstacles.is_empty() && stages.unexplained == 0.0, "{arguments:?}: {obstacles:?}");
+    assert!(
+        stages.execution > 0.0 && stages.socket > 0.0 && stages.replicas + stages.disk == 0.0,
+        "{stages:?}"
+    );
+}
+
+fn assert_is_hindered(target: &str, arguments: &[&str], why: &str) {
+    let Explanation { obstacles, groups, .. } = explained(target, arguments);
+    assert!(
+        obstacles.len() == 1 && obstacles[0].contains(why) && obstacles[0].contains(" 600 "),
+        "{obstacles:?}"
+    );
+    assert!(groups[0].stages_us.unexplained > 0.0 && groups[0].stages_us.execution == 0.0);
+}
+
+#[test]
+fn every_request_is_explained_however_it_is_sent() {
+    let nodes = [Baseline::node(&[]), Baseline::node(&[])];
+    for arguments in [
+        &["--preload", "--warm-up", "20ms", "--probe", "100"][..],
+        &["--protocol", "native", "-P", "16", "--send", "window", "--threads", "2"],
+        &["--workload", "f", "-P", "4", "--level", "one"],
+        &["--command", "MULTI ; SET {key} {value} ; GET {key} ; EXEC", "--command", "INFO server", "-P", "3"],
+        &["--preload", "--value-bytes", "1..300000"],
+    ] {
+        assert_is_explained(&format!("{},{}", nodes[0].address, nodes[1].address), arguments);
+    }
+}
+
+#[test]
+fn a_user_needs_the_permission_to_trace() {
+    let node = Baseline::node(&[]);
+    let mut client = Client::connect(node.address.parse().unwrap());
+    assert_eq!(
+        client.call(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-@admin"]),
+        Reply::ok()
+    );
+    let url = format!("redis://app:secret@{}", node.address);
+    assert_is_hindered(&url, &[], "+latency|trace");
+    assert_eq!(client.call(&["ACL", "SETUSER", "app", "+latency|trace"]), Reply::ok());
+    for protocol in ["resp", "native"] {
+        assert_is_explained(&url, &["--protocol", protocol]);
+    }
+}
+
+#[test]
+fn a_server_without_a_trace_is_measured_and_named() {
+    assert_is_hindered(&Baseline::start().address, &[], "cannot explain");
+}
+
+#[test]
+fn behind_a_proxy_connections_are_found_by_their_ids() {
+    let (node, listener) = (Baseline::node(&[]), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (proxy, address) = (listener.local_addr().unwrap().to_string(), node.address.clone());
+    thread::spawn(move || {
+        for client in listener.incoming().map(Result::unwrap) {
+            let Ok(server) = TcpStream::connect(&address) else { return };
+            for (mut from, mut to) in
+                [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)]
+            {
+                to.set_nodelay(true).unwrap();
+                thread::spawn(move || std::io::copy(&mut from, &mut to));
+            }
+        }
+    });
+    assert_is_explained(&proxy, &[]);
+    assert_is_hindered(&proxy, &["--protocol", "native"], "use --protocol resp");
+}
+
+#[test]
+fn the_table_and_the_page_have_the_stages() {
+    let (node, directory) = (Baseline::node(&[]), Scratch::new().unwrap());
+    let path = directory.join("page.html");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus-load"));
+    command.args(["--target", &node.address, "--requests", "200", "--explain", "--html"]).arg(&path);
+    let table = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    for text in [table, std::fs::read_to_string(path).unwrap()] {
+        for part in ["Where the time went", "slowest 1%", "The slowest requests", "execution", "in the stage"]
+        {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+    }
+}
