@@ -345,6 +345,8 @@ pub enum SeededBug {
     ProgramsOvertakeWrites,
     /// A key that was absent twice counts as unchanged.
     AbsencesAreAlike,
+    /// The result of a large change is used although the key has changed while a helper evaluated it.
+    LargeResultOfAnotherCell,
     /// A blocking pop is answered with nil at its timeout, although a try is under way.
     TimeoutOvertakesTry,
     /// A try of a blocking pop is repeated although its outcome is unknown.

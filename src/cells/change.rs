@@ -66,6 +66,21 @@ pub struct Evaluated {
     pub has_read_all: bool,
     /// The new cell may take the memory that replicas reserve for repairs.
     pub uses_reserve: bool,
+    /// Before an evaluation: what a helper has made of this very change, if it is [large](CellAction::Large).
+    pub aside: Option<Box<EvaluatedAside>>,
+}
+
+/// The result of a large change.
+#[derive(Debug)]
+pub struct EvaluatedAside {
+    /// The version of the live cell on which it was evaluated, if there was one. It is of no use for any other.
+    pub base: Option<Version>,
+    /// What it does to that cell.
+    pub action: CellAction,
+    /// Whether it is a blocking command that has found nothing.
+    pub is_blocked: bool,
+    /// Its reply and its value.
+    pub evaluated: Evaluated,
 }
 
 impl Evaluated {
@@ -138,4 +153,6 @@ pub enum CellAction {
         /// Whether the change asks for the next lock.
         locks: bool,
     },
+    /// The change takes too long for a worker, and must be evaluated aside.
+    Large,
 }

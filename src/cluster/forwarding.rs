@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use slab::Slab;
 
 use crate::cluster::invariant::{assert_invariants, first_violation};
@@ -25,6 +26,8 @@ pub enum Forwarded {
         ticket: usize,
         /// The answer, encoded as on a link.
         answer: Box<[u8]>,
+        /// Its value, if that is long and therefore not encoded; otherwise empty.
+        value: Bytes,
     },
 }
 
@@ -94,8 +97,8 @@ impl<W: Copy> Forwarding<W> {
     }
 
     /// Sends the outcome of a proposal to the worker `to`, which identifies it by `ticket`.
-    pub fn send_answer(&mut self, to: usize, ticket: usize, answer: Box<[u8]>) {
-        self.push(to, Forwarded::Outcome { ticket, answer });
+    pub fn send_answer(&mut self, to: usize, ticket: usize, answer: Box<[u8]>, value: Bytes) {
+        self.push(to, Forwarded::Outcome { ticket, answer, value });
     }
 
     fn push(&mut self, to: usize, message: Forwarded) {
@@ -228,7 +231,8 @@ mod tests {
             let proposal = OwnedProposal::of(&proposal(1));
             Forwarded::Proposal(Box::new(ForwardedProposal { from, ticket, sent_at: SENT_AT, proposal }))
         };
-        let outcome = |answer: &[u8]| Forwarded::Outcome { ticket: 0, answer: answer.into() };
+        let outcome =
+            |answer: &[u8]| Forwarded::Outcome { ticket: 0, answer: answer.into(), value: Bytes::new() };
         let told = [
             (1, of(0, 0)),
             (1, outcome(b"done")),

@@ -8,6 +8,7 @@ use std::ops::Range;
 use super::bytes::require;
 use super::head::{Head, LARGE_HEAD_BYTES, PACKED_HEAD_BYTES};
 use super::large::{self, Writer};
+use super::meter::{Meter, STEPS_PER_CHANGE, STEPS_PER_REMOVED, charge};
 use super::{Collection, Damaged, Order, Sequence, packed};
 use crate::patch::{Draft, Edits};
 
@@ -22,19 +23,28 @@ const SLACK_BYTES: usize = 16 * 1024;
 pub struct Editor<'a> {
     draft: Draft<'a>,
     head: Head,
+    meter: Option<&'a Meter>,
 }
 
 impl<'a> Editor<'a> {
     /// Checks only the head of the bytes.
     #[inline]
     pub fn new(draft: Draft<'a>) -> Result<Self, Damaged> {
-        Ok(Self { head: Head::read(draft.view())?, draft })
+        Ok(Self { head: Head::read(draft.view())?, draft, meter: None })
+    }
+
+    /// The same editor, which charges its work to `meter`.
+    #[inline]
+    #[must_use]
+    pub const fn metered(mut self, meter: &'a Meter) -> Self {
+        self.meter = Some(meter);
+        self
     }
 
     /// The collection as it is now.
     #[must_use]
     pub const fn read(&self) -> Collection<'_> {
-        Collection { view: self.draft.view(), head: self.head }
+        Collection { view: self.draft.view(), head: self.head, meter: self.meter }
     }
 
     /// Gives a key its value; returns whether the key is new. This counts as a change even if the value is the same.
@@ -94,6 +104,7 @@ impl<'a> Editor<'a> {
             self.head = Head::default();
             Ok(())
         } else if self.head.is_large {
+            charge(self.meter, positions.len() * STEPS_PER_REMOVED, 0)?;
             self.change_tree(sequence, |tree| tree.remove_range(positions))
         } else {
             packed::splice(self.draft.whole_mut(), &mut self.head, sequence, positions, None)
@@ -118,6 +129,7 @@ impl<'a> Editor<'a> {
         if used_bytes <= REPACKED_BYTES_MAX && are_few {
             *self.draft.replace() = to_packed(self.read())?;
         } else if free_bytes > used_bytes + SLACK_BYTES {
+            charge(self.meter, 0, 2 * used_bytes)?;
             *self.draft.replace() = large::compacted(self.draft.view(), self.head, used_bytes)?;
         }
         Ok(())
@@ -152,6 +164,7 @@ impl<'a> Editor<'a> {
         sequence: Sequence,
         change: impl FnOnce(&mut Writer<'_, 'a>) -> Result<R, Damaged>,
     ) -> Result<R, Damaged> {
+        charge(self.meter, STEPS_PER_CHANGE, 0)?;
         let before = self.head.root(sequence)?;
         let mut writer = Writer { draft: &mut self.draft, root: before };
         let result = change(&mut writer)?;

@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use super::large::{Run, Tree};
+use super::meter::{Meter, STEPS_PER_ENTRY, charge};
 use super::packed::Packed;
 use super::{Damaged, Entry};
 
@@ -12,7 +13,7 @@ use super::{Damaged, Entry};
 pub(super) enum Source<'a> {
     Packed(Packed<'a>),
     /// With the leaves that were last read at the front and at the back.
-    Large(Tree<'a>, [Option<Run<'a>>; 2]),
+    Large(Tree<'a>, [Option<Run<'a>>; 2], Option<&'a Meter>),
     Damaged,
 }
 
@@ -27,7 +28,9 @@ impl<'a> Entries<'a> {
     fn read(&mut self, position: usize, end: usize) -> Result<Entry<'a>, Damaged> {
         let entry = match &mut self.source {
             Source::Packed(packed) => packed.entry(position),
-            Source::Large(tree, runs) => tree.entry_near(position, &mut runs[end]),
+            Source::Large(tree, runs, meter) => tree.entry_near(position, &mut runs[end]).and_then(|entry| {
+                charge(*meter, STEPS_PER_ENTRY, entry.key.len() + entry.value.len()).map(|()| entry)
+            }),
             Source::Damaged => Err(Damaged),
         };
         if entry.is_err() {

@@ -9,6 +9,7 @@ mod editor;
 mod entries;
 mod head;
 mod large;
+mod meter;
 mod packed;
 #[cfg(test)]
 mod tests;
@@ -20,11 +21,13 @@ use crate::patch::View;
 use entries::{Entries, Source};
 use head::Head;
 use large::Tree;
+use meter::charge;
 use packed::Packed;
 
 pub use editor::Editor;
+pub use meter::{Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
 
-/// The bytes of a value are no collection.
+/// The bytes of a value are no collection, or the [`Meter`] of the caller is spent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Damaged;
 
@@ -65,13 +68,21 @@ pub struct Entry<'a> {
 pub struct Collection<'a> {
     view: View<'a>,
     head: Head,
+    meter: Option<&'a Meter>,
 }
 
 impl<'a> Collection<'a> {
     /// Checks only the head of the bytes.
     #[inline]
     pub fn new(view: View<'a>) -> Result<Self, Damaged> {
-        Ok(Self { view, head: Head::read(view)? })
+        Ok(Self { view, head: Head::read(view)?, meter: None })
+    }
+
+    /// The same collection, which charges its work to `meter`.
+    #[inline]
+    #[must_use]
+    pub const fn metered(self, meter: &'a Meter) -> Self {
+        Self { meter: Some(meter), ..self }
     }
 
     /// Checks all of the bytes: afterwards no method finds damage. `orders` has the order of each sequence.
@@ -121,7 +132,8 @@ impl<'a> Collection<'a> {
         if position >= self.len(sequence) {
             Ok(None)
         } else if self.head.is_large {
-            self.tree(sequence)?.entry_near(position, &mut None).map(Some)
+            let entry = self.tree(sequence)?.entry_near(position, &mut None)?;
+            charge(self.meter, STEPS_PER_SEARCH, entry.key.len() + entry.value.len()).map(|()| Some(entry))
         } else {
             self.packed(sequence)?.entry(position).map(Some)
         }
@@ -130,7 +142,9 @@ impl<'a> Collection<'a> {
     /// The value of a key.
     pub fn get(self, sequence: Sequence, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>, Damaged> {
         if self.head.is_large {
-            return self.tree(sequence)?.get(key);
+            let value = self.tree(sequence)?.get(key)?;
+            let bytes = value.as_ref().map_or(0, |value| value.len());
+            return charge(self.meter, STEPS_PER_SEARCH, bytes).map(|()| value);
         }
         let packed = self.packed(sequence)?;
         let (position, is_found) = packed.find(key)?;
@@ -140,6 +154,7 @@ impl<'a> Collection<'a> {
     /// Number of entries whose keys are below `key`, in a sequence that is ordered by key.
     pub fn rank(self, sequence: Sequence, key: &[u8]) -> Result<usize, Damaged> {
         if self.head.is_large {
+            charge(self.meter, STEPS_PER_SEARCH, 0)?;
             self.tree(sequence)?.rank(key)
         } else {
             Ok(self.packed(sequence)?.find(key)?.0)
@@ -152,12 +167,14 @@ impl<'a> Collection<'a> {
         sequence: Sequence,
         positions: Range<usize>,
     ) -> impl DoubleEndedIterator<Item = Result<Entry<'a>, Damaged>> + use<'a> {
-        let source = if self.head.is_large {
-            self.tree(sequence).map(|tree| Source::Large(tree, [None, None]))
-        } else {
-            self.packed(sequence).map(Source::Packed)
-        };
         let positions = positions.start..positions.end.min(self.len(sequence));
+        let source = if self.head.is_large {
+            let tree = charge(self.meter, STEPS_PER_SEARCH, 0).and_then(|()| self.tree(sequence));
+            tree.map(|tree| Source::Large(tree, [None, None], self.meter))
+        } else {
+            let steps = positions.len() * STEPS_PER_ENTRY;
+            charge(self.meter, steps, 0).and_then(|()| self.packed(sequence)).map(Source::Packed)
+        };
         Entries { source: source.unwrap_or(Source::Damaged), positions }
     }
 

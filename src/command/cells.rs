@@ -51,6 +51,15 @@ pub(crate) trait Cells {
         None
     }
 
+    /// Announces work of so many steps.
+    ///
+    /// # Errors
+    /// The evaluation is abandoned, because it would take too long for its thread.
+    fn spend(&mut self, steps: usize) -> Result<(), Self::Error> {
+        let _ = steps;
+        Ok(())
+    }
+
     /// The version of a key, if it exists.
     fn version(&mut self, key: &[u8]) -> Option<Version> {
         self.read(key, |current| current.map(|current| current.version))

@@ -23,6 +23,20 @@ const _: () = assert!(TIME_MAX_TENTHS < super::link::UNANSWERED_TENTHS);
 /// Additional time for each command of a transaction.
 pub const TIME_PER_COMMAND: Duration = Duration::from_micros(20);
 
+/// The work on collections that a program may do on its worker, in steps of about a nanosecond. A program that needs
+/// more is *large*: it is evaluated again on a helper thread.
+pub const STEPS_ON_WORKER_MAX: u32 = 1_000_000;
+
+/// How often a standalone node evaluates a large program on a helper. If other commands have replaced its keys each
+/// time, the worker evaluates it under the locks of their shards, so that it ends.
+pub const EVALUATIONS_ASIDE_MAX: u32 = 3;
+
+/// If a large program has edited so many bytes of a value, and at least this share of it, the helper of a standalone
+/// node assembles the new value. The worker applies smaller edits itself.
+pub const ASSEMBLED_BYTES_MIN: usize = 512 << 10;
+/// See [`ASSEMBLED_BYTES_MIN`].
+pub const ASSEMBLED_SHARE: usize = 32;
+
 /// How often a program may ask for keys or listings that earlier passes of its evaluation did not know of.
 pub const PASSES_MAX: usize = 256;
 

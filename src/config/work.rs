@@ -22,6 +22,18 @@ pub const BYTES_PER_STEP: usize = 8;
 /// Cost of a key lookup, in steps.
 pub const STEPS_PER_KEY: usize = 100;
 
+/// Cost of sending a reply to a connection that has waited, in steps.
+pub const STEPS_PER_REPLY: usize = 10_000;
+
+/// Cost of each word of a command of a collection, in steps.
+pub const STEPS_PER_WORD: usize = 50;
+
+/// Cost of a byte of a value for DUMP, in steps.
+pub const STEPS_PER_DUMPED_BYTE: usize = 1;
+
+/// Cost of a byte of a payload for RESTORE, which checks it and may convert it, in steps.
+pub const STEPS_PER_RESTORED_BYTE: usize = 8;
+
 /// How long an unfinished command continues after its client has closed its sending side. The client may be gone, or
 /// may only have finished sending, as `nc -N` does.
 pub const AFTER_CLOSE: Duration = Duration::from_secs(1);

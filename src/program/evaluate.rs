@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::collection::Meter;
 use crate::command::channels::check_name;
 use crate::command::collections::{self, Blocked, Call, Keys, Replies};
 use crate::command::level::Leveled;
@@ -14,6 +15,7 @@ use crate::command::spec::{CommandId, NodeCommand, ProgramCommand, Spec, Subject
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Scan, write_resp};
+use crate::config::work::STEPS_PER_WORD;
 use crate::message::peer::Subscription;
 use crate::message::topology::{Denial, ProtocolVersions};
 use crate::program::overlay::{Overlay, Source, Writes};
@@ -34,6 +36,8 @@ pub(crate) struct ProgramLimits {
     pub(crate) written_bytes_max: usize,
     pub(crate) reply_bytes_max: usize,
     pub(crate) hash_seed: u64,
+    /// The work on collections after which the evaluation is abandoned, if any.
+    pub(crate) steps_max: Option<u32>,
 }
 
 /// What an evaluation needs from its node.
@@ -82,6 +86,8 @@ pub(crate) enum Unfinished {
     Listing(Vec<u8>, Box<Scan>),
     /// The program has exceeded a limit.
     Failed(ProgramError),
+    /// The program needs more work than this thread may do at once.
+    Large,
 }
 
 /// The interpreter and the buffers of one worker.
@@ -110,8 +116,17 @@ impl Evaluator {
         let (setting, limits) = (&program.setting, environment.begin(program.commands.len()));
         let ProgramLimits { hash_seed, written_bytes_max: bytes_max, .. } = limits;
         let (now, collection_bytes_max) = (setting.now, limits.collection_bytes_max.unwrap_or(0));
-        let cells =
-            Overlay { source, writes, hash_seed, now, bytes_max, collection_bytes_max, exceeded: None };
+        let meter = &Meter::new(limits.steps_max);
+        let cells = Overlay {
+            source,
+            writes,
+            hash_seed,
+            now,
+            bytes_max,
+            collection_bytes_max,
+            meter,
+            exceeded: None,
+        };
         let Outcome { reply: out, effects, selected, blocked, .. } = outcome;
         let (start, space) = (out.len(), setting.space);
         let mut run = Run {
@@ -144,6 +159,9 @@ impl Evaluator {
             if run.has_ended() {
                 break;
             }
+        }
+        if meter.is_spent() {
+            return Err(Unfinished::Large);
         }
         *blocked = run.blocked.filter(|_| !setting.is_block && run.scripts == 0).map(Box::new);
         if blocked.is_some() && program.blocking.is_some_and(|blocking| blocking.is_repeated) {
@@ -186,7 +204,7 @@ pub(super) struct Run<'a> {
 
 impl Run<'_> {
     pub(super) const fn has_ended(&self) -> bool {
-        self.unfinished.is_some() || self.cells.exceeded.is_some()
+        self.unfinished.is_some() || self.cells.exceeded.is_some() || self.cells.meter.is_spent()
     }
 
     /// Ends the program, unless it has ended for another reason.
@@ -331,12 +349,13 @@ impl Run<'_> {
         if self.limits.collection_bytes_max.is_none() {
             return Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V16)));
         }
-        let (bounds, start) = (self.bounds(self.space), out.len());
+        let (bounds, start, meter) = (self.bounds(self.space), out.len(), self.cells.meter);
+        meter.charge(arguments.len() * STEPS_PER_WORD)?;
         let arguments = self.words.in_space(self.space, spec, arguments);
         spec.key_places(&arguments).try_for_each(|place| bounds.check_key(&arguments[place]))?;
         let mut call = Call {
             arguments,
-            keys: Keys(&mut self.cells),
+            keys: Keys(&mut self.cells, meter),
             out: Replies { bytes: out, version, bytes_max: start + self.limits.reply_bytes_max },
             now: bounds.now,
             random: &mut self.random,

@@ -8,13 +8,16 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use hashbrown::HashTable;
 
+use crate::collection::Meter;
 use crate::command::CommandError;
 use crate::command::cells::{Cells, Held};
 use crate::command::collections::{Change, CollectionCells};
 use crate::command::mutation::{Current, Edited, Mutation};
 use crate::command::program_error::ProgramError;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::config::program::{KEPT_BYTES_MAX, KEYS_MAX, WRITTEN_BYTES_BOUND};
+use crate::config::program::{
+    ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, KEPT_BYTES_MAX, KEYS_MAX, WRITTEN_BYTES_BOUND,
+};
 use crate::patch::{Draft, Edits, View};
 use crate::types::{KeyHash, Stamp, ValueType, Version, WallTime};
 
@@ -107,6 +110,24 @@ impl Writes {
         self.bytes
     }
 
+    /// Takes the whole new value of each key that has many edits, so that storing it copies nothing. The edits of such
+    /// a key then have that value as their base, and change nothing of it.
+    pub(crate) fn assemble(&mut self, source: &dyn Source) -> Vec<Option<Bytes>> {
+        let assemble = |written: &mut Written| {
+            let (base, edits) = (written.base(source), &mut written.new.edits);
+            let (bytes, edited_bytes) = (edits.value_bytes(), edits.held_bytes());
+            let is_rewritten = edited_bytes.min(bytes) >= ASSEMBLED_BYTES_MIN.max(bytes / ASSEMBLED_SHARE);
+            (written.exists && is_rewritten).then(|| {
+                let mut value = std::mem::take(Draft::new(base, edits).whole_mut());
+                value.shrink_to_fit();
+                *edits = Edits::default();
+                edits.reset(bytes);
+                Bytes::from(value)
+            })
+        };
+        self.entries[..self.count].iter_mut().map(assemble).collect()
+    }
+
     /// Forgets all writes, and frees large buffers.
     pub(crate) fn clear(&mut self) {
         if self.count > KEPT_KEYS_MAX || self.bytes > 16 * KEPT_BYTES_MAX {
@@ -148,6 +169,7 @@ pub(crate) struct Overlay<'a> {
     pub(super) now: WallTime,
     pub(super) bytes_max: usize,
     pub(super) collection_bytes_max: usize,
+    pub(super) meter: &'a Meter,
     /// The limit that was exceeded, which ends the program.
     pub(super) exceeded: Option<ProgramError>,
 }
@@ -246,8 +268,12 @@ impl Cells for Overlay<'_> {
     }
 
     fn get(&mut self, key: &[u8]) -> Option<Held> {
-        let found = self.found(key)?;
+        let (meter, found) = (self.meter, self.found(key)?);
         let Current { version, expires_at, value_type, .. } = found.cell;
+        if value_type.is_collection() {
+            // The copy is copied again when it is written.
+            meter.charge_copy(0, 2 * found.view().len()).ok()?;
+        }
         Some(Held { version, expires_at, value_type, value: Bytes::from(found.view().whole().into_owned()) })
     }
 
@@ -257,6 +283,10 @@ impl Cells for Overlay<'_> {
 
     fn collection_bytes_max(&self) -> Option<usize> {
         Some(self.collection_bytes_max).filter(|bytes| *bytes > 0)
+    }
+
+    fn spend(&mut self, steps: usize) -> Result<(), CommandError> {
+        Ok(self.meter.charge(steps)?)
     }
 
     fn version(&mut self, key: &[u8]) -> Option<Version> {

@@ -231,6 +231,11 @@ impl Wait {
         program
     }
 
+    /// Makes the try that is under way due again. It must have had no effect.
+    pub(crate) fn take_back_try(&mut self) {
+        self.under_way.take().into_iter().for_each(|scope| self.set_due(scope, true));
+    }
+
     fn only_looks(&self, scope: Scope) -> bool {
         scope != Scope::Whole && self.shape.form == Form::Move
     }

@@ -81,9 +81,11 @@ pub(crate) use preflight::check_directory;
 use replication::Replication;
 use session::password::{NodePassword, WrongPasswords};
 use shared::Shared;
+use shared::aside::Helpers;
 use shared::background::BackgroundBudget;
 use shared::cluster::{ClusterHandle, ClusterSnapshot};
 use shared::freeing::Freeing;
+use shared::holds::Holds;
 use shared::messages::{PortKind, ToControl, ToWorker};
 use shared::saving::Saving;
 use shared::users::{UserRegistry, UserTask};
@@ -145,6 +147,8 @@ impl RunningNode {
             unused_bytes: AtomicU64::new(0),
             programs: Default::default(),
             freeing: Freeing::new(count),
+            helpers: Helpers::new(count),
+            holds: Holds::default(),
             saving: saving(config, membership.as_ref()),
             background,
             client_buffers: LinkBuffers::new(limits.buffered_bytes_max, count),

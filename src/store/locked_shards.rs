@@ -3,6 +3,8 @@
 //! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them takes no
 //! other lock of the store.
 
+use bytes::Bytes;
+
 use crate::cell_size::{SLOT_BYTES, cell_bytes};
 use crate::command::mutation::{Edited, Mutation};
 use crate::patch::{Difference, View};
@@ -68,13 +70,14 @@ impl LockedShards<'_> {
     }
 
     /// Stores or removes all of these keys, or none. `None` removes a key. Edits were made on the present values.
-    /// `buffer` is for patches.
+    /// A long value that is `assembled` at the index of its key takes the place of the edits. `buffer` is for patches.
     ///
     /// # Errors
     /// Together they need more memory than is free: the reason, and how many bytes they need.
     pub fn write_all<'w>(
         &mut self,
         writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)> + Clone,
+        assembled: &[Option<Bytes>],
         clock: &mut HybridClock,
         buffer: &mut Vec<u8>,
     ) -> Result<(), (OutOfMemory, usize)> {
@@ -90,7 +93,7 @@ impl LockedShards<'_> {
         let stores = writes.clone().any(|(_, _, new)| new.is_some());
         let space = if stores { store.journal().check_space() } else { Ok(()) };
         space.and_then(|()| store.memory.charge(growth)).map_err(|full| (full, growth as usize))?;
-        for (hash, key, new) in writes {
+        for (index, (hash, key, new)) in writes.enumerate() {
             let mut entry = locked.entry(hash, key);
             let version = clock.issue_above(entry.last_stamp());
             let Some(&Edited { ref edits, expires_at, value_type }) = new else {
@@ -109,6 +112,11 @@ impl LockedShards<'_> {
             let (bytes, grows) =
                 (cell_bytes(key.len(), edits.value_bytes(), expires_at.is_some()), entry.growth_bytes());
             store.memory.exchange_anyway(&Exchange::new(entry.cell(), bytes, false, grows));
+            if let Some(Some(value)) = assembled.get(index) {
+                let cell = Cell::holding(version, expires_at, key, value.clone());
+                store.put_cell(entry, cell.of_type(value_type), grows);
+                continue;
+            }
             let base = entry.cell().filter(|cell| cell.value_type() == value_type);
             let view = View::new(base.map_or(&[], Cell::value), Some(edits));
             // Only the commit log gains by a short patch. If it begins just now, it takes the whole cell first.

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::cells::change::{CellAction, ChangeInput, Evaluated};
+use crate::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
 use crate::cells::lock::{AttemptId, LOCK_BYTES, Lock};
 use crate::command::mutation::{Current, Edited};
 use crate::config::program::SENT_VALUE_BYTES_MAX;
@@ -64,6 +64,10 @@ pub(crate) fn decide<N: Proposing>(
     (evaluator, node): (&mut Evaluator, &mut N),
     evaluated: &mut Evaluated,
 ) -> CellAction {
+    let aside = evaluated.aside.take().filter(|aside| {
+        seeded_bug!(LargeResultOfAnotherCell => return true);
+        aside.base == input.current.map(|cell| cell.version)
+    });
     let mut deciding = Deciding { input, present: found_in(input), node, evaluated };
     let Some(step) = Step::decode(input.change) else { return deciding.keep(&Answer::Impossible) };
     match (step, lock_of(input)) {
@@ -79,8 +83,8 @@ pub(crate) fn decide<N: Proposing>(
             deciding.keep(&Answer::Held(lock.attempt))
         }
         (Step::Fetch { .. }, None) => deciding.read(Some(usize::MAX)),
-        (Step::Run(shipped), None) => deciding.run(&shipped, None, evaluator),
-        (Step::Try(blocking, shipped), None) => deciding.run(&shipped, Some(blocking), evaluator),
+        (Step::Run(shipped), None) => deciding.run(&shipped, None, evaluator, aside),
+        (Step::Try(blocking, shipped), None) => deciding.run(&shipped, Some(blocking), evaluator, aside),
         (Step::Read { wants_value, .. }, None) => {
             let bytes_max = deciding.sent_bytes_max();
             deciding.read(wants_value.then_some(bytes_max))
@@ -94,6 +98,27 @@ pub(crate) fn decide<N: Proposing>(
         (Step::Forget, _) if input.current.is_none() => deciding.keep(&Answer::Done),
         (Step::Forget, _) => deciding.store(None, &Answer::Done),
     }
+}
+
+/// Evaluates a step that [`decide`] has found large, however long that takes, and tells no waiters.
+pub(crate) fn decide_aside<N: Proposing>(
+    input: &ChangeInput<'_>,
+    (evaluator, node): (&mut Evaluator, &mut N),
+) -> EvaluatedAside {
+    let (shipped, blocking) = match Step::decode(input.change) {
+        Some(Step::Run(shipped)) => (shipped, None),
+        Some(Step::Try(blocking, shipped)) => (shipped, Some(blocking)),
+        _ => unreachable!("only programs are large"),
+    };
+    let (mut evaluated, program) = (Evaluated::default(), Program { blocking, ..program_of(&shipped) });
+    let mut deciding = Deciding { input, present: found_in(input), node, evaluated: &mut evaluated };
+    let (action, is_blocked) = deciding.evaluate(&program, shipped.sources.is_empty(), evaluator);
+    // The proposer would send no patch of such edits.
+    if evaluated.edits.held_bytes() > evaluated.edits.value_bytes() / 2 {
+        evaluated.make_whole(input.view().parts().0);
+    }
+    evaluated.ends_round = true;
+    EvaluatedAside { base: input.current.map(|cell| cell.version), action, is_blocked, evaluated }
 }
 
 struct Deciding<'d, N> {
@@ -242,6 +267,7 @@ impl<N: Proposing> Deciding<'_, N> {
         shipped: &ShippedProgram<'_>,
         blocking: Option<Try>,
         evaluator: &mut Evaluator,
+        aside: Option<Box<EvaluatedAside>>,
     ) -> CellAction {
         if shipped.watched.is_some_and(|watched| !watched.lasts_until(&self.seen())) {
             return self.keep(&Answer::Ran(Outcome::aborted(shipped.setting.resp)));
@@ -253,16 +279,38 @@ impl<N: Proposing> Deciding<'_, N> {
         for script in shipped.sources.iter().filter_map(|source| Script::new(source.0).ok()) {
             self.node.keep_script(&Arc::new(script));
         }
+        let program = Program { blocking, ..program_of(shipped) };
+        let (action, is_blocked) = match aside {
+            Some(aside) => {
+                *self.evaluated = aside.evaluated;
+                (aside.action, aside.is_blocked)
+            }
+            None => self.evaluate(&program, shipped.sources.is_empty(), evaluator),
+        };
+        if action != CellAction::Large {
+            self.node.tell_waiters(self.input.key, action, Some((&program, is_blocked)));
+        }
+        action
+    }
+
+    /// Evaluates a program, which `may_ask` for the sources of its scripts. Also returns whether it is a blocking
+    /// command that has found nothing.
+    fn evaluate(
+        &mut self,
+        program: &Program,
+        may_ask: bool,
+        evaluator: &mut Evaluator,
+    ) -> (CellAction, bool) {
         let (mut source, mut outcome) =
             (OneKey { key: self.input.key, found: self.present, lacks: None }, Outcome::default());
-        let program = Program { blocking, ..program_of(shipped) };
-        let result = evaluator.evaluate(&program, &mut source, self.node, &mut outcome);
+        let result = evaluator.evaluate(program, &mut source, self.node, &mut outcome);
         let is_blocked = outcome.blocked.is_some();
         // Other programs of this round may take as long.
         self.evaluated.ends_round = result.is_err();
         let action = match (source.lacks, result, evaluator.writes.as_slice()) {
-            (Some(Space::SCRIPTS), ..) if shipped.sources.is_empty() => self.keep(&Answer::NeedsScripts),
+            (Some(Space::SCRIPTS), ..) if may_ask => self.keep(&Answer::NeedsScripts),
             (Some(_), ..) | (None, Err(Unfinished::Listing(..)), _) => self.keep(&Answer::NeedsMore),
+            (None, Err(Unfinished::Large), _) => CellAction::Large,
             (None, Err(Unfinished::Failed(error)), _) => {
                 outcome = Outcome::default();
                 reply::error(&mut outcome.reply, error.to_string());
@@ -277,8 +325,7 @@ impl<N: Proposing> Deciding<'_, N> {
             }
         };
         evaluator.writes.clear();
-        self.node.tell_waiters(self.input.key, action, Some((&program, is_blocked)));
-        action
+        (action, is_blocked)
     }
 
     /// Has the key get what a program has written, and returns the kind of its cell.

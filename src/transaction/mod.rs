@@ -11,7 +11,7 @@
 //!
 //! The worker of the client makes the attempts. Programs that wait there at the same time share one attempt, and
 //! attempts on other keys run beside it. The driving order is: [`Transactions::begin`], [`Transactions::resolve`] and
-//! the answers at any time; then [`Transactions::advance`]; then the outputs.
+//! the answers at any time; then [`Transactions::advance`]; then the outputs and the large attempts.
 //!
 //! Sources: Peng and Dabek, "Large-scale Incremental Processing Using Distributed Transactions and Notifications"
 //! (2010), for locks in cells that one record decides; Kung and Robinson, "On Optimistic Methods for Concurrency
@@ -29,7 +29,9 @@ pub(crate) mod step;
 mod window;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use bytes::Bytes;
 use slab::Slab;
 
 use crate::cells::lock::AttemptId;
@@ -38,6 +40,7 @@ use crate::command::program_error::ProgramError;
 use crate::config::program::{ATTEMPTS_MAX, PASSES_MAX, RESOLVE_PAUSE};
 use crate::message::failure::{Doubt, Failure};
 use crate::program::Program;
+use crate::program::evaluate::{Environment, Evaluator};
 use crate::types::Timestamp;
 use attempt::Attempt;
 use batches::Batches;
@@ -54,6 +57,26 @@ enum Task {
     Resolution(Resolution),
     /// A program that waits for the listing with this name.
     Listing(Job, Vec<u8>),
+    /// The place of an attempt that a helper has.
+    Aside,
+}
+
+/// An attempt whose program is large. None of its steps is under way.
+pub(crate) struct LargeAttempt {
+    task: usize,
+    attempt: Box<Attempt>,
+}
+
+impl LargeAttempt {
+    /// Evaluates the program, however long that takes.
+    pub(crate) fn evaluate(
+        &mut self,
+        evaluator: &mut Evaluator,
+        environment: &mut dyn Environment,
+        local: &dyn LocalCells,
+    ) {
+        self.attempt.evaluate_aside(evaluator, environment, local);
+    }
 }
 
 /// The programs of one worker's clients, and the attempts of others that it resolves.
@@ -65,6 +88,7 @@ pub(crate) struct Transactions {
     batches: Batches,
     /// The attempts that are being resolved, and until when those are left alone that were just tried.
     resolving: BTreeMap<AttemptId, Timestamp>,
+    large: Vec<LargeAttempt>,
     sink: Sink,
 }
 
@@ -94,18 +118,27 @@ impl Transactions {
     }
 
     /// Handles the outcome of a change.
-    pub(crate) fn answer(&mut self, ticket: Ticket, outcome: Result<&[u8], Failure>) {
-        let answer = outcome.and_then(|reply| Answer::decode(reply).ok_or(Failure::Unknown(Doubt::Untold)));
+    pub(crate) fn answer(&mut self, ticket: Ticket, mut outcome: Result<Bytes, Failure>) {
+        let reply = outcome.as_mut().map_err(|failure| *failure);
+        let answer =
+            reply.and_then(|reply| Answer::decode_in_place(reply).ok_or(Failure::Unknown(Doubt::Untold)));
         let (slot, key) = (ticket.task as usize, ticket.key as usize);
         match self.tasks.get_mut(slot) {
             Some(Task::Shipped(shipped)) => shipped.answer(answer),
             Some(Task::Attempt(attempt)) => attempt.answer(key, answer),
             Some(Task::Resolution(resolution)) => resolution.answer(answer),
-            Some(Task::Listing(..)) | None => return,
+            Some(Task::Listing(..) | Task::Aside) | None => return,
         }
         if self.ready.last() != Some(&slot) {
             self.ready.push(slot);
         }
+    }
+
+    /// Goes on with an attempt that a helper has evaluated in so much `time`.
+    pub(crate) fn take_back(&mut self, LargeAttempt { task, mut attempt }: LargeAttempt, time: Duration) {
+        attempt.allow_for(time);
+        self.tasks[task] = Task::Attempt(attempt);
+        self.ready.push(task);
     }
 
     /// Handles the reply to a scan.
@@ -162,8 +195,13 @@ impl Transactions {
             Some(Task::Shipped(shipped)) => shipped.advance(task, surroundings, sink),
             Some(Task::Attempt(attempt)) => attempt.advance(task, surroundings, sink),
             Some(Task::Resolution(resolution)) => resolution.advance(task, sink),
-            Some(Task::Listing(..)) | None => return,
+            Some(Task::Listing(..) | Task::Aside) | None => return,
         };
+        if progress == Progress::Aside
+            && let Task::Attempt(attempt) = std::mem::replace(&mut self.tasks[slot], Task::Aside)
+        {
+            self.large.push(LargeAttempt { task: slot, attempt });
+        }
         if progress == Progress::Ended {
             match self.tasks.remove(slot) {
                 Task::Attempt(attempt) => {
@@ -172,7 +210,7 @@ impl Transactions {
                 Task::Resolution(resolution) => {
                     self.resolving.insert(resolution.attempt, surroundings.now.after(RESOLVE_PAUSE));
                 }
-                Task::Shipped(_) | Task::Listing(..) => {}
+                Task::Shipped(_) | Task::Listing(..) | Task::Aside => {}
             }
         }
         self.sink.again.drain(..).rev().for_each(|job| self.batches.add_first(job));
@@ -191,6 +229,11 @@ impl Transactions {
     /// Takes what the caller must do.
     pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.sink.outputs)
+    }
+
+    /// Takes the attempts that a helper must evaluate. Each is then passed to [`take_back`](Self::take_back).
+    pub(crate) fn take_large(&mut self) -> Vec<LargeAttempt> {
+        std::mem::take(&mut self.large)
     }
 
     pub(crate) const fn counts(&self) -> &Counts {

@@ -26,5 +26,7 @@ impl Sink {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Progress {
     Waits,
+    /// It is an attempt whose program is large, and goes on when a helper has evaluated that.
+    Aside,
     Ended,
 }

@@ -3,15 +3,17 @@
 //! Invariant: a step begins with a byte that no update begins with. The numbers of steps and answers are their
 //! positions in the enums, and records are stored in files, so new variants and fields are added at the end.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::cells::lock::{ATTEMPT_BYTES, AttemptId};
 use crate::command::collections::Blocked;
+use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::peer::Kind;
 use crate::patch::{Draft, Patch};
 use crate::program::waiter::Try;
 use crate::program::watch::Seen;
-use crate::program::{Outcome, Setting};
+use crate::program::{Effect, Outcome, Setting};
 use crate::space::{PREFIX_BYTES, Space};
 use crate::types::{ValueType, WallTime};
 
@@ -164,6 +166,23 @@ impl<'a> Answer<'a> {
 
     pub(super) fn decode(reply: &'a [u8]) -> Option<Self> {
         postcard::from_bytes(reply).ok()
+    }
+
+    /// The same, but a long reply of a program stays in the memory of the answer, unless that is shared.
+    pub(super) fn decode_in_place(bytes: &'a mut Bytes) -> Option<Self> {
+        /// The beginning of `Answer`, with the fields of `Outcome` that are sent.
+        #[derive(Deserialize)]
+        enum Borrowed<'r> {
+            Ran(#[serde(borrow)] Blob<'r>, Vec<(usize, Effect)>, Option<Space>),
+        }
+        if bytes.len() >= LONG_VALUE_BYTES_MIN
+            && let Ok(Borrowed::Ran(reply, effects, selected)) = postcard::from_bytes(bytes)
+        {
+            *bytes = bytes.slice_ref(reply.0);
+            let reply = std::mem::take(bytes).into();
+            return Some(Self::Ran(Outcome { reply, effects, selected, ..Outcome::default() }));
+        }
+        Self::decode(bytes)
     }
 }
 

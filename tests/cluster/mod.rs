@@ -21,6 +21,7 @@ mod forged;
 mod guide;
 mod identity;
 mod large;
+mod large_commands;
 mod late_requests;
 mod load;
 mod machine_clocks;

@@ -12,6 +12,7 @@ pub(crate) mod commands;
 mod durability;
 mod garbage;
 mod http;
+pub(crate) mod large_commands;
 mod limits;
 mod long_commands;
 pub(crate) mod messages;

@@ -25,7 +25,7 @@ const LAYERS: [(&str, &[&str]); 26] = [
     ("command", &["cell_size", "cells", "collection", "protocol", "message", "metrics", "types", "config"]),
     ("store", &["cell_size", "cells", "command", "message", "protocol", "hybrid_clock", "types", "config"]),
     ("script", &["command", "protocol", "config"]),
-    ("program", &["command", "script", "protocol", "message", "types", "config"]),
+    ("program", &["collection", "command", "script", "protocol", "message", "types", "config"]),
     (
         "transaction",
         &["cell_size", "cells", "command", "program", "script", "protocol", "message", "types", "config"],

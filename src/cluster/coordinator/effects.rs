@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-pub use crate::cells::change::{CellAction, ChangeInput, Evaluated};
+pub use crate::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
 use crate::cluster::coordinator::ask::ClientTag;
 use crate::message::failure::Failure;
 use crate::message::peer::{
@@ -175,6 +175,12 @@ pub trait Effects {
     fn decide(&mut self, input: &ChangeInput<'_>, evaluated: &mut Evaluated) -> CellAction {
         let _ = (input, evaluated);
         CellAction::Keep
+    }
+
+    /// Begins to evaluate a change that [`decide`](Self::decide) has found large. The result goes to
+    /// `Coordinator::evaluated`, with this `operation`.
+    fn evaluate_aside(&mut self, operation: OperationId, input: &ChangeInput<'_>) {
+        let _ = (operation, input);
     }
 }
 

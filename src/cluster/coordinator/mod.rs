@@ -52,7 +52,7 @@ use crate::types::{KeyHash, Level, NodeNumber, Timestamp, WallTime, WriterId};
 
 pub use ask::{Action, Ask, ClientTag};
 pub use counts::Counts;
-pub use effects::{CellAction, ChangeInput, Effect, Effects, Evaluated, KeyReply};
+pub use effects::{CellAction, ChangeInput, Effect, Effects, Evaluated, EvaluatedAside, KeyReply};
 pub use share::Share;
 
 use claims::is_credible;
@@ -292,6 +292,18 @@ impl Coordinator {
             self.common.clock.witness(by.stamp);
         }
         self.with(slot, out, |operation, env| operation.answer(from, &answer.result, env));
+    }
+
+    /// Handles the result of [`Effects::evaluate_aside`].
+    pub fn evaluated<O: Effects>(
+        &mut self,
+        operation: OperationId,
+        result: Box<EvaluatedAside>,
+        out: &mut O,
+    ) {
+        if let OperationId::Proposal { slot, round } = operation {
+            self.with_proposers(out, |proposers, env| proposers.evaluated(slot, round, result, env));
+        }
     }
 
     /// Handles a [`LastAcceptance`]: the proposer lacks one acceptance for a majority and leaves it to this node, which

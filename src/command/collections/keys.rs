@@ -3,7 +3,7 @@
 //! Invariant: an absent key is an empty collection, and a collection that becomes empty is no key. A key keeps its
 //! expiry time while it exists.
 
-use crate::collection::{Collection, Damaged, Editor};
+use crate::collection::{Collection, Damaged, Editor, Meter};
 use crate::command::error::CommandError;
 use crate::patch::{Draft, View};
 use crate::types::ValueType;
@@ -32,10 +32,19 @@ impl From<Damaged> for CommandError {
     }
 }
 
-/// The keys of a command.
-pub(crate) struct Keys<'a>(pub(crate) &'a mut dyn CollectionCells);
+/// Cost of an operand of a command over several collections, in steps. It may be an array of integers, which is
+/// charged as one entry.
+const STEPS_PER_OPERAND: usize = 2000;
 
-impl Keys<'_> {
+/// The keys of a command, and the meter of the work on them.
+pub(crate) struct Keys<'a>(pub(crate) &'a mut dyn CollectionCells, pub(crate) &'a Meter);
+
+impl<'a> Keys<'a> {
+    /// The meter, for work that no collection does.
+    pub(crate) const fn meter(&self) -> &'a Meter {
+        self.1
+    }
+
     /// The type of a key, if it exists.
     pub(crate) fn type_of(&mut self, key: &[u8]) -> Option<ValueType> {
         self.0.open(key).map(|(value_type, _)| value_type)
@@ -43,7 +52,7 @@ impl Keys<'_> {
 
     /// The collection of a key, which must be absent or have this type.
     pub(crate) fn read(&mut self, key: &[u8], wanted: ValueType) -> Result<Collection<'_>, CommandError> {
-        Ok(collection(self.0.open(key), &[wanted])?.1)
+        Ok(collection(self.0.open(key), &[wanted])?.1.metered(self.1))
     }
 
     /// The collections of several keys, each with its type, which must be among the `wanted` ones. An absent key has
@@ -54,7 +63,9 @@ impl Keys<'_> {
         wanted: &[ValueType],
     ) -> Result<Vec<(ValueType, Collection<'_>)>, CommandError> {
         keys.iter().for_each(|key| _ = self.0.open(key));
-        keys.iter().map(|key| collection(self.0.view(key), wanted)).collect()
+        self.1.charge(keys.len() * STEPS_PER_OPERAND)?;
+        let found = keys.iter().map(|key| collection(self.0.view(key), wanted));
+        found.map(|found| found.map(|(value_type, it)| (value_type, it.metered(self.1)))).collect()
     }
 
     /// Changes the collection of a key, which must be absent or have this type. If `edit` changes nothing, the key
@@ -65,9 +76,9 @@ impl Keys<'_> {
         wanted: ValueType,
         edit: impl FnOnce(&mut Editor<'_>) -> Result<R, CommandError>,
     ) -> Result<R, CommandError> {
-        let (mut edit, mut result) = (Some(edit), None);
+        let (mut edit, mut result, meter) = (Some(edit), None, self.1);
         self.0.change(key, wanted, &mut |draft| {
-            let mut editor = Editor::new(draft)?;
+            let mut editor = Editor::new(draft)?.metered(meter);
             result = edit.take().map(|edit| edit(&mut editor));
             match result {
                 Some(Err(CommandError::Damaged)) => Err(CommandError::Damaged),

@@ -10,7 +10,7 @@ use fastrand::Rng;
 
 use super::shape::Shape;
 use super::{Replies, refusal};
-use crate::collection::Damaged;
+use crate::collection::{Damaged, Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
 use crate::command::argument::integer;
 use crate::command::error::CommandError;
 use crate::protocol::resp::request::Arguments;
@@ -59,7 +59,7 @@ impl Sample {
         self,
         length: usize,
         elements: Elements<'_>,
-        random: &mut Rng,
+        (random, meter): (&mut Rng, &Meter),
         out: &mut Replies<'_>,
     ) -> Result<(), CommandError> {
         let shape = Shape::chosen(self.with_values, out);
@@ -67,11 +67,15 @@ impl Sample {
             None if length == 0 => out.nil(),
             None => elements(only(random.usize(..length)), shape, out)?,
             Some(_) if length == 0 => out.array(0),
-            Some(count @ ..0) => repeat(count.unsigned_abs() as usize, length, shape, elements, random, out)?,
+            Some(count @ ..0) => {
+                repeat(count.unsigned_abs() as usize, length, shape, elements, (random, meter), out)?
+            }
             Some(count) => {
                 let count = length.min(count as usize);
                 shape.begin_list(count, out);
-                distinct(count, length, random).into_iter().try_for_each(|run| elements(run, shape, out))?;
+                distinct(count, length, random, meter)?
+                    .into_iter()
+                    .try_for_each(|run| elements(run, shape, out))?;
             }
         }
         Ok(())
@@ -83,10 +87,16 @@ const fn only(position: usize) -> Range<usize> {
 }
 
 /// Chooses `count` different positions below `length`, by Floyd's method. Returns them as ascending runs.
-pub(crate) fn distinct(count: usize, length: usize, random: &mut Rng) -> Vec<Range<usize>> {
+pub(crate) fn distinct(
+    count: usize,
+    length: usize,
+    random: &mut Rng,
+    meter: &Meter,
+) -> Result<Vec<Range<usize>>, Damaged> {
     if count >= length {
-        return std::iter::once(0..length).collect();
+        return Ok(std::iter::once(0..length).collect());
     }
+    meter.charge(count * STEPS_PER_SEARCH)?;
     let mut chosen = BTreeSet::new();
     for last in length - count..length {
         if !chosen.insert(random.usize(..=last)) {
@@ -100,7 +110,7 @@ pub(crate) fn distinct(count: usize, length: usize, random: &mut Rng) -> Vec<Ran
             _ => runs.push(only(position)),
         }
     }
-    runs
+    Ok(runs)
 }
 
 /// Writes `count` elements that are chosen independently of each other.
@@ -109,12 +119,13 @@ fn repeat(
     length: usize,
     shape: Shape,
     elements: Elements<'_>,
-    random: &mut Rng,
+    (random, meter): (&mut Rng, &Meter),
     out: &mut Replies<'_>,
 ) -> Result<(), CommandError> {
     if count.saturating_mul(ELEMENT_BYTES_MIN) > out.bytes_max {
         return Err(CommandError::AnswerTooLarge(out.bytes_max));
     }
+    meter.charge(count * STEPS_PER_ENTRY)?;
     shape.begin_list(count, out);
     // If repetitions are certain, an element is looked up once, and then copied from its place in the reply.
     let mut places = vec![0..0; if count > length { length } else { 0 }];
@@ -128,6 +139,7 @@ fn repeat(
             *place = start..out.bytes.len();
         }
         out.check_length()?;
+        meter.charge_copy(0, out.bytes.len() - start)?;
     }
     Ok(())
 }

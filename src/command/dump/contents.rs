@@ -2,6 +2,7 @@
 //!
 //! Invariant: it is the reply of the command that a client would send, so no tool knows the layout of a type.
 
+use crate::collection::Meter;
 use crate::command::collections::{Call, Change, CollectionCells, Keys, Replies, Run};
 use crate::command::words::Words;
 use crate::command::{CommandError, hash, list, set, sorted_set, stream};
@@ -44,7 +45,7 @@ pub(crate) fn listing(value_type: ValueType, value: &[u8]) -> Result<Vec<u8>, Co
     command.split(' ').for_each(|word| words.push(word.as_bytes()));
     run(&mut Call {
         arguments: words.arguments(),
-        keys: Keys(&mut Only(value_type, value)),
+        keys: Keys(&mut Only(value_type, value), &Meter::new(None)),
         out: Replies { bytes: &mut bytes, version: RespVersion::Two, bytes_max: usize::MAX },
         now: WallTime(0),
         random: &mut fastrand::Rng::with_seed(0),

@@ -11,6 +11,7 @@ use crate::command::cells::Cells;
 use crate::command::multi_key::Dump;
 use crate::command::parse::{Bounds, Parsed, multi_key, word};
 use crate::command::{CommandError, MultiKey, Reply};
+use crate::config::work::STEPS_PER_DUMPED_BYTE;
 use crate::protocol::resp::request::Arguments;
 
 use restore::Restoring;
@@ -29,9 +30,16 @@ impl Dump {
         bounds: &Bounds,
     ) -> Result<Reply<'static>, CommandError> {
         match self {
-            Self::Whole => cells.read_view(word(arguments, 1), |found| {
-                found.map_or(Ok(Reply::Nil), |(cell, value)| payload::reply(cell.value_type, value, bounds))
-            }),
+            Self::Whole => {
+                let key = word(arguments, 1);
+                let bytes = cells.read_view(key, |found| found.map_or(0, |(_, value)| value.len()));
+                cells.spend(bytes * STEPS_PER_DUMPED_BYTE)?;
+                cells.read_view(key, |found| {
+                    found.map_or(Ok(Reply::Nil), |(cell, value)| {
+                        payload::reply(cell.value_type, value, bounds)
+                    })
+                })
+            }
             Self::Blocks => cells.read_view(word(arguments, 1), |found| blocks::reply(found, arguments)),
             Self::Restore => Restoring::of_payload(arguments, bounds)?.store(&arguments[3], cells, bounds),
             Self::RestoreParts => Restoring::of_parts(arguments)?.store_parts(arguments, cells, bounds),

@@ -11,6 +11,7 @@ use crate::command::mutation::{Mutation, NewValue};
 use crate::command::parse::{Bounds, integer, moment, word};
 use crate::command::{CommandError, Reply};
 use crate::config::VALUE_BYTES_MAX_BOUND;
+use crate::config::work::STEPS_PER_RESTORED_BYTE;
 use crate::message::topology::{Denial, ProtocolVersions};
 use crate::protocol::resp::request::Arguments;
 use crate::types::{ValueType, WallTime};
@@ -80,6 +81,9 @@ impl<'a> Restoring<'a> {
         cells: &mut impl Cells<Error = CommandError>,
         bounds: &Bounds,
     ) -> Result<Reply<'static>, CommandError> {
+        let parts = arguments.iter_from(KEY_OF_PARTS + 1, 1);
+        let bytes = parts.map(|part| cells.read(part, |it| it.map_or(0, |it| it.value.len()))).sum();
+        cells.spend(bytes)?;
         let (mut payload, bytes_max) = (Vec::new(), VALUE_BYTES_MAX_BOUND + TRAILER_BYTES);
         let mut append = |part| {
             cells.read(part, |current| match current {
@@ -107,6 +111,7 @@ impl<'a> Restoring<'a> {
         if !self.replaces && cells.version(self.key).is_some() {
             return Err(refusal("BUSYKEY Target key name already exists."));
         }
+        cells.spend(payload.len() * STEPS_PER_RESTORED_BYTE)?;
         let (value_type, value) = payload::open(payload, bounds)?;
         let bytes_max = match value_type {
             ValueType::String => bounds.value_bytes_max,

@@ -49,7 +49,7 @@ pub(crate) fn spop(call: &mut Call<'_>) -> Result<(), CommandError> {
     }
     let count =
         call.arguments.get(2).map(|count| at_least(count, 0, "ERR value is out of range, must be positive"));
-    let count = count.transpose()?;
+    let (count, meter) = (count.transpose()?, call.keys.meter());
     call.keys.edit(&call.arguments[1], ValueType::Set, |editor| {
         let set = Set::new(editor.read())?;
         match count {
@@ -57,7 +57,7 @@ pub(crate) fn spop(call: &mut Call<'_>) -> Result<(), CommandError> {
             None if set.count() == 0 => call.out.nil(),
             None => {}
         }
-        let runs = random::distinct(count.unwrap_or(1), set.count(), call.random);
+        let runs = random::distinct(count.unwrap_or(1), set.count(), call.random, meter)?;
         runs.iter().try_for_each(|run| set.write(run.clone(), &mut call.out))?;
         Ok(layout::remove_runs(editor, &runs)?)
     })

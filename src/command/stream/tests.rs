@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::layout::{ENTRIES, LEDGER};
 use super::*;
-use crate::collection::{Collection, Editor, Sequence};
+use crate::collection::{Collection, Editor, Meter, Sequence};
 use crate::command::collections::{Blocked, Call, Change, CollectionCells, Keys, Replies, Run};
 use crate::command::error::CommandError;
 use crate::command::words::Words;
@@ -44,7 +44,7 @@ impl CollectionCells for Only {
 
 impl Only {
     fn edit(&mut self, edit: impl FnOnce(&mut Editor<'_>) -> Result<(), CommandError>) {
-        Keys(self).edit(b"s", ValueType::Stream, edit).unwrap();
+        Keys(self, &Meter::new(None)).edit(b"s", ValueType::Stream, edit).unwrap();
     }
 
     /// The reply of a command at the time `now_ms`, with a space for each line break.
@@ -53,7 +53,7 @@ impl Only {
         line.split(' ').for_each(|word| words.push(word.as_bytes()));
         let mut call = Call {
             arguments: words.arguments(),
-            keys: Keys(self),
+            keys: Keys(self, &Meter::new(None)),
             out: Replies { bytes: &mut bytes, version: RespVersion::Two, bytes_max: 1 << 20 },
             now: WallTime(now_ms),
             random: &mut fastrand::Rng::with_seed(0),

@@ -1,7 +1,7 @@
 //! The beginning of a blocking command, and its tries on a standalone node.
 //!
 //! Invariant: a command that cannot be answered at once is handed to its worker as a query, and is counted when it
-//! ends. In a cluster, the worker makes its first try too.
+//! ends. In a cluster, the worker makes its first try too, and so it does if that try cannot end at once.
 
 use std::sync::atomic::Ordering;
 
@@ -16,10 +16,12 @@ use crate::program::waiter::Waiter;
 use crate::program::{Outcome, Program};
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
+use crate::server::execute::deferred::Deferred;
 use crate::server::execute::engine::Engine;
-use crate::server::execute::programs::{carry_out, prepare};
+use crate::server::execute::programs::{Manner, carry_out, prepare};
 use crate::server::execute::query::Query;
 use crate::server::session::Session;
+use crate::server::session::transaction::Watches;
 use crate::server::shared::waiters::notices::Destination;
 use crate::types::NodeNumber;
 
@@ -53,12 +55,14 @@ pub(crate) fn begin(
     let waiter = Waiter { lane: shape.lane, since, node, worker, session: session.id };
     let mut wait = Wait::new((*id, arguments), shape, keys, waiter, engine.standalone, engine.time.now());
     if engine.standalone {
-        let outcome = try_here(engine, session, &mut wait)?;
-        if outcome.blocked.is_none() {
-            out.give(outcome.reply);
-            return Ok(());
+        match try_here(engine, session, &mut wait)? {
+            Tried::Ended(outcome) if outcome.blocked.is_none() => {
+                out.give(outcome.reply);
+                return Ok(());
+            }
+            Tried::Ended(outcome) => wait.note(Ok(outcome), engine.now),
+            Tried::Deferred(_) => wait.take_back_try(),
         }
-        wait.note(Ok(outcome), engine.now);
     }
     engine.recorder.uncount(id.0.into());
     context.ask(Query::Blocked(Box::new(wait)));
@@ -73,12 +77,21 @@ pub(crate) fn next_try(engine: &mut Engine, session: &Session, wait: &mut Wait) 
     program
 }
 
+/// What has become of a try on a standalone node.
+pub(crate) enum Tried {
+    Ended(Outcome),
+    Deferred(Box<Deferred>),
+}
+
 /// Makes the try that is due, on a standalone node.
 pub(crate) fn try_here(
     engine: &mut Engine,
     session: &Session,
     wait: &mut Wait,
-) -> Result<Outcome, CommandError> {
+) -> Result<Tried, CommandError> {
     let (mut program, mut outcome) = (next_try(engine, session, wait), Outcome::default());
-    carry_out(engine, &mut program, None, &mut outcome).map(|()| outcome)
+    Ok(match carry_out(engine, &mut program, None, Manner::Small, &mut outcome)? {
+        None => Tried::Ended(outcome),
+        Some(hindrance) => Tried::Deferred(Deferred::new(engine, program, Watches::new(), hindrance)),
+    })
 }

@@ -50,6 +50,8 @@ pub(crate) struct Node<'a> {
     pub(crate) epochs: (Epoch, Epoch),
     /// Whether all nodes have collections and patches.
     pub(crate) has_collections: bool,
+    /// The work on collections after which a program counts as large; `None` on a helper.
+    pub(crate) steps_max: Option<u32>,
     /// The wake-ups that its steps have caused.
     pub(crate) notices: Notices,
 }
@@ -73,6 +75,7 @@ impl<'a> Node<'a> {
             users: None,
             epochs: (Epoch(0), Epoch(0)),
             has_collections: true,
+            steps_max: None,
             notices: Notices::default(),
         }
     }
@@ -92,6 +95,7 @@ impl Environment for Node<'_> {
             written_bytes_max: self.request_bytes_max.min(WRITTEN_BYTES_BOUND),
             reply_bytes_max: settings.output_bytes_max().min(WRITTEN_BYTES_BOUND),
             hash_seed: store.seed(),
+            steps_max: self.steps_max,
         }
     }
 

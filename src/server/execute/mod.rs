@@ -6,6 +6,7 @@
 pub(crate) mod blocking;
 pub(crate) mod client_waits;
 pub(crate) mod context;
+pub(crate) mod deferred;
 pub(crate) mod engine;
 pub(crate) mod environment;
 pub(crate) mod login;
@@ -17,6 +18,7 @@ pub(crate) mod programs;
 pub(crate) mod publishing;
 pub(crate) mod query;
 pub(crate) mod reads;
+mod snapshot;
 mod standalone;
 pub(crate) mod tracking;
 pub(crate) mod updates;

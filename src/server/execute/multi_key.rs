@@ -10,7 +10,7 @@ use crate::cell_size::{INLINE_VALUE_BYTES_MAX, cell_bytes};
 use crate::command::budget::Progress;
 use crate::command::cells::{Cells, Held};
 use crate::command::keyspace::holds;
-use crate::command::multi_key::{PutAll, put_if_none};
+use crate::command::multi_key::{Dump, PutAll, put_if_none};
 use crate::command::mutation::{Current, Mutation};
 use crate::command::owned::OwnedCommand;
 use crate::command::string::bitop::Combining;
@@ -107,6 +107,19 @@ fn with_locked<R>(
 fn hashes_of(engine: &Engine, multi_key: MultiKey, arguments: &Arguments<'_>) -> std::vec::IntoIter<KeyHash> {
     let hashes: Vec<_> = multi_key.keys(arguments).iter().map(|key| engine.shared.store.hash(key)).collect();
     hashes.into_iter()
+}
+
+/// Whether a command dumps or restores a long value. It then runs as a program, which can be evaluated aside.
+pub(crate) fn copies_much(engine: &Engine, dump: Dump, arguments: &Arguments<'_>) -> bool {
+    let (store, key) = (&engine.shared.store, &arguments[1]);
+    match dump {
+        Dump::Whole => store.get(store.hash(key), key, engine.clock.wall(), |cell| {
+            cell.is_some_and(|cell| is_long(cell.value()))
+        }),
+        Dump::Restore => is_long(&arguments[3]),
+        Dump::RestoreParts => true,
+        Dump::Blocks => false,
+    }
 }
 
 /// Runs a command that is atomic across its keys.

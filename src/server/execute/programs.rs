@@ -2,7 +2,8 @@
 //! need no replicas.
 //!
 //! Invariant: a program is evaluated and stored while the shards of all its keys are locked. If it uses a key in
-//! another shard, its result is dropped, and it runs again with more locks.
+//! another shard, its result is dropped, and it runs again with more locks. One that is large, or that writes a key
+//! of a large one, is [deferred](super::deferred).
 
 use std::mem;
 
@@ -13,24 +14,28 @@ use crate::command::spec::{ProgramCommand, entry, named};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Dialect, Scan};
 use crate::config::program::{
-    KEPT_BYTES_MAX, KEYS_MAX, PASSES_BEFORE_ALL_SHARDS, PASSES_MAX, TIME_MAX_STANDALONE,
+    KEPT_BYTES_MAX, KEYS_MAX, PASSES_BEFORE_ALL_SHARDS, PASSES_MAX, STEPS_ON_WORKER_MAX, TIME_MAX_STANDALONE,
 };
 use crate::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
 use crate::program::evaluate::{Environment, Unfinished};
-use crate::program::overlay::{Found, Source};
+use crate::program::overlay::{Found, Source, Written};
 use crate::program::scripts::{SCRIPT, ScriptCommand};
 use crate::program::{Effect, Outcome, Program, Setting};
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
 use crate::server::execute::context::{Context, Standalone};
+use crate::server::execute::deferred::{Deferred, DeferredRequest};
 use crate::server::execute::engine::Engine;
 use crate::server::execute::environment::Node;
+use crate::server::execute::query::Query;
+use crate::server::execute::snapshot::Evaluated;
 use crate::server::execute::workbench::Workbench;
 use crate::server::net::output::Output;
 use crate::server::session::Session;
-use crate::server::session::transaction::{Stage, Transaction, Watched};
+use crate::server::session::transaction::{Stage, Transaction, Watched, Watches};
+use crate::server::shared::slow_log::excerpt;
 use crate::space::Space;
-use crate::store::{LiveCell, LockedShards, OutOfMemory};
+use crate::store::{LiveCell, LockedShards, OutOfMemory, Store};
 use crate::types::{KeyHash, WallTime};
 
 const SCRIPT_HELP: &[&str] = &[
@@ -96,7 +101,7 @@ pub(crate) fn run(
 ) -> Result<(), CommandError> {
     let Context { engine, session, .. } = context;
     match command {
-        ProgramCommand::Exec => return exec(context),
+        ProgramCommand::Exec => return exec(context, arguments),
         ProgramCommand::Eval { .. } => return run_alone(context, arguments),
         ProgramCommand::Script => return script(context, arguments),
         ProgramCommand::Multi => {
@@ -151,13 +156,30 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     let (mut program, mut outcome) = (mem::take(&mut engine.workbench.program), take_outcome(engine));
     program.commands.push(arguments.iter_from(0, 1));
     prepare(&mut program, engine, session, false);
-    let result = carry_out(engine, &mut program, None, &mut outcome);
+    let result = carry_out(engine, &mut program, None, Manner::Small, &mut outcome);
+    if let Ok(Some(hindrance)) = result {
+        defer(context, arguments, (program, Watches::new()), hindrance);
+        return Ok(());
+    }
     program.clear();
     engine.workbench.program = program;
-    result.map(|()| reply_with(engine, outcome, out))
+    result.map(|_| reply_with(engine, outcome, out))
 }
 
-fn exec(context: &mut Context<'_>) -> Result<(), CommandError> {
+/// Has the connection wait for a program that could not end at once.
+#[cold]
+fn defer(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+    (program, watches): (Program, Watches),
+    hindrance: Hindrance,
+) {
+    let (deferred, operation) =
+        (Deferred::new(context.engine, program, watches, hindrance), context.id.0.into());
+    context.ask(Query::Deferred(DeferredRequest { deferred, operation, excerpt: excerpt(arguments) }));
+}
+
+fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let Context { engine, session, out, .. } = context;
     if let Err(obstacle) = obstacle(session) {
         if session.stage() == Stage::Queuing {
@@ -172,8 +194,18 @@ fn exec(context: &mut Context<'_>) -> Result<(), CommandError> {
     prepare(&mut program, engine, session, true);
     let durable = program.setting.durable;
     let result = if durable { engine.check_durable() } else { Ok(()) };
-    let result = result.and_then(|()| carry_out(engine, &mut program, Some(&transaction), &mut outcome));
+    let result = result.and_then(|()| {
+        carry_out(engine, &mut program, Some(&transaction.watched), Manner::Small, &mut outcome)
+    });
     session.awaits_sync |= durable && result.is_ok();
+    if let Ok(Some(hindrance)) = result {
+        let watches = mem::take(&mut transaction.watched);
+        session.transaction = Some(transaction);
+        // The reply is written when EXEC runs again.
+        session.set_stage(Stage::Replying);
+        defer(context, arguments, (program, watches), hindrance);
+        return Ok(());
+    }
     transaction.program = program;
     let transaction = session.transaction.insert(transaction);
     let selected = outcome.selected.filter(|_| result.is_ok());
@@ -194,7 +226,7 @@ fn take_outcome(engine: &mut Engine) -> Outcome {
 }
 
 /// Writes the reply, and sends the messages of scripts.
-fn reply_with(engine: &mut Engine, mut outcome: Outcome, out: &mut Output) {
+pub(crate) fn reply_with(engine: &mut Engine, mut outcome: Outcome, out: &mut Output) {
     publish(engine, &outcome.effects);
     if outcome.reply.capacity() > KEPT_BYTES_MAX {
         return out.give(outcome.reply);
@@ -248,15 +280,38 @@ enum Again {
     Listing(Vec<u8>, Box<Scan>),
     /// Keys must be evicted for so many bytes, which is not possible in locked shards.
     Room(usize),
+    Hindered(Hindrance),
 }
 
-/// Evaluates a program and stores what it writes, unless a key that the transaction watches has changed.
+/// Why a program was left undone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Hindrance {
+    /// It writes a key that a large program holds.
+    Held,
+    /// It is large, and has no valid result yet.
+    Large,
+}
+
+/// How a program gets its result.
+#[derive(Clone, Copy)]
+pub(super) enum Manner<'e> {
+    /// It is evaluated, unless it turns out to be large.
+    Small,
+    /// It is evaluated, however large it is.
+    Whole,
+    /// A helper has evaluated it, and the outcome is there already.
+    Evaluated(&'e Evaluated),
+}
+
+/// Evaluates a program and stores what it writes, unless a key that the transaction watches has changed. After a
+/// hindrance nothing was done, and the workbench has the hashes of the keys that the program is known to use.
 pub(super) fn carry_out(
     engine: &mut Engine,
     program: &mut Program,
-    watching: Option<&Transaction>,
+    watches: Option<&Watches>,
+    manner: Manner<'_>,
     outcome: &mut Outcome,
-) -> Result<(), CommandError> {
+) -> Result<Option<Hindrance>, CommandError> {
     let (shared, Workbench { hashes, key, .. }) = (&engine.shared, &mut *engine.workbench);
     hashes.clear();
     hashes.shrink_to(KEPT_BYTES_MAX);
@@ -265,13 +320,17 @@ pub(super) fn carry_out(
         hashes.last().into_iter().for_each(|hash| shared.store.prefetch_slot(*hash));
     };
     program.for_each_declared(key, &mut add);
-    watching.iter().flat_map(|transaction| transaction.watched.keys()).for_each(|key| add(key));
+    watches.iter().flat_map(|watches| watches.keys()).for_each(|key| add(key));
+    if let Manner::Evaluated(evaluated) = manner {
+        hashes.extend(evaluated.hashes());
+    }
     let (mut misses, mut evictions) = (0, 0);
     for _ in 0..PASSES_MAX {
-        let passed = pass(engine, program, watching, misses >= PASSES_BEFORE_ALL_SHARDS, outcome);
+        let passed = pass(engine, (program, watches), manner, misses >= PASSES_BEFORE_ALL_SHARDS, outcome);
         engine.workbench.evaluator.writes.clear();
         match passed? {
-            None => return Ok(()),
+            None => return Ok(None),
+            Some(Again::Hindered(hindrance)) => return Ok(Some(hindrance)),
             Some(Again::MoreShards) => misses += 1,
             Some(Again::Listing(name, scan)) => program.listings.add(name, list(engine, *scan)?),
             Some(Again::Room(_)) if evictions == PASSES_BEFORE_ALL_SHARDS => {
@@ -285,8 +344,10 @@ pub(super) fn carry_out(
         if program.listings.bytes() > engine.shared.settings.output_bytes_max() {
             break;
         }
-        outcome.reply.clear();
-        outcome.effects.clear();
+        if !matches!(manner, Manner::Evaluated(_)) {
+            outcome.reply.clear();
+            outcome.effects.clear();
+        }
     }
     Err(ProgramError::TooManyPasses.into())
 }
@@ -294,8 +355,8 @@ pub(super) fn carry_out(
 /// Evaluates a program once, under the locks of the shards that it is known to need, or of `all`.
 fn pass(
     engine: &mut Engine,
-    program: &Program,
-    watching: Option<&Transaction>,
+    (program, watches): (&Program, Option<&Watches>),
+    manner: Manner<'_>,
     all: bool,
     outcome: &mut Outcome,
 ) -> Result<Option<Again>, CommandError> {
@@ -305,44 +366,67 @@ fn pass(
     let (Workbench { evaluator, hashes, key: buffer, .. }, store, now) =
         (&mut **workbench, &shared.store, program.setting.now);
     let mut shards = if all { store.lock_all_shards() } else { store.lock_shards(hashes.iter().copied()) };
-    let lasts = |(key, watched): (&[u8], &Watched)| match watched {
-        Watched::Version(version) => {
-            shards.cell(store.hash(key), key, now).map(LiveCell::version) == Some(*version)
-        }
-        Watched::Absent(absence) => absence.lasts(),
-        Watched::Seen(_) => false,
-    };
-    if !watching.iter().flat_map(|it| &it.watched).map(|(key, watched)| (&**key, watched)).all(lasts) {
+    if watches.is_some_and(|watches| !are_unchanged(watches, store, &shards, now)) {
         *outcome = Outcome::aborted(program.setting.resp);
         return Ok(None);
     }
-    let mut node = Node::new(shared, *time, limits.request_bytes_max, TIME_MAX_STANDALONE);
-    let mut source = Locked { shards: &shards, now, hashes, looks: 0, lacks: false };
-    let result = evaluator.evaluate(program, &mut source, &mut node, outcome);
-    budget.charge(
-        source.looks * STEPS_PER_KEY + (outcome.reply.len() + evaluator.writes.bytes()) / BYTES_PER_STEP,
-    );
-    *ends_turn |= node.is_slow() || budget.is_spent();
-    match result {
-        _ if source.lacks => return Ok(Some(Again::MoreShards)),
-        Err(Unfinished::Listing(name, scan)) => return Ok(Some(Again::Listing(name, scan))),
-        Err(Unfinished::Failed(error)) => return Err(error.into()),
-        Ok(()) => {}
-    }
-    let writes = evaluator.writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
-    let written = shards.write_all(writes, clock, buffer);
+    let (writes, assembled) = if let Manner::Evaluated(evaluated) = manner {
+        budget.charge(hashes.len() * STEPS_PER_KEY);
+        if !evaluated.is_valid(&shards, now) {
+            return Ok(Some(Again::Hindered(Hindrance::Large)));
+        }
+        evaluated.failure.clone().map_or(Ok(()), Err)?;
+        (&evaluated.writes, &evaluated.assembled[..])
+    } else {
+        let is_small = matches!(manner, Manner::Small);
+        let mut node = Node::new(shared, *time, limits.request_bytes_max, TIME_MAX_STANDALONE);
+        node.steps_max = is_small.then_some(STEPS_ON_WORKER_MAX);
+        let mut source = Locked { shards: &shards, now, hashes, looks: 0, lacks: false };
+        let result = evaluator.evaluate(program, &mut source, &mut node, outcome);
+        let bytes = outcome.reply.len() + evaluator.writes.bytes();
+        budget.charge(source.looks * STEPS_PER_KEY + bytes / BYTES_PER_STEP);
+        *ends_turn |= node.is_slow() || budget.is_spent();
+        let written = || evaluator.writes.as_slice().iter().map(Written::hash);
+        match result {
+            Err(Unfinished::Large) => {
+                budget.charge(STEPS_ON_WORKER_MAX as usize);
+                return Ok(Some(Again::Hindered(Hindrance::Large)));
+            }
+            _ if source.lacks => return Ok(Some(Again::MoreShards)),
+            Err(Unfinished::Listing(name, scan)) => return Ok(Some(Again::Listing(name, scan))),
+            Err(Unfinished::Failed(error)) => return Err(error.into()),
+            Ok(()) if is_small && shared.holds.has_any(written()) => {
+                hashes.extend(written());
+                return Ok(Some(Again::Hindered(Hindrance::Held)));
+            }
+            Ok(()) => (&evaluator.writes, &[][..]),
+        }
+    };
+    let new = writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
+    let written = shards.write_all(new, assembled, clock, buffer);
     buffer.clear();
     buffer.shrink_to(4 * KEPT_BYTES_MAX);
     match written {
         Ok(()) => {
             let ran = (program, outcome.blocked.is_some());
-            shared.waiters.note_program(ran, &evaluator.writes, (store, turn_at), notices);
+            shared.waiters.note_program(ran, writes, (store, turn_at), notices);
             publishing.set_due(publishing.is_due() || !notices.is_empty());
             Ok(None)
         }
         Err((OutOfMemory::Values, bytes)) if store.evictor().evicts() => Ok(Some(Again::Room(bytes))),
         Err((full, _)) => Err(full.into()),
     }
+}
+
+/// Whether the watched keys are as they were.
+fn are_unchanged(watches: &Watches, store: &Store, shards: &LockedShards<'_>, now: WallTime) -> bool {
+    watches.iter().all(|(key, watched)| match watched {
+        Watched::Version(version) => {
+            shards.cell(store.hash(key), key, now).map(LiveCell::version) == Some(*version)
+        }
+        Watched::Absent(absence) => absence.lasts(),
+        Watched::Seen(_) => false,
+    })
 }
 
 /// Carries out a scan at once, and returns its reply in RESP2.

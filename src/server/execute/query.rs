@@ -3,6 +3,7 @@
 use crate::message::RequestId;
 use crate::message::topology::TopologyChange;
 use crate::program::wait::{Unblocking, Wait};
+use crate::server::execute::deferred::DeferredRequest;
 use crate::server::execute::long_running::Unfinished;
 use crate::server::execute::publishing::ChannelQuery;
 use crate::server::session::client_filter::ClientFilter;
@@ -43,6 +44,8 @@ pub(crate) enum Query {
     Denied { at: Timestamp, user: Vec<u8>, reply: LoginReply },
     /// Nothing is queried: the rest of a command runs in later turns.
     Rest(Box<Unfinished>),
+    /// Nothing is queried: a program is large, or waits for a large one.
+    Deferred(DeferredRequest),
     /// Nothing is queried: a blocking command waits for its keys.
     Blocked(Box<Wait>),
     /// End the blocking command of the client with this id.
@@ -68,6 +71,7 @@ impl Query {
             | Self::ChangeUsers(_)
             | Self::Denied { .. }
             | Self::Blocked(_)
+            | Self::Deferred(_)
             | Self::Unblock(..)
             | Self::Rest(_) => true,
         }

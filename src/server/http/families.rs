@@ -71,7 +71,10 @@ pub(super) static FAMILIES: [Family; 121] = [
     counter("errors", "Requests answered with an error, by kind."),
     counter("hits", "Lookups of keys that existed."),
     counter("misses", "Lookups of keys that did not exist."),
-    gauge("unfinished_commands", "Commands with many keys that continue over several iterations."),
+    gauge(
+        "unfinished_commands",
+        "Commands with many keys or elements that continue over several iterations.",
+    ),
     // Connections.
     gauge("connections", "Open connections of clients."),
     gauge("connections_max", "Maximum number of connections of clients."),

@@ -58,6 +58,7 @@ pub(crate) use coordinating::operations::Owner;
 use clients::programs::Programs;
 use clients::requests::Dispatcher;
 use clients::scans::ClusterScans;
+use coordinating::evaluation::Returned;
 use coordinating::local::LocalReplica;
 use coordinating::operations::Operations;
 use coordinating::outbox::Outbox;
@@ -157,7 +158,22 @@ impl Replication {
 
     /// Gives it the node of its worker, before the first turn.
     pub(crate) fn attach(&mut self, engine: &Engine) {
-        self.operations.outbox.evaluation.attach(Arc::clone(&engine.shared), engine.time);
+        self.operations.outbox.evaluation.attach(
+            Arc::clone(&engine.shared),
+            engine.time,
+            self.index as usize,
+        );
+    }
+
+    /// Goes on with the large programs that helpers have evaluated.
+    pub(crate) fn take_from_helpers(&mut self) {
+        let Operations { coordinator, outbox, .. } = &mut self.operations;
+        for returned in outbox.evaluation.take_returned() {
+            match returned {
+                Returned::Change(operation, result) => coordinator.evaluated(operation, result, outbox),
+                Returned::Attempt(attempt, time) => self.programs.transactions.take_back(attempt, time),
+            }
+        }
     }
 
     /// Adopts a new view of the cluster.
@@ -246,6 +262,11 @@ impl Replication {
     /// Handles a proposal that another worker has forwarded, or the outcome of one that was forwarded to it.
     pub(crate) fn handle_forwarded(&mut self, now: Timestamp, forwarded: &Forwarded, store: &Store) {
         self.operations.handle_forwarded(now, forwarded, store);
+    }
+
+    /// Number of scans in progress, and of programs at helpers.
+    pub(crate) fn unfinished_commands(&self) -> usize {
+        self.scans.len() + self.operations.outbox.evaluation.count_aside()
     }
 
     /// Number of scans in progress.

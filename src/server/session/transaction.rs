@@ -27,6 +27,9 @@ pub(crate) enum Watched {
     Seen(Seen),
 }
 
+/// The keys that a connection watches.
+pub(crate) type Watches = BTreeMap<Box<[u8]>, Watched>;
+
 /// What a connection does with its requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Stage {
@@ -57,7 +60,7 @@ pub(crate) struct Transaction {
     pub(crate) own_commands: Commands,
     /// Whether a command was refused since MULTI.
     pub(crate) is_broken: bool,
-    pub(crate) watched: BTreeMap<Box<[u8]>, Watched>,
+    pub(crate) watched: Watches,
     watched_bytes: usize,
     /// Whether a WATCH has failed, so that EXEC must fail too: clients send both at once.
     pub(crate) misses_watch: bool,

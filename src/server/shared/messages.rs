@@ -46,6 +46,8 @@ pub(crate) enum ToWorker {
     Channels,
     /// A batch of notices about blocked clients.
     Notices(Vec<u8>),
+    /// A program that you have put aside may be able to go on.
+    Aside,
     /// Users have changed.
     UsersChanged,
     /// Check whether the node is stopping.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the state is lock-free or constant; the few locks are for rare events, and for channels.
 
+pub(crate) mod aside;
 pub(crate) mod background;
 pub(crate) mod channels;
 pub(crate) mod cluster;
@@ -9,6 +10,7 @@ pub(crate) mod collection;
 pub(crate) mod description;
 pub(crate) mod events;
 pub(crate) mod freeing;
+pub(crate) mod holds;
 pub(crate) mod key_samples;
 pub(crate) mod messages;
 pub(crate) mod monitors;
@@ -58,6 +60,8 @@ pub(crate) struct Shared {
     /// Unused memory of the allocator at the last measurement, in bytes.
     pub(crate) unused_bytes: AtomicU64,
     pub(crate) freeing: Freeing,
+    pub(crate) helpers: aside::Helpers,
+    pub(crate) holds: holds::Holds,
     pub(crate) programs: programs::Programs,
     pub(crate) saving: Saving,
     pub(crate) background: Arc<BackgroundBudget>,

@@ -21,6 +21,7 @@ use crate::config::turn;
 use crate::message::RequestId;
 use crate::metrics::ErrorKind;
 use crate::protocol::resp::{RespVersion, reply};
+use crate::server::execute::deferred::Pending;
 use crate::server::execute::engine::Engine;
 use crate::server::net::input::Input;
 use crate::server::net::link::LimitedLog;
@@ -59,6 +60,7 @@ pub(super) struct Connections {
     pub(super) blocked: BlockedClients,
     /// Present while connections of this worker are traced.
     pub(super) tracer: Option<Box<Tracer>>,
+    pub(super) deferred: Vec<Pending>,
     /// Log lines about closed connections.
     pub(super) limited_log: LimitedLog,
 }
@@ -78,6 +80,7 @@ impl Connections {
             channels: WorkerChannels::default(),
             blocked: BlockedClients::default(),
             tracer: None,
+            deferred: Vec::new(),
             limited_log: LimitedLog::default(),
         }
     }

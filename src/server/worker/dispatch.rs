@@ -11,7 +11,7 @@ use crate::command::level::Leveled;
 use crate::command::parse::parse;
 use crate::command::spec::{CommandId, GET, SET, Subject, entry, named};
 use crate::command::words::Words;
-use crate::command::{CommandError, Dialect};
+use crate::command::{Command, CommandError, Dialect, MultiKey};
 use crate::message::control::SlowEntry;
 use crate::protocol::FrameLimits;
 use crate::protocol::resp::request::Arguments;
@@ -20,6 +20,7 @@ use crate::server::admin::unknown::note_transaction;
 use crate::server::execute::context::Context;
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
+use crate::server::execute::multi_key::copies_much;
 use crate::server::execute::query::Query;
 use crate::server::execute::{blocking, native, programs, reads, updates};
 use crate::server::net::output::Output;
@@ -96,11 +97,16 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
         Subject::AtLevel => run_at_level(context, arguments),
         Subject::Keys(parser) => {
             let (space, mut words) = (context.session.database(), Words::default());
-            let arguments = &words.in_space(space, spec, arguments);
+            let stored = &words.in_space(space, spec, arguments);
             if space != Space::DEFAULT {
-                context.hash = context.engine.first_hash(spec, arguments);
+                context.hash = context.engine.first_hash(spec, stored);
             }
-            let command = parse(parser, arguments, &context.engine.bounds(space))?;
+            let command = parse(parser, stored, &context.engine.bounds(space))?;
+            if let Command::MultiKey { multi_key: MultiKey::Dump(dump), .. } = command
+                && copies_much(context.engine, dump, stored)
+            {
+                return programs::run_alone(context, arguments);
+            }
             context.standalone().run(command)
         }
     }
@@ -182,6 +188,7 @@ fn note_time(
             rest.spent_ns += spent_ns;
             rest.excerpt = excerpt();
         }
+        Some(Query::Deferred(request)) => request.deferred.spent_ns += spent_ns,
         Some(Query::Blocked(_)) => {}
         _ => log_if_slow(engine, session, operation, spent_ns / 1000, excerpt),
     }

@@ -240,7 +240,7 @@ impl Ran<'_> {
             None
         };
         if connection.session.stage() == Stage::Replying {
-            return Ok(transactions::reply_to_exec(engine, &mut connection.session, output));
+            return Ok(query.or_else(|| transactions::reply_to_exec(engine, &mut connection.session, output)));
         }
         if connection.session.end_command() {
             return Ok(query);

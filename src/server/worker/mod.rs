@@ -16,6 +16,7 @@ mod changes;
 mod channels;
 mod connection;
 mod connections;
+mod deferred;
 mod dispatch;
 mod execute;
 mod housekeeping;
@@ -243,7 +244,7 @@ impl Worker {
     #[inline]
     fn queries_with_context(&mut self) -> (&mut Queries, QueryContext<'_>) {
         let Self { engine, connections, peers, unfinished, queries, .. } = self;
-        let (replication, unfinished) = (peers.get_mut(), unfinished.len());
+        let (replication, unfinished) = (peers.get_mut(), unfinished.len() + connections.deferred.len());
         (queries, QueryContext { engine, connections, replication, unfinished })
     }
 
@@ -284,13 +285,26 @@ impl Worker {
                 engine.notices.add_batch(engine.own_destination(), batch);
                 engine.publishing.set_due(true);
             }
+            ToWorker::Aside => self.attend_aside(),
             ToWorker::Channels => engine.publishing.set_due(true),
             // These only wake the loop, which checks queries, users, what is saved and `stopping` in every turn.
             ToWorker::Collected | ToWorker::Saved | ToWorker::Stop | ToWorker::UsersChanged => {}
         }
     }
 
+    /// Goes on with the programs that wait for a helper or for held keys, if there was a reminder.
+    #[cold]
+    fn attend_aside(&mut self) {
+        if self.engine.shared.helpers.take_due(self.index) {
+            match self.peers.get_mut() {
+                Some(replication) => replication.take_from_helpers(),
+                None => self.connections.resume_deferred(&mut self.engine),
+            }
+        }
+    }
+
     fn run_housekeeping(&mut self) {
+        self.attend_aside();
         let Self { engine, connections, peers, .. } = self;
         let frees = match peers.get_mut() {
             None => Frees::Cells,

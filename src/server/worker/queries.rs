@@ -83,6 +83,7 @@ impl PendingQuery {
             | Query::ForceTopology(_)
             | Query::Survey
             | Query::Blocked(_)
+            | Query::Deferred(_)
             | Query::Rest(_) => {}
         }
         true
@@ -183,6 +184,7 @@ impl Queries {
             }
             Query::Channels(query) => connections.channels.ask(engine, connection, session, query),
             Query::Blocked(wait) => connections.park(engine, connection, wait),
+            Query::Deferred(request) => connections.defer_request(engine, connection, session, request),
             Query::Rest(rest) => unfinished.add(connection, session, rest),
             Query::ChangeTopology(command) => {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, false);
@@ -365,7 +367,7 @@ impl QueryContext<'_> {
         recorder.totals.requests_per_second = recorder.requests_per_second(self.engine.now);
         recorder.totals.unfinished_commands = self.unfinished as u64;
         if let Some(replication) = &self.replication {
-            recorder.totals.unfinished_commands += replication.scans_in_progress() as u64;
+            recorder.totals.unfinished_commands += replication.unfinished_commands() as u64;
             recorder.totals.operations_under_way = replication.under_way() as u64;
             recorder.counters = replication.counters();
         }
@@ -492,6 +494,7 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
             | Query::Survey
             | Query::Channels(_)
             | Query::Blocked(_)
+            | Query::Deferred(_)
             | Query::Rest(_),
             _,
         ) => {}

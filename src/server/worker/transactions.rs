@@ -182,7 +182,10 @@ fn run_effects(
             return Some(query);
         }
     }
-    out.bytes().extend_from_slice(reply.get(unsent.bytes..).unwrap_or_default());
+    match unsent.bytes {
+        0 => out.give(std::mem::take(&mut unsent.outcome.reply)),
+        sent_bytes => out.bytes().extend_from_slice(reply.get(sent_bytes..).unwrap_or_default()),
+    }
     None
 }
 
@@ -204,12 +207,7 @@ pub(super) fn conclude(engine: &mut Engine, connections: &mut Connections, finis
         (Some(session), result) => {
             let kept =
                 result.as_ref().map_or_else(|error| error.clone().into(), |_| KeptReply::Resp(Vec::new()));
-            session.transaction.get_or_insert_default().unsent.outcome = result.unwrap_or_else(|error| {
-                let mut outcome = Outcome::default();
-                reply::error(&mut outcome.reply, error.text("exec"));
-                outcome
-            });
-            session.set_stage(Stage::Replying);
+            prepare_reply(session, result);
             kept
         }
         (None, Ok(outcome)) => {
@@ -218,6 +216,16 @@ pub(super) fn conclude(engine: &mut Engine, connections: &mut Connections, finis
         }
         (None, Err(error)) => error.into(),
     });
+}
+
+/// Has the EXEC that waits in the input reply with this result when it runs again.
+pub(super) fn prepare_reply(session: &mut Session, result: Result<Outcome, CommandError>) {
+    session.transaction.get_or_insert_default().unsent.outcome = result.unwrap_or_else(|error| {
+        let mut outcome = Outcome::default();
+        reply::error(&mut outcome.reply, error.text("exec"));
+        outcome
+    });
+    session.set_stage(Stage::Replying);
 }
 
 fn note_outcome(session: &mut Session, subject: Subject, result: &mut Result<Outcome, CommandError>) {

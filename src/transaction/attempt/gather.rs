@@ -12,18 +12,24 @@ use super::{Attempt, Member};
 use crate::cells::lock::AttemptId;
 use crate::command::program_error::ProgramError;
 use crate::config::program::{
-    DEADLINE_TENTHS, DOUBLINGS_MAX, KEYS_MAX, PASSES_MAX, TIME_PER_KEY, TIME_PER_KIB,
+    ALLOWANCE_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, KEYS_MAX, PASSES_MAX, TIME_PER_KEY, TIME_PER_KIB,
 };
 use crate::program::Outcome;
-use crate::program::evaluate::Unfinished;
-use crate::transaction::interface::Surroundings;
+use crate::program::evaluate::{Environment, Evaluator, Unfinished};
+use crate::transaction::interface::{LocalCells, Surroundings};
 use crate::transaction::job::Setback;
 use crate::transaction::sink::Sink;
 use crate::transaction::step::Step;
 use crate::types::{KeyHash, Stamp};
 
-/// Whether the last evaluation has had all keys at hand.
-pub(super) type IsComplete = bool;
+/// How far an attempt has come.
+pub(super) enum Gathered {
+    /// The last evaluation has had all keys at hand.
+    All,
+    Some,
+    /// Its only program must be evaluated aside, on the values that it has borrowed.
+    Large,
+}
 
 impl Attempt {
     /// Reads the watched keys.
@@ -46,19 +52,24 @@ impl Attempt {
     }
 
     /// Takes the next steps towards a complete evaluation.
-    pub(super) fn gather(&mut self, surroundings: &mut Surroundings<'_>, sink: &mut Sink) -> IsComplete {
-        if self.lock_next_ordered(surroundings, sink) {
-            return false;
+    pub(super) fn gather(&mut self, surroundings: &mut Surroundings<'_>, sink: &mut Sink) -> Gathered {
+        if !std::mem::take(&mut self.is_evaluated) {
+            if self.lock_next_ordered(surroundings, sink) {
+                return Gathered::Some;
+            }
+            let has_values = self.borrow_values(surroundings);
+            let Surroundings { evaluator, environment, local, .. } = surroundings;
+            self.passes += usize::from(has_values);
+            if has_values && !self.evaluate(evaluator, *environment, *local) {
+                return Gathered::Large;
+            }
+            self.settle(*environment);
+            if !has_values {
+                return Gathered::Some;
+            }
         }
-        let has_values = self.borrow_values(surroundings);
-        if has_values {
-            self.passes += 1;
-            self.evaluate(surroundings);
-        }
-        let may_patch = surroundings.environment.begin(0).collection_bytes_max.is_some();
-        self.keys.all.iter_mut().for_each(|key| key.settle(may_patch));
-        if !has_values || self.setback.is_some() {
-            return false;
+        if self.setback.is_some() {
+            return Gathered::Some;
         }
         let lacks =
             |key: &&super::keys::Key| key.seen.is_none() || key.new.is_some() && key.locking == Locking::No;
@@ -70,11 +81,11 @@ impl Attempt {
             .filter(|(_, key)| lacks(key))
             .partition(|(_, key)| key.new.is_some());
         if to_lock.is_empty() && to_read.is_empty() {
-            return true;
+            return Gathered::All;
         }
         if self.passes > PASSES_MAX {
             self.fail(ProgramError::TooManyPasses);
-            return false;
+            return Gathered::Some;
         }
         // Of two attempts that have watched the same keys, one gets the lowest, and the other has then locked nothing.
         let is_watched = self.id.is_none() && to_lock.iter().any(|(_, key)| !key.watchers.is_empty());
@@ -86,7 +97,31 @@ impl Attempt {
             self.window.add(place, &key.key, &Step::Read { waits: false, wants_value: true });
         }
         to_lock.into_iter().for_each(|place| self.lock(place, false, surroundings, sink));
-        false
+        Gathered::Some
+    }
+
+    /// Ends an evaluation, and returns the values that were borrowed for it.
+    fn settle(&mut self, environment: &mut dyn Environment) {
+        let may_patch = environment.begin(0).collection_bytes_max.is_some();
+        self.keys.all.iter_mut().for_each(|key| key.settle(may_patch));
+    }
+
+    /// Makes the evaluation that was too large, in an `environment` without that limit.
+    pub(in crate::transaction) fn evaluate_aside(
+        &mut self,
+        evaluator: &mut Evaluator,
+        environment: &mut dyn Environment,
+        local: &dyn LocalCells,
+    ) {
+        self.is_evaluated = self.evaluate(evaluator, environment, local);
+        self.settle(environment);
+    }
+
+    /// Gives later locks and attempts time for evaluations that take so long.
+    pub(in crate::transaction) fn allow_for(&mut self, evaluation: Duration) {
+        for Member { job, .. } in &mut self.members {
+            job.allowance = job.allowance.max((2 * evaluation).min(ALLOWANCE_MAX));
+        }
     }
 
     /// Has all values at hand for a new evaluation. Returns `false` if the local replica lacks one: the attempt then
@@ -154,9 +189,14 @@ impl Attempt {
         *self.id.insert(AttemptId { number: *number, deadline, flushed, durable: self.durable })
     }
 
-    /// Evaluates the programs one after the other, each on the result of those before.
-    fn evaluate(&mut self, surroundings: &mut Surroundings<'_>) {
-        let Surroundings { evaluator, environment, local, .. } = surroundings;
+    /// Evaluates the programs one after the other, each on the result of those before. Returns `false` if there is
+    /// one, and that is large.
+    fn evaluate(
+        &mut self,
+        evaluator: &mut Evaluator,
+        environment: &mut dyn Environment,
+        local: &dyn LocalCells,
+    ) -> bool {
         let Self { members, keys, setback, .. } = self;
         let (is_alone, mut written_bytes) = (members.len() == 1, 0);
         for (number, member) in members.iter_mut().enumerate() {
@@ -170,8 +210,8 @@ impl Attempt {
                 member.result = Ok(Outcome::aborted(program.setting.resp));
                 continue;
             }
-            let view = &mut View { keys, local: *local, now: program.setting.now, used: &mut member.used };
-            let result = evaluator.evaluate(program, view, *environment, &mut outcome);
+            let view = &mut View { keys, local, now: program.setting.now, used: &mut member.used };
+            let result = evaluator.evaluate(program, view, environment, &mut outcome);
             for written in evaluator.writes.as_slice().iter().filter(|_| result.is_ok()) {
                 let place = keys.place(written.hash(), &written.key);
                 let new = written.new_value().cloned();
@@ -183,7 +223,10 @@ impl Attempt {
             let is_large = written_bytes > environment.begin(0).written_bytes_max;
             if !is_alone && (result.is_err() || is_slow || is_large) {
                 *setback = Some(Setback::Crowded);
-                return;
+                return true;
+            }
+            if matches!(result, Err(Unfinished::Large)) {
+                return false;
             }
             member.result = result.map(|()| outcome);
         }
@@ -192,6 +235,7 @@ impl Attempt {
         } else if let [Member { result: Err(Unfinished::Listing(..)), .. }] = self.members[..] {
             self.setback = Some(Setback::Crowded);
         }
+        true
     }
 
     /// Ends the attempt, because it has exceeded a limit whatever the keys hold.

@@ -23,6 +23,7 @@ use crate::transaction::resolution::forget;
 use crate::transaction::sink::{Progress, Sink};
 use crate::transaction::step::{Answer, Blob, Record, Step, record_key};
 use crate::transaction::window::Window;
+use gather::Gathered;
 use keys::{Key, Keys, Locking, Present};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,6 +61,8 @@ pub(super) struct Attempt {
     phase: Phase,
     /// Number of evaluations.
     passes: usize,
+    /// Whether a helper has just made the last one.
+    is_evaluated: bool,
     /// Why it cannot commit.
     setback: Option<Setback>,
     /// Whether a key may still have the lock after its release.
@@ -78,6 +81,7 @@ impl Attempt {
             window: Window::default(),
             phase: Phase::New,
             passes: 0,
+            is_evaluated: false,
             setback: None,
             leaves_locks: false,
         }
@@ -211,8 +215,9 @@ impl Attempt {
                 _ if self.setback.is_some() => self.release(Phase::Unlocking),
                 Phase::Gathering if self.has_nothing_to_run() => self.release(Phase::Unlocking),
                 Phase::Gathering => match self.gather(surroundings, sink) {
-                    true => self.read_all_again(),
-                    false => Phase::Gathering,
+                    Gathered::All => self.read_all_again(),
+                    Gathered::Some => Phase::Gathering,
+                    Gathered::Large => return Progress::Aside,
                 },
                 Phase::Validating => self.commit(),
                 Phase::Committing => self.release(Phase::Applying),
@@ -311,6 +316,7 @@ impl Attempt {
                     sink.listings.push((job, name, scan));
                     continue;
                 }
+                (_, None, Err(Unfinished::Large)) => unreachable!("a helper has evaluated it"),
                 (_, Some(setback), _) => {
                     self.note_contended(&mut job, used);
                     job.retry(setback, was_alone, surroundings, sink);

@@ -14,7 +14,7 @@ mod round;
 use std::collections::VecDeque;
 
 use crate::cluster::coordinator::ask::ClientTag;
-use crate::cluster::coordinator::effects::{Effect, Effects};
+use crate::cluster::coordinator::effects::{Effect, Effects, EvaluatedAside};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Replicas;
 use crate::cluster::coordinator::timers::Timers;
@@ -189,6 +189,17 @@ impl Proposers {
         env: &mut Env<'_, O>,
     ) {
         self.with(slot, env, |proposer, env| proposer.answer(from, answer, env));
+    }
+
+    /// Handles the result of a large change.
+    pub(super) fn evaluated<O: Effects>(
+        &mut self,
+        slot: u32,
+        round: u32,
+        result: Box<EvaluatedAside>,
+        env: &mut Env<'_, O>,
+    ) {
+        self.with(slot, env, |proposer, env| proposer.take_evaluated(round, result, env));
     }
 
     /// Stops waiting for a node.

@@ -17,6 +17,7 @@
 //! ```
 
 mod acceptances;
+mod aside;
 mod catch_up;
 mod decide;
 mod history;
@@ -56,6 +57,8 @@ enum Phase {
     Accepting,
     /// Waiting before the next attempt.
     Resting,
+    /// Waiting for a helper that evaluates the present change.
+    Evaluating,
 }
 
 /// The replies to the changes decided in one round, sent if a majority accepts it.
@@ -340,6 +343,7 @@ impl Proposer {
         if self.acceptances.is_patched {
             self.acceptances.patch = Bytes::new();
         }
+        self.evaluated.aside = None;
         self.release_value(env);
     }
 
@@ -381,7 +385,7 @@ impl Proposer {
                 Phase::Preparing => self.handle_promise(place, result, env),
                 Phase::Accepting => self.handle_acceptance(place, result, env),
                 Phase::Idle => self.handle_late(place, result, env),
-                Phase::Resting => {}
+                Phase::Resting | Phase::Evaluating => {}
             }
         } else if self.phase == Phase::Accepting && self.acceptances.unsupplied().contains(place) {
             // The round may have waited for this end of a transfer.
@@ -439,7 +443,7 @@ impl Proposer {
             match self.phase {
                 Phase::Preparing => self.judge_promises(env),
                 Phase::Accepting => self.judge_acceptances(env),
-                Phase::Idle | Phase::Resting => {}
+                Phase::Idle | Phase::Resting | Phase::Evaluating => {}
             }
         }
         self.resume(env);

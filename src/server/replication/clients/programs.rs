@@ -358,14 +358,19 @@ impl Programs {
         shared: &Shared,
         clock: Clock,
     ) {
+        // A long reply that nothing else refers to is not copied.
+        operations.outbox.turn.forget_shareable();
         for (ticket, outcome) in operations.outbox.step_answers.drain(..) {
-            self.transactions.answer(ticket, outcome.as_deref().map_err(|failure| *failure));
+            self.transactions.answer(ticket, outcome);
         }
         self.take_listings(operations);
         let until = clock.now().after(TURN_MAX);
         self.with(operations, shared, |transactions, surroundings| {
             transactions.advance(surroundings, || clock.now() > until);
         });
+        for attempt in self.transactions.take_large() {
+            operations.outbox.evaluation.put_attempt_aside(attempt, clock);
+        }
         let (store, begun) = (&shared.store, operations.turn_at);
         for output in self.transactions.take_outputs() {
             match output {

@@ -1,18 +1,34 @@
 //! What a worker in a cluster needs to evaluate programs: as their key's proposer, or for their transactions.
+//! Large ones go to helpers from here.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
+use crate::cells::change::{ChangeInput, EvaluatedAside};
 use crate::cluster::view::RoutingView;
-use crate::config::program::TIME_MAX_TENTHS;
+use crate::config::program::{STEPS_ON_WORKER_MAX, TIME_MAX_TENTHS};
+use crate::message::peer::OperationId;
 use crate::message::topology::ProtocolVersions;
 use crate::program::evaluate::Evaluator;
 use crate::server::execute::environment::Node;
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
+use crate::server::shared::aside::Aside;
 use crate::server::shared::waiters::notices::Notices;
 use crate::store::Store;
+use crate::transaction::LargeAttempt;
+use crate::transaction::decide::decide_aside;
 use crate::types::Epoch;
+
+/// What a helper has evaluated.
+pub(crate) enum Returned {
+    /// The change of a proposer.
+    Change(OperationId, Box<EvaluatedAside>),
+    /// An attempt, and how long that took.
+    Attempt(LargeAttempt, Duration),
+}
 
 #[derive(Default)]
 pub(crate) struct Evaluation {
@@ -26,10 +42,14 @@ pub(crate) struct Evaluation {
     protocol: u8,
     /// Wake-ups for blocked clients, until the worker sends them.
     pub(crate) notices: Notices,
+    worker: usize,
+    /// What helpers evaluate for this worker.
+    aside: Vec<Aside<Returned>>,
 }
 
 impl Evaluation {
-    pub(crate) fn attach(&mut self, shared: Arc<Shared>, clock: Clock) {
+    pub(crate) fn attach(&mut self, shared: Arc<Shared>, clock: Clock, worker: usize) {
+        self.worker = worker;
         self.request_bytes_max = shared.limits.request_bytes_max;
         self.node = Some((shared, clock));
     }
@@ -50,6 +70,54 @@ impl Evaluation {
         let (shared, clock) = self.node.as_ref().expect("the worker has started");
         let mut node = Node::new(shared, *clock, self.request_bytes_max, self.time_max);
         (node.epochs, node.has_collections) = (self.epochs, self.protocol >= ProtocolVersions::V16);
+        node.steps_max = Some(STEPS_ON_WORKER_MAX);
         (&mut self.evaluator, node)
+    }
+
+    fn put_aside(
+        &mut self,
+        job: impl FnOnce(&mut Evaluator, &mut Node<'_>, &Store) -> Returned + Send + 'static,
+    ) {
+        let &mut Self { request_bytes_max, time_max, epochs, protocol, worker, .. } = self;
+        let &(ref shared, clock) = self.node.as_ref().expect("the worker has started");
+        self.aside.push(shared.run_aside(worker, move |shared| {
+            let mut node = Node::new(shared, clock, request_bytes_max, time_max);
+            (node.epochs, node.has_collections) = (epochs, protocol >= ProtocolVersions::V16);
+            job(&mut Evaluator::default(), &mut node, &shared.store)
+        }));
+    }
+
+    /// Has a helper evaluate the first change of a round. `value` has the bytes of its cell.
+    pub(crate) fn put_change_aside(&mut self, operation: OperationId, input: &ChangeInput<'_>, value: Bytes) {
+        let (key, change, cell) =
+            (input.key.to_vec(), input.change.to_vec(), input.current.map(|it| it.summary()));
+        let ChangeInput { version, wall, known, .. } = *input;
+        self.put_aside(move |evaluator, node, _| {
+            let current = cell.map(|cell| cell.with(&value));
+            let input =
+                ChangeInput { key: &key, change: &change, current, edits: None, version, wall, known };
+            Returned::Change(operation, Box::new(decide_aside(&input, (evaluator, node))))
+        });
+    }
+
+    /// Has a helper evaluate an attempt.
+    pub(crate) fn put_attempt_aside(&mut self, mut attempt: LargeAttempt, clock: Clock) {
+        let begun = clock.now();
+        self.put_aside(move |evaluator, node, store| {
+            attempt.evaluate(evaluator, node, store);
+            Returned::Attempt(attempt, Duration::from_nanos(clock.now().nanos_since(begun)))
+        });
+    }
+
+    /// Number of programs that are at helpers, or wait for one.
+    pub(crate) const fn count_aside(&self) -> usize {
+        self.aside.len()
+    }
+
+    /// Takes what the helpers have finished.
+    pub(crate) fn take_returned(&mut self) -> Vec<Returned> {
+        let mut returned = Vec::new();
+        self.aside.retain(|aside| aside.take().map(|one| returned.push(one)).is_none());
+        returned
     }
 }

@@ -10,6 +10,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::cluster::coordinator::{Action, Ask, Coordinator};
 use crate::cluster::forwarding::{Forwarded, Forwarding, OwnedProposal};
 use crate::cluster::replica::{Replica, ReplicaRole};
@@ -405,11 +407,8 @@ impl Operations {
                     }
                 }
             }
-            Forwarded::Outcome { ticket, answer } => {
-                let limits = self.limits;
-                let Some((PeerMessage::ReplicaResponse(answer), _)) = next_message(answer, &limits) else {
-                    return;
-                };
+            Forwarded::Outcome { ticket, answer, value } => {
+                let Some(answer) = self.decode_answer(answer, value) else { return };
                 let extended =
                     matches!(answer.result, ReplicaResult::Proposal(ProposalOutcome::Extended { .. }));
                 match self.forwarding.handle_answer(*ticket, &answer.result) {
@@ -428,6 +427,18 @@ impl Operations {
                 }
             }
         }
+    }
+
+    /// The answer of a proposer of this node, which has a long `value` outside its frame.
+    fn decode_answer<'a>(&mut self, frame: &'a [u8], value: &'a Bytes) -> Option<ReplicaResponse<'a>> {
+        let (PeerMessage::ReplicaResponse(answer), _) = next_message(frame, &self.limits)? else {
+            return None;
+        };
+        if value.is_empty() {
+            return Some(answer);
+        }
+        self.outbox.turn.announce_shareable(value);
+        Some(ReplicaResponse { result: answer.result.with_value(value), ..answer })
     }
 
     /// Starts proposals of other nodes until the budget is spent; each outcome is sent to its destination.
@@ -468,19 +479,18 @@ impl Operations {
 
     /// Sends outcomes to other nodes and workers.
     pub(crate) fn send_answers(&mut self, now: Timestamp, shared: &Shared, inbound_links: &mut InboundLinks) {
-        for (destination, bytes) in std::mem::take(&mut self.outbox.answers) {
+        for (destination, answer) in std::mem::take(&mut self.outbox.answers) {
             match destination {
                 Destination::Own => {
-                    let limits = self.limits;
-                    if let Some((PeerMessage::ReplicaResponse(answer), _)) = next_message(&bytes, &limits) {
+                    if let Some(answer) = self.decode_answer(&answer.frame, &answer.value) {
                         self.coordinator.answer(self.view.own, &answer, &mut self.outbox);
                     }
                 }
                 Destination::InboundLink { slot, serial, .. } => {
-                    inbound_links.send_answer(None, slot, serial, &bytes);
+                    inbound_links.send_outcome(slot, serial, answer);
                 }
                 Destination::Worker { index, ticket } => {
-                    self.forwarding.send_answer(index, ticket, bytes.into());
+                    self.forwarding.send_answer(index, ticket, answer.frame.into(), answer.value);
                 }
             }
         }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use slab::Slab;
 
 use crate::cluster::coordinator::{CellAction, ChangeInput, ClientTag, Effect, Effects, Evaluated};
+use crate::cluster::link::Long;
 use crate::command::codec::{ChangeReply, Unknown, replies};
 use crate::command::decide::decide;
 use crate::command::{CommandError, Reply};
@@ -35,14 +36,14 @@ pub(crate) struct Outbox {
     pub(crate) waiting: Slab<Waiting>,
     /// The clients of combined changes: the first one, and the others.
     pub(crate) combined: Slab<(ReplyTo, Vec<ReplyTo>)>,
-    /// Answers to proposals of other nodes and workers.
-    pub(crate) answers: Vec<(Destination, Vec<u8>)>,
+    /// Answers to proposals of other nodes and workers. Only one with a long value has that outside its frame.
+    pub(crate) answers: Vec<(Destination, Long)>,
     /// Maximum length of a value.
     value_bytes_max: usize,
     /// Ended operations of the worker itself, and whether each has removed its key; `None` if it has failed.
     pub(crate) ended: Vec<(OwnOperation, Option<bool>)>,
     /// The outcomes of the steps that programs of this worker have made.
-    pub(crate) step_answers: Vec<(Ticket, Result<Vec<u8>, Failure>)>,
+    pub(crate) step_answers: Vec<(Ticket, Result<Bytes, Failure>)>,
     pub(crate) evaluation: Evaluation,
     /// Operations for which the local replica was asked in this batch.
     pub(crate) served: Vec<ClientTag>,
@@ -77,7 +78,7 @@ impl Outbox {
     pub(crate) fn conclude(&mut self, waiting: Waiting, result: &ReplicaResult<'_>) {
         match waiting {
             Waiting::Requester(requester) => {
-                self.answers.push((requester.destination, answer_to(&requester, *result)));
+                self.answers.push((requester.destination, answer_to(&requester, *result, &self.turn)));
             }
             Waiting::Own { operation, .. } => match *result {
                 ReplicaResult::Proposal(ProposalOutcome::Done(reply)) => {
@@ -88,7 +89,7 @@ impl Outbox {
             Waiting::Comparison => {}
             Waiting::Step(ticket) => {
                 let outcome = match *result {
-                    ReplicaResult::Proposal(ProposalOutcome::Done(reply)) => Ok(reply.to_vec()),
+                    ReplicaResult::Proposal(ProposalOutcome::Done(reply)) => Ok(self.turn.share(reply)),
                     ReplicaResult::Proposal(ProposalOutcome::Refused(reason)) => {
                         Err(Failure::Refused(reason.into()))
                     }
@@ -179,9 +180,10 @@ impl Effects for Outbox {
             }
             Effect::Leave { client, acceptance } => {
                 if let Some(Waiting::Requester(requester)) = self.waiting.get(client.0 as usize) {
-                    let mut bytes = Vec::new();
-                    encode_last_acceptance(requester.operation, &acceptance, &mut bytes);
-                    self.answers.push((requester.destination, bytes));
+                    let (operation, mut frame) = (requester.operation, Vec::new());
+                    encode_last_acceptance(operation, &acceptance, &mut frame);
+                    self.answers
+                        .push((requester.destination, Long { operation, frame, value: Bytes::new() }));
                 }
                 return;
             }
@@ -203,12 +205,12 @@ impl Effects for Outbox {
                 self.reply_to_all(waiting, reply);
             }
             (Waiting::Requester(requester), effect) => {
-                let answer = effect.as_answer().map(|(_, result)| answer_to(&requester, result));
+                let answer = effect.as_answer().map(|(_, result)| answer_to(&requester, result, &self.turn));
                 self.answers.extend(answer.map(|answer| (requester.destination, answer)));
             }
             (Waiting::Step(ticket), effect) => {
                 let outcome = match effect {
-                    Effect::ChangeDone { reply, .. } => Ok(reply.to_vec()),
+                    Effect::ChangeDone { reply, .. } => Ok(self.turn.share(reply)),
                     Effect::Reply { outcome: Err(failure), .. } => Err(*failure),
                     _ => Err(Failure::Unknown(Doubt::Untold)),
                 };
@@ -236,8 +238,11 @@ impl Effects for Outbox {
 
     fn extend(&mut self, client: ClientTag, remaining_ms: u16) {
         if let Some(Waiting::Requester(requester)) = self.waiting.get(client.0 as usize) {
-            let answer =
-                answer_to(requester, ReplicaResult::Proposal(ProposalOutcome::Extended { remaining_ms }));
+            let answer = answer_to(
+                requester,
+                ReplicaResult::Proposal(ProposalOutcome::Extended { remaining_ms }),
+                &self.turn,
+            );
             self.answers.push((requester.destination, answer));
         }
     }
@@ -271,6 +276,10 @@ impl Effects for Outbox {
         self.turn.note_work(if bytes >= LONG_VALUE_BYTES_MIN { bytes } else { 0 });
         action
     }
+
+    fn evaluate_aside(&mut self, operation: OperationId, input: &ChangeInput<'_>) {
+        self.evaluation.put_change_aside(operation, input, self.turn.share(input.view().parts().0));
+    }
 }
 
 /// Whether the reply to a change says that it has removed its key.
@@ -279,8 +288,12 @@ fn has_removed(reply: &[u8]) -> bool {
 }
 
 /// Encodes an answer to `requester`.
-fn answer_to(requester: &ProposalRequester, result: ReplicaResult<'_>) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    encode_answer(&ReplicaResponse { operation: requester.operation, result }, &mut bytes);
-    bytes
+fn answer_to(requester: &ProposalRequester, result: ReplicaResult<'_>, turn: &Turn) -> Long {
+    let (operation, mut frame) = (requester.operation, Vec::new());
+    let (result, value) = match result.value() {
+        long if long.len() >= LONG_VALUE_BYTES_MIN => (result.with_value(&[]), turn.share(long)),
+        _ => (result, Bytes::new()),
+    };
+    encode_answer(&ReplicaResponse { operation, result }, &mut frame);
+    Long { operation, frame, value }
 }

@@ -12,6 +12,7 @@ use mio::{Interest, Token};
 use slab::Slab;
 
 use crate::cluster::forwarding::OwnedProposal;
+use crate::cluster::link::Long;
 use crate::command::budget::Budget;
 use crate::config::link::INBOUND_MAX;
 use crate::message::peer::ReplicaResponse;
@@ -269,6 +270,20 @@ impl InboundLinks {
                 self.unsaved.push(slot);
             }
         } else if !self.told.contains(&slot) {
+            self.told.push(slot);
+        }
+    }
+
+    /// Queues the outcome of a proposal, if the link still exists.
+    pub(crate) fn send_outcome(&mut self, slot: usize, serial: u64, outcome: Long) {
+        if outcome.value.is_empty() {
+            return self.send_answer(None, slot, serial, &outcome.frame);
+        }
+        let Some(inbound_link) = self.inbound_links.get_mut(slot).filter(|it| it.serial == serial) else {
+            return;
+        };
+        inbound_link.outgoing().push(outcome);
+        if !self.told.contains(&slot) {
             self.told.push(slot);
         }
     }

@@ -15,8 +15,9 @@ use crate::config::work;
 use crate::metrics::Timing;
 use crate::program::Outcome;
 use crate::program::wait::{Next, Unblocking, Wait};
-use crate::server::execute::blocking::{next_try, try_here};
+use crate::server::execute::blocking::{Tried, next_try, try_here};
 use crate::server::execute::context::fail;
+use crate::server::execute::deferred::Deferred;
 use crate::server::execute::engine::Engine;
 use crate::server::replication::Replication;
 use crate::server::session::{Presence, Session};
@@ -70,11 +71,23 @@ impl Connections {
     /// Handles the tries that have ended in a cluster.
     pub(super) fn conclude_tries(&mut self, engine: &mut Engine, replication: &mut Replication) {
         for ((session, since), result) in replication.take_tried(engine) {
-            let parked = self.blocked.parked.get_mut(&session);
-            if let Some(parked) = parked.filter(|parked| parked.wait.waiter.since == since) {
-                parked.note(engine, result);
-                self.advance(engine, Some(replication), session);
+            if self.blocked.parked.get(&session).is_some_and(|parked| parked.wait.waiter.since == since) {
+                self.conclude_try(engine, Some(replication), session, result);
             }
+        }
+    }
+
+    /// Goes on with a command whose try has ended.
+    pub(in crate::server::worker) fn conclude_try(
+        &mut self,
+        engine: &mut Engine,
+        replication: Option<&mut Replication>,
+        session: u64,
+        result: Result<Outcome, CommandError>,
+    ) {
+        if let Some(parked) = self.blocked.parked.get_mut(&session) {
+            parked.note(engine, result);
+            self.advance(engine, replication, session);
         }
     }
 
@@ -91,7 +104,10 @@ impl Connections {
             match (parked.wait.next(engine.now, has_left), connection) {
                 (Next::Try, Some(connection)) => {
                     let Some(forbidden) = forbidden(&connection.session, &parked.wait) else {
-                        parked.make_try(engine, replication.as_deref_mut(), &connection.session);
+                        let (slot, replication) = (parked.slot, replication.as_deref_mut());
+                        if let Some(deferred) = parked.make_try(engine, replication, &connection.session) {
+                            self.defer_try(engine, slot, session, deferred);
+                        }
                         continue;
                     };
                     connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
@@ -152,17 +168,27 @@ impl Connections {
 }
 
 impl Parked {
-    /// Makes the try that is due, or in a cluster starts it.
-    fn make_try(&mut self, engine: &mut Engine, replication: Option<&mut Replication>, session: &Session) {
+    /// Makes the try that is due, or in a cluster starts it. Returns its program if that is deferred.
+    fn make_try(
+        &mut self,
+        engine: &mut Engine,
+        replication: Option<&mut Replication>,
+        session: &Session,
+    ) -> Option<Box<Deferred>> {
         self.tried_at = engine.time.now();
         let Some(replication) = replication else {
-            let result = try_here(engine, session, &mut self.wait);
-            return self.note(engine, result);
+            match try_here(engine, session, &mut self.wait) {
+                Ok(Tried::Deferred(deferred)) => return Some(deferred),
+                Ok(Tried::Ended(outcome)) => self.note(engine, Ok(outcome)),
+                Err(error) => self.note(engine, Err(error)),
+            }
+            return None;
         };
         let program = next_try(engine, session, &mut self.wait);
         if let Err(error) = replication.begin_try(engine, self.wait.waiter, program) {
             self.note(engine, Err(error));
         }
+        None
     }
 
     fn note(&mut self, engine: &Engine, result: Result<Outcome, CommandError>) {

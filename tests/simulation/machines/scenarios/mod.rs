@@ -6,6 +6,7 @@ mod clocks;
 mod collection;
 mod databases;
 mod delays;
+mod large_commands;
 mod levels;
 mod losses;
 mod messages;

@@ -59,7 +59,7 @@ fn a_node_that_receives_keys_shows_no_cell_from_an_earlier_time_as_their_owner()
 fn an_outcome_waits_until_the_mailbox_of_its_worker_has_room() {
     let arrivals = || {
         let (mut forwarding, mut arrivals) = (Forwarding::<()>::new(0), 0);
-        forwarding.send_answer(1, 0, [1].into());
+        forwarding.send_answer(1, 0, [1].into(), Default::default());
         forwarding.send(|_, message| Err(message));
         forwarding.send(|_, _| {
             arrivals += 1;

@@ -306,14 +306,14 @@ impl Proposer {
         {
             return;
         }
-        let replies = self.attempts.pop().map_or_else(Replies::default, |attempt| attempt.replies);
+        let mut replies = self.attempts.pop().map_or_else(Replies::default, |attempt| attempt.replies);
         let (next, promised_by) = (self.next.ballot, self.next.given);
         let asked = self.promises.given.without(self.acceptances.lagging);
         let told = self.acceptances.tells.is_some_and(|tells| self.acceptances.given.contains(tells));
         if told {
             self.drop_replied(env);
         } else {
-            self.reply(&replies, env);
+            self.reply(&mut replies, env);
         }
         // The next change's reply goes there.
         self.evaluated.reply = replies.first;

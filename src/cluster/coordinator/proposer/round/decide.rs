@@ -3,6 +3,8 @@
 //! Invariant: a decision is based on what a majority reported, or on what the proposer itself wrote last. A reply is
 //! sent once, after a majority holds the cell that it describes.
 
+use bytes::Bytes;
+
 use super::super::Change;
 use super::acceptances::Acceptances;
 use super::made::Made;
@@ -20,7 +22,7 @@ use crate::config::AMPLE_BYTES;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::failure::{Cause, Doubt, Failure};
-use crate::message::peer::{Content, Kind, Proposed, Rank, Room, Summary};
+use crate::message::peer::{Content, Kind, OperationId, Proposed, Rank, Room, Summary};
 use crate::seeded_bug::seeded_bug;
 use crate::types::Version;
 
@@ -59,7 +61,7 @@ impl Proposer {
         let is_locked = self.is_locked();
         seeded_bug!(ReadsPassLocks => let is_locked = false);
         let is_change = matches!(front.proposed, Proposed::Change(_));
-        let (decided, replies) = match &front.proposed {
+        let (decided, mut replies) = match &front.proposed {
             Proposed::Confirm | Proposed::Write { .. } if is_locked => {
                 (CellAction::Wait { locks: false }, Replies::default())
             }
@@ -86,6 +88,7 @@ impl Proposer {
         seeded_bug!(RecalledWordSuffices => let is_recalled = false);
         match decided {
             CellAction::Wait { locks } => self.park(locks, promises_next, env),
+            CellAction::Large => self.await_evaluation(env),
             CellAction::Keep if promises_next => self.prepare(env),
             // The other replicas have not reported their cells.
             CellAction::Keep if is_recalled => self.prepare(env),
@@ -93,7 +96,7 @@ impl Proposer {
                 let (ballot, promised) = (self.round.ballot, self.with_ample_room());
                 self.note_chosen();
                 self.note_if_fetched(env);
-                self.reply(&replies, env);
+                self.reply(&mut replies, env);
                 // The promised ballot can be used for the next change.
                 self.ride(Some(ballot), promised, env);
             }
@@ -159,7 +162,14 @@ impl Proposer {
             if !(self.is_large() && current.is_some() && (made.kind.is_none() || edits.is_some())) {
                 self.evaluated.make_whole(input.view().parts().0);
             }
-            let waits = matches!(decided, CellAction::Wait { .. });
+            let waits = matches!(decided, CellAction::Wait { .. } | CellAction::Large);
+            if place == 0 && decided == CellAction::Large {
+                self.value.announce_shareable(env.out);
+                env.out.evaluate_aside(
+                    OperationId::Proposal { slot: env.slot, round: self.round.number },
+                    &input,
+                );
+            }
             if place == 0 && waits {
                 return (decided, replies);
             }
@@ -303,7 +313,7 @@ impl Proposer {
     }
 
     /// Replies to the clients of the decided changes, and becomes idle.
-    pub(super) fn reply<O: Effects>(&mut self, replies: &Replies, env: &mut Env<'_, O>) {
+    pub(super) fn reply<O: Effects>(&mut self, replies: &mut Replies, env: &mut Env<'_, O>) {
         let attempted = self.under_way();
         self.phase = Phase::Idle;
         // An earlier attempt may have contained more changes, which some replica may have accepted.
@@ -311,7 +321,10 @@ impl Proposer {
             left.traces.touched = true;
         }
         let Some(front) = self.take(0) else { return };
-        let (client, reply) = (front.client, &replies.first);
+        let long = (replies.first.len() >= LONG_VALUE_BYTES_MIN)
+            .then(|| Bytes::from(std::mem::take(&mut replies.first)));
+        long.iter().for_each(|long| env.out.announce_shareable(long));
+        let (client, reply) = (front.client, long.as_deref().unwrap_or(&replies.first));
         let effect = match (&front.proposed, self.base) {
             (Proposed::Change(_), _) => Effect::ChangeDone { client, reply },
             (Proposed::Write { content: Content::Tombstone, .. }, _) => {

@@ -1,7 +1,9 @@
 //! Timeouts of a proposer.
 //!
 //! Invariant: each change gets an outcome by its deadline. The deadline of the present change is extended, within a
-//! bound, while a long message of it is in transfer.
+//! bound, while a long message of it is in transfer, or while a helper evaluates it.
+
+use std::time::Duration;
 
 use super::acceptances::Acceptances;
 use super::values::has_patches;
@@ -37,7 +39,7 @@ impl Proposer {
         let asked = matches!(self.phase, Phase::Preparing | Phase::Accepting);
         env.counts.operations_hedged += u64::from(asked && self.round.hedges == 1);
         match self.phase {
-            Phase::Idle => {}
+            Phase::Idle | Phase::Evaluating => {}
             // Random backoff: the more rounds have failed, the longer it waits, so that competing proposers succeed.
             Phase::Resting if env.random.u32(..self.failures.clamp(1, 8)) > 0 => {}
             Phase::Resting => self.prepare(env),
@@ -91,8 +93,15 @@ impl Proposer {
 
     /// Extends the deadline of the present change by the time that its value needs.
     pub(super) fn extend<O: Effects>(&mut self, bytes: usize, env: &mut Env<'_, O>) {
-        let Some(front) = self.queue.front_mut().filter(|_| bytes >= LONG_VALUE_BYTES_MIN) else { return };
-        let deadline = env.now.after(env.config.timeout_for(bytes)).min(front.latest);
+        if bytes >= LONG_VALUE_BYTES_MIN {
+            self.extend_by(env.config.timeout_for(bytes), env);
+        }
+    }
+
+    /// Gives the present change so much `time` from now on, within its bound.
+    pub(super) fn extend_by<O: Effects>(&mut self, time: Duration, env: &mut Env<'_, O>) {
+        let Some(front) = self.queue.front_mut() else { return };
+        let deadline = env.now.after(time).min(front.latest);
         if deadline > front.deadline {
             front.deadline = deadline;
             let remaining_ms = front.remaining_ms(env.now);

@@ -1,0 +1,100 @@
+//! Helpers: the threads that evaluate large programs, while the workers go on with their other clients.
+//!
+//! Invariant: jobs begin in their order, on at most as many threads as there are workers, and a thread ends when no job
+//! waits. Each job belongs to a request that waits for it, which bounds their number. A job only computes: its worker
+//! takes the result, and stores or sends it.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::server::machine::threads;
+use crate::server::shared::Shared;
+use crate::server::shared::messages::ToWorker;
+
+type Job = Box<dyn FnOnce(&Shared) + Send>;
+
+#[derive(Default)]
+struct Jobs {
+    waiting: VecDeque<Job>,
+    threads: usize,
+}
+
+/// The helpers of a node.
+pub(crate) struct Helpers {
+    jobs: Mutex<Jobs>,
+    /// For each worker, whether it has yet to look at what it has put aside.
+    is_due: Box<[AtomicBool]>,
+}
+
+impl Helpers {
+    pub(crate) fn new(workers: usize) -> Self {
+        Self { jobs: Mutex::default(), is_due: (0..workers).map(|_| AtomicBool::new(false)).collect() }
+    }
+
+    /// Whether a worker was [reminded](Shared::remind) since it has last asked.
+    pub(crate) fn take_due(&self, worker: usize) -> bool {
+        self.is_due[worker].swap(false, Ordering::AcqRel)
+    }
+}
+
+/// The result of a job, when it has ended.
+pub(crate) struct Aside<T>(Arc<Mutex<Option<T>>>);
+
+impl<T> Aside<T> {
+    pub(crate) fn take(&self) -> Option<T> {
+        lock(&self.0).take()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    /// Has a helper run a job, and then remind the `worker`.
+    pub(crate) fn run_aside<T: Send + 'static>(
+        self: &Arc<Self>,
+        worker: usize,
+        job: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Aside<T> {
+        let result = Arc::new(Mutex::new(None));
+        let (aside, mut jobs) = (Aside(Arc::clone(&result)), lock(&self.helpers.jobs));
+        jobs.waiting.push_back(Box::new(move |shared| {
+            let ended = job(shared);
+            *lock(&result) = Some(ended);
+            shared.remind(worker);
+        }));
+        if jobs.threads < self.mailboxes.len() {
+            jobs.threads += 1;
+            drop(jobs);
+            let shared = Arc::clone(self);
+            if let Err(error) = threads::spawn("helper", move || shared.help()) {
+                tracing::warn!(%error, "no thread for a large command: it runs in the event loop");
+                self.help();
+            }
+        }
+        aside
+    }
+
+    /// Runs jobs until none waits.
+    fn help(&self) {
+        loop {
+            let mut jobs = lock(&self.helpers.jobs);
+            let Some(job) = jobs.waiting.pop_front() else {
+                jobs.threads -= 1;
+                return;
+            };
+            drop(jobs);
+            job(self);
+        }
+    }
+
+    /// Has a worker look at the programs that it has put aside.
+    pub(crate) fn remind(&self, worker: usize) {
+        if !self.helpers.is_due[worker].swap(true, Ordering::AcqRel) {
+            // If the mailbox is full, the worker finds the flag in its next housekeeping.
+            let _ = self.mailboxes[worker].send(ToWorker::Aside);
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The deferred programs of a worker on a standalone node: resumes them, and replies when they have ended.
+//!
+//! Invariant: the connection waits, and keeps its later requests. The programs are resumed in the order of their
+//! arrival, within a budget, and only after a reminder: a turn without one pays nothing for them.
+
+use std::mem;
+
+use crate::command::budget::Budget;
+use crate::command::{CommandError, Dialect};
+use crate::config::work;
+use crate::program::Outcome;
+use crate::server::execute::context::fail;
+use crate::server::execute::deferred::{Deferred, DeferredRequest, Pending};
+use crate::server::execute::engine::Engine;
+use crate::server::execute::programs::{publish, reply_with};
+use crate::server::session::transaction::Stage;
+use crate::server::worker::connections::Connections;
+use crate::server::worker::dispatch::log_if_slow;
+use crate::server::worker::transactions::prepare_reply;
+use crate::store::Store;
+
+impl Connections {
+    /// Adds the program of a request, whose connection already waits.
+    pub(super) fn defer_request(
+        &mut self,
+        engine: &Engine,
+        slot: usize,
+        session: u64,
+        request: DeferredRequest,
+    ) {
+        let DeferredRequest { deferred, operation, excerpt } = request;
+        if let Some(connection) = self.slab.get_mut(slot).filter(|it| it.session.id == session) {
+            connection.working_bytes = deferred.held_bytes;
+            self.charge(slot);
+        }
+        self.deferred.push(Pending { slot, session, deferred, request: Some((operation, excerpt)) });
+        engine.shared.remind(self.index);
+    }
+
+    /// Adds a try of a blocking command.
+    pub(super) fn defer_try(&mut self, engine: &Engine, slot: usize, session: u64, deferred: Box<Deferred>) {
+        self.deferred.push(Pending { slot, session, deferred, request: None });
+        engine.shared.remind(self.index);
+    }
+
+    /// Lets the programs go on that can.
+    pub(super) fn resume_deferred(&mut self, engine: &mut Engine) {
+        let (budget, mut waiting) = (mem::replace(&mut engine.budget, Budget::new(work::STEPS)), Vec::new());
+        for mut pending in mem::take(&mut self.deferred) {
+            let result = if engine.budget.is_spent() { None } else { self.resume_one(engine, &mut pending) };
+            match result {
+                Some(result) => self.conclude(engine, pending, result),
+                None => waiting.push(pending),
+            }
+        }
+        if engine.budget.is_spent() {
+            engine.shared.remind(self.index);
+        }
+        // A blocking command may have made another try meanwhile.
+        waiting.append(&mut self.deferred);
+        (self.deferred, engine.budget, engine.ends_turn) = (waiting, budget, false);
+    }
+
+    fn resume_one(
+        &mut self,
+        engine: &mut Engine,
+        pending: &mut Pending,
+    ) -> Option<Result<Outcome, CommandError>> {
+        let connection = self.slab.get(pending.slot).filter(|it| it.session.id == pending.session);
+        Store::set_author(connection.and_then(|it| it.session.tracking()).map(|_| pending.session));
+        let result = pending.deferred.resume(engine);
+        Store::set_author(None);
+        result
+    }
+
+    fn conclude(&mut self, engine: &mut Engine, pending: Pending, result: Result<Outcome, CommandError>) {
+        let Pending { slot, session, deferred, request } = pending;
+        let spent_us = deferred.spent_ns / 1000;
+        drop(deferred);
+        // Each reply costs a write to a socket.
+        engine.budget.charge(work::STEPS_PER_REPLY);
+        // The worker then sends wake-ups and invalidations, and computes anew how long it may sleep.
+        engine.publishing.set_due(true);
+        if self.slab.get(slot).is_some_and(|it| it.session.id == session) {
+            self.hold(engine, slot);
+        }
+        let Some((operation, excerpt)) = request else {
+            return self.conclude_try(engine, None, session, result);
+        };
+        let Some(mut output) = self.resume(slot, session) else {
+            return result.iter().for_each(|outcome| publish(engine, &outcome.effects));
+        };
+        let connection = &mut self.slab[slot];
+        (connection.working_bytes, connection.active_at, engine.peer) = (0, engine.now, connection.peer);
+        let session = &mut connection.session;
+        log_if_slow(engine, session, operation, spent_us, || excerpt);
+        match result {
+            result if session.stage() == Stage::Replying => {
+                match &result {
+                    Ok(outcome) => outcome.selected.into_iter().for_each(|selected| session.select(selected)),
+                    Err(error) => engine.recorder.error(error.kind(), Some(operation)),
+                }
+                prepare_reply(session, result);
+            }
+            Ok(outcome) => reply_with(engine, outcome, &mut output),
+            Err(error) => fail(engine, &mut output, Dialect::Resp(session.resp), operation, &error),
+        }
+        self.deliver(engine, slot, output);
+    }
+}
