@@ -44,6 +44,10 @@ pub(crate) const TRANSACTIONS: &[(&str, &str)] = &[
     ("GET", "-ERR wrong number of arguments"),
     ("EXEC", "-EXECABORT Transaction discarded because of previous errors."),
     ("CLIENT GETNAME", "\"inside\""),
+    ("MULTI", "+OK"),
+    ("XGROUP DESTROY s", "-ERR wrong number of arguments for 'xgroup|destroy'"),
+    ("XINFO GROUPS s g", "-ERR wrong number of arguments for 'xinfo|groups'"),
+    ("EXEC", "-EXECABORT"),
     // SLOWLOG needs the other workers, so the reply to EXEC takes several turns.
     ("MULTI", "+OK"),
     ("SLOWLOG RESET", QUEUED),

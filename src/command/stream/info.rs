@@ -15,6 +15,7 @@ use crate::command::collections::{Call, Replies};
 use crate::command::error::CommandError;
 use crate::command::subcommand::Subcommands;
 use crate::protocol::resp::reply;
+use crate::protocol::resp::request::Arguments;
 use crate::types::{ValueType, WallTime};
 
 /// Number of entries, and of pending entries in each list, that FULL shows unless COUNT is given.
@@ -37,6 +38,11 @@ const SUBCOMMANDS: Subcommands<Asked> = Subcommands::new(
         ("help", 2..=2, Asked::Help),
     ],
 );
+
+/// Checks the subcommand of an XINFO, and the number of its arguments.
+pub(crate) fn check_xinfo(arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    SUBCOMMANDS.choose(arguments).map(drop)
+}
 
 const HELP: &[&str] = &[
     "XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

@@ -37,6 +37,11 @@ const SUBCOMMANDS: Subcommands<Asked> = Subcommands::new(
     ],
 );
 
+/// Checks the subcommand of an XGROUP, and the number of its arguments.
+pub(crate) fn check_xgroup(arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    SUBCOMMANDS.choose(arguments).map(drop)
+}
+
 const HELP: &[&str] = &[
     "XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",

@@ -7,6 +7,7 @@
 use crate::command::level::Leveled;
 use crate::command::program_error::ProgramError;
 use crate::command::spec::{CommandId, NodeCommand, ProgramCommand, Subject, entry, find};
+use crate::command::stream::{check_xgroup, check_xinfo};
 use crate::command::users::actions::Action;
 use crate::command::users::categories::has_subcommands;
 use crate::command::users::error::UserError;
@@ -96,6 +97,8 @@ fn check(id: CommandId, arguments: &Arguments<'_>) -> Result<(), CommandError> {
         }
         // A command about one key has no subcommands, which is quicker to see.
         _ if spec.keys.first.is_some_and(|first| first.get() == 1) => Ok(()),
+        _ if spec.name == "xgroup" => check_xgroup(arguments),
+        _ if spec.name == "xinfo" => check_xinfo(arguments),
         _ => match arguments.get(1).filter(|_| has_subcommands(spec.name)) {
             Some(name) if Action::subcommand(id, name).is_none() => {
                 Err(CommandError::name(WrongWord::Subcommand(spec.name), name))
