@@ -253,7 +253,12 @@ impl Worker {
     fn receive_messages(&mut self) {
         for _ in 0..turn::MAILBOX_MESSAGES {
             let Some(message) = self.engine.shared.mailboxes[self.index].receive() else { return };
+            // It has a budget of its own, and may remind the worker again.
+            let is_last = matches!(message, ToWorker::Aside);
             self.receive(message);
+            if is_last {
+                return;
+            }
         }
     }
 

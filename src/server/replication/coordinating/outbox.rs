@@ -12,6 +12,8 @@ use crate::command::codec::{ChangeReply, Unknown, replies};
 use crate::command::decide::decide;
 use crate::command::{CommandError, Reply};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
+use crate::config::program::STEPS_ON_WORKER_MAX;
+use crate::config::work::BYTES_PER_STEP;
 use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::{OperationId, ProposalOutcome, ReplicaResponse, ReplicaResult};
 use crate::protocol::peer::{encode_answer, encode_last_acceptance};
@@ -278,6 +280,8 @@ impl Effects for Outbox {
     }
 
     fn evaluate_aside(&mut self, operation: OperationId, input: &ChangeInput<'_>) {
+        // The abandoned evaluation has taken as long as a copy of so many bytes.
+        self.turn.note_work(STEPS_ON_WORKER_MAX as usize * BYTES_PER_STEP);
         self.evaluation.put_change_aside(operation, input, self.turn.share(input.view().parts().0));
     }
 }
