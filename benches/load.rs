@@ -51,7 +51,7 @@ fn main() -> ExitCode {
                 sample(bencher, testbed, case, last, |cost| cost.wall_ns * case.operations() as f64);
             });
             server_cpu.bench_function(id, |bencher| {
-                sample(bencher, testbed, case, last, |cost| cost.server_cpu_ns)
+                sample(bencher, testbed, case, last, |cost| cost.server_cpu_ns);
             });
         }
     }
