@@ -20,6 +20,7 @@
 // A load generator measures time, so it may read the clock.
 #![allow(clippy::disallowed_methods)]
 
+mod background;
 mod collect;
 mod command;
 mod comparison;
@@ -74,6 +75,7 @@ use crate::report::Report;
 use crate::targets::without_logins;
 use clap::{CommandFactory, Parser};
 
+pub use crate::load::background::Background;
 use crate::load::dialect::{Memcached, Native, Resp};
 use crate::load::options::{Options, OutputOptions, RunOptions, Subcommand};
 use crate::load::settings::Settings;
@@ -133,6 +135,10 @@ pub enum Error {
 /// # Errors
 /// Those for which `annulus-load` exits with 1 or 2. A missed rate or objective is no error: the report shows it.
 pub fn measure(arguments: &[&str]) -> Result<Report, Error> {
+    measure_until(arguments, &Stop::default())
+}
+
+fn measure_until(arguments: &[&str], stop: &Stop) -> Result<Report, Error> {
     let invalid = |cause: &dyn Display| Error::Arguments(cause.to_string());
     let arguments = ["annulus-load"].iter().chain(arguments).map(OsString::from).collect();
     let arguments = run_file::with_file(Options::command, arguments).map_err(Error::Arguments)?;
@@ -142,7 +148,7 @@ pub fn measure(arguments: &[&str]) -> Result<Report, Error> {
     };
     let settings = options.settings().map_err(|error| invalid(&error))?;
     let settings = Settings { is_program: false, arguments: shown(&arguments), ..settings };
-    let (report, logged) = watched(&settings, &options.output, &Stop::default())?;
+    let (report, logged) = watched(&settings, &options.output, stop)?;
     write_files(&report, &options.output).and(logged)?;
     if report.failure.is_some() { Err(Error::Failed(report.into())) } else { Ok(report) }
 }

@@ -90,14 +90,24 @@ impl Moment {
     /// CPU time of all servers since `earlier`, in nanoseconds; `None` if it was not read both times.
     pub(crate) fn server_nanos_since(&self, earlier: &Self) -> Option<u64> {
         let known = !self.servers.is_empty() && self.servers.len() == earlier.servers.len();
-        let each = self.servers.iter().zip(&earlier.servers).map(|(now, then)| now.nanos_since(then));
-        known.then(|| each.sum())
+        known.then(|| self.each_since(earlier).sum())
+    }
+
+    /// CPU time of each server since `earlier`, in nanoseconds.
+    pub fn each_since(&self, earlier: &Self) -> impl Iterator<Item = u64> {
+        self.servers.iter().zip(&earlier.servers).map(|(now, then)| now.nanos_since(then))
     }
 
     /// CPU time of this process since `earlier`, in nanoseconds, including threads that have ended.
     pub(crate) fn own_nanos_since(&self, earlier: &Self) -> u64 {
         u64::try_from(self.own.saturating_sub(earlier.own).as_nanos()).unwrap_or(u64::MAX)
     }
+}
+
+/// CPU time of a process since its start, in nanoseconds but only as exact as a tick. It includes threads that have
+/// ended, and can be read until the process is waited for.
+pub fn cpu_ns_until_now(pid: u32) -> Result<u64, Unreadable> {
+    Ok(ProcessTime::of(pid)?.ticks * TICK_NS)
 }
 
 /// User and system ticks in a `stat` line: fields 14 and 15, counted after the process name, which may contain any

@@ -40,6 +40,12 @@ impl Stop {
         self.abort.store(true, Ordering::Relaxed);
     }
 
+    /// Ends the run as a signal does.
+    pub(crate) fn interrupt(&self) {
+        self.interrupted.store(true, Ordering::Relaxed);
+        self.abort();
+    }
+
     /// Whether a signal ended it.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.interrupted.load(Ordering::Relaxed)

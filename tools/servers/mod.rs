@@ -27,7 +27,7 @@ use thiserror::Error;
 pub use self::software::Software;
 use self::tls::TlsFiles;
 use crate::interrupt::{self, Interrupted};
-pub use crate::load::process::{Moment, Unreadable};
+pub use crate::load::process::{Moment, Unreadable, cpu_ns_until_now};
 use crate::resp::Connection;
 use crate::targets::Login;
 
