@@ -1,4 +1,4 @@
-"""Clusters of processes on this machine, for the long runs of `lasting` and `moving`."""
+"""Clusters of processes on this machine, for `tests/programs/jobs`."""
 
 import json
 import os
@@ -98,14 +98,6 @@ class Cluster:
     def client(self, node, timeout=60):
         return Client(self.port + node, timeout)
 
-    def info(self, node):
-        [text] = self.client(node).send([("INFO", "all")])
-        return dict(line.split(":", 1) for line in text.decode().splitlines() if ":" in line)
-
-    def numbers(self, field, nodes=None):
-        """A field of INFO on these nodes, or on all that run."""
-        return [float(self.info(node)[field]) for node in nodes or sorted(self.nodes)]
-
     def operate(self, node, *words):
         """Runs `annulus cluster`; returns its JSON."""
         command = [program("annulus"), "cluster", *words, "--json", "--target", self.address(node)]
@@ -116,20 +108,6 @@ class Cluster:
         status = self.operate(node, "status")
         serve = all((node["state"], node["liveness"]) == ("active", "alive") for node in status["nodes"])
         return serve and status["leader"] and not status["rebalance"]
-
-    def fill(self, *keys):
-        """Writes the keys of the load generator to all their replicas."""
-        result = json.loads(self.load(0, "--preload-only", "--level", "all", "-P", 16, *keys).communicate()[0])
-        assert result["preload"]["errors"] == 0
-
-    def load(self, node, *options):
-        """Starts the load generator; `measured` returns its result."""
-        command = [program("annulus-load"), "--target", self.address(node), "--json", "-", *map(str, options)]
-        return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-
-
-def measured(load):
-    return json.loads(load.communicate()[0])["measured"]
 
 
 def wait(seconds, what, holds, pause=0.25):
@@ -143,12 +121,3 @@ def wait(seconds, what, holds, pause=0.25):
             error = failure
         assert time.monotonic() < begun + seconds, f"not within {seconds} s: {what} ({error})"
         time.sleep(pause)
-
-
-def main(usage, *scenarios):
-    """Runs the scenario that the second argument names, with the number in the third."""
-    named = {scenario.__name__: scenario for scenario in scenarios}
-    if len(sys.argv) < 3 or sys.argv[2] not in named:
-        raise SystemExit(usage)
-    for line in named[sys.argv[2]](*map(int, sys.argv[3:])):
-        print(line, flush=True)

@@ -9,9 +9,11 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use annulus::local::{Nodes, ask};
+use annulus::local::ask;
 use annulus::message::description::Cluster;
 use annulus::types::Level;
+use annulus_tools::servers::Servers;
+use annulus_tools::statistics::Spread;
 use annulus_tools::targets::Login;
 use rustix::process::Signal;
 use serde::Serialize;
@@ -100,8 +102,8 @@ pub(crate) fn check(options: &FailoverOptions) -> Result<Judgement, Box<dyn Erro
     nodes.stop();
     drop(proxies);
     std::fs::remove_dir_all(&directory)?;
-    println!("longest time without an operation done: {}", spread(&mut gaps));
-    println!("time without a leader: {}", spread(&mut leaderless));
+    println!("longest time without an operation done: {}", spread(&gaps));
+    println!("time without a leader: {}", spread(&leaderless));
     println!("done at linearizable: {agreed}; of all operations {unknown} ended as unknown");
     println!(
         "not done: {} on connections to the lost node; on others {} at quorum, {} at linearizable",
@@ -110,16 +112,16 @@ pub(crate) fn check(options: &FailoverOptions) -> Result<Judgement, Box<dyn Erro
     Ok(judgement)
 }
 
-fn spread(values_ms: &mut [u128]) -> String {
-    values_ms.sort_unstable();
-    let at = |share: usize| values_ms.get(values_ms.len() * share / 100).or(values_ms.last()).copied();
-    let shown = |value: Option<u128>| value.map_or("none".to_owned(), |ms| format!("{ms} ms"));
-    format!("median {}, worst {} of {}", shown(at(50)), shown(values_ms.last().copied()), values_ms.len())
+fn spread(values_ms: &[u128]) -> String {
+    let spread = Spread::of(values_ms.iter().map(|&ms| ms as f64));
+    let shown = |value: Option<f64>| value.map_or("none".to_owned(), |ms| format!("{ms:.0} ms"));
+    let (median, worst) = (shown(spread.map(|it| it.median)), shown(spread.map(|it| it.max)));
+    format!("median {median}, worst {worst} of {}", values_ms.len())
 }
 
 /// Loses a node under load, and waits until all is as before.
 fn lose(
-    nodes: &mut Nodes,
+    nodes: &mut Servers,
     passages: &Passages,
     options: &FailoverOptions,
     round: u64,
@@ -177,7 +179,7 @@ fn part(passages: &Passages, one: usize, other: usize) {
 }
 
 fn lose_one(
-    nodes: &mut Nodes,
+    nodes: &mut Servers,
     stands_still: bool,
     victim: usize,
     led_before: Option<&Cluster>,

@@ -10,7 +10,8 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use annulus::local::{LocalError, Nodes, ask};
+use annulus::local::{LocalError, ask};
+use annulus_tools::servers::{Servers, StartError};
 use rustix::process::Signal;
 
 use crate::proxy::{Passage, Passages};
@@ -57,7 +58,7 @@ impl Kind {
 
 /// Injects faults.
 pub(crate) struct FaultInjection<'n> {
-    pub(crate) nodes: &'n mut Nodes,
+    pub(crate) nodes: &'n mut Servers,
     pub(crate) passages: &'n Passages,
     random: fastrand::Rng,
     pub(crate) made: BTreeMap<String, u64>,
@@ -66,7 +67,7 @@ pub(crate) struct FaultInjection<'n> {
 }
 
 impl<'n> FaultInjection<'n> {
-    pub(crate) fn new(nodes: &'n mut Nodes, passages: &'n Passages, seed: u64) -> Self {
+    pub(crate) fn new(nodes: &'n mut Servers, passages: &'n Passages, seed: u64) -> Self {
         Self {
             nodes,
             passages,
@@ -77,7 +78,7 @@ impl<'n> FaultInjection<'n> {
     }
 
     /// Injects one fault, and ends it.
-    pub(crate) fn make(&mut self) -> Result<(), LocalError> {
+    pub(crate) fn make(&mut self) -> Result<(), StartError> {
         let kind = Kind::ALL[self.random.usize(..Kind::ALL.len())];
         let node = self.random.usize(..self.nodes.count());
         *self.made.entry(format!("{kind:?}").to_lowercase()).or_default() += 1;
@@ -115,9 +116,9 @@ impl<'n> FaultInjection<'n> {
     }
 
     /// Ends a node, and lets it return without what it knew.
-    fn forget(&mut self, kind: Kind, node: usize) -> Result<(), LocalError> {
+    fn forget(&mut self, kind: Kind, node: usize) -> Result<(), StartError> {
         if ask(WHOLE_WITHIN, || self.nodes.whole()).is_none() {
-            return Err(LocalError::Late(self.nodes.directory().to_owned()));
+            return Err(LocalError::Late(self.nodes.directory().to_owned()).into());
         }
         if kind == Kind::Kill {
             self.kills.push(Instant::now());
@@ -139,7 +140,7 @@ impl<'n> FaultInjection<'n> {
 
     /// Has keys kept in another number of copies, and injects other faults while they move; in no fewer than two
     /// when it ends, because a node that forgets takes with it what only it has.
-    fn change_factor(&mut self, node: usize) -> Result<(), LocalError> {
+    fn change_factor(&mut self, node: usize) -> Result<(), StartError> {
         let most = self.nodes.count() as u64;
         let copies = self.random.u64(1..=most);
         self.set_factor(node, copies);

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use annulus::local::{LocalAddresses, LocalError, Nodes, Plan, ask, free_addresses};
-use annulus::message::description::Cluster;
+use annulus::local::{ask, free_addresses};
+use annulus_tools::servers::{Servers, Setup, beside_us};
 use annulus_tools::targets::Login;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -154,7 +154,7 @@ fn under_faults<T: Send>(
         (working.join().expect("clients do not panic"), made)
     });
     faults.passages.open();
-    let mut ended: Vec<String> = made.err().map(|error: LocalError| error.to_string()).into_iter().collect();
+    let mut ended: Vec<String> = made.err().map(|error| error.to_string()).into_iter().collect();
     let healed = ask(WHOLE_WITHIN, || faults.nodes.whole());
     if healed.is_none() {
         ended.push(format!("not whole again {} s after the last fault", WHOLE_WITHIN.as_secs()));
@@ -176,33 +176,14 @@ pub(crate) fn start(
     workers: usize,
     directory: &Path,
     passages: &Arc<Passages>,
-) -> Result<(Nodes, Vec<Proxy>), Box<dyn Error>> {
-    let beside = || Ok::<PathBuf, std::io::Error>(std::env::current_exe()?.with_file_name("annulus"));
-    let program = program.map(Path::to_owned).map_or_else(beside, Ok)?;
-    let mut proxies = Vec::new();
-    let mut places = Vec::new();
-    for (node, three) in free_addresses(3 * count)?.chunks_exact(3).enumerate() {
-        let listener = TcpListener::bind(three[2])?;
-        let place = LocalAddresses { clients: three[0], peers: three[1], advertised: three[2] };
-        proxies.push(Proxy::start(listener, place.peers, node, passages)?);
-        places.push(place);
-    }
-    let plan = Plan {
-        program,
-        places,
-        prefix: "n",
-        replication_factor: 3,
-        workers,
-        directory: Some(directory.to_owned()),
-    };
-    let mut nodes = Nodes::new(plan)?;
-    for node in 0..count {
-        nodes.start(node)?;
-        // Nodes are numbered as they join.
-        let joined = |cluster: Cluster| (cluster.nodes.len() > node).then_some(());
-        let within = Duration::from_secs(10);
-        ask(within, || nodes.describe(0).and_then(joined)).ok_or("a node did not join")?;
-    }
-    nodes.wait_until_whole()?;
+) -> Result<(Servers, Vec<Proxy>), Box<dyn Error>> {
+    let advertised = free_addresses(count)?;
+    let listeners = advertised.iter().map(TcpListener::bind).collect::<Result<Vec<_>, _>>()?;
+    let setup = Setup::annulus(program.map_or_else(|| beside_us("annulus"), Path::to_owned), count);
+    let mut nodes =
+        Setup { workers, advertised, directory: Some(directory.to_owned()), ..setup }.prepare()?;
+    let proxy = |(node, listener)| Proxy::start(listener, nodes.peer_address(node), node, passages);
+    let proxies = listeners.into_iter().enumerate().map(proxy).collect::<Result<_, _>>()?;
+    nodes.start_all()?;
     Ok((nodes, proxies))
 }

@@ -5,7 +5,7 @@
 //! cluster that runs already. [`faults`] runs one of its own, whose nodes reach each other through a [`proxy`], and
 //! makes [`fault_injection`] meanwhile; [`results`] add up in a file. [`failover`] measures how long no client is
 //! served, [`saturated`] whether a busy machine is taken for a dead one. [`transactions`] are another load, with
-//! judges of their own.
+//! judges of their own. The [`long`] runs cut the power, let keys come and go, and change the ring.
 //!
 //! Invariant: a verdict is told of everything that was recorded; what could not be judged is told too. No key is
 //! touched but those below the prefix. Exit codes: 0 if every promise was kept, 1 if one was not or nothing could be
@@ -22,6 +22,7 @@ mod faults;
 mod judge;
 mod kinds;
 mod load;
+mod long;
 mod options;
 mod proxy;
 mod results;
@@ -43,6 +44,9 @@ fn main() -> ExitCode {
         Command::Faults(options) => faults::check(options),
         Command::Failover(options) => failover::check(options),
         Command::Saturated(options) => saturated::check(options),
+        Command::Cutting(options) => options.check(long::cutting::run),
+        Command::Lasting(options) => options.check(long::lasting::run),
+        Command::Moving(options) => options.check(long::moving::run),
     };
     match checked {
         Ok(Judgement::Kept) => ExitCode::SUCCESS,

@@ -8,6 +8,11 @@ use annulus_tools::targets::LoginOptions;
 use annulus_tools::value_bytes;
 use clap::{Args, Parser, Subcommand};
 
+use crate::long::LongOptions;
+use crate::long::cutting::Cutting;
+use crate::long::lasting::Lasting;
+use crate::long::moving::Moving;
+
 /// Loads a cluster, records the history of all requests, and verifies its consistency.
 #[derive(Parser, Debug)]
 #[command(name = "annulus-check", version)]
@@ -26,6 +31,12 @@ pub(crate) enum Command {
     Failover(FailoverOptions),
     /// Starts a cluster on a machine without idle cores, and checks that no live node is declared dead.
     Saturated(SaturatedOptions),
+    /// Cuts the power of nodes on disks that lose what was not synced. Needs root and Debian's python3-fusepy.
+    Cutting(LongOptions<Cutting>),
+    /// Checks that a cluster keeps nothing of keys that are gone, and the same cells on all replicas.
+    Lasting(LongOptions<Lasting>),
+    /// Measures what changes of the ring and recoveries cost.
+    Moving(LongOptions<Moving>),
 }
 
 /// What clients do.

@@ -5,7 +5,7 @@ mod transactions;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use annulus::local::{LocalAddresses, Nodes, Plan, free_addresses};
+use annulus_tools::servers::Setup;
 use support::harness::program;
 
 fn check(arguments: &[&str]) -> Output {
@@ -57,21 +57,7 @@ fn results_with_the_former_name_of_faults_are_read() {
 
 #[test]
 fn a_cluster_of_somebody_else_is_checked_and_left_as_it_was() {
-    let addresses = free_addresses(6).expect("there are free addresses");
-    let place = |pair: &[_]| LocalAddresses { clients: pair[0], peers: pair[1], advertised: pair[1] };
-    let plan = Plan {
-        program: program("annulus"),
-        places: addresses.chunks_exact(2).map(place).collect(),
-        prefix: "n",
-        replication_factor: 3,
-        workers: 1,
-        directory: None,
-    };
-    let mut nodes = Nodes::new(plan).expect("there is room");
-    for node in 0..3 {
-        nodes.start(node).expect("it starts");
-    }
-    nodes.wait_until_whole().expect("it opens");
+    let nodes = Setup::annulus(program("annulus"), 3).start().expect("it opens");
     let targets: Vec<String> = (0..3).map(|node| format!("redis://{}", nodes.address(node))).collect();
     let output = check(&["cluster", "--target", &targets.join(","), "--seconds", "3"]);
     let told = told(&output);
