@@ -4,24 +4,19 @@
 //! the order of rows rotates from round to round, so that no server always follows the same other. It measures nothing
 //! itself and computes no medians.
 
-use std::fs::{self, File};
-use std::io;
-use std::io::Write;
-use std::path::{Path, PathBuf};
-use std::time::Instant;
-
 use annulus::cli::Durability;
-use annulus_tools::report::Phase;
+use annulus_tools::load::Background;
+use annulus_tools::report::{Phase, Report};
+use annulus_tools::servers::{Servers, Setup, Software, find};
 use annulus_tools::{Protocol, Sending};
 use clap::Args;
 use serde::Serialize;
-use thiserror::Error;
 
-use crate::cell::{CellError, measure};
-use crate::cores::Cores;
-use crate::interrupt::Interrupt;
+use crate::Fallible;
+use crate::cores::{Cores, pinned};
 use crate::memory::{Loaded, Memory, settled_resident_bytes};
-use crate::server::{Kind, Server, StartError, TlsFiles};
+use crate::scenarios::sync_times;
+use crate::server::Kind;
 use crate::summary::{Cell, Measurements, Row, RowSummary};
 
 /// What is measured.
@@ -83,33 +78,14 @@ pub(crate) struct Settings {
     load_core: Option<usize>,
 }
 
-/// Why the comparison ended early.
-#[derive(Debug, Error)]
-pub(crate) enum Failure {
-    #[error("no server to compare")]
-    NoServer,
-    #[error("--memory-entries must ascend from above 0")]
-    MemoryEntries,
-    #[error("cannot keep the servers' output: {0}")]
-    Logs(io::Error),
-    #[error(transparent)]
-    Start(#[from] StartError),
-    #[error("{server}: {source}")]
-    Cell { server: &'static str, source: CellError },
-    #[error("{server}: cannot read its resident set: {source}")]
-    Resident { server: &'static str, source: io::Error },
-}
-
 /// A comparison and what it has found so far.
 pub(crate) struct Comparison {
     pub(crate) settings: Settings,
     pub(crate) notes: Vec<String>,
     pub(crate) cells: Vec<Cell>,
     pub(crate) memory: Vec<(Kind, Memory)>,
-    rows: Vec<Row>,
+    pub(crate) rows: Vec<Row>,
     cores: Cores,
-    logs: PathBuf,
-    tls: Option<TlsFiles>,
 }
 
 impl Comparison {
@@ -119,7 +95,7 @@ impl Comparison {
         let cores = Cores::choose(settings.server_core, settings.load_core, &mut notes);
         let mut rows = Vec::new();
         for &server in kinds {
-            if server.program().is_none() {
+            if find(server.setup().program).is_none() {
                 notes.push(format!("{} is not installed", server.title()));
                 continue;
             }
@@ -132,12 +108,11 @@ impl Comparison {
                 continue;
             }
             rows.push(Row { server, protocol: server.protocol().to_owned() });
-            if server == Kind::Annulus {
+            if server.setup().software == Software::Annulus {
                 rows.push(Row { server, protocol: Protocol::Native.name().to_owned() });
             }
         }
-        let logs = std::env::temp_dir().join(format!("annulus-compare-{}", std::process::id()));
-        Self { settings, notes, cells: Vec::new(), memory: Vec::new(), rows, cores, logs, tls: None }
+        Self { settings, notes, cells: Vec::new(), memory: Vec::new(), rows, cores }
     }
 
     /// The lines of the table.
@@ -153,63 +128,48 @@ impl Comparison {
     }
 
     /// Measures everything. What was found before a failure is kept.
-    pub(crate) fn run(&mut self, interrupt: &Interrupt) -> Result<(), Failure> {
+    pub(crate) fn run(&mut self) -> Fallible<()> {
         let entries = &self.settings.memory_entries;
         if !entries.is_sorted_by(|one, next| one < next) || entries.first() == Some(&0) {
-            return Err(Failure::MemoryEntries);
-        }
-        fs::create_dir_all(&self.logs).map_err(Failure::Logs)?;
-        if self.settings.tls {
-            self.tls = Some(TlsFiles::create(&self.logs).map_err(Failure::Logs)?);
+            return Err("--memory-entries must ascend from above 0".into());
         }
         if self.settings.durability.is_some() {
-            self.notes.push(sync_times(&self.logs).map_err(Failure::Logs)?);
+            self.notes.push(sync_times()?);
         }
-        let outcome = self.measure(interrupt);
-        // The error names the output of a server that ended; nothing else there is worth keeping.
-        if !matches!(outcome, Err(Failure::Start(StartError::Ended { .. }))) {
-            fs::remove_dir_all(&self.logs).map_err(Failure::Logs)?;
-        }
-        outcome
-    }
-
-    fn measure(&mut self, interrupt: &Interrupt) -> Result<(), Failure> {
-        if !self.settings.skip_memory {
-            self.measure_memory(interrupt)?;
-        }
-        self.measure_rounds(interrupt)
-    }
-
-    fn measure_memory(&mut self, interrupt: &Interrupt) -> Result<(), Failure> {
-        for kind in self.kinds().into_iter().filter(|kind| kind.stores()) {
-            eprintln!("{}: bytes per entry", kind.title());
-            let server = self.start(kind, interrupt)?;
-            let resident = || {
-                settled_resident_bytes(server.pid())
-                    .map_err(|source| Failure::Resident { server: kind.title(), source })
-            };
-            let mut memory = Memory { empty_bytes: resident()?, loaded: Vec::new() };
-            let mut before = 0;
-            for &entries in &self.settings.memory_entries {
-                self.preload(&server, before, entries - before, interrupt)?;
-                memory.loaded.push(Loaded { entries, resident_bytes: resident()? });
-                before = entries;
+        for kind in self.kinds() {
+            if kind.stores() && !self.settings.skip_memory {
+                self.memory.push((kind, self.memory_of(kind)?));
             }
-            self.memory.push((kind, memory));
         }
-        Ok(())
+        self.measure_rounds()
     }
 
-    fn measure_rounds(&mut self, interrupt: &Interrupt) -> Result<(), Failure> {
+    /// Starts a server alone, and reads its resident set at each count of entries.
+    pub(crate) fn memory_of(&self, kind: Kind) -> Fallible<Memory> {
+        eprintln!("{}: bytes per entry", kind.title());
+        let server = self.start(kind)?;
+        let unreadable = |error| format!("{}: cannot read its resident set: {error}", kind.title());
+        let resident = || settled_resident_bytes(server.pids()[0]).map_err(unreadable);
+        let mut memory = Memory { empty_bytes: resident()?, loaded: Vec::new() };
+        let mut before = 0;
+        for &entries in &self.settings.memory_entries {
+            self.preload(kind, &server, before, entries - before)?;
+            memory.loaded.push(Loaded { entries, resident_bytes: resident()? });
+            before = entries;
+        }
+        Ok(memory)
+    }
+
+    fn measure_rounds(&mut self) -> Fallible<()> {
         let mut servers = Vec::new();
         for kind in self.kinds() {
             eprintln!("{}: preload", kind.title());
-            let server = self.start(kind, interrupt)?;
-            self.preload(&server, 0, self.settings.keys, interrupt)?;
-            servers.push(server);
+            let server = self.start(kind)?;
+            self.preload(kind, &server, 0, self.settings.keys)?;
+            servers.push((kind, server));
         }
         if servers.is_empty() {
-            return Err(Failure::NoServer);
+            return Err("no server to compare".into());
         }
         for round in 0..self.settings.rounds {
             eprintln!("round {} of {}", round + 1, self.settings.rounds);
@@ -217,9 +177,9 @@ impl Comparison {
                 for place in 0..self.rows.len() {
                     let row = (place + round) % self.rows.len();
                     let kind = self.rows[row].server;
-                    let server = servers.iter().find(|server| server.kind == kind);
-                    let server = server.expect("a server was started for every row");
-                    let phase = self.measure_cell(server, row, pipeline, round, interrupt)?;
+                    let server = servers.iter().find(|(other, _)| *other == kind);
+                    let (_, server) = server.expect("a server was started for every row");
+                    let phase = self.measure_cell(server, row, pipeline, round)?;
                     self.note_misses(kind, &phase);
                     self.cells.push(Cell { round, row, pipeline, phase });
                 }
@@ -235,36 +195,24 @@ impl Comparison {
         kinds
     }
 
-    fn start(&self, kind: Kind, interrupt: &Interrupt) -> Result<Server, Failure> {
-        let Settings { value_bytes, durability, .. } = self.settings;
-        let how = (self.tls.as_ref(), durability);
-        Ok(Server::start(kind, self.cores.server, value_bytes, how, &self.logs, interrupt)?)
-    }
-
-    fn preload(&self, server: &Server, first: u64, keys: u64, interrupt: &Interrupt) -> Result<(), Failure> {
-        let mut arguments = self.arguments(server, server.kind.protocol());
-        arguments.extend([
-            "--preload-only".to_owned(),
-            format!("--first-key={first}"),
-            format!("--keys={keys}"),
-        ]);
-        match measure(&arguments, self.cores.load, interrupt) {
-            Ok(_) => Ok(()),
-            Err(source) => Err(Failure::Cell { server: server.kind.title(), source }),
+    fn start(&self, kind: Kind) -> Fallible<Servers> {
+        let Settings { value_bytes, durability, tls, .. } = self.settings;
+        let mut setup = Setup { durability, tls, under: pinned(self.cores.server), ..kind.setup() };
+        if kind == Kind::Echo {
+            setup = setup.with(&["--value-bytes", &value_bytes.to_string()]);
         }
+        Ok(setup.start()?)
     }
 
-    fn measure_cell(
-        &self,
-        server: &Server,
-        row: usize,
-        pipeline: u32,
-        round: usize,
-        interrupt: &Interrupt,
-    ) -> Result<Phase, Failure> {
-        let settings = &self.settings;
-        let mut arguments = self.arguments(server, &self.rows[row].protocol);
-        arguments.extend([
+    fn preload(&self, kind: Kind, server: &Servers, first: u64, keys: u64) -> Fallible<()> {
+        let arguments =
+            vec!["--preload-only".to_owned(), format!("--first-key={first}"), format!("--keys={keys}")];
+        self.load(kind, server, kind.protocol(), arguments).map(drop)
+    }
+
+    fn measure_cell(&self, server: &Servers, row: usize, pipeline: u32, round: usize) -> Fallible<Phase> {
+        let (settings, Row { server: kind, protocol }) = (&self.settings, &self.rows[row]);
+        let arguments = vec![
             format!("--keys={}", settings.keys),
             format!("--pipeline={pipeline}"),
             format!("--send={}", settings.send.name()),
@@ -273,25 +221,28 @@ impl Comparison {
             format!("--read-ratio={}", settings.read_ratio),
             format!("--distribution={}", settings.distribution),
             format!("--seed={}", settings.seed.wrapping_add(round as u64)),
-            format!("--server-pid={}", server.pid()),
-        ]);
-        measure(&arguments, self.cores.load, interrupt)
-            .and_then(|report| report.measured.ok_or(CellError::Failed("nothing was measured".to_owned())))
-            .map_err(|source| Failure::Cell { server: server.kind.title(), source })
+        ];
+        let report = self.load(*kind, server, protocol, arguments)?;
+        Ok(report.measured.ok_or_else(|| format!("{}: nothing was measured", kind.title()))?)
     }
 
-    /// What every run of the generator is given.
-    fn arguments(&self, server: &Server, protocol: &str) -> Vec<String> {
-        let settings = &self.settings;
-        let tls = self.tls.iter().flat_map(TlsFiles::load_arguments);
-        let common = [
-            format!("--target={}", server.address),
+    /// Runs the generator on its core, with `arguments` and those that every run is given.
+    fn load(
+        &self,
+        kind: Kind,
+        server: &Servers,
+        protocol: &str,
+        mut arguments: Vec<String>,
+    ) -> Fallible<Report> {
+        arguments.extend(server.load_arguments(0));
+        arguments.extend(self.cores.load.map(|core| format!("--pin={core}")));
+        arguments.extend([
             format!("--protocol={protocol}"),
-            format!("--connections={}", settings.connections),
-            format!("--key-bytes={}", settings.key_bytes),
-            format!("--value-bytes={}", settings.value_bytes),
-        ];
-        common.into_iter().chain(tls).collect()
+            format!("--connections={}", self.settings.connections),
+            format!("--key-bytes={}", self.settings.key_bytes),
+            format!("--value-bytes={}", self.settings.value_bytes),
+        ]);
+        Ok(Background::start(arguments).report().map_err(|error| format!("{}: {error}", kind.title()))?)
     }
 
     /// Every key was preloaded: a server that misses has thrown entries away, and its figures are not comparable.
@@ -301,22 +252,4 @@ impl Comparison {
             self.notes.push(note);
         }
     }
-}
-
-/// How long the disk takes to write 4 KiB and sync them.
-fn sync_times(directory: &Path) -> io::Result<String> {
-    const WRITES: usize = 200;
-    let path = directory.join("synced");
-    let mut file = File::create(&path)?;
-    let mut times = Vec::with_capacity(WRITES);
-    for _ in 0..WRITES {
-        let begun = Instant::now();
-        file.write_all(&[1; 4096])?;
-        file.sync_data()?;
-        times.push(begun.elapsed());
-    }
-    fs::remove_file(path)?;
-    times.sort();
-    let (median, late) = (times[WRITES / 2], times[WRITES * 99 / 100]);
-    Ok(format!("the disk takes {median:.0?} to write and sync 4 KiB (median; 99th percentile: {late:.0?})"))
 }

@@ -3,11 +3,9 @@
 //! Invariant: the two differ wherever the process may use more than one core; where it may not, the note says so.
 //! Pinning itself is `taskset`'s work: it executes the program in its own place, so the process id stays the child's.
 
-use std::ffi::OsStr;
 use std::fs;
-use std::process::Command;
 
-use crate::server::on_path;
+use annulus_tools::servers::find;
 
 /// Where processes are pinned; `None` leaves them to the scheduler.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +17,7 @@ pub(crate) struct Cores {
 impl Cores {
     /// The first core that we may use for the server and the second for the load, unless chosen otherwise.
     pub(crate) fn choose(server: Option<usize>, load: Option<usize>, notes: &mut Vec<String>) -> Self {
-        if on_path("taskset").is_none() {
+        if find("taskset").is_none() {
             notes.push("taskset is not on PATH: nothing is pinned".to_owned());
             return Self { server: None, load: None };
         }
@@ -33,16 +31,9 @@ impl Cores {
     }
 }
 
-/// A command that runs `program` on `core`.
-pub(crate) fn pinned(program: impl AsRef<OsStr>, core: Option<usize>) -> Command {
-    match core {
-        None => Command::new(program),
-        Some(core) => {
-            let mut command = Command::new("taskset");
-            command.arg("-c").arg(core.to_string()).arg(program);
-            command
-        }
-    }
+/// The words before a program that make it run on `core`.
+pub(crate) fn pinned(core: Option<usize>) -> Vec<String> {
+    core.map_or_else(Vec::new, |core| vec!["taskset".to_owned(), "-c".to_owned(), core.to_string()])
 }
 
 /// The cores that this process may run on.

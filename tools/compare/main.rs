@@ -1,31 +1,37 @@
 //! Annulus, the baseline and whatever other servers are installed, under one load, interleaved.
 //!
-//! In reading order: [`server`] starts and ends them, [`cores`] says where they run, [`cell`] is one measurement by
-//! annulus-load, [`comparison`] is the order of all of them, [`memory`] reads resident sets, [`summary`] makes the
-//! table and [`targets`] judges it. Invariant: every process started is ended by its id, on errors and on Ctrl-C too;
-//! all traffic stays on the loopback.
+//! Without a command it makes a [`comparison`] of standalone servers: [`server`] lists them, a [`peer`] is one that the
+//! user names, [`cores`] says where they run, [`memory`] reads resident sets, [`summary`] makes the table and
+//! [`targets`] judges it. `run` measures named [`scenarios`], and [`instructions`] is the guard of the gate.
+//!
+//! Invariant: every process started is ended by its id, on errors and on Ctrl-C too; all traffic stays on the loopback.
 
 // Waits for children and settles memory: a tool, which may read the clock and sleep.
 #![allow(clippy::disallowed_methods)]
 
-mod cell;
 mod comparison;
 mod cores;
-mod interrupt;
+mod instructions;
 mod memory;
+mod peer;
+mod scenarios;
 mod server;
 mod summary;
 mod targets;
 
+use std::error::Error;
 use std::fs;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use clap::Parser;
+use annulus_tools::interrupt;
+use clap::{Parser, Subcommand};
 use serde::Serialize;
 
-use crate::comparison::{Comparison, Failure, Settings};
-use crate::interrupt::Interrupt;
+use crate::comparison::{Comparison, Settings};
+use crate::instructions::GuardOptions;
+use crate::peer::Peer;
+use crate::scenarios::RunOptions;
 use crate::server::Kind;
 use crate::summary::{Cell, RowSummary, baseline_line, markdown};
 use crate::targets::{Verdict, verdicts};
@@ -33,16 +39,24 @@ use crate::targets::{Verdict, verdicts};
 /// Exit code of `--check` when everything was measured and a target was missed.
 const TARGET_MISSED: u8 = 3;
 
+type Fallible<T> = Result<T, Box<dyn Error>>;
+
 /// Compares the CPU time per operation and the memory per entry of Annulus and other servers.
 #[derive(Parser)]
-#[command(name = "annulus-compare", version)]
+#[command(name = "annulus-compare", version, args_conflicts_with_subcommands = true)]
 struct Options {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// Servers to compare; those that are not installed are left out.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "echo,redis,valkey,memcached,annulus")]
     servers: Vec<Kind>,
     /// Servers to leave out.
     #[arg(long, value_enum, value_delimiter = ',')]
     without: Vec<Kind>,
+    /// Another server of RESP; may be repeated. PROGRAM gets the options of redis-server, unless its OPTIONs contain
+    /// {port}, as in 'mine=my-server -p {port}'.
+    #[arg(long = "peer", value_name = "[NAME=]PROGRAM [OPTION...]")]
+    peers: Vec<Peer>,
     #[command(flatten)]
     settings: Settings,
     /// Write everything measured as JSON to this file; - for standard output, instead of the table.
@@ -51,6 +65,16 @@ struct Options {
     /// Exit with code 3 if Annulus misses a target, or one could not be judged.
     #[arg(long)]
     check: bool,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Measures named scenarios, and prints a table for each.
+    Run(Box<RunOptions>),
+    /// Describes the scenarios.
+    List,
+    /// Counts the instructions of requests, and exits with code 3 if one takes over 2% more than a file records.
+    Instructions(GuardOptions),
 }
 
 /// What `--json` writes.
@@ -66,14 +90,24 @@ struct Output<'a> {
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    let interrupt = match Interrupt::install() {
-        Ok(interrupt) => interrupt,
-        Err(error) => return fail(&format_args!("cannot handle signals: {error}")),
+    if let Err(error) = interrupt::install() {
+        return fail(&format_args!("cannot handle signals: {error}"));
+    }
+    let outcome = match &options.command {
+        None => return compare(options),
+        Some(Command::Run(options)) => scenarios::run(options),
+        Some(Command::List) => scenarios::list(),
+        Some(Command::Instructions(options)) => instructions::guard(options),
     };
+    outcome.unwrap_or_else(|error| fail(&error))
+}
+
+fn compare(options: Options) -> ExitCode {
     let mut kinds = options.servers;
     kinds.retain(|kind| !options.without.contains(kind));
+    kinds.extend(options.peers.into_iter().map(Kind::of));
     let mut comparison = Comparison::new(options.settings, &kinds);
-    let outcome = comparison.run(&interrupt);
+    let outcome = comparison.run();
     let rows = comparison.summary();
     // The targets are for servers that keep everything in memory only.
     let verdicts = match comparison.settings.durability {
@@ -81,7 +115,9 @@ fn main() -> ExitCode {
         None => verdicts(&rows, !comparison.settings.skip_memory),
     };
     let results = Results { comparison: &comparison, rows: &rows, verdicts: &verdicts };
-    if let Err(error) = results.print(options.json.as_deref(), outcome.as_ref().err()) {
+    if let Err(error) =
+        results.print(options.json.as_deref(), outcome.as_ref().err().map(ToString::to_string))
+    {
         return fail(&format_args!("cannot write the results: {error}"));
     }
     let all_reached = !verdicts.is_empty() && verdicts.iter().all(|verdict| verdict.reached);
@@ -100,7 +136,7 @@ struct Results<'a> {
 }
 
 impl Results<'_> {
-    fn print(&self, json: Option<&str>, failure: Option<&Failure>) -> io::Result<()> {
+    fn print(&self, json: Option<&str>, failure: Option<String>) -> io::Result<()> {
         let Self { comparison, rows, verdicts } = *self;
         if let Some(path) = json {
             let output = Output {
@@ -109,7 +145,7 @@ impl Results<'_> {
                 rows,
                 cells: &comparison.cells,
                 verdicts,
-                failure: failure.map(ToString::to_string),
+                failure,
             };
             let text = serde_json::to_string_pretty(&output)?;
             if path == "-" {

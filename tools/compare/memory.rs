@@ -64,12 +64,21 @@ pub(crate) fn settled_resident_bytes(pid: u32) -> io::Result<u64> {
 
 fn resident_bytes(pid: u32) -> io::Result<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    parse_resident_bytes(&status).ok_or_else(|| io::ErrorKind::InvalidData.into())
+    bytes_in(&status, "VmRSS:").ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
-/// The line `VmRSS:  1234 kB` of a `status` file.
-fn parse_resident_bytes(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+/// The memory of a process and its children in bytes, where what they share counts once; 0 if it has ended.
+pub(crate) fn shared_resident_bytes(pid: u32) -> u64 {
+    let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let children = read(&format!("task/{pid}/children"));
+    let of_children =
+        children.split_whitespace().filter_map(|child| child.parse().ok()).map(shared_resident_bytes);
+    bytes_in(&read("smaps_rollup"), "Pss:").unwrap_or(0) + of_children.sum::<u64>()
+}
+
+/// A line such as `VmRSS:  1234 kB`.
+fn bytes_in(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
     Some(kibibytes * 1024)
 }
@@ -80,11 +89,8 @@ mod tests {
 
     #[test]
     fn status_lines() {
-        assert_eq!(
-            parse_resident_bytes("Name:\tx\nVmRSS:\t   13496 kB\nVmSwap:\t0 kB\n"),
-            Some(13_496 * 1024)
-        );
-        assert_eq!(parse_resident_bytes("Name:\tkthreadd\n"), None);
+        assert_eq!(bytes_in("Name:\tx\nVmRSS:\t   13496 kB\nVmSwap:\t0 kB\n", "VmRSS:"), Some(13_496 * 1024));
+        assert_eq!(bytes_in("Name:\tkthreadd\n", "VmRSS:"), None);
     }
 
     #[test]

@@ -3,9 +3,9 @@
 //! Invariant: a ratio is taken within one round, where both sides met the same machine, and only then is the median
 //! over rounds taken; a round that lacks either side is left out of that ratio. Nothing is measured here.
 
-use std::fmt::Write;
-
 use annulus_tools::report::Phase;
+use annulus_tools::statistics::Spread;
+use annulus_tools::table::Table;
 use serde::Serialize;
 
 use crate::memory::Memory;
@@ -24,7 +24,7 @@ impl Row {
         self.server == server && self.protocol == server.protocol()
     }
 
-    fn title(&self) -> String {
+    pub(crate) fn title(&self) -> String {
         if self.is_first_of(self.server) {
             self.server.title().to_owned()
         } else {
@@ -41,29 +41,6 @@ pub(crate) struct Cell {
     pub(crate) row: usize,
     pub(crate) pipeline: u32,
     pub(crate) phase: Phase,
-}
-
-/// The median over rounds and the range.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(crate) struct Spread {
-    pub(crate) median: f64,
-    pub(crate) min: f64,
-    pub(crate) max: f64,
-}
-
-impl Spread {
-    /// Of the values of the rounds; `None` if there are none.
-    pub(crate) fn of(mut values: Vec<f64>) -> Option<Self> {
-        values.sort_by(f64::total_cmp);
-        let (&min, &max) = values.first().zip(values.last())?;
-        let middle = values.len() / 2;
-        let median = if values.len() % 2 == 1 {
-            values[middle]
-        } else {
-            f64::midpoint(values[middle - 1], values[middle])
-        };
-        Some(Self { median, min, max })
-    }
 }
 
 /// A row at one pipeline.
@@ -145,7 +122,7 @@ impl Measurements<'_> {
     }
 
     fn spread(&self, of_round: impl Fn(usize) -> Option<f64>) -> Option<Spread> {
-        Spread::of((0..self.rounds).filter_map(of_round).collect())
+        Spread::of((0..self.rounds).filter_map(of_round))
     }
 
     fn cpu_us(&self, row: usize, pipeline: u32, round: usize) -> Option<f64> {
@@ -157,19 +134,13 @@ impl Measurements<'_> {
 
 /// The table in markdown: server CPU in microseconds per operation, excesses, shares, bytes per entry.
 pub(crate) fn markdown(rows: &[RowSummary], pipelines: &[u32]) -> String {
-    let mut header = "| server CPU us/operation".to_owned();
-    for pipeline in pipelines {
-        let _ = write!(header, " | pipeline {pipeline}");
-    }
     let listed: Vec<String> = pipelines.iter().map(u32::to_string).collect();
-    let _ = write!(header, " | excess over the baseline at {}", listed.join(" / "));
-    for pipeline in pipelines {
-        let _ = write!(header, " | share of redis-server's excess at {pipeline}");
-    }
-    header.push_str(" | bytes per entry (RSS) |\n");
-    let rule = format!("{}|\n", "|---".repeat(2 * pipelines.len() + 3));
-
-    let mut text = header + &rule;
+    let mut header = vec!["server CPU us/operation".to_owned()];
+    header.extend(listed.iter().map(|pipeline| format!("pipeline {pipeline}")));
+    header.push(format!("excess over the baseline at {}", listed.join(" / ")));
+    header.extend(listed.iter().map(|pipeline| format!("share of redis-server's excess at {pipeline}")));
+    header.push("bytes per entry (RSS)".to_owned());
+    let mut table = Table::new(header);
     for summary in rows {
         let figures = &summary.figures;
         let mut columns = vec![summary.row.title()];
@@ -187,9 +158,11 @@ pub(crate) fn markdown(rows: &[RowSummary], pipelines: &[u32]) -> String {
             })
         }));
         columns.push(summary.bytes_per_entry.map_or_else(|| "-".to_owned(), |bytes| format!("{bytes:.0}")));
-        let _ = writeln!(text, "| {} |", columns.join(" | "));
+        table.row(columns);
     }
-    text
+    // Scripts find cells between single spaces.
+    let line = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n";
+    table.markdown().lines().map(line).collect()
 }
 
 /// One line on whether the baseline is the baseline: its cost as a share of redis-server's.
@@ -274,12 +247,5 @@ mod tests {
         assert_eq!(summary[2].figures[0].excess_us, None);
         assert_eq!(baseline_line(&summary), None);
         assert!(markdown(&summary, &[16]).contains("| Annulus | 0.500 | - | - | - |"));
-    }
-
-    #[test]
-    fn medians() {
-        assert_eq!(Spread::of(vec![3.0, 1.0, 2.0]), Some(Spread { median: 2.0, min: 1.0, max: 3.0 }));
-        assert_eq!(Spread::of(vec![4.0, 1.0]).map(|it| it.median), Some(2.5));
-        assert_eq!(Spread::of(Vec::new()), None);
     }
 }

@@ -5,13 +5,14 @@
 
 use std::fmt::{self, Display, Formatter};
 
+use annulus_tools::statistics::Spread;
 use serde::Serialize;
 
 use crate::server::Kind;
-use crate::summary::{RowSummary, Spread};
+use crate::summary::RowSummary;
 
 /// Pipeline, and the greatest excess over the baseline there, as a share of redis-server's.
-const EXCESS_SHARE_MAX: [(u32, f64); 3] = [(1, 0.45), (16, 0.22), (64, 0.20)];
+pub(crate) const EXCESS_SHARE_MAX: [(u32, f64); 3] = [(1, 0.45), (16, 0.22), (64, 0.20)];
 
 /// The greatest resident set, in bytes per entry.
 const BYTES_PER_ENTRY_MAX: f64 = 118.0;

@@ -1,6 +1,7 @@
 //! The tests of the tools and of the files in `deploy/`. They are one program, so that they run side by side.
 
 mod check;
+mod compare;
 mod deploy;
 mod load;
 mod servers;

@@ -211,6 +211,9 @@ impl Worker {
     }
 
     /// Reads and runs the requests of all connections with work.
+    ///
+    /// The gate counts the instructions within this function, which it finds by its name.
+    #[cfg_attr(debug_assertions, inline(never))]
     fn serve_active(&mut self) {
         let Self { engine, peers, connections, intake, .. } = self;
         let mut active = mem::take(&mut connections.active);

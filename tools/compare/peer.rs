@@ -1,0 +1,101 @@
+//! A server that is named on the command line, and how it is started.
+//!
+//! Invariant: no shell sees the text of `--peer`; it is only split at its spaces.
+
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use annulus_tools::servers::{Setup, Software, find};
+use serde::{Serialize, Serializer};
+
+/// A program that serves.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Peer {
+    /// What tables call it.
+    pub(crate) name: String,
+    pub(crate) software: Software,
+    pub(crate) program: PathBuf,
+    options: Vec<String>,
+}
+
+impl Peer {
+    pub(crate) fn new(name: &str, software: Software, program: impl Into<PathBuf>) -> Self {
+        Self { name: name.to_owned(), software, program: program.into(), options: Vec::new() }
+    }
+
+    /// The build of Annulus in a directory.
+    pub(crate) fn other_build(directory: &str) -> Result<Self, String> {
+        Self::new("the other build", Software::Annulus, Path::new(directory).join("annulus")).installed()
+    }
+
+    fn installed(self) -> Result<Self, String> {
+        match find(&self.program) {
+            Some(_) => Ok(self),
+            None => {
+                Err(format!("there is no program {}: install it, or give its path", self.program.display()))
+            }
+        }
+    }
+
+    /// What starts `count` processes of it.
+    pub(crate) fn setup(&self, count: usize) -> Setup {
+        Setup { options: self.options.clone(), ..Setup::new(self.software, &self.program, count) }
+    }
+
+    /// Whether we know its options for replicas, saving and TLS.
+    pub(crate) fn is_configurable(&self) -> bool {
+        self.software != Software::Other
+    }
+}
+
+impl FromStr for Peer {
+    type Err = String;
+
+    /// Parses `[NAME=]PROGRAM [OPTION...]`.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let is_name = |name: &str| !name.is_empty() && !name.contains([' ', '/']);
+        let (name, line) = match text.split_once('=') {
+            Some((name, line)) if is_name(name) => (Some(name), line),
+            _ => (None, text),
+        };
+        // The path of a program without options may contain spaces.
+        let words: Vec<&str> =
+            if Path::new(line).is_file() { vec![line] } else { line.split_whitespace().collect() };
+        let [program, options @ ..] = &words[..] else {
+            return Err(
+                "expected a program, as in valkey-server or 'mine=my-server --port {port}'".to_owned()
+            );
+        };
+        let file = Path::new(program).file_name().unwrap_or_default().to_string_lossy();
+        let software = match &*file {
+            _ if line.contains("{port}") => Software::Other,
+            "annulus" => Software::Annulus,
+            "etcd" => Software::Etcd,
+            _ => Software::Redis,
+        };
+        let options = options.iter().map(|&option| option.to_owned()).collect();
+        Self { options, ..Self::new(name.unwrap_or(&file), software, program) }.installed()
+    }
+}
+
+impl Serialize for Peer {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_has_the_options_of_redis_unless_it_is_given_its_port() {
+        let parsed =
+            |text: &str| text.parse().map(|peer: Peer| (peer.name, peer.software, peer.options.len()));
+        assert_eq!(parsed("/bin/sh"), Ok(("sh".to_owned(), Software::Redis, 0)));
+        assert_eq!(parsed("sh --io-threads=2"), Ok(("sh".to_owned(), Software::Redis, 1)));
+        assert_eq!(parsed("mine=sh -p {port}"), Ok(("mine".to_owned(), Software::Other, 2)));
+        assert!(parsed("mine=").unwrap_err().contains("expected a program"));
+        assert!(parsed("no-such-server").unwrap_err().contains("no program no-such-server"));
+    }
+}

@@ -1,0 +1,94 @@
+//! The names of the scenarios, in the order of their tables in the documentation.
+//!
+//! Invariant: values only. To add a scenario, add it here, with its rows in [`tables`].
+
+use super::rows::Row;
+use super::{Run, callgrind, etcd, generators, latency, resident, saving, standalone, tables};
+use crate::Fallible;
+
+pub(super) struct Scenario {
+    pub(super) name: &'static str,
+    pub(super) about: &'static str,
+    /// The programs that Annulus is compared with, unless others are named. Goals are shares of the first.
+    pub(super) peers: &'static [&'static str],
+    pub(super) rounds: usize,
+    pub(super) method: Method,
+}
+
+pub(super) enum Method {
+    /// The CPU time of all servers for an operation of each row.
+    Rows(fn(&Run<'_>) -> Vec<Row>),
+    Procedure(fn(&mut Run<'_>) -> Fallible<()>),
+}
+
+const VALKEY: &[&str] = &["valkey-server"];
+const REDIS: &[&str] = &["redis-server"];
+const BOTH: &[&str] = &["valkey-server", "redis-server"];
+
+impl Scenario {
+    const fn new(
+        name: &'static str,
+        peers: &'static [&'static str],
+        method: Method,
+        about: &'static str,
+    ) -> Self {
+        Self { name, about, peers, rounds: 5, method }
+    }
+
+    const fn rounds(self, rounds: usize) -> Self {
+        Self { rounds, ..self }
+    }
+}
+
+#[rustfmt::skip]
+pub(super) const SCENARIOS: &[Scenario] = {
+    use Method::{Procedure, Rows};
+    &[
+        Scenario::new("standalone", VALKEY, Procedure(standalone::plain),
+            "CPU time of one node for nine reads to one write, at three pipelines"),
+        Scenario::new("baseline", REDIS, Procedure(standalone::over_the_baseline),
+            "The same beside the echo server, and the excess over it").rounds(7),
+        Scenario::new("tls", BOTH, Procedure(standalone::with_tls),
+            "CPU time of one node for nine reads to one write over TLS"),
+        Scenario::new("edits", VALKEY, Rows(tables::edits),
+            "CPU time of one node for small edits of long values"),
+        Scenario::new("cluster", VALKEY, Rows(tables::cluster),
+            "CPU time of three nodes for reads, writes and increments, beside a primary with two replicas"),
+        Scenario::new("programs", VALKEY, Rows(tables::programs),
+            "CPU time of transactions and scripts, on one node and on three"),
+        Scenario::new("transfers", &[], Procedure(latency::beside_transfers),
+            "The latency of reads on three nodes beside transfers between other keys"),
+        Scenario::new("collections", VALKEY, Rows(tables::collections_on_one_node),
+            "CPU time of one node for commands on a collection, at pipeline 16"),
+        Scenario::new("cluster-collections", VALKEY, Rows(tables::collections_on_three_nodes),
+            "CPU time of three nodes for commands on a collection, without a pipeline"),
+        Scenario::new("collection-memory", VALKEY, Procedure(resident::of_collections),
+            "Resident memory of one node for an element of a collection").rounds(1),
+        Scenario::new("cluster-writes", REDIS, Rows(tables::cluster_writes),
+            "CPU time of three nodes for a write at quorum, beside asynchronous replicas and WAIT 1"),
+        Scenario::new("saved-writes", BOTH, Procedure(saving::writes),
+            "CPU time for a write that is saved, on one node and on three"),
+        Scenario::new("saved-reads", BOTH, Procedure(latency::beside_writers),
+            "The latency of reads beside writers that wait for the disk"),
+        Scenario::new("saved-agreed", &["etcd"], Procedure(etcd::agreed_writes),
+            "CPU time of three nodes for a linearizable write that is on disk"),
+        Scenario::new("saved-bytes", &[], Procedure(saving::bytes_written),
+            "Bytes that go to the disk for each byte of keys and values").rounds(1),
+        Scenario::new("restart", BOTH, Procedure(saving::restart),
+            "The time until a node serves its keys again, from a snapshot and from a log").rounds(3),
+        Scenario::new("snapshot", BOTH, Procedure(saving::snapshot),
+            "Time, latency and memory while a snapshot is written").rounds(3),
+        Scenario::new("memory", VALKEY, Procedure(standalone::memory),
+            "Resident memory of one node for an entry").rounds(1),
+        Scenario::new("latency", REDIS, Procedure(latency::open_loop),
+            "Latency and CPU time of one node in an open loop"),
+        Scenario::new("instructions", &[], Procedure(callgrind::standalone),
+            "Instructions of one node for a request, counted by callgrind").rounds(1),
+        Scenario::new("cluster-instructions", &[], Procedure(callgrind::cluster),
+            "Instructions of three nodes for a request, counted by callgrind").rounds(1),
+        Scenario::new("watching", &[], Procedure(standalone::watched),
+            "CPU time of an idle node that is asked over HTTP once a second").rounds(1),
+        Scenario::new("generator", REDIS, Procedure(generators::own_cost),
+            "CPU time and rate of annulus-load itself, beside valkey-benchmark or redis-benchmark").rounds(7),
+    ]
+};

@@ -1,0 +1,72 @@
+//! The scenarios that measure latency.
+//!
+//! Invariant: every latency comes from an open loop.
+
+use annulus::cli::Durability;
+use annulus_tools::servers::Setup;
+
+use super::Run;
+use super::findings::Heading;
+use super::load::{Program, begin, generate, preload};
+use super::rows::CPU;
+use super::saving::sync_times;
+use super::tables::{KEYS, timed, transfer};
+use crate::Fallible;
+
+pub(super) fn open_loop(run: &mut Run<'_>) -> Fallible<()> {
+    let mut started = run.start(1, |setup| setup)?;
+    let keys = run.scaled(1_000_000);
+    started.iter().try_for_each(|subject| preload(&subject.servers, keys, 64))?;
+    let load = format!("--keys {keys} --rate 40000 --arrivals poisson {}", timed(run, 4000));
+    let rows = [("CPU time", CPU), ("p50", "us"), ("p99", "us"), ("p99.9", "us"), ("sent late", "%")];
+    let headings = rows.map(|(name, unit)| Heading::new(format!("{name} at 40,000 requests a second"), unit));
+    run.in_turns(headings, &mut started, |subject| {
+        let phase = generate(&subject.servers, &load)?;
+        let open = phase.open_loop.ok_or("the loop was not open")?;
+        let (cpu_us, latency) = (phase.server_cpu_us_per_operation.unwrap_or(f64::NAN), phase.latency_us);
+        Ok([cpu_us, latency.p50, latency.p99, latency.p99_9, 100.0 * open.sent_late as f64 / open.due as f64])
+    })
+}
+
+/// The rows of a percentile without something, beside it, and of their ratio.
+fn headings(what: &str) -> [Heading; 3] {
+    let beside = format!("p99 of GET beside {what}");
+    [
+        Heading::new("p99 of GET alone", "us"),
+        Heading::new(&beside, "us"),
+        Heading::new(beside, "times that alone"),
+    ]
+}
+
+pub(super) fn beside_transfers(run: &mut Run<'_>) -> Fallible<()> {
+    let mut started = run.start(3, |setup| setup)?;
+    let reads = format!("--mix get=1 --keys 10000 --rate 5000 {}", timed(run, 2000));
+    let transfers = transfer(format!("-c 1 --rps 100 -r {KEYS}"), 1_000_000);
+    run.in_turns(headings("100 transfers a second"), &mut started, |subject| {
+        let alone = generate(&subject.servers, &reads)?.latency_us.p99;
+        let transfers = Program::start(transfers.command(&subject.servers)?)?;
+        let beside = generate(&subject.servers, &reads)?.latency_us.p99;
+        if transfers.has_ended()? {
+            return Err(transfers.finish().err().unwrap_or_else(|| "the transfers have ended early".into()));
+        }
+        Ok([alone, beside, beside / alone])
+    })
+}
+
+pub(super) fn beside_writers(run: &mut Run<'_>) -> Fallible<()> {
+    run.findings.note(sync_times()?);
+    let mut started = run.start(1, |setup| Setup { durability: Some(Durability::Always), ..setup })?;
+    let keys = run.scaled(KEYS);
+    let reads =
+        format!("--read-ratio 1 --keys {keys} --rate 400 --connections 4 --duration {}ms", run.scaled(4000));
+    run.in_turns(headings("8 writers"), &mut started, |subject| {
+        let alone = generate(&subject.servers, &reads)?.latency_us.p99;
+        let writers =
+            begin(&subject.servers, &format!("--read-ratio 0 --keys {keys} --connections 8 --duration 1h"));
+        let beside = generate(&subject.servers, &reads)?.latency_us.p99;
+        match writers.stop()?.measured {
+            Some(writes) if writes.errors > 0 => Err(format!("{} writes have failed", writes.errors).into()),
+            _ => Ok([alone, beside, beside / alone]),
+        }
+    })
+}

@@ -1,0 +1,271 @@
+//! Named scenarios, each of which makes one table.
+//!
+//! [`catalog`] lists them. Most are data: [`tables`] has their [`rows`], each with its servers, its [`load`] and its
+//! goal. The others are procedures: [`standalone`], [`latency`], [`saving`], [`etcd`], [`resident`], [`callgrind`] and
+//! [`generators`]. All of them measure through a [`Run`], and their results are [`findings`].
+//!
+//! Invariant: the servers of a row are measured in turns, in an order that rotates from round to round. A scenario that
+//! fails keeps its rows until then, and does not prevent the next one.
+
+mod callgrind;
+mod catalog;
+mod etcd;
+mod findings;
+mod generators;
+mod latency;
+mod load;
+mod resident;
+mod rows;
+mod saving;
+mod standalone;
+mod tables;
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use annulus_tools::servers::{Servers, Setup, Software, beside_us, find};
+use annulus_tools::table::Table;
+use annulus_tools::{interrupt, quantities};
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use serde::Serialize;
+
+use self::catalog::{Method, SCENARIOS, Scenario};
+use self::findings::{Finding, Findings, Heading};
+pub(crate) use self::saving::sync_times;
+use crate::peer::Peer;
+use crate::{Fallible, TARGET_MISSED};
+
+/// What `run` is asked for.
+#[derive(Args, Debug, Serialize)]
+pub(crate) struct RunOptions {
+    /// Scenarios that `list` describes, or `all`.
+    #[arg(required = true, value_name = "SCENARIO", value_parser = names())]
+    scenarios: Vec<String>,
+    /// Rounds; the median and the range are shown [default: 5, or fewer for slow scenarios].
+    #[arg(long, value_name = "COUNT", value_parser = quantities::count(1..=1000_usize))]
+    rounds: Option<usize>,
+    /// A server to compare with, instead of the scenario's own; may be repeated. PROGRAM gets the options of
+    /// redis-server, unless its OPTIONs contain {port}, as in 'mine=my-server -p {port}'.
+    #[arg(long = "peer", value_name = "[NAME=]PROGRAM [OPTION...]", aliases = ["redis-server", "server"])]
+    peers: Vec<Peer>,
+    /// Compare with the build of Annulus in this directory, instead of the scenario's own peers.
+    #[arg(long, value_name = "DIRECTORY", value_parser = Peer::other_build)]
+    beside: Option<Peer>,
+    /// Measure the `annulus` in this directory [default: that of this program].
+    #[arg(long, value_name = "DIRECTORY")]
+    binaries: Option<PathBuf>,
+    /// Measure only the rows whose names contain this text.
+    #[arg(long, value_name = "TEXT")]
+    only: Option<String>,
+    /// Multiply numbers of keys and requests, and durations, by this: 0.01 tries a scenario out.
+    #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
+    scale: f64,
+    /// Keys of `restart` and `snapshot` [default: 5M].
+    #[arg(long, value_name = "COUNT", value_parser = quantities::count(1..=1_000_000_000_u64))]
+    keys: Option<u64>,
+    /// Requests of each row of `instructions` [default: 200k].
+    #[arg(long, value_name = "COUNT", value_parser = quantities::count(1..=1_000_000_000_u64))]
+    requests: Option<u64>,
+    /// Write every round of every row as JSON to this file; - for standard output, instead of the tables.
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip)]
+    json: Option<String>,
+    /// Exit with code 3 if a goal is missed, or could not be judged.
+    #[arg(long)]
+    #[serde(skip)]
+    check: bool,
+}
+
+fn names() -> PossibleValuesParser {
+    PossibleValuesParser::new(SCENARIOS.iter().map(|scenario| scenario.name).chain(["all"]))
+}
+
+fn factor(text: &str) -> Result<f64, &'static str> {
+    text.parse()
+        .ok()
+        .filter(|factor| (1e-6..=100.0).contains(factor))
+        .ok_or("expected a number from 0.000001 to 100")
+}
+
+/// Prints the scenarios.
+pub(crate) fn list() -> Fallible<ExitCode> {
+    let mut table = Table::new(["scenario", "peers", "measures"]);
+    for scenario in SCENARIOS {
+        table.row([scenario.name, &scenario.peers.join(", "), scenario.about]);
+    }
+    io::stdout().write_all(table.markdown().as_bytes())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs scenarios, and prints the table of each when it has ended.
+pub(crate) fn run(options: &RunOptions) -> Fallible<ExitCode> {
+    let unwritable = |path: &str, error: io::Error| format!("cannot write {path}: {error}");
+    let path = options.json.as_deref().filter(|path| *path != "-");
+    if let Some(path) = path {
+        // A wrong path is noticed before the measurements, and an earlier result is kept until there is a new one.
+        File::options().append(true).create(true).open(path).map_err(|error| unwritable(path, error))?;
+    }
+    let named = |name: &'_ String| {
+        let name = name.clone();
+        SCENARIOS.iter().filter(move |scenario| name == "all" || name == scenario.name)
+    };
+    let mut results = Vec::new();
+    for scenario in options.scenarios.iter().flat_map(named).take_while(|_| interrupt::check().is_ok()) {
+        let findings = Run::measure(scenario, options);
+        if path.is_some() || options.json.is_none() {
+            io::stdout().write_all(findings.markdown().as_bytes())?;
+        }
+        results.push(findings);
+    }
+    let json = serde_json::json!({ "settings": options, "scenarios": results });
+    match path {
+        Some(path) => std::fs::write(path, format!("{json:#}\n")).map_err(|error| unwritable(path, error))?,
+        None if options.json.is_some() => writeln!(io::stdout(), "{json:#}")?,
+        None => {}
+    }
+    interrupt::check()?;
+    if let Some((name, failure)) = results.iter().find_map(|it| Some((it.name, it.failure.as_ref()?))) {
+        return Err(format!("{name}: {failure}").into());
+    }
+    if results.iter().all(|findings| findings.rows.is_empty()) {
+        return Err("nothing was measured: no row has the text of --only in its name".into());
+    }
+    let missed = options.check && results.iter().any(Findings::misses_a_goal);
+    Ok(if missed { ExitCode::from(TARGET_MISSED) } else { ExitCode::SUCCESS })
+}
+
+/// A scenario that is being measured.
+struct Run<'o> {
+    options: &'o RunOptions,
+    /// Annulus, and then its peers.
+    subjects: Vec<Peer>,
+    rounds: usize,
+    findings: Findings,
+}
+
+/// The servers of a subject.
+struct Started {
+    peer: Peer,
+    servers: Servers,
+}
+
+impl Started {
+    fn is_annulus(&self) -> bool {
+        self.peer.software == Software::Annulus
+    }
+}
+
+impl<'o> Run<'o> {
+    fn measure(scenario: &Scenario, options: &'o RunOptions) -> Findings {
+        let findings = Findings { name: scenario.name, about: scenario.about, ..Findings::default() };
+        let rounds = options.rounds.unwrap_or(scenario.rounds);
+        let mut run = Self { options, subjects: Vec::new(), rounds, findings };
+        run.choose_subjects(scenario);
+        let measured = match scenario.method {
+            Method::Rows(table) => rows::measure(&table(&run), &mut run),
+            Method::Procedure(procedure) => procedure(&mut run),
+        };
+        // Whatever fails after a signal fails because of it.
+        let cause =
+            |error| interrupt::check().map_or_else(|signal| signal.to_string(), |()| format!("{error}"));
+        Findings { failure: measured.err().map(cause), ..run.findings }
+    }
+
+    fn choose_subjects(&mut self, scenario: &Scenario) {
+        let RunOptions { binaries, beside, peers, .. } = self.options;
+        let ours =
+            binaries.as_ref().map_or_else(|| beside_us("annulus"), |directory| directory.join("annulus"));
+        self.subjects.push(Peer::new("Annulus", Software::Annulus, ours));
+        let mut named: Vec<Peer> = beside.iter().chain(peers).cloned().collect();
+        for program in if named.is_empty() { scenario.peers } else { &[] } {
+            match program.parse() {
+                Ok(peer) => named.push(peer),
+                Err(_) => self.findings.note(format!("NOT MEASURED: {program} is not on PATH")),
+            }
+        }
+        for mut peer in named {
+            // The columns of a table are told apart by these names.
+            while self.subjects.iter().any(|other| other.name == peer.name) {
+                peer.name.push('\'');
+            }
+            self.subjects.push(peer);
+        }
+    }
+
+    /// A number of keys, requests or milliseconds at the scale that is asked for.
+    fn scaled(&self, count: u64) -> u64 {
+        ((count as f64 * self.options.scale).round() as u64).max(1)
+    }
+
+    fn wants(&self, row: &str) -> bool {
+        self.options.only.as_ref().is_none_or(|text| row.contains(text))
+    }
+
+    /// Starts `count` processes of each subject that can be set up as `adjust` wants it.
+    fn start(&mut self, count: usize, adjust: impl Fn(Setup) -> Setup) -> Fallible<Vec<Started>> {
+        let mut started = Vec::new();
+        for peer in &self.subjects {
+            let setup = adjust(peer.setup(count));
+            if !peer.is_configurable() && (count > 1 || setup.durability.is_some()) {
+                let name = &peer.name;
+                self.findings
+                    .note(format!("NOT MEASURED: the options of {name} for replicas and saving are unknown"));
+                continue;
+            }
+            started.push(Started { peer: peer.clone(), servers: setup.start()? });
+        }
+        Ok(started)
+    }
+
+    /// Measures the servers in turns. Each measurement gives a figure for each of the rows.
+    fn in_turns<const ROWS: usize>(
+        &mut self,
+        headings: [Heading; ROWS],
+        started: &mut [Started],
+        mut measure: impl FnMut(&mut Started) -> Fallible<[f64; ROWS]>,
+    ) -> Fallible<()> {
+        let names: Vec<String> = started.iter().map(|it| it.peer.name.clone()).collect();
+        self.by_names(headings, &names, |subject| measure(&mut started[subject]))
+    }
+
+    /// The same for any subjects, which `measure` gets by their places among `names`.
+    fn by_names<const ROWS: usize>(
+        &mut self,
+        headings: [Heading; ROWS],
+        names: &[String],
+        mut measure: impl FnMut(usize) -> Fallible<[f64; ROWS]>,
+    ) -> Fallible<()> {
+        if !headings.iter().any(|heading| self.wants(&heading.name)) {
+            return Ok(());
+        }
+        let mut measured = vec![Vec::new(); names.len()];
+        for round in 0..self.rounds {
+            for subject in (0..names.len()).map(|place| (place + round) % names.len()) {
+                interrupt::check()?;
+                let failed = |error| format!("{}, {}: {error}", headings[0].name, names[subject]);
+                measured[subject].push(measure(subject).map_err(failed)?);
+            }
+        }
+        for (row, heading) in headings.into_iter().enumerate() {
+            let of_row = measured.iter().map(|rounds| rounds.iter().map(|figures| figures[row]).collect());
+            self.record(heading, names.iter().cloned().zip(of_row).collect());
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, heading: Heading, measured: Vec<(String, Vec<f64>)>) {
+        if self.wants(&heading.name) {
+            let finding = Finding::new(heading, measured);
+            eprintln!("{}: {}", self.findings.name, finding.line());
+            self.findings.rows.push(finding);
+        }
+    }
+}
+
+/// The path of a program that a scenario cannot do without.
+pub(crate) fn needed(program: &str) -> Fallible<PathBuf> {
+    Ok(find(program).ok_or_else(|| format!("{program} is not on PATH: install it"))?)
+}

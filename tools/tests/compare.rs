@@ -1,0 +1,100 @@
+//! The scenarios of `annulus-compare` at tiny sizes, and its guard of instructions.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+use annulus_tools::servers::Scratch;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use support::harness::{program, wait_until};
+
+fn compare(line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_annulus-compare"));
+    command.args(line.split(' '));
+    command
+}
+
+fn errors(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// A node that is named by its command line, as any server of RESP can be.
+fn any_server() -> String {
+    format!("--peer=other={} node --listen 127.0.0.1:{{port}} --workers 1", program("annulus").display())
+}
+
+#[test]
+fn a_scenario_measures_any_server_in_every_round() {
+    let output = compare("run edits --only APPEND --scale 0.002 --rounds 2 --json -")
+        .arg(any_server())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", errors(&output));
+    let results: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let [row] = &results["scenarios"][0]["rows"].as_array().unwrap()[..] else { panic!("{results}") };
+    assert_eq!(row["name"], "APPEND of 256 KiB");
+    for (figure, name) in row["servers"].as_array().unwrap().iter().zip(["Annulus", "other"]) {
+        assert_eq!((&figure["server"], figure["rounds"].as_array().unwrap().len()), (&name.into(), 2));
+    }
+    assert!(row["servers"][1]["share"]["median"].as_f64().unwrap() > 0.0);
+}
+
+#[test]
+fn a_comparison_has_a_row_for_a_peer() {
+    let sizes =
+        "--skip-memory --rounds 1 --pipelines 1 --cell-ms 20 --warm-up-ms 0 --keys 100 --connections 2";
+    let output = compare(&format!("--servers echo {sizes} --json -")).arg(any_server()).output().unwrap();
+    assert!(output.status.success(), "{}", errors(&output));
+    let results: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!([&results["rows"][0]["server"], &results["rows"][1]["server"]], ["echo", "other"]);
+}
+
+#[test]
+fn what_cannot_be_measured_is_no_success() {
+    for (line, code, says) in [
+        ("run nothing", 2, "possible values"),
+        ("run edits --peer no-such-server", 2, "no program no-such-server"),
+        ("run edits --only nothing", 1, "nothing was measured"),
+        ("run edits --peer false --scale 0.001", 1, "has ended"),
+        ("run edits --json /no/such/folder/file", 1, "cannot write"),
+    ] {
+        let output = compare(line).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{line}: {}", errors(&output));
+        assert!(errors(&output).contains(says), "{line}: {}", errors(&output));
+    }
+}
+
+#[test]
+fn no_server_outlives_a_comparison_however_that_ends() {
+    for signal in [Signal::TERM, Signal::KILL] {
+        let scratch = Scratch::new().unwrap();
+        let mut command = compare("run watching --scale 0.0001 --rounds 1000");
+        let mut child =
+            command.env("TMPDIR", &*scratch).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let children = || fs::read_to_string(format!("/proc/{0}/task/{0}/children", child.id())).unwrap();
+        let has_listened = || {
+            let logs = fs::read_dir(&*scratch)
+                .unwrap()
+                .map(|folder| fs::read_to_string(folder?.path().join("n1.log")));
+            logs.flatten().any(|log| log.contains("listening on"))
+        };
+        wait_until("the node listens", has_listened);
+        let node = Path::new("/proc").join(children().trim()).join("exe");
+        assert!(node.exists());
+        kill_process(Pid::from_child(&child), signal).unwrap();
+        assert!(!child.wait().unwrap().success());
+        wait_until("the node has ended", || !node.exists());
+        assert!(signal == Signal::KILL || fs::read_dir(&*scratch).unwrap().next().is_none());
+    }
+}
+
+#[test]
+fn counts_of_another_compiler_are_not_compared() {
+    let scratch = Scratch::new().unwrap();
+    let file = scratch.join("counts.json");
+    fs::write(&file, "\u{feff}{\"compiler\": \"rustc version 1.0.0\",\r\n\"instructions\": {}}").unwrap();
+    let output = compare("instructions").arg(&file).output().unwrap();
+    assert_eq!(output.status.code(), Some(4), "{}", errors(&output));
+    assert!(String::from_utf8_lossy(&output.stdout).starts_with("NOT CHECKED"));
+}
