@@ -24,7 +24,8 @@ pub(crate) enum Lasting {
     Churn,
     /// A node stands still during COUNT writes (100k): it must have them soon, although nothing is read.
     Pause,
-    /// A node is away while COUNT keys (2M) are removed: the others must do without it, and none may return.
+    /// A node is away while COUNT keys (2M, at least 60k) are removed: the others must do without it, and
+    /// none may return.
     Absence,
     /// COUNT runs (50) in which 200 keys come and go while nodes are paused and killed: none may return.
     Revival,
