@@ -37,6 +37,12 @@ pub fn percent(share: f64) -> String {
     format!("{:.1}%", share * 100.0)
 }
 
+/// A relative change as a percentage with its sign: `+9.8%`.
+#[must_use]
+pub fn change(share: f64) -> String {
+    format!("{:+.1}%", share * 100.0)
+}
+
 fn significant(value: f64) -> String {
     let decimals = match value.abs() {
         99.95.. | 0.0 => 0,

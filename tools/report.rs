@@ -3,12 +3,14 @@
 //! Invariant: units are part of the names. The report of a failed run contains the reason in `failure` and everything
 //! that was counted before. This module only defines the format.
 
+mod against;
 mod explanation;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use against::{Against, Finding, Paired, PairedFigure};
 pub use explanation::{Explanation, NodeEvent, RequestGroup, SlowRequest, Stages};
 
 /// Time, machine and command line of a run.
@@ -33,7 +35,7 @@ pub struct Environment {
 }
 
 /// The report of a run.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
     /// Name of the result in comparisons.
     #[serde(default)]
@@ -56,6 +58,9 @@ pub struct Report {
     /// Facts about the recording of `--replay`.
     #[serde(default)]
     pub replay: Option<ReplayReport>,
+    /// The comparison with the servers of `--against`, and their results; the other fields are then those of A.
+    #[serde(default)]
+    pub against: Option<Against>,
     /// Lost connections of a run with `--keep-going`.
     #[serde(default)]
     pub losses: Vec<TargetLoss>,
@@ -67,7 +72,7 @@ pub struct Report {
 }
 
 /// The settings of a load.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LoadSettings {
     /// Address of the server, or of several, separated by commas.
     pub target: String,
@@ -454,6 +459,9 @@ pub struct Slice {
     pub at_ms: f64,
     /// Replies per second.
     pub operations_per_second: f64,
+    /// Scheduled requests per second, in an open loop.
+    #[serde(default)]
+    pub due_per_second: Option<f64>,
     /// Median latency in microseconds.
     pub p50_us: f64,
     /// 99th percentile of latency in microseconds.

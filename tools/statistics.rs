@@ -3,6 +3,7 @@
 //! Invariant: nothing here assumes a distribution of the values, so a few disturbed measurements change little.
 
 pub(crate) mod rank_sum;
+pub(crate) mod signed_rank;
 
 use serde::{Deserialize, Serialize};
 

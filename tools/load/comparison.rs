@@ -1,7 +1,7 @@
 //! The `compare` subcommand: compares results as ratios to the first one, with the variation between repetitions.
 //!
-//! Invariant: the repetitions of each of the [`sides`] are shown by their median and range, and a difference is reported
-//! only if its probability by chance is at most 5%. Results of different loads are refused without `--force`.
+//! Invariant: the repetitions of each of the [`sides`] are shown by their median and range, and a difference is
+//! reported only if its probability by chance is at most 5%. Results of different loads are refused without `--force`.
 
 use std::fs;
 use std::io::{self, Write};
@@ -47,7 +47,16 @@ pub(crate) fn compare(
     html: Option<&str>,
     force: bool,
 ) -> Result<(), Incomparable> {
-    let results = paths.iter().map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
+    let (mut names, mut results) = (Vec::new(), Vec::new());
+    for path in paths {
+        let mut result = read(path)?;
+        let b = result.against.take().map(|against| (format!("B of {path}"), *against.b));
+        for (name, result) in [(path.clone(), result)].into_iter().chain(b) {
+            names.push(name);
+            results.push(result);
+        }
+    }
+    let paths = &names;
     if !force {
         for (path, result) in paths.iter().zip(&results) {
             if let Some(what) = difference(&results[0].load, &result.load) {

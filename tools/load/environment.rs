@@ -22,6 +22,7 @@ const ANSWERS_WITHIN: Duration = Duration::from_millis(500);
 const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 
 /// The start of a run.
+#[derive(Clone)]
 pub(crate) struct Beginning {
     date: String,
     at: Instant,

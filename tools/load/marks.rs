@@ -3,8 +3,27 @@
 //! Invariant: a result has a mark if and only if its exit code is not 0, and the first mark is the line on standard
 //! error.
 
-use crate::readable::{count, latency, rate};
-use crate::report::{ErrorObjective, LatencyObjective, Objectives, Report, SearchReport};
+use crate::readable::{count, latency, percent, rate};
+use crate::report::{ErrorObjective, Finding, LatencyObjective, Objectives, Report, SearchReport};
+
+/// The marks of a run. With `--against`, those are the marks of the comparison and of both sides.
+pub(crate) fn all(report: &Report) -> Vec<String> {
+    let Some(against) = &report.against else { return marks(report) };
+    let mut all = Vec::new();
+    if let Some(limit) = against.fail_above.filter(|_| against.fails()) {
+        let changes = against.changes(|figure| figure.fails);
+        all.push(format!("B is worse than A by more than {}: {changes}", percent(limit)));
+    }
+    if against.verdict == Finding::Unknown {
+        all.push(
+            "too few samples to compare A with B: give a longer --duration or more --requests".to_owned(),
+        );
+    }
+    for (name, side) in ['A', 'B'].into_iter().zip(report.sides()) {
+        all.extend(marks(side).into_iter().map(|mark| format!("{name}: {mark}")));
+    }
+    all
+}
 
 /// Warnings about the reliability of a result.
 pub(crate) fn marks(result: &Report) -> Vec<String> {

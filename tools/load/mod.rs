@@ -9,7 +9,8 @@
 //! `collect`, `timeline` and `summary` combine the counters, `process` reads CPU times, `watch` shows the
 //! progress, and `environment` records the circumstances. The [`report`](crate::report) is the result, and
 //! its `marks` decide the exit code. Its `sections` are written on a `sheet`, for the terminal or for a `page`.
-//! `comparison` compares several results, which `sides` has grouped.
+//! `against` compares two servers in one run, and `comparison` compares several results,
+//! which `sides` has grouped.
 //!
 //! `run_file` adds the options of a TOML file, `rates` describes ramps and bursts, `replay` supplies recorded requests
 //! instead of generated ones, and `objective` judges a result.
@@ -20,6 +21,7 @@
 // A load generator measures time, so it may read the clock.
 #![allow(clippy::disallowed_methods)]
 
+mod against;
 mod background;
 mod collect;
 mod command;
@@ -71,7 +73,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use crate::Protocol;
-use crate::report::Report;
+use crate::report::{Against, Report};
 use crate::targets::without_logins;
 use clap::{CommandFactory, Parser};
 
@@ -184,12 +186,13 @@ fn watched(
     let mut log = output.hdr_log.as_deref().map(LogFile::create).transpose().map_err(unwritable(log_path))?;
     let mut watch = Watch::new(settings, log.as_mut()).map_err(unwritable(log_path))?;
     let user = settings.user.as_deref();
-    let report = match settings.protocol {
-        Protocol::Resp => {
+    let report = match (&settings.against, settings.protocol) {
+        (Some(against), _) => against::run(settings, against, stop, &mut watch),
+        (None, Protocol::Resp) => {
             run::run(settings, &Resp::new(settings.level, settings.wait).of_user(user), stop, &mut watch)
         }
-        Protocol::Memcached => run::run(settings, &Memcached, stop, &mut watch),
-        Protocol::Native => run::run(settings, &Native::new(settings.level, user), stop, &mut watch),
+        (None, Protocol::Memcached) => run::run(settings, &Memcached, stop, &mut watch),
+        (None, Protocol::Native) => run::run(settings, &Native::new(settings.level, user), stop, &mut watch),
     };
     let failed = watch.end().or_else(|| log.and_then(|log| log.end().err()).map(|error| error.to_string()));
     Ok((report, failed.map_or(Ok(()), Err).map_err(unwritable(log_path))))
@@ -200,10 +203,15 @@ fn outcome(report: &Report) -> ExitCode {
     if let Some(failure) = &report.failure {
         return fail(failure, if report.interrupted { INTERRUPTED } else { 1 });
     }
-    let is_missed = report.objectives.as_ref().is_some_and(|objectives| !objectives.met);
-    let code = if is_missed || report.losses.is_empty() { MISSED } else { LOST_CONNECTIONS };
+    let misses = |side: &Report| side.objectives.as_ref().is_some_and(|objectives| !objectives.met);
+    let is_missed = report.sides().any(misses) || report.against.as_ref().is_some_and(Against::fails);
+    let code = if is_missed || report.sides().all(|side| side.losses.is_empty()) {
+        MISSED
+    } else {
+        LOST_CONNECTIONS
+    };
     // The first warning about the result determines the line and the code.
-    marks::marks(report).first().map_or(ExitCode::SUCCESS, |mark| fail(mark, code))
+    marks::all(report).first().map_or(ExitCode::SUCCESS, |mark| fail(mark, code))
 }
 
 /// Converts the reason why `what` could not be written.
@@ -214,7 +222,7 @@ fn unwritable<E: Display>(what: &str) -> impl FnOnce(E) -> Error {
 /// Writes the requested files. An error in one does not prevent the other.
 fn write_files(report: &Report, output: &OutputOptions) -> Result<(), Error> {
     let page = output.html.as_deref().map_or(Ok(()), |path| {
-        fs::write(path, page::page(&[Side::of(report)], None)).map_err(unwritable(path))
+        fs::write(path, page::page(&Side::all_of(report), None)).map_err(unwritable(path))
     });
     let json =
         output.json.as_deref().filter(|path| *path != "-").map_or(Ok(()), |path| {

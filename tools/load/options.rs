@@ -12,6 +12,7 @@ use crate::{Protocol, Sending};
 use annulus::types::Level;
 use clap::{ArgGroup, Args, Parser};
 
+use crate::load::against::AgainstOptions;
 use crate::load::command::Template;
 use crate::load::explain::ExplainOptions;
 use crate::load::mix::{Mix, Workload};
@@ -83,13 +84,15 @@ pub(crate) struct RunOptions {
     #[command(flatten)]
     pub(crate) search: SearchOptions,
     #[command(flatten)]
+    pub(crate) against: AgainstOptions,
+    #[command(flatten)]
     pub(crate) output: OutputOptions,
     #[command(flatten)]
     pub(crate) explain: ExplainOptions,
 }
 
 /// Options about servers.
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(next_help_heading = "Targets")]
 pub(crate) struct ServerOptions {
     /// Address of a server, HOST:PORT or a redis:// URL; for several, separate them with commas or repeat the
@@ -327,7 +330,7 @@ fn phase(text: &str) -> Result<Duration, &'static str> {
     }
 }
 
-fn level(text: &str) -> Result<Level, &'static str> {
+pub(crate) fn level(text: &str) -> Result<Level, &'static str> {
     Level::named(text.as_bytes()).ok_or("one, quorum, all or linearizable is needed")
 }
 

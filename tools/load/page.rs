@@ -5,6 +5,7 @@
 
 mod axes;
 mod canvas;
+pub(crate) mod changes;
 mod heat_map;
 mod over_time;
 mod percentiles;
@@ -29,6 +30,7 @@ pub(crate) fn page(sides: &[Side<'_>], baseline_us: Option<f64>) -> String {
     for Plotted { name, report, .. } in &plotted {
         marks(report).iter().for_each(|mark| sheet.verdict(false, &format!("{name}: {mark}")));
     }
+    plotted.iter().for_each(|result| sections::against(result.report, &mut sheet));
     for_each(&plotted, VERDICTS, &mut sheet);
     overview(&plotted, &mut sheet);
     rates::draw(&plotted, &mut sheet);

@@ -111,6 +111,8 @@ pub(crate) struct WorkerPool<'a, D> {
     probe: Option<Worker<'a, D>>,
     /// The requests of `--replay` for each worker, until they are sent.
     feeds: Vec<Feed>,
+    /// Number of open loops so far. Each has arrivals of its own.
+    open_loops: u64,
     /// Lost connections, and the servers of those that were replaced.
     losses: Vec<Loss>,
     replaced: Vec<usize>,
@@ -212,6 +214,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             workers,
             probe,
             feeds,
+            open_loops: 0,
             losses: Vec::new(),
             replaced: Vec::new(),
             reconnector,
@@ -303,7 +306,8 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
         watch: &mut Watch<'_>,
     ) {
         let (settings, stop) = (self.settings, self.stop);
-        let seed = settings.load.seed;
+        let seed = settings.load.seed.wrapping_add(self.open_loops << 32);
+        self.open_loops += u64::from(stage_plan.rate.is_some());
         let live: usize = self.workers.iter().map(|worker| worker.live).sum();
         let probed = Stage {
             plan: Plan::Mix,

@@ -36,6 +36,7 @@ pub(crate) fn run<D: Dialect>(
         search: None,
         objectives: None,
         replay: None,
+        against: None,
         losses: Vec::new(),
         interrupted: false,
         failure: None,

@@ -12,6 +12,7 @@ use annulus::tls::TlsOptions;
 use annulus::types::Level;
 use thiserror::Error;
 
+use crate::load::against::AgainstSettings;
 use crate::load::command::Template;
 use crate::load::distribution::Distribution;
 use crate::load::keys::{KeyText, TooNarrow};
@@ -95,6 +96,7 @@ pub(crate) struct Settings {
     pub(crate) preload: bool,
     pub(crate) preload_only: bool,
     pub(crate) search: Option<SearchSettings>,
+    pub(crate) against: Option<Box<AgainstSettings>>,
 }
 
 /// The command line is invalid; an error of the user.
@@ -144,8 +146,8 @@ impl RunOptions {
     }
 
     /// Refuses options that exclude each other.
-    fn check_together(&self) -> Result<(), Refused> {
-        let Self { servers, sending, work, .. } = self;
+    fn check_together(&self, servers: &ServerOptions) -> Result<(), Refused> {
+        let Self { sending, work, .. } = self;
         let speaks_resp = servers.protocol == Protocol::Resp;
         if sending.arrivals != Arrivals::Fixed && !self.is_open() {
             return Err(Refused::NoRate);
@@ -239,9 +241,15 @@ impl RunOptions {
 
     /// Converts the options to settings.
     pub(crate) fn settings(&self) -> Result<Settings, Refused> {
-        let Self { servers, sending, length, work, search, output, .. } = self;
+        let settings = self.settings_for(&self.servers)?;
+        Ok(Settings { against: self.against(&settings)?.map(Box::new), ..settings })
+    }
+
+    /// The settings of this load for `servers`.
+    pub(crate) fn settings_for(&self, servers: &ServerOptions) -> Result<Settings, Refused> {
+        let Self { sending, length, work, search, output, .. } = self;
         let (targets, Login { user, password, tls }) = servers.resolve()?;
-        self.check_together()?;
+        self.check_together(servers)?;
         let Pace { duration, until, mean, rates } = self.pace()?;
         let replay = self.recording()?;
         let Work { mix, mix_text, shape, lengths, key_text, counter_text } = work.meant(replay.as_ref())?;
@@ -303,6 +311,7 @@ impl RunOptions {
             reply_timeout: length.reply_timeout,
             preload: work.preload || work.preload_only,
             preload_only: work.preload_only,
+            against: None,
             search: search.find_max.then_some(SearchSettings {
                 length: duration,
                 start_rate: search.start_rate,

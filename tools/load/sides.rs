@@ -23,6 +23,18 @@ impl<'a> Side<'a> {
     pub(crate) fn of(report: &'a Report) -> Self {
         Self { name: report.label.clone(), runs: vec![report] }
     }
+
+    /// The side of a run, or its sides A and B.
+    pub(crate) fn all_of(report: &'a Report) -> Vec<Self> {
+        if report.against.is_none() {
+            return vec![Self::of(report)];
+        }
+        let side = |(name, report): (char, &'a Report)| Self {
+            name: format!("{name}: {}", report.label),
+            runs: vec![report],
+        };
+        ['A', 'B'].into_iter().zip(report.sides()).map(side).collect()
+    }
 }
 
 /// Whether the user has named a result.

@@ -2,17 +2,19 @@
 //!
 //! Invariant: each figure is computed once, here, from the counters and the readings at the start and end of the phase.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::report::{OpenLoop, Part, Phase, Probe};
+use crate::report::{BANDS_PER_DECADE, OpenLoop, Part, Phase, Probe, Slice};
+use hdrhistogram::Histogram;
 
-use crate::load::counters::{Counters, latency_us, percentiles_us};
+use crate::load::counters::{Counters, Replies, latency_us, percentiles_us};
 use crate::load::dialect::Outcome;
 use crate::load::process::Moment;
 
 /// If an open loop's server answers less than this fraction of the scheduled requests, it did not keep up with the
 /// rate.
-const ANSWERED_MIN: f64 = 0.99;
+pub(crate) const ANSWERED_MIN: f64 = 0.99;
 
 /// Readings at the start and end of a phase.
 pub(crate) struct Ends<'a> {
@@ -38,6 +40,16 @@ impl Ends<'_> {
 
 /// Computes the results of a phase, with the names of its operations and servers.
 pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targets: &[&str]) -> Phase {
+    let per_operation_us = |nanos| ends.per_operation_us(nanos, sum.answered());
+    Phase {
+        server_cpu_us_per_operation: ends.end.server_nanos_since(ends.start).map(per_operation_us),
+        generator_cpu_us_per_operation: per_operation_us(ends.end.own_nanos_since(ends.start)),
+        ..counted(sum, ends.duration, operations, targets)
+    }
+}
+
+/// The results that follow from the counters alone.
+pub(crate) fn counted(sum: &Counters, duration: Duration, operations: &[String], targets: &[&str]) -> Phase {
     let all = sum.all();
     let Part {
         operations: answered,
@@ -50,10 +62,9 @@ pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targ
         latency_us: latency,
         error_latency_us,
         ..
-    } = all.part("", ends.duration);
+    } = all.part("", duration);
     let by_operation = operations.iter().enumerate();
     let by_target = targets.iter().enumerate().filter(|_| targets.len() > 1);
-    let server_ns = ends.end.server_nanos_since(ends.start);
     Phase {
         operations: answered,
         hits,
@@ -62,16 +73,14 @@ pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targ
         errors,
         unanswered,
         error_latency_us,
-        duration_ms: ends.duration.as_secs_f64() * 1e3,
+        duration_ms: duration.as_secs_f64() * 1e3,
         operations_per_second,
         replies_per_read: answered as f64 / sum.reads.max(1) as f64,
         latency_us: latency,
         by_operation: by_operation
-            .map(|(place, operation)| sum.of_operation(place).part(operation, ends.duration))
+            .map(|(place, operation)| sum.of_operation(place).part(operation, duration))
             .collect(),
-        by_target: by_target.map(|(place, name)| sum.of_target(place).part(name, ends.duration)).collect(),
-        probe: None,
-        explanation: None,
+        by_target: by_target.map(|(place, name)| sum.of_target(place).part(name, duration)).collect(),
         open_loop: sum.service_ns.as_ref().map(|service_ns| OpenLoop {
             due: sum.due,
             sent_late: sum.sent_late,
@@ -80,11 +89,7 @@ pub(crate) fn phase(sum: &Counters, ends: &Ends<'_>, operations: &[String], targ
             short_of_rate: (all.in_time() as f64) < ANSWERED_MIN * sum.due as f64,
         }),
         percentiles_us: percentiles_us(&all.latency_ns),
-        series: Vec::new(),
-        longest_gap_ms: 0.0,
-        outages: Vec::new(),
-        server_cpu_us_per_operation: server_ns.map(|nanos| ends.per_operation_us(nanos, answered)),
-        generator_cpu_us_per_operation: ends.per_operation_us(ends.end.own_nanos_since(ends.start), answered),
+        ..Phase::default()
     }
 }
 
@@ -98,5 +103,48 @@ pub(crate) fn probe(sum: &Counters) -> Probe {
         unanswered: all.unanswered,
         latency_us: latency_us(&all.latency_ns),
         service_us: latency_us(service_ns),
+    }
+}
+
+/// Computes the results of an interval of this `length`, which ends `at` this time of its phase.
+pub(crate) fn slice(all: &Replies, at: Duration, length: Duration, server_cpu_us: Option<f64>) -> Slice {
+    let quantile_us = |quantile| all.latency_ns.value_at_quantile(quantile) as f64 / 1e3;
+    Slice {
+        at_ms: at.as_secs_f64() * 1e3,
+        operations_per_second: all.in_time() as f64 / length.as_secs_f64().max(1e-9),
+        due_per_second: None,
+        p50_us: quantile_us(0.5),
+        p99_us: quantile_us(0.99),
+        max_us: all.latency_ns.max() as f64 / 1e3,
+        samples: Some(all.latency_ns.len()),
+        samples_up_to_ns: bands(&all.latency_ns),
+        errors: all.of(Outcome::Error),
+        server_cpu_us_per_operation: server_cpu_us,
+    }
+}
+
+/// The numbers of latencies by the upper ends of their bands.
+fn bands(latency_ns: &Histogram<u64>) -> BTreeMap<u64, u64> {
+    let (mut bands, mut up_to_ns) = (BTreeMap::new(), 0);
+    for recorded in latency_ns.iter_recorded() {
+        let nanos = recorded.value_iterated_to().max(1);
+        if nanos > up_to_ns {
+            let band = ((nanos as f64).log10() * BANDS_PER_DECADE).ceil();
+            up_to_ns = 10_f64.powf(band / BANDS_PER_DECADE).round() as u64;
+        }
+        *bands.entry(up_to_ns).or_default() += recorded.count_at_value();
+    }
+    bands
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_latency_is_counted_in_the_band_around_it() {
+        let mut latency_ns = Histogram::new(3).unwrap();
+        [990, 1000, 1001, 1300, 455_000_000].into_iter().for_each(|nanos| latency_ns += nanos);
+        assert_eq!(Vec::from_iter(bands(&latency_ns)), [(1000, 2), (1334, 2), (562_341_325, 1)]);
     }
 }

@@ -3,14 +3,12 @@
 //! Invariant: watching does not affect the run. Without a terminal there is no live line, and an error while writing
 //! the log is reported at the end.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, LineWriter, Write};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::readable::{latency, rate};
-use crate::report::{BANDS_PER_DECADE, Slice};
-use hdrhistogram::Histogram;
+use crate::report::Slice;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{
     IntervalLogWriter, IntervalLogWriterBuilder, IntervalLogWriterError, Tag,
@@ -18,12 +16,12 @@ use hdrhistogram::serialization::interval_log::{
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::load::counters::{Counters, Replies};
-use crate::load::dialect::Outcome;
 use crate::load::plan::Plan;
 use crate::load::pool::StagePlan;
 use crate::load::process::Moment;
 use crate::load::settings::Settings;
 use crate::load::stage::Stage;
+use crate::load::summary;
 
 /// Intervals shorter than this fraction of the configured length are omitted from the series, because their rates are
 /// imprecise.
@@ -55,6 +53,7 @@ impl LogFile {
 /// The state of the progress output.
 pub(crate) struct Watch<'w> {
     bar: ProgressBar,
+    next_name: Option<String>,
     log: Option<Log<'w>>,
     log_failed: Option<String>,
     began: Instant,
@@ -88,6 +87,7 @@ impl<'w> Watch<'w> {
         let now = Instant::now();
         Ok(Self {
             bar,
+            next_name: None,
             log: log.transpose()?,
             log_failed: None,
             began: now,
@@ -109,7 +109,7 @@ impl<'w> Watch<'w> {
             (_, Some(_)) => rate(stage_plan.rate.unwrap_or_default()),
             (_, None) => "measuring".to_owned(),
         };
-        self.bar.set_prefix(name);
+        self.bar.set_prefix(self.next_name.take().unwrap_or(name));
         self.bar.set_length(stage_plan.length.map_or(0, |length| millis(length + stage_plan.warm_up)));
     }
 
@@ -135,7 +135,8 @@ impl<'w> Watch<'w> {
         let end = stage.count_from + stage.interval * (number + 1);
         let end = ended_at.map_or(end, |ended_at| ended_at.clamp(self.seen_until, end));
         let (length, all) = (end - self.seen_until, counters.all());
-        let slice = self.slice(end, length, &all, servers.as_ref());
+        let due_per_second = stage.shape.open.then(|| counters.due as f64 / length.as_secs_f64().max(1e-9));
+        let slice = Slice { due_per_second, ..self.slice(end, length, &all, servers.as_ref()) };
         self.bar.set_position(millis(self.bar.elapsed()));
         self.bar.set_message(live(&slice));
         if stage.plan != Plan::Preload {
@@ -149,20 +150,15 @@ impl<'w> Watch<'w> {
     }
 
     fn slice(&self, end: Instant, length: Duration, all: &Replies, servers: Option<&Moment>) -> Slice {
-        let quantile_us = |quantile| all.latency_ns.value_at_quantile(quantile) as f64 / 1e3;
         let spent_ns =
             servers.zip(self.servers.as_ref()).and_then(|(now, then)| now.server_nanos_since(then));
-        Slice {
-            at_ms: (end - self.count_from).as_secs_f64() * 1e3,
-            operations_per_second: all.in_time() as f64 / length.as_secs_f64().max(1e-9),
-            p50_us: quantile_us(0.5),
-            p99_us: quantile_us(0.99),
-            max_us: all.latency_ns.max() as f64 / 1e3,
-            samples: Some(all.latency_ns.len()),
-            samples_up_to_ns: bands(&all.latency_ns),
-            errors: all.of(Outcome::Error),
-            server_cpu_us_per_operation: spent_ns.map(|nanos| nanos as f64 / 1e3 / all.count().max(1) as f64),
-        }
+        let cpu_us = spent_ns.map(|nanos| nanos as f64 / 1e3 / all.count().max(1) as f64);
+        summary::slice(all, end - self.count_from, length, cpu_us)
+    }
+
+    /// Names the next stage in the live line.
+    pub(crate) fn name_next(&mut self, name: String) {
+        self.next_name = Some(name);
     }
 
     fn log_interval(&mut self, length: Duration, counters: &Counters) {
@@ -207,32 +203,6 @@ fn live(slice: &Slice) -> String {
     figures.join(", ")
 }
 
-/// The numbers of latencies by the upper ends of their bands.
-fn bands(latency_ns: &Histogram<u64>) -> BTreeMap<u64, u64> {
-    let (mut bands, mut up_to_ns) = (BTreeMap::new(), 0);
-    for recorded in latency_ns.iter_recorded() {
-        let nanos = recorded.value_iterated_to().max(1);
-        if nanos > up_to_ns {
-            let band = ((nanos as f64).log10() * BANDS_PER_DECADE).ceil();
-            up_to_ns = 10_f64.powf(band / BANDS_PER_DECADE).round() as u64;
-        }
-        *bands.entry(up_to_ns).or_default() += recorded.count_at_value();
-    }
-    bands
-}
-
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_latency_is_counted_in_the_band_around_it() {
-        let mut latency_ns = Histogram::new(3).unwrap();
-        [990, 1000, 1001, 1300, 455_000_000].into_iter().for_each(|nanos| latency_ns += nanos);
-        assert_eq!(Vec::from_iter(bands(&latency_ns)), [(1000, 2), (1334, 2), (562_341_325, 1)]);
-    }
 }

@@ -11,6 +11,7 @@ use crate::load::sheet::Sheet;
 use crate::report::{Phase, Slice};
 
 const POINTS_MAX: usize = 480;
+const DUE: &str = "the rate that was due";
 const OUTAGE: RGBColor = RGBColor(220, 60, 50);
 
 /// A figure of an interval, if the interval has it.
@@ -53,10 +54,15 @@ pub(super) fn draw(plotted: &[Plotted<'_>], sheet: &mut Sheet) {
     let note = "The slowest reply of each interval.";
     sheet.figure("Longest latency over time", note, || latencies(of_results(LONGEST, f64::max)));
     sheet.figure("Throughput over time", "Replies in each interval.", || {
-        let curves = of_results(|slice| Some(slice.operations_per_second), f64::min);
-        let due = plotted.iter().find_map(|Plotted { report, .. }| {
-            report.load.rate_per_second.or(report.search.as_ref().and_then(|search| search.found_per_second))
-        });
+        let mut curves = of_results(|slice| Some(slice.operations_per_second), f64::min);
+        let (Plotted { report, .. }, phase) = measured(plotted).next()?;
+        let steady =
+            report.load.rate_per_second.or(report.search.as_ref().and_then(|search| search.found_per_second));
+        let due = steady.filter(|_| report.load.rates.is_none());
+        if due.is_none() {
+            let points = points(phase, |slice| slice.due_per_second, f64::min);
+            curves.insert(0, Curve { colour: GREY, name: DUE.to_owned(), points });
+        }
         let most = values(&curves).chain(due).fold(0.0, f64::max);
         (most > 0.0).then(|| lines(plotted, Axis::linear(0.0..most * 1.1, rate_label), &curves, due))?
     });
@@ -98,7 +104,7 @@ fn lines(plotted: &[Plotted<'_>], axis: Axis, curves: &[Curve], due: Option<f64>
         }
         if let Some(due) = due {
             canvas.level(GREY, due);
-            canvas.name(GREY, "the rate that was due");
+            canvas.name(GREY, DUE);
         }
         annotate(plotted, canvas);
     })

@@ -3,6 +3,7 @@
 //! To add a section, add a file here and a line to one of the two lists. Invariant: a section that has nothing to say
 //! writes nothing, and no percentile is shown without enough samples. Nothing is measured here.
 
+mod against;
 mod circumstances;
 mod explanation;
 mod losses;
@@ -36,15 +37,19 @@ pub(crate) const VERDICTS: &[Section] = &[
     // Add a verdict above this line.
 ];
 
+pub(crate) use against::write as against;
 pub(crate) use circumstances::write as circumstances;
 
 /// The report as text for a terminal.
 pub(crate) fn text(report: &Report) -> String {
     let mut sheet = Sheet::terminal();
     circumstances(report, &mut sheet);
-    for section in SECTIONS.iter().chain(VERDICTS) {
-        section(report, &mut sheet);
+    for (name, side) in ["A", "B"].into_iter().zip(report.sides()) {
+        sheet.set_subject(report.against.is_some().then_some(name));
+        SECTIONS.iter().chain(VERDICTS).for_each(|section| section(side, &mut sheet));
     }
+    sheet.set_subject(None);
+    against(report, &mut sheet);
     sheet.finish()
 }
 

@@ -5,6 +5,7 @@
 // The functions that tests share are tests too, which the lint cannot know.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
+mod against;
 mod delays;
 mod explain;
 mod failures;

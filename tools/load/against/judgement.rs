@@ -1,0 +1,196 @@
+//! Decides from pairs of slices whether B differs from A.
+//!
+//! Invariant: if the sides are alike, the probability that any figure is called different is at most [`CHANCE_MAX`],
+//! because the figures share it (Bonferroni). This module measures nothing.
+
+use hdrhistogram::Histogram;
+
+use crate::report::{Finding, PERCENTILES, Paired, PairedFigure, samples_min};
+use crate::statistics::median;
+use crate::statistics::signed_rank::estimate;
+
+/// Maximum probability that like sides are called different.
+pub(super) const CHANCE_MAX: f64 = 0.01;
+/// With so many pairs, every figure can have an interval.
+pub(super) const PAIRS_MIN: usize = 12;
+/// A smaller change is no difference: two processes of one program differ by about so much, and do so steadily.
+const CHANGE_MIN: f64 = 0.02;
+
+/// What one side did in one slice.
+pub(super) struct Sample {
+    /// Each latency with its count, in ascending order. It takes far less memory than the histogram.
+    latencies_ns: Vec<(u64, u64)>,
+    count: u64,
+    /// Successful operations per second in a closed loop; an open loop prescribes them.
+    rate: Option<f64>,
+    cpu_us: Option<f64>,
+}
+
+impl Sample {
+    pub(super) fn new(latency_ns: &Histogram<u64>, rate: Option<f64>, cpu_us: Option<f64>) -> Self {
+        let recorded = latency_ns.iter_recorded().map(|at| (at.value_iterated_to(), at.count_at_value()));
+        Self { latencies_ns: recorded.collect(), count: latency_ns.len(), rate, cpu_us }
+    }
+}
+
+/// Compares the figures that the `pairs` of A and B have, and returns them with the verdict of them all.
+pub(super) fn judge(pairs: &[[Sample; 2]], fail_above: Option<f64>) -> (Finding, Vec<PairedFigure>) {
+    let mut values: Vec<(&str, Vec<[f64; 2]>)> =
+        PERCENTILES.iter().map(|(name, quantile)| (*name, percentiles_us(pairs, *quantile))).collect();
+    let of = |figure: fn(&Sample) -> Option<f64>| -> Vec<[f64; 2]> {
+        pairs.iter().filter_map(|[a, b]| Some([figure(a)?, figure(b)?])).collect()
+    };
+    let others = [
+        (PairedFigure::RATE, of(|sample| sample.rate)),
+        (PairedFigure::SERVER_CPU, of(|sample| sample.cpu_us)),
+    ];
+    values.extend(others.into_iter().filter(|(_, values)| !values.is_empty()));
+    // Zero has no ratio. A slice has it if it is shorter than a reply or than a tick of CPU time.
+    values.iter_mut().for_each(|(_, values)| values.retain(|[a, b]| *a > 0.0 && *b > 0.0));
+    let tested = values.iter().filter(|(_, values)| values.len() >= PAIRS_MIN).count();
+    let chance = CHANCE_MAX / tested.max(1) as f64;
+    let figures: Vec<_> =
+        values.iter().map(|(name, values)| figure(name, paired(values, chance), fail_above)).collect();
+    let has = |finding| figures.iter().any(|figure| figure.verdict == finding);
+    let verdict = match (has(Finding::Better), has(Finding::Worse)) {
+        (true, true) => Finding::Mixed,
+        (true, false) => Finding::Better,
+        (false, true) => Finding::Worse,
+        (false, false) if has(Finding::NoDifference) => Finding::NoDifference,
+        (false, false) => Finding::Unknown,
+    };
+    (verdict, figures)
+}
+
+/// A percentile of both sides, in each run of pairs that is just long enough for it.
+fn percentiles_us(pairs: &[[Sample; 2]], quantile: f64) -> Vec<[f64; 2]> {
+    let (mut values, mut first, mut counts) = (Vec::new(), 0, [0, 0]);
+    for (last, [a, b]) in pairs.iter().enumerate() {
+        counts = [counts[0] + a.count, counts[1] + b.count];
+        if counts.iter().all(|count| *count >= samples_min(quantile)) {
+            let joined = |side: usize| pairs[first..=last].iter().map(move |pair| &pair[side]);
+            values.push([0, 1].map(|side| percentile_us(joined(side), counts[side], quantile)));
+            (first, counts) = (last + 1, [0, 0]);
+        }
+    }
+    values
+}
+
+fn percentile_us<'a>(samples: impl Iterator<Item = &'a Sample>, count: u64, quantile: f64) -> f64 {
+    let mut latencies_ns: Vec<_> = samples.flat_map(|sample| &sample.latencies_ns).collect();
+    latencies_ns.sort();
+    let mut above = count / samples_min(quantile);
+    let at = latencies_ns
+        .into_iter()
+        .rev()
+        .find(|(_, count)| above.checked_sub(*count).map(|rest| above = rest).is_none());
+    at.map_or(0.0, |(nanos, _)| *nanos as f64 / 1e3)
+}
+
+/// The logarithms of the ratios are compared, so that it does not matter which side is called A.
+fn paired(values: &[[f64; 2]], chance: f64) -> Option<Paired> {
+    let logarithms: Vec<f64> = values.iter().map(|[a, b]| (b / a).ln()).collect();
+    let estimate = estimate(&logarithms, chance).filter(|_| values.len() >= PAIRS_MIN)?;
+    Some(Paired {
+        a: median(values.iter().map(|[a, _]| *a))?,
+        b: median(values.iter().map(|[_, b]| *b))?,
+        change: estimate.middle.exp_m1(),
+        change_low: estimate.low.exp_m1(),
+        change_high: estimate.high.exp_m1(),
+        changes: logarithms.into_iter().map(f64::exp_m1).collect(),
+    })
+}
+
+fn figure(name: &str, paired: Option<Paired>, fail_above: Option<f64>) -> PairedFigure {
+    let change_min = fail_above.map_or(CHANGE_MIN, |limit| limit.min(CHANGE_MIN));
+    let verdict = paired.as_ref().map_or(Finding::Unknown, |paired| {
+        if (paired.change_low..=paired.change_high).contains(&0.0) || paired.change.abs() < change_min {
+            Finding::NoDifference
+        } else if (paired.change > 0.0) == (name == PairedFigure::RATE) {
+            Finding::Better
+        } else {
+            Finding::Worse
+        }
+    });
+    let is_above = paired.as_ref().zip(fail_above).is_some_and(|(paired, limit)| paired.change.abs() > limit);
+    PairedFigure { name: name.to_owned(), verdict, fails: verdict == Finding::Worse && is_above, paired }
+}
+
+#[cfg(test)]
+mod tests {
+    use fastrand::Rng;
+
+    use super::*;
+
+    /// The shortest usual run on a restless machine: its speed drifts, slices vary, and one in ten is disturbed.
+    fn run(seed: u64, slowdown: f64, fail_above: Option<f64>) -> (Finding, Vec<PairedFigure>) {
+        let mut rng = Rng::with_seed(seed);
+        let mut pair = |number: u32| {
+            [1.0, slowdown].map(|side| {
+                let disturbance = if rng.f64() < 0.1 { 1.0 + rng.f64() } else { 1.0 };
+                let cost = side * (1.0 + f64::from(number) / 50.0) * (1.0 + 0.06 * rng.f64()) * disturbance;
+                let mut latencies_ns: Vec<_> =
+                    (0..200).map(|_| ((cost * (1e5 - 3e4 * (1.0 - rng.f64()).ln())) as u64, 1)).collect();
+                latencies_ns.sort_unstable();
+                let cpu_us = Some(side * (10.0 + rng.f64()));
+                Sample { latencies_ns, count: 200, rate: Some(1e4 / cost), cpu_us }
+            })
+        };
+        judge(&(0..50).map(&mut pair).collect::<Vec<_>>(), fail_above)
+    }
+
+    fn runs(slowdown: f64, fail_above: Option<f64>, holds: fn(Finding, &[PairedFigure]) -> bool) -> usize {
+        let results = (0..100).map(|seed| run(seed, slowdown, fail_above));
+        results.filter(|(verdict, figures)| holds(*verdict, figures)).count()
+    }
+
+    #[test]
+    fn like_sides_are_seldom_called_different() {
+        // A limit of zero lets the smallest change count, so that the intervals alone decide.
+        let different = runs(1.0, Some(0.0), |verdict, _| verdict != Finding::NoDifference);
+        assert!(different <= 3, "{different} of 100");
+    }
+
+    #[test]
+    fn a_side_that_is_a_tenth_slower_is_found_by_its_median() {
+        let found = runs(1.1, Some(0.05), |verdict, figures| verdict == Finding::Worse && figures[0].fails);
+        assert!(found >= 90, "{found} of 100");
+    }
+
+    #[test]
+    fn a_limit_fails_only_what_is_worse_by_more() {
+        let failed = |slowdown, limit| {
+            let (verdict, figures) = run(1, slowdown, Some(limit));
+            (
+                verdict,
+                figures
+                    .into_iter()
+                    .filter(|figure| figure.fails)
+                    .map(|figure| figure.name)
+                    .collect::<Vec<_>>(),
+            )
+        };
+        assert_eq!(failed(1.5, 0.05).1, ["p50", "p90", "p99", "rate", "server_cpu"]);
+        assert_eq!(failed(1.5, 0.9), (Finding::Worse, Vec::new()));
+        assert_eq!(failed(0.5, 0.05), (Finding::Better, Vec::new()));
+    }
+
+    #[test]
+    fn pairs_are_joined_until_a_percentile_has_its_samples() {
+        let sample = |scale: u64| Sample {
+            latencies_ns: (1..=50).map(|us| (us * 1000 * scale, 1)).collect(),
+            count: 50,
+            rate: None,
+            cpu_us: None,
+        };
+        let pairs: Vec<_> = (0..25).map(|_| [sample(100), sample(101)]).collect();
+        assert_eq!(percentiles_us(&pairs[..2], 0.9), [[4500.0, 4545.0]; 2]);
+        let (verdict, figures) = judge(&pairs, None);
+        let counts: Vec<_> =
+            figures.iter().map(|figure| Some(figure.paired.as_ref()?.changes.len())).collect();
+        assert_eq!(counts, [Some(25), Some(25), Some(12), None, None]);
+        assert_eq!(verdict, Finding::NoDifference, "a steady 1% is too small");
+        assert_eq!(judge(&pairs, Some(0.005)).0, Finding::Worse);
+        assert_eq!(judge(&pairs[..PAIRS_MIN - 1], None).0, Finding::Unknown);
+    }
+}
