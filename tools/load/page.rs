@@ -6,6 +6,7 @@
 mod axes;
 mod canvas;
 pub(crate) mod changes;
+pub(crate) mod explained;
 mod heat_map;
 mod over_time;
 mod percentiles;

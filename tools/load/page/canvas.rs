@@ -117,6 +117,12 @@ impl Canvas<'_, '_, '_> {
         self.dashes(colour, (across.start, y), (across.end, y));
     }
 
+    /// A dashed line from the top to the bottom.
+    pub(super) fn moment(&mut self, colour: RGBColor, x: f64) {
+        let up = self.chart.y_range();
+        self.dashes(colour, (x, up.start), (x, up.end));
+    }
+
     pub(super) fn dot(&mut self, colour: RGBColor, at: (f64, f64), is_filled: bool) {
         let style = if is_filled { colour.filled() } else { colour.stroke_width(2) };
         let _ = self.chart.draw_series([Circle::new(at, 4, style)]);

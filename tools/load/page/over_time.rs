@@ -110,13 +110,14 @@ fn lines(plotted: &[Plotted<'_>], axis: Axis, curves: &[Curve], due: Option<f64>
     })
 }
 
-/// Shades the outages.
+/// Shades the outages, and marks the events of the nodes.
 pub(super) fn annotate(plotted: &[Plotted<'_>], canvas: &mut Canvas<'_, '_, '_>) {
     for (result, phase) in measured(plotted) {
         let (colour, name) = match plotted {
             [_] => (OUTAGE, "outage: no successful reply".to_owned()),
             _ => (result.colour, format!("outage of {}", result.side)),
         };
+        phase.explanation.iter().for_each(|explanation| super::explained::mark_events(explanation, canvas));
         for outage in &phase.outages {
             canvas.band(colour.mix(0.2), outage.from_ms, outage.from_ms + outage.duration_ms);
             let pale = |part: u8| 255 - (255 - part) / 5;

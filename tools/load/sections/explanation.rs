@@ -41,6 +41,7 @@ pub(super) fn write(report: &Report, sheet: &mut Sheet) {
     }
     sheet.table(&table.without_empty_columns());
     sheet.note(STAGES);
+    crate::load::page::explained::stages(explanation, sheet);
     write_slowest(&explanation.slowest, report.load.target.contains(','), sheet);
     write_events(explanation, sheet);
 }
