@@ -31,8 +31,8 @@ use crate::load::values::Lengths;
 ///
 /// Exit codes: 0 for success; 1 if the run failed or ended early; 2 for an invalid command line; 3 if an objective was
 /// missed, or an open loop fell short of its rate by more than 1%, or the generator was too late for the latencies to
-/// be of use; 4 if connections were lost with --keep-going; 130 if the run was interrupted. The results until then are
-/// always printed.
+/// be of use, or B is worse than --fail-above allows; 4 if connections were lost with --keep-going; 130 if the run was
+/// interrupted. The results until then are always printed.
 #[derive(Parser)]
 #[command(name = "annulus-load", version, args_conflicts_with_subcommands = true, max_term_width = 110)]
 pub(crate) struct Options {
