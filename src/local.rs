@@ -76,20 +76,34 @@ pub struct Nodes {
     children: Vec<Option<Child>>,
 }
 
+/// Makes a temporary directory. One that exists is never used: it may be another user's, or that of an earlier process
+/// with the same id.
+fn new_directory() -> (PathBuf, std::io::Result<()>) {
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    let name = format!("annulus-local-{}", std::process::id());
+    let mut path = std::env::temp_dir().join(&name);
+    if path.symlink_metadata().is_ok() {
+        path.set_file_name(format!("{name}-{:016x}", fastrand::u64(..)));
+    }
+    let made = builder.create(&path);
+    (path, made)
+}
+
+#[test]
+fn a_directory_that_was_left_behind_is_not_used_again() {
+    let [(first, made), (second, made_too)] = [(); 2].map(|()| new_directory());
+    assert!(made.is_ok() && made_too.is_ok() && first != second);
+    [first, second].iter().try_for_each(fs::remove_dir).expect("they are empty");
+}
+
 impl Nodes {
     /// Creates the directory. Starts no nodes.
     pub fn new(plan: Plan) -> Result<Self, LocalError> {
         let (directory, made) = match &plan.directory {
             Some(given) => (given.clone(), fs::create_dir_all(given)),
-            None => {
-                // If another user has created this name, creation fails.
-                let own = std::env::temp_dir().join(format!("annulus-local-{}", std::process::id()));
-                let mut builder = fs::DirBuilder::new();
-                #[cfg(unix)]
-                std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-                let made = builder.create(&own);
-                (own, made)
-            }
+            None => new_directory(),
         };
         made.map_err(|error| LocalError::Directory(directory.clone(), error))?;
         let children = plan.places.iter().map(|_| None).collect();
