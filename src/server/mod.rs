@@ -130,7 +130,6 @@ impl RunningNode {
         let mailboxes = polls.iter().map(mailbox).collect::<io::Result<Box<[_]>>>()?;
         let (file, users) = users(config, membership.as_ref())?;
         let background = cluster.as_ref().map(|cluster| Arc::clone(&cluster.background));
-        let background = background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count)));
         let shared = Arc::new(Shared {
             store: Store::new(&StoreConfig {
                 hash_seed: hash_seed.unwrap_or(config.store.hash_seed),
@@ -150,7 +149,7 @@ impl RunningNode {
             helpers: Helpers::new(count),
             holds: Holds::default(),
             saving: saving(config, membership.as_ref()),
-            background,
+            background: background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count))),
             client_buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
             identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
             channels: shared::channels::Channels::new(count),
@@ -169,8 +168,7 @@ impl RunningNode {
             next_connection: AtomicU64::new(1),
             next_slow_entry: AtomicU64::new(0),
         });
-        let time = Clock::start();
-        let threads = Vec::with_capacity(count + 1);
+        let (time, threads) = (Clock::start(), Vec::with_capacity(count + 1));
         let mut node = Self { shared, tls_address, http, threads, saver: None };
         node.http.iter().for_each(|http| http.serve_node(Arc::clone(&node.shared), time));
         let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());

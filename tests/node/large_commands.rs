@@ -83,7 +83,7 @@ pub(crate) fn assert_others_go_on(site: Site<'_>) {
             }
         };
         beside_others(site, command, prepare, || {
-            assert_eq!(size(&call(&mut client, command)), expected, "{command}")
+            assert_eq!(size(&call(&mut client, command)), expected, "{command}");
         });
     }
     assert_eq!(call(&mut client, "ZCOUNT copy 30000 inf"), Reply::Integer(ELEMENTS - 30_000));

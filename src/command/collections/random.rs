@@ -68,7 +68,7 @@ impl Sample {
             None => elements(only(random.usize(..length)), shape, out)?,
             Some(_) if length == 0 => out.array(0),
             Some(count @ ..0) => {
-                repeat(count.unsigned_abs() as usize, length, shape, elements, (random, meter), out)?
+                repeat(count.unsigned_abs() as usize, length, shape, elements, (random, meter), out)?;
             }
             Some(count) => {
                 let count = length.min(count as usize);

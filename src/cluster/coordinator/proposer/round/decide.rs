@@ -43,8 +43,7 @@ impl Proposer {
             && front.changes()
         {
             if let Some(own) = self.attempts.iter().find(|attempt| Some(attempt.version) == top) {
-                let replies = own.replies.clone();
-                return self.accept(None, replies, env);
+                return self.accept(None, own.replies.clone(), env);
             }
             if is_undecidable(first.version, top, env) {
                 return self.give_up(env);
