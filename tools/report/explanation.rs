@@ -37,7 +37,7 @@ pub struct Stages {
     pub disk: f64,
     /// The reply was ready, and was being written.
     pub reply: f64,
-    /// The time outside the generator, if the server did not trace the request.
+    /// The time from the send to the reply, if the server did not trace the request.
     pub unexplained: f64,
 }
 

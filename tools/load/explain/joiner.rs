@@ -211,11 +211,6 @@ impl Joiner {
         request.stages += traced.unwrap_or_else(|| {
             let mut stages = StageTimes::default();
             stages[Stage::Unexplained] = received - sample.write.start;
-            stages.shift(
-                Stage::Unexplained,
-                Stage::Generator,
-                sample.unseen_ns.min(stages[Stage::Unexplained] - 1),
-            );
             stages
         });
         if sample.goes_on {

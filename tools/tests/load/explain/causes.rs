@@ -48,9 +48,9 @@ fn explained(trial: Trial, target: SocketAddr, more: &[&str], harm: impl FnOnce(
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let mut client = Client::connect(target);
     // More than may be outstanding, so that the generator has read the replies that the fault has delayed.
-    let mut wait_for_requests = || {
+    let wait_for_requests = || {
+        let mut client = Client::connect(target);
         let mut goal =
             client.info("total_commands_processed") + if trial.load == GATE.load { 20 } else { 1000 };
         wait_until("the load goes on", || {
@@ -157,6 +157,50 @@ fn a_long_script_of_another_client_is_blamed_on_execution() {
     let (request, events) = victim(&phase, "execution", Duration::from_millis(20));
     assert_eq!(request.command.as_deref(), Some("eval"));
     assert!(events.contains(&"long_command"));
+}
+
+fn kinds(phase: &Phase) -> Vec<&str> {
+    phase.explanation.iter().flat_map(|it| &it.events).map(|event| &*event.kind).collect()
+}
+
+#[test]
+fn an_election_and_a_recovery_are_events() {
+    let mut nodes = Setup::annulus(program("annulus"), 3).start().unwrap();
+    let leader = nodes.describe(0).unwrap().leader;
+    let lost = (0..3).find(|node| Some(nodes.name(*node)) == leader).unwrap_or(0);
+    let other = (lost + 1) % 3;
+    let phase = explained(Trial { load: &["--rate", "500"], ..GATE }, nodes.address(other), &SETS, |_| {
+        nodes.kill(lost).unwrap();
+        let has_other = || nodes.describe(other).is_some_and(|it| it.leader.is_some() && it.leader != leader);
+        wait_until("another node leads", has_other);
+        nodes.start_all().unwrap();
+    });
+    let kinds = kinds(&phase);
+    assert!(kinds.contains(&"election") && kinds.contains(&"recovery"), "{kinds:?}");
+}
+
+#[test]
+fn a_snapshot_is_an_event() {
+    let directory = Scratch::new().unwrap();
+    let node = Process::start(&["--data-dir", &directory.join("data").display().to_string()]);
+    let phase = explained(GATE, node.address, &SETS, |_| {
+        let mut client = Client::connect(node.address);
+        assert_eq!(client.call(&["CONFIG", "SET", "durability", "interval"]), Reply::ok());
+        wait_until("the first snapshot is written", || client.info("snapshots") > 0);
+    });
+    assert!(kinds(&phase).contains(&"snapshot"), "{:?}", kinds(&phase));
+}
+
+#[test]
+fn a_node_that_has_restarted_explains_again() {
+    let mut node = Setup::annulus(program("annulus"), 1).start().unwrap();
+    let phase = explained(GATE, node.address(0), &["--keep-going"], |_| {
+        node.kill(0).unwrap();
+        node.start_all().unwrap();
+        wait_until("the load is back", || Client::connect(node.address(0)).info("connected_clients") >= 6);
+        stop(node.process(0).unwrap(), GATE);
+    });
+    victim(&phase, "queue", GATE.fault);
 }
 
 #[test]
