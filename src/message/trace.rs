@@ -31,11 +31,11 @@ pub struct Head {
 
 /// A part of a trace. The records of one turn of a worker are in the same reply.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Record {
+pub enum TraceRecord {
     /// Something happened on the connection with this id.
-    Connection(u64, Step),
+    Connection(u64, ConnectionStep),
     /// The worker with this index could not attend to its connections during this time.
-    Worker(usize, Range<Timestamp>, Absence),
+    Worker(usize, Range<Timestamp>, WorkerAbsence),
     /// Something happened to the node or its cluster; the text is a sentence.
     Event(Range<Timestamp>, EventKind, String),
     /// Records were dropped here, because the client did not take them in time.
@@ -44,7 +44,7 @@ pub enum Record {
 
 /// What happened on a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Step {
+pub enum ConnectionStep {
     /// It was accepted.
     Opened {
         /// The index of its worker.
@@ -83,7 +83,7 @@ pub enum Step {
 
 /// Why a worker did not attend to its connections.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Absence {
+pub enum WorkerAbsence {
     /// Its thread did not run: it was stopped, preempted or blocked.
     Stalled,
     /// It worked on one thing: the command with this name, if that is known.
@@ -124,7 +124,7 @@ impl Head {
     }
 }
 
-impl Record {
+impl TraceRecord {
     /// Appends the record.
     pub fn encode(&self, out: &mut Vec<u8>) {
         *out = postcard::to_extend(self, std::mem::take(out)).expect("a vector takes all");
@@ -135,7 +135,7 @@ impl Record {
 ///
 /// # Errors
 /// It has another format, or is no trace.
-pub fn decode(reply: &[u8]) -> Result<(Head, Vec<Record>), Unreadable> {
+pub fn decode(reply: &[u8]) -> Result<(Head, Vec<TraceRecord>), Unreadable> {
     let (head, mut rest) = match reply.split_first() {
         Some((&FORMAT, rest)) => postcard::take_from_bytes(rest).map_err(|_| Unreadable::Malformed)?,
         Some((&other, _)) => return Err(Unreadable::Format(other)),
@@ -157,7 +157,10 @@ mod tests {
     #[test]
     fn a_reply_is_read_whole_or_refused() {
         let head = Head { now: Timestamp(7), peer: None, nodes: vec![(NodeNumber(2), "b".into())] };
-        let record = Record::Connection(3, Step::Wrote { bytes: 0..5, time: Timestamp(1)..Timestamp(300) });
+        let record = TraceRecord::Connection(
+            3,
+            ConnectionStep::Wrote { bytes: 0..5, time: Timestamp(1)..Timestamp(300) },
+        );
         let mut reply = head.encoded();
         record.encode(&mut reply);
         assert_eq!(

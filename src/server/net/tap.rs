@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::message::trace::{Record, Step};
+use crate::message::trace::{ConnectionStep, TraceRecord};
 use crate::server::machine::clock::Clock;
 use crate::server::net::stream::Read;
 use crate::types::Timestamp;
@@ -16,7 +16,7 @@ use crate::types::Timestamp;
 pub(crate) struct Recording(Arc<Mutex<Vec<u8>>>);
 
 impl Recording {
-    pub(crate) fn add(&self, record: &Record) {
+    pub(crate) fn add(&self, record: &TraceRecord) {
         record.encode(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
@@ -46,8 +46,8 @@ impl Tap {
         Self { connection, clock, recording, read_bytes: 0, written_bytes: 0, unseen_since }
     }
 
-    pub(crate) fn add(&self, step: Step) {
-        self.recording.add(&Record::Connection(self.connection, step));
+    pub(crate) fn add(&self, step: ConnectionStep) {
+        self.recording.add(&TraceRecord::Connection(self.connection, step));
     }
 
     /// Notes that the socket is readable, possibly `since` this time.
@@ -60,7 +60,7 @@ impl Tap {
         let Ok(Read { bytes: count @ 1.., is_full }) = *read else { return };
         let (at, bytes) = (self.clock.now(), self.read_bytes..self.read_bytes + count as u64);
         (self.read_bytes, self.unseen_since) = (bytes.end, since.filter(|_| is_full));
-        self.add(Step::Read { bytes, at, unseen_ns: at.nanos_since(since.unwrap_or(at)) });
+        self.add(ConnectionStep::Read { bytes, at, unseen_ns: at.nanos_since(since.unwrap_or(at)) });
     }
 
     /// Times a write.
@@ -69,7 +69,7 @@ impl Tap {
         let count = write()?;
         let bytes = self.written_bytes..self.written_bytes + count as u64;
         self.written_bytes = bytes.end;
-        self.add(Step::Wrote { bytes, time: begun..self.clock.now() });
+        self.add(ConnectionStep::Wrote { bytes, time: begun..self.clock.now() });
         Ok(count)
     }
 }

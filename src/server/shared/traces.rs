@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::config::trace::{READERS_MAX, UNREAD_BYTES_MAX};
-use crate::message::trace::{EventKind, Record};
+use crate::message::trace::{EventKind, TraceRecord};
 use crate::types::Timestamp;
 
 /// The encoded records of one reader, which its session owns.
@@ -51,7 +51,7 @@ impl Traces {
             let mut unread = reader.lock().unwrap_or_else(PoisonError::into_inner);
             if unread.len() + records.len() > UNREAD_BYTES_MAX {
                 unread.clear();
-                Record::Lost.encode(&mut unread);
+                TraceRecord::Lost.encode(&mut unread);
             } else {
                 unread.extend_from_slice(records);
             }
@@ -62,7 +62,7 @@ impl Traces {
     pub(crate) fn note(&self, time: Range<Timestamp>, kind: EventKind, text: &str) {
         if self.is_on() {
             let mut encoded = Vec::new();
-            Record::Event(time, kind, text.to_owned()).encode(&mut encoded);
+            TraceRecord::Event(time, kind, text.to_owned()).encode(&mut encoded);
             self.publish(&encoded);
         }
     }
@@ -84,7 +84,7 @@ mod tests {
         assert_eq!(readers[0].lock().unwrap().len(), UNREAD_BYTES_MAX);
         traces.publish(&[0]);
         let mut lost = Vec::new();
-        Record::Lost.encode(&mut lost);
+        TraceRecord::Lost.encode(&mut lost);
         assert!(*readers[0].lock().unwrap() == lost);
         readers.clear();
         assert!(!traces.is_on());

@@ -25,6 +25,7 @@ mod peers;
 mod queries;
 mod sampling;
 mod saving;
+mod traced_turn;
 mod tracer;
 mod transactions;
 mod unfinished;

@@ -11,7 +11,7 @@ use crate::command::counted::{is_write, operation_name};
 use crate::command::level::Leveled;
 use crate::command::spec::{self, Subject};
 use crate::config::work::SLOW_ARGUMENT_BYTES_MAX;
-use crate::message::trace::Step;
+use crate::message::trace::ConnectionStep;
 use crate::metrics::{HeldRequests, Timing};
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::engine::Engine;
@@ -156,7 +156,7 @@ impl Connections {
             self.trace_step(
                 slot,
                 session,
-                Step::Waited { time: held_at..engine.now, disk_ns, replica: None },
+                ConnectionStep::Waited { time: held_at..engine.now, disk_ns, replica: None },
             );
         }
         let flush_ns = engine.time.now().nanos_since(engine.now);

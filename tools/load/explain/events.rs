@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use annulus::message::trace::{Absence, EventKind};
+use annulus::message::trace::{EventKind, WorkerAbsence};
 
 use crate::report::{Explanation, NodeEvent};
 
@@ -40,16 +40,18 @@ impl Events {
         self.keep(Event { time, kind, text });
     }
 
-    pub(super) fn add_absence(&mut self, time: Range<i64>, worker: usize, absence: &Absence) {
+    pub(super) fn add_absence(&mut self, time: Range<i64>, worker: usize, absence: &WorkerAbsence) {
         if time.end - time.start < ABSENCE_NS_MIN {
             return;
         }
         let (kind, text) = match absence {
-            Absence::Stalled => ("stall", format!("Worker {worker} did not run.")),
-            Absence::Worked(Some(name)) => {
+            WorkerAbsence::Stalled => ("stall", format!("Worker {worker} did not run.")),
+            WorkerAbsence::Worked(Some(name)) => {
                 ("long_command", format!("Worker {worker} executed {}.", name.to_uppercase()))
             }
-            Absence::Worked(None) => ("long_command", format!("Worker {worker} did one long piece of work.")),
+            WorkerAbsence::Worked(None) => {
+                ("long_command", format!("Worker {worker} did one long piece of work."))
+            }
         };
         self.keep(Event { time, kind, text });
     }

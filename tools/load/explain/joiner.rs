@@ -7,7 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 
-use annulus::message::trace::{Record, Step};
+use annulus::message::trace::{ConnectionStep, TraceRecord};
 use annulus::types::NodeNumber;
 
 use super::events::Events;
@@ -108,15 +108,15 @@ impl Joiner {
         let own_time = |time: &Range<i64>| time.start - offset..time.end - offset;
         for record in records {
             match record {
-                Record::Connection(id, step) => self.add_step(id, step),
-                Record::Worker(worker, time, absence) => {
+                TraceRecord::Connection(id, step) => self.add_step(id, step),
+                TraceRecord::Worker(worker, time, absence) => {
                     self.events.add_absence(own_time(&range(&time)), worker, &absence);
                     let absences = self.absences.entry(worker).or_default();
                     absences.drain(..absences.len().saturating_sub(ABSENCES_MAX));
                     absences.push_back((range(&time), absence));
                 }
-                Record::Event(time, kind, text) => self.events.add(own_time(&range(&time)), kind, text),
-                Record::Lost => {
+                TraceRecord::Event(time, kind, text) => self.events.add(own_time(&range(&time)), kind, text),
+                TraceRecord::Lost => {
                     self.tracks.values_mut().for_each(Track::clear);
                     self.obstacle =
                         Some("the generator read its trace too slowly; lower the rate".to_owned());
@@ -130,8 +130,8 @@ impl Joiner {
         }
     }
 
-    fn add_step(&mut self, id: u64, step: Step) {
-        if let Step::Opened { peer, .. } = step {
+    fn add_step(&mut self, id: u64, step: ConnectionStep) {
+        if let ConnectionStep::Opened { peer, .. } = step {
             self.tracks.insert(id, Track::default());
             for client in peer.map(Client::at).into_iter().chain([Client::Id(id)]) {
                 self.unclaimed.insert(client, (id, self.asked_at));

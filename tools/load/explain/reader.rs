@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use annulus::message::trace::{self, Head, Record, Unreadable};
+use annulus::message::trace::{self, Head, TraceRecord, Unreadable};
 use annulus::tls::TlsOptions;
 use thiserror::Error;
 
@@ -55,7 +55,7 @@ pub(super) struct Fetched {
     /// From the request to the reply, by the generator's clock.
     pub(super) time: Range<i64>,
     pub(super) head: Head,
-    pub(super) records: Vec<Record>,
+    pub(super) records: Vec<TraceRecord>,
 }
 
 pub(super) struct Reader(BufReader<BlockingSocket>);

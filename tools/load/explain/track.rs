@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use annulus::message::trace::{Absence, Step};
+use annulus::message::trace::{ConnectionStep, WorkerAbsence};
 use annulus::types::{NodeNumber, Timestamp};
 
 use super::stages::{Stage, StageTimes};
@@ -22,7 +22,7 @@ const AFTER_ABSENCE_NS: i64 = 2_000_000;
 const CAUSES_MAX: usize = 256;
 
 /// The absences of a worker, in the order of time.
-pub(super) type Absences = VecDeque<(Range<i64>, Absence)>;
+pub(super) type Absences = VecDeque<(Range<i64>, WorkerAbsence)>;
 
 /// What a piece of time was spent on.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -85,16 +85,16 @@ fn find<T: Clone>(entries: &mut VecDeque<(Range<u64>, T)>, end: u64) -> Option<T
 }
 
 impl Track {
-    pub(super) fn add(&mut self, step: Step) {
+    pub(super) fn add(&mut self, step: ConnectionStep) {
         match step {
-            Step::Opened { worker, .. } => self.worker = worker,
-            Step::Read { bytes, at, unseen_ns } => {
+            ConnectionStep::Opened { worker, .. } => self.worker = worker,
+            ConnectionStep::Read { bytes, at, unseen_ns } => {
                 let unseen_since = traced_nanos(Timestamp(at.0.saturating_sub(unseen_ns)));
                 self.reads.push_back((bytes, Read { at: traced_nanos(at), unseen_since }));
             }
-            Step::Wrote { bytes, time } => self.writes.push_back((bytes, range(&time))),
-            Step::Ran(time) => self.add_span(range(&time), Stage::Execution, 0, None),
-            Step::Waited { time, disk_ns, replica } => {
+            ConnectionStep::Wrote { bytes, time } => self.writes.push_back((bytes, range(&time))),
+            ConnectionStep::Ran(time) => self.add_span(range(&time), Stage::Execution, 0, None),
+            ConnectionStep::Waited { time, disk_ns, replica } => {
                 self.add_span(range(&time), Stage::Replicas, traced_nanos(Timestamp(disk_ns)), replica);
             }
         }
@@ -173,8 +173,8 @@ impl Track {
             }
             self.push(time.start, stage, cause.clone());
             match absence {
-                Absence::Stalled => self.push(time.end.min(end), Stage::Queue, None),
-                Absence::Worked(name) => {
+                WorkerAbsence::Stalled => self.push(time.end.min(end), Stage::Queue, None),
+                WorkerAbsence::Worked(name) => {
                     self.push(time.end.min(end), Stage::Execution, name.clone().map(Cause::Command))
                 }
             }

@@ -1,6 +1,6 @@
 //! Requests whose times are given in milliseconds, on a node whose clock is an hour ahead and a millisecond away.
 
-use annulus::message::trace::{Absence, Head};
+use annulus::message::trace::{Head, WorkerAbsence};
 use annulus::types::Timestamp;
 
 use super::*;
@@ -16,21 +16,29 @@ fn time(ms: Range<i64>) -> Range<Timestamp> {
     at(ms.start)..at(ms.end)
 }
 
-fn step(step: Step) -> Record {
-    Record::Connection(1, step)
+fn step(step: ConnectionStep) -> TraceRecord {
+    TraceRecord::Connection(1, step)
 }
 
 /// Request `number` is read, after it may have waited for `unseen_ms`.
-fn read(number: u64, ms: i64, unseen_ms: u64) -> Record {
-    step(Step::Read { bytes: number * 30..(number + 1) * 30, at: at(ms), unseen_ns: unseen_ms * MS as u64 })
+fn read(number: u64, ms: i64, unseen_ms: u64) -> TraceRecord {
+    step(ConnectionStep::Read {
+        bytes: number * 30..(number + 1) * 30,
+        at: at(ms),
+        unseen_ns: unseen_ms * MS as u64,
+    })
 }
 
-fn waited(ms: Range<i64>, disk_ms: u64, replica: Option<u16>) -> Record {
-    step(Step::Waited { time: time(ms), disk_ns: disk_ms * MS as u64, replica: replica.map(NodeNumber) })
+fn waited(ms: Range<i64>, disk_ms: u64, replica: Option<u16>) -> TraceRecord {
+    step(ConnectionStep::Waited {
+        time: time(ms),
+        disk_ns: disk_ms * MS as u64,
+        replica: replica.map(NodeNumber),
+    })
 }
 
-fn wrote(numbers: Range<u64>, ms: i64) -> Record {
-    step(Step::Wrote { bytes: numbers.start * 5..numbers.end * 5, time: time(ms..ms) })
+fn wrote(numbers: Range<u64>, ms: i64) -> TraceRecord {
+    step(ConnectionStep::Wrote { bytes: numbers.start * 5..numbers.end * 5, time: time(ms..ms) })
 }
 
 fn sample(number: u64, [due, sent, received, unseen]: [i64; 4]) -> Sample {
@@ -49,13 +57,13 @@ fn sample(number: u64, [due, sent, received, unseen]: [i64; 4]) -> Sample {
 }
 
 /// The stages and causes of the requests, the slowest first. The samples come before their records.
-fn explained(samples: Vec<Sample>, records: Vec<Record>) -> Vec<String> {
+fn explained(samples: Vec<Sample>, records: Vec<TraceRecord>) -> Vec<String> {
     let fetched = |records| {
         let head = Head { now: at(1), peer: None, nodes: vec![(NodeNumber(2), "two".to_owned())] };
         Fetched { time: 0..2 * MS, head, records }
     };
     let mut joiner = Joiner::new(0, 10);
-    joiner.add_trace(fetched(vec![step(Step::Opened { worker: 0, peer: None })]));
+    joiner.add_trace(fetched(vec![step(ConnectionStep::Opened { worker: 0, peer: None })]));
     joiner.open(CLIENT);
     joiner.join(samples, &[]);
     joiner.add_trace(fetched(records));
@@ -92,7 +100,7 @@ fn a_request_behind_another_is_blamed_on_what_that_one_waits_for() {
         waited(11..61, 50, None),
         wrote(0..1, 61),
         read(1, 61, 40),
-        step(Step::Ran(time(61..62))),
+        step(ConnectionStep::Ran(time(61..62))),
         waited(62..112, 50, None),
         wrote(1..2, 112),
     ];
@@ -106,8 +114,8 @@ fn the_oldest_request_names_the_replica_and_a_stall_counts_only_if_it_prolongs_t
         read(0, 11, 0),
         read(1, 21, 0),
         waited(21..40, 15, Some(3)),
-        Record::Worker(0, time(50..80), Absence::Stalled),
-        Record::Worker(0, time(180..200), Absence::Stalled),
+        TraceRecord::Worker(0, time(50..80), WorkerAbsence::Stalled),
+        TraceRecord::Worker(0, time(180..200), WorkerAbsence::Stalled),
         waited(11..201, 4, Some(2)),
         wrote(0..2, 203),
     ];
@@ -120,7 +128,8 @@ fn the_oldest_request_names_the_replica_and_a_stall_counts_only_if_it_prolongs_t
 
 #[test]
 fn a_long_command_of_another_client_is_execution_unless_another_worker_runs_it() {
-    let worked = |worker, ms| Record::Worker(worker, time(ms), Absence::Worked(Some("eval".to_owned())));
+    let worked =
+        |worker, ms| TraceRecord::Worker(worker, time(ms), WorkerAbsence::Worked(Some("eval".to_owned())));
     let records = vec![worked(0, 5..50), worked(1, 50..60), read(0, 60, 55), wrote(0..1, 60)];
     assert_eq!(
         explained(vec![sample(0, [10, 10, 61, 0])], records),
@@ -139,6 +148,6 @@ fn the_two_requests_of_an_operation_are_one() {
 #[test]
 fn a_request_without_records_is_unexplained_and_later_ones_are_not() {
     let samples = vec![sample(0, [5, 10, 50, 0]), sample(1, [60, 60, 62, 0]), sample(2, [70, 70, 79, 0])];
-    let records = vec![read(0, 11, 0), Record::Lost, wrote(0..1, 49), read(1, 61, 0), wrote(1..2, 61)];
+    let records = vec![read(0, 11, 0), TraceRecord::Lost, wrote(0..1, 49), read(1, 61, 0), wrote(1..2, 61)];
     assert_eq!(explained(samples, records), ["generator 5, unexplained 40", "unexplained 9", "socket 2"]);
 }

@@ -1,0 +1,137 @@
+//! A worker's part of the trace: when it ran the requests of each connection, and when it was absent.
+//!
+//! Invariant: the connections are traced that were accepted while a client reads the trace. A worker without such a
+//! connection has no tracer, which costs two tests a turn and nothing a request. Records are published between turns.
+
+use std::mem;
+use std::time::Duration;
+
+use crate::command::counted::operation_name;
+use crate::command::spec::entry;
+use crate::config::trace::{ABSENCE_MIN, PUBLISH_INTERVAL};
+use crate::config::turn;
+use crate::message::trace::{ConnectionStep, TraceRecord, WorkerAbsence};
+use crate::server::execute::engine::Engine;
+use crate::server::machine::sockets::Events;
+use crate::server::net::tap::Tap;
+use crate::server::replication::Finished;
+use crate::server::worker::Worker;
+use crate::server::worker::batch::{Batch, Kind};
+use crate::server::worker::connection::Connection;
+use crate::server::worker::connections::Connections;
+use crate::server::worker::tracer::Tracer;
+
+/// Whether a connection waits for a command on this node: one that takes several turns, a query, or a blocking one.
+fn has_unfinished(connection: &Connection) -> bool {
+    connection.session.waiting && connection.pending_replies.as_ref().is_none_or(|pending| pending.is_empty())
+}
+
+/// The command that stands for a batch: the first one that may take long, or else the first.
+fn command_of(batch: &Batch) -> Option<&'static str> {
+    let mut commands = batch.requests.iter().filter_map(|request| match request.kind {
+        Kind::Command(id) => Some(id),
+        _ => None,
+    });
+    let first = commands.clone().next();
+    commands.find(|id| entry(*id).may_take_long()).or(first).map(|id| operation_name(id.0.into()))
+}
+
+impl Connections {
+    /// Traces a connection that was just accepted.
+    #[cold]
+    pub(super) fn trace(&mut self, engine: &Engine, slot: usize) {
+        let tracer = self.tracer.get_or_insert_with(|| Box::new(Tracer::new(self.index, engine.time.now())));
+        let Connection { stream, session, peer, .. } = &mut self.slab[slot];
+        let tap = Tap::new(session.id, engine.time, tracer.recording.clone());
+        tap.add(ConnectionStep::Opened { worker: self.index, peer: *peer });
+        stream.set_tap(Some(tap));
+    }
+
+    /// Adds a step of the client with this slot and session, if it is still there and traced.
+    pub(super) fn trace_step(&mut self, slot: usize, session: u64, step: ConnectionStep) {
+        let connection = self.slab.get_mut(slot).filter(|connection| connection.session.id == session);
+        if let Some(tap) = connection.and_then(|connection| connection.stream.tap()) {
+            tap.add(step);
+        }
+    }
+
+    /// Records for how long the operations that have ended waited for the disk and their replicas.
+    #[cold]
+    pub(super) fn trace_replies(&mut self, finished: &[Finished]) {
+        let waited = |Finished { reply_to, decided, .. }: &Finished| {
+            let (time, disk_ns) = (reply_to.begun..*decided, reply_to.disk_ns(*decided));
+            (
+                reply_to.connection,
+                reply_to.session,
+                ConnectionStep::Waited { time, disk_ns, replica: reply_to.awaited },
+            )
+        };
+        // The requests of a pipeline mostly have the same times.
+        for alike in finished.chunk_by(|one, next| waited(one) == waited(next)) {
+            let (slot, session, step) = waited(&alike[0]);
+            self.trace_step(slot, session, step);
+        }
+    }
+}
+
+impl Worker {
+    /// Ends a turn, and the trace if nobody reads it. Returns the timeout for the next poll instead of `wanted`.
+    #[cold]
+    pub(super) fn end_traced_turn(&mut self, wanted: Duration) -> Duration {
+        let Self { engine, connections, .. } = self;
+        let Some(mut tracer) = connections.tracer.take() else { return wanted };
+        let now = tracer.lap(engine.time.now(), None).end;
+        tracer.unfinished.retain(|&slot, &mut (session, since)| {
+            let goes_on =
+                connections.slab.get(slot).is_some_and(|at| at.session.id == session && has_unfinished(at));
+            if !goes_on {
+                connections.trace_step(slot, session, ConnectionStep::Ran(since..now));
+            }
+            goes_on
+        });
+        if now >= tracer.published_at.after(PUBLISH_INTERVAL) {
+            tracer.published_at = now;
+            tracer.recording.drain(|records| engine.shared.traces.publish(records));
+            if !engine.shared.traces.is_on() {
+                connections.slab.iter_mut().for_each(|(_, connection)| connection.stream.set_tap(None));
+                return wanted;
+            }
+        }
+        connections.tracer.insert(tracer).lookout.begin_poll(now, wanted)
+    }
+
+    /// Serves the connections with work one by one, so that each has its own times. None is left in the list.
+    #[cold]
+    pub(super) fn serve_traced(&mut self, events: &Events) {
+        let Self { engine, peers, connections, intake, .. } = self;
+        let Some(mut tracer) = connections.tracer.take() else { return };
+        let overslept = tracer.lookout.end_poll(engine.now, events.into_iter().count() >= turn::EVENTS);
+        if overslept.end >= overslept.start.after(ABSENCE_MIN) {
+            tracer.recording.add(&TraceRecord::Worker(tracer.worker, overslept, WorkerAbsence::Stalled));
+        }
+        tracer.lap_at = engine.now;
+        let mut active = mem::take(&mut connections.active);
+        for slot in active.drain(..) {
+            let readable = connections.slab.get_mut(slot).filter(|connection| connection.readable);
+            if let Some(tap) = readable.and_then(|connection| connection.stream.tap()) {
+                tap.note_readable(tracer.lookout.unseen_since());
+            }
+            intake.read(engine, connections, slot);
+            if intake.batch.spans.is_empty() {
+                continue;
+            }
+            let (command, session) = (command_of(&intake.batch), connections.slab[slot].session.id);
+            tracer.lap(engine.time.now(), None);
+            intake.execute(engine, peers.get_mut(), connections);
+            let time = tracer.lap(engine.worked_until, command);
+            if let Some((earlier, since)) = tracer.unfinished.remove(&slot) {
+                connections.trace_step(slot, earlier, ConnectionStep::Ran(since..time.start));
+            }
+            if connections.slab.get(slot).is_some_and(has_unfinished) {
+                tracer.unfinished.insert(slot, (session, time.end));
+            }
+            connections.trace_step(slot, session, ConnectionStep::Ran(time));
+        }
+        (connections.active, connections.tracer) = (active, Some(tracer));
+    }
+}
