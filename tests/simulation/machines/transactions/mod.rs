@@ -22,8 +22,10 @@ use plan::{Act, KEYS, LIST, LOOSE, Plan, Planner, command_of, draw_keys, name_of
 
 pub(crate) const CLIENTS: u32 = 3;
 
-/// Runs the commands in its arguments, each of which follows the number of its words.
+/// Runs the commands in its arguments, each of which follows the number of its words. Now and then it first offers a
+/// long invalid payload for its first key, which changes nothing, and makes it so large that a helper evaluates it.
 const RUN: &str = "local replies, at = {}, 1 \
+    if #ARGV % 3 == 1 then redis.pcall('RESTORE', ARGV[3], 0, string.rep('payload!', 16000), 'REPLACE') end \
     while at <= #ARGV do \
         replies[#replies + 1] = redis.call(unpack(ARGV, at + 1, at + ARGV[at])) \
         at = at + ARGV[at] + 1 \
