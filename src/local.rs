@@ -78,7 +78,7 @@ pub struct Nodes {
 
 /// Makes a temporary directory. One that exists is never used: it may be another user's, or that of an earlier process
 /// with the same id.
-fn new_directory() -> (PathBuf, std::io::Result<()>) {
+fn new_directory() -> (PathBuf, io::Result<()>) {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);

@@ -254,6 +254,7 @@ impl RunOptions {
         let replay = self.recording()?;
         let Work { mix, mix_text, shape, lengths, key_text, counter_text } = work.meant(replay.as_ref())?;
         let target = targets.iter().map(|target| &*target.name).collect::<Vec<_>>().join(",");
+        let (find_max, start_rate, precision) = (search.find_max, search.start_rate, search.precision);
         Ok(Settings {
             load: LoadSettings {
                 target: target.clone(),
@@ -312,11 +313,7 @@ impl RunOptions {
             preload: work.preload || work.preload_only,
             preload_only: work.preload_only,
             against: None,
-            search: search.find_max.then_some(SearchSettings {
-                length: duration,
-                start_rate: search.start_rate,
-                precision: search.precision,
-            }),
+            search: find_max.then_some(SearchSettings { length: duration, start_rate, precision }),
         })
     }
 }

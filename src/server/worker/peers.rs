@@ -81,6 +81,16 @@ impl Peers {
     }
 }
 
+/// Records how long these replies have taken. Times are taken per turn and batch, so many replies have the same.
+#[inline]
+fn record_timings(engine: &mut Engine, finished: &[Finished], now: Timestamp) {
+    for alike in finished.chunk_by(|one, next| measured(one, now) == measured(next, now)) {
+        if let Some((operation, level, timing)) = measured(&alike[0], now) {
+            engine.recorder.record_many(operation, level, &timing, alike.len() as u64);
+        }
+    }
+}
+
 /// Runs the replication's part of a turn, and passes replies to the clients.
 #[inline(never)]
 fn attend_cluster(
@@ -151,12 +161,7 @@ fn attend_cluster(
     }
     let now = time.now();
     engine.worked_until = now;
-    // Times are taken per turn and batch, so many replies have the same.
-    for alike in finished.chunk_by(|one, next| measured(one, now) == measured(next, now)) {
-        if let Some((operation, level, timing)) = measured(&alike[0], now) {
-            engine.recorder.record_many(operation, level, &timing, alike.len() as u64);
-        }
-    }
+    record_timings(engine, &finished, now);
     for reply in &finished {
         count(&mut engine.recorder, reply);
     }

@@ -71,7 +71,7 @@ impl Clients {
                 ..CLIENTS => own.work(client),
                 CLIENTS => own.scan(),
                 PRODUCER => own.repeat(|open| own.queue.push(open)),
-                PRODUCER.. => own.repeat(|open| own.queue.pop(open)),
+                _ if client > PRODUCER => own.repeat(|open| own.queue.pop(open)),
                 _ => own.repeat(|open| own.transactions.send_any(ClientId(client), open)),
             };
             clients.threads.borrow_mut().push(cluster.system.start(OUTSIDE, work));

@@ -29,7 +29,9 @@ pub(crate) struct AgainstOptions {
         long,
         value_delimiter = ',',
         value_name = "HOST:PORT",
-        conflicts_with_all = ["find_max", "replay", "explain", "slowest", "probe", "hdr_log", "interval", "preload_only"]
+        conflicts_with_all = [
+            "find_max", "replay", "explain", "slowest", "probe", "hdr_log", "interval", "preload_only",
+        ]
     )]
     against: Vec<String>,
     /// Process ids of B's servers, as --server-pid gives those of A.

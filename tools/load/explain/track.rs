@@ -175,7 +175,7 @@ impl Track {
             match absence {
                 WorkerAbsence::Stalled => self.push(time.end.min(end), Stage::Queue, None),
                 WorkerAbsence::Worked(name) => {
-                    self.push(time.end.min(end), Stage::Execution, name.clone().map(Cause::Command))
+                    self.push(time.end.min(end), Stage::Execution, name.clone().map(Cause::Command));
                 }
             }
         }
