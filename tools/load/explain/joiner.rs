@@ -230,7 +230,7 @@ impl Joiner {
         let (arrival, departure) = (sample.write.start + transit.there, sample.received - transit.back);
         let written = write.end.min(departure).max(arrival);
         let unseen_since = read.unseen_since.clamp(arrival, written);
-        track.divide(arrival, &write, self.absences.entry(track.worker).or_default());
+        track.divide(arrival, &read, &write, self.absences.entry(track.worker).or_default());
 
         let mut stages = track.stages(arrival..unseen_since, Stage::Socket);
         stages.shift(Stage::Socket, Stage::Generator, sample.write.end - sample.write.start);

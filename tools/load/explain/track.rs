@@ -131,7 +131,7 @@ impl Track {
 
     /// Divides the time from the arrival of a request to the `write` of its reply. All earlier requests have ended by
     /// then, so the trace has their spans.
-    pub(super) fn divide(&mut self, arrival: i64, write: &Range<i64>, absences: &Absences) {
+    pub(super) fn divide(&mut self, arrival: i64, read: &Read, write: &Range<i64>, absences: &Absences) {
         while self.pieces.pop_front_if(|piece| piece.time.end <= arrival).is_some() {}
         self.pieces.drain(..self.pieces.len().saturating_sub(4 * KEPT_MAX));
         self.divided_until = self.divided_until.max(arrival);
@@ -148,6 +148,7 @@ impl Track {
             }
             self.spans.pop_first();
         }
+        self.fill(read.at, Stage::Socket, None, None, absences);
         self.fill(write.end, Stage::Reply, None, None, absences);
     }
 
