@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 /// The bytes of one reply, and the depth of its arrays. The replies that the tools ask for stay below both.
 const REPLY_BYTES_MAX: u64 = 32 << 20;
-const DEPTH_MAX: usize = 2;
+const DEPTH_MAX: usize = 8;
 
 /// The words of a command.
 pub type Command = Vec<String>;
@@ -78,9 +78,19 @@ impl Connection {
             reply::array_head(&mut bytes, words.len());
             words.iter().for_each(|word| reply::bulk(&mut bytes, word.as_ref()));
         }
-        self.0.get_mut().write_all(&bytes)?;
-        self.0.get_mut().flush()?;
-        commands.iter().map(|_| read(&mut (&mut self.0).take(REPLY_BYTES_MAX), 0)).collect()
+        self.send(&bytes)?;
+        commands.iter().map(|_| self.receive()).collect()
+    }
+
+    /// Sends commands that are encoded already.
+    pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.get_mut().write_all(bytes)?;
+        self.0.get_mut().flush()
+    }
+
+    /// Waits for the next reply.
+    pub fn receive(&mut self) -> io::Result<Reply> {
+        read(&mut (&mut self.0).take(REPLY_BYTES_MAX), 0)
     }
 
     /// Sends one command and returns the text of its reply. An error reply is an error.

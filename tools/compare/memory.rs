@@ -38,10 +38,18 @@ pub(crate) struct Loaded {
 impl Memory {
     /// The mean of bytes per entry over all counts.
     pub(crate) fn bytes_per_entry(&self) -> f64 {
-        let each = self.loaded.iter().map(|loaded| {
+        self.at_each_count().sum::<f64>() / self.loaded.len().max(1) as f64
+    }
+
+    /// The bytes per entry at the worst count.
+    pub(crate) fn bytes_per_entry_max(&self) -> f64 {
+        self.at_each_count().fold(0.0, f64::max)
+    }
+
+    fn at_each_count(&self) -> impl Iterator<Item = f64> {
+        self.loaded.iter().map(|loaded| {
             loaded.resident_bytes.saturating_sub(self.empty_bytes) as f64 / loaded.entries.max(1) as f64
-        });
-        each.sum::<f64>() / self.loaded.len().max(1) as f64
+        })
     }
 }
 
@@ -103,5 +111,6 @@ mod tests {
             ],
         };
         assert!((memory.bytes_per_entry() - 150.0).abs() < 1e-9);
+        assert!((memory.bytes_per_entry_max() - 200.0).abs() < 1e-9);
     }
 }

@@ -8,6 +8,9 @@ use std::str::FromStr;
 use annulus_tools::servers::{Setup, Software, find};
 use serde::{Serialize, Serializer};
 
+/// The command line of Pogocache, unless it is given: one thread, as the other servers have.
+const POGOCACHE_OPTIONS: [&str; 6] = ["-h", "127.0.0.1", "-p", "{port}", "--threads", "1"];
+
 /// A program that serves.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Peer {
@@ -42,6 +45,10 @@ impl Peer {
         Setup { options: self.options.clone(), ..Setup::new(self.software, &self.program, count) }
     }
 
+    pub(crate) fn is_pogocache(&self) -> bool {
+        self.program.ends_with("pogocache") || self.name.eq_ignore_ascii_case("pogocache")
+    }
+
     /// Whether we know its options for replicas, saving and TLS.
     pub(crate) fn is_configurable(&self) -> bool {
         self.software != Software::Other
@@ -71,9 +78,11 @@ impl FromStr for Peer {
             _ if line.contains("{port}") => Software::Other,
             "annulus" => Software::Annulus,
             "etcd" => Software::Etcd,
+            "pogocache" => Software::Other,
             _ => Software::Redis,
         };
-        let options = options.iter().map(|&option| option.to_owned()).collect();
+        let own = if file == "pogocache" && !line.contains("{port}") { &POGOCACHE_OPTIONS[..] } else { &[] };
+        let options = own.iter().chain(options).map(|&option| option.to_owned()).collect();
         Self { options, ..Self::new(name.unwrap_or(&file), software, program) }.installed()
     }
 }

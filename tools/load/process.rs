@@ -110,6 +110,14 @@ pub fn cpu_ns_until_now(pid: u32) -> Result<u64, Unreadable> {
     Ok(ProcessTime::of(pid)?.ticks * TICK_NS)
 }
 
+/// Whether a thread of the process runs or waits for a core. The kernel updates the CPU time of such a thread only at
+/// its ticks.
+pub(crate) fn is_running(pid: u32) -> bool {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let mut stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+    stats.any(|stat| stat.rsplit_once(')').is_some_and(|(_, behind_name)| behind_name.starts_with(" R")))
+}
+
 /// User and system ticks in a `stat` line: fields 14 and 15, counted after the process name, which may contain any
 /// characters.
 fn ticks(stat: &str) -> Option<u64> {

@@ -27,6 +27,7 @@ use thiserror::Error;
 pub use self::software::Software;
 use self::tls::TlsFiles;
 use crate::interrupt::{self, Interrupted};
+use crate::load::process::is_running;
 pub use crate::load::process::{Moment, Unreadable, cpu_ns_until_now};
 use crate::resp::Connection;
 use crate::targets::Login;
@@ -35,6 +36,9 @@ use crate::targets::Login;
 const READY_WITHIN: Duration = Duration::from_secs(180);
 /// The pause between two looks at servers that start.
 const READY_PAUSE: Duration = Duration::from_millis(10);
+/// How long servers that have answered may take to finish their work, and the pause between two looks at them.
+const AT_REST_WITHIN: Duration = Duration::from_millis(20);
+const AT_REST_PAUSE: Duration = Duration::from_micros(200);
 /// How long a server may take for a reply.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -287,6 +291,16 @@ impl Servers {
     /// Reads the CPU time of the processes that run.
     pub fn moment(&self) -> Result<Moment, Unreadable> {
         Moment::now(&self.pids())
+    }
+
+    /// The same as soon as all their threads sleep, for measurements of a few milliseconds. It then includes the work
+    /// of replicas that lag behind.
+    pub fn moment_at_rest(&self) -> Result<Moment, Unreadable> {
+        let deadline = Instant::now() + AT_REST_WITHIN;
+        while self.pids().into_iter().any(is_running) && Instant::now() < deadline {
+            std::thread::sleep(AT_REST_PAUSE); // No event tells that another process sleeps.
+        }
+        self.moment()
     }
 
     /// The CPU time of all processes since `earlier`, in nanoseconds. None of them may have ended meanwhile.

@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use annulus_tools::servers::Scratch;
+use annulus_tools::resp::Reply;
+use annulus_tools::servers::{Scratch, Setup};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use support::harness::{program, wait_until};
@@ -40,6 +41,56 @@ fn a_scenario_measures_any_server_in_every_round() {
     assert!(row["servers"][1]["share"]["median"].as_f64().unwrap() > 0.0);
 }
 
+/// The findings of one scenario, which must succeed. No peer is on its PATH.
+fn findings(line: &str) -> Value {
+    let output =
+        compare(&format!("run {line} --rounds 1 --json -")).env("PATH", "").output().expect("it runs");
+    let mut results: Value = serde_json::from_slice(&output.stdout).expect("it prints JSON");
+    assert!(output.status.success(), "{:#}", results["scenarios"][0]["notes"]);
+    results["scenarios"][0].take()
+}
+
+#[test]
+fn the_sweep_has_a_row_that_does_work_for_every_command_or_a_reason() {
+    let findings = findings("sweep --scale 0.01 --shapes 1x1,1x100");
+    let (rows, notes) = (findings["rows"].as_array().unwrap(), findings["notes"].to_string());
+    let node = Setup::annulus(program("annulus"), 1).start().unwrap();
+    let [Reply::Array(names)] = &node.connect(0).unwrap().call(&[vec!["COMMAND", "LIST"]]).unwrap()[..]
+    else {
+        panic!("it is no list");
+    };
+    assert!(names.len() > 200);
+    for name in names.iter().map(|name| name.text().to_uppercase()).filter(|name| !name.contains('|')) {
+        let measures = |row: &Value| {
+            let mut commands = row["place"]["row"].as_str().unwrap().split(" ; ");
+            commands.any(|command| command.split(' ').next() == Some(&name))
+                && row["servers"][0]["value"].is_object()
+        };
+        let has_reason = notes.contains(&format!("\"{name} is left out, because"));
+        assert!(
+            rows.iter().any(measures) || has_reason,
+            "add {name} to tools/compare/scenarios/sweep/commands.rs"
+        );
+    }
+}
+
+#[test]
+fn a_sweep_of_a_cluster_is_filtered_and_tells_its_goals() {
+    let findings = findings("cluster-sweep --scale 0.01 --commands getdel,LPOP --shapes 50x1,hot");
+    let rows =
+        findings["rows"].as_array().unwrap().iter().map(|row| format!("{} {}", row["name"], row["goal"]));
+    assert_eq!(
+        rows.collect::<Vec<_>>().join(" "),
+        r#""GETDEL {key}, 50x1" 2.5 "GETDEL {key}, hot" 2.5 "LPOP {key}, 50x1" 2.5 "LPOP {key}, hot" null"#
+    );
+}
+
+#[test]
+fn the_rows_that_need_pogocache_are_left_out_in_words() {
+    let output = compare("run main-rows --only Pogocache").output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("left out: give --peer PATH/pogocache"));
+}
+
 #[test]
 fn a_comparison_has_a_row_for_a_peer() {
     let sizes =
@@ -55,6 +106,9 @@ fn what_cannot_be_measured_is_no_success() {
     for (line, code, says) in [
         ("run nothing", 2, "possible values"),
         ("run edits --peer no-such-server", 2, "no program no-such-server"),
+        ("run sweep --commands get,gte", 2, "expected names of commands"),
+        ("run sweep --commands quit", 2, "it closes its connection"),
+        ("run sweep --shapes 2x2", 2, "possible values"),
         ("run edits --only nothing", 1, "nothing was measured"),
         ("run edits --peer false --scale 0.001", 1, "has ended"),
         ("run edits --json /no/such/folder/file", 1, "cannot write"),

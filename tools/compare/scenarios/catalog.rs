@@ -3,7 +3,9 @@
 //! Invariant: values only. To add a scenario, add it here, with its rows in [`tables`].
 
 use super::rows::Row;
-use super::{Run, callgrind, etcd, generators, latency, resident, saving, standalone, tables};
+use super::{
+    Run, callgrind, etcd, generators, headline, latency, resident, saving, standalone, sweep, tables,
+};
 use crate::Fallible;
 
 pub(super) struct Scenario {
@@ -20,6 +22,9 @@ pub(super) enum Method {
     Rows(fn(&Run<'_>) -> Vec<Row>),
     Procedure(fn(&mut Run<'_>) -> Fallible<()>),
 }
+
+/// The scenarios that the name `speed` stands for.
+pub(super) const SPEED: [&str; 4] = ["cliffs", "main-rows", "sweep", "cluster-sweep"];
 
 const VALKEY: &[&str] = &["valkey-server"];
 const REDIS: &[&str] = &["redis-server"];
@@ -44,6 +49,14 @@ impl Scenario {
 pub(super) const SCENARIOS: &[Scenario] = {
     use Method::{Procedure, Rows};
     &[
+        Scenario::new("cliffs", VALKEY, Rows(headline::cliffs),
+            "CPU time of three nodes for the shapes of requests that are hardest for a cluster"),
+        Scenario::new("main-rows", VALKEY, Procedure(headline::main_rows),
+            "CPU time, latency and memory for the most common requests, with what is required and what is wanted"),
+        Scenario::new("sweep", VALKEY, Procedure(sweep::on_one_node),
+            "CPU time of one node for every command, by connections x pipeline and on one hot key"),
+        Scenario::new("cluster-sweep", VALKEY, Procedure(sweep::on_three_nodes),
+            "CPU time of three nodes for every command, by connections x pipeline and on one hot key"),
         Scenario::new("standalone", VALKEY, Procedure(standalone::plain),
             "CPU time of one node for nine reads to one write, at three pipelines"),
         Scenario::new("baseline", REDIS, Procedure(standalone::over_the_baseline),

@@ -3,6 +3,8 @@
 //! Invariant: a share is taken within one round, where both sides met the same machine, and only then is the median
 //! over the rounds taken. A goal that could not be judged is not reached. Nothing is measured here.
 
+use std::collections::HashSet;
+
 use annulus_tools::readable;
 use annulus_tools::statistics::Spread;
 use annulus_tools::table::Table;
@@ -25,11 +27,27 @@ pub(crate) struct Heading {
     pub(crate) unit: &'static str,
     /// The greatest share of the first peer's figure that the first server may have.
     pub(crate) goal: Option<f64>,
+    /// A lower share that is aimed at. Missing it is no failure.
+    pub(crate) wanted: Option<f64>,
+    /// Whether these two bound the first server's own figure instead of a share.
+    #[serde(rename = "absolute")]
+    pub(crate) is_absolute: bool,
+    pub(crate) place: Option<Place>,
 }
+
+/// The cell of a row, in a scenario with so many rows that their shares are shown as a grid.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Place {
+    pub(crate) row: &'static str,
+    pub(crate) column: &'static str,
+}
+
+/// The name of each server, and its figure in each round.
+pub(crate) type Measured = Vec<(String, Vec<f64>)>;
 
 impl Heading {
     pub(crate) fn new(name: impl Into<String>, unit: &'static str) -> Self {
-        Self { name: name.into(), unit, goal: None }
+        Self { name: name.into(), unit, goal: None, wanted: None, is_absolute: false, place: None }
     }
 }
 
@@ -41,6 +59,8 @@ pub(crate) struct Finding {
     servers: Vec<Figure>,
     /// Whether the median share is within the goal; absent without a goal.
     reached: Option<bool>,
+    /// The same for what is wanted.
+    reached_wanted: Option<bool>,
 }
 
 /// One server in one row.
@@ -54,8 +74,7 @@ struct Figure {
 }
 
 impl Finding {
-    /// A row from the name of each server and its value in each round.
-    pub(crate) fn new(heading: Heading, measured: Vec<(String, Vec<f64>)>) -> Self {
+    pub(crate) fn new(heading: Heading, measured: Measured) -> Self {
         let ours = measured.first().map(|(_, rounds)| rounds.clone()).unwrap_or_default();
         let figure = |(place, (server, rounds)): (usize, (String, Vec<f64>))| {
             let pairs = ours.iter().zip(&rounds).filter(|(_, theirs)| place > 0 && **theirs > 0.0);
@@ -65,15 +84,24 @@ impl Finding {
             Figure { server, rounds, value, share }
         };
         let servers: Vec<Figure> = measured.into_iter().enumerate().map(figure).collect();
-        let share = servers.get(1).and_then(|peer| peer.share);
-        let reached = heading.goal.map(|goal| share.is_some_and(|share| share.median <= goal));
-        Self { heading, servers, reached }
+        let judged = match heading.is_absolute {
+            true => servers.first().and_then(|ours| ours.value),
+            false => servers.get(1).and_then(|peer| peer.share),
+        };
+        let reaches = |bound: f64| judged.is_some_and(|judged| judged.median <= bound);
+        Self {
+            reached: heading.goal.map(reaches),
+            reached_wanted: heading.wanted.map(reaches),
+            heading,
+            servers,
+        }
     }
 
-    /// The median of the first server.
+    /// The median of the first server, and its share of the first peer's.
     pub(crate) fn line(&self) -> String {
         let value = self.servers.first().and_then(|figure| figure.value);
-        format!("{}: {} {}", self.heading.name, shown(value), self.heading.unit)
+        let share = self.servers.get(1).map(|peer| format!(", {} of {}", shown(peer.share), peer.server));
+        format!("{}: {} {}{}", self.heading.name, shown(value), self.heading.unit, share.unwrap_or_default())
     }
 }
 
@@ -92,8 +120,19 @@ impl Findings {
     /// A section of Markdown.
     pub(crate) fn markdown(&self) -> String {
         let mut text = format!("## {}\n\n{}.\n\n", self.name, self.about);
-        if !self.rows.is_empty() {
-            text += &(self.table().markdown() + "\n");
+        match self.rows.first() {
+            Some(first) if first.heading.place.is_some() => {
+                for subject in 1.min(first.servers.len() - 1)..first.servers.len() {
+                    text += &(self.grid(subject).markdown() + "\n");
+                }
+            }
+            Some(_) => text += &(self.table().markdown() + "\n"),
+            None => {}
+        }
+        let goals = self.rows.iter().filter_map(|row| row.reached);
+        if goals.clone().next().is_some() {
+            let missed = goals.clone().filter(|reached| !reached).count();
+            text += &format!("Goals missed: {missed} of {}.\n\n", goals.count());
         }
         let notes = self.notes.iter().map(|note| ("Note", note));
         for (kind, line) in notes.chain(self.failure.iter().map(|failure| ("FAILED", failure))) {
@@ -102,29 +141,61 @@ impl Findings {
         text
     }
 
-    fn table(&self) -> Table {
-        let mut servers: Vec<&str> = Vec::new();
-        for figure in self.rows.iter().flat_map(|row| &row.servers) {
-            if !servers.contains(&figure.server.as_str()) {
-                servers.push(&figure.server);
-            }
+    /// The shares of the figures of one subject; for the first subject, its own figures.
+    fn grid(&self, subject: usize) -> Table {
+        let placed = || self.rows.iter().filter_map(|row| Some((row.heading.place?, row)));
+        let columns = distinct(placed().map(|(place, _)| place.column));
+        let title = match subject {
+            0 => self.rows[0].heading.unit.to_owned(),
+            _ => format!("as a share of {}", self.rows[0].servers[subject].server),
+        };
+        let mut table = Table::new([&*title].into_iter().chain(columns.iter().copied()));
+        for name in distinct(placed().map(|(place, _)| place.row)) {
+            let cell = |column: &&str| {
+                let (_, row) = placed().find(|(place, _)| (place.row, place.column) == (name, *column))?;
+                let (figure, goal) = (&row.servers[subject], row.heading.goal.filter(|_| subject == 1));
+                let text = shown(if subject == 0 { figure.value } else { figure.share });
+                Some(goal.map_or(text.clone(), |goal| format!("{text}; {}", verdict(goal, row.reached))))
+            };
+            table.row(
+                [name.to_owned()].into_iter().chain(columns.iter().map(|it| cell(it).unwrap_or_default())),
+            );
         }
+        table
+    }
+
+    fn table(&self) -> Table {
+        let servers = distinct(self.rows.iter().flat_map(|row| &row.servers).map(|figure| &*figure.server));
         let columns =
             servers.iter().flat_map(|&server| [server.to_owned(), format!("as a share of {server}")]);
         let header = ["measured".to_owned(), "unit".to_owned()].into_iter().chain(columns);
-        let mut table = Table::new(header.chain(["goal".to_owned()]));
+        let goal = if self.rows.iter().any(|row| row.heading.wanted.is_some()) { "must" } else { "goal" };
+        let mut table = Table::new(header.chain([goal, "wanted"].map(str::to_owned)));
         for row in &self.rows {
             let mut cells = vec![row.heading.name.clone(), row.heading.unit.to_owned()];
             for server in &servers {
                 let figure = row.servers.iter().find(|figure| figure.server == *server);
                 cells.extend([figure.and_then(|it| it.value), figure.and_then(|it| it.share)].map(shown));
             }
-            let verdict = if row.reached == Some(true) { "reached" } else { "missed" };
-            cells.extend(row.heading.goal.map(|goal| format!("{goal}, {verdict}")));
+            for (bound, reached) in
+                [(row.heading.goal, row.reached), (row.heading.wanted, row.reached_wanted)]
+            {
+                cells.push(bound.map(|bound| verdict(bound, reached)).unwrap_or_default());
+            }
             table.row(cells);
         }
         table.without_empty_columns()
     }
+}
+
+/// The names in the order of their first appearance.
+fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut seen = HashSet::new();
+    names.filter(|name| seen.insert(*name)).collect()
+}
+
+fn verdict(bound: f64, reached: Option<bool>) -> String {
+    format!("{bound}, {}", if reached == Some(true) { "reached" } else { "**missed**" })
 }
 
 /// A median, and the range if there is one.
@@ -158,6 +229,31 @@ mod tests {
         let text = findings.markdown();
         assert!(text.contains(" 0.50 (0.50 to 9.00) |") && text.contains("0.5, reached"), "{text}");
         assert!(text.contains("as a share of theirs") && !text.contains("as a share of ours"), "{text}");
+    }
+
+    #[test]
+    fn what_is_wanted_is_shown_and_fails_nothing() {
+        let heading =
+            Heading { goal: Some(116.0), wanted: Some(108.0), is_absolute: true, ..Heading::new("a", "B") };
+        let measured = vec![("ours".to_owned(), vec![110.0]), ("theirs".to_owned(), vec![110.0])];
+        let findings = Findings { rows: vec![Finding::new(heading, measured)], ..Findings::default() };
+        let text = findings.markdown();
+        assert!(!findings.misses_a_goal() && text.contains("Goals missed: 0 of 1."), "{text}");
+        assert!(text.contains(" must |") && text.contains("| 116, reached | 108, **missed** |"), "{text}");
+    }
+
+    #[test]
+    fn rows_with_places_make_a_grid_of_shares() {
+        let cell = |(row, column, goal, ours)| {
+            let heading = Heading { goal, place: Some(Place { row, column }), ..Heading::new("", "us") };
+            Finding::new(heading, vec![("ours".to_owned(), vec![ours]), ("theirs".to_owned(), vec![2.0])])
+        };
+        let cells =
+            [("GET", "1x1", None, 1.0), ("GET", "hot", Some(2.5), 6.0), ("DEL", "hot", Some(2.5), 4.0)];
+        let text =
+            Findings { rows: cells.map(cell).into(), ..Findings::default() }.markdown().replace(' ', "");
+        assert!(text.contains("|GET|0.50|3.00;2.5,**missed**|\n|DEL||2.00;2.5,reached|\n"), "{text}");
+        assert!(text.contains("|asashareoftheirs|1x1|hot|") && text.contains("Goalsmissed:1of2."), "{text}");
     }
 
     #[test]

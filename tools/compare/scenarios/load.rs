@@ -14,6 +14,7 @@ use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use super::needed;
 use crate::Fallible;
+use crate::cores::pinned;
 
 /// The pause between two looks at a program that runs.
 const PAUSE: Duration = Duration::from_millis(25);
@@ -38,6 +39,8 @@ pub(super) struct Benchmark {
     pub(super) operations: u64,
     /// How many requests make one operation.
     pub(super) requests_each: u64,
+    /// The core that it is pinned to.
+    pub(super) core: Option<usize>,
 }
 
 pub(super) fn words(line: &str) -> Vec<String> {
@@ -71,14 +74,23 @@ impl Load {
 
 impl Benchmark {
     pub(super) fn new(options: String, commands: &str, operations: u64) -> Self {
-        Self { options, commands: commands.to_owned(), script: None, operations, requests_each: 1 }
+        Self {
+            options,
+            commands: commands.to_owned(),
+            script: None,
+            operations,
+            requests_each: 1,
+            core: None,
+        }
     }
 
     /// Loads the script, and returns the command line. valkey-benchmark fails at the first error reply.
     pub(super) fn command(&self, servers: &Servers) -> Fallible<Command> {
         let sha = self.script.map(|script| servers.ask(0, &["SCRIPT", "LOAD", script])).transpose()?;
         let (port, requests) = (servers.address(0).port(), self.operations * self.requests_each);
-        let mut command = Command::new(needed("valkey-benchmark")?);
+        let line = [pinned(self.core), vec![needed("valkey-benchmark")?.display().to_string()]].concat();
+        let mut command = Command::new(&line[0]);
+        command.args(&line[1..]);
         command.args(words(&format!("-q -h 127.0.0.1 -p {port} -d 64 -n {requests} {} --", self.options)));
         let filled = |word| if word == "SHA" { sha.as_deref().unwrap_or(word) } else { word };
         command.args(self.commands.split_whitespace().map(filled));

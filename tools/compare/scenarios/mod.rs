@@ -1,8 +1,9 @@
 //! Named scenarios, each of which makes one table.
 //!
 //! [`catalog`] lists them. Most are data: [`tables`] has their [`rows`], each with its servers, its [`load`] and its
-//! goal. The others are procedures: [`standalone`], [`latency`], [`saving`], [`etcd`], [`resident`], [`callgrind`] and
-//! [`generators`]. All of them measure through a [`Run`], and their results are [`findings`].
+//! goal. The others are procedures: [`headline`], [`sweep`], [`standalone`], [`latency`], [`saving`], [`etcd`],
+//! [`resident`], [`callgrind`] and [`generators`]. All of them measure through a [`Run`], and their results are
+//! [`findings`].
 //!
 //! Invariant: the servers of a row are measured in turns, in an order that rotates from round to round. A scenario that
 //! fails keeps its rows until then, and does not prevent the next one.
@@ -12,12 +13,14 @@ mod catalog;
 mod etcd;
 mod findings;
 mod generators;
+mod headline;
 mod latency;
 mod load;
 mod resident;
 mod rows;
 mod saving;
 mod standalone;
+mod sweep;
 mod tables;
 
 use std::fs::File;
@@ -32,8 +35,8 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use serde::Serialize;
 
-use self::catalog::{Method, SCENARIOS, Scenario};
-use self::findings::{Finding, Findings, Heading};
+use self::catalog::{Method, SCENARIOS, SPEED, Scenario};
+use self::findings::{Finding, Findings, Heading, Measured};
 pub(crate) use self::saving::sync_times;
 use crate::peer::Peer;
 use crate::{Fallible, TARGET_MISSED};
@@ -41,7 +44,7 @@ use crate::{Fallible, TARGET_MISSED};
 /// What `run` is asked for.
 #[derive(Args, Debug, Serialize)]
 pub(crate) struct RunOptions {
-    /// Scenarios that `list` describes, or `all`.
+    /// Scenarios that `list` describes; `speed` for cliffs, main-rows and both sweeps; or `all`.
     #[arg(required = true, value_name = "SCENARIO", value_parser = names())]
     scenarios: Vec<String>,
     /// Rounds; the median and the range are shown [default: 5, or fewer for slow scenarios].
@@ -60,6 +63,9 @@ pub(crate) struct RunOptions {
     /// Measure only the rows whose names contain this text.
     #[arg(long, value_name = "TEXT")]
     only: Option<String>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    sweep: sweep::Filter,
     /// Multiply numbers of keys and requests, and durations, by this: 0.01 tries a scenario out.
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0, value_parser = factor)]
     scale: f64,
@@ -80,7 +86,7 @@ pub(crate) struct RunOptions {
 }
 
 fn names() -> PossibleValuesParser {
-    PossibleValuesParser::new(SCENARIOS.iter().map(|scenario| scenario.name).chain(["all"]))
+    PossibleValuesParser::new(SCENARIOS.iter().map(|scenario| scenario.name).chain(["speed", "all"]))
 }
 
 fn factor(text: &str) -> Result<f64, &'static str> {
@@ -110,7 +116,8 @@ pub(crate) fn run(options: &RunOptions) -> Fallible<ExitCode> {
     }
     let named = |name: &'_ String| {
         let name = name.clone();
-        SCENARIOS.iter().filter(move |scenario| name == "all" || name == scenario.name)
+        let is_named = move |own| name == own || name == "all" || name == "speed" && SPEED.contains(&own);
+        SCENARIOS.iter().filter(move |scenario| is_named(scenario.name))
     };
     let mut results = Vec::new();
     for scenario in options.scenarios.iter().flat_map(named).take_while(|_| interrupt::check().is_ok()) {
@@ -131,7 +138,7 @@ pub(crate) fn run(options: &RunOptions) -> Fallible<ExitCode> {
         return Err(format!("{name}: {failure}").into());
     }
     if results.iter().all(|findings| findings.rows.is_empty()) {
-        return Err("nothing was measured: no row has the text of --only in its name".into());
+        return Err("nothing was measured: no row matches --only, --commands and --shapes".into());
     }
     let missed = options.check && results.iter().any(Findings::misses_a_goal);
     Ok(if missed { ExitCode::from(TARGET_MISSED) } else { ExitCode::SUCCESS })
@@ -179,20 +186,27 @@ impl<'o> Run<'o> {
         let ours =
             binaries.as_ref().map_or_else(|| beside_us("annulus"), |directory| directory.join("annulus"));
         self.subjects.push(Peer::new("Annulus", Software::Annulus, ours));
-        let mut named: Vec<Peer> = beside.iter().chain(peers).cloned().collect();
+        // Only the main rows have a use for Pogocache, which lacks replicas and most commands. It is no reason to leave
+        // out the peer that their goals refer to.
+        let is_speed = SPEED.contains(&scenario.name);
+        let (pogocache, named): (Vec<_>, Vec<_>) =
+            beside.iter().chain(peers).cloned().partition(|peer| is_speed && peer.is_pogocache());
         for program in if named.is_empty() { scenario.peers } else { &[] } {
             match program.parse() {
-                Ok(peer) => named.push(peer),
+                Ok(peer) => self.add_subject(peer),
                 Err(_) => self.findings.note(format!("NOT MEASURED: {program} is not on PATH")),
             }
         }
-        for mut peer in named {
-            // The columns of a table are told apart by these names.
-            while self.subjects.iter().any(|other| other.name == peer.name) {
-                peer.name.push('\'');
-            }
-            self.subjects.push(peer);
+        let pogocache = pogocache.into_iter().filter(|_| scenario.name == "main-rows");
+        named.into_iter().chain(pogocache).for_each(|peer| self.add_subject(peer));
+    }
+
+    fn add_subject(&mut self, mut peer: Peer) {
+        // The columns of a table are told apart by these names.
+        while self.subjects.iter().any(|other| other.name == peer.name) {
+            peer.name.push('\'');
         }
+        self.subjects.push(peer);
     }
 
     /// A number of keys, requests or milliseconds at the scale that is asked for.
@@ -236,27 +250,37 @@ impl<'o> Run<'o> {
         &mut self,
         headings: [Heading; ROWS],
         names: &[String],
-        mut measure: impl FnMut(usize) -> Fallible<[f64; ROWS]>,
+        measure: impl FnMut(usize) -> Fallible<[f64; ROWS]>,
     ) -> Fallible<()> {
-        if !headings.iter().any(|heading| self.wants(&heading.name)) {
-            return Ok(());
-        }
-        let mut measured = vec![Vec::new(); names.len()];
-        for round in 0..self.rounds {
-            for subject in (0..names.len()).map(|place| (place + round) % names.len()) {
-                interrupt::check()?;
-                let failed = |error| format!("{}, {}: {error}", headings[0].name, names[subject]);
-                measured[subject].push(measure(subject).map_err(failed)?);
-            }
-        }
-        for (row, heading) in headings.into_iter().enumerate() {
-            let of_row = measured.iter().map(|rounds| rounds.iter().map(|figures| figures[row]).collect());
-            self.record(heading, names.iter().cloned().zip(of_row).collect());
+        if headings.iter().any(|heading| self.wants(&heading.name)) {
+            let measured = self.rounds_of(&headings[0].name, names, measure)?;
+            headings.into_iter().zip(measured).for_each(|(heading, measured)| self.record(heading, measured));
         }
         Ok(())
     }
 
-    fn record(&mut self, heading: Heading, measured: Vec<(String, Vec<f64>)>) {
+    /// Measures the subjects in turns, and returns the figures of each row without recording them.
+    fn rounds_of<const ROWS: usize>(
+        &self,
+        what: &str,
+        names: &[String],
+        mut measure: impl FnMut(usize) -> Fallible<[f64; ROWS]>,
+    ) -> Fallible<[Measured; ROWS]> {
+        let mut measured = vec![Vec::new(); names.len()];
+        for round in 0..self.rounds {
+            for subject in (0..names.len()).map(|place| (place + round) % names.len()) {
+                interrupt::check()?;
+                let failed = |error| format!("{what}, {}: {error}", names[subject]);
+                measured[subject].push(measure(subject).map_err(failed)?);
+            }
+        }
+        Ok(std::array::from_fn(|row| {
+            let of_row = measured.iter().map(|rounds| rounds.iter().map(|figures| figures[row]).collect());
+            names.iter().cloned().zip(of_row).collect()
+        }))
+    }
+
+    fn record(&mut self, heading: Heading, measured: Measured) {
         if self.wants(&heading.name) {
             let finding = Finding::new(heading, measured);
             eprintln!("{}: {}", self.findings.name, finding.line());

@@ -39,12 +39,14 @@ pub(super) struct Row {
     pub(super) theirs: String,
     /// The greatest share of the first peer's CPU time that Annulus may take.
     pub(super) goal: Option<f64>,
+    /// A lower share that is aimed at.
+    pub(super) wanted: Option<f64>,
 }
 
 impl Row {
     pub(super) fn new(name: String, servers: Deployment, load: Load) -> Self {
         let (prepare, each_round, ours, theirs) = Default::default();
-        Self { name, servers, prepare, each_round, load, ours, theirs, goal: None }
+        Self { name, servers, prepare, each_round, load, ours, theirs, goal: None, wanted: None }
     }
 
     /// One measurement.
@@ -70,7 +72,7 @@ pub(super) fn measure(rows: &[Row], run: &mut Run<'_>) -> Fallible<()> {
                 }
             }
             for row in rows {
-                let heading = Heading { goal: row.goal, ..Heading::new(&row.name, CPU) };
+                let heading = Heading { goal: row.goal, wanted: row.wanted, ..Heading::new(&row.name, CPU) };
                 run.in_turns([heading], &mut started, |subject| Ok([row.cost(subject)?]))?;
             }
         }

@@ -15,6 +15,7 @@ use super::findings::Heading;
 use super::load::{preload, words};
 use super::rows::CPU;
 use crate::comparison::Comparison;
+use crate::memory::Memory;
 use crate::server::Kind;
 use crate::summary::Row;
 use crate::targets::EXCESS_SHARE_MAX;
@@ -82,20 +83,31 @@ pub(super) fn with_tls(run: &mut Run<'_>) -> Fallible<()> {
 }
 
 pub(super) fn memory(run: &mut Run<'_>) -> Fallible<()> {
-    let entries = [4, 5, 6, 7, 8].map(|quarters| (quarters * run.scaled(250_000)).to_string()).join(",");
-    let subjects = run.subjects.clone();
-    let names: Vec<String> = subjects.iter().map(|peer| peer.name.clone()).collect();
+    let entries = [4, 5, 6, 7, 8].map(|quarters| quarters * run.scaled(250_000));
     for (key_bytes, value_bytes) in [(16, 8), (16, 64), (32, 256), (16, 1024)] {
         let heading =
             Heading::new(format!("key and value of {key_bytes} + {value_bytes} bytes"), "bytes an entry");
-        let sizes = format!("--key-bytes {key_bytes} --value-bytes {value_bytes} --memory-entries {entries}");
-        let settings = Options::try_parse_from(words(&format!("annulus-compare {sizes}")))?.settings;
-        let comparison = Comparison::new(settings, &[]);
-        run.by_names([heading], &names, |subject| {
-            Ok([comparison.memory_of(Kind::of(subjects[subject].clone()))?.bytes_per_entry()])
-        })?;
+        memory_row(run, heading, (key_bytes, value_bytes), &entries, Memory::bytes_per_entry)?;
     }
     Ok(())
+}
+
+/// Records a `figure` of the resident sets that each subject has with so many entries.
+pub(super) fn memory_row(
+    run: &mut Run<'_>,
+    heading: Heading,
+    (key_bytes, value_bytes): (u32, u32),
+    entries: &[u64],
+    figure: fn(&Memory) -> f64,
+) -> Fallible<()> {
+    let entries = entries.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+    let sizes = format!("--key-bytes {key_bytes} --value-bytes {value_bytes} --memory-entries {entries}");
+    let settings = Options::try_parse_from(words(&format!("annulus-compare {sizes}")))?.settings;
+    let (comparison, subjects) = (Comparison::new(settings, &[]), run.subjects.clone());
+    let names: Vec<String> = subjects.iter().map(|peer| peer.name.clone()).collect();
+    run.by_names([heading], &names, |subject| {
+        Ok([figure(&comparison.memory_of(Kind::of(subjects[subject].clone()))?)])
+    })
 }
 
 pub(super) fn watched(run: &mut Run<'_>) -> Fallible<()> {

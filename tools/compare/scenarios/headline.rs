@@ -1,0 +1,188 @@
+//! The scenarios by which the speed of a release is judged: the shapes that once were cliffs, and the main rows.
+//!
+//! Invariant: each row has a goal that it must reach, and a main row also has one that is wanted. The load is
+//! valkey-benchmark, except for writes that are saved and for the open loop.
+
+use annulus::cli::Durability;
+use annulus_tools::servers::{Setup, Software};
+use annulus_tools::statistics::median;
+
+use super::findings::Heading;
+use super::load::{Benchmark, Load, generate, preload};
+use super::rows::{self, CPU, Deployment, Row, THREE};
+use super::saving::sync_times;
+use super::tables::{KEYS, timed, transfer, writes};
+use super::{Run, standalone};
+use crate::Fallible;
+use crate::cores::{Cores, pinned};
+use crate::memory::Memory;
+use crate::peer::Peer;
+
+const GET: &str = "GET key:__rand_int__";
+const SET: &str = "SET key:__rand_int__ __data__";
+const INCR: &str = "INCR counter:__rand_int__";
+
+/// A row of three nodes, whose keys exist.
+fn row(run: &Run<'_>, name: &str, command: &str, (connections, pipeline): (u32, u32), requests: u64) -> Row {
+    let keys = run.scaled(KEYS);
+    let load = |options: &str, command, requests| {
+        Load::Benchmark(Benchmark::new(format!("-r {keys} {options}"), command, requests))
+    };
+    let making = load("--sequential -c 50 -P 16", if command == INCR { INCR } else { SET }, keys);
+    let load = load(&format!("-c {connections} -P {pipeline}"), command, run.scaled(requests));
+    let name = format!("{name}, connections {connections}, pipeline {pipeline}");
+    Row { prepare: vec![making], ..Row::new(name, THREE, load) }
+}
+
+pub(super) fn cliffs(run: &Run<'_>) -> Vec<Row> {
+    const EXISTS: &str = "EXISTS key:__rand_int__";
+    let row = |name, command, shape, requests, goal| Row {
+        goal: Some(goal),
+        ..row(run, name, command, shape, requests)
+    };
+    let benchmark = |options: &str, command, requests| {
+        Load::Benchmark(Benchmark::new(options.to_owned(), command, run.scaled(requests)))
+    };
+    // Each request finds its key.
+    let in_turn = format!("--sequential -r {}", run.scaled(KEYS));
+    let removals = Row {
+        each_round: vec![benchmark(&format!("{in_turn} -c 1 -P 100"), SET, 30_000)],
+        load: benchmark(&format!("{in_turn} -c 1 -P 100"), "DEL key:__rand_int__", 30_000),
+        ..row("DEL", SET, (1, 100), 0, 2.5)
+    };
+    // With so many keys to draw from, nearly all are new.
+    let locks = Row {
+        load: benchmark("-r 2000000000 -c 50", "SET lock:__rand_int__ token NX PX 3600000", 50_000),
+        ..row("SET NX PX of new keys", SET, (50, 1), 0, 1.4)
+    };
+    vec![
+        row("EXISTS", EXISTS, (1, 100), 30_000, 2.0),
+        row("EXISTS", EXISTS, (50, 16), 160_000, 1.2),
+        row("GET of one hot key", "GET key:000000000000", (50, 16), 160_000, 1.0),
+        row("GET", GET, (1, 1), 10_000, 3.0),
+        row("EXPIRE", "EXPIRE key:__rand_int__ 3600", (50, 16), 160_000, 1.3),
+        removals,
+        row("INCR", INCR, (1, 1), 10_000, 2.0),
+        locks,
+    ]
+}
+
+fn of_a_cluster(run: &Run<'_>) -> Vec<Row> {
+    // The request, and at each pipeline the goal and what is wanted.
+    const REQUESTS: [(&str, &str, [[f64; 2]; 2]); 3] = [
+        ("SET at quorum", SET, [[0.75, 0.6], [0.42, 0.3]]),
+        ("GET at quorum", GET, [[1.15, 0.9], [1.1, 0.6]]),
+        ("INCR", INCR, [[1.25, 1.0], [1.2, 0.8]]),
+    ];
+    let judged = |row, [goal, wanted]: [f64; 2]| Row { goal: Some(goal), wanted: Some(wanted), ..row };
+    let mut rows = Vec::new();
+    for (name, command, goals) in REQUESTS {
+        for ((pipeline, requests), goals) in [(1, 80_000), (16, 400_000)].into_iter().zip(goals) {
+            rows.push(judged(
+                row(run, &format!("cluster, {name}"), command, (50, pipeline), requests),
+                goals,
+            ));
+        }
+    }
+    // A round that is not counted makes the keys.
+    let load = Load::Benchmark(transfer(format!("-c 50 -r {}", run.scaled(KEYS)), run.scaled(30_000)));
+    let transfers = Row::new("cluster, a transfer between two keys".to_owned(), THREE, load.clone());
+    rows.push(judged(Row { prepare: vec![load], ..transfers }, [3.3, 2.5]));
+    for (pipeline, goals) in [(1, [1.0, 0.8]), (16, [0.55, 0.4])] {
+        let name = format!("cluster, SET under always, connections 50, pipeline {pipeline}");
+        let servers = Deployment { durability: Some(Durability::Always), ..THREE };
+        rows.push(judged(
+            Row::new(name, servers, Load::generator(&format!("{} -P {pipeline}", writes(run)))),
+            goals,
+        ));
+    }
+    rows
+}
+
+pub(super) fn main_rows(run: &mut Run<'_>) -> Fallible<()> {
+    let all = run.subjects.clone();
+    let ours_and = |is_peer: fn(&Peer) -> bool| -> Vec<Peer> {
+        all[..1].iter().chain(all[1..].iter().filter(|peer| is_peer(peer))).cloned().collect()
+    };
+    run.findings.note(sync_times()?);
+    run.subjects = ours_and(|peer| !peer.is_pogocache());
+    rows::measure(&of_a_cluster(run), run)?;
+    let cores = Cores::choose(None, None, &mut run.findings.notes);
+    run.subjects = ours_and(Peer::is_pogocache);
+    reads_beside_pogocache(run, cores)?;
+    run.subjects = ours_and(|_| true);
+    tail_beside_the_best_peer(run, cores)?;
+    run.subjects = ours_and(|peer| peer.software == Software::Annulus);
+    memory_at_its_worst(run)
+}
+
+fn judged(name: String, unit: &'static str, [goal, wanted]: [f64; 2]) -> Heading {
+    Heading { goal: Some(goal), wanted: Some(wanted), ..Heading::new(name, unit) }
+}
+
+fn reads_beside_pogocache(run: &mut Run<'_>, cores: Cores) -> Fallible<()> {
+    let rows = [(1, 150_000, [1.0, 0.95]), (16, 1_600_000, [0.75, 0.6]), (64, 3_200_000, [0.42, 0.35])];
+    let rows = rows.map(|(pipeline, requests, goals)| {
+        (
+            judged(format!("one node, GET beside Pogocache, pipeline {pipeline}"), CPU, goals),
+            pipeline,
+            requests,
+        )
+    });
+    if !rows.iter().any(|(heading, ..)| run.wants(&heading.name)) {
+        return Ok(());
+    }
+    if run.subjects.len() == 1 {
+        run.findings
+            .note("the rows of GET beside Pogocache are left out: give --peer PATH/pogocache".to_owned());
+        return Ok(());
+    }
+    let mut started = run.start(1, |setup| Setup { under: pinned(cores.server), ..setup })?;
+    let keys = run.scaled(1_000_000);
+    started.iter().try_for_each(|subject| preload(&subject.servers, keys, 64))?;
+    for (heading, pipeline, requests) in rows {
+        let reads = Benchmark::new(format!("-c 50 -P {pipeline} -r {keys}"), GET, run.scaled(requests));
+        let load = Load::Benchmark(Benchmark { core: cores.load, ..reads });
+        run.in_turns([heading], &mut started, |subject| {
+            Ok([load.run(&subject.servers, "")?.unwrap_or(f64::NAN)])
+        })?;
+    }
+    Ok(())
+}
+
+/// The best peer of a row is that with the lowest median.
+fn tail_beside_the_best_peer(run: &mut Run<'_>, cores: Cores) -> Fallible<()> {
+    let headings = ["p99", "p99.9"].map(|percentile| {
+        judged(
+            format!("one node, {percentile} at 30,000 requests a second, beside the best peer"),
+            "us",
+            [0.85, 0.7],
+        )
+    });
+    if !headings.iter().any(|heading| run.wants(&heading.name)) {
+        return Ok(());
+    }
+    let started = run.start(1, |setup| Setup { under: pinned(cores.server), ..setup })?;
+    let keys = run.scaled(1_000_000);
+    started.iter().try_for_each(|subject| preload(&subject.servers, keys, 64))?;
+    let pin = cores.load.map(|core| format!("--pin {core}")).unwrap_or_default();
+    let load = format!("--keys {keys} --rate 30000 --arrivals poisson {pin} {}", timed(run, 3000));
+    let names: Vec<String> = started.iter().map(|subject| subject.peer.name.clone()).collect();
+    let measured = run.rounds_of(&headings[0].name, &names, |subject| {
+        let latency = generate(&started[subject].servers, &load)?.latency_us;
+        Ok([latency.p99, latency.p99_9])
+    })?;
+    for (heading, mut measured) in headings.into_iter().zip(measured) {
+        let typical = |(_, rounds): &(String, Vec<f64>)| median(rounds.iter().copied()).unwrap_or(f64::NAN);
+        measured[1..].sort_by(|one, other| typical(one).total_cmp(&typical(other)));
+        run.record(heading, measured);
+    }
+    Ok(())
+}
+
+fn memory_at_its_worst(run: &mut Run<'_>) -> Fallible<()> {
+    let name = "one node, 16 + 64 bytes at the worst number of keys from 1 to 2 million".to_owned();
+    let heading = Heading { is_absolute: true, ..judged(name, "bytes an entry", [116.0, 108.0]) };
+    let entries: Vec<u64> = (20..=40).map(|steps| steps * run.scaled(50_000)).collect();
+    standalone::memory_row(run, heading, (16, 64), &entries, Memory::bytes_per_entry_max)
+}
