@@ -36,6 +36,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::message::address::SocketPath;
 use crate::message::endpoint::Endpoint;
 use crate::message::settings::OPERATION_TIMEOUT_MS_MAX;
 use crate::message::topology::{Name, Setting, Settings, UserTable};
@@ -204,6 +205,18 @@ pub struct ClientTls {
     pub identity: Identity,
 }
 
+/// The default permissions of the Unix socket: only the node's user may connect.
+pub const UNIX_PERMISSIONS_DEFAULT: u32 = 0o600;
+
+/// A Unix socket for clients.
+#[derive(Clone, Copy, Debug)]
+pub struct UnixConfig {
+    /// Where its file is made.
+    pub path: SocketPath,
+    /// The mode of that file. A client needs the permission to write.
+    pub permissions: u32,
+}
+
 /// The configuration of a cluster node.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
@@ -274,6 +287,8 @@ pub struct Config {
     pub cluster: Option<ClusterConfig>,
     /// The port with TLS for clients.
     pub tls: Option<ClientTls>,
+    /// The Unix socket for clients.
+    pub unix: Option<UnixConfig>,
     /// The HTTP endpoint.
     pub http: Option<HttpConfig>,
     /// When memory is backed by huge pages.
@@ -299,6 +314,7 @@ impl Default for Config {
             limits: Limits::default(),
             password: None,
             tls: None,
+            unix: None,
             http: None,
             data_dir: None,
             durability: Durability::default(),

@@ -9,6 +9,7 @@ pub mod description;
 pub(crate) mod settings;
 
 cfg_if::public! { if #[cfg(feature = "internals")] {
+    mod address;
     #[cfg(feature = "node")] mod consensus;
     #[cfg(feature = "node")] mod control;
     mod endpoint;

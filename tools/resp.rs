@@ -4,9 +4,9 @@
 //! left in it.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::SocketAddr;
 use std::time::Duration;
 
+use annulus::message::address::Address;
 use annulus::protocol::resp::reply;
 
 use crate::socket::BlockingSocket;
@@ -52,12 +52,12 @@ pub struct Connection(BufReader<BlockingSocket>);
 
 impl Connection {
     /// Connects and logs in.
-    pub fn open(address: SocketAddr, login: &Login) -> io::Result<Self> {
+    pub fn open(address: impl Into<Address>, login: &Login) -> io::Result<Self> {
         Self::with_patience(address, login, PATIENCE)
     }
 
     /// Connects and logs in. `patience` bounds the wait for the connection and for each reply.
-    pub fn with_patience(address: SocketAddr, login: &Login, patience: Duration) -> io::Result<Self> {
+    pub fn with_patience(address: impl Into<Address>, login: &Login, patience: Duration) -> io::Result<Self> {
         let mut connection =
             Self(BufReader::new(BlockingSocket::open(address, patience, login.tls.as_ref())?));
         if let Some(password) = &login.password {

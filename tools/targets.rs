@@ -2,10 +2,10 @@
 //!
 //! Invariant: a target may be a URL with a password, which neither errors nor reports repeat.
 
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use annulus::cli::{TargetAddress, TlsTarget, read_password};
+use annulus::message::address::Address;
 use annulus::tls::TlsOptions;
 use clap::Args;
 
@@ -25,10 +25,10 @@ pub struct LoginOptions {
 
 /// A server.
 pub struct Target {
-    /// Its host and port.
+    /// Its host and port, or its Unix socket.
     pub name: String,
     /// The first address of its host.
-    pub address: SocketAddr,
+    pub address: Address,
 }
 
 /// How to log in.
@@ -55,19 +55,18 @@ pub fn resolve(given: &[String], options: &LoginOptions) -> Result<(Vec<Target>,
     };
     let mut targets = Vec::new();
     for given in given {
-        let TargetAddress { host_and_port: name, needs_tls, user, password } =
+        let target: TargetAddress =
             given.parse().map_err(|reason| format!("invalid value for --target: {reason}"))?;
-        if needs_tls && login.tls.is_none() {
+        if target.needs_tls && login.tls.is_none() {
             return Err(
                 "rediss:// needs --tls-ca: name the file of the authority that has signed the servers".into(),
             );
         }
-        agree(&mut login.user, user, "users")?;
-        agree(&mut login.password, password, "passwords")?;
-        let mut addresses =
-            name.to_socket_addrs().map_err(|error| format!("cannot resolve {name}: {error}"))?;
-        let address = addresses.next().ok_or_else(|| format!("{name} names no address"))?;
-        targets.push(Target { name, address });
+        agree(&mut login.user, target.user.clone(), "users")?;
+        agree(&mut login.password, target.password.clone(), "passwords")?;
+        let address =
+            *target.resolve()?.first().ok_or_else(|| format!("{} names no address", target.name))?;
+        targets.push(Target { name: target.name, address });
     }
     // Servers from before users were introduced refuse every name.
     login.user = login.user.filter(|user| user != "default");

@@ -5,7 +5,6 @@
 #![expect(clippy::disallowed_methods, reason = "retries have a deadline in real time")]
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,6 +13,7 @@ use crate::command::dump::TOO_LARGE;
 use crate::command::error::WRONG_TYPE;
 use crate::config::client::{PAUSE_MAX, PAUSE_MIN};
 use crate::message::Refusal;
+use crate::message::address::Address;
 use crate::space::Space;
 
 /// How often a command without a known outcome is repeated.
@@ -39,7 +39,7 @@ pub(super) struct Sent {
 #[derive(Debug)]
 pub(crate) struct Commands {
     /// The first one is used.
-    addresses: VecDeque<SocketAddr>,
+    addresses: VecDeque<Address>,
     options: ClientOptions,
     /// The connection, and the database that it has selected.
     connection: Option<(CommandClient, Space)>,

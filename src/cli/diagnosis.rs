@@ -3,12 +3,13 @@
 //! Invariant: it runs only after a client has failed, changes nothing, and sends no password.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use super::options::files::invisible;
-use crate::client::{Client, ClientOptions, Error};
+use crate::client::{Client, ClientOptions, Error, open_socket};
 use crate::message::Refusal;
+use crate::message::address::Address;
 
 /// How long to wait for a program's first reply.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
@@ -17,12 +18,15 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 const TLS_ALERT: [u8; 2] = [21, 3];
 
 /// Why a client with these options could not connect to these addresses and failed with `error`.
-pub(super) fn explain(addresses: &[SocketAddr], options: &ClientOptions, error: &Error) -> String {
+pub(super) fn explain(addresses: &[Address], options: &ClientOptions, error: &Error) -> String {
     let named = || addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match error {
         Error::Refused { reason: Refusal::AuthenticationRequired, .. } => {
-            let other =
-                if options.tls.is_some() { ", or the certificate of a user with --tls-cert" } else { "" };
+            let other = if options.tls.is_some() && !addresses.iter().all(Address::is_unix) {
+                ", or the certificate of a user with --tls-cert"
+            } else {
+                ""
+            };
             format!(
                 "{} requires a password: name the file that holds it with --password-file{other}",
                 named()
@@ -46,9 +50,9 @@ pub(super) fn explain(addresses: &[SocketAddr], options: &ClientOptions, error: 
 }
 
 /// The problem at one address.
-fn cause(address: SocketAddr, options: &ClientOptions, error: &Error) -> String {
+fn cause(address: Address, options: &ClientOptions, error: &Error) -> String {
     let timeout = options.connect_timeout;
-    let stream = match TcpStream::connect_timeout(&address, timeout) {
+    let stream = match open_socket(address, timeout) {
         Ok(stream) => stream,
         Err(error) => return unreachable(address, timeout, &error),
     };
@@ -59,17 +63,20 @@ fn cause(address: SocketAddr, options: &ClientOptions, error: &Error) -> String 
     }
     let greeted = |tls| {
         let read_timeout = Some(timeout.min(ANSWERS_WITHIN * 2));
-        Client::connect_with(address, ClientOptions { password: None, tls, read_timeout, ..options.clone() })
+        Client::connect_to(&[address], ClientOptions { password: None, tls, read_timeout, ..options.clone() })
     };
     if text.starts_with(['+', '-', '*', '$']) {
         // A node that requires a password does not say its name, but greets in the native protocol.
         return match text.contains("annulus") || greeted(None).is_ok() {
-            true if options.tls.is_some() => {
+            true if options.tls.is_some() && !address.is_unix() => {
                 format!("{address} answers without TLS: name the port of --tls-listen, or leave out --tls-ca")
             }
             true => format!("{address}: {error}"),
             false => format!("{address} is a Redis server, not an Annulus node"),
         };
+    }
+    if address.is_unix() {
+        return format!("{address} does not answer clients: name the socket of --unix-listen");
     }
     match options.tls.is_some().then(|| greeted(options.tls.clone())) {
         Some(Err(Error::Connect { source, .. })) if let Some(refusal) = refusal_of_tls(&source) => {
@@ -87,14 +94,22 @@ fn cause(address: SocketAddr, options: &ClientOptions, error: &Error) -> String 
     }
 }
 
-fn unreachable(address: SocketAddr, timeout: Duration, error: &io::Error) -> String {
+fn unreachable(address: Address, timeout: Duration, error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::ConnectionRefused => {
             format!(
                 "{address} refused the connection: no program listens there; start a node or use --target"
             )
         }
-        ErrorKind::TimedOut => {
+        ErrorKind::NotFound => {
+            format!("{address} does not exist: start a node with --unix-listen, or use --target")
+        }
+        ErrorKind::PermissionDenied if address.is_unix() => {
+            format!(
+                "this user may not connect to {address}: check --unix-permissions of the node, and the directory"
+            )
+        }
+        ErrorKind::TimedOut if !address.is_unix() => {
             format!("{address} did not answer within {} s: wrong host, or a firewall?", timeout.as_secs())
         }
         _ => format!("{address} cannot be reached: {error}"),

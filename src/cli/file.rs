@@ -16,6 +16,10 @@ use super::options::{Options, input};
 /// Maximum number of syntax errors that are reported. A file with more is no configuration file.
 const ERRORS_MAX: usize = 50;
 
+/// Options that may have their name in Redis: their own name, and that one.
+const REDIS_NAMES: [(&str, &str); 2] =
+    [("unix-listen", "unixsocket"), ("unix-permissions", "unixsocketperm")];
+
 /// Options that had another name: the present name, and the former one.
 const FORMER_NAMES: [(&str, &str); 1] = [("confirm-stopped", "i-have-stopped")];
 
@@ -44,7 +48,7 @@ pub(super) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
     let mut given = Vec::new();
     for (key, value) in table.get_ref() {
         let (name, offset) = (key.get_ref().to_string(), key.span().start);
-        let renamed = FORMER_NAMES.iter().find(|(_, former)| *former == name);
+        let renamed = FORMER_NAMES.iter().chain(&REDIS_NAMES).find(|(_, former)| *former == name);
         let name = renamed.map_or(name, |(present, _)| (*present).to_owned());
         // What is read from a line that is no TOML means nothing.
         if problems.iter().any(|problem| problem.place == Some(place(offset))) {

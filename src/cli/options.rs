@@ -28,9 +28,10 @@ use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use crate::config::{
     BUFFERED_SHARE, ClusterConfig, Config, CoordinatorConfig, DEAD_BYTES_MAX_LEAST, Durability, Eviction,
     HugePages, LISTEN_DEFAULT, Limits, LogLevel, MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT,
-    PEER_LISTEN_DEFAULT, SPIN_US_MAX, ShardCount, StoreConfig, VALUE_BYTES_MAX_BOUND, VIRTUAL_NODES_DEFAULT,
-    WorkerCount, ZONE_DEFAULT,
+    PEER_LISTEN_DEFAULT, SPIN_US_MAX, ShardCount, StoreConfig, UNIX_PERMISSIONS_DEFAULT, UnixConfig,
+    VALUE_BYTES_MAX_BOUND, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
 };
+use crate::message::address::SocketPath;
 use crate::message::endpoint::Endpoint;
 use crate::message::settings::CLUSTER_ROWS;
 use crate::message::settings::row::{SettingRow, Unit};
@@ -48,6 +49,14 @@ pub struct Options {
     /// 127.0.0.1:7400].
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_address)]
     listen: Option<SocketAddr>,
+
+    /// Path of a Unix socket for clients on this machine, in addition to --listen.
+    #[arg(long, alias = "unixsocket", value_name = "PATH")]
+    unix_listen: Option<PathBuf>,
+
+    /// Permissions of that socket, in octal; 660 lets the node's group connect too [default: 600].
+    #[arg(long, alias = "unixsocketperm", value_name = "MODE", value_parser = parse_permissions)]
+    unix_permissions: Option<u32>,
 
     /// Number of event loops [default: one for each core].
     #[arg(long, value_name = "COUNT")]
@@ -312,6 +321,7 @@ impl Options {
             limits: self.limits(),
             password,
             tls,
+            unix: self.unix().expect("its error is a contradiction"),
             http,
             data_dir: self.data_dir.clone().filter(|_| cluster.is_none()),
             durability: self.durability.unwrap_or_default(),
@@ -320,6 +330,17 @@ impl Options {
             huge_pages: self.huge_pages.unwrap_or_default(),
             owns_process: true,
         })
+    }
+
+    /// The Unix socket for clients, if there is one.
+    fn unix(&self) -> Result<Option<UnixConfig>, OptionsError> {
+        let Some(given) = &self.unix_listen else { return Ok(None) };
+        let path = SocketPath::new(given).map_err(|reason| OptionsError::File {
+            option: "--unix-listen",
+            path: given.display().to_string(),
+            reason: reason.into(),
+        })?;
+        Ok(Some(UnixConfig { path, permissions: self.unix_permissions.unwrap_or(UNIX_PERMISSIONS_DEFAULT) }))
     }
 
     /// The configured memory limit, which must not exceed the machine's memory; by default a share of what the process
@@ -404,6 +425,13 @@ fn parse_shards(text: &str) -> Result<ShardCount, &'static str> {
     count.ok_or("expected a power of two from 2 to 65536, such as 4096")
 }
 
+/// Parses the mode of a socket. One that locks the owner out is most likely a number that was converted to decimal.
+fn parse_permissions(text: &str) -> Result<u32, &'static str> {
+    let mode = u32::from_str_radix(text.trim().trim_start_matches("0o"), 8).ok();
+    mode.filter(|mode| (0o600..=0o777).contains(mode))
+        .ok_or("expected an octal mode from 600 to 777, as chmod takes it, such as 660")
+}
+
 /// Parses an address to listen on or to advertise.
 fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     let text = text.trim();
@@ -467,7 +495,7 @@ mod tests {
 
     #[test]
     fn what_is_wrong_is_said() {
-        let cases: [(&[&str], &str); 14] = [
+        let cases: [(&[&str], &str); 19] = [
             (&["--id", "n", "--join", "host"], "HOST:PORT"),
             (&["--id", "n", "--join", "a:1,::1"], "--join ::1"),
             (&["--id", "n", "--insecure", "--listen", "0.0.0.0:7400"], "with --advertise"),
@@ -481,6 +509,11 @@ mod tests {
             (&["--id", "n", "--dead-max", "1KiB"], "1.0 MiB"),
             (&["--value-max", "1GiB"], "up to"),
             (&["--listen", "7400"], "127.0.0.1:7400"),
+            (&["--unix-listen", &"s".repeat(108)], "at most 107 bytes"),
+            (&["--unix-listen", "/run/"], "path of a socket, such as"),
+            (&["--unixsocket", "a\r\nb"], "control characters"),
+            (&["--unix-permissions", "432"], "from 600 to 777"),
+            (&["--unixsocketperm", "689"], "octal"),
             (&["--no-such"], "unexpected argument"),
         ];
         for (arguments, expected) in cases {

@@ -2,7 +2,6 @@
 
 mod address;
 
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use super::values::Seconds;
 use crate::client::{Client, ClientOptions, ClusterClient, CommandClient, Error};
 use crate::command::users::DEFAULT_USER;
 use crate::config::{LISTEN_DEFAULT, Password, VALUE_BYTES_MAX_BOUND};
+use crate::message::address::Address;
 use crate::protocol::FrameLimits;
 use crate::tls::TlsOptions;
 use address::GivenAddress;
@@ -25,7 +25,7 @@ pub use address::TargetAddress;
 #[derive(Args, Debug, Clone)]
 pub struct Target {
     /// Addresses of one or more nodes for clients; the first one that responds is used. Each may be a `redis://` or
-    /// `rediss://` URL.
+    /// `rediss://` URL, or the path of a Unix socket.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', default_value = LISTEN_DEFAULT.to_string())]
     target: Vec<GivenAddress>,
 
@@ -49,6 +49,11 @@ pub struct Target {
     #[arg(long = "port", short = 'p', hide = true)]
     #[arg(value_parser = UnknownArgumentValueParser::suggest_arg("--target"))]
     _port: Option<String>,
+
+    /// The same for a Unix socket.
+    #[arg(long = "socket", short = 's', hide = true)]
+    #[arg(value_parser = UnknownArgumentValueParser::suggest_arg("--target"))]
+    _socket: Option<String>,
 
     /// Print JSON, also for errors.
     #[arg(long)]
@@ -136,7 +141,7 @@ impl Target {
     /// Connects to the cluster.
     pub(super) fn connect(&self) -> Result<ClusterClient, CliError> {
         let (options, addresses) = (self.options()?, self.addresses()?);
-        ClusterClient::connect_with(addresses.as_slice(), options)
+        ClusterClient::connect_to(addresses.clone(), options)
             .map_err(|error| self.explain(&addresses, &error))
     }
 
@@ -147,7 +152,7 @@ impl Target {
         for &address in &addresses {
             // Only a node that serves greets in the native protocol. Another server must not get the command, and a
             // refused certificate must not leave its outcome in doubt.
-            let node = Client::connect_with(address, ClientOptions { password: None, ..options.clone() });
+            let node = Client::connect_to(&[address], ClientOptions { password: None, ..options.clone() });
             match node.and_then(|_| CommandClient::connect_with(&[address], &options)) {
                 Ok(client) => return Ok(client),
                 Err(error) => failed = error,
@@ -157,7 +162,7 @@ impl Target {
     }
 
     /// Why no node at these addresses could be used, if the last one failed with `error`.
-    pub(super) fn explain(&self, addresses: &[SocketAddr], error: &Error) -> CliError {
+    pub(super) fn explain(&self, addresses: &[Address], error: &Error) -> CliError {
         match self.options() {
             Ok(options) => CliError::NotDone(diagnosis::explain(addresses, &options, error)),
             Err(error) => error,
@@ -181,12 +186,12 @@ impl Target {
     }
 
     /// All addresses of all names. A name that cannot be resolved is an error only if no other can.
-    pub(super) fn addresses(&self) -> Result<Vec<SocketAddr>, CliError> {
+    pub(super) fn addresses(&self) -> Result<Vec<Address>, CliError> {
         let (mut addresses, mut unresolved) = (Vec::new(), Vec::new());
-        for TargetAddress { host_and_port: name, .. } in self.targets()? {
-            match name.to_socket_addrs() {
+        for target in self.targets()? {
+            match target.resolve() {
                 Ok(of_name) => addresses.extend(of_name),
-                Err(error) => unresolved.push(format!("cannot resolve {name}: {error}")),
+                Err(error) => unresolved.push(error),
             }
         }
         if addresses.is_empty() { Err(CliError::NotDone(unresolved.join("; "))) } else { Ok(addresses) }

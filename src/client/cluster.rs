@@ -9,14 +9,16 @@
 )]
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 use std::ops::ControlFlow;
+use std::path::Path;
 use std::thread;
 use std::time::Instant;
 
-use super::{Answers, Client, ClientOptions, Error, Operations, refusal_or_reply};
+use super::{Answers, Client, ClientOptions, Error, Operations, refusal_or_reply, resolve, unix_address};
 use crate::cluster::placement::Placement;
 use crate::config::client::{KNOWLEDGE_LASTS, PAUSE_MAX, PAUSE_MIN, UNUSED_MAX};
+use crate::message::address::Address;
 use crate::message::description::{Cluster, ClusterNode};
 use crate::message::{Refusal, Reply, Request};
 use crate::types::{Level, NodeNumber};
@@ -25,23 +27,23 @@ use crate::types::{Level, NodeNumber};
 #[derive(Debug)]
 struct Map {
     placement: Placement,
-    addresses: BTreeMap<NodeNumber, SocketAddr>,
+    addresses: BTreeMap<NodeNumber, Address>,
 }
 
 /// A client with one connection per node, opened when needed. It sends one request at a time.
 #[derive(Debug)]
 pub struct ClusterClient {
-    seeds: Vec<SocketAddr>,
+    seeds: Vec<Address>,
     options: ClientOptions,
     level: Option<Level>,
-    clients: BTreeMap<SocketAddr, (Client, Instant)>,
+    clients: BTreeMap<Address, (Client, Instant)>,
     map: Option<Map>,
     /// Whether the user may not ask for the state of the cluster. Then the seeds get all requests.
     is_map_forbidden: bool,
     /// When the state of the cluster was last requested.
     asked: Instant,
     /// Nodes that did not answer, and when that was found.
-    silent: BTreeMap<SocketAddr, Instant>,
+    silent: BTreeMap<Address, Instant>,
 }
 
 impl ClusterClient {
@@ -61,7 +63,29 @@ impl ClusterClient {
     ///
     /// If none of them responds, or they refuse.
     pub fn connect_with(seeds: impl ToSocketAddrs, options: ClientOptions) -> Result<Self, Error> {
-        let seeds = seeds.to_socket_addrs().map_err(|source| Error::unreached(None, source))?.collect();
+        Self::connect_to(resolve(seeds)?, options)
+    }
+
+    /// Connects to the Unix socket of a node on this machine, which gets all requests while it answers. Otherwise they
+    /// go to the other nodes, over TCP.
+    ///
+    /// # Errors
+    ///
+    /// If the node does not respond, or refuses.
+    pub fn connect_unix(path: impl AsRef<Path>) -> Result<Self, Error> {
+        Self::connect_unix_with(path, ClientOptions::default())
+    }
+
+    /// The same with the given options.
+    ///
+    /// # Errors
+    ///
+    /// If the node does not respond, or refuses.
+    pub fn connect_unix_with(path: impl AsRef<Path>, options: ClientOptions) -> Result<Self, Error> {
+        Self::connect_to(vec![unix_address(path.as_ref())?], options)
+    }
+
+    pub(crate) fn connect_to(seeds: Vec<Address>, options: ClientOptions) -> Result<Self, Error> {
         let (clients, silent, asked) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
         let mut client =
             Self { seeds, options, level: None, clients, map: None, is_map_forbidden: false, asked, silent };
@@ -115,42 +139,47 @@ impl ClusterClient {
     }
 
     /// All known addresses except these: connected ones first, and those that did not answer lately last.
-    fn others(&self, but: &[SocketAddr]) -> Vec<SocketAddr> {
-        let mut others: Vec<SocketAddr> = Vec::new();
+    fn others(&self, but: &[Address]) -> Vec<Address> {
+        let mut others: Vec<Address> = Vec::new();
         let told = self.map.iter().flat_map(|map| map.addresses.values());
         for address in self.clients.keys().chain(told).chain(&self.seeds) {
             if !others.contains(address) && !but.contains(address) {
                 others.push(*address);
             }
         }
-        others.sort_by_key(|address| self.is_silent(address));
+        others.sort_by_key(|address| self.rank(address));
         others
     }
 
     /// All known addresses, the most promising first, and the options of connections to them.
     #[cfg(feature = "cli")]
-    pub(crate) fn addresses_and_options(&self) -> (Vec<SocketAddr>, ClientOptions) {
+    pub(crate) fn addresses_and_options(&self) -> (Vec<Address>, ClientOptions) {
         (self.others(&[]), self.options.clone())
     }
 
-    fn is_silent(&self, address: &SocketAddr) -> bool {
+    /// Addresses with a lower rank are tried first. A Unix socket was named because it is to be used.
+    fn rank(&self, address: &Address) -> (bool, bool) {
+        (self.is_silent(address), !address.is_unix())
+    }
+
+    fn is_silent(&self, address: &Address) -> bool {
         self.silent.get(address).is_some_and(|since| since.elapsed() < KNOWLEDGE_LASTS)
     }
 
     /// The nodes to try, in order: owners of the key, then the others.
-    fn candidates(&self, key: Option<&[u8]>) -> Vec<SocketAddr> {
+    fn candidates(&self, key: Option<&[u8]>) -> Vec<Address> {
         let mut candidates = Vec::new();
         if let (Some(map), Some(key)) = (&self.map, key) {
             let list = map.placement.ring.preference_list(map.placement.token(key));
             candidates.extend(list.iter().filter_map(|node| map.addresses.get(node)).copied());
         }
         candidates.extend(self.others(&candidates));
-        candidates.sort_by_key(|address| self.is_silent(address));
+        candidates.sort_by_key(|address| self.rank(address));
         candidates
     }
 
     /// A connection to a node that is not known to be broken.
-    fn client(&mut self, address: SocketAddr) -> Result<&mut Client, Error> {
+    fn client(&mut self, address: Address) -> Result<&mut Client, Error> {
         let now = Instant::now();
         let stale = self.clients.get(&address).is_some_and(|(client, used)| {
             !client.is_connected() || (now.duration_since(*used) > UNUSED_MAX && client.is_stale())
@@ -159,7 +188,7 @@ impl ClusterClient {
             self.clients.remove(&address);
         }
         if !self.clients.contains_key(&address) {
-            let mut client = Client::connect_with(address, self.options.clone())?;
+            let mut client = Client::connect_to(&[address], self.options.clone())?;
             client.set_level(self.level);
             self.clients.insert(address, (client, now));
         }
@@ -212,7 +241,7 @@ impl ClusterClient {
     }
 
     /// Records whether a node answers. One that did not is asked last for a while.
-    fn note_answer(&mut self, address: SocketAddr, error: Option<&Error>) {
+    fn note_answer(&mut self, address: Address, error: Option<&Error>) {
         match error {
             Some(Error::Connect { .. } | Error::TimedOut) => {
                 _ = self.silent.insert(address, Instant::now());
@@ -223,7 +252,7 @@ impl ClusterClient {
     }
 
     /// Sends a request to the first node that accepts it. Returns the address of the client that has the response.
-    fn carry(&mut self, request: Request<'_>) -> Result<SocketAddr, Error> {
+    fn carry(&mut self, request: Request<'_>) -> Result<Address, Error> {
         let deadline = Instant::now() + self.options.retry_for;
         let mut pause = PAUSE_MIN;
         loop {
@@ -274,7 +303,7 @@ impl Map {
     fn of(cluster: &Cluster) -> Option<Self> {
         let alive = cluster.nodes.iter().filter(|node| node.is_alive());
         // A node whose name cannot be resolved is left out: others accept its requests.
-        let address = |node: &ClusterNode| node.clients.to_socket_addrs().ok()?.next();
+        let address = |node: &ClusterNode| node.clients.to_socket_addrs().ok()?.next().map(Address::Tcp);
         let addresses = alive.filter_map(|node| Some((NodeNumber(node.number), address(node)?))).collect();
         Some(Self { placement: Placement::of(cluster)?, addresses })
     }

@@ -1,15 +1,16 @@
 //! A connection for commands of the Redis protocol: the command line changes clusters and users with them.
 //!
 //! Invariant: it connects and logs in as a [`Client`](super::Client) with the same options does, so a password never
-//! travels without TLS if the options ask for TLS. Memory grows with received bytes, not with declared lengths.
+//! crosses a network without TLS if the options ask for TLS. Memory grows with received bytes, not with declared
+//! lengths.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::SocketAddr;
 
 use super::connection::open_stream;
 use super::stream::Stream;
 use super::{ClientOptions, Error};
 use crate::message::Refusal;
+use crate::message::address::Address;
 use crate::protocol::resp::reply::{array_head, bulk};
 
 /// Maximum length of a reply without a declared length.
@@ -40,7 +41,7 @@ pub(crate) struct CommandClient {
 
 impl CommandClient {
     /// Connects to the first of `addresses` that accepts, and logs in if the options contain a password.
-    pub(crate) fn connect_with(addresses: &[SocketAddr], options: &ClientOptions) -> Result<Self, Error> {
+    pub(crate) fn connect_with(addresses: &[Address], options: &ClientOptions) -> Result<Self, Error> {
         let (stream, address) = open_stream(addresses, options)?;
         let mut client = Self { stream: Some(BufReader::new(stream)) };
         let Some(password) = &options.password else { return Ok(client) };

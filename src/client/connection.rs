@@ -4,13 +4,14 @@
 //! and decoded once before it is returned. After an error, the connection cannot be used again.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::ops::Range;
 use std::thread;
 
-use super::stream::Stream;
+use super::stream::{Stream, open_socket};
 use super::{ClientOptions, Error};
 use crate::config::client::{CHUNK_BYTES, SENT_AT_ONCE_BYTES_MAX};
+use crate::message::address::Address;
 use crate::message::{Refusal, RequestId};
 use crate::protocol::FrameLimits;
 use crate::protocol::client::decode_response;
@@ -51,7 +52,7 @@ impl Places {
 }
 
 impl Connection {
-    pub(super) fn open(addresses: &[SocketAddr], options: &ClientOptions) -> Result<Self, Error> {
+    pub(super) fn open(addresses: &[Address], options: &ClientOptions) -> Result<Self, Error> {
         let (stream, address) = open_stream(addresses, options)?;
         let greeting = greet(&stream, options).map_err(|source| Error::unreached(Some(address), source))?;
         if greeting == *LOADING {
@@ -155,12 +156,12 @@ fn fill(mut stream: &Stream, chunk: &mut [u8], received: &mut Vec<u8>) -> io::Re
 
 /// Connects to the first of `addresses` that accepts, with TLS if the options ask for it; returns that address too.
 pub(super) fn open_stream(
-    addresses: &[SocketAddr],
+    addresses: &[Address],
     options: &ClientOptions,
-) -> Result<(Stream, SocketAddr), Error> {
+) -> Result<(Stream, Address), Error> {
     let (socket, address) = connect(addresses, options)?;
     #[cfg(feature = "tls")]
-    if let Some(tls) = &options.tls {
+    if let Some(tls) = options.tls.as_ref().filter(|_| !address.is_unix()) {
         let stream =
             Stream::encrypted(socket, tls).map_err(|source| Error::unreached(Some(address), source))?;
         return Ok((stream, address));
@@ -177,7 +178,7 @@ fn not_serving_yet(stream: &Stream) -> Error {
 }
 
 /// Connects to the first of `addresses` that accepts, and returns that address.
-fn connect(addresses: &[SocketAddr], options: &ClientOptions) -> Result<(TcpStream, SocketAddr), Error> {
+fn connect(addresses: &[Address], options: &ClientOptions) -> Result<(TcpStream, Address), Error> {
     let no_address = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
     let mut last = Error::unreached(None, no_address);
     for &address in addresses {
@@ -189,9 +190,8 @@ fn connect(addresses: &[SocketAddr], options: &ClientOptions) -> Result<(TcpStre
     Err(last)
 }
 
-fn open(address: SocketAddr, options: &ClientOptions) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, options.connect_timeout)?;
-    stream.set_nodelay(true)?;
+fn open(address: Address, options: &ClientOptions) -> io::Result<TcpStream> {
+    let stream = open_socket(address, options.connect_timeout)?;
     stream.set_read_timeout(options.read_timeout)?;
     stream.set_write_timeout(options.write_timeout)?;
     Ok(stream)

@@ -7,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use crate::message::Refusal;
+use crate::message::address::Address;
 use crate::protocol::{Field, ProtocolError};
 
 /// Why a request has failed.
@@ -16,7 +17,7 @@ pub enum Error {
     /// No node could be reached, or its handshake timed out. Nothing was applied.
     #[error("cannot connect{}: {source}", to(*.address))]
     Connect {
-        /// The last address that was tried; `None` if no address is known.
+        /// The last address that was tried; `None` if no address is known, or for a Unix socket, which `source` names.
         address: Option<SocketAddr>,
         /// The error of the system.
         source: io::Error,
@@ -80,13 +81,20 @@ fn to(address: Option<SocketAddr>) -> String {
 
 impl Error {
     /// An error for a failed connection; `address` is the last one that was tried.
-    pub(super) fn unreached(address: Option<SocketAddr>, source: io::Error) -> Self {
+    pub(super) fn unreached(address: Option<Address>, source: io::Error) -> Self {
         // Blocking sockets report a timeout with this error.
         let source = match source.kind() {
             io::ErrorKind::WouldBlock => io::Error::new(io::ErrorKind::TimedOut, "no answer in time"),
             _ => source,
         };
-        Self::Connect { address, source }
+        match address {
+            None => Self::Connect { address: None, source },
+            Some(Address::Tcp(address)) => Self::Connect { address: Some(address), source },
+            Some(Address::Unix(path)) => Self::Connect {
+                address: None,
+                source: io::Error::new(source.kind(), format!("{path}: {source}")),
+            },
+        }
     }
 
     /// Whether a failed write may take effect, now or later.

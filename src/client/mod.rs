@@ -41,7 +41,9 @@ mod stream;
 mod tests;
 
 use std::fmt;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::io;
+use std::net::ToSocketAddrs;
+use std::path::Path;
 use std::time::Duration;
 
 pub use cluster::ClusterClient;
@@ -53,7 +55,11 @@ pub use operations::Operations;
 pub(crate) use operations::is_absent;
 pub use pipeline::{Answers, Batch, Pipeline};
 pub use scan::Scan;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use stream::open_socket;
 
+use crate::message::address::{Address, SocketPath};
 use crate::message::{Envelope, Hidden, Outcome, Reply, Request, RequestId};
 use crate::protocol::client::encode_request;
 use crate::protocol::frame::REQUEST_OVERHEAD_BYTES_MAX;
@@ -81,7 +87,7 @@ pub struct ClientOptions {
     pub user: String,
     /// The password, if the nodes require one.
     pub password: Option<Vec<u8>>,
-    /// Connects with TLS, to a port of `--tls-listen`.
+    /// Connects with TLS, to a port of `--tls-listen`. A Unix socket never uses TLS.
     #[cfg(feature = "tls")]
     pub tls: Option<TlsOptions>,
     /// Maximum sizes of requests and responses.
@@ -162,7 +168,7 @@ pub enum ConditionalWrite {
 
 /// A connection to a node. It sends one request at a time, or several with a [`Pipeline`] or a [`Batch`].
 pub struct Client {
-    addresses: Vec<SocketAddr>,
+    addresses: Vec<Address>,
     options: ClientOptions,
     connection: Option<Connection>,
     level: Option<Level>,
@@ -199,9 +205,32 @@ impl Client {
     ///
     /// If no node responds, or the node refuses.
     pub fn connect_with(address: impl ToSocketAddrs, options: ClientOptions) -> Result<Self, Error> {
-        let addresses = address.to_socket_addrs().map_err(|source| Error::unreached(None, source))?.collect();
+        Self::connect_to(&resolve(address)?, options)
+    }
+
+    /// Connects to the Unix socket of a node on this machine, with the default [`ClientOptions`].
+    ///
+    /// # Errors
+    ///
+    /// If no node responds, or the node refuses.
+    pub fn connect_unix(path: impl AsRef<Path>) -> Result<Self, Error> {
+        Self::connect_unix_with(path, ClientOptions::default())
+    }
+
+    /// The same with the given options.
+    ///
+    /// # Errors
+    ///
+    /// If no node responds, or the node refuses.
+    pub fn connect_unix_with(path: impl AsRef<Path>, options: ClientOptions) -> Result<Self, Error> {
+        Self::connect_to(&[unix_address(path.as_ref())?], options)
+    }
+
+    /// Connects to the first of these addresses that accepts.
+    #[doc(hidden)]
+    pub fn connect_to(addresses: &[Address], options: ClientOptions) -> Result<Self, Error> {
         let mut client = Self {
-            addresses,
+            addresses: addresses.to_vec(),
             options,
             connection: None,
             level: None,
@@ -352,6 +381,15 @@ impl Operations for Client {
         self.exchange(request)?;
         self.reply()
     }
+}
+
+fn resolve(names: impl ToSocketAddrs) -> Result<Vec<Address>, Error> {
+    Ok(names.to_socket_addrs().map_err(|source| Error::unreached(None, source))?.map(Address::Tcp).collect())
+}
+
+fn unix_address(path: &Path) -> Result<Address, Error> {
+    let invalid = |why| Error::unreached(None, io::Error::new(io::ErrorKind::InvalidInput, why));
+    SocketPath::new(path).map(Address::Unix).map_err(invalid)
 }
 
 /// Converts a refusal or an unknown outcome to an error.

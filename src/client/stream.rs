@@ -1,4 +1,4 @@
-//! The byte stream of a connection: TCP, or TLS over it.
+//! The byte stream of a connection: TCP, TLS over it, or a Unix socket.
 //!
 //! Invariant: one thread may read while another writes. Neither holds the lock of the TLS session while it waits for
 //! the socket.
@@ -7,14 +7,46 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 #[cfg(feature = "tls")]
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 #[cfg(feature = "tls")]
 use rustls::ClientConnection;
 
 #[cfg(feature = "tls")]
 use crate::config::client::CHUNK_BYTES;
+use crate::message::address::{Address, SocketPath};
 #[cfg(feature = "tls")]
 use crate::tls::TlsOptions;
+
+/// Opens a blocking socket. A Unix socket gets the type of a TCP stream too, because only its addresses differ.
+///
+/// # Errors
+/// An error of the system, or a timeout.
+pub fn open_socket(address: Address, timeout: Duration) -> io::Result<TcpStream> {
+    match address {
+        Address::Tcp(address) => {
+            let socket = TcpStream::connect_timeout(&address, timeout)?;
+            socket.set_nodelay(true).map(|()| socket)
+        }
+        Address::Unix(path) => open_unix_socket(path, timeout),
+    }
+}
+
+/// Connecting blocks while the queue of a node that hangs is full, and the standard library has no timeout for that. So
+/// a thread connects, which ends when the node goes on or ends.
+#[cfg(unix)]
+fn open_unix_socket(path: SocketPath, timeout: Duration) -> io::Result<TcpStream> {
+    let (sender, connected) = std::sync::mpsc::channel();
+    let connect = move || sender.send(std::os::unix::net::UnixStream::connect(path));
+    std::thread::Builder::new().name("annulus-client-connect".to_owned()).spawn(connect)?;
+    let socket = connected.recv_timeout(timeout).map_err(|_| io::ErrorKind::TimedOut)??;
+    Ok(std::os::fd::OwnedFd::from(socket).into())
+}
+
+#[cfg(not(unix))]
+fn open_unix_socket(_: SocketPath, _: Duration) -> io::Result<TcpStream> {
+    Err(io::ErrorKind::Unsupported.into())
+}
 
 #[derive(Debug)]
 pub(super) struct Stream {

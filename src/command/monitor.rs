@@ -5,13 +5,13 @@
 
 use std::borrow::Cow;
 use std::io::Write;
-use std::net::SocketAddr;
 
 use crate::command::spec::{CommandId, Flags, Subject, entry};
 use crate::command::string::versions;
 use crate::command::users::actions::Action;
 use crate::command::users::categories::{Categories, has_subcommands};
 use crate::config::monitor::{ARGUMENT_BYTES_MAX, LINE_BYTES_MAX};
+use crate::message::address::Address;
 use crate::message::{Condition, ExpiryChange, Request};
 use crate::protocol::resp::request::Arguments;
 use crate::space::Space;
@@ -24,7 +24,7 @@ pub(crate) struct Origin {
     /// Microseconds since 1970.
     pub(crate) at_us: u64,
     pub(crate) database: Space,
-    pub(crate) client: SocketAddr,
+    pub(crate) client: Address,
 }
 
 /// Whether a command has a line. As in Valkey, malformed commands have none, and neither have those of operators,

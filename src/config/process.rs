@@ -37,3 +37,8 @@ pub const fn other_descriptors(workers: usize, is_member: bool) -> u64 {
     let links = if is_member { 2 * NODES * (workers + 1) } else { 0 };
     KEPT_DESCRIPTORS + OF_PROCESS + OF_WORKER * workers + links
 }
+
+/// How often a starting node tries to lock the directory of its Unix socket, and the pause after each attempt.
+pub const SOCKET_LOCK_ATTEMPTS: u32 = 100;
+/// See [`SOCKET_LOCK_ATTEMPTS`].
+pub const SOCKET_LOCK_PAUSE: Duration = Duration::from_millis(2);

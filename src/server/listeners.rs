@@ -6,8 +6,10 @@ use std::sync::Arc;
 use super::control::waiting::ClientPorts;
 use super::http::HttpPort;
 use super::net::listener;
+use super::net::unix::UnixListener;
 use super::start_error::StartError;
-use crate::config::{ClientTls, Config};
+use super::worker::Listener;
+use crate::config::{ClientTls, Config, UnixConfig};
 use crate::server::machine::sockets::TcpListener;
 
 /// Opens `count` listeners on the address of an option; returns them with their actual address.
@@ -19,19 +21,35 @@ pub(super) fn listen(
     listener::bind(address, count).map_err(|source| StartError::Listen { option, address, source })
 }
 
-/// The listeners for clients, one of each kind for each worker, with their addresses without and with TLS.
+fn listen_on_unix(unix: UnixConfig) -> Result<UnixListener, StartError> {
+    let failed = |source| StartError::UnixListen { path: unix.path.to_string(), source };
+    let listener = UnixListener::bind(unix).map_err(failed)?;
+    tracing::info!("listening for clients on the Unix socket {}", unix.path);
+    Ok(listener)
+}
+
+/// The listeners for clients, one for each port and worker, with the addresses of the ports without and with TLS.
 pub(super) fn listen_for_clients(
     config: &Config,
 ) -> Result<(ClientPorts, SocketAddr, Option<SocketAddr>), StartError> {
     let (plain, address) = listen("--listen", config.listen, config.workers.get())?;
+    let unix = config.unix.map(listen_on_unix).transpose()?;
     let ports =
-        ClientPorts { plain, status: Arc::new("starting".to_owned().into()), ..ClientPorts::default() };
+        ClientPorts { plain, unix, status: Arc::new("starting".to_owned().into()), ..ClientPorts::default() };
     let Some(ClientTls { listen: tls_address, identity }) = &config.tls else {
         return Ok((ports, address, None));
     };
     let (tls, tls_address) = listen("--tls-listen", *tls_address, config.workers.get())?;
     tracing::info!("listening for clients with TLS on {tls_address}");
     Ok((ClientPorts { tls, identity: Some(identity.clone()), ..ports }, address, Some(tls_address)))
+}
+
+/// The listeners of each worker. The first one accepts all clients of the Unix socket, and passes them on.
+pub(super) fn among_workers(mut ports: ClientPorts) -> impl Iterator<Item = Vec<Listener>> {
+    ports.plain.into_iter().map(move |plain| {
+        let others = [ports.tls.pop().map(Listener::Tls), ports.unix.take().map(Listener::Unix)];
+        [Listener::Plain(plain)].into_iter().chain(others.into_iter().flatten()).collect()
+    })
 }
 
 /// Opens the HTTP endpoint, if there is one.

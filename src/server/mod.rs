@@ -64,7 +64,7 @@ pub use disk::{
 pub use embedded::EmbeddedNode;
 use execute::engine::Engine;
 use http::HttpPort;
-use listeners::{listen, listen_for_clients, listen_for_http};
+use listeners::{among_workers, listen, listen_for_clients, listen_for_http};
 use machine::clock::Clock;
 pub use machine::log_level::{log_level, set_log_level};
 pub use machine::process::raise_open_files_for;
@@ -77,6 +77,7 @@ pub(crate) use net::listener::try_address;
 pub use net::mailbox::Mailbox;
 #[doc(hidden)]
 pub use net::sync as mailbox_parts;
+pub(crate) use net::unix::try_path;
 pub(crate) use preflight::check_directory;
 use replication::Replication;
 use session::password::{NodePassword, WrongPasswords};
@@ -86,14 +87,14 @@ use shared::background::BackgroundBudget;
 use shared::cluster::{ClusterHandle, ClusterSnapshot};
 use shared::freeing::Freeing;
 use shared::holds::Holds;
-use shared::messages::{PortKind, ToControl, ToWorker};
+use shared::messages::{ToControl, ToWorker};
 use shared::saving::Saving;
 use shared::users::{UserRegistry, UserTask};
 pub use start_error::StartError;
 use user_file::UserFile;
 pub use user_file::UserFileError;
 use users::UserThread;
-use worker::{WAKER, Worker};
+use worker::{Listener, WAKER, Worker};
 
 /// The incarnation of a standalone node.
 const INCARNATION: u32 = 1;
@@ -116,7 +117,7 @@ impl RunningNode {
     /// [`StartError`].
     pub fn start(config: &Config) -> Result<Self, StartError> {
         let count = config.workers.get();
-        let (mut clients, address, tls_address) = listen_for_clients(config)?;
+        let (clients, address, tls_address) = listen_for_clients(config)?;
         let http = listen_for_http(config, &clients)?;
         let (membership, mut peer_listeners) = meet(config, address, &clients)?;
         let cluster = membership.as_ref().map(|(cluster, _)| Arc::clone(cluster));
@@ -143,6 +144,7 @@ impl RunningNode {
             },
             settings: NodeSettings::new(limits),
             address,
+            unix: config.unix,
             unused_bytes: AtomicU64::new(0),
             programs: Default::default(),
             freeing: Freeing::new(count),
@@ -176,9 +178,7 @@ impl RunningNode {
         let users = UserThread::new(Arc::clone(&node.shared), time, file);
         node.spawn("users", move || users.run())?;
         node.manage_memory(config)?;
-        for (index, (poll, listener)) in polls.into_iter().zip(clients.plain).enumerate() {
-            let tls = clients.tls.pop().map(|listener| (PortKind::Tls, listener));
-            let ports = [(PortKind::Plain, listener)].into_iter().chain(tls).collect();
+        for (index, (poll, ports)) in polls.into_iter().zip(among_workers(clients)).enumerate() {
             node.begin_worker(config, time, index, poll, ports, peer_listeners.pop())?;
         }
         if let Some((cluster, beginning)) = membership {
@@ -218,7 +218,7 @@ impl RunningNode {
         time: Clock,
         index: usize,
         poll: Poll,
-        ports: Vec<(PortKind, TcpListener)>,
+        ports: Vec<Listener>,
         peers: Option<TcpListener>,
     ) -> io::Result<()> {
         // In a cluster, the coordinator's clock issues all versions.

@@ -27,6 +27,14 @@ pub enum StartError {
         /// The error of the operating system.
         source: io::Error,
     },
+    /// The node cannot listen on the Unix socket.
+    #[error("cannot listen on {path}: {source}, or choose another path with --unix-listen")]
+    UnixListen {
+        /// The path of the socket.
+        path: String,
+        /// What is wrong.
+        source: io::Error,
+    },
     /// It cannot create, join or rejoin its cluster.
     #[error(transparent)]
     Cluster(#[from] BeginError),
@@ -50,7 +58,8 @@ impl StartError {
         match self {
             Self::Cluster(error) => error.is_permanent(),
             Self::Listen { source, .. } => matches!(source.kind(), PermissionDenied | InvalidInput),
-            Self::Users(UserFileError::Io { source, .. })
+            Self::UnixListen { source, .. }
+            | Self::Users(UserFileError::Io { source, .. })
             | Self::Values(
                 ValuesError::Directory { source, .. }
                 | ValuesError::Load {

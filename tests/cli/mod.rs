@@ -4,7 +4,8 @@ mod backups;
 mod configuration;
 mod earlier_program;
 mod processes;
-mod targets;
+pub(crate) mod targets;
+mod unix;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
@@ -13,7 +14,7 @@ use std::process::{Child, Command, Output, Stdio};
 use processes::{ends, listens};
 use serde_json::Value;
 
-fn annulus(arguments: &[&str]) -> Output {
+pub(crate) fn annulus(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_annulus")).args(arguments).output().expect("the binary runs")
 }
 

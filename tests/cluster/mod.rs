@@ -30,7 +30,7 @@ mod messages;
 mod metrics;
 mod moves;
 mod mutated;
-mod nodes;
+pub(crate) mod nodes;
 mod operating;
 mod patches;
 mod power;

@@ -31,6 +31,7 @@ pub(crate) mod strings;
 mod tls;
 pub(crate) mod tracking;
 mod turns;
+mod unix;
 mod users;
 mod values;
 pub(crate) mod versions;

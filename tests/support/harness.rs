@@ -211,10 +211,20 @@ impl Client {
         Self::over(socket.into())
     }
 
+    /// A client of a Unix socket.
+    pub fn unix(path: impl AsRef<Path>) -> Self {
+        let socket = std::os::unix::net::UnixStream::connect(path).expect("the node accepts");
+        Self::with_deadlines(std::os::fd::OwnedFd::from(socket).into())
+    }
+
     fn over(stream: TcpStream) -> Self {
+        stream.set_nodelay(true).expect("no delay");
+        Self::with_deadlines(stream)
+    }
+
+    fn with_deadlines(stream: TcpStream) -> Self {
         stream.set_read_timeout(Some(DEADLINE)).expect("a timeout");
         stream.set_write_timeout(Some(DEADLINE)).expect("a timeout");
-        stream.set_nodelay(true).expect("no delay");
         Self { stream, buffer: Vec::new(), taken: 0 }
     }
 

@@ -134,7 +134,7 @@ fn lose(
     let others: Vec<usize> = (0..nodes.count()).filter(|node| is_leader(node) == was_leader).collect();
     let victim = others[round as usize / 2 % others.len()];
     let load = Load {
-        targets: (0..nodes.count()).map(|node| nodes.address(node)).collect(),
+        targets: (0..nodes.count()).map(|node| nodes.address(node).into()).collect(),
         login: Login::default(),
         prefix: format!("failover:{round}:"),
         options: LoadOptions {

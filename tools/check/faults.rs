@@ -61,7 +61,7 @@ fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResul
     let (count, workers) = (options.nodes.into(), options.workers.into());
     let (mut nodes, proxies) = start(options.program.as_deref(), count, workers, &directory, &passages)?;
     let load = Load {
-        targets: (0..nodes.count()).map(|node| nodes.address(node)).collect(),
+        targets: (0..nodes.count()).map(|node| nodes.address(node).into()).collect(),
         login: Login::default(),
         prefix: "check:".into(),
         // Its nodes have the default limit.

@@ -5,13 +5,13 @@
 //! needs many short histories rather than a few long ones. All of them are read once more at the end, so that what was
 //! lost later is missed.
 
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use annulus::client::{Client, ClientOptions, ConditionalWrite, Error, Operations};
 use annulus::history::{Answer, ClientId, History, Invocation, Key, VersionRank};
+use annulus::message::address::Address;
 use annulus::message::{Condition, ExpiryChange, Reply, Request};
 use annulus::types::{Level, Version};
 use annulus_tools::frame_limits;
@@ -40,7 +40,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Who is asked, and for what.
 #[derive(Clone)]
 pub(crate) struct Load {
-    pub(crate) targets: Vec<SocketAddr>,
+    pub(crate) targets: Vec<Address>,
     pub(crate) login: Login,
     pub(crate) prefix: String,
     pub(crate) options: LoadOptions,
@@ -264,7 +264,7 @@ impl<'l> Worker<'l> {
                 durable: self.load.options.durable,
                 ..usual
             };
-            self.connection = Client::connect_with(address, options).ok();
+            self.connection = Client::connect_to(&[address], options).ok();
             if self.connection.is_none() {
                 thread::sleep(PAUSE); // A node that is down is not asked all the time.
             }

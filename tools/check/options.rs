@@ -69,7 +69,7 @@ pub(crate) struct LoadOptions {
 
 #[derive(Args, Debug)]
 pub(crate) struct ClusterOptions {
-    /// Client addresses of the nodes, or redis:// URLs.
+    /// Client addresses of the nodes, redis:// URLs, or paths of Unix sockets.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true)]
     pub(crate) target: Vec<String>,
 

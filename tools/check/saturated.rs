@@ -36,7 +36,7 @@ pub(crate) fn check(options: &SaturatedOptions) -> Result<Judgement, Box<dyn Err
     let (mut nodes, proxies) =
         start(options.program.as_deref(), 3, options.workers.into(), &directory, &passages)?;
     let load = Load {
-        targets: (0..nodes.count()).map(|node| nodes.address(node)).collect(),
+        targets: (0..nodes.count()).map(|node| nodes.address(node).into()).collect(),
         login: Login::default(),
         prefix: "saturated:".into(),
         options: LoadOptions {

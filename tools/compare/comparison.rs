@@ -61,6 +61,9 @@ pub(crate) struct Settings {
     /// Connect with TLS, which the servers must have been built with.
     #[arg(long)]
     tls: bool,
+    /// Connect through Unix sockets. A --peer with {port} needs {socket} too, which becomes the path.
+    #[arg(long, conflicts_with = "tls")]
+    unix: bool,
     /// Save every write, as `annulus node --durability` does, and redis-server with an append-only file.
     #[arg(long, value_enum)]
     pub(crate) durability: Option<Durability>,
@@ -101,6 +104,10 @@ impl Comparison {
             }
             if settings.tls && !server.speaks_tls() {
                 notes.push(format!("{} does not speak TLS", server.title()));
+                continue;
+            }
+            if settings.unix && !server.has_unix_socket() {
+                notes.push(format!("{} has no {{socket}} in its options", server.title()));
                 continue;
             }
             if settings.durability.is_some() && !server.saves() {
@@ -196,8 +203,8 @@ impl Comparison {
     }
 
     fn start(&self, kind: Kind) -> Fallible<Servers> {
-        let Settings { value_bytes, durability, tls, .. } = self.settings;
-        let mut setup = Setup { durability, tls, under: pinned(self.cores.server), ..kind.setup() };
+        let Settings { value_bytes, durability, tls, unix, .. } = self.settings;
+        let mut setup = Setup { durability, tls, unix, under: pinned(self.cores.server), ..kind.setup() };
         if kind == Kind::Echo {
             setup = setup.with(&["--value-bytes", &value_bytes.to_string()]);
         }

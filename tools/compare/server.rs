@@ -72,6 +72,13 @@ impl Kind {
         matches!(self.setup().software, Software::Redis | Software::Annulus)
     }
 
+    /// Whether we can make it listen on a Unix socket.
+    pub(crate) fn has_unix_socket(self) -> bool {
+        let Setup { software, options, .. } = self.setup();
+        !matches!(software, Software::Etcd | Software::Other)
+            || options.iter().any(|it| it.contains("{socket}"))
+    }
+
     /// Whether we can make it save what it is sent. The baseline stays the baseline.
     pub(crate) fn saves(self) -> bool {
         self.speaks_tls() || self == Self::Echo

@@ -55,6 +55,8 @@ pub(crate) struct Connection {
     hung_up: bool,
     /// Everything that the peer sent was read: close once it has its replies.
     finished: bool,
+    /// The kernel has not taken all output at some time.
+    was_full: bool,
 }
 
 impl Connection {
@@ -67,11 +69,17 @@ impl Connection {
             readable: false,
             hung_up: false,
             finished: false,
+            was_full: false,
         }
     }
 
     pub(crate) fn socket(&mut self) -> &mut TcpStream {
         &mut self.socket
+    }
+
+    /// Whether output waits for the first time, so that from now on the loop must learn when there is room.
+    pub(crate) fn is_first_full(&mut self) -> bool {
+        !self.pending.is_empty() && !std::mem::replace(&mut self.was_full, true)
     }
 
     /// Does what an event makes possible: writes what is pending, then reads, answers and writes until drained.

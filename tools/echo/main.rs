@@ -7,27 +7,30 @@
 
 mod canned;
 mod connection;
+mod listener;
 
 use std::io::{self, Write};
-use std::net::SocketAddr;
 use std::process::ExitCode;
 
+use annulus::cli::TargetAddress;
+use annulus::message::address::Address;
 use clap::Parser;
 use mio::event::Event;
-use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Token};
 use slab::Slab;
 
 use crate::canned::Canned;
 use crate::connection::{Connection, Scratch};
+use crate::listener::Listener;
 
 /// Answers GET and SET with canned replies: the least that any server of this protocol can cost.
 #[derive(Parser)]
 #[command(name = "annulus-echo", version)]
 struct Options {
-    /// Address to listen on; port 0 takes a free one. The address taken is the first line printed.
-    #[arg(long, default_value = "127.0.0.1:7390")]
-    listen: SocketAddr,
+    /// Address to listen on, or the path of a Unix socket; port 0 takes a free one. The address taken is the first line
+    /// printed.
+    #[arg(long, default_value = "127.0.0.1:7390", value_parser = parse_address)]
+    listen: Address,
     /// Bytes of the value that every GET is answered with.
     #[arg(long, default_value_t = 64, value_parser = annulus_tools::value_bytes)]
     value_bytes: usize,
@@ -38,6 +41,11 @@ const EVENTS_MAX: usize = 1024;
 
 /// The token of the listening socket; connections count from 0.
 const LISTENER: Token = Token(usize::MAX);
+
+fn parse_address(text: &str) -> Result<Address, String> {
+    let found = text.parse::<TargetAddress>()?.resolve()?;
+    found.first().copied().ok_or_else(|| "the name has no address".to_owned())
+}
 
 fn main() -> ExitCode {
     match serve(&Options::parse()) {
@@ -50,12 +58,12 @@ fn main() -> ExitCode {
 }
 
 fn serve(options: &Options) -> io::Result<()> {
-    let mut listener = TcpListener::bind(options.listen).map_err(|error| {
+    let (mut listener, address) = Listener::bind(options.listen).map_err(|error| {
         io::Error::new(error.kind(), format!("cannot listen on {}: {error}", options.listen))
     })?;
     let mut poll = Poll::new()?;
-    poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
-    announce(listener.local_addr()?)?;
+    poll.registry().register(listener.source(), LISTENER, Interest::READABLE)?;
+    announce(address)?;
 
     let mut events = Events::with_capacity(EVENTS_MAX);
     let mut connections = Slab::new();
@@ -77,16 +85,16 @@ fn serve(options: &Options) -> io::Result<()> {
 }
 
 /// One line, flushed at once: a script that chose port 0 waits for it.
-fn announce(address: SocketAddr) -> io::Result<()> {
+fn announce(address: Address) -> io::Result<()> {
     let mut output = io::stdout().lock();
     writeln!(output, "listening on {address}")?;
     output.flush()
 }
 
-fn accept(listener: &TcpListener, poll: &Poll, connections: &mut Slab<Connection>) -> io::Result<()> {
+fn accept(listener: &Listener, poll: &Poll, connections: &mut Slab<Connection>) -> io::Result<()> {
     loop {
         let mut socket = match listener.accept() {
-            Ok((socket, _)) => socket,
+            Ok(socket) => socket,
             Err(error) => match error.kind() {
                 io::ErrorKind::WouldBlock => return Ok(()),
                 io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted => continue,
@@ -94,10 +102,8 @@ fn accept(listener: &TcpListener, poll: &Poll, connections: &mut Slab<Connection
                 _ => return Err(error),
             },
         };
-        socket.set_nodelay(true)?;
         let entry = connections.vacant_entry();
-        let interest = Interest::READABLE | Interest::WRITABLE;
-        poll.registry().register(&mut socket, Token(entry.key()), interest)?;
+        poll.registry().register(&mut socket, Token(entry.key()), Interest::READABLE)?;
         entry.insert(Connection::new(socket));
     }
 }
@@ -107,7 +113,13 @@ fn turn(event: &Event, poll: &Poll, connections: &mut Slab<Connection>, scratch:
     // A connection closed earlier in this batch of events has no entry any more.
     let Some(connection) = connections.get_mut(key) else { return };
     let hung_up = event.is_read_closed() || event.is_error();
-    if connection.turn(event.is_readable(), hung_up, scratch).is_err() {
+    let has_ended = connection.turn(event.is_readable(), hung_up, scratch).is_err();
+    // As in the node, a Unix socket would otherwise wake this loop whenever its client has read.
+    let both_ways = Interest::READABLE | Interest::WRITABLE;
+    if has_ended
+        || connection.is_first_full()
+            && poll.registry().reregister(connection.socket(), Token(key), both_ways).is_err()
+    {
         let mut connection = connections.remove(key);
         // The socket is closed on the next line in any case, which deregisters it too.
         let _ = poll.registry().deregister(connection.socket());

@@ -5,12 +5,12 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crate::Protocol;
 use crate::report::Environment;
 use annulus::cli::now_in_utc;
+use annulus::message::address::Address;
 
 use crate::load::dialect::{Dialect, Resp};
 use crate::load::settings::Settings;
@@ -58,7 +58,7 @@ impl Beginning {
 }
 
 /// Name and version of the server at `address`.
-fn server(address: SocketAddr, settings: &Settings, password: Option<&[u8]>) -> Option<String> {
+fn server(address: Address, settings: &Settings, password: Option<&[u8]>) -> Option<String> {
     let mut stream = BlockingSocket::open(address, ANSWERS_WITHIN, settings.tls.as_ref()).ok()?;
     if settings.protocol == Protocol::Memcached {
         stream.write_all(b"version\r\n").ok()?;

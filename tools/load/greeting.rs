@@ -4,10 +4,11 @@
 //! Invariant: on a returned socket, the greeting was accepted and nothing is left to read. Nothing here is measured.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
+use annulus::client::open_socket;
+use annulus::message::address::Address;
 use annulus::tls::TlsOptions;
 use rustix::io::Errno;
 use thiserror::Error;
@@ -40,7 +41,7 @@ pub(crate) enum Unwelcome {
 /// What to do about an error of the system.
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
-        ErrorKind::ConnectionRefused => "; is a server running there?",
+        ErrorKind::ConnectionRefused | ErrorKind::NotFound => "; is a server running there?",
         _ if error.raw_os_error() == Some(Errno::MFILE.raw_os_error()) => "; raise the limit with ulimit -n",
         _ => "",
     }
@@ -61,7 +62,7 @@ pub(crate) fn password_advice(reply: &str) -> &'static str {
 /// `follower`, the connection gets a tap.
 pub(crate) fn connect<D: Dialect>(
     target: &str,
-    address: SocketAddr,
+    address: Address,
     dialect: &mut D,
     password: Option<&[u8]>,
     tls: Option<&TlsOptions>,
@@ -100,8 +101,8 @@ pub(crate) fn connect<D: Dialect>(
 
 /// The error message that a server sends on a new connection, for example because it has too many. Only a client that
 /// has sent nothing receives it reliably, because the server closes the socket without reading.
-pub(crate) fn refusal(address: SocketAddr) -> Option<String> {
-    let mut socket = TcpStream::connect_timeout(&address, REFUSAL_TIMEOUT).ok()?;
+pub(crate) fn refusal(address: Address) -> Option<String> {
+    let mut socket = open_socket(address, REFUSAL_TIMEOUT).ok()?;
     socket.set_read_timeout(Some(REFUSAL_TIMEOUT)).ok()?;
     let mut said = [0; 512];
     let count = socket.read(&mut said).ok()?;

@@ -95,8 +95,8 @@ pub(crate) struct RunOptions {
 #[derive(Args, Clone)]
 #[command(next_help_heading = "Targets")]
 pub(crate) struct ServerOptions {
-    /// Address of a server, HOST:PORT or a redis:// URL; for several, separate them with commas or repeat the
-    /// option. Connections are distributed over them.
+    /// Address of a server, HOST:PORT, a redis:// URL or the path of a Unix socket; for several, separate them with
+    /// commas or repeat the option. Connections are distributed over them.
     #[arg(
         long = "target",
         default_value = "127.0.0.1:7400",

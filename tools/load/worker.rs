@@ -8,6 +8,7 @@
 mod recorded;
 
 use std::io;
+use std::sync::Arc;
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
@@ -15,7 +16,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use mio::event::Event;
-use mio::{Events, Interest, Poll, Token};
+use mio::{Events, Poll, Registry, Token};
 
 use crate::load::connection::{Broken, Connection, Read, ReadBuffer, Times};
 use crate::load::counters::{Counters, Shape};
@@ -28,8 +29,6 @@ use crate::load::served::Served;
 use crate::load::stage::{Failed, Loss, Measurement, Stage, WorkerMessage};
 use recorded::Replaying;
 
-/// Event types of connections.
-const INTEREST: Interest = Interest::READABLE.add(Interest::WRITABLE);
 /// Maximum number of reads from one connection before others have their turn.
 const READS_PER_TURN_MAX: usize = 16;
 /// Maximum number of scheduled requests that are sent before replies are read again.
@@ -52,6 +51,7 @@ pub(crate) struct Worker<'a, D> {
     number: usize,
     connection_limits: ConnectionLimits,
     poll: Poll,
+    registry: Arc<Registry>,
     absences: Absences,
     /// Connections by token; `None` for a lost one.
     connections: Vec<Option<Connection<D>>>,
@@ -98,10 +98,12 @@ impl<'a, D: Dialect> Worker<'a, D> {
         replacements: Option<Replacements<D>>,
         abort: &'a AtomicBool,
     ) -> io::Result<Self> {
+        let poll = Poll::new()?;
         Ok(Self {
             number,
             connection_limits,
-            poll: Poll::new()?,
+            registry: Arc::new(poll.registry().try_clone()?),
+            poll,
             absences: Absences::default(),
             connections: Vec::new(),
             live: 0,
@@ -129,7 +131,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
     /// Adds a connection.
     pub(crate) fn add(&mut self, mut connection: Connection<D>) -> io::Result<()> {
         let token = Token(self.connections.len());
-        self.poll.registry().register(&mut connection.socket.stream, token, INTEREST)?;
+        connection.socket.register(&self.registry, token)?;
         connection.tap.iter().for_each(|_| self.absences.measure());
         self.connections.push(Some(connection));
         self.live += 1;
@@ -247,8 +249,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         while let Some(Ok((number, mut connection))) =
             self.replacements.as_ref().map(|replacements| replacements.made.try_recv())
         {
-            let registered =
-                self.poll.registry().register(&mut connection.socket.stream, Token(number), INTEREST);
+            let registered = connection.socket.register(&self.registry, Token(number));
             registered.map_err(Failed::Loop)?;
             self.replaced.push(connection.target);
             self.connections[number] = Some(connection);
@@ -351,7 +352,7 @@ impl<'a, D: Dialect> Worker<'a, D> {
         }
         // Events are edge-triggered: registering the socket again reports it as readable if anything is left.
         let Some(connection) = &mut self.connections[number] else { return Ok(()) };
-        Ok(self.poll.registry().reregister(&mut connection.socket.stream, event.token(), INTEREST)?)
+        Ok(connection.socket.report_again()?)
     }
 
     /// Processes the replies that were read from a connection, and prepares the requests that follow.

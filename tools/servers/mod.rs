@@ -61,6 +61,8 @@ pub struct Setup {
     pub durability: Option<Durability>,
     /// Whether there is a second port with TLS. The nodes of a cluster then use TLS with each other too.
     pub tls: bool,
+    /// Whether a load connects to a Unix socket.
+    pub unix: bool,
     /// Further options of each process.
     pub options: Vec<String>,
     /// A command that runs the program in its own process, such as `taskset -c 0` or `valgrind`.
@@ -104,6 +106,7 @@ impl Setup {
             workers: 1,
             durability: None,
             tls: false,
+            unix: false,
             options: Vec::new(),
             under: Vec::new(),
             directory: None,
@@ -243,6 +246,12 @@ impl Servers {
         self.targets[node]
     }
 
+    /// The path of a server's Unix socket, if the setup asks for one.
+    #[must_use]
+    pub fn socket(&self, node: usize) -> Option<PathBuf> {
+        self.setup.unix.then(|| self.directory().join(format!("{}.sock", self.name(node))))
+    }
+
     /// The address at which a node listens for the others.
     #[must_use]
     pub fn peer_address(&self, node: usize) -> SocketAddr {
@@ -269,7 +278,9 @@ impl Servers {
     /// The arguments with which the load generator connects to one server and reads the CPU time of all.
     #[must_use]
     pub fn load_arguments(&self, node: usize) -> Vec<String> {
-        let mut arguments = vec![format!("--target={}", self.target(node))];
+        let target =
+            self.socket(node).map_or(self.target(node).to_string(), |path| path.display().to_string());
+        let mut arguments = vec![format!("--target={target}")];
         arguments.extend(self.pids().iter().map(|pid| format!("--server-pid={pid}")));
         if let Some(TlsFiles { ca, client: [certificate, key], .. }) = &self.tls {
             arguments.extend([format!("--tls-ca={ca}"), format!("--tls-cert={certificate}")]);

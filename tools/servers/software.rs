@@ -5,6 +5,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 
 use annulus::cli::Durability;
 use annulus::message::description::Cluster;
@@ -24,7 +25,8 @@ pub enum Software {
     Memcached,
     /// The members of an etcd cluster.
     Etcd,
-    /// Any server of RESP. Its options are its whole command line, with `{port}` and `{directory}` to be filled in.
+    /// Any server of RESP. Its options are its whole command line, with `{port}`, `{socket}` and `{directory}` to be
+    /// filled in.
     Other,
 }
 
@@ -42,20 +44,34 @@ impl Servers {
     /// The arguments of a server, with the options of its setup.
     pub(super) fn arguments(&self, node: usize) -> Vec<OsString> {
         let (address, directory) = (self.address(node), self.data_directory(node));
+        let socket = self.socket(node);
         let mut arguments = match self.setup.software {
             Software::Annulus => self.annulus_arguments(node),
             Software::Redis => self.redis_arguments(node),
             Software::Etcd => self.etcd_arguments(node),
+            Software::Echo if let Some(socket) = &socket => words("--listen {}", &[socket]),
             Software::Echo => words(&format!("--listen {address}"), &[]),
             // memcached refuses to run as root unless it is told who to be; for anyone else `-u` has no effect.
+            Software::Memcached if let Some(socket) = &socket => {
+                words("-t 1 -m 8192 -s {} -u root", &[socket])
+            }
             Software::Memcached => {
                 words(&format!("-t 1 -m 8192 -U 0 -l 127.0.0.1 -p {} -u root", address.port()), &[])
             }
             Software::Other => Vec::new(),
         };
+        if let (Software::Annulus | Software::Redis, Some(socket)) = (self.setup.software, &socket) {
+            arguments.extend(words("--unixsocket {}", &[socket]));
+        }
+        let socket = socket.unwrap_or_else(|| directory.join("socket")).display().to_string();
         let (port, directory) = (address.port().to_string(), directory.display().to_string());
-        let filled =
-            |option: &String| option.replace("{port}", &port).replace("{directory}", &directory).into();
+        let filled = |option: &String| {
+            option
+                .replace("{port}", &port)
+                .replace("{socket}", &socket)
+                .replace("{directory}", &directory)
+                .into()
+        };
         arguments.extend(self.setup.options.iter().map(filled));
         arguments
     }
@@ -139,7 +155,10 @@ impl Servers {
                 running.all(|node| ask(node, &["PING"]) == "PONG")
             }
             Software::Echo | Software::Memcached | Software::Etcd => {
-                running.all(|node| TcpStream::connect(self.address(node)).is_ok())
+                running.all(|node| match self.socket(node) {
+                    Some(socket) => UnixStream::connect(socket).is_ok(),
+                    None => TcpStream::connect(self.address(node)).is_ok(),
+                })
             }
         }
     }

@@ -92,6 +92,20 @@ fn the_rows_that_need_pogocache_are_left_out_in_words() {
 }
 
 #[test]
+fn a_comparison_over_unix_sockets_leaves_out_a_peer_without_one() {
+    let sizes =
+        "--skip-memory --rounds 1 --pipelines 1 --cell-ms 20 --warm-up-ms 0 --keys 100 --connections 2";
+    let with_socket = format!("{} --unix-listen {{socket}}", any_server().replacen("other", "local", 1));
+    let mut command = compare(&format!("--servers echo,annulus --unix {sizes} --json -"));
+    let output = command.args([any_server(), with_socket]).output().unwrap();
+    assert!(output.status.success(), "{}", errors(&output));
+    let results: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let servers: Vec<&Value> = results["rows"].as_array().unwrap().iter().map(|row| &row["server"]).collect();
+    assert_eq!(servers, ["echo", "annulus", "annulus", "local"]);
+    assert!(results["notes"].to_string().contains("other has no {socket}"), "{results}");
+}
+
+#[test]
 fn a_comparison_has_a_row_for_a_peer() {
     let sizes =
         "--skip-memory --rounds 1 --pipelines 1 --cell-ms 20 --warm-up-ms 0 --keys 100 --connections 2";

@@ -4,7 +4,7 @@
 //! memory afterwards.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 
 use super::progress::Progress;
@@ -15,6 +15,7 @@ use crate::cli::clock::wall_time;
 use crate::cli::output::{CliError, note};
 use crate::cli::target::Target;
 use crate::client::{ClientOptions, CommandClient, CommandReply};
+use crate::message::address::Address;
 use crate::message::description::Cluster;
 use crate::message::peer::{Cell, Content};
 use crate::message::topology::Topology;
@@ -71,7 +72,7 @@ struct Survivor {
 }
 
 impl Survivor {
-    fn connect(address: SocketAddr, options: &ClientOptions) -> Result<Self, String> {
+    fn connect(address: Address, options: &ClientOptions) -> Result<Self, String> {
         let mut client =
             CommandClient::connect_with(&[address], options).map_err(|error| error.to_string())?;
         let state = match client.call(&[b"CLUSTER", b"CELLS"]).map_err(|error| error.to_string())? {
@@ -129,7 +130,9 @@ pub(super) fn read_nodes(
 ) -> Result<(MergedKeys, Vec<String>), CliError> {
     let (options, mut addresses) = (target.options()?, target.addresses()?);
     // Also those that gossip calls dead: the node that was asked may be the one that is cut off.
-    addresses.extend(cluster.nodes.iter().filter_map(|node| node.clients.to_socket_addrs().ok()?.next()));
+    addresses.extend(
+        cluster.nodes.iter().filter_map(|node| node.clients.to_socket_addrs().ok()?.next()).map(Address::Tcp),
+    );
     let (mut nodes, mut failures) = (BTreeMap::new(), BTreeMap::new());
     for address in addresses {
         if failures.contains_key(&address) {

@@ -4,21 +4,22 @@
 //! state of a node, but not its figures.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 
 use crate::client::{Client, ClientOptions, CommandClient, CommandReply, Operations};
+use crate::message::address::Address;
 use crate::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
 use crate::message::description::{Cluster, ClusterNode};
 use crate::types::Durability;
 
 /// Asks all nodes at once. The one that has described the cluster is at the address `asked`.
-pub(super) fn survey(cluster: Cluster, asked: Option<SocketAddr>, options: &ClientOptions) -> Survey {
+pub(super) fn survey(cluster: Cluster, asked: Option<Address>, options: &ClientOptions) -> Survey {
     let ask = |node: &ClusterNode| {
-        let addresses: Vec<SocketAddr> = match asked.filter(|_| node.name == cluster.reported_by) {
+        let addresses: Vec<Address> = match asked.filter(|_| node.name == cluster.reported_by) {
             Some(address) => vec![address],
-            None => node.clients.to_socket_addrs().ok()?.collect(),
+            None => node.clients.to_socket_addrs().ok()?.map(Address::Tcp).collect(),
         };
-        let theirs = Client::connect_with(addresses.as_slice(), options.clone()).ok()?.cluster().ok()??;
+        let theirs = Client::connect_to(&addresses, options.clone()).ok()?.cluster().ok()??;
         let is_it = theirs.id == cluster.id && theirs.reported_by == node.name;
         is_it.then(|| (node.name.clone(), report(theirs, &info(&addresses, options).unwrap_or_default())))
     };
@@ -30,7 +31,7 @@ pub(super) fn survey(cluster: Cluster, asked: Option<SocketAddr>, options: &Clie
 }
 
 /// The fields of INFO.
-fn info(addresses: &[SocketAddr], options: &ClientOptions) -> Option<BTreeMap<String, String>> {
+fn info(addresses: &[Address], options: &ClientOptions) -> Option<BTreeMap<String, String>> {
     let CommandReply::Bulk(text) =
         CommandClient::connect_with(addresses, options).ok()?.call(&[b"INFO"]).ok()?
     else {

@@ -3,7 +3,7 @@
 //! Invariant: a change is sent once, and only to a node that has just described its cluster. It counts as made only if
 //! the reply is `OK`; after any other reply than a refusal, its outcome is unknown.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 
 use serde::de::DeserializeOwned;
 
@@ -11,6 +11,7 @@ use super::direct;
 use crate::cli::output::CliError;
 use crate::cli::target::Target;
 use crate::client::{Client, ClientOptions, CommandClient, CommandReply, Error, Operations};
+use crate::message::address::Address;
 use crate::message::description::Cluster;
 use crate::message::description::survey::Survey;
 use crate::message::endpoint::Endpoint;
@@ -33,7 +34,7 @@ impl From<Unasked> for CliError {
 
 /// The connections to the node that is asked.
 struct Node {
-    address: SocketAddr,
+    address: Address,
     native: Client,
     /// Opened when it is needed.
     commands: Option<CommandClient>,
@@ -70,12 +71,13 @@ impl Operator {
         // Names are looked up each time, because a node that restarts may get another address.
         let given = self.target.addresses();
         let mut first_error = None;
-        let others = self.others.iter().filter_map(|other| other.to_socket_addrs().ok()).flatten();
+        let others =
+            self.others.iter().filter_map(|other| other.to_socket_addrs().ok()).flatten().map(Address::Tcp);
         let others = others.filter(|other| !given.iter().flatten().any(|given| given == other));
         for (address, is_given) in
             given.iter().flatten().map(|it| (*it, true)).chain(others.map(|it| (it, false)))
         {
-            let native = Client::connect_with(address, self.options.clone());
+            let native = Client::connect_to(&[address], self.options.clone());
             match native.and_then(|mut native| Ok((native.cluster()?, native))) {
                 Ok((described, native)) => {
                     self.node = Some(Node { address, native, commands: None });

@@ -22,7 +22,7 @@ use super::{Options, Whole, state_directory};
 use crate::config::{DEAD_SHARE_DEFAULT, Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use crate::message::endpoint::Endpoint;
 use crate::server::machine::memory;
-use crate::server::{BeginError, StartError, check_directory, try_address};
+use crate::server::{BeginError, StartError, check_directory, try_address, try_path};
 use crate::tls::{Identity, reason};
 
 /// Free space below which a warning is due, in bytes. The metadata of a large cluster need less than a MiB.
@@ -68,6 +68,7 @@ impl Options {
             try_address(address).err().map(|reason| error(option, cannot_listen(option, address, &reason)))
         };
         let mut found = Vec::from_iter(self.addresses().filter(|_| !is_running).filter_map(cannot_listen));
+        found.extend(self.check_socket(is_running));
         let config = self.config().ok().filter(|_| !self.check_access().is_some_and(|found| found.is_error));
         let mut has_metadata = false;
         match config.map(|config| check_directory(&config, is_running)) {
@@ -85,6 +86,16 @@ impl Options {
             found.extend(self.check_names(has_metadata));
         }
         found
+    }
+
+    /// Whether the node can listen on its Unix socket. A missing directory is only a warning, because a service manager
+    /// makes it at each start, and removes it afterwards.
+    fn check_socket(&self, is_running: bool) -> Option<Found> {
+        const OPTION: &str = "--unix-listen";
+        let path = self.unix().ok()??.path;
+        let reason = try_path(path).err().filter(|_| !is_running)?;
+        let is_error = reason.kind() != io::ErrorKind::NotFound;
+        Some(Found { option: OPTION, is_error, message: format!("{OPTION} {path}: {reason}") })
     }
 
     /// Whether the node can use its directory. A standalone node that saves no values starts with a read-only one.

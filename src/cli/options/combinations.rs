@@ -17,6 +17,7 @@ impl Options {
         let is_exposed = !listen.ip().is_loopback() && !self.insecure && self.password_file.is_none();
         let mut errors = Vec::from_iter(is_exposed.then_some(OptionsError::Exposed(listen)));
         errors.extend(self.shared_ports());
+        errors.extend(self.unix().err());
         match &self.id {
             Some(name) => errors.extend(self.contradictions_of_member(name)),
             None => {

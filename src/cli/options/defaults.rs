@@ -6,7 +6,8 @@ use super::{LogFormat, Options, flag_rows};
 use crate::cli::values::in_words;
 use crate::config::{
     DEAD_SHARE_DEFAULT, Durability, Eviction, HugePages, LISTEN_DEFAULT, LogLevel, PEER_LISTEN_DEFAULT,
-    SHARDS_DEFAULT, VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount, ZONE_DEFAULT,
+    SHARDS_DEFAULT, UNIX_PERMISSIONS_DEFAULT, VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount,
+    ZONE_DEFAULT,
 };
 use crate::message::settings::Settings;
 use crate::message::settings::row::Unit;
@@ -17,6 +18,7 @@ pub(crate) fn defaults() -> Value {
     let memory_max = Options::default().memory_bytes_max().ok().flatten();
     let mut defaults = json!({
         "listen": LISTEN_DEFAULT,
+        "unix-permissions": format!("{UNIX_PERMISSIONS_DEFAULT:o}"),
         "workers": WorkerCount::default().get(),
         "spin": 0,
         "memory-max": memory_max.map(size),
@@ -47,6 +49,7 @@ pub(crate) fn defaults() -> Value {
 /// An example for each option without a default.
 pub(crate) fn examples() -> Value {
     json!({
+        "unix-listen": "/run/annulus/annulus.sock",
         "password-file": "/etc/annulus/password",
         "cluster-secret-file": "/etc/annulus/cluster-secret",
         "tls-cert": "/etc/annulus/n1.pem",

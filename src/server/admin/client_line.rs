@@ -4,7 +4,6 @@
 //! read buffers, have the values of a client that does not use them.
 
 use std::fmt::Write;
-use std::net::SocketAddr;
 
 use crate::command::spec::entry;
 use crate::protocol::resp::RespVersion;
@@ -14,8 +13,9 @@ use crate::server::session::transaction::Stage;
 
 /// State of a connection that is not in its session.
 pub(crate) struct Traffic {
-    pub(crate) peer: Option<SocketAddr>,
-    pub(crate) local: SocketAddr,
+    /// The addresses of the client and of the node.
+    pub(crate) ends: [String; 2],
+    pub(crate) is_unix: bool,
     pub(crate) descriptor: i32,
     pub(crate) age_s: u64,
     /// Seconds since bytes were last read or written.
@@ -32,8 +32,7 @@ pub(crate) struct Traffic {
 /// Returns the line of one connection.
 pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     let text = String::from_utf8_lossy;
-    let Traffic { local, descriptor, age_s, idle_s, input_bytes, output_bytes, .. } = traffic;
-    let peer = traffic.peer.map_or(String::new(), |peer| peer.to_string());
+    let Traffic { ends: [peer, local], descriptor, age_s, idle_s, input_bytes, output_bytes, .. } = traffic;
     let mut line = format!(
         "id={} addr={peer} laddr={local} fd={descriptor} name={} age={age_s} idle={idle_s}",
         session.id,
@@ -45,7 +44,8 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     let marks = [(session.monitoring.is_monitor, 'O')]
         .into_iter()
         .chain(marks)
-        .chain(tracking::marks(session.tracking()));
+        .chain(tracking::marks(session.tracking()))
+        .chain([(traffic.is_unix, 'U')]);
     let flags: String = marks.filter_map(|(is_set, mark)| is_set.then_some(mark)).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };
     let [sub, psub, ssub] = session.subscriptions();

@@ -296,6 +296,8 @@ fn settings(engine: &Engine) -> Vec<(&'static str, String)> {
         ("port", shared.address.port().to_string()),
         ("proto-max-bulk-len", shared.settings.value_bytes_max().to_string()),
         ("save", String::new()),
+        ("unixsocket", shared.unix.map(|unix| unix.path.to_string()).unwrap_or_default()),
+        ("unixsocketperm", format!("{:o}", shared.unix.map_or(0, |unix| unix.permissions))),
     ];
     let of_node = |wanted: Nodes| {
         NODE_ROWS.iter().filter_map(move |it| {

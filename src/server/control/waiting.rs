@@ -14,8 +14,9 @@ use rustls::StreamOwned;
 use crate::config::control::{PROBES_AT_ONCE, WAITING_LOG_INTERVAL};
 use crate::config::durability::LOADING_ANSWER_INTERVAL;
 use crate::config::process::{EARLY_CLIENT_TIMEOUT, EARLY_CLIENTS_MAX};
-use crate::server::machine::sockets::{BlockingStream, TcpListener, block_for};
+use crate::server::machine::sockets::{BlockingStream, TcpListener, TcpStream, block_for};
 use crate::server::machine::threads;
+use crate::server::net::unix::UnixListener;
 use crate::tls::Identity;
 use crate::types::Timestamp;
 
@@ -31,6 +32,7 @@ pub(crate) struct Ports<'l> {
 pub(crate) struct ClientPorts {
     pub(crate) plain: Vec<TcpListener>,
     pub(crate) tls: Vec<TcpListener>,
+    pub(crate) unix: Option<UnixListener>,
     /// The identity for clients with TLS.
     pub(crate) identity: Option<Identity>,
     /// What the process waits for, which the HTTP endpoint tells too.
@@ -52,18 +54,32 @@ impl ClientPorts {
     fn put_off(&self, status: &str) {
         status.clone_into(&mut self.status.lock().unwrap_or_else(PoisonError::into_inner));
         for (listeners, identity) in [(&self.plain, None), (&self.tls, self.identity.as_ref())] {
-            let has_room = || Arc::strong_count(&self.answering) <= EARLY_CLIENTS_MAX;
-            let accepted = |listener: &TcpListener| has_room().then(|| listener.accept().ok()).flatten();
-            for (socket, _) in listeners.iter().flat_map(|listener| std::iter::from_fn(|| accepted(listener)))
-            {
-                let (counted, identity) = (Arc::clone(&self.answering), identity.cloned());
-                let line = format!("-LOADING this node is {}\r\n", status.replace(['\r', '\n'], " "));
-                // A client whose answer fails, or gets no thread, sees its connection closed.
-                let _ = threads::spawn("early client", move || {
-                    let _counted = counted;
-                    answer(socket.into(), identity.as_ref(), &line)
-                });
+            for listener in listeners {
+                self.put_off_at(|| listener.accept().map(|(socket, _)| socket), identity, status);
             }
+        }
+        if let Some(listener) = &self.unix {
+            self.put_off_at(|| listener.accept(), None, status);
+        }
+    }
+
+    /// The same for the clients of one listener.
+    fn put_off_at(
+        &self,
+        accept: impl Fn() -> io::Result<TcpStream>,
+        identity: Option<&Identity>,
+        status: &str,
+    ) {
+        while Arc::strong_count(&self.answering) <= EARLY_CLIENTS_MAX
+            && let Ok(socket) = accept()
+        {
+            let (counted, identity) = (Arc::clone(&self.answering), identity.cloned());
+            let line = format!("-LOADING this node is {}\r\n", status.replace(['\r', '\n'], " "));
+            // A client whose answer fails, or gets no thread, sees its connection closed.
+            let _ = threads::spawn("early client", move || {
+                let _counted = counted;
+                answer(socket.into(), identity.as_ref(), &line)
+            });
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::server::machine::sockets::Open;
 use crate::server::machine::sockets::TcpListener;
 
 /// Length of the kernel's queue of connections for each worker.
-const BACKLOG: i32 = 1024;
+pub(super) const BACKLOG: i32 = 1024;
 
 /// Binds `count` listeners to `address`; returns them with their actual address.
 ///

@@ -9,3 +9,4 @@ pub(crate) mod stream;
 pub mod sync;
 pub(crate) mod tap;
 mod tls;
+pub(crate) mod unix;

@@ -2,8 +2,6 @@
 //!
 //! Invariant: a filter is always valid. Matching needs only data of one worker.
 
-use std::net::SocketAddr;
-
 use crate::command::error::{CommandError, WrongWord, capitals, check_names, small_letters};
 use crate::command::string;
 use crate::protocol::resp::request::Arguments;
@@ -25,20 +23,19 @@ pub(crate) struct ClientFilter {
 }
 
 impl ClientFilter {
-    pub(crate) fn matches(&self, session: &Session, peer: Option<SocketAddr>, local: SocketAddr) -> bool {
+    /// `ends` returns the addresses of the client and of the node.
+    pub(crate) fn matches(&self, session: &Session, ends: impl Fn() -> [String; 2]) -> bool {
         let id = session.id;
-        let is = |wanted: &Option<Vec<u8>>, address: Option<SocketAddr>| {
-            wanted.as_ref().is_none_or(|wanted| {
-                address.is_some_and(|address| address.to_string().as_bytes() == wanted.as_slice())
-            })
+        let is = |wanted: &Option<Vec<u8>>, end: usize| {
+            wanted.as_ref().is_none_or(|wanted| ends()[end].as_bytes() == wanted.as_slice())
         };
         let is_skipped = if session.is_subscriber() { self.skips_subscribers } else { self.skips_normal };
         !is_skipped
             && (self.ids.is_empty() || self.ids.binary_search(&id).is_ok())
             && self.except != Some(id)
             && self.user.as_ref().is_none_or(|user| session.user_name().as_bytes() == user.as_slice())
-            && is(&self.address, peer)
-            && is(&self.local_address, Some(local))
+            && is(&self.address, 0)
+            && is(&self.local_address, 1)
     }
 
     /// A filter for one connection.

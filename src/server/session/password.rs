@@ -163,7 +163,8 @@ pub(crate) fn source(address: Option<SocketAddr>) -> IpAddr {
             IpAddr::V6(Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0))
         }
         Some(address) => address,
-        None => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+        // A client of the Unix socket is on this machine.
+        None => IpAddr::V6(Ipv6Addr::LOCALHOST),
     }
 }
 
@@ -206,6 +207,8 @@ mod tests {
         (0..100).for_each(|_| _ = wrong.note(address("127.0.0.1:1"), now));
         assert!(!wrong.bars(address("127.0.0.1:2"), now), "the operator is let try");
         assert!(!wrong.bars(address("[::ffff:127.0.0.1]:2"), now));
+        (0..100).for_each(|_| _ = wrong.note(None, now));
+        assert!(!wrong.bars(None, now), "so is the operator at the Unix socket");
         (0..100).for_each(|_| _ = wrong.note(address("[2001:db8::1]:1"), now));
         assert!(wrong.bars(address("[2001:db8::2]:1"), now), "another address of the same host");
     }

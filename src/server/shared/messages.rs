@@ -2,6 +2,7 @@
 //!
 //! Invariant: a message contains everything that its receiver needs; no thread waits for an answer.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::cluster::forwarding::Forwarded;
@@ -22,12 +23,13 @@ use crate::types::{Epoch, Timestamp, WallTime};
 pub(crate) enum PortKind {
     Plain,
     Tls,
+    Unix,
 }
 
 /// Messages to a worker.
 pub(crate) enum ToWorker {
-    /// Serve this connection.
-    Serve(TcpStream, PortKind),
+    /// Serve this connection of the client at this address.
+    Serve(TcpStream, PortKind, Option<SocketAddr>),
     /// Add your data to a collection.
     Collect(Arc<Collection>),
     /// A collection of yours is complete.

@@ -30,9 +30,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
-use crate::config::Limits;
 use crate::config::settings::NodeSettings;
 use crate::config::work::FREED_AT_ONCE_MAX;
+use crate::config::{Limits, UnixConfig};
+use crate::message::address::Address;
 use crate::message::description::Cluster;
 use crate::message::topology::UserTable;
 use crate::server::machine::threads;
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) settings: NodeSettings,
     pub(crate) address: SocketAddr,
+    pub(crate) unix: Option<UnixConfig>,
     /// Unused memory of the allocator at the last measurement, in bytes.
     pub(crate) unused_bytes: AtomicU64,
     pub(crate) freeing: Freeing,
@@ -95,6 +97,22 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Where a client has connected from. One without an address of its own has that of the Unix socket.
+    pub(crate) fn origin_of(&self, peer: Option<SocketAddr>) -> Address {
+        match (peer, self.unix) {
+            (None, Some(unix)) => Address::Unix(unix.path),
+            _ => peer.unwrap_or(self.address).into(),
+        }
+    }
+
+    /// Both ends of a client's connection as CLIENT LIST shows them: the client's, and the node's.
+    pub(crate) fn ends_of(&self, peer: Option<SocketAddr>) -> [String; 2] {
+        match self.origin_of(peer) {
+            Address::Tcp(peer) => [peer, self.address].map(|end| end.to_string()),
+            Address::Unix(path) => [path; 2].map(|end| format!("{end}:0")),
+        }
+    }
+
     /// Whether the node stops, or serves only until a recovery does not need it any more.
     pub(crate) fn is_told_to_stop(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)

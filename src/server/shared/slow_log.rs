@@ -104,14 +104,14 @@ pub(crate) fn shown(kept: &[u8], bytes: usize) -> Vec<u8> {
     }
 }
 
-/// An entry in the reply to SLOWLOG GET.
-pub(crate) fn describe(entry: &SlowEntry) -> Reply<'static> {
+/// An entry in the reply to SLOWLOG GET, with the ends of its connection.
+pub(crate) fn describe(entry: &SlowEntry, [client, _]: [String; 2]) -> Reply<'static> {
     Reply::array([
         Reply::Integer(entry.id as i64),
         Reply::Integer((entry.at.0 / 1000) as i64),
         Reply::Integer(entry.duration_us as i64),
         Reply::array(entry.arguments.iter().map(Reply::text)),
-        Reply::text(entry.peer.map_or(String::new(), |peer| peer.to_string())),
+        Reply::text(client),
         Reply::text(&entry.client_name),
     ])
 }

@@ -20,7 +20,7 @@ use crate::message::RequestId;
 use crate::message::topology::{StoredUser, UserTable};
 use crate::protocol::resp::RespVersion;
 use crate::server::machine::threads::{self, Thread};
-use crate::server::net::link::LimitedLog;
+use crate::server::net::link::{LimitedLog, client_name};
 use crate::server::session::password::{Account, PasswordKey, source};
 use crate::server::shared::messages::Requester;
 use crate::types::Timestamp;
@@ -400,7 +400,7 @@ impl AuditLog {
     fn write(&mut self, now: Timestamp, line: &Audit<'_>) {
         let Some(left_out) = self.admit(now, line) else { return };
         let Audit { category, user, what, outcome, peer } = line;
-        let client = peer.map(tracing::field::display);
+        let client = tracing::field::display(client_name(*peer));
         let left_out = (left_out > 0).then_some(left_out);
         match *outcome {
             "refused" => tracing::warn!(

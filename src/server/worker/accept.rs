@@ -6,7 +6,7 @@
 //! get the last file descriptors. If those run out all the same, accepting pauses.
 
 use std::io::{ErrorKind, Write};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::Ordering;
 
 use mio::{Interest, Token};
@@ -17,23 +17,53 @@ use crate::server::execute::engine::Engine;
 use crate::server::machine::process::spares_files_and_links;
 use crate::server::machine::sockets::{Registry, TcpListener, TcpStream};
 use crate::server::net::stream::Stream;
+use crate::server::net::unix::UnixListener;
 use crate::server::session::{Protocol, Session};
 use crate::server::shared::messages::{PortKind, ToWorker};
 use crate::server::worker::connection::Connection;
 use crate::server::worker::connections::Connections;
+use crate::server::worker::{LISTENER, TLS_LISTENER, UNIX_LISTENER};
 
 /// The token of the connection in slot 0.
-pub(super) const FIRST_CONNECTION: usize = 3;
+pub(super) const FIRST_CONNECTION: usize = 4;
+
+const BOTH_WAYS: Interest = Interest::READABLE.add(Interest::WRITABLE);
 
 const REFUSAL: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// The listening socket of a worker.
+/// A socket at which clients connect.
+pub(crate) enum Listener {
+    Plain(TcpListener),
+    Tls(TcpListener),
+    Unix(UnixListener),
+}
+
+impl Listener {
+    /// What a poll watches, and its token.
+    const fn source(&mut self) -> (&mut TcpListener, Token) {
+        match self {
+            Self::Plain(listener) => (listener, LISTENER),
+            Self::Tls(listener) => (listener, TLS_LISTENER),
+            Self::Unix(listener) => (&mut listener.source, UNIX_LISTENER),
+        }
+    }
+
+    fn accept(&self) -> std::io::Result<(TcpStream, PortKind, Option<SocketAddr>)> {
+        let (listener, port) = match self {
+            Self::Plain(listener) => (listener, PortKind::Plain),
+            Self::Tls(listener) => (listener, PortKind::Tls),
+            Self::Unix(listener) => return Ok((listener.accept()?, PortKind::Unix, None)),
+        };
+        listener.accept().map(|(stream, peer)| (stream, port, Some(peer)))
+    }
+}
+
+/// A listening socket of a worker.
 pub(super) struct Acceptor {
     /// Index of the worker.
     index: usize,
-    port: PortKind,
     /// `None` when the node stops.
-    listener: Option<TcpListener>,
+    listener: Option<Listener>,
     /// Whether the kernel may have connections to accept.
     pub(super) accepting: bool,
     /// Accepting has failed, and is repeated with the next housekeeping.
@@ -41,23 +71,23 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
-    pub(super) const fn new(index: usize, port: PortKind, listener: TcpListener) -> Self {
-        Self { index, port, listener: Some(listener), accepting: false, again: false }
+    pub(super) const fn new(index: usize, listener: Listener) -> Self {
+        Self { index, listener: Some(listener), accepting: false, again: false }
     }
 
     /// Starts to listen.
     ///
     /// # Errors
     /// An I/O error.
-    pub(super) fn register(&mut self, registry: &Registry, token: Token) -> std::io::Result<()> {
-        let Some(listener) = &mut self.listener else { return Ok(()) };
+    pub(super) fn register(&mut self, registry: &Registry) -> std::io::Result<()> {
+        let Some((listener, token)) = self.listener.as_mut().map(Listener::source) else { return Ok(()) };
         registry.register(listener, token, Interest::READABLE)
     }
 
     /// Stops accepting.
     pub(super) fn stop(&mut self, registry: &Registry) {
         if let Some(mut listener) = self.listener.take() {
-            let _ = registry.deregister(&mut listener);
+            let _ = registry.deregister(listener.source().0);
         }
         self.accepting = false;
     }
@@ -76,7 +106,7 @@ impl Acceptor {
         for _ in 0..ACCEPTED_MAX {
             let Some(listener) = &self.listener else { return };
             match listener.accept() {
-                Ok((stream, address)) => self.place(engine, connections, registry, stream, address),
+                Ok((stream, port, peer)) => self.place(engine, connections, registry, stream, port, peer),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.accepting = false;
                     return;
@@ -100,21 +130,22 @@ impl Acceptor {
         connections: &mut Connections,
         registry: &Registry,
         mut stream: TcpStream,
-        address: SocketAddr,
+        port: PortKind,
+        peer: Option<SocketAddr>,
     ) {
         engine.recorder.totals.connections_accepted += 1;
-        let most = connections_max_for(engine.shared.settings.connections_max(), address.ip());
+        let most = connections_max_for(engine.shared.settings.connections_max(), host_of(peer));
         let has_descriptor = spares_files_and_links(&stream);
         let is_full = engine.shared.connections() >= most || !has_descriptor;
-        let has_place = !is_full || close_silent(engine, connections, address.ip());
+        let has_place = !is_full || close_silent(engine, connections, host_of(peer));
         if !has_descriptor {
             let why =
                 "the remaining descriptors are kept for the node's files: raise the limit of open files";
-            connections.limited_log.log_client(engine.now, "refused", Some(address), &why);
+            connections.limited_log.log_client(engine.now, "refused", peer, &why);
         }
         if !has_place || !has_descriptor {
             engine.recorder.totals.connections_refused += 1;
-            if self.port == PortKind::Plain {
+            if port != PortKind::Tls {
                 let _ = stream.write(REFUSAL);
             }
             return;
@@ -125,14 +156,14 @@ impl Acceptor {
         let target = if load(&least) < load(&self.index) { least } else { self.index };
         shared.loads[target].fetch_add(1, Ordering::Relaxed);
         if target == self.index {
-            return serve(self.index, engine, connections, registry, stream, self.port);
+            return serve(self.index, engine, connections, registry, stream, port, peer);
         }
-        match shared.mailboxes[target].send(ToWorker::Serve(stream, self.port)) {
+        match shared.mailboxes[target].send(ToWorker::Serve(stream, port, peer)) {
             Ok(()) => engine.recorder.totals.connections_handed_over += 1,
-            Err(ToWorker::Serve(stream, port)) => {
+            Err(ToWorker::Serve(stream, ..)) => {
                 shared.loads[target].fetch_sub(1, Ordering::Relaxed);
                 shared.loads[self.index].fetch_add(1, Ordering::Relaxed);
-                serve(self.index, engine, connections, registry, stream, port);
+                serve(self.index, engine, connections, registry, stream, port, peer);
             }
             Err(_) => {}
         }
@@ -147,18 +178,21 @@ pub(super) fn serve(
     registry: &Registry,
     mut socket: TcpStream,
     port: PortKind,
+    peer: Option<SocketAddr>,
 ) {
     let entry = connections.slab.vacant_entry();
     let token = Token(entry.key() + FIRST_CONNECTION);
-    let registered = registry.register(&mut socket, token, Interest::READABLE | Interest::WRITABLE);
-    let peer = socket.peer_addr().ok();
-    let opened = registered.and_then(|()| {
-        socket.set_nodelay(true)?;
-        match engine.shared.identity.get().filter(|_| port == PortKind::Tls) {
+    let registered = match port {
+        // A Unix socket reports room for output whenever its client has read, which would wake the worker once more
+        // for each reply. So that is asked for only when the socket has been full.
+        PortKind::Unix => registry.register(&mut socket, token, Interest::READABLE),
+        _ => socket.set_nodelay(true).and_then(|()| registry.register(&mut socket, token, BOTH_WAYS)),
+    };
+    let opened =
+        registered.and_then(|()| match engine.shared.identity.get().filter(|_| port == PortKind::Tls) {
             Some(identity) => Stream::serve(socket, identity),
             None => Ok(Stream::open(socket)),
-        }
-    });
+        });
     let stream = match opened {
         Ok(stream) => stream,
         Err(error) => {
@@ -177,6 +211,23 @@ pub(super) fn serve(
     }
 }
 
+/// Has the poll report when the sockets that have become full have room again. It does so at once if they have already.
+#[cold]
+pub(super) fn watch_congested(engine: &Engine, connections: &mut Connections, registry: &Registry) {
+    while let Some(slot) = connections.congested.pop() {
+        let Some(connection) = connections.slab.get_mut(slot) else { continue };
+        if registry.reregister(connection.stream.socket(), Token(slot + FIRST_CONNECTION), BOTH_WAYS).is_err()
+        {
+            connections.close(engine, slot);
+        }
+    }
+}
+
+/// The machine of a client. Those of the Unix socket are on this one.
+fn host_of(peer: Option<SocketAddr>) -> IpAddr {
+    peer.map_or(Ipv4Addr::LOCALHOST.into(), |peer| peer.ip())
+}
+
 /// The number of connections that clients at this address may use, of `most` in total: some are reserved for clients on
 /// this machine.
 fn connections_max_for(most: usize, address: IpAddr) -> usize {
@@ -190,7 +241,7 @@ fn close_silent(engine: &mut Engine, connections: &mut Connections, address: IpA
     let silent = |connection: &Connection| {
         let session = &connection.session;
         connection.half_closed_since.is_none()
-            && may_take_place(address, connection.peer.map(|peer| peer.ip()))
+            && may_take_place(address, host_of(connection.peer))
             && (session.protocol == Protocol::Unknown || !session.is_authenticated())
     };
     let all = connections.slab.iter().filter(|(_, connection)| silent(connection));
@@ -202,9 +253,9 @@ fn close_silent(engine: &mut Engine, connections: &mut Connections, address: IpA
 }
 
 /// Whether a client at `address` may take the place of one at `other`.
-fn may_take_place(address: IpAddr, other: Option<IpAddr>) -> bool {
+fn may_take_place(address: IpAddr, other: IpAddr) -> bool {
     let is_local = |address: IpAddr| address.to_canonical().is_loopback();
-    is_local(address) || !other.is_some_and(is_local)
+    is_local(address) || !is_local(other)
 }
 
 #[cfg(test)]
@@ -221,8 +272,8 @@ mod tests {
             assert_eq!(most_for(10_000, other), 10_000 - LOOPBACK_CONNECTIONS, "{other}");
             assert_eq!(most_for(16, other), 14, "an eighth at most");
             let (local, other) = ("127.0.0.1".parse().unwrap(), other.parse().unwrap());
-            assert!(!may_take_place(other, Some(local)) && may_take_place(other, Some(other)));
-            assert!(may_take_place(local, Some(local)) && may_take_place(local, Some(other)));
+            assert!(!may_take_place(other, local) && may_take_place(other, other));
+            assert!(may_take_place(local, local) && may_take_place(local, other));
         }
     }
 }

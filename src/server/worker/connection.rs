@@ -26,6 +26,7 @@ use crate::types::Timestamp;
 /// A connection.
 pub(crate) struct Connection {
     pub(crate) stream: Stream,
+    /// The address of the client; `None` for a client of the Unix socket.
     pub(crate) peer: Option<SocketAddr>,
     pub(crate) session: Session,
     /// Tells the thread that hashes passwords that the client still waits for its last login.
@@ -42,6 +43,8 @@ pub(crate) struct Connection {
     pub(crate) readable: bool,
     /// Whether the socket may accept more output, which was left for another turn.
     pub(crate) writable: bool,
+    /// Whether the poll reports that the socket has room for output again.
+    pub(crate) is_told_of_room: bool,
     /// Whether the client has closed its sending side, so that a short read does not mean that the socket is empty.
     pub(crate) read_closed: bool,
     /// Whether no more bytes will arrive.
@@ -83,6 +86,7 @@ impl Connection {
             unsaved: 0,
             readable: false,
             writable: false,
+            is_told_of_room: peer.is_some(),
             read_closed: false,
             finished: false,
             broken: false,
@@ -247,11 +251,11 @@ impl Connection {
     }
 
     /// The state for CLIENT LIST.
-    pub(crate) fn traffic(&self, now: Timestamp, local: SocketAddr) -> Traffic {
+    pub(crate) fn traffic(&self, now: Timestamp, shared: &Shared) -> Traffic {
         let seconds_since = |since| now.nanos_since(since) / 1_000_000_000;
         Traffic {
-            peer: self.peer,
-            local,
+            ends: shared.ends_of(self.peer),
+            is_unix: self.peer.is_none(),
             descriptor: self.stream.descriptor(),
             age_s: seconds_since(self.session.connected_at),
             idle_s: seconds_since(self.active_at),
@@ -266,7 +270,7 @@ impl Connection {
     #[cold]
     pub(crate) fn note_refusal(&self, engine: &Engine, user: &str, refused: (&'static str, &[u8])) {
         let client = || {
-            let line = client_line::describe(&self.session, &self.traffic(engine.now, engine.shared.address));
+            let line = client_line::describe(&self.session, &self.traffic(engine.now, &engine.shared));
             line.trim_end().to_owned()
         };
         engine.shared.users.note_refusal(engine.now, user, self.peer, refused, client);

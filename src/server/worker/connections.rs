@@ -43,6 +43,8 @@ pub(super) struct Connections {
     pub(super) active: Vec<usize>,
     /// Connections with work for the next turn.
     pub(super) queued: Vec<usize>,
+    /// Clients of the Unix socket whose socket has become full for the first time.
+    pub(super) congested: Vec<usize>,
     #[expect(
         clippy::vec_box,
         reason = "a connection holds one as a pointer, so that an idle one stays small"
@@ -72,6 +74,7 @@ impl Connections {
             slab: Slab::new(),
             active: Vec::new(),
             queued: Vec::new(),
+            congested: Vec::new(),
             spare_outputs: Vec::new(),
             users_version: 0,
             buffered_bytes: 0,
@@ -186,6 +189,9 @@ impl Connections {
                 }
                 if output.waiting_bytes() > 0 {
                     connection.output = Some(output);
+                    if !connection.writable && !mem::replace(&mut connection.is_told_of_room, true) {
+                        self.congested.push(slot);
+                    }
                 } else if self.spare_outputs.len() < turn::SPARES_MAX {
                     self.spare_outputs.push(output);
                 }

@@ -39,11 +39,12 @@ use mio::Token;
 
 use crate::config::turn;
 use crate::server::execute::engine::Engine;
-use crate::server::machine::sockets::{Event, Events, Poll, TcpListener};
+use crate::server::machine::sockets::{Event, Events, Poll};
 use crate::server::replication::Replication;
-use crate::server::shared::messages::{PortKind, ToWorker};
+use crate::server::shared::messages::ToWorker;
 use crate::types::Timestamp;
 
+pub(crate) use accept::Listener;
 use accept::{Acceptor, FIRST_CONNECTION, serve};
 use connections::Connections;
 use housekeeping::{Frees, Housekeeping};
@@ -54,6 +55,7 @@ use unfinished::UnfinishedCommands;
 
 const LISTENER: Token = Token(0);
 const TLS_LISTENER: Token = Token(2);
+const UNIX_LISTENER: Token = Token(3);
 pub(crate) const WAKER: Token = Token(1);
 
 /// The state of a worker.
@@ -62,7 +64,7 @@ pub(crate) struct Worker {
     poll: Poll,
     engine: Engine,
     peers: Peers,
-    /// For the plain port, and the one with TLS if there is one.
+    /// For the plain port, then for the one with TLS and for the Unix socket, if the worker has them.
     acceptors: Vec<Acceptor>,
     connections: Connections,
     intake: Intake,
@@ -83,7 +85,7 @@ impl Worker {
     pub(crate) fn new(
         index: usize,
         poll: Poll,
-        listeners: Vec<(PortKind, TcpListener)>,
+        listeners: Vec<Listener>,
         mut engine: Engine,
         replication: Option<Box<Replication>>,
         spin: Duration,
@@ -93,10 +95,7 @@ impl Worker {
             index,
             poll,
             peers: Peers::new(replication, &engine),
-            acceptors: listeners
-                .into_iter()
-                .map(|(port, listener)| Acceptor::new(index, port, listener))
-                .collect(),
+            acceptors: listeners.into_iter().map(|listener| Acceptor::new(index, listener)).collect(),
             connections: Connections::new(index),
             intake: Intake::new(&engine.limits),
             queries: Queries::new(index),
@@ -116,11 +115,14 @@ impl Worker {
     /// An error of polling.
     pub(crate) fn run(mut self) -> io::Result<()> {
         let mut events = Events::with_capacity(turn::EVENTS);
-        for (acceptor, token) in self.acceptors.iter_mut().zip([LISTENER, TLS_LISTENER]) {
-            acceptor.register(self.poll.registry(), token)?;
+        for acceptor in &mut self.acceptors {
+            acceptor.register(self.poll.registry())?;
         }
         self.peers.get_mut().map_or(Ok(()), |replication| replication.register(self.poll.registry()))?;
         loop {
+            if !self.connections.congested.is_empty() {
+                accept::watch_congested(&self.engine, &mut self.connections, self.poll.registry());
+            }
             let awake = self.engine.now < self.awake_until;
             let mut timeout = if awake { Duration::ZERO } else { self.idle_for() };
             if self.connections.tracer.is_some() {
@@ -192,6 +194,7 @@ impl Worker {
         match event.token() {
             LISTENER => self.acceptors[0].accepting = true,
             TLS_LISTENER => self.acceptors[1].accepting = true,
+            UNIX_LISTENER => self.acceptors.last_mut().into_iter().for_each(|last| last.accepting = true),
             WAKER => {}
             Token(token) => {
                 let slot = token - FIRST_CONNECTION;
@@ -269,8 +272,8 @@ impl Worker {
     fn receive(&mut self, message: ToWorker) {
         let Self { engine, connections, peers, .. } = self;
         match message {
-            ToWorker::Serve(socket, port) => {
-                serve(self.index, engine, connections, self.poll.registry(), socket, port);
+            ToWorker::Serve(socket, port, peer) => {
+                serve(self.index, engine, connections, self.poll.registry(), socket, port, peer);
             }
             ToWorker::Collect(collection) => self.queries_with_context().1.contribute(&collection),
             ToWorker::Adopt(cluster_view) => {

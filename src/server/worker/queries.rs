@@ -392,10 +392,9 @@ impl QueryContext<'_> {
 
     /// The slots of matching connections.
     fn matching(&self, filter: &ClientFilter) -> Vec<usize> {
-        let local = self.engine.shared.address;
         let matches = |connection: &Connection| {
             connection.half_closed_since.is_none()
-                && filter.matches(&connection.session, connection.peer, local)
+                && filter.matches(&connection.session, || self.engine.shared.ends_of(connection.peer))
         };
         let all = self.connections.slab.iter();
         all.filter(|(_, connection)| matches(connection)).map(|(slot, _)| slot).collect()
@@ -423,7 +422,7 @@ impl QueryContext<'_> {
 
     /// The line of a connection in CLIENT LIST.
     fn line(&self, connection: &Connection) -> String {
-        let traffic = connection.traffic(self.engine.now, self.engine.shared.address);
+        let traffic = connection.traffic(self.engine.now, &self.engine.shared);
         client_line::describe(&connection.session, &traffic)
     }
 
@@ -463,7 +462,9 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
             write_resp(&info::latencies(merged, operations), version, out);
         }
         (Query::SlowLog { count: Some(count) }, _) => {
-            write_resp(&Reply::array(known.slow.iter().take(*count).map(slow_log::describe)), version, out);
+            let entries = known.slow.iter().take(*count);
+            let entries = entries.map(|entry| slow_log::describe(entry, engine.shared.ends_of(entry.peer)));
+            write_resp(&Reply::array(entries), version, out);
         }
         (Query::SlowLog { count: None }, _) => reply::integer(out, known.slow.len() as i64),
         (Query::Clients(_), _) => {

@@ -71,8 +71,12 @@ fn one_run(
 ) -> Fallible<(Vec<u64>, u64)> {
     let (seconds, durable) = (cuts * SECONDS_A_CUT, scenario == Cutting::Durable);
     let options = LoadOptions { seconds, clients: 8, rate: 4000, keys: 4, value_max: 20_000, durable };
-    let load =
-        Load { targets: view.addresses.clone(), login: Login::default(), prefix: "check:".into(), options };
+    let load = Load {
+        targets: view.addresses.iter().map(|&address| address.into()).collect(),
+        login: Login::default(),
+        prefix: "check:".into(),
+        options,
+    };
     let (stop, started, mut lost) = (AtomicBool::new(false), Instant::now(), Vec::new());
     let (outcome, mut told) = thread::scope(|scope| {
         let clients = scope.spawn(|| load.run(&stop));

@@ -57,7 +57,8 @@ impl Follower {
         let (mut reader, mut is_translated) = (None, false);
         match opened {
             Ok((opened, first)) => {
-                is_translated = first.head.peer.map(Client::at) != opened.address().ok().map(Client::at);
+                let seen = first.head.peer.map(Client::at);
+                is_translated = seen.is_none() || seen != opened.address().ok().map(Client::at);
                 joiner.add_trace(first);
                 reader = Some(opened);
             }
@@ -65,7 +66,12 @@ impl Follower {
         }
         let asks_for_ids = is_translated && settings.protocol == Protocol::Resp;
         if is_translated && !asks_for_ids {
-            let why = "a proxy or NAT hides the addresses of the connections; use --protocol resp, or connect directly";
+            let why = match settings.targets[target].address.is_unix() {
+                true => "the connections of a Unix socket have no addresses; use --protocol resp, or a port",
+                false => {
+                    "a proxy or NAT hides the addresses of the connections; use --protocol resp, or connect directly"
+                }
+            };
             (reader, joiner) = (None, Joiner::new(target, slowest));
             joiner.obstacle = Some(why.to_owned());
         }
@@ -143,8 +149,9 @@ impl Follower {
         received: usize,
     ) -> io::Result<Box<Tap>> {
         const ASK_ID: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$2\r\nID\r\n";
-        let (mut client, mut sent, mut received) =
-            (Client::at(socket.stream().local_addr()?), sent, received);
+        // A Unix socket has no address, and no connection has the id 0.
+        let client = socket.stream().local_addr().map_or(Client::Id(0), Client::at);
+        let (mut client, mut sent, mut received) = (client, sent, received);
         if self.asks_for_ids {
             socket.write_all(ASK_ID)?;
             let reply = line(&mut BufReader::new(socket))?;

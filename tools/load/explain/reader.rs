@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use annulus::message::address::Address;
 use annulus::message::trace::{self, Head, TraceRecord, Unreadable};
 use annulus::tls::TlsOptions;
 use thiserror::Error;
@@ -43,7 +44,7 @@ pub(super) enum NoTrace {
 
 /// What is needed to connect.
 pub(super) struct Source {
-    address: SocketAddr,
+    address: Address,
     tls: Option<TlsOptions>,
     /// The login, and the number of replies to it.
     greeting: (Vec<u8>, usize),

@@ -57,8 +57,9 @@ fn results_with_the_former_name_of_faults_are_read() {
 
 #[test]
 fn a_cluster_of_somebody_else_is_checked_and_left_as_it_was() {
-    let nodes = Setup::annulus(program("annulus"), 3).start().expect("it opens");
-    let targets: Vec<String> = (0..3).map(|node| format!("redis://{}", nodes.address(node))).collect();
+    let nodes = Setup { unix: true, ..Setup::annulus(program("annulus"), 3) }.start().expect("it opens");
+    let mut targets: Vec<String> = (0..2).map(|node| format!("redis://{}", nodes.address(node))).collect();
+    targets.extend(nodes.socket(2).map(|path| path.display().to_string()));
     let output = check(&["cluster", "--target", &targets.join(","), "--seconds", "3"]);
     let told = told(&output);
     assert!(output.status.success() && told.contains("every guarantee held"), "{told}");

@@ -93,7 +93,6 @@ impl TcpStream {
         }
     }
 
-    #[cfg(test)]
     pub(crate) fn from_std(socket: std::net::TcpStream) -> Self {
         Self::Real(mio::net::TcpStream::from_std(socket))
     }
@@ -250,6 +249,14 @@ impl Poll {
             _ => unreachable!("a node is real or simulated as a whole"),
         }
         Ok(())
+    }
+
+    /// A simulated socket reports all events, whatever the interest is.
+    pub(crate) fn reregister(&self, socket: &mut TcpStream, token: Token, of: Interest) -> io::Result<()> {
+        match (self, socket) {
+            (Self::Real(poll), Socket::Real(socket)) => poll.registry().reregister(socket, token, of),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn deregister(&self, socket: &mut Socket<impl Source>) -> io::Result<()> {

@@ -9,6 +9,11 @@ use std::net::SocketAddr;
 use crate::config::link::LOG_LINES_A_SECOND_MAX;
 use crate::types::Timestamp;
 
+/// What log lines call a client. Those of the Unix socket have no address.
+pub(crate) fn client_name(address: Option<SocketAddr>) -> String {
+    address.map_or_else(|| "unix".to_owned(), |address| address.to_string())
+}
+
 /// The log lines of one thread.
 #[derive(Default)]
 pub(crate) struct LimitedLog {
@@ -42,7 +47,7 @@ impl LimitedLog {
         why: &dyn Display,
     ) {
         let Some(left_out) = self.admit(now) else { return };
-        let address = address.map_or_else(|| "unknown".to_owned(), |address| address.to_string());
+        let address = client_name(address);
         match left_out {
             0 => tracing::warn!(client = address, "{done} a client: {why}"),
             _ => tracing::warn!(

@@ -26,7 +26,7 @@ use crate::tls::{CurrentIdentity, Principal};
 use crate::types::{NodeNumber, ProcessId, Timestamp};
 
 pub(crate) use account::LinkBuffers;
-pub(crate) use limited_log::LimitedLog;
+pub(crate) use limited_log::{LimitedLog, client_name};
 pub(crate) use wire::Wire;
 
 /// The first token of links to other nodes, which are numbered by node.

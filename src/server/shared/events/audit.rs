@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 
 use crate::command::CommandError;
 use crate::metrics::ErrorKind;
+use crate::server::net::link::client_name;
 
 /// A change, and who requests it.
 #[derive(Clone, Debug)]
@@ -35,7 +36,7 @@ impl AuditedChange {
 
     fn log(&self, outcome: &str, error: Option<&CommandError>) {
         let (category, user, what) = (self.category, self.user.as_str(), self.what.as_str());
-        let client = self.client.map(tracing::field::display);
+        let client = tracing::field::display(client_name(self.client));
         match error.map(ToString::to_string).as_deref() {
             None => {
                 tracing::info!(target: "audit", category, user, client, what, outcome, "audit: {category} {outcome}");

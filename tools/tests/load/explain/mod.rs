@@ -54,6 +54,20 @@ fn assert_is_hindered(target: &str, arguments: &[&str], why: &str) {
 }
 
 #[test]
+fn a_unix_socket_is_loaded_with_short_and_long_values() {
+    let scratch = Scratch::new().unwrap();
+    let [node, echo] = ["node", "echo"].map(|name| scratch.join(name).display().to_string());
+    // The second baseline replaces the socket that the first has left.
+    drop(Baseline::at(&echo));
+    let (_node, echo) = (Baseline::node(&["--unix-listen", &node]), Baseline::at(&echo));
+    assert_is_explained(&node, &["--preload", "--value-bytes", "1..600000"]);
+    assert_is_hindered(&node, &["--protocol", "native"], "Unix socket");
+    // The replies of this pipeline do not fit into the socket.
+    let long = ["--requests", "20000", "--connections", "1", "-P", "20000", "--read-ratio", "1"];
+    assert!(load(&echo.address, &long).status.success());
+}
+
+#[test]
 fn every_request_is_explained_however_it_is_sent() {
     let nodes = [Baseline::node(&[]), Baseline::node(&[])];
     for arguments in [

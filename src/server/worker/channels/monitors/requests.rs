@@ -105,7 +105,7 @@ fn show_command(
 
 /// Gives the line of the running request to the monitors whose samples have `lot`.
 fn show(engine: &mut Engine, lot: u32, database: Space, write: impl Fn(&mut Vec<u8>, Origin)) {
-    let client = engine.peer.unwrap_or(engine.shared.address);
+    let client = engine.shared.origin_of(engine.peer);
     let write = |out: &mut Vec<u8>| write(out, Origin { at_us: engine.time.wall_us(), database, client });
     let wake = |worker| {
         engine.wake_for_messages([worker]);
