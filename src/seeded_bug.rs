@@ -118,6 +118,8 @@ pub enum SeededBug {
     DeniedReportDropped,
     /// Versions are issued beyond the persisted clock bound.
     ClockBoundIgnored,
+    /// A node that stops lowers its clock bound to its own time, although it has taken later versions.
+    BoundLoweredToOwnClock,
     /// A replica applies requests that had timed out while its process was suspended.
     DeadlineIgnored,
     /// A version that a client has received, but that was not stored, is issued again for the next write.

@@ -215,6 +215,19 @@ pub fn load_log<D: Disk>(
     Ok(loaded)
 }
 
+/// Whether the last process has ended its log, without reading that.
+///
+/// # Errors
+/// An I/O error.
+pub fn has_ended<D: Disk>(disk: &D) -> io::Result<bool> {
+    let last = disk.names()?.iter().filter_map(|name| number_in(name, "log-")).max().unwrap_or(0);
+    let segment = disk.open(&segment_name(last))?;
+    let length = segment.length()?;
+    let Some((mut file, _)) = BlockFile::open(segment)? else { return Ok(false) };
+    file.offset = length - SECTOR_BYTES;
+    Ok(file.read()?.is_some_and(|(head, _)| head.kind == BlockKind::End))
+}
+
 /// Loads a segment; `expected` is the number of its first group, if that is known. Returns the number of the next one.
 ///
 /// Only the last segment has `ends_from`: it may be cut off anywhere behind that group.

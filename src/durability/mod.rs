@@ -25,7 +25,9 @@ pub use block::bytes_on_disk;
 pub use cell_file::{CellFileError, CellFileReader, CellFileWriter, NO_SEGMENT};
 pub use commit_log::CommitLog;
 pub use disk::{Disk, DiskFile, LogEnd, is_full};
-pub use load::{LoadError, Loaded, Replay, check_patched, load, load_log, newest_snapshot, read_part};
+pub use load::{
+    LoadError, Loaded, Replay, check_patched, has_ended, load, load_log, newest_snapshot, read_part,
+};
 pub use manifest::{Manifest, Part};
 pub use salvage::salvage;
 pub use scrub::scrub;

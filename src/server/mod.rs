@@ -56,7 +56,7 @@ use machine::threads::{self, JoinHandle};
 
 use control::waiting::ClientPorts;
 pub use control::{BeginError, MetadataFileError, NewClusterError, force_new_cluster};
-use control::{Beginning, Control, Ports};
+use control::{Beginning, Control, FinalBound, Ports};
 pub(crate) use control::{OldValues, read_metadata};
 pub use disk::{
     Directory, ValuesError, {adopt_values, read_values},
@@ -104,8 +104,9 @@ pub struct RunningNode {
     shared: Arc<Shared>,
     tls_address: Option<SocketAddr>,
     http: Option<HttpPort>,
-    /// The workers and, in a cluster, the control thread.
+    /// The workers, and the thread of the users.
     threads: Vec<JoinHandle<io::Result<()>>>,
+    control: Option<JoinHandle<io::Result<Option<FinalBound>>>>,
     /// The thread that saves changes. It ends after the others.
     saver: Option<JoinHandle<io::Result<()>>>,
 }
@@ -171,7 +172,7 @@ impl RunningNode {
             next_slow_entry: AtomicU64::new(0),
         });
         let (time, threads) = (Clock::start(), Vec::with_capacity(count + 1));
-        let mut node = Self { shared, tls_address, http, threads, saver: None };
+        let mut node = Self { shared, tls_address, http, threads, control: None, saver: None };
         node.http.iter().for_each(|http| http.serve_node(Arc::clone(&node.shared), time));
         let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());
         node.load_values(config, has_replicas, time, &clients)?;
@@ -183,7 +184,7 @@ impl RunningNode {
         }
         if let Some((cluster, beginning)) = membership {
             let control = Control::new(beginning, cluster, Arc::clone(&node.shared), time);
-            node.spawn("control", move || control.run())?;
+            node.control = Some(node.thread("control", move || control.run())?);
         }
         Ok(node)
     }
@@ -236,11 +237,11 @@ impl RunningNode {
         Ok(())
     }
 
-    fn thread(
+    fn thread<T: Send + 'static>(
         &self,
         name: &str,
-        run: impl FnOnce() -> io::Result<()> + Send + 'static,
-    ) -> io::Result<JoinHandle<io::Result<()>>> {
+        run: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<JoinHandle<io::Result<T>>> {
         let last = StopOnDrop(self.stopper());
         threads::spawn(name, move || {
             let _last = last;
@@ -347,18 +348,20 @@ impl RunningNode {
     }
 
     fn join(&mut self) -> io::Result<()> {
-        let mut result = Ok(());
-        let mut end = |thread: JoinHandle<io::Result<()>>| {
-            let ended = thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked")));
-            if ended.is_err() {
-                result = ended;
-            }
-        };
-        self.threads.drain(..).for_each(&mut end);
+        let workers: Vec<_> = self.threads.drain(..).map(outcome).collect();
+        let bound = self.control.take().map_or(Ok(None), outcome);
         self.shared.saving.end();
-        self.saver.take().into_iter().for_each(end);
-        result
+        self.saver.take().map_or(Ok(()), outcome)?;
+        let bound = bound?;
+        workers.into_iter().collect::<io::Result<()>>()?;
+        bound.into_iter().for_each(FinalBound::lower);
+        Ok(())
     }
+}
+
+/// Waits for the end of a thread.
+fn outcome<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
+    thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
 }
 
 impl Drop for RunningNode {

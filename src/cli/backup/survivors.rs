@@ -15,12 +15,13 @@ use crate::cli::clock::wall_time;
 use crate::cli::output::{CliError, note};
 use crate::cli::target::Target;
 use crate::client::{ClientOptions, CommandClient, CommandReply};
+use crate::config::control::CLOCK_BOUND_AHEAD;
 use crate::message::address::Address;
 use crate::message::description::Cluster;
 use crate::message::peer::{Cell, Content};
 use crate::message::topology::Topology;
 use crate::protocol::record::Record;
-use crate::server::disk::inspect::{read_manifest, read_removals};
+use crate::server::disk::inspect::{has_stopped, read_manifest, read_removals};
 use crate::server::{ValuesError, read_metadata, read_values};
 use crate::types::{NodeNumber, Version, WallTime};
 
@@ -189,8 +190,10 @@ fn origin_of(directory: &Path, accepts_loss: bool) -> Result<CellOrigin, CliErro
             let mut state = metadata.persistent_state;
             let latest = state.latest_topology();
             state.entries.retain(|entry| entry.index <= state.commit);
+            // A clean stop lowers the bound, below that in a copy which was made just before.
+            let lowered_by = CLOCK_BOUND_AHEAD * u32::from(has_stopped(directory));
             let (number, clock_bound, committed) =
-                (metadata.number, metadata.clock_bound, state.latest_topology());
+                (metadata.number, metadata.clock_bound.after(lowered_by), state.latest_topology());
             Ok(CellOrigin::Member(Box::new(MemberOrigin { number, committed, latest, clock_bound })))
         }
         Err(error) if !accepts_loss => Err(unreadable(

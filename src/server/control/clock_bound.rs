@@ -2,9 +2,11 @@
 //!
 //! Invariant: the bound follows accepted versions and the time in use. Whatever other nodes send, it is at most 3 s
 //! further ahead than an acceptable version can be. A node that has lost its memory becomes active only after its clock
-//! has passed every ballot that it, or the sources of its cells, may have promised.
+//! has passed every ballot that it, or the sources of its cells, may have promised. A node that stops cleanly lowers
+//! the bound to what it has used, so that its next process does not wait for the rest.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -15,10 +17,14 @@ use crate::config::control::{
     WAIT_LOGGED_MIN,
 };
 use crate::config::durability::VERSION_AHEAD_MIN;
+use crate::message::consensus::Metadata;
 use crate::message::topology::Denial;
 use crate::seeded_bug::seeded_bug;
 use crate::server::control::core::Core;
+use crate::server::control::file::MetadataFile;
+use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
+use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::events::ClusterEvent;
 use crate::server::shared::saving::Doubt;
 use crate::types::{NodeNumber, Stamp, Timestamp, WallTime};
@@ -148,6 +154,43 @@ impl ClockBound {
                 "this node has recovered, and joins quorums in {:.1} s, when its clock has passed all promises",
                 left.as_secs_f64()
             );
+        }
+    }
+}
+
+/// The bound of a node whose control thread has ended, and whose workers may still answer requests.
+pub(crate) struct FinalBound {
+    file: MetadataFile,
+    metadata: Metadata,
+    /// What earlier processes have used: this one may stop before its clock has passed that.
+    fence: WallTime,
+    cluster: Arc<ClusterHandle>,
+    clock: Clock,
+    stepped_ms: i64,
+}
+
+impl FinalBound {
+    /// `None` if this process has never known the cluster's time, and so has not raised the bound.
+    pub(super) fn of(core: Core, bound: &ClockBound) -> Option<Self> {
+        let (fence, stepped_ms) = (bound.fence, core.time.stepped_ms());
+        let Core { file, metadata, cluster, clock, knows_time, .. } = core;
+        knows_time.then_some(Self { file, metadata, fence, cluster, clock, stepped_ms })
+    }
+
+    /// Lowers the bound on disk. All workers must have ended without an error, so that no further version is used.
+    ///
+    /// The workers have reported every version that they issued, promised or stored. A coordinator's clock may be ahead
+    /// of this node's, so those can be in the future. The fences of recoveries and of anti-entropy are in the past.
+    pub(crate) fn lower(mut self) {
+        let wall = self.cluster.time.at(self.clock.now(), self.stepped_ms);
+        let used = wall.max(self.cluster.wanted_clock_bound()).max(self.fence);
+        seeded_bug!(BoundLoweredToOwnClock => let used = wall);
+        if used < self.metadata.clock_bound {
+            self.metadata.clock_bound = used;
+            // Both the old and the new bound are true, and one copy of the file stays intact.
+            if let Err(error) = self.file.write(&self.metadata) {
+                tracing::warn!("cannot lower the clock bound, so the next start may take longer: {error}");
+            }
         }
     }
 }

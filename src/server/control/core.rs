@@ -38,7 +38,7 @@ pub(super) struct Core {
     pub(super) knows_time: bool,
     pub(super) cluster: Arc<ClusterHandle>,
     pub(super) shared: Arc<Shared>,
-    file: MetadataFile,
+    pub(super) file: MetadataFile,
     /// Whether the last write of that file has found space.
     has_space: bool,
     pub(super) metadata: Metadata,

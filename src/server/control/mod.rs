@@ -56,6 +56,7 @@ use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::{ToControl, Whole};
 use crate::types::Timestamp;
 
+pub(crate) use clock_bound::FinalBound;
 pub use file::MetadataFileError;
 pub(crate) use file::{is_in_use, read_metadata};
 pub use start::BeginError;
@@ -151,11 +152,11 @@ impl Control {
         }
     }
 
-    /// Runs until the node stops.
+    /// Runs until the node stops. Returns the clock bound if it may be lowered.
     ///
     /// # Errors
     /// An I/O error. After an error of the disk its content is unknown, and the node must stop.
-    pub(crate) fn run(mut self) -> io::Result<()> {
+    pub(crate) fn run(mut self) -> io::Result<Option<FinalBound>> {
         let mut events = Events::with_capacity(256);
         let mut messages = Vec::new();
         loop {
@@ -213,10 +214,10 @@ impl Control {
             self.wanted.send_outcomes(&self.core.shared);
             self.send(now);
             if let Some(result) = self.removal.end(&self.core) {
-                return result;
+                return result.map(|()| None);
             }
             if self.has_stopped(now)? {
-                return Ok(());
+                return Ok(FinalBound::of(self.core, &self.clock_bound));
             }
         }
     }

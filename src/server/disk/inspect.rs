@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use crate::config::StoreConfig;
 use crate::durability::{
-    Disk, DiskFile, LoadError, Loaded, LogEnd, Manifest, Replay, load, load_log, newest_snapshot, read_part,
-    salvage,
+    Disk, DiskFile, LoadError, Loaded, LogEnd, Manifest, Replay, has_ended, load, load_log, newest_snapshot,
+    read_part, salvage,
 };
 use crate::protocol::record::Record;
 use crate::server::disk::ValuesError;
@@ -144,6 +144,11 @@ pub fn read_values(data_dir: &Path, accepts_loss: bool) -> Result<(Store, Loaded
 pub(crate) fn read_manifest(data_dir: &Path) -> Result<Manifest, ValuesError> {
     let disk = ReadOnly::in_data_dir(data_dir)?;
     newest_snapshot(&disk).map_err(|source| disk.failed(source))
+}
+
+/// Whether the node of a `--data-dir` has stopped cleanly. Errors are left to [`read_values`].
+pub(crate) fn has_stopped(data_dir: &Path) -> bool {
+    ReadOnly::in_data_dir(data_dir).is_ok_and(|disk| has_ended(&disk).unwrap_or(false))
 }
 
 /// Follows which keys a standalone node has, to tell those that it has removed.

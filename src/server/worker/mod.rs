@@ -170,6 +170,8 @@ impl Worker {
             if self.engine.shared.stopping.load(Ordering::Relaxed) && self.has_stopped() {
                 // Delayed messages to other nodes are sent before the worker ends.
                 self.peers.attend(&mut self.engine, &mut self.connections, self.poll.registry());
+                // This reports the versions of the last turn, which the lowered clock bound must cover.
+                self.peers.steer_clock(&mut self.engine);
                 return Ok(());
             }
         }

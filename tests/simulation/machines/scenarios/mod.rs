@@ -15,6 +15,7 @@ mod power;
 mod random;
 mod ring;
 mod starts;
+mod stops;
 mod tracking;
 mod transactions;
 mod zones;
