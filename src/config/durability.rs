@@ -35,6 +35,9 @@ pub const SHORT_SYNC_BYTES: u64 = 32 << 10;
 /// … as many as the segment has bytes, up to this number.
 pub const PREALLOCATED_BYTES_MAX: u64 = 1 << 20;
 
+/// Spares are removed if no segment of the commit log has begun for this long.
+pub const SPARES_UNUSED_MAX: Duration = Duration::from_secs(600);
+
 /// A snapshot is written when the commit log has become longer than this, and longer than the parts of the last
 /// snapshot that are outdated.
 pub const LOG_BYTES_MIN: u64 = 256 << 20;

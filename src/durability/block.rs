@@ -18,6 +18,9 @@ use crate::store::Generation;
 /// The unit in which disks write.
 pub(super) const SECTOR_BYTES: u64 = 512;
 
+/// The unit in which file systems write. To change a part of one that is not cached, they read it first.
+const PAGE_BYTES: u64 = 4096;
+
 const HEAD_BYTES: usize = 40;
 
 /// The format of a file.
@@ -141,14 +144,21 @@ pub(super) struct BlockFile<F> {
     pub(super) id: u64,
     /// Where the next block is read or written.
     pub(super) offset: u64,
-    /// Up to here, zeros may follow the blocks.
+    /// Up to here, zeros or the old blocks of a spare may follow the blocks.
     zeros_until: u64,
+    /// Up to here, the file has the old blocks of a spare, which are not cached.
+    old_until: u64,
 }
 
 impl<F: DiskFile> BlockFile<F> {
     /// Begins an empty file with this random id.
     pub(super) fn begin(file: F, format: Format, id: u64, number: u64) -> io::Result<Self> {
-        let mut file = Self { file, format, id: 0, offset: 0, zeros_until: 0 };
+        Self::begin_over(file, 0, format, id, number)
+    }
+
+    /// The same for a file of `length` bytes, which are to be overwritten.
+    pub(super) fn begin_over(file: F, length: u64, format: Format, id: u64, number: u64) -> io::Result<Self> {
+        let mut file = Self { file, format, id: 0, offset: 0, zeros_until: length, old_until: length };
         let head = BlockHead { kind: BlockKind::Begin, number, saved: number.saturating_sub(1) };
         file.write(head, &[format.magic(), &id.to_le_bytes()])?;
         file.id = id;
@@ -169,7 +179,7 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Opens a file; returns it with the number that it began with. `None` if its first block is invalid.
     pub(super) fn open(file: F) -> io::Result<Option<(Self, u64)>> {
-        let mut file = Self { file, format: Format::Records, id: 0, offset: 0, zeros_until: 0 };
+        let mut file = Self { file, format: Format::Records, id: 0, offset: 0, zeros_until: 0, old_until: 0 };
         let Some((BlockHead { kind: BlockKind::Begin, number, .. }, content)) = file.read()? else {
             return Ok(None);
         };
@@ -206,6 +216,7 @@ impl<F: DiskFile> BlockFile<F> {
             id: id.unwrap_or(u64::from_le_bytes(found)),
             offset: SECTOR_BYTES,
             zeros_until: 0,
+            old_until: 0,
         }
     }
 
@@ -221,6 +232,7 @@ impl<F: DiskFile> BlockFile<F> {
         let mut bytes = head.encode(length);
         let checksum = checksum(self.id, self.offset, &bytes, parts);
         bytes[..8].copy_from_slice(&checksum.to_le_bytes());
+        self.clear_last_page(self.offset + bytes_on_disk(length))?;
         let padding = bytes_on_disk(length) - length - HEAD_BYTES as u64;
         let mut all = Vec::with_capacity(parts.len() + 2);
         all.push(&bytes[..]);
@@ -228,6 +240,16 @@ impl<F: DiskFile> BlockFile<F> {
         all.push(&ZEROS[..padding as usize]);
         self.file.write(self.offset, &all)?;
         self.offset += bytes_on_disk(length);
+        Ok(())
+    }
+
+    /// Fills the page of a spare with zeros in which a block is about to `end`, so that the system need not read it. A
+    /// write of its own also keeps it out of a large page of the cache, all of which the next block would dirty again.
+    fn clear_last_page(&mut self, end: u64) -> io::Result<()> {
+        let page = end - end % PAGE_BYTES;
+        if (self.offset..end).contains(&page) && page + PAGE_BYTES <= self.old_until {
+            self.file.write(page, &[&[0; PAGE_BYTES as usize]])?;
+        }
         Ok(())
     }
 
@@ -240,8 +262,9 @@ impl<F: DiskFile> BlockFile<F> {
         self.file.write_zeros(self.offset, bytes as usize)
     }
 
-    /// Cuts off the zeros behind the last block.
+    /// Cuts off the zeros or the old blocks behind the last block.
     pub(super) fn trim(&mut self) -> io::Result<()> {
+        self.old_until = 0;
         if std::mem::take(&mut self.zeros_until) > self.offset {
             self.file.truncate(self.offset)?;
         }
@@ -295,8 +318,14 @@ impl<F: DiskFile> BlockFile<F> {
     /// Whether a later block says that this group was on disk.
     pub(super) fn knows_saved(&self, group: u64) -> io::Result<bool> {
         let length = self.file.length()?;
-        for offset in (self.offset..length).step_by(SECTOR_BYTES as usize) {
-            if self.read_at(offset)?.is_some_and(|(head, _)| head.saved >= group) {
+        let offsets = (self.offset..length - length % SECTOR_BYTES).step_by(SECTOR_BYTES as usize);
+        // A spare has up to a whole segment of old values, which may look like heads. Only a block whose number fits
+        // its place is worth reading: each group takes at least one sector.
+        for (offset, number_max) in offsets.zip(group..) {
+            let mut head = [0; HEAD_BYTES];
+            self.file.read(offset, &mut head)?;
+            let fits = |(_, _, head): (u64, u64, BlockHead)| (group..=number_max).contains(&head.saved);
+            if BlockHead::decode(&head).is_some_and(fits) && self.read_at(offset)?.is_some() {
                 return Ok(true);
             }
         }

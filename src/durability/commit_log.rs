@@ -1,16 +1,18 @@
 //! Writes the commit log: groups of changes in segments.
 //!
 //! Invariant: groups have consecutive numbers. A segment is on disk completely before the next one begins, so only the
-//! end of the last one can be missing after a loss of power. Only that one may end with zeros. The first group that
-//! needs the extended format begins a segment of that format, so that an earlier release reads a log without any.
+//! end of the last one can be missing after a loss of power. Only that one may end with zeros, or with the old blocks
+//! of a spare. The first group that needs the extended format begins a segment of that format, so that an earlier
+//! release reads a log without any.
 
 use std::io;
 
 use crate::config::durability::{PREALLOCATED_BYTES_MAX, SEGMENT_BYTES, SHORT_SYNC_BYTES};
 use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
-use crate::durability::disk::{Disk, LogEnd, is_full};
+use crate::durability::disk::{Disk, DiskFile, LogEnd, is_full};
 use crate::durability::load::Loaded;
 use crate::durability::names::segment_name;
+use crate::durability::spares::{self, remove_spares};
 use crate::store::Records;
 
 /// The commit log of a node.
@@ -31,6 +33,8 @@ pub struct CommitLog<D: Disk> {
     group_bytes: u64,
     /// Length of the segments before the present one that no snapshot has replaced.
     bytes: u64,
+    /// Whether short groups were synced one by one since this was last asked.
+    wants_spares: bool,
     random: fastrand::Rng,
 }
 
@@ -58,6 +62,7 @@ impl<D: Disk> CommitLog<D> {
             synced,
             group_bytes: 0,
             bytes,
+            wants_spares: false,
             random,
         })
     }
@@ -91,6 +96,7 @@ impl<D: Disk> CommitLog<D> {
     pub fn sync(&mut self) -> io::Result<()> {
         // A sync costs half as much if the file does not grow by it. That is worth writing short groups twice.
         if self.written == self.synced + 1 && self.group_bytes <= SHORT_SYNC_BYTES {
+            self.wants_spares = true;
             match self.file.preallocate(self.file.offset.min(PREALLOCATED_BYTES_MAX)) {
                 Err(error) if is_full(&error) => {}
                 preallocated => preallocated?,
@@ -152,13 +158,33 @@ impl<D: Disk> CommitLog<D> {
         self.close()?;
         self.must_begin = true;
         let segment = self.segment + 1;
-        let file = self.disk.create(&segment_name(segment))?;
-        let mut file = BlockFile::begin(file, self.format, self.random.u64(..), self.written + 1)?;
-        // A snapshot that begins with this segment relies on it.
-        file.sync()?;
+        let name = segment_name(segment);
+        let file = match self.begin_in_spare(&name) {
+            Err(error) if spares::is_gone(&error) => self.begin_in(self.disk.create(&name)?)?,
+            begun => begun?,
+        };
         self.bytes += self.file.offset;
         (self.file, self.segment, self.must_begin) = (file, segment, false);
         Ok(segment)
+    }
+
+    fn begin_in_spare(&mut self, name: &str) -> io::Result<BlockFile<D::File>> {
+        let spare = spares::names(&self.disk)?.into_iter().next().ok_or(io::ErrorKind::NotFound)?;
+        let file = self.begin_in(self.disk.open(&spare)?)?;
+        self.disk.rename(&spare, name).map(|()| file)
+    }
+
+    fn begin_in(&mut self, file: D::File) -> io::Result<BlockFile<D::File>> {
+        let (length, id) = (file.length()?, self.random.u64(..));
+        let mut file = BlockFile::begin_over(file, length, self.format, id, self.written + 1)?;
+        // A snapshot that begins with this segment relies on it, and under the name of a segment the old first block of
+        // a spare would be damage.
+        file.sync().map(|()| file)
+    }
+
+    /// Whether spares would have saved zeros since the last call.
+    pub const fn take_wants_spares(&mut self) -> bool {
+        std::mem::replace(&mut self.wants_spares, false)
     }
 
     /// Length of the log since the last snapshot.
@@ -178,6 +204,7 @@ impl<D: Disk> CommitLog<D> {
     /// An I/O error.
     pub fn end(mut self) -> io::Result<()> {
         self.close()?;
+        remove_spares(&self.disk)?;
         if self.must_begin {
             return Ok(());
         }

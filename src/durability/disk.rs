@@ -84,6 +84,9 @@ pub trait DiskFile: Sized {
         self.write(offset, &[&vec![0; length]])
     }
 
+    /// Drops the file from the system's cache, so that the next reads come from the disk. It is only advice.
+    fn forget_cached(&self) {}
+
     /// Cuts the file to this length.
     ///
     /// # Errors

@@ -211,7 +211,7 @@ pub fn load_log<D: Disk>(
         return Err(LoadError::Missing(segment_name(last + 1)));
     }
     // A process may have ended between the end of a snapshot and the removal of what it replaced.
-    remove_replaced(disk, &loaded.snapshot)?;
+    remove_replaced(disk, &loaded.snapshot, false)?;
     Ok(loaded)
 }
 

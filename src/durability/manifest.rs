@@ -15,6 +15,7 @@ use crate::durability::block::{BlockFile, BlockHead, BlockKind, Format};
 use crate::durability::cell_file::{CellFileError, CellFileReader};
 use crate::durability::disk::{Disk, DiskFile};
 use crate::durability::names::{PART, UNFINISHED, number_in, part_name, snapshot_name};
+use crate::durability::spares::{self, remove_spares};
 use crate::store::Store;
 use crate::types::{Stamp, Token, TokenSpan};
 
@@ -163,13 +164,18 @@ impl Manifest {
     }
 }
 
-/// Removes everything that a complete snapshot has replaced, and what incomplete ones have left.
-pub(super) fn remove_replaced<D: Disk>(disk: &D, snapshot: &Manifest) -> io::Result<()> {
+/// Removes everything that a complete snapshot has replaced, and what incomplete ones have left. If it `keeps_spares`,
+/// the segments become spares, in the place of the earlier ones.
+pub(super) fn remove_replaced<D: Disk>(disk: &D, snapshot: &Manifest, keeps_spares: bool) -> io::Result<()> {
+    remove_spares(disk)?;
     let listed: BTreeSet<String> = snapshot.parts.iter().map(Part::name).collect();
     for name in disk.names()? {
         let old = number_in(&name, "log-").or_else(|| number_in(&name, "snapshot-"));
         let is_unlisted = name.starts_with(PART) && !listed.contains(&name);
-        if old.is_some_and(|old| old < snapshot.segment) || is_unlisted || name == UNFINISHED {
+        let is_old = old.is_some_and(|old| old < snapshot.segment);
+        if let Some(segment) = number_in(&name, "log-").filter(|_| is_old && keeps_spares) {
+            spares::keep(disk, segment)?;
+        } else if is_old || is_unlisted || name == UNFINISHED {
             disk.remove(&name)?;
         }
     }

@@ -20,6 +20,7 @@ mod names;
 mod salvage;
 mod scrub;
 mod snapshot;
+mod spares;
 
 pub use block::bytes_on_disk;
 pub use cell_file::{CellFileError, CellFileReader, CellFileWriter, NO_SEGMENT};
@@ -32,3 +33,4 @@ pub use manifest::{Manifest, Part};
 pub use salvage::salvage;
 pub use scrub::scrub;
 pub use snapshot::{SnapshotSizes, SnapshotStep, SnapshotWriter};
+pub use spares::remove_spares;

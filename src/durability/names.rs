@@ -7,6 +7,9 @@ pub(super) fn segment_name(number: u64) -> String {
     format!("log-{number:08}")
 }
 
+/// What the names of spares begin with: segments that a snapshot has replaced, and that are to be overwritten.
+pub(super) const SPARE: &str = "spare-";
+
 /// The name of the manifest of a snapshot, which has everything that is in the segments before `number`.
 pub(super) fn snapshot_name(number: u64) -> String {
     format!("snapshot-{number:08}")

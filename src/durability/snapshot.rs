@@ -78,6 +78,7 @@ pub struct SnapshotWriter<D: Disk> {
     written_bytes: u64,
     /// The last group with a change that it may have read.
     last_group: u64,
+    keeps_spares: bool,
 }
 
 impl<D: Disk> SnapshotWriter<D> {
@@ -109,6 +110,7 @@ impl<D: Disk> SnapshotWriter<D> {
             lists_next: false,
             written_bytes: 0,
             last_group: 0,
+            keeps_spares: false,
         }
     }
 
@@ -117,6 +119,11 @@ impl<D: Disk> SnapshotWriter<D> {
         // An earlier writer may have failed half-way, so only the disk knows which parts there are.
         self.replaced =
             newest_snapshot(&self.disk).ok().filter(|last| last.hash_seed == self.manifest.hash_seed);
+    }
+
+    /// Has the segments that it replaces kept, so that the commit log can overwrite them.
+    pub const fn keep_spares(&mut self) {
+        self.keeps_spares = true;
     }
 
     /// Takes the next step, unless the last one has completed it or has failed. All groups up to `synced` are on disk.
@@ -200,7 +207,7 @@ impl<D: Disk> SnapshotWriter<D> {
         // The new name may be there even if this fails.
         self.listed = self.begun;
         self.disk.rename(UNFINISHED, &snapshot_name(manifest.segment))?;
-        remove_replaced(&self.disk, manifest)
+        remove_replaced(&self.disk, manifest, self.keeps_spares)
     }
 }
 

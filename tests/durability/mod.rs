@@ -10,6 +10,7 @@ mod damage;
 mod formats;
 mod golden;
 mod patches;
+mod spares;
 
 use std::array;
 use std::collections::BTreeMap;
@@ -232,6 +233,8 @@ impl Process {
             SnapshotWriter::begin(disk.clone(), &self.store, &mut self.manifest, segment, SIZES, seed);
         if random.bool() {
             snapshot.free_space_early();
+        } else if random.bool() {
+            snapshot.keep_spares();
         }
         let is_busy = random.bool();
         loop {

@@ -4,6 +4,7 @@ mod full_disk;
 mod kept_files;
 mod latency;
 mod log_end;
+mod spares;
 
 use std::collections::BTreeMap;
 use std::io::Read;

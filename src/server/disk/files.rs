@@ -184,8 +184,7 @@ impl Directory {
     /// Drops the files from the system's cache, so that the next reads come from the disk.
     pub(super) fn forget_cached(&self) {
         for file in self.names().into_iter().flatten().filter_map(|name| self.open_to_read(&name).ok()) {
-            // It is only advice.
-            let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+            file.forget_cached();
         }
     }
 
@@ -389,6 +388,10 @@ impl DiskFile for File {
         (0..length).step_by(ZEROS.len()).try_for_each(|done| {
             DiskFile::write(self, offset + done as u64, &[&ZEROS[..ZEROS.len().min(length - done)]])
         })
+    }
+
+    fn forget_cached(&self) {
+        let _ = rustix::fs::fadvise(self, 0, None, rustix::fs::Advice::DontNeed);
     }
 
     fn truncate(&mut self, length: u64) -> io::Result<()> {

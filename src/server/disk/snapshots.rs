@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use crate::config::durability::{
     FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, RESERVE_BYTES, RESERVE_BYTES_LEAST, SNAPSHOT_LEAD,
-    SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL, SPACE_INTERVAL_BYTES,
+    SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL, SPACE_INTERVAL_BYTES, SPARES_UNUSED_MAX,
 };
-use crate::durability::{CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full};
+use crate::durability::{
+    CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, remove_spares,
+};
 use crate::message::trace::EventKind;
 use crate::server::disk::files::Directory;
 use crate::server::disk::pace::Pace;
@@ -47,6 +49,8 @@ pub(super) struct Snapshots {
     space_at: Option<(Timestamp, u64)>,
     /// When a lack of space may begin the next snapshot.
     frees_at: Timestamp,
+    /// The segment of the commit log, and when it was first seen.
+    segment_since: (u64, Timestamp),
 }
 
 impl Snapshots {
@@ -65,6 +69,7 @@ impl Snapshots {
             space: Space::default(),
             space_at: None,
             frees_at: Timestamp::default(),
+            segment_since: (0, clock.now()),
         }
     }
 
@@ -76,6 +81,8 @@ impl Snapshots {
 
     /// Records that a write has found the disk full.
     pub(super) fn note_no_space(&mut self) {
+        // If this fails, so does the next attempt to write.
+        let _ = remove_spares(&self.disk);
         (self.space.free, self.space_at) = (0, None);
         self.note_space();
     }
@@ -92,7 +99,14 @@ impl Snapshots {
                 self.disk.reserve().fill(RESERVE_BYTES);
                 self.outdated_bytes = self.manifest.note_changes(&self.shared.store);
             }
-            self.space = Space::look_up(&self.disk, &self.shared.store, log_bytes)?;
+            if self.segment_since.0 != log.written().segment {
+                self.segment_since = (log.written().segment, now);
+            }
+            let look_up = || Space::look_up(&self.disk, &self.shared.store, log_bytes);
+            let (space, is_idle) = (look_up()?, now >= self.segment_since.1.after(SPARES_UNUSED_MAX));
+            // Spares never take space that anything else may need.
+            self.space =
+                if (space.is_tight || is_idle) && remove_spares(&self.disk)? { look_up()? } else { space };
             self.note_space();
         }
         Ok(())
@@ -204,6 +218,10 @@ impl Snapshots {
             SnapshotWriter::begin(disk, &shared.store, &mut self.manifest, segment, sizes, seed);
         if space.is_tight {
             snapshot.free_space_early();
+        }
+        // Only a log that grows will overwrite its old segments, and those with bad sectors are to go.
+        if log.take_wants_spares() && replaces_bytes > LOG_BYTES_MIN && !space.is_tight && !self.is_damaged {
+            snapshot.keep_spares();
         }
         let write = move || loop {
             match snapshot.advance(&shared.store, shared.saving.synced_group.load(Ordering::Relaxed))? {
