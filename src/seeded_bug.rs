@@ -102,6 +102,8 @@ pub enum SeededBug {
     OldRoundsCounted,
     /// A read answers from the first replica that has told its version.
     ReadsOne,
+    /// A read shares the operation of an earlier one whose requests have left already.
+    SentReadShared,
     /// A replica that refused because of its epoch counts as one that applied the write.
     OldEpochAccepted,
     /// A replica carries out requests of any epoch.

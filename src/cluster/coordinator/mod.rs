@@ -32,6 +32,7 @@ mod read_repair;
 mod replicas;
 mod share;
 mod timers;
+mod unsent_reads;
 mod value;
 mod write;
 mod write_back;
@@ -62,6 +63,7 @@ use proposer::{Proposers, Traces, Wanted};
 use read_repair::ReadRepairSampler;
 use replicas::Replicas;
 use timers::Timers;
+use unsent_reads::UnsentReads;
 
 /// The operations of one worker.
 pub struct Coordinator {
@@ -69,6 +71,7 @@ pub struct Coordinator {
     operations: Slab<Operation>,
     proposers: Proposers,
     timers: Timers,
+    unsent_reads: UnsentReads,
     /// Reusable buffers.
     spare: Vec<Vec<u8>>,
     /// The keys that this worker proposes for.
@@ -87,6 +90,7 @@ impl Coordinator {
             operations: Slab::new(),
             proposers: Proposers::default(),
             timers: Timers::default(),
+            unsent_reads: UnsentReads::default(),
             spare: Vec::new(),
             share: Share::default(),
             repair_sampler: ReadRepairSampler::default(),
@@ -261,6 +265,9 @@ impl Coordinator {
             let hedge_after = self.common.config.hedge_after_for(operation.value_bytes());
             let timer = (now.after(hedge_after), slot as u32, operation.generation);
             self.timers.push(timer);
+            if ask.action == Action::Get {
+                self.unsent_reads.add(ask.hash, slot as u32, operation.generation);
+            }
         }
         self.check_invariants();
     }

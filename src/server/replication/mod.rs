@@ -359,6 +359,7 @@ impl Replication {
         budget: &mut Budget,
     ) {
         let store = &shared.store;
+        self.operations.coordinator.close_reads();
         self.release_saved(store);
         self.operations.make_room(store, self.replica.role, self.grace.at(self.operations.turn_at));
         self.operations.begin_combined(store);

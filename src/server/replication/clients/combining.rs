@@ -1,69 +1,133 @@
-//! Combines changes of one key that a client pipelines: they are sent to the key's proposer as one change.
+//! Combines the writes of one key that a client pipelines. Changes are sent to the key's proposer as one change, and of
+//! plain writes only the last is made, because nothing can read the others in between.
 //!
-//! Invariant: combined changes come from one connection and one turn, without another request about the key in between,
-//! so they keep their order. Each request gets the outcome of its own update.
+//! Invariant: combined writes come from one connection and one turn, without another request about the key in between,
+//! so they keep their order. Each change gets the outcome of its own update, and each plain write that of the last one.
 
+use std::ops::Range;
+
+use crate::cluster::coordinator::Action;
+use crate::command::Dialect;
+use crate::command::spec::named;
+use crate::config::coordinator::COMBINED_VALUE_BYTES_MAX;
+use crate::config::link::KEPT_BYTES_MAX;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
+use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::reply_to::ReplyTo;
-use crate::types::{KeyHash, RequestContext};
+use crate::types::{KeyHash, Level, RequestContext, WallTime};
 
-/// Number of a connection's latest changes that are searched for one of the same key.
+/// Number of a connection's latest writes that are searched for one of the same key.
 const LOOKED_AT_MAX: usize = 64;
 
-/// Updates of one key that were not sent yet.
-pub(crate) struct CombinedChange {
-    /// The client of the first update, and those of the others.
-    pub(crate) first: ReplyTo,
-    pub(crate) others: Vec<ReplyTo>,
-    pub(crate) key: Vec<u8>,
-    pub(crate) hash: KeyHash,
-    pub(crate) context: RequestContext,
+const SETV: u16 = named("setv").0 as u16;
+
+enum Write {
     /// All updates, encoded.
-    pub(crate) change: Vec<u8>,
+    Change(Vec<u8>),
+    /// The value is a range of the common bytes.
+    Put { value: Range<usize>, expires_at: Option<WallTime> },
 }
 
-/// The changes that the clients of one worker have requested in this turn.
+/// Writes of one key that were not started yet.
+struct Combined {
+    /// The client of the first, and those of the others.
+    clients: (ReplyTo, Vec<ReplyTo>),
+    key: Range<usize>,
+    context: RequestContext,
+    write: Write,
+}
+
+/// The writes that the clients of one worker have requested in this turn.
 #[derive(Default)]
-pub(crate) struct CombinedChanges(Vec<CombinedChange>);
+pub(crate) struct CombinedWrites {
+    list: Vec<Combined>,
+    /// The hash of each key, and the session of its connection.
+    owners: Vec<(KeyHash, u64)>,
+    /// Keys and values.
+    bytes: Vec<u8>,
+}
 
-impl CombinedChanges {
-    /// Number of changes that were not sent.
-    pub(crate) fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Adds an update, to an existing change of the same key and connection if there is one.
-    pub(crate) fn add(
-        &mut self,
-        reply_to: ReplyTo,
-        key: &[u8],
-        hash: KeyHash,
-        context: RequestContext,
-        update: Vec<u8>,
-    ) {
-        if let Some(place) = self.place_of((reply_to.connection, reply_to.session), key, hash) {
-            let combined = &mut self.0[place];
-            combined.others.push(reply_to);
-            combined.change.extend_from_slice(&update);
-        } else {
-            let (key, others) = (key.to_vec(), Vec::new());
-            self.0.push(CombinedChange { first: reply_to, others, key, hash, context, change: update });
+impl Part<'_> {
+    /// Whether it may be combined with others. A client that is told a version needs one of its own.
+    #[inline]
+    pub(crate) fn is_combinable(&self) -> bool {
+        match self.key_operation {
+            KeyOperation::Change { is_combinable, .. } => is_combinable,
+            KeyOperation::Write(Action::Put { value, .. }) => {
+                let tells_version = self.operation == SETV || matches!(self.dialect, Dialect::Native(_));
+                value.len() <= COMBINED_VALUE_BYTES_MAX && !tells_version
+            }
+            KeyOperation::Write(_) | KeyOperation::Read(_) => false,
         }
     }
 
-    /// The index of the change that another update of this key can be added to, for the connection with this slot and
-    /// session.
-    pub(crate) fn place_of(&self, client: (usize, u64), key: &[u8], hash: KeyHash) -> Option<usize> {
-        let of_client =
-            |combined: &&CombinedChange| (combined.first.connection, combined.first.session) == client;
-        let latest = self.0.iter().rev().take_while(of_client).take(LOOKED_AT_MAX);
-        let place = latest.enumerate().find(|(_, combined)| combined.hash == hash && combined.key == key);
-        let (back, combined) = place?;
-        (combined.others.len() + 1 < CHANGES_PER_ROUND_MAX).then(|| self.0.len() - 1 - back)
+    /// The context in which it is carried out.
+    fn own_context(&self) -> RequestContext {
+        let level: Level = self.key_operation.level(self.context.level);
+        RequestContext { level, ..self.context }
+    }
+}
+
+impl CombinedWrites {
+    /// Number of operations that were not started.
+    pub(crate) fn len(&self) -> usize {
+        self.list.len()
     }
 
-    /// Removes and returns all changes.
-    pub(crate) fn take(&mut self) -> Vec<CombinedChange> {
-        std::mem::take(&mut self.0)
+    /// Adds a combinable write, to those of the same key and connection if there are any.
+    pub(crate) fn add(&mut self, reply_to: ReplyTo, part: Part<'_>) {
+        let (place, context) = (self.place_of(reply_to.session, &part), part.own_context());
+        let write = match part.key_operation {
+            KeyOperation::Change { change, .. } => Write::Change(change),
+            KeyOperation::Write(Action::Put { value, expires_at }) => {
+                Write::Put { value: self.keep(value), expires_at }
+            }
+            KeyOperation::Write(_) | KeyOperation::Read(_) => unreachable!("it is combinable"),
+        };
+        let Some(combined) = place.map(|place| &mut self.list[place]) else {
+            let key = self.keep(part.key);
+            self.owners.push((part.hash, reply_to.session));
+            return self.list.push(Combined { clients: (reply_to, Vec::new()), key, context, write });
+        };
+        combined.clients.1.push(reply_to);
+        match (&mut combined.write, write) {
+            (Write::Change(change), Write::Change(update)) => change.extend_from_slice(&update),
+            (earlier, later) => *earlier = later,
+        }
+    }
+
+    fn keep(&mut self, bytes: &[u8]) -> Range<usize> {
+        self.bytes.extend_from_slice(bytes);
+        self.bytes.len() - bytes.len()..self.bytes.len()
+    }
+
+    /// The index of the writes that a combinable one of the connection with this session can be added to. Changes and
+    /// plain writes never have the same context.
+    pub(crate) fn place_of(&self, session: u64, part: &Part<'_>) -> Option<usize> {
+        let mut latest = self.owners.iter().rev().take(LOOKED_AT_MAX).take_while(|owner| owner.1 == session);
+        let place = self.list.len().checked_sub(1 + latest.position(|owner| owner.0 == part.hash)?)?;
+        let Combined { clients, key, context, .. } = &self.list[place];
+        let fits = *context == part.own_context() && self.bytes[key.clone()] == *part.key;
+        (fits && clients.1.len() + 1 < CHANGES_PER_ROUND_MAX).then_some(place)
+    }
+
+    /// Passes each operation to `begin`, with its clients, its key and its context, and forgets them all.
+    pub(crate) fn drain(
+        &mut self,
+        mut begin: impl FnMut((ReplyTo, Vec<ReplyTo>), (&[u8], KeyHash), RequestContext, &KeyOperation<'_>),
+    ) {
+        for (Combined { clients, key, context, write }, (hash, _)) in
+            self.list.drain(..).zip(self.owners.drain(..))
+        {
+            let key_operation = match write {
+                Write::Change(change) => KeyOperation::Change { change, reads: false, is_combinable: true },
+                Write::Put { value, expires_at } => {
+                    KeyOperation::Write(Action::Put { value: &self.bytes[value], expires_at })
+                }
+            };
+            begin(clients, (&self.bytes[key], hash), context, &key_operation);
+        }
+        self.bytes.clear();
+        self.bytes.shrink_to(KEPT_BYTES_MAX);
     }
 }

@@ -88,8 +88,7 @@ pub(crate) struct Part<'a> {
     pub(crate) context: RequestContext,
     pub(crate) dialect: Dialect,
     pub(crate) key: &'a [u8],
-    /// The key's hash, if known.
-    pub(crate) hash: Option<KeyHash>,
+    pub(crate) hash: KeyHash,
     pub(crate) key_operation: KeyOperation<'a>,
 }
 

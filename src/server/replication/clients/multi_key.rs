@@ -114,7 +114,7 @@ impl KeyParts {
             context,
             dialect,
             key,
-            hash: Some(hash),
+            hash,
             key_operation,
         })
     }
@@ -141,7 +141,7 @@ pub(crate) struct BatchParts {
 
 impl BatchParts {
     /// Returns the next request that needs replicas.
-    pub(crate) fn take<'a>(&mut self, frames: &'a [u8]) -> Option<Part<'a>> {
+    pub(crate) fn take<'a>(&mut self, frames: &'a [u8], store: &Store) -> Option<Part<'a>> {
         let rest = RequestBatch { count: self.all - self.number, frames: &frames[self.at..] };
         let mut requests = rest.requests(self.limits);
         loop {
@@ -156,7 +156,7 @@ impl BatchParts {
             let (operation, dialect) = (operation_of(&envelope.request), Dialect::Native(envelope.id));
             let (key, key_operation) =
                 KeyOperation::of(&Command::of(&envelope.request, self.received)?, context.level, dialect)?;
-            return Some(Part { number, operation, context, dialect, key, hash: None, key_operation });
+            return Some(Part { number, operation, context, dialect, key, hash: store.hash(key), key_operation });
         }
     }
 

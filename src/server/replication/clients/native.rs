@@ -79,7 +79,7 @@ fn begin_batch(
     }
     let pending_replies = client.pending_replies.get_or_insert_default();
     let combine = Combine::Batch { id: envelope.id, bytes_max: limits.frame_bytes_max };
-    let sequence = pending_replies.add(None, combine, batch.count(), false);
+    let sequence = pending_replies.add(&[], combine, batch.count(), false);
     let known = known_outcomes(engine, batch, limits, lacks_spaces.as_ref());
     let mut parts = BatchParts {
         known: known.iter().map(|(number, ..)| *number).collect(),

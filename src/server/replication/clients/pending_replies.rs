@@ -1,13 +1,14 @@
 //! The requests of one connection that wait for replicas. They run concurrently, and are answered in order.
 //!
-//! Invariant: a reply is written after all earlier ones, so a client cannot tell that requests overlap. Requests about
-//! one key do not overlap, unless their changes are combined (`combining`); the caller checks that with
+//! Invariant: a reply is written after all earlier ones, although requests about different keys overlap. Requests about
+//! one key do not overlap, unless they share an operation (`combining`); the caller checks that with
 //! [`PendingReplies::concerns`]. The number of operations and the bytes kept for them are counted.
 
 use std::collections::VecDeque;
 
 use crate::command::{CommandError, Dialect, PerKey, refuse};
 use crate::config::buffers::OUTCOME_BYTES_MAX;
+use crate::config::coordinator::COMBINING_REQUESTS;
 use crate::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use crate::message::RequestId;
 use crate::metrics::ErrorKind;
@@ -27,6 +28,11 @@ pub(crate) struct PendingReplies {
     /// Sequence number of the oldest request.
     first: u64,
     awaited: VecDeque<PendingReply>,
+    /// The hashes of their keys, in the same order, and the number of requests that may concern any key.
+    keys: VecDeque<u64>,
+    unbounded: usize,
+    /// Number of requests since one has named a key that was in use.
+    since_repetition: u32,
     /// Parts of the newest request that were not started.
     pub(crate) kept: Option<Box<Rest>>,
     /// Number of parts that were started and not answered.
@@ -80,8 +86,8 @@ pub(crate) struct PartReply<'a> {
 }
 
 struct PendingReply {
-    /// The hash of its key, if it concerns one key.
-    hash: Option<KeyHash>,
+    /// Number of its entries in `keys`; 0 if it may concern any key.
+    keys: u32,
     combine: Combine,
     /// Number of parts, and of those without a reply.
     all: u32,
@@ -117,9 +123,26 @@ impl PendingReplies {
     }
 
     /// Whether a request about this key must wait for an earlier one.
+    #[inline]
     pub(crate) fn concerns(&self, hash: KeyHash) -> bool {
-        let concerns = |awaited: &PendingReply| awaited.hash.is_none_or(|other| other == hash);
-        self.awaited.iter().any(|awaited| awaited.missing > 0 && concerns(awaited))
+        self.is_exclusive() || self.keys.contains(&hash.0)
+    }
+
+    /// Whether all further requests must wait.
+    #[inline]
+    pub(crate) const fn is_exclusive(&self) -> bool {
+        self.unbounded > 0 || self.kept.is_some()
+    }
+
+    /// Records that a request has named a key that was in use.
+    pub(crate) const fn note_repetition(&mut self) {
+        self.since_repetition = 0;
+    }
+
+    /// Whether the connection is new or has repeated a key lately, so that its writes are worth combining.
+    #[inline]
+    pub(crate) const fn may_repeat(&self) -> bool {
+        self.since_repetition < COMBINING_REQUESTS
     }
 
     /// Records the key, the first key or the pattern of the latest request.
@@ -139,11 +162,15 @@ impl PendingReplies {
         shown(&kept, awaited.about_bytes)
     }
 
-    /// Adds a request with `parts` parts; returns its sequence number.
-    pub(crate) fn add(&mut self, hash: Option<KeyHash>, combine: Combine, parts: u32, silent: bool) -> u64 {
+    /// Adds a request with `parts` parts; returns its sequence number. Without `keys` it may concern any key.
+    #[inline]
+    pub(crate) fn add(&mut self, keys: &[KeyHash], combine: Combine, parts: u32, silent: bool) -> u64 {
         self.is_series = false;
+        keys.iter().for_each(|hash| self.keys.push_back(hash.0));
+        self.unbounded += usize::from(keys.is_empty());
+        self.since_repetition = self.since_repetition.saturating_add(1);
         self.awaited.push_back(PendingReply {
-            hash,
+            keys: keys.len() as u32,
             combine,
             all: parts,
             missing: parts,
@@ -285,6 +312,8 @@ impl PendingReplies {
     fn pop(&mut self) -> Option<PendingReply> {
         let awaited = self.awaited.pop_front()?;
         self.about.drain(..awaited.about_kept());
+        (0..awaited.keys).for_each(|_| _ = self.keys.pop_front());
+        self.unbounded -= usize::from(awaited.keys == 0);
         self.first += 1;
         self.request_bytes -= awaited.request_bytes;
         self.reply_bytes -= awaited.reply_bytes;
@@ -420,10 +449,10 @@ mod tests {
     fn replies_leave_in_the_order_of_the_requests_whatever_comes_first() {
         let mut pending_replies = PendingReplies::default();
         let mut out = Output::default();
-        let first = pending_replies.add(Some(KeyHash(1)), Combine::One, 1, false);
-        let second = pending_replies.add(Some(KeyHash(2)), Combine::One, 1, true);
-        let third = pending_replies.add(None, Combine::Each(PerKey::Get), 2, false);
-        let fourth = pending_replies.add(Some(KeyHash(4)), Combine::One, 1, false);
+        let first = pending_replies.add(&[KeyHash(1)], Combine::One, 1, false);
+        let second = pending_replies.add(&[KeyHash(2)], Combine::One, 1, true);
+        let third = pending_replies.add(&[], Combine::Each(PerKey::Get), 2, false);
+        let fourth = pending_replies.add(&[KeyHash(4)], Combine::One, 1, false);
         assert!(pending_replies.concerns(KeyHash(9)), "the third may be about any key");
         pending_replies.accept(fourth, 0, plain(Reply::Status("four")), MAX, &mut out);
         pending_replies.accept(third, 1, value("b"), MAX, &mut out);
@@ -434,7 +463,7 @@ mod tests {
         pending_replies.accept(third, 0, value("a"), MAX, &mut out);
         assert_eq!(out.bytes(), b"+one\r\n*2\r\n$1\r\na\r\n$1\r\nb\r\n+four\r\n");
         assert!(pending_replies.is_empty());
-        let fifth = pending_replies.add(Some(KeyHash(5)), Combine::One, 1, false);
+        let fifth = pending_replies.add(&[KeyHash(5)], Combine::One, 1, false);
         assert_eq!(fifth, 4);
         assert!(pending_replies.concerns(KeyHash(5)) && !pending_replies.concerns(KeyHash(6)));
     }
@@ -444,7 +473,7 @@ mod tests {
         let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
         let long = "k".repeat(300);
         let sequences = ["one", long.as_str(), "", "four"].map(|about| {
-            let sequence = pending_replies.add(None, Combine::One, 1, false);
+            let sequence = pending_replies.add(&[], Combine::One, 1, false);
             pending_replies.note_about(about.as_bytes());
             sequence
         });
@@ -460,7 +489,7 @@ mod tests {
     fn parts_become_one_reply() {
         let whole = |each, parts: &[Reply<'static>]| {
             let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
-            let sequence = pending_replies.add(None, Combine::Each(each), parts.len() as u32, false);
+            let sequence = pending_replies.add(&[], Combine::Each(each), parts.len() as u32, false);
             for (part, reply) in (0..).zip(parts.to_vec()) {
                 pending_replies.accept(sequence, part, plain(reply), MAX, &mut out);
             }
@@ -475,7 +504,7 @@ mod tests {
     #[test]
     fn long_values_are_not_copied_into_an_array() {
         let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
-        let sequence = pending_replies.add(None, Combine::Each(PerKey::Get), 3, false);
+        let sequence = pending_replies.add(&[], Combine::Each(PerKey::Get), 3, false);
         let long = Bytes::from(vec![b'x'; 1 << 20]);
         for part in [2, 0] {
             pending_replies.accept(sequence, part, long_value(&long, RESP), usize::MAX, &mut out);
@@ -494,7 +523,7 @@ mod tests {
         let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
         let (long, count) = (Bytes::from(vec![b'x'; 1 << 20]), 20);
         let combine = Combine::Batch { id: RequestId(7), bytes_max: 4 << 20 };
-        let sequence = pending_replies.add(None, combine, count, false);
+        let sequence = pending_replies.add(&[], combine, count, false);
         let dialect = Dialect::Native(RequestId(1));
         for part in 0..count {
             pending_replies.accept(sequence, part, long_value(&long, dialect), usize::MAX, &mut out);
@@ -510,7 +539,7 @@ mod tests {
         const DONE: OperationResult = Ok(());
         let whole = |combine, parts: &[Result<Reply<'static>, Failure>]| {
             let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
-            let sequence = pending_replies.add(None, combine, parts.len() as u32, false);
+            let sequence = pending_replies.add(&[], combine, parts.len() as u32, false);
             let mut result = None;
             for (part, told) in (0..).zip(parts.to_vec()) {
                 let failed = |failure| KeptReply::Failed(CommandError::Replicas(failure));
@@ -552,7 +581,7 @@ mod tests {
     #[test]
     fn what_is_kept_is_counted_and_a_reply_that_is_too_long_is_given_up() {
         let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
-        let sequence = pending_replies.add(None, Combine::Each(PerKey::Get), 3, false);
+        let sequence = pending_replies.add(&[], Combine::Each(PerKey::Get), 3, false);
         (0..3).for_each(|_| pending_replies.note_begun(sequence, 10));
         pending_replies.wait_until(Until::Empty);
         assert_eq!((pending_replies.under_way(), pending_replies.request_bytes()), (3, 30));
@@ -570,7 +599,7 @@ mod tests {
     fn a_request_that_waits_goes_on_when_what_it_waits_for_has_come_and_not_before() {
         let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
         let begin = |pending_replies: &mut PendingReplies, key: u64| {
-            let sequence = pending_replies.add(Some(KeyHash(key)), Combine::One, 1, false);
+            let sequence = pending_replies.add(&[KeyHash(key)], Combine::One, 1, false);
             pending_replies.note_begun(sequence, 10);
             sequence
         };

@@ -180,7 +180,7 @@ impl Dispatcher<'_, '_> {
         }
         let Owner { slot, session, received, begun } = self.owner();
         let pending_replies = self.client.pending_replies.get_or_insert_default();
-        let sequence = pending_replies.add(None, Combine::One, 1, silent);
+        let sequence = pending_replies.add(&[], Combine::One, 1, silent);
         let first = program.commands.get(0).and_then(|command| command.get(1));
         pending_replies.note_about(first.unwrap_or_default());
         pending_replies.note_begun(sequence, program.commands.bytes());

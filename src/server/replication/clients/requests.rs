@@ -10,6 +10,7 @@ use crate::command::parse::parse;
 use crate::command::spec::{CommandId, Spec, Subject, entry};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
+use crate::config::coordinator::KEYS_BESIDE_OTHERS_MAX;
 use crate::message::topology::{Denial, ProtocolVersions};
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::fail;
@@ -184,28 +185,28 @@ impl Dispatcher<'_, '_> {
     }
 
     /// Starts an operation on one key, unless it must wait.
-    fn begin_key(&mut self, given: Given, key: &[u8], key_operation: KeyOperation<'_>) -> Dispatch {
+    #[inline]
+    fn begin_key(&mut self, given: Given, combine: Combine, key: &[u8], key_operation: KeyOperation<'_>) -> Dispatch {
         let owner = self.owner();
         let Self { engine, operations, client, .. } = self;
         let Given { operation, dialect, hash, context, .. } = given;
         let pending_replies = client.pending_replies.get_or_insert_default();
-        if pending_replies.concerns(hash)
-            && (context.durable || !operations.combines(&owner, key, hash, &key_operation))
-        {
-            pending_replies.wait_until(Until::Free(hash));
+        let part = Part { number: 0, operation, context, dialect, key, hash, key_operation };
+        if pending_replies.concerns(hash) {
+            if pending_replies.is_exclusive() {
+                pending_replies.wait_until(Until::Empty);
+                return Dispatch::Deferred;
+            }
+            pending_replies.note_repetition();
+            if !operations.combines(&owner, &part) {
+                pending_replies.wait_until(Until::Free(hash));
+                return Dispatch::Deferred;
+            }
+        }
+        if lacks_room(pending_replies, operations, (1, part.bytes()), engine.limits.request_bytes_max) {
             return Dispatch::Deferred;
         }
-        let part = Part { number: 0, operation, context, dialect, key, hash: Some(hash), key_operation };
-        let too_many = operations.share(pending_replies) == 0 || operations.is_full(pending_replies);
-        let request_bytes = pending_replies.request_bytes() + part.bytes();
-        if too_many || (!pending_replies.is_empty() && request_bytes > engine.limits.request_bytes_max) {
-            let (under_way, request_bytes) =
-                (pending_replies.under_way() / 2, pending_replies.request_bytes() / 2);
-            let request_bytes = if too_many { 0 } else { request_bytes };
-            pending_replies.wait_until(Until::Room { under_way, request_bytes });
-            return Dispatch::Deferred;
-        }
-        let sequence = pending_replies.add(Some(hash), Combine::One, 1, client.silent);
+        let sequence = pending_replies.add(&[hash], combine, 1, client.silent);
         pending_replies.note_about(key);
         operations.begin_part(&engine.shared, pending_replies, owner, sequence, part);
         Dispatch::Started
@@ -250,17 +251,41 @@ impl Dispatcher<'_, '_> {
         Owner { slot, session: self.client.session.id, received, begun: self.engine.batch_at }
     }
 
-    /// Starts a command that does the same with each key, after all earlier requests. As many keys are started as the
+    /// Starts a command that does the same with each key, unless it must wait. As many keys are started as the
     /// connection's share allows; the others are kept.
     fn begin_each(&mut self, given: Given, each: PerKey, keys: usize, arguments: &Arguments<'_>) -> Dispatch {
-        if self.waits_for_all() {
+        if keys == 1 {
+            let command = each.of_key(&arguments[1], || &arguments[2]);
+            let (key, key_operation) =
+                KeyOperation::of(&command, given.context.level, given.dialect).expect("it has one key");
+            return self.begin_key(given, Combine::Each(each), key, key_operation);
+        }
+        let mut hashes = [KeyHash(0); KEYS_BESIDE_OTHERS_MAX];
+        let hashes = hashes.get_mut(..keys).unwrap_or_default();
+        for (number, hash) in hashes.iter_mut().enumerate() {
+            *hash = self.engine.shared.store.hash(&arguments[each.place(number)]);
+        }
+        // Two reads of one key may be separate operations, and a later request could then share only one of them.
+        let repeats = (1..hashes.len()).any(|place| hashes[..place].contains(&hashes[place]));
+        let hashes = if repeats { &[] } else { &*hashes };
+        if hashes.is_empty() && self.waits_for_all() {
             return Dispatch::Deferred;
         }
         let owner = self.owner();
         let Self { engine, operations, client, .. } = self;
         let shared = &engine.shared;
         let pending_replies = client.pending_replies.get_or_insert_default();
-        let sequence = pending_replies.add(None, Combine::Each(each), keys as u32, client.silent);
+        if let Some(hash) = hashes.iter().find(|hash| pending_replies.concerns(**hash)) {
+            pending_replies.wait_until(Until::Free(*hash));
+            return Dispatch::Deferred;
+        }
+        let wanted = || (keys, arguments.iter_from(1, 1).map(<[u8]>::len).sum());
+        if !pending_replies.is_empty()
+            && lacks_room(pending_replies, operations, wanted(), engine.limits.request_bytes_max)
+        {
+            return Dispatch::Deferred;
+        }
+        let sequence = pending_replies.add(hashes, Combine::Each(each), keys as u32, client.silent);
         pending_replies.note_about(&arguments[each.place(0)]);
         let mut parts = KeyParts::new(each, given, keys);
         let budget = &mut engine.budget;
@@ -291,7 +316,7 @@ impl Dispatcher<'_, '_> {
         }
         let Owner { slot, session, received, begun } = self.owner();
         let pending_replies = self.client.pending_replies.get_or_insert_default();
-        let sequence = pending_replies.add(None, Combine::One, 1, self.client.silent);
+        let sequence = pending_replies.add(&[], Combine::One, 1, self.client.silent);
         pending_replies.note_about(scan.pattern());
         pending_replies.note_begun(sequence, 0);
         let reply_to = ReplyTo {
@@ -334,7 +359,7 @@ impl Dispatcher<'_, '_> {
                 if key_operation.bytes() > bytes_max {
                     return Err(CommandError::ValueTooLarge);
                 }
-                self.begin_key(*given, key, key_operation)
+                self.begin_key(*given, Combine::One, key, key_operation)
             }
             Command::PerKey { each, keys, arguments } => {
                 let context =
@@ -347,4 +372,22 @@ impl Dispatcher<'_, '_> {
             Command::Help(_) => self.begin_other(),
         })
     }
+}
+
+/// Whether a connection must wait before it starts so many further operations with so many bytes. If so, it waits until
+/// half of what it has in progress is answered.
+#[inline]
+fn lacks_room(
+    pending_replies: &mut PendingReplies,
+    operations: &Operations,
+    (count, bytes): (usize, usize),
+    bytes_max: usize,
+) -> bool {
+    let too_many = operations.share(pending_replies) < count || operations.is_full(pending_replies);
+    let lacks = too_many || !pending_replies.is_empty() && pending_replies.request_bytes() + bytes > bytes_max;
+    if lacks {
+        let request_bytes = if too_many { 0 } else { pending_replies.request_bytes() / 2 };
+        pending_replies.wait_until(Until::Room { under_way: pending_replies.under_way() / 2, request_bytes });
+    }
+    lacks
 }

@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::coordinator::{Action, Ask, Coordinator};
+use crate::cluster::coordinator::{Action, Ask, ClientTag, Coordinator};
 use crate::cluster::forwarding::{Forwarded, Forwarding, OwnedProposal};
 use crate::cluster::replica::{Replica, ReplicaRole};
 use crate::cluster::view::RoutingView;
 use crate::command::budget::Budget;
+use crate::config::coordinator::READERS_MAX;
 use crate::message::Refusal;
 use crate::message::peer::{
     OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
@@ -24,7 +25,7 @@ use crate::message::peer::{
 use crate::protocol::FrameLimits;
 use crate::protocol::peer::PeerMessage;
 use crate::protocol::resp::request::Arguments;
-use crate::server::replication::clients::combining::{CombinedChange, CombinedChanges};
+use crate::server::replication::clients::combining::CombinedWrites;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::multi_key::{BatchParts, KeyParts, Parts};
 use crate::server::replication::clients::pending_replies::PendingReplies;
@@ -39,7 +40,7 @@ use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
 use crate::server::shared::until_saved::UntilSaved;
 use crate::store::{Store, is_long};
-use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
+use crate::types::{KeyHash, NodeNumber, RequestContext, Timestamp};
 
 /// The request to which a part belongs.
 #[derive(Clone, Copy)]
@@ -58,8 +59,8 @@ pub(crate) struct Operations {
     pub(crate) coordinator: Coordinator,
     pub(crate) outbox: Outbox,
     pub(crate) view: RoutingView,
-    /// Changes that were not started yet.
-    combined: CombinedChanges,
+    /// Writes that were not started yet.
+    combined: CombinedWrites,
     /// Evictions, and writes that wait for them.
     pub(crate) cache: Cache,
     /// Proposals that were forwarded to other workers, and who waits for them.
@@ -94,7 +95,7 @@ impl Operations {
             coordinator,
             outbox,
             view,
-            combined: CombinedChanges::default(),
+            combined: CombinedWrites::default(),
             cache: Cache::default(),
             forwarding: Forwarding::new(index),
             unscanned: Vec::new(),
@@ -154,32 +155,38 @@ impl Operations {
             && self.coordinator.proposer_of(hash) == Some(self.view.own)
     }
 
-    /// Whether it is sent to the proposer together with another change of the same key and client.
-    #[inline]
-    pub(crate) fn combines(
-        &self,
-        owner: &Owner,
-        key: &[u8],
-        hash: KeyHash,
-        key_operation: &KeyOperation<'_>,
-    ) -> bool {
-        let client = (owner.slot, owner.session);
-        matches!(key_operation, KeyOperation::Change { is_combinable: true, .. })
-            && self.combined.place_of(client, key, hash).is_some()
+    /// Whether a part would share the operation of its connection's earlier requests about its key.
+    pub(crate) fn combines(&self, owner: &Owner, part: &Part<'_>) -> bool {
+        match part.key_operation {
+            KeyOperation::Read(_) => self.shared_read(part).is_some_and(|(_, last)| last == owner.session),
+            _ => part.is_combinable() && self.combined.place_of(owner.session, part).is_some(),
+        }
     }
 
-    /// Starts the changes that clients have requested in this turn.
+    /// The read of this turn that a part can share, with the session of its last reader.
+    #[inline]
+    fn shared_read(&self, part: &Part<'_>) -> Option<(ClientTag, u64)> {
+        let client = self.coordinator.unsent_read(part.key, part.hash, part.context)?;
+        let (last, count) = self.outbox.last_waiter(client)?;
+        (count < READERS_MAX).then_some((client, last.session))
+    }
+
+    /// Starts the writes that clients have requested in this turn.
+    #[inline]
     pub(crate) fn begin_combined(&mut self, store: &Store) {
-        for CombinedChange { first, others, key, hash, context, change } in self.combined.take() {
+        if self.combined.len() == 0 {
+            return;
+        }
+        let mut combined = std::mem::take(&mut self.combined);
+        combined.drain(|(first, others), key, context, key_operation| {
             let waiting = if others.is_empty() {
                 Waiting::Client(first)
             } else {
-                let begun = first.begun;
-                Waiting::Clients { place: self.outbox.combined.insert((first, others)), begun }
+                Waiting::Clients { place: self.outbox.combined.insert((first, others)), begun: first.begun }
             };
-            let key_operation = KeyOperation::Change { change, reads: false, is_combinable: true };
-            self.begin_or_postpone(store, waiting, (&key, hash), context, &key_operation);
-        }
+            self.begin_or_postpone(store, waiting, key, context, key_operation);
+        });
+        self.combined = combined;
     }
 
     /// Starts an operation of clients, unless it must wait for room.
@@ -279,23 +286,15 @@ impl Operations {
             dialect: part.dialect,
             read: part.key_operation.read(),
         };
-        let hash = part.hash.unwrap_or_else(|| shared.store.hash(part.key));
-        match part.key_operation {
-            KeyOperation::Change { change, is_combinable: true, .. } if !part.context.durable => {
-                let context = part.context.with(Some(Level::Linearizable), false);
-                self.combined.add(reply_to, part.key, hash, context, change);
+        if let KeyOperation::Read(_) = part.key_operation {
+            if let Some((client, _)) = self.shared_read(&part) {
+                return self.outbox.add_waiter(client, reply_to);
             }
-            key_operation => {
-                let waiting = Waiting::Client(reply_to);
-                self.begin_or_postpone(
-                    &shared.store,
-                    waiting,
-                    (part.key, hash),
-                    part.context,
-                    &key_operation,
-                );
-            }
+        } else if pending_replies.may_repeat() && part.is_combinable() {
+            return self.combined.add(reply_to, part);
         }
+        let Part { key, hash, context, key_operation, .. } = part;
+        self.begin_or_postpone(&shared.store, Waiting::Client(reply_to), (key, hash), context, &key_operation);
     }
 
     /// Starts operations on further keys of a command; returns `true` if none are left.
@@ -333,7 +332,7 @@ impl Operations {
         frames: &[u8],
     ) -> bool {
         while self.share(pending_replies) > 0
-            && let Some(part) = parts.take(frames)
+            && let Some(part) = parts.take(frames, &shared.store)
         {
             self.begin_part(shared, pending_replies, owner, sequence, part);
         }

@@ -36,7 +36,7 @@ pub(crate) struct Outbox {
     pub(crate) replies: Replies,
     pub(crate) turn: Turn,
     pub(crate) waiting: Slab<Waiting>,
-    /// The clients of combined changes: the first one, and the others.
+    /// The clients that share an operation: the first one, and the others.
     pub(crate) combined: Slab<(ReplyTo, Vec<ReplyTo>)>,
     /// Answers to proposals of other nodes and workers. Only one with a long value has that outside its frame.
     pub(crate) answers: Vec<(Destination, Long)>,
@@ -74,6 +74,32 @@ impl Outbox {
     /// Records who waits for a reply; returns the tag of the reply.
     pub(crate) fn expect(&mut self, waiting: Waiting) -> ClientTag {
         ClientTag(self.waiting.insert(waiting) as u64)
+    }
+
+    /// The last client that waits for an operation, and how many do.
+    #[inline]
+    pub(crate) fn last_waiter(&self, ClientTag(tag): ClientTag) -> Option<(&ReplyTo, usize)> {
+        match self.waiting.get(tag as usize)? {
+            Waiting::Client(only) => Some((only, 1)),
+            Waiting::Clients { place, .. } => {
+                let others = &self.combined[*place].1;
+                Some((others.last()?, 1 + others.len()))
+            }
+            _ => None,
+        }
+    }
+
+    /// Lets another client wait for an operation of clients.
+    pub(crate) fn add_waiter(&mut self, ClientTag(tag): ClientTag, reply_to: ReplyTo) {
+        let waiting = &mut self.waiting[tag as usize];
+        match *waiting {
+            Waiting::Client(first) => {
+                let place = self.combined.insert((first, vec![reply_to]));
+                *waiting = Waiting::Clients { place, begun: first.begun };
+            }
+            Waiting::Clients { place, .. } => self.combined[place].1.push(reply_to),
+            _ => unreachable!("clients wait for it"),
+        }
     }
 
     /// Reports the outcome of a forwarded proposal to the client or node that waits for it.
@@ -198,6 +224,9 @@ impl Effects for Outbox {
         match (self.waiting.remove(client.0 as usize), &effect) {
             (Waiting::Client(to), Effect::Reply { outcome: Ok(reply), .. }) => {
                 self.replies.reply(to, reply, &mut self.turn);
+            }
+            (waiting @ Waiting::Clients { .. }, Effect::Reply { outcome: Ok(reply), .. }) => {
+                self.take_waiters(waiting).for_each(|to| self.replies.reply(to, reply, &mut self.turn));
             }
             (
                 waiting @ (Waiting::Client(_) | Waiting::Clients { .. }),

@@ -34,7 +34,7 @@ pub(crate) enum Destination {
 pub(crate) enum Waiting {
     /// A client of this worker.
     Client(ReplyTo),
-    /// Several requests of a client whose changes were combined; `place` is their index in `combined`.
+    /// Several requests that share the operation; `place` is their index in `combined`.
     Clients { place: usize, begun: Timestamp },
     /// Another node or worker.
     Requester(ProposalRequester),
