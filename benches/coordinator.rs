@@ -65,8 +65,10 @@ impl Effects for Replicas {
                     ReplicaTask::Read | ReplicaTask::ReadWhole => Asked::Cell,
                     ReplicaTask::ReadVersion => Asked::Version,
                     ReplicaTask::Write(_) | ReplicaTask::Repair(_) => Asked::Write,
-                    ReplicaTask::Prepare { .. } => Asked::Promise,
-                    ReplicaTask::Accept { .. } | ReplicaTask::Splice(_) => Asked::Acceptance,
+                    ReplicaTask::Prepare { .. } | ReplicaTask::Offer { .. } => Asked::Promise,
+                    ReplicaTask::Accept { .. } | ReplicaTask::AcceptOver { .. } | ReplicaTask::Splice(_) => {
+                        Asked::Acceptance
+                    }
                     ReplicaTask::Patch { .. } | ReplicaTask::CatchUp { .. } => {
                         unreachable!("values are short")
                     }

@@ -131,6 +131,14 @@ pub enum SeededBug {
     /// A key is reported as absent because the local replica lacks it, although the others only promised a ballot
     /// earlier.
     RecalledWordSuffices,
+    /// A proposer takes the cell of its local replica for the one that the forwarding node has reported.
+    ReportedCellIgnored,
+    /// A proposer repairs a replica with a cell whose ballot no majority has promised.
+    UnbackedCellRepaired,
+    /// A replica that has not promised accepts a cell although it holds one above the base.
+    AcceptedOverNewerCell,
+    /// The local replica accepts a cell although it alone has promised the ballot.
+    AcceptedAlone,
     /// All changes of one round are evaluated on the value before the round.
     ChangesOfOneBase,
     /// A replica applies a splice to any value that it holds.

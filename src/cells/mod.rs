@@ -5,7 +5,7 @@
 pub mod change;
 pub mod lock;
 
-use crate::message::peer::{Cell, CollectionFloor, Room, SliceDigest, Splice, Summary, Supersession};
+use crate::message::peer::{Cell, CollectionFloor, Rank, Room, SliceDigest, Splice, Summary, Supersession};
 use crate::types::{Stamp, Token, TokenSpan, Version, WallTime};
 
 /// The cells of a replica.
@@ -29,6 +29,32 @@ pub trait Cells {
         ballot: Version,
         read: impl FnOnce(Result<(Option<Cell<'_>>, Room), Superseded>) -> R,
     ) -> R;
+
+    /// Does what [`prepare`](Self::prepare) does, unless a ballot was promised a moment ago: a proposer is then at work
+    /// on the key. `read` gets the present cell in any case, and the available memory only with a promise.
+    fn offer<R>(
+        &self,
+        key: &[u8],
+        ballot: Version,
+        read: impl FnOnce(Option<Cell<'_>>, Option<Room>) -> R,
+    ) -> R {
+        let _ = ballot;
+        self.inspect(key, |cell| read(cell, None))
+    }
+
+    /// Promises the version of `cell` like [`prepare`](Self::prepare). Unless the present cell ranks above `base`,
+    /// stores `cell` like [`accept`](Self::accept).
+    ///
+    /// # Errors
+    /// [`Full`] if there is not enough memory; then nothing was changed.
+    fn accept_over(
+        &self,
+        key: &[u8],
+        base: Option<Rank>,
+        cell: Cell<'_>,
+        next: Option<Version>,
+        now: WallTime,
+    ) -> Result<Accepted, Full>;
 
     /// Stores `cell` if its version is promised, or if it is already present with nothing above it but `next`; then
     /// promises `next`. The promise of the version itself is kept, and binds plain writes that began earlier.

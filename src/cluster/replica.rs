@@ -165,6 +165,14 @@ impl Replica {
             ReplicaTask::Accept { cell, next } => {
                 answer(cells.accept(request.key, cell, next, now), cell.version, next)
             }
+            ReplicaTask::AcceptOver { base, cell, next } => {
+                answer(cells.accept_over(request.key, base, cell, next, now), cell.version, next)
+            }
+            ReplicaTask::Offer { ballot } => cells.offer(request.key, ballot, |cell, room| {
+                let summary = cell.as_ref().map(Cell::summary);
+                let promised = |room| ReplicaResult::Promised(Promise { summary, value: None, room });
+                room.map_or(ReplicaResult::Summary(summary), promised)
+            }),
             ReplicaTask::Splice(splice) => {
                 answer(cells.splice(request.key, &splice, now), splice.version, None)
             }
@@ -245,7 +253,7 @@ impl Replica {
 mod tests {
     use super::*;
     use crate::cluster::invariant::violated;
-    use crate::message::peer::{Content, OperationId, Splice};
+    use crate::message::peer::{Content, OperationId, Rank, Splice};
     use crate::types::{Stamp, WriterId};
 
     fn bounded_at(clock_bound: WallTime) -> Replica {
@@ -268,10 +276,13 @@ mod tests {
             replica.bound_needed(&request(epoch, task(cell)), now)
         };
         let after = |ms| now.after(Duration::from_millis(ms));
-        let tasks: [fn(Cell<'static>) -> ReplicaTask<'static>; 3] = [
+        let tasks: [fn(Cell<'static>) -> ReplicaTask<'static>; 6] = [
             ReplicaTask::Write,
             |cell| ReplicaTask::Prepare { ballot: cell.version, whole: false },
             |cell| ReplicaTask::Accept { cell, next: None },
+            |cell| ReplicaTask::Offer { ballot: cell.version },
+            |cell| ReplicaTask::AcceptOver { base: None, cell, next: Some(Version::default()) },
+            |cell| ReplicaTask::Patch { base: Version::default(), cell, next: Some(Version::default()) },
         ];
         for task in tasks {
             assert_eq!(of(4, after(500), task), Some(after(500)));
@@ -309,6 +320,17 @@ mod tests {
 
         fn accept(&self, _: &[u8], _: Cell<'_>, _: Option<Version>, _: WallTime) -> Result<Accepted, Full> {
             Ok(Accepted::Stored { promises_next: true })
+        }
+
+        fn accept_over(
+            &self,
+            key: &[u8],
+            _: Option<Rank>,
+            cell: Cell<'_>,
+            next: Option<Version>,
+            now: WallTime,
+        ) -> Result<Accepted, Full> {
+            self.accept(key, cell, next, now)
         }
 
         fn splice(&self, _: &[u8], _: &Splice<'_>, _: WallTime) -> Result<Accepted, Full> {

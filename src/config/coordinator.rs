@@ -88,6 +88,10 @@ pub const PROMISES_MAX: usize = 256 << 10;
 /// replicas.
 pub const PROMISE_HOLDS_OFF_MS: u64 = 1000;
 
+/// For how long after a promise a key counts as busy. The replica of a forwarding node then makes no promise of its
+/// own, which would disturb the rounds of the key's proposer.
+pub const BUSY_KEY_TIME: Duration = Duration::from_millis(10);
+
 /// Maximum age of a promised ballot that is still used. A value accepted under it has the ballot's age: a plain write
 /// of unknown outcome that was made since then would rank above it.
 pub const PROMISED_BALLOT_AGE_MAX: Duration = Duration::from_secs(10);
@@ -111,6 +115,10 @@ pub const EXTENSIONS_MAX: u8 = 4;
 /// Number of lost rounds that are retried without delay. The first is often lost to a version that is newer than
 /// expected.
 pub const ROUNDS_AT_ONCE: u32 = 2;
+
+/// Bound of the count of rounds that have kept their cell, less those that have stored one. Above half of it a proposer
+/// expects to keep the next cell too.
+pub const KEEPS_MAX: u8 = 3;
 
 /// How often an accept request is repeated before the round starts again with a prepare.
 pub const HEDGES_MAX: u32 = 2;

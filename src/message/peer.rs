@@ -12,7 +12,7 @@ mod splice;
 
 use crate::message::Refusal;
 use crate::space::Space;
-use crate::types::{Epoch, Stamp, Token, ValueType, Version, WallTime};
+use crate::types::{Epoch, NodeNumber, Stamp, Token, ValueType, Version, WallTime};
 
 pub use anti_entropy::{CollectionFloor, RangeRequest, RangeStep, SliceDigest};
 pub use relay::{Publication, Receipt, Relayed, StreamId, Subscription};
@@ -127,7 +127,23 @@ pub enum ReplicaTask<'a> {
         /// The next ballot, to be promised at the same time.
         next: Option<Version>,
     },
-    /// The same for a cell that differs from the present one in a small part.
+    /// Promise the version of a cell, and accept the cell unless the present one ranks above its base. Otherwise return
+    /// the present one without its value. Since version 17.
+    AcceptOver {
+        /// The rank of the cell that the decision was based on, if the key had one.
+        base: Option<Rank>,
+        /// The cell.
+        cell: Cell<'a>,
+        /// The next ballot, to be promised with the acceptance.
+        next: Option<Version>,
+    },
+    /// Promise a ballot unless a proposer is at work on the key, and return the present cell without its value. A
+    /// coordinator asks its own replica for this, to make a [`Report`]. Since version 17.
+    Offer {
+        /// The ballot.
+        ballot: Version,
+    },
+    /// Accept a cell that differs from the present one in a small part.
     Splice(Splice<'a>),
     /// Promise the version of a cell, and accept the cell if the present one is its base. Otherwise return the present
     /// one without its value. Since version 16.
@@ -162,10 +178,24 @@ pub struct Proposal<'a> {
     pub key: &'a [u8],
     /// The version that the sender's replica holds, if it is known and a change is proposed.
     pub holds: Option<Version>,
+    /// What the sender's replica has answered about the key of a change. Since version 17, in the place of `holds`.
+    pub report: Option<Report>,
     /// What is proposed.
     pub proposed: Proposed<'a>,
     /// Whether replicas answer only when a loss of power cannot undo what they have done or found.
     pub durable: bool,
+}
+
+/// The answer of a coordinator's own replica, which travels with a change so that the proposer need not ask for it.
+/// The replica gave it after the client's request had arrived, in the epoch of the proposal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Report {
+    /// The node of the replica.
+    pub node: NodeNumber,
+    /// The rank of its cell, if it has one.
+    pub rank: Option<Rank>,
+    /// The ballot that it has promised, which only this proposal may use, and its memory for the new cell.
+    pub promise: Option<(Version, Room)>,
 }
 
 /// The content of a proposal.
@@ -224,9 +254,13 @@ impl<'a> ReplicaTask<'a> {
     pub const fn value(&self) -> &'a [u8] {
         match self {
             Self::Write(cell) | Self::Repair(cell) | Self::Accept { cell, .. } => cell.value(),
-            Self::Patch { cell, .. } | Self::CatchUp { cell, .. } => cell.value(),
+            Self::Patch { cell, .. } | Self::CatchUp { cell, .. } | Self::AcceptOver { cell, .. } => {
+                cell.value()
+            }
             Self::Splice(splice) => splice.part,
-            Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } => &[],
+            Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } | Self::Offer { .. } => {
+                &[]
+            }
         }
     }
 
@@ -241,6 +275,10 @@ impl<'a> ReplicaTask<'a> {
             Self::Repair(cell) => ReplicaTask::Repair(cell.summary().with(value)),
             Self::Prepare { ballot, whole } => ReplicaTask::Prepare { ballot, whole },
             Self::Accept { cell, next } => ReplicaTask::Accept { cell: cell.summary().with(value), next },
+            Self::AcceptOver { base, cell, next } => {
+                ReplicaTask::AcceptOver { base, cell: cell.summary().with(value), next }
+            }
+            Self::Offer { ballot } => ReplicaTask::Offer { ballot },
             Self::Splice(splice) => ReplicaTask::Splice(Splice { part: value, ..splice }),
             Self::Patch { base, cell, next } => {
                 ReplicaTask::Patch { base, cell: cell.summary().with(value), next }
@@ -254,7 +292,7 @@ impl<'a> ReplicaTask<'a> {
     pub const fn tells_cell(&self) -> bool {
         match self {
             Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } => true,
-            Self::Patch { .. } | Self::CatchUp { .. } => true,
+            Self::Patch { .. } | Self::CatchUp { .. } | Self::AcceptOver { .. } | Self::Offer { .. } => true,
             Self::Write(_) | Self::Repair(_) | Self::Accept { .. } | Self::Splice(_) => false,
         }
     }
@@ -262,15 +300,17 @@ impl<'a> ReplicaTask<'a> {
     /// The highest version that the task stores or promises.
     #[inline]
     #[must_use]
-    pub const fn version(&self) -> Option<Version> {
-        match self {
+    pub fn version(&self) -> Option<Version> {
+        match *self {
             Self::Read | Self::ReadWhole | Self::ReadVersion => None,
-            Self::Write(cell) | Self::Repair(cell) | Self::Accept { cell, next: None } => Some(cell.version),
-            Self::Patch { cell, next: None, .. } | Self::CatchUp { cell, .. } => Some(cell.version),
+            Self::Write(cell) | Self::Repair(cell) | Self::CatchUp { cell, .. } => Some(cell.version),
+            // The next ballot of a faulty sender may be the lower one.
+            Self::Accept { cell, next }
+            | Self::AcceptOver { cell, next, .. }
+            | Self::Patch { cell, next, .. } => next.max(Some(cell.version)),
             Self::Prepare { ballot: version, .. }
-            | Self::Patch { next: Some(version), .. }
-            | Self::Accept { next: Some(version), .. }
-            | Self::Splice(Splice { version, .. }) => Some(*version),
+            | Self::Offer { ballot: version }
+            | Self::Splice(Splice { version, .. }) => Some(version),
         }
     }
 }
@@ -289,9 +329,10 @@ pub struct ReplicaResponse<'a> {
 pub enum ReplicaResult<'a> {
     /// To `Read`: the present cell, if any.
     Cell(Option<Cell<'a>>),
-    /// To `ReadVersion` and `CatchUp`, and to a `Patch` with another base: the present cell without its value.
+    /// To `ReadVersion` and `CatchUp`, to a `Patch` or `AcceptOver` with another base, and to an `Offer`
+    /// that is not promised: the present cell without its value.
     Summary(Option<Summary>),
-    /// To `Prepare`: the ballot is promised.
+    /// To `Prepare` and `Offer`: the ballot is promised.
     Promised(Promise<'a>),
     /// To `Write` and `Repair`: the cell is stored, or was already.
     Applied {
@@ -306,7 +347,7 @@ pub enum ReplicaResult<'a> {
         /// Its kind.
         what: Supersession,
     },
-    /// To `Accept` and `Patch`: the cell is stored, or was already.
+    /// To `Accept`, `AcceptOver` and `Patch`: the cell is stored, or was already.
     Accepted {
         /// Whether the next ballot is promised too.
         promises_next: bool,
@@ -721,6 +762,7 @@ impl<'a> Proposal<'a> {
             remaining_ms: 1000,
             key: b"k",
             holds: None,
+            report: None,
             proposed,
             durable: false,
         }

@@ -5,7 +5,7 @@
 
 use super::codec::{Malformed, Reader, version_bytes};
 use super::{Fault, Field, FrameLimits};
-use crate::message::peer::{Cell, Kind, Rank, Summary};
+use crate::message::peer::{Cell, Kind, Rank, Room, Summary};
 use crate::types::{ValueType, Version, WallTime};
 
 /// Content numbers. Responses use them for details too.
@@ -94,4 +94,38 @@ pub(super) fn cell<'a>(
         Some(summary @ Summary { kind: Kind::Value { .. }, .. }) => Ok(Some(summary.with(value))),
         _ => reader.end().map(|()| summary.map(|summary| summary.with(&[]))),
     }
+}
+
+/// Appends the rank of a cell, or that there is none.
+#[inline]
+pub(super) fn put_rank(rank: Option<Rank>, out: &mut Vec<u8>) {
+    out.push(rank.map_or(0, |rank| 1 + u8::from(rank.expired)));
+    rank.into_iter().for_each(|rank| out.extend_from_slice(&version_bytes(rank.version)));
+}
+
+/// Decodes what [`put_rank`] appends.
+#[inline]
+pub(super) fn rank(reader: &mut Reader<'_>) -> Result<Option<Rank>, Malformed> {
+    match reader.u8(Field::Version)? {
+        0 => Ok(None),
+        number @ (1 | 2) => Ok(Some(Rank { version: reader.version(Field::Version)?, expired: number == 2 })),
+        _ => Err(Malformed::new(Field::Version, Fault::Undefined)),
+    }
+}
+
+/// Free memory that means: the replica accepts no new keys.
+const NO_NEW_KEYS: u32 = u32::MAX;
+
+/// Appends the memory that a replica has for a new cell.
+#[inline]
+pub(super) fn put_room(room: Room, out: &mut Vec<u8>) {
+    let bytes = if let Room::Bytes(bytes) = room { bytes.min(NO_NEW_KEYS - 1) } else { NO_NEW_KEYS };
+    out.extend_from_slice(&bytes.to_le_bytes());
+}
+
+/// Decodes what [`put_room`] appends.
+#[inline]
+pub(super) fn room(reader: &mut Reader<'_>) -> Result<Room, Malformed> {
+    let bytes = reader.u32(Field::Operands)?;
+    Ok(if bytes == NO_NEW_KEYS { Room::NoNewKeys } else { Room::Bytes(bytes) })
 }

@@ -7,7 +7,7 @@
 mod relay;
 
 use super::acknowledgement::Acknowledgement;
-use super::cell::{cell, content, content_of, put_summary, summary};
+use super::cell::{cell, content, content_of, put_rank, put_room, put_summary, rank, room, summary};
 use super::codec::{Malformed, Reader, version_bytes, wire_length};
 use super::frame::{Frame, begin_frame, finish_frame};
 use super::page::{self, Listing, Page, RangeDigests, RangeInventory};
@@ -18,7 +18,7 @@ use super::{Fault, Field, FrameLimits, ProtocolError};
 use crate::message::Refusal;
 use crate::message::peer::{
     Cell, Content, Fetch, LastAcceptance, List, OperationId, Promise, Proposal, ProposalOutcome,
-    RangeRequest, Relayed, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask, Room,
+    RangeRequest, Relayed, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
     Series, Splice, Supersession,
 };
 use crate::types::{Epoch, Version};
@@ -71,7 +71,7 @@ pub enum Heartbeat {
 }
 
 /// Maximum length of a message without its length field, key and value.
-pub const PEER_OVERHEAD_BYTES_MAX: u32 = 68;
+pub const PEER_OVERHEAD_BYTES_MAX: u32 = 69;
 
 /// Appends a frame with `request` to `out`.
 pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
@@ -84,6 +84,8 @@ pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
         ReplicaTask::Repair(cell) => (kind::REPAIR, Some(cell)),
         ReplicaTask::Prepare { .. } => (kind::PREPARE, None),
         ReplicaTask::Accept { cell, .. } => (kind::ACCEPT, Some(cell)),
+        ReplicaTask::AcceptOver { cell, .. } => (kind::ACCEPT_OVER, Some(cell)),
+        ReplicaTask::Offer { .. } => (kind::OFFER, None),
         ReplicaTask::Patch { cell, .. } => (kind::PATCH, Some(cell)),
         ReplicaTask::CatchUp { cell, .. } => (kind::CATCH_UP, Some(cell)),
         ReplicaTask::Splice(Splice { version, expires_at, part: value, .. }) => {
@@ -99,7 +101,13 @@ pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(&request.epoch.0.to_le_bytes());
     out.extend_from_slice(&wire_length(request.key.len()).to_le_bytes());
     match request.task {
-        ReplicaTask::Prepare { ballot, .. } => out.extend_from_slice(&version_bytes(ballot)),
+        ReplicaTask::Prepare { ballot, .. } | ReplicaTask::Offer { ballot } => {
+            out.extend_from_slice(&version_bytes(ballot));
+        }
+        ReplicaTask::AcceptOver { base, next, .. } => {
+            out.extend_from_slice(&version_bytes(next.unwrap_or_default()));
+            put_rank(base, out);
+        }
         ReplicaTask::Accept { next, .. } => out.extend_from_slice(&version_bytes(next.unwrap_or_default())),
         ReplicaTask::Patch { base, next, .. } => {
             out.extend_from_slice(&version_bytes(next.unwrap_or_default()));
@@ -163,7 +171,7 @@ fn patched<'a>(cell: Cell<'a>, limits: &FrameLimits) -> Result<Cell<'a>, Malform
 /// Whether messages of this kind are requests to a replica.
 const fn is_task(kind: u8) -> bool {
     matches!(kind, kind::READ..=kind::REPAIR | kind::PREPARE | kind::ACCEPT | kind::SPLICE)
-        || matches!(kind, kind::READ_WHOLE | kind::PATCH | kind::CATCH_UP)
+        || matches!(kind, kind::READ_WHOLE | kind::PATCH | kind::CATCH_UP | kind::ACCEPT_OVER | kind::OFFER)
 }
 
 fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, Malformed> {
@@ -187,8 +195,9 @@ fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, M
         kind::PROPOSE => {
             let epoch = Epoch(reader.u64(Field::Operands)?);
             let key_bytes = key_bytes(&mut reader, limits)?;
-            let (key, proposed, holds) = proposal::decode(detail, key_bytes, reader, limits)?;
-            let proposal = Proposal { operation, epoch, remaining_ms, key, holds, proposed, durable };
+            let (holds, report) = proposal::decode_holding(detail, &mut reader)?;
+            let (key, proposed) = proposal::decode(detail, key_bytes, reader, limits)?;
+            let proposal = Proposal { operation, epoch, remaining_ms, key, holds, report, proposed, durable };
             Ok(PeerMessage::Proposal(proposal))
         }
         kind if page::KINDS.contains(&kind) => page::decode(kind, detail, operation, reader, limits),
@@ -232,13 +241,12 @@ fn task<'a>(
 ) -> Result<(&'a [u8], ReplicaTask<'a>), Malformed> {
     let key_bytes = key_bytes(&mut reader, limits)?;
     let ballot = match kind {
-        kind::PREPARE | kind::ACCEPT | kind::SPLICE | kind::PATCH | kind::CATCH_UP => {
-            reader.version(Field::Version)?
-        }
-        _ => Version::default(),
+        kind::READ..=kind::REPAIR | kind::READ_WHOLE => Version::default(),
+        _ => reader.version(Field::Version)?,
     };
     let optional = || (ballot != Version::default()).then_some(ballot);
     let base = if kind == kind::PATCH { reader.version(Field::Version)? } else { Version::default() };
+    let over = if kind == kind::ACCEPT_OVER { rank(&mut reader)? } else { None };
     let offset = if kind == kind::SPLICE { reader.u32(Field::Operands)? } else { 0 };
     let summary = if kind == kind::PREPARE { None } else { summary(detail, &mut reader)? };
     let key = reader.bytes(key_bytes, Field::Key)?;
@@ -246,6 +254,8 @@ fn task<'a>(
     let task = match (kind, cell) {
         (kind::PREPARE, None) if detail <= 1 => ReplicaTask::Prepare { ballot, whole: detail == 1 },
         (kind::ACCEPT, Some(cell)) => ReplicaTask::Accept { cell, next: optional() },
+        (kind::ACCEPT_OVER, Some(cell)) => ReplicaTask::AcceptOver { base: over, cell, next: optional() },
+        (kind::OFFER, None) => ReplicaTask::Offer { ballot },
         (kind::PATCH, Some(cell)) => {
             ReplicaTask::Patch { base, cell: patched(cell, limits)?, next: optional() }
         }
@@ -277,9 +287,6 @@ fn key_bytes(reader: &mut Reader<'_>, limits: &FrameLimits) -> Result<u32, Malfo
 
 /// Flag in the content of a promise that includes the value.
 const WITH_VALUE: u8 = 128;
-
-/// Free memory that means: the replica accepts no new keys.
-const NO_NEW_KEYS: u32 = u32::MAX;
 
 /// Declares the numbers of an enum's variants, and the functions that convert in each direction.
 macro_rules! numbers {
@@ -331,11 +338,7 @@ pub fn encode_answer(answer: &ReplicaResponse<'_>, out: &mut Vec<u8>) {
         ReplicaResult::Promised(Promise { summary, value, room }) => {
             let content = summary.map_or(content::NONE, |summary| content_of(&summary.kind));
             head(kind::PROMISED, content | value.map_or(0, |_| WITH_VALUE), out);
-            let room = match room {
-                Room::Bytes(bytes) => bytes.min(NO_NEW_KEYS - 1),
-                Room::NoNewKeys => NO_NEW_KEYS,
-            };
-            out.extend_from_slice(&room.to_le_bytes());
+            put_room(room, out);
             put_summary(summary, out);
             out.extend_from_slice(value.unwrap_or_default());
         }
@@ -422,10 +425,7 @@ fn decode_answer<'a>(
 }
 
 fn promise<'a>(detail: u8, mut reader: Reader<'a>, limits: &FrameLimits) -> Result<Promise<'a>, Malformed> {
-    let room = match reader.u32(Field::Operands)? {
-        NO_NEW_KEYS => Room::NoNewKeys,
-        bytes => Room::Bytes(bytes),
-    };
+    let room = room(&mut reader)?;
     let summary = summary(detail & !WITH_VALUE, &mut reader)?;
     if detail & WITH_VALUE == 0 {
         return reader.end().map(|()| Promise { summary, value: None, room });
@@ -443,9 +443,9 @@ mod tests {
     use super::super::acknowledgement::AnswerWriter;
     use super::page::{encode_fetch, encode_list};
     use super::*;
-    use crate::message::peer::{CollectionFloor, Proposed, RangeStep};
+    use crate::message::peer::{CollectionFloor, Proposed, RangeStep, Report, Room};
     use crate::protocol::frame::{Split, split_frame};
-    use crate::types::{Stamp, Token, TokenSpan, WallTime, WriterId};
+    use crate::types::{NodeNumber, Stamp, Token, TokenSpan, WallTime, WriterId};
 
     const OPERATION: OperationId = OperationId::Operation { slot: 7, round: 0x0102_0304 };
     const VERSION: Version = Version { stamp: Stamp(0x1122_3344_5566), writer: WriterId(9) };
@@ -540,6 +540,7 @@ mod tests {
         let mut left = Vec::new();
         let (mut tasks, mut verdicts) =
             (vec![ReplicaTask::Read, ReplicaTask::ReadVersion, prepare(false), prepare(true)], verdicts());
+        tasks.push(ReplicaTask::Offer { ballot: VERSION });
         for cell in cells() {
             tasks.extend([
                 ReplicaTask::Write(cell),
@@ -548,6 +549,8 @@ mod tests {
             ]);
             tasks.push(ReplicaTask::Accept { cell, next: Some(VERSION) });
             tasks.push(ReplicaTask::CatchUp { base: None, cell });
+            tasks.push(ReplicaTask::AcceptOver { base: None, cell, next: None });
+            tasks.push(ReplicaTask::AcceptOver { base: Some(cell.rank()), cell, next: Some(VERSION) });
             if let Content::Value { value: part, expires_at, .. } = cell.content {
                 let base = Version { writer: WriterId(8), ..VERSION };
                 tasks.push(ReplicaTask::Splice(Splice {
@@ -580,6 +583,14 @@ mod tests {
         let example =
             |proposed| Proposal { operation: OPERATION, key: b"the key", ..Proposal::example(0, proposed) };
         let over = Proposal { holds: Some(VERSION), ..example(Proposed::Change(b"a change")) };
+        let ballot = Version { writer: VERSION.writer.of_ballots(), ..VERSION };
+        let reported = [(None, None), (Some(cells()[0].rank()), Some((ballot, Room::Bytes(7))))].map(
+            |(rank, promise)| Proposal {
+                holds: None,
+                report: Some(Report { node: NodeNumber(3), rank, promise }),
+                ..over
+            },
+        );
         let proposals = proposed().map(example).map(PeerMessage::Proposal);
         tasks
             .into_iter()
@@ -587,6 +598,7 @@ mod tests {
             .chain(requests_about_ranges())
             .chain(proposals)
             .chain([over, Proposal { durable: true, ..over }].map(PeerMessage::Proposal))
+            .chain(reported.map(PeerMessage::Proposal))
             .chain(left)
             .chain(verdicts.into_iter().map(answer))
             .chain(heartbeats)

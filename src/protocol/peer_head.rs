@@ -20,6 +20,9 @@ pub(super) mod kind {
     pub(crate) const READ_WHOLE: u8 = 49;
     pub(crate) const PATCH: u8 = 15;
     pub(crate) const CATCH_UP: u8 = 33;
+    /// Since version 17.
+    pub(crate) const ACCEPT_OVER: u8 = 50;
+    pub(crate) const OFFER: u8 = 51;
     /// Added to the kind of a durable request about one key. Since version 13.
     pub(crate) const DURABLE: u8 = 128;
     pub(crate) const CELL: u8 = 16;

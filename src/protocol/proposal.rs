@@ -1,23 +1,26 @@
 //! Encodes and decodes proposals to the proposer of a key, and the proposer's last accept request.
 //!
 //! Invariant: after the header follow the epoch and the length of the key; for a write, the stamp that its ballot must
-//! exceed, and the expiry if there is one; for a change, the version on the sender's replica, if known; then the key,
-//! and the change or the value. A last accept request contains the round, the epoch, the next ballot, the cell without
+//! exceed, and the expiry if there is one; for a change, the version on the sender's replica or its report, if
+//! there is one; then the key, and the change or the value. A last accept request contains the round, the epoch, the next ballot, the cell without
 //! its value, the length of the reply, the reply and the value. How errors end the link is defined in [`super::peer`].
 
-use super::cell::{cell, content_of, kind_of, put_summary, summary};
+use super::cell::{cell, content_of, kind_of, put_rank, put_room, put_summary, rank, room, summary};
 use super::codec::{Malformed, Reader, version_bytes, wire_length};
 use super::frame::{begin_frame, finish_frame};
 use super::peer_head::{kind, put_head};
 use super::{Fault, Field, FrameLimits};
-use crate::message::peer::{Content, Kind, LastAcceptance, OperationId, Proposal, Proposed};
-use crate::types::{Epoch, Stamp, Version};
+use crate::message::peer::{Content, Kind, LastAcceptance, OperationId, Proposal, Proposed, Report};
+use crate::types::{Epoch, NodeNumber, Stamp, Version};
 
 /// Numbers of proposals; that of the cell's content follows for a write.
 mod proposed {
     pub(super) const SETTLE: u8 = 0;
     pub(super) const CHANGE: u8 = 1;
     pub(super) const CHANGE_OVER: u8 = 2;
+    /// Since version 17.
+    pub(super) const CHANGE_REPORTED: u8 = 3;
+    pub(super) const CHANGE_PROMISED: u8 = 4;
     pub(super) const WRITE: u8 = 16;
 }
 
@@ -26,8 +29,12 @@ pub fn encode_proposal(proposal: &Proposal<'_>, out: &mut Vec<u8>) {
     let start = begin_frame(out);
     let (detail, tail) = match proposal.proposed {
         Proposed::Confirm => (proposed::SETTLE, &[][..]),
-        Proposed::Change(change) if proposal.holds.is_some() => (proposed::CHANGE_OVER, change),
-        Proposed::Change(change) => (proposed::CHANGE, change),
+        Proposed::Change(change) => match (proposal.report, proposal.holds) {
+            (Some(Report { promise: Some(_), .. }), _) => (proposed::CHANGE_PROMISED, change),
+            (Some(_), _) => (proposed::CHANGE_REPORTED, change),
+            (None, Some(_)) => (proposed::CHANGE_OVER, change),
+            (None, None) => (proposed::CHANGE, change),
+        },
         Proposed::Write { content, .. } => (proposed::WRITE + content_of(&content.kind()), content.value()),
     };
     let kind = if proposal.durable { kind::PROPOSE | kind::DURABLE } else { kind::PROPOSE };
@@ -40,21 +47,52 @@ pub fn encode_proposal(proposal: &Proposal<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(&at.0.to_le_bytes());
         }
     }
-    if let (Proposed::Change(_), Some(holds)) = (proposal.proposed, proposal.holds) {
-        out.extend_from_slice(&version_bytes(holds));
+    match (proposal.proposed, proposal.report, proposal.holds) {
+        (Proposed::Change(_), Some(Report { node, rank, promise }), _) => {
+            out.extend_from_slice(&node.0.to_le_bytes());
+            put_rank(rank, out);
+            if let Some((ballot, room)) = promise {
+                out.extend_from_slice(&version_bytes(ballot));
+                put_room(room, out);
+            }
+        }
+        (Proposed::Change(_), None, Some(holds)) => out.extend_from_slice(&version_bytes(holds)),
+        _ => {}
     }
     out.extend_from_slice(proposal.key);
     out.extend_from_slice(tail);
     finish_frame(start, 0, out);
 }
 
-/// Decodes the key, the proposal, and the version on the sender's replica.
+/// Decodes the version on the sender's replica, or its report.
+#[inline]
+pub(super) fn decode_holding(
+    detail: u8,
+    reader: &mut Reader<'_>,
+) -> Result<(Option<Version>, Option<Report>), Malformed> {
+    match detail {
+        proposed::CHANGE_OVER => Ok((Some(reader.version(Field::Version)?), None)),
+        proposed::CHANGE_REPORTED | proposed::CHANGE_PROMISED => {
+            let (node, rank) = (NodeNumber(reader.u16(Field::Operands)?), rank(reader)?);
+            let is_promised = detail == proposed::CHANGE_PROMISED;
+            let promise =
+                is_promised.then(|| Ok((reader.version(Field::Version)?, room(reader)?))).transpose()?;
+            if promise.is_some_and(|(ballot, _): (Version, _)| !ballot.is_ballot()) {
+                return Err(Malformed::new(Field::Version, Fault::Undefined));
+            }
+            Ok((None, Some(Report { node, rank, promise })))
+        }
+        _ => Ok((None, None)),
+    }
+}
+
+/// Decodes what follows that: the key and the proposal.
 pub(super) fn decode<'a>(
     detail: u8,
     key_bytes: u32,
     mut reader: Reader<'a>,
     limits: &FrameLimits,
-) -> Result<(&'a [u8], Proposed<'a>, Option<Version>), Malformed> {
+) -> Result<(&'a [u8], Proposed<'a>), Malformed> {
     if let Some(content) = detail.checked_sub(proposed::WRITE) {
         let above = Stamp(reader.u64(Field::Version)?);
         let kind = kind_of(content, &mut reader)?;
@@ -66,23 +104,16 @@ pub(super) fn decode<'a>(
             Kind::Expired | Kind::Hollow { .. } => false,
         };
         let proposed = Proposed::Write { content: kind.with(value), above };
-        return if writes {
-            Ok((key, proposed, None))
-        } else {
-            Err(Malformed::new(Field::Value, Fault::TooLarge))
-        };
+        return if writes { Ok((key, proposed)) } else { Err(Malformed::new(Field::Value, Fault::TooLarge)) };
     }
-    let holds = if detail == proposed::CHANGE_OVER { Some(reader.version(Field::Version)?) } else { None };
     let key = reader.bytes(key_bytes, Field::Key)?;
     let change = reader.rest();
     match detail {
-        proposed::SETTLE if change.is_empty() => Ok((key, Proposed::Confirm, None)),
-        proposed::CHANGE | proposed::CHANGE_OVER if change.len() <= limits.frame_bytes_max as usize => {
-            Ok((key, Proposed::Change(change), holds))
+        proposed::SETTLE if change.is_empty() => Ok((key, Proposed::Confirm)),
+        proposed::CHANGE..=proposed::CHANGE_PROMISED if change.len() <= limits.frame_bytes_max as usize => {
+            Ok((key, Proposed::Change(change)))
         }
-        proposed::SETTLE | proposed::CHANGE | proposed::CHANGE_OVER => {
-            Err(Malformed::new(Field::Value, Fault::TooLarge))
-        }
+        proposed::SETTLE..=proposed::CHANGE_PROMISED => Err(Malformed::new(Field::Value, Fault::TooLarge)),
         _ => Err(Malformed::new(Field::Header, Fault::Undefined)),
     }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::cell_size::cell_bytes;
 use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use crate::config::PROMISE_HOLDS_OFF_MS;
+use crate::config::coordinator::BUSY_KEY_TIME;
 use crate::message::peer::{Cell as PeerCell, Content, Kind, Rank, Room, Series, Splice, Supersession};
 use crate::patch::Difference;
 use crate::patch::{Draft, Edits, Patch};
@@ -28,6 +29,15 @@ use crate::types::{KeyHash, ValueType, Version, WallTime};
 
 /// A cell to be stored, and the bytes that its value may be a part of.
 type Given<'a> = (PeerCell<'a>, Shareable<'a>);
+
+/// What entitles a replica to accept a cell.
+#[derive(Clone, Copy)]
+pub(super) enum Over {
+    /// It has promised the cell's version.
+    Promise,
+    /// It can promise that now, and holds nothing above this base.
+    Base(Option<Rank>),
+}
 
 impl Cells for Store {
     fn inspect<R>(&self, key: &[u8], read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
@@ -54,7 +64,37 @@ impl Cells for Store {
         next: Option<Version>,
         now: WallTime,
     ) -> Result<Accepted, Full> {
-        self.accept_shared(key, (cell, Shareable(None)), next, now)
+        self.accept_shared(key, Over::Promise, (cell, Shareable(None)), next, now)
+    }
+
+    fn accept_over(
+        &self,
+        key: &[u8],
+        base: Option<Rank>,
+        cell: PeerCell<'_>,
+        next: Option<Version>,
+        now: WallTime,
+    ) -> Result<Accepted, Full> {
+        self.accept_shared(key, Over::Base(base), (cell, Shareable(None)), next, now)
+    }
+
+    fn offer<R>(
+        &self,
+        key: &[u8],
+        ballot: Version,
+        read: impl FnOnce(Option<PeerCell<'_>>, Option<Room>) -> R,
+    ) -> R {
+        let hash = self.hash(key);
+        let entry = self.table.entry(hash, key);
+        let (cell, bounds) = (entry.cell(), self.promises.bounds(hash));
+        let is_recent = |promised: Version| promised.stamp.wall().after(BUSY_KEY_TIME) > ballot.stamp.wall();
+        let is_free =
+            !bounds.promised.is_some_and(is_recent) && self.refuses_ballot(cell, &bounds, ballot).is_none();
+        let room = is_free.then(|| {
+            self.promises.promise(hash, ballot);
+            self.memory.room(cell, entry.growth_bytes(), key.len())
+        });
+        read(cell.map(describe), room)
     }
 
     fn splice(&self, key: &[u8], splice: &Splice<'_>, _: WallTime) -> Result<Accepted, Full> {
@@ -132,11 +172,7 @@ impl Store {
     ) -> R {
         let hash = self.hash(key);
         let entry = self.table.entry(hash, key);
-        let present = entry.cell().map(Cell::version).filter(|present| *present >= ballot);
-        if let Some(by) = superseded(present, &self.promises.bounds(hash), ballot) {
-            return read(Err(by));
-        }
-        if let Some(by) = self.fence_above(ballot) {
+        if let Some(by) = self.refuses_ballot(entry.cell(), &self.promises.bounds(hash), ballot) {
             return read(Err(by));
         }
         self.promises.promise(hash, ballot);
@@ -144,26 +180,41 @@ impl Store {
         read(Ok((entry.cell(), room)))
     }
 
-    /// Does what [`Cells::accept`] says.
+    /// Why a ballot cannot be promised, if it cannot.
+    #[inline]
+    fn refuses_ballot(&self, present: Option<&Cell>, bounds: &Bounds, ballot: Version) -> Option<Superseded> {
+        let present = present.map(Cell::version).filter(|present| *present >= ballot);
+        superseded(present, bounds, ballot).or_else(|| self.fence_above(ballot))
+    }
+
+    /// Does what [`Cells::accept`] or [`Cells::accept_over`] says.
     pub(super) fn accept_shared(
         &self,
         key: &[u8],
+        over: Over,
         (cell, shareable): Given<'_>,
         next: Option<Version>,
         now: WallTime,
     ) -> Result<Accepted, Full> {
         let hash = self.hash(key);
         let entry = self.table.entry(hash, key);
-        if let Some(settled) = self.accepted(&entry, hash, cell.version, next) {
-            return Ok(settled);
+        match (self.accepted(&entry, hash, cell.version, next), over) {
+            (None | Some(Accepted::NotPromised), Over::Base(base)) => {
+                let is_newer = entry.cell().map(rank) > base;
+                seeded_bug!(AcceptedOverNewerCell => let is_newer = false);
+                if is_newer {
+                    self.promises.promise(hash, cell.version);
+                    return Ok(holds(entry.cell()));
+                }
+            }
+            (Some(settled), _) => return Ok(settled),
+            (None, Over::Promise) => {}
         }
         // Near a limit the next ballot is not promised, so that the next change asks for memory first.
         let next = next.filter(|_| self.memory.is_ample());
         let promise = || {
-            seeded_bug!(AcceptedPromiseForgotten => self.promises.promise(hash, Version::default()));
-            if let Some(next) = next {
-                self.promises.promise(hash, next);
-            }
+            self.promises.promise(hash, next.unwrap_or(cell.version));
+            seeded_bug!(AcceptedPromiseForgotten => self.promises.promise(hash, next.unwrap_or_default()));
         };
         // A removal is always accepted, like a repair: the replicas that it was decided from hold the key.
         let is_value = matches!(cell.content, Content::Value { .. });

@@ -7,9 +7,10 @@ use std::cell::OnceCell;
 use bytes::Bytes;
 
 use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
-use crate::message::peer::{Cell as PeerCell, Room, Splice};
+use crate::message::peer::{Cell as PeerCell, Rank, Room, Splice};
 use crate::store::cell::Cell;
 use crate::store::peer_cell::describe;
+use crate::store::replica::Over;
 use crate::store::{Shareable, Store};
 use crate::types::{Version, WallTime};
 
@@ -69,7 +70,27 @@ impl Cells for SharingCells<'_> {
         next: Option<Version>,
         now: WallTime,
     ) -> Result<Accepted, Full> {
-        self.store.accept_shared(key, (cell, self.request), next, now)
+        self.store.accept_shared(key, Over::Promise, (cell, self.request), next, now)
+    }
+
+    fn accept_over(
+        &self,
+        key: &[u8],
+        base: Option<Rank>,
+        cell: PeerCell<'_>,
+        next: Option<Version>,
+        now: WallTime,
+    ) -> Result<Accepted, Full> {
+        self.store.accept_shared(key, Over::Base(base), (cell, self.request), next, now)
+    }
+
+    fn offer<R>(
+        &self,
+        key: &[u8],
+        ballot: Version,
+        read: impl FnOnce(Option<PeerCell<'_>>, Option<Room>) -> R,
+    ) -> R {
+        self.store.offer(key, ballot, read)
     }
 
     fn splice(&self, key: &[u8], splice: &Splice<'_>, now: WallTime) -> Result<Accepted, Full> {

@@ -53,10 +53,10 @@ fn the_time_of_each_operation_is_told_by_level_and_stage() {
     let count = |name: &str| stats.operations.iter().find(|row| row.name == name).map(|row| row.count);
     assert_eq!(count("native:put@quorum:replicas"), Some(1));
     assert_eq!(count("mget@quorum:flush"), Some(15));
-    assert!(stats.counters.iter().any(|counter| counter.name == "rounds_prepared" && counter.value > 0));
+    assert!(stats.counters.iter().any(|counter| counter.name == "rounds_fast_path" && counter.value > 0));
     assert_eq!(client.call(&["CONFIG", "RESETSTAT"]), Reply::ok());
     assert_eq!(client.info_text("levelstat_set_one"), None);
-    assert_eq!(client.info("rounds_prepared"), 0);
+    assert_eq!(client.info("rounds_fast_path"), 0);
 }
 
 #[test]

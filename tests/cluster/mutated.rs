@@ -10,6 +10,7 @@ use annulus::message::consensus::Message;
 use annulus::message::control::{ClockMessage, ClockReadings, ControlMessage};
 use annulus::message::peer::{
     Cell, Content, Fetch, HeldSpan, List, OperationId, Proposal, Proposed, ReplicaRequest, ReplicaTask,
+    Report, Room,
 };
 use annulus::message::topology::{Topology, TopologyChange};
 use annulus::protocol::FrameLimits;
@@ -47,13 +48,15 @@ fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
     let value = vec![b'v'; random.usize(..600)];
     let content = [Content::string(&value, None), Content::Tombstone, Content::Expired][random.usize(..3)];
     let cell = Cell { version, content };
-    let task = match random.u8(..10) {
+    let task = match random.u8(..13) {
         0 => ReplicaTask::Read,
         1 => ReplicaTask::ReadVersion,
         2 => ReplicaTask::Write(cell),
         3 => ReplicaTask::Repair(cell),
         4 => ReplicaTask::Prepare { ballot: version, whole: random.bool() },
         5 => ReplicaTask::Accept { cell, next: random.bool().then_some(next) },
+        10 => ReplicaTask::AcceptOver { base: random.bool().then(|| cell.rank()), cell, next: Some(next) },
+        11 => ReplicaTask::Offer { ballot: version },
         6 => {
             let from = Token(random.u64(..));
             let held = random
@@ -76,15 +79,20 @@ fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
         kind => {
             let proposed = match kind {
                 8 => Proposed::Confirm,
+                12 => Proposed::Change(&value),
                 _ => Proposed::Write { content, above: next.stamp },
             };
             let holds = random.bool().then_some(version);
+            let promise = random.bool().then_some((next, Room::Bytes(random.u32(..))));
+            let rank = random.bool().then(|| cell.rank());
+            let report = random.bool().then_some(Report { node: NodeNumber(random.u16(..5)), rank, promise });
             let proposal = Proposal {
                 operation,
                 epoch,
                 remaining_ms,
                 key: key.as_bytes(),
                 holds,
+                report,
                 proposed,
                 durable: false,
             };

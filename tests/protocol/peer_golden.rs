@@ -284,6 +284,7 @@ fn proposals() {
             remaining_ms: 9,
             key: b"key",
             holds: None,
+            report: None,
             proposed,
             durable: false,
         };

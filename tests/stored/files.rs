@@ -193,6 +193,11 @@ fn the_files_of_protocol_16_open() {
 }
 
 #[test]
+fn the_files_of_protocol_17_open() {
+    opens("protocol-17", 17, Stores::Collections);
+}
+
+#[test]
 fn every_version_that_this_program_speaks_has_a_sample() {
     let version =
         |sample: fs::DirEntry| metadata(&sample.path(), 1).persistent_state.latest_topology().protocol;

@@ -9,14 +9,14 @@ use crate::cluster::coordinator::Coordinator;
 use crate::cluster::coordinator::ask::{Action, Ask, ClientTag};
 use crate::cluster::coordinator::claims::is_of_a_clock;
 use crate::cluster::coordinator::effects::{Effect, Effects};
-use crate::cluster::coordinator::env::Env;
+use crate::cluster::coordinator::env::{Common, Env};
 use crate::cluster::coordinator::operation::Operation;
 use crate::cluster::coordinator::proposer::{Proposers, Traces, Wanted};
 use crate::cluster::coordinator::replicas::Replicas;
 use crate::message::failure::{Cause, Failure};
-use crate::message::peer::{Kind, Proposal, Proposed};
+use crate::message::peer::{Kind, Proposal, Proposed, Report};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Stamp};
+use crate::types::{Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp};
 
 impl Wanted<'_> {
     /// Whether it is a plain write for which the majority of consensus is not enough.
@@ -56,10 +56,26 @@ impl Coordinator {
         if !is_of_a_clock(proposed.above(), self.common.clock.wall(), self.common.config.drift_max) {
             return out.emit(Effect::Reply { client, outcome: Err(Failure::Refused(Cause::AheadOfClock)) });
         }
+        let report = proposal.report.filter(|report| self.takes_report(report, proposal.epoch));
+        let holds = holds.or(report.and_then(|report| Some(report.rank?.version)));
         let deadline = self.common.now.after(Duration::from_millis(u64::from(proposal.remaining_ms)));
         let (traces, context) = (Traces::default(), RequestContext { level: Level::Linearizable, durable });
-        let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline, context };
+        let wanted =
+            Wanted { client, requester, key, hash, holds, report, proposed, traces, deadline, context };
         self.with_proposers(out, |proposers, env| proposers.propose(&wanted, env));
+    }
+
+    /// Whether a report from this epoch can be used. If so, later ballots of this worker are above the report's.
+    fn takes_report(&mut self, report: &Report, epoch: Epoch) -> bool {
+        let Common { view, clock, config, .. } = &mut self.common;
+        let stamp = report.promise.map_or(Stamp::default(), |(ballot, _)| ballot.stamp);
+        let takes = epoch == view.epoch
+            && report.node != view.own
+            && is_of_a_clock(stamp, clock.wall(), config.drift_max);
+        if takes {
+            clock.witness(stamp);
+        }
+        takes
     }
 
     /// The node that proposes changes of keys with this hash, if one is reachable.

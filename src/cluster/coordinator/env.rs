@@ -24,6 +24,8 @@ pub(super) struct Common {
     /// Until then, writes are proposed as changes, because some replicas are out of memory: a plain write would be
     /// applied by some and refused by others.
     pub(super) cramped_until: Timestamp,
+    /// How many more of the latest rounds have kept their cell than have stored one, within bounds.
+    pub(super) keeps: u8,
     /// The present monotonic time.
     pub(super) now: Timestamp,
     /// Determines which of several equivalent nodes are asked first in this turn.
@@ -41,6 +43,7 @@ pub(super) struct Env<'a, O> {
     pub(super) clock_bound: WallTime,
     pub(super) awaits_clock_bound: &'a mut bool,
     pub(super) cramped_until: &'a mut Timestamp,
+    pub(super) keeps: &'a mut u8,
     /// Whether this worker proposes for the operation's key.
     pub(super) proposes: bool,
     /// Remaining time of the operation.
@@ -69,6 +72,7 @@ impl Common {
             clock_bound: WallTime(u64::MAX),
             awaits_clock_bound: false,
             cramped_until: Timestamp::default(),
+            keeps: 0,
             now: Timestamp::default(),
             favourite: 0,
         }
@@ -83,8 +87,18 @@ impl Common {
         remaining_ms: u16,
         out: &'a mut O,
     ) -> Env<'a, O> {
-        let Self { view, clock, config, random, rounds, counts, awaits_clock_bound, cramped_until, .. } =
-            self;
+        let Self {
+            view,
+            clock,
+            config,
+            random,
+            rounds,
+            counts,
+            awaits_clock_bound,
+            cramped_until,
+            keeps,
+            ..
+        } = self;
         let (clock_bound, now, favourite) = (self.clock_bound, self.now, self.favourite);
         Env {
             slot,
@@ -96,6 +110,7 @@ impl Common {
             clock_bound,
             awaits_clock_bound,
             cramped_until,
+            keeps,
             proposes,
             remaining_ms,
             now,

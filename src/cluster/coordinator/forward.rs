@@ -1,7 +1,8 @@
 //! Forwards an operation to the node that proposes for its key, and waits for the outcome.
 //!
 //! Invariant: a change is sent to one node, once; if the link to it breaks, or if it stands still, the outcome is
-//! unknown. A request that changes nothing may be sent to another node.
+//! unknown. A request that changes nothing may be sent to another node. The answer of the local replica that travels
+//! with a change is of the present epoch, and its ballot is sent only once.
 
 use crate::cluster::coordinator::context::{NoAnswer, OperationContext, Owed, State, Step};
 use crate::cluster::coordinator::effects::{Effect, Effects};
@@ -13,9 +14,10 @@ use crate::cluster::invariant::first_violation;
 use crate::config::coordinator::EXTENSIONS_MAX;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{
-    Cell, Kind, LastAcceptance, OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
-    ReplicaResponse, ReplicaResult, ReplicaTask, Summary,
+    Cell, Kind, LastAcceptance, OperationId, Promise, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
+    ReplicaResponse, ReplicaResult, ReplicaTask, Report, Summary,
 };
+use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, Level, NodeNumber, Stamp, Version};
 
@@ -29,6 +31,8 @@ pub(super) struct Forward {
     extensions: u8,
     /// The version that the local replica holds, until it has been sent.
     holds: Option<Version>,
+    /// The ballot that the local replica was asked to promise before the change was sent.
+    offered: Option<Version>,
     /// The proposer's round and epoch, once it has left the last acceptance to the local replica. From then on the
     /// present value is the reply. The flag says whether that replica has yet to answer.
     left: Option<(OperationId, Epoch)>,
@@ -97,6 +101,16 @@ impl Forward {
     }
 
     pub(super) fn start<O: Effects>(&mut self, context: &mut OperationContext, env: &mut Env<'_, O>) -> Step {
+        self.send(None, context, env)
+    }
+
+    /// Sends the proposal with a `report`, unless the local replica is asked for one first.
+    fn send<O: Effects>(
+        &mut self,
+        report: Option<Report>,
+        context: &mut OperationContext,
+        env: &mut Env<'_, O>,
+    ) -> Step {
         if self.asked.is_some() {
             return Step::Wait;
         }
@@ -105,17 +119,53 @@ impl Forward {
             return Step::Propose;
         }
         context.new_round(env);
-        self.asked = Some(to);
         let operation = OperationId::Operation { slot: env.slot, round: context.round() };
+        let (remaining_ms, epoch, durable) = (env.remaining_ms, env.view.epoch, context.request.durable);
+        if let Some(ballot) = self.ballot_to_offer(to, context, env) {
+            self.offered = Some(ballot);
+            let task = ReplicaTask::Offer { ballot };
+            let request =
+                ReplicaRequest { operation, epoch, remaining_ms, key: context.key(), task, durable };
+            env.out.emit(Effect::Send { to: env.view.own, request, may_wait: false });
+            return Step::Wait;
+        }
+        self.asked = Some(to);
         context.announce_shareable(env);
-        let (proposed, _) = self.proposed(context.value());
-        let (remaining_ms, epoch, key) = (env.remaining_ms, env.view.epoch, context.key());
-        let (holds, durable) = (self.holds, context.request.durable);
-        let proposal = Proposal { operation, epoch, remaining_ms, key, holds, proposed, durable };
-        env.out.emit(Effect::Propose { to, proposal });
         // The local replica may hold another version by the time that another node is asked.
-        self.holds = None;
+        let (holds, (proposed, _)) = (self.holds.take(), self.proposed(context.value()));
+        let proposal =
+            Proposal { operation, epoch, remaining_ms, key: context.key(), holds, report, proposed, durable };
+        env.out.emit(Effect::Propose { to, proposal });
         Step::Wait
+    }
+
+    /// A new ballot, if the local replica is to be asked before a change goes to the proposer `to`. That happens once.
+    /// The answer to a durable request would wait for the disk.
+    fn ballot_to_offer<O>(
+        &self,
+        to: NodeNumber,
+        context: &OperationContext,
+        env: &mut Env<'_, O>,
+    ) -> Option<Version> {
+        let is_wanted = self.proposed_kind == ProposedKind::Change
+            && self.offered.is_none()
+            && !context.request.durable
+            && env.view.protocol >= ProtocolVersions::V17
+            && to != env.view.own
+            && context.replicas.place_of(env.view.own).is_some();
+        is_wanted
+            .then(|| env.clock.issue_ballot_above(Stamp::default()))
+            .filter(|it| it.stamp.wall() <= env.clock_bound)
+    }
+
+    /// The report of the local replica's answer to the offer, unless it has refused.
+    fn report(&self, node: NodeNumber, result: &ReplicaResult<'_>) -> Option<Report> {
+        let (summary, room) = match *result {
+            ReplicaResult::Promised(Promise { summary, room, .. }) => (summary, Some(room)),
+            ReplicaResult::Summary(summary) => (summary, None),
+            _ => return None,
+        };
+        Some(Report { node, rank: summary.map(|summary| summary.rank), promise: self.offered.zip(room) })
     }
 
     /// Has the local replica accept the result.
@@ -172,6 +222,9 @@ impl Forward {
     ) -> Step {
         if self.accepting && from == env.view.own {
             return self.accepted(result, context, env);
+        }
+        if self.asked.is_none() && self.offered.is_some() && from == env.view.own {
+            return self.send(self.report(from, result), context, env);
         }
         if self.asked != Some(from) {
             return Step::Wait;

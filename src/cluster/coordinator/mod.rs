@@ -230,7 +230,18 @@ impl Coordinator {
             let deadline = now.after(self.common.config.timeout_for(proposed.value().len()));
             let holds = if let Action::Change { holds, .. } = ask.action { holds } else { None };
             let (requester, traces) = (None, Traces::default());
-            let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline, context };
+            let wanted = Wanted {
+                client,
+                requester,
+                key,
+                hash,
+                holds,
+                report: None,
+                proposed,
+                traces,
+                deadline,
+                context,
+            };
             return self.agree(&wanted, out);
         }
         let mut replicas = Replicas::of(&self.common.view, ask.hash.token());
@@ -436,8 +447,18 @@ impl Coordinator {
                 self.common.counts.reads_confirmed += u64::from(ended == Ended::NeedsConsensus);
                 operation.announce_shareable(out);
                 let (requester, holds) = (None, None);
-                let wanted =
-                    Wanted { client, requester, key, hash, holds, proposed, traces, deadline, context };
+                let wanted = Wanted {
+                    client,
+                    requester,
+                    key,
+                    hash,
+                    holds,
+                    report: None,
+                    proposed,
+                    traces,
+                    deadline,
+                    context,
+                };
                 self.agree(&wanted, out);
             }
             self.keep_buffer(operation);

@@ -402,7 +402,18 @@ mod tests {
             let proposed = Proposed::Write { content: Kind::Tombstone.with(b""), above: Stamp(above) };
             let (client, hash, deadline) = (ClientTag(0), KeyHash(0), Timestamp(1));
             let (requester, holds, key, context) = (None, None, &[][..], RequestContext::default());
-            let wanted = Wanted { client, requester, key, hash, holds, proposed, traces, deadline, context };
+            let wanted = Wanted {
+                client,
+                requester,
+                key,
+                hash,
+                holds,
+                report: None,
+                proposed,
+                traces,
+                deadline,
+                context,
+            };
             let mut operation = under_way(State::Forward(Forward::new(&wanted)));
             operation.context.pending = if asks { Set::first(1) } else { Set::default() };
             operation.first_violation(3).unwrap_or("nothing")

@@ -42,6 +42,11 @@ impl Quorum {
         self.holding.1 > 1 || self.next.1 > 0
     }
 
+    /// Whether any two replicas are enough, and one is not.
+    pub(super) const fn is_met_by_pairs(self) -> bool {
+        self.holding.1 == 2 && self.next.1 == 0
+    }
+
     /// Returns replicas of `from`, in that order, that are needed to complete `have` to a quorum.
     pub(super) fn complete(
         self,

@@ -16,7 +16,7 @@ pub struct ProtocolVersions {
 
 impl ProtocolVersions {
     /// Those of this program: every version from that of the last release to its own.
-    pub const OWN: Self = Self { oldest: 12, newest: Self::V16 };
+    pub const OWN: Self = Self { oldest: 12, newest: Self::V17 };
 
     /// The version that adds flushes, changes of zones, pages without what their receiver holds, the slow log of
     /// other nodes, durable requests, the durability of a cluster, and the positions of commit logs.
@@ -32,8 +32,12 @@ impl ProtocolVersions {
     /// The version that adds collections, patches, blocking commands and client-side caching.
     pub const V16: u8 = 16;
 
+    /// The version in which a change carries the report of its sender's replica, and replicas promise and accept a
+    /// whole cell in one step.
+    pub const V17: u8 = 17;
+
     /// Marks a process that metadata of versions 4 to 7 names. That process has ended, and its values are gone with it.
-    pub const CONVERTED: Self = Self { oldest: 4, newest: Self::V16 };
+    pub const CONVERTED: Self = Self { oldest: 4, newest: Self::V17 };
 
     /// Whether the program speaks this version.
     #[must_use]

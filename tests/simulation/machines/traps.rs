@@ -65,7 +65,10 @@ fn messages(mut bytes: &[u8]) -> Vec<(Asks, &[u8])> {
                 (asks, proposal.key)
             }
             Ok(PeerMessage::ReplicaRequest(request)) => {
-                let accepts = matches!(request.task, ReplicaTask::Accept { .. } | ReplicaTask::Patch { .. });
+                let accepts = matches!(
+                    request.task,
+                    ReplicaTask::Accept { .. } | ReplicaTask::AcceptOver { .. } | ReplicaTask::Patch { .. }
+                );
                 (if accepts { Asks::Accept } else { Asks::Other }, request.key)
             }
             _ => (Asks::Other, &[][..]),

@@ -361,6 +361,7 @@ pub(crate) fn change(
         remaining_ms: 1000,
         key,
         holds: None,
+        report: None,
         proposed,
         durable: false,
     };

@@ -3,7 +3,8 @@
 //!
 //! Invariants: changes of a key are decided in the order of their arrival, and each gets exactly one outcome. An idle
 //! proposer is kept for a while, because its state saves the next change a round trip. If there are too many, the one
-//! that has been idle for longest is dropped; only its promised ballot is kept.
+//! that has been idle for longest is dropped; only its promised ballot is kept, where a new one would cost a round
+//! trip.
 //!
 //! Source: Rystsov, "CASPaxos: Replicated State Machines without logs" (2018); here the ballot is the cell's version.
 
@@ -18,11 +19,10 @@ use crate::cluster::coordinator::effects::{Effect, Effects, EvaluatedAside};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Replicas;
 use crate::cluster::coordinator::timers::Timers;
-use crate::config::CoordinatorConfig;
 use crate::config::coordinator::HISTORY_BYTES_MAX;
 use crate::config::link::EXTENSION_MAX;
 use crate::message::failure::{Cause, Failure};
-use crate::message::peer::{Proposed, ReplicaResponse};
+use crate::message::peer::{Proposed, ReplicaResponse, Report};
 use crate::types::{KeyHash, NodeNumber, RequestContext, Timestamp, Version};
 
 use promised_ballots::{ByHash, PromisedBallots};
@@ -37,6 +37,8 @@ pub(super) struct Wanted<'a> {
     pub(super) hash: KeyHash,
     /// The version that the replica of the forwarding node holds, if known.
     pub(super) holds: Option<Version>,
+    /// What that replica has answered in the present epoch.
+    pub(super) report: Option<Report>,
     pub(super) proposed: Proposed<'a>,
     pub(super) traces: Traces,
     pub(super) deadline: Timestamp,
@@ -58,6 +60,7 @@ struct Change {
     /// See [`Wanted`].
     requester: Option<NodeNumber>,
     holds: Option<Version>,
+    report: Option<Report>,
     /// What is proposed, without its change or value, and these bytes.
     proposed: Proposed<'static>,
     bytes: Box<[u8]>,
@@ -142,7 +145,7 @@ impl Proposers {
         let slot = place.unwrap_or_else(|| {
             let replicas = Replicas::of(env.view, wanted.hash.token());
             let is_full = self.proposers.len() >= env.config.proposers_max;
-            let vacated = if is_full { self.vacate(env.config) } else { None };
+            let vacated = if is_full { self.vacate(env) } else { None };
             let slot = vacated.unwrap_or_else(|| self.proposers.insert(Proposer::new(replicas)) as u32);
             let proposer = &mut self.proposers[slot as usize];
             let bytes_max = env.config.spare_bytes_max;
@@ -157,6 +160,7 @@ impl Proposers {
             client: wanted.client,
             requester: wanted.requester,
             holds: wanted.holds,
+            report: wanted.report,
             proposed: wanted.proposed.with_value(&[]),
             bytes: wanted.proposed.value().into(),
             traces: wanted.traces,
@@ -263,7 +267,7 @@ impl Proposers {
         if proposer.is_unused() && !proposer.is_listed() {
             proposer.list();
             self.idle.push_back((slot, proposer.busy()));
-            self.forget(env.config);
+            self.forget(env);
         }
         while self.history_bytes > HISTORY_BYTES_MAX {
             self.shorten_longest_history();
@@ -279,8 +283,8 @@ impl Proposers {
         self.history_bytes -= longest.shorten_history(longest.history_bytes() / 4 * 3);
     }
 
-    fn forget(&mut self, config: &CoordinatorConfig) {
-        let proposers_max = config.proposers_max;
+    fn forget<O>(&mut self, env: &Env<'_, O>) {
+        let proposers_max = env.config.proposers_max;
         if self.idle.len() > 2 * proposers_max + 16 {
             let proposers = &self.proposers;
             let idle = |&(slot, busy): &(u32, u32)| {
@@ -289,7 +293,7 @@ impl Proposers {
             self.idle.retain(idle);
         }
         while self.proposers.len() > proposers_max
-            && let Some(slot) = self.vacate(config)
+            && let Some(slot) = self.vacate(env)
         {
             self.proposers.remove(slot as usize);
         }
@@ -297,14 +301,14 @@ impl Proposers {
 
     /// Takes the proposer that has been idle for longest from its key, and keeps only its promised ballot. Returns its
     /// slot.
-    fn vacate(&mut self, config: &CoordinatorConfig) -> Option<u32> {
+    fn vacate<O>(&mut self, env: &Env<'_, O>) -> Option<u32> {
         while let Some((slot, busy)) = self.idle.pop_front() {
             let idle = self.proposers.get_mut(slot as usize);
             let Some(idle) = idle.filter(|one| one.is_unused() && one.busy() == busy) else { continue };
             self.places.remove(&idle.hash());
             self.history_bytes -= idle.shorten_history(0);
-            if let Some(promised_ballot) = idle.promised_ballot() {
-                self.promised_ballots.keep(idle.hash(), promised_ballot, config.promised_ballots_max);
+            if let Some(promised_ballot) = idle.promised_ballot().filter(|_| !idle.has_pairs(env.view)) {
+                self.promised_ballots.keep(idle.hash(), promised_ballot, env.config.promised_ballots_max);
             }
             return Some(slot);
         }

@@ -1,16 +1,16 @@
 //! The proposer of one key: prepares at a majority, has the same replicas accept, and recovers if that fails.
 //!
 //! Invariants: an acceptance counts only if the replica's promise was counted in the same epoch, and if what it held
-//! then was no higher than the base of the decision; a replica that applies a patch has just promised, and held exactly
-//! that base. So no value that a majority holds is overlooked. If acceptances were requested but no majority accepted,
+//! then was no higher than the base of the decision; a replica that promises and accepts in one step checks that
+//! itself. So no value that a majority holds is overlooked. If acceptances were requested but no majority accepted,
 //! the proposer prepares again and looks at the highest cell. If that is its own, it completes that round. If all cells
 //! are below its first attempt, a majority now refuses that attempt, and it evaluates the change again. Otherwise the
 //! outcome is unknown. An attempt that every replica has refused for good does not count: versions and promises only
 //! rise, so it will never be accepted.
 //!
 //! ```text
-//!           the next ballot was promised with the last acceptance: if that is a while ago, the local replica
-//!         ┌── must confirm that it still holds what was accepted ────┐
+//!           the next ballot was promised with the last acceptance, or the local replica's promise is the
+//!         ┌── only one that is missing or needed (`opening`) ────────┐
 //!  idle ──┴─► preparing ── most promised ──► decided ─► accepting ───┴─ most accepted ──► told, idle
 //!                 ▲                                        │
 //!                 └──── resting a while ◄── too few left ──┘
@@ -25,6 +25,7 @@ mod invariants;
 mod lag;
 mod late;
 mod made;
+mod opening;
 mod parked;
 mod promises;
 mod timeout;
@@ -48,6 +49,7 @@ use crate::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version}
 use acceptances::Acceptances;
 use history::History;
 use lag::Lag;
+use opening::Opening;
 use promises::Promises;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -98,9 +100,8 @@ struct Round {
     parked: Set,
     /// How often silent replicas were asked again.
     hedges: u32,
-    /// The ballot was promised earlier. The local replica, at this place, must first confirm that nothing has changed
-    /// since.
-    recalled: Option<(usize, PromisedBallot)>,
+    /// Set while only the local replica is asked to promise.
+    opening: Option<Opening>,
 }
 
 /// The ballot that replicas promised with their last acceptance.
@@ -311,6 +312,9 @@ impl Proposer {
             seeded_bug!(BallotBelowTheCopies => let is_above = true);
             let promised =
                 front.is_some_and(Change::changes) && self.quorum.is_met(self.next.given) && is_above;
+            if self.open_with_report(env) {
+                continue;
+            }
             match self.next.ballot.take() {
                 Some(ballot) if promised && env.now < self.next.until => {
                     // The local replica may not have applied the last patch yet. It will before it promises.
@@ -329,7 +333,7 @@ impl Proposer {
                     let Next { given, over, .. } = self.next;
                     self.recall(PromisedBallot { ballot, given, over }, env);
                 }
-                _ => self.prepare(env),
+                _ => self.open(env),
             }
         }
     }
@@ -477,6 +481,7 @@ impl Proposer {
         self.replicas = Replicas::of(env.view, self.hash.token());
         self.quorum = self.replicas.quorum(Level::Linearizable);
         self.forget_promises();
+        self.queue.iter_mut().chain(&mut self.parked).for_each(|change| change.report = None);
         // The history stays: a node that returns begins a new epoch, and may lack just these patches.
         self.lags.clear();
         self.chosen = None;

@@ -83,6 +83,17 @@ impl Cells for Map {
         unreachable!("nothing is agreed on here")
     }
 
+    fn accept_over(
+        &self,
+        _: &[u8],
+        _: Option<Rank>,
+        _: Cell<'_>,
+        _: Option<Version>,
+        _: WallTime,
+    ) -> Result<Accepted, Full> {
+        unreachable!("nothing is agreed on here")
+    }
+
     fn splice(&self, _key: &[u8], _splice: &Splice<'_>, _now: WallTime) -> Result<Accepted, Full> {
         unreachable!("nothing is agreed on here")
     }

@@ -108,15 +108,7 @@ impl KeyParts {
         let Given { operation, context, dialect, .. } = self.given;
         let command = self.each.of_key(key, || arguments.get(place + 1).expect("a value follows each key"));
         let (key, key_operation) = KeyOperation::of(&command, context.level, dialect)?;
-        Some(Part {
-            number: number as u32,
-            operation,
-            context,
-            dialect,
-            key,
-            hash,
-            key_operation,
-        })
+        Some(Part { number: number as u32, operation, context, dialect, key, hash, key_operation })
     }
 
     /// Number of keys that were not started.
@@ -156,7 +148,15 @@ impl BatchParts {
             let (operation, dialect) = (operation_of(&envelope.request), Dialect::Native(envelope.id));
             let (key, key_operation) =
                 KeyOperation::of(&Command::of(&envelope.request, self.received)?, context.level, dialect)?;
-            return Some(Part { number, operation, context, dialect, key, hash: store.hash(key), key_operation });
+            return Some(Part {
+                number,
+                operation,
+                context,
+                dialect,
+                key,
+                hash: store.hash(key),
+                key_operation,
+            });
         }
     }
 

@@ -186,7 +186,13 @@ impl Dispatcher<'_, '_> {
 
     /// Starts an operation on one key, unless it must wait.
     #[inline]
-    fn begin_key(&mut self, given: Given, combine: Combine, key: &[u8], key_operation: KeyOperation<'_>) -> Dispatch {
+    fn begin_key(
+        &mut self,
+        given: Given,
+        combine: Combine,
+        key: &[u8],
+        key_operation: KeyOperation<'_>,
+    ) -> Dispatch {
         let owner = self.owner();
         let Self { engine, operations, client, .. } = self;
         let Given { operation, dialect, hash, context, .. } = given;
@@ -384,7 +390,8 @@ fn lacks_room(
     bytes_max: usize,
 ) -> bool {
     let too_many = operations.share(pending_replies) < count || operations.is_full(pending_replies);
-    let lacks = too_many || !pending_replies.is_empty() && pending_replies.request_bytes() + bytes > bytes_max;
+    let lacks =
+        too_many || !pending_replies.is_empty() && pending_replies.request_bytes() + bytes > bytes_max;
     if lacks {
         let request_bytes = if too_many { 0 } else { pending_replies.request_bytes() / 2 };
         pending_replies.wait_until(Until::Room { under_way: pending_replies.under_way() / 2, request_bytes });

@@ -10,7 +10,9 @@ use crate::cluster::forwarding::OwnedProposal;
 use crate::cluster::replica::Replica;
 use crate::command::budget::Budget;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::message::peer::{Proposal, ReplicaRequest, ReplicaResponse, ReplicaTask};
+use crate::message::peer::{
+    Proposal, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
+};
 use crate::protocol::peer::PeerMessage;
 use crate::server::machine::clock::Clock;
 use crate::server::replication::coordinating::operations::Operations;
@@ -163,7 +165,16 @@ impl LocalReplica<'_> {
         if !long.is_empty() {
             outbox.announce_shareable(&long);
         }
-        if let Some(group) = self.store.journal().take_awaited() {
+        let awaited = self.store.journal().take_awaited();
+        // A busy key always has unsaved changes, and a report of it is not worth a wait for the disk.
+        if awaited.is_some()
+            && matches!((request.task, result), (ReplicaTask::Offer { .. }, ReplicaResult::Summary(_)))
+        {
+            let result = ReplicaResult::Refused(ReplicaRefusal::NotServing);
+            let answer = ReplicaResponse { operation: request.operation, result };
+            return coordinator.answer(self.cluster.own.node, &answer, outbox);
+        }
+        if let Some(group) = awaited {
             let value = if long.is_empty() { Bytes::copy_from_slice(short) } else { long };
             let answer = ReplicaResponse { operation: request.operation, result };
             let (client, since) = (coordinator.client_of(request.operation), outbox.turn.now);

@@ -22,6 +22,7 @@ use crate::message::Refusal;
 use crate::message::peer::{
     OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
 };
+use crate::message::topology::ProtocolVersions;
 use crate::protocol::FrameLimits;
 use crate::protocol::peer::PeerMessage;
 use crate::protocol::resp::request::Arguments;
@@ -241,13 +242,22 @@ impl Operations {
                 let operation = OperationId::Operation { slot: 0, round: 0 };
                 let remaining_ms = self.coordinator.timeout_ms();
                 let (epoch, proposed, durable) = (self.view.epoch, Proposed::Change(change), context.durable);
-                let proposal =
-                    Proposal { operation, epoch, remaining_ms, key, holds: None, proposed, durable };
+                let proposal = Proposal {
+                    operation,
+                    epoch,
+                    remaining_ms,
+                    key,
+                    holds: None,
+                    report: None,
+                    proposed,
+                    durable,
+                };
                 return self.propose_here(waiting, hash, &proposal);
             }
             KeyOperation::Change { change, .. } => {
                 let version = |store: &Store| store.inspect(hash, key, |cell| cell.map(|cell| cell.version));
-                Action::Change { change, holds: store.and_then(version) }
+                let holds = store.filter(|_| self.view.protocol < ProtocolVersions::V17).and_then(version);
+                Action::Change { change, holds }
             }
         };
         let begun = match &waiting {
@@ -294,7 +304,13 @@ impl Operations {
             return self.combined.add(reply_to, part);
         }
         let Part { key, hash, context, key_operation, .. } = part;
-        self.begin_or_postpone(&shared.store, Waiting::Client(reply_to), (key, hash), context, &key_operation);
+        self.begin_or_postpone(
+            &shared.store,
+            Waiting::Client(reply_to),
+            (key, hash),
+            context,
+            &key_operation,
+        );
     }
 
     /// Starts operations on further keys of a command; returns `true` if none are left.

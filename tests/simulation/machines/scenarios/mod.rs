@@ -11,6 +11,7 @@ mod levels;
 mod losses;
 mod messages;
 mod patches;
+mod pipelines;
 mod power;
 mod random;
 mod ring;

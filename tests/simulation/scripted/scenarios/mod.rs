@@ -9,6 +9,7 @@ mod expiry;
 mod guards;
 mod late_flush;
 mod leaves;
+mod openings;
 mod patches;
 mod quorums;
 mod reads;

@@ -71,7 +71,16 @@ impl<'s> Proposer<'s> {
             encode_update(format!("{command}\r\n").as_bytes(), WALL, LARGE).expect("it is an update");
         let (operation, proposed) = (OperationId::Operation { slot: 0, round: 0 }, Proposed::Change(&change));
         let (epoch, remaining_ms, holds) = (Epoch(1), 1000, None);
-        let proposal = Proposal { operation, epoch, remaining_ms, key: KEY, holds, proposed, durable: false };
+        let proposal = Proposal {
+            operation,
+            epoch,
+            remaining_ms,
+            key: KEY,
+            holds,
+            report: None,
+            proposed,
+            durable: false,
+        };
         self.coordinator.propose(ClientTag(0), None, self.node.store.hash(KEY), &proposal, &mut self.node);
     }
 

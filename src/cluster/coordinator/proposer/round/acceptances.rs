@@ -1,9 +1,10 @@
 //! Has replicas accept a decision, and counts their answers.
 //!
-//! Invariant: a majority has promised the ballot before any replica is asked. A whole cell goes only to replicas that
-//! have promised. A patch goes to all of them at once, because a replica promises when it gets one, and applies it only
-//! to its base. Before version 16 of the protocol a splice takes the place of a patch; it needs a promise, and does not
-//! carry the next one.
+//! Invariant: a majority has promised the ballot before a replica accepts, counting that replica's own promise. A
+//! replica that has not promised yet does so when it is asked, and accepts only if it holds nothing above the base; a
+//! patch needs exactly that base. Before version 17 of the protocol a whole cell goes only to replicas that have
+//! promised. Before version 16 a splice takes the place of a patch; it needs a promise, and does not carry the next
+//! one.
 
 use std::ops::Range;
 
@@ -48,6 +49,8 @@ pub(super) struct Acceptances {
     pub(super) changed: Option<Range<usize>>,
     /// Replicas that lack that cell.
     pub(super) lacking: Set,
+    /// Whether replicas that have not promised are asked to accept a whole cell too.
+    pub(super) is_open: bool,
     /// Whether the round sends a patch, and until the round ends the series with that patch.
     pub(super) is_patched: bool,
     pub(super) patch: Bytes,
@@ -63,10 +66,13 @@ impl Acceptances {
 }
 
 impl Proposer {
-    /// The replicas that may be asked to accept.
+    /// The replicas that may be asked to accept. One that alone has promised must wait for another.
     pub(super) fn askable(&self, view: &RoutingView) -> Set {
-        let others = if self.acceptances.is_patched { self.replicas.reachable(view) } else { Set::default() };
-        self.promises.given.union(others)
+        let (&Acceptances { is_open, is_patched, .. }, promised) = (&self.acceptances, self.promises.given);
+        let others = if is_open || is_patched { self.replicas.reachable(view) } else { Set::default() };
+        let has_majority = self.quorum.is_met(promised);
+        seeded_bug!(AcceptedAlone => let has_majority = true);
+        if has_majority { promised.union(others) } else { others.without(promised) }
     }
 
     /// Asks all replicas that may be asked. If the local replica may be `stale`, it is asked after another one has
@@ -114,7 +120,7 @@ impl Proposer {
             return Set::default();
         }
         let own = self.replicas.place_of(env.view.own).map_or(Set::default(), |own| Set::default().with(own));
-        let (own, others) = (self.promises.given.common(own), self.promises.given.without(own));
+        let (own, others) = (self.promises.given.common(own), self.askable(env.view).without(own));
         let have = self.acceptances.tells.map_or(own, |tells| own.with(tells));
         others.without(have).without(self.quorum.needed(have, self.replicas.by_use(others, env.favourite)))
     }
@@ -150,14 +156,18 @@ impl Proposer {
         self.acceptances.patch = patch;
     }
 
-    /// Asks a replica that has promised to accept the cell with the present value.
+    /// Asks a replica to accept the cell with the present value.
     pub(super) fn send_whole<O: Effects>(&mut self, place: usize, env: &mut Env<'_, O>) {
         let Some(base) = self.base else { return };
         let value = std::mem::take(&mut self.value);
         value.announce_shareable(env.out);
+        let (cell, next) = (base.with(value.bytes()), self.next.ballot);
         let task = match self.splice(place, value.bytes(), env) {
+            _ if !self.promises.given.contains(place) => {
+                ReplicaTask::AcceptOver { base: self.acceptances.decided_on, cell, next }
+            }
             Some(splice) => ReplicaTask::Splice(splice),
-            None => ReplicaTask::Accept { cell: base.with(value.bytes()), next: self.next.ballot },
+            None => ReplicaTask::Accept { cell, next },
         };
         self.send(place, task, env);
         self.value = value;
@@ -193,6 +203,7 @@ impl Proposer {
         }
         match *result {
             ReplicaResult::Accepted { promises_next } => {
+                self.promises.given.insert(place);
                 self.acceptances.given.insert(place);
                 if promises_next {
                     self.next.given.insert(place);
@@ -215,6 +226,11 @@ impl Proposer {
             }
             ReplicaResult::Summary(holds) if self.acceptances.is_patched => {
                 self.handle_other_base(place, holds.map(|holds| holds.rank));
+            }
+            // It holds a cell above the base, and versions only rise. If the others accept, it gets a repair.
+            ReplicaResult::Summary(_) => {
+                self.acceptances.never.insert(place);
+                self.acceptances.lagging.insert(place);
             }
             ReplicaResult::Refused(ReplicaRefusal::NeedsWhole) if self.acceptances.is_patched => {
                 // If the patches that it had missed do not fit, it gets the whole cell.
@@ -308,7 +324,7 @@ impl Proposer {
         }
         let mut replies = self.attempts.pop().map_or_else(Replies::default, |attempt| attempt.replies);
         let (next, promised_by) = (self.next.ballot, self.next.given);
-        let asked = self.promises.given.without(self.acceptances.lagging);
+        let asked = self.promises.given.union(self.acceptances.asked).without(self.acceptances.lagging);
         let told = self.acceptances.tells.is_some_and(|tells| self.acceptances.given.contains(tells));
         if told {
             self.drop_replied(env);

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use super::super::Change;
+use super::super::promised_ballots::PromisedBallot;
 use super::acceptances::Acceptances;
 use super::made::Made;
 use super::promises::is_ample;
@@ -19,10 +20,12 @@ use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::view::RoutingView;
 use crate::config::AMPLE_BYTES;
+use crate::config::coordinator::KEEPS_MAX;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{Content, Kind, OperationId, Proposed, Rank, Room, Summary};
+use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::types::Version;
 
@@ -60,6 +63,9 @@ impl Proposer {
         let is_locked = self.is_locked();
         seeded_bug!(ReadsPassLocks => let is_locked = false);
         let is_change = matches!(front.proposed, Proposed::Change(_));
+        let (opening, is_alone) =
+            (self.round.opening.filter(|_| !promises_next), self.is_alone() && !promises_next);
+        let reported = opening.map_or(0, |_| self.count_reported(env));
         let (decided, mut replies) = match &front.proposed {
             Proposed::Confirm | Proposed::Write { .. } if is_locked => {
                 (CellAction::Wait { locks: false }, Replies::default())
@@ -71,8 +77,11 @@ impl Proposer {
                 (CellAction::Store(content.kind()), Replies::of_write(live.is_some()))
             }
             Proposed::Change(_) => {
-                let known = self.known(expired, promises_next, env.view);
-                self.evaluate(most, live, (known, if promises_next { most } else { self.prepared_for }), env)
+                let mut known = self.known(expired, promises_next || is_alone, env.view);
+                known.is_stored_anew &= reported == 0;
+                let in_time =
+                    if promises_next { most } else { opening.map_or(self.prepared_for, |_| reported) };
+                self.evaluate(most, live, (known, in_time), env)
             }
         };
         // A replica may have accepted an earlier attempt, which a later round would find unless this ballot is above
@@ -83,12 +92,26 @@ impl Proposer {
         // Otherwise a later round could find a lower version and report it as newer.
         let told = is_change && self.evaluated.must_store_version;
         seeded_bug!(SeenVersionReused => let told = false);
-        let is_recalled = self.round.recalled.is_some();
+        let is_recalled = opening.is_some();
         seeded_bug!(RecalledWordSuffices => let is_recalled = false);
+        if !promises_next && reported == 0 {
+            *env.keeps = if decided == CellAction::Keep {
+                KEEPS_MAX.min(*env.keeps + 1)
+            } else {
+                env.keeps.saturating_sub(1)
+            };
+        }
         match decided {
+            // Only the local replica has the lock for sure, and it may have missed its removal.
+            CellAction::Wait { .. } if is_alone => self.prepare(env),
             CellAction::Wait { locks } => self.park(locks, promises_next, env),
             CellAction::Large => self.await_evaluation(env),
-            CellAction::Keep if promises_next => self.prepare(env),
+            CellAction::Keep if promises_next => self.check_kept(env),
+            CellAction::Keep if let Some(opening) = opening.filter(|_| reported > 0 && !told) => {
+                self.note_chosen();
+                self.reply(&mut replies, env);
+                self.keep_recalled(opening);
+            }
             // The other replicas have not reported their cells.
             CellAction::Keep if is_recalled => self.prepare(env),
             CellAction::Keep if !expired && !settles && !attempted && !told && self.is_settled(env.view) => {
@@ -102,19 +125,40 @@ impl Proposer {
             CellAction::Keep => self.accept(None, replies, env),
             // The replicas have promised no more memory than is ample for small changes.
             CellAction::Store(_) if promises_next && self.grows_much() => self.prepare(env),
+            CellAction::Store(kind) if is_alone && self.is_ample_for(kind) => {
+                self.accept(Some(kind), replies, env)
+            }
+            CellAction::Store(_) if is_alone => self.prepare(env),
             // A single change may fit where all of them do not.
             CellAction::Store(kind) if !promises_next && self.lacks_room(kind) && replies.count() > 1 => {
                 self.decide_on(1, promises_next, env);
             }
             // Only one replica has reported how much memory it has.
-            CellAction::Store(kind)
-                if !promises_next && self.lacks_room(kind) && self.round.recalled.is_some() =>
-            {
+            CellAction::Store(kind) if !promises_next && self.lacks_room(kind) && opening.is_some() => {
                 self.prepare(env);
             }
             CellAction::Store(kind) if !promises_next && self.lacks_room(kind) => self.refuse_for_room(env),
             CellAction::Store(kind) => self.accept(Some(kind), replies, env),
         }
+    }
+
+    /// Finds out whether the cell that the proposer has written last is still the newest one.
+    fn check_kept<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        if !self.queue.front().is_some_and(|front| self.is_reported(front, env)) {
+            return self.prepare(env);
+        }
+        let Next { given, over, .. } = self.next;
+        self.recall(PromisedBallot { ballot: self.round.ballot, given, over }, env);
+    }
+
+    /// Whether the local replica, which alone has promised, has so much memory beyond the decision that the others
+    /// probably have enough.
+    fn is_ample_for(&self, kind: Kind) -> bool {
+        let bytes = if let Kind::Value { .. } = kind { self.evaluated.value_bytes() } else { 0 };
+        self.promises
+            .given
+            .iter()
+            .all(|own| self.promises.rooms[own].is_some_and(|room| is_ample(room, bytes)))
     }
 
     /// What the replicas have reported beyond the present cell, which may have `expired` without a mark.
@@ -277,10 +321,12 @@ impl Proposer {
         self.base = Some(Summary { rank: Rank { version: self.round.ballot, expired: false }, kind });
         seeded_bug!(LastRoundRemembered => self.attempts.clear());
         self.attempts.push(Attempt { version: self.round.ballot, replies });
-        let stale = self.round.recalled.map(|(own, _)| own);
+        let stale = self.round.opening.map(|opening| opening.own);
+        seeded_bug!(AcceptedAlone => let stale = stale.filter(|_| !self.is_alone()));
         self.new_round(env);
         self.phase = Phase::Accepting;
-        self.acceptances = Acceptances { decided_on, ..Acceptances::default() };
+        let is_open = env.view.protocol >= ProtocolVersions::V17;
+        self.acceptances = Acceptances { decided_on, is_open, ..Acceptances::default() };
         let bytes = match sent {
             Sent::Patch(patch, value_bytes) => {
                 env.counts.rounds_patched += 1;

@@ -20,7 +20,10 @@ impl Proposer {
     }
 
     fn repair<O: Effects>(&mut self, place: usize, env: &mut Env<'_, O>) {
-        let Some(base) = self.base.filter(|base| self.hold(*base, env)) else { return };
+        // A round that only the local replica has promised, and that was given up, may have had an outdated base.
+        let is_backed = self.quorum.is_met(self.promises.given);
+        seeded_bug!(UnbackedCellRepaired => let is_backed = true);
+        let Some(base) = self.base.filter(|base| is_backed && self.hold(*base, env)) else { return };
         let value = std::mem::take(&mut self.value);
         value.announce_shareable(env.out);
         // The request for the promise precedes this message on the link.
@@ -76,6 +79,15 @@ impl Proposer {
             ) if self.phase == Phase::Idle && !self.acceptances.lacking.contains(place) => {
                 seeded_bug!(RefusedSpliceForgotten => return);
                 self.acceptances.lacking.insert(place);
+                self.repair(place, env);
+                false
+            }
+            // It has refused the cell because of its base, and has promised the ballot.
+            ReplicaResult::Summary(_)
+                if self.phase == Phase::Idle
+                    && !self.acceptances.is_patched
+                    && self.acceptances.asked.contains(place) =>
+            {
                 self.repair(place, env);
                 false
             }

@@ -28,7 +28,7 @@ impl Proposer {
         }
         if promises_next {
             self.next.ballot = Some(self.round.ballot);
-        } else if self.round.recalled.is_none() {
+        } else if self.round.opening.is_none() {
             self.ride(Some(self.round.ballot), self.with_ample_room(), env);
         }
         (self.phase, self.prepared_for) = (Phase::Idle, 0);

@@ -3,7 +3,6 @@
 //! Invariant: a replica that has promised held nothing above the ballot, and accepts nothing below it any more. The
 //! newest cell that a majority reports is at least as new as any that a majority held.
 
-use super::super::promised_ballots::PromisedBallot;
 use super::acceptances::Acceptances;
 use super::values::has_patches;
 use super::{Phase, Proposer};
@@ -35,8 +34,8 @@ pub(super) struct Promises {
 }
 
 impl Proposer {
-    pub(super) fn prepare<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        env.counts.rounds_prepared += 1;
+    /// Forgets what is known of the replicas, for a round that asks them anew.
+    pub(super) fn begin_preparing<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         self.prepared_for = self.queue.len();
         self.release_value(env);
         self.forget_promises();
@@ -44,6 +43,11 @@ impl Proposer {
         (self.base, self.held) = (None, None);
         self.new_round(env);
         self.phase = Phase::Preparing;
+    }
+
+    pub(super) fn prepare<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+        env.counts.rounds_prepared += 1;
+        self.begin_preparing(env);
         self.round.ballot = env.clock.issue_ballot_above(self.highest);
         if env.is_early(self.round.ballot.stamp.wall()) {
             self.phase = Phase::Resting;
@@ -58,21 +62,6 @@ impl Proposer {
             self.send_prepare(place, Some(place) == first, env);
         }
         self.judge_promises(env);
-    }
-
-    /// Continues with a ballot that a majority has promised earlier. The local replica must confirm that it still holds
-    /// the cell accepted then; for the others, only their acceptance shows it.
-    pub(super) fn recall<O: Effects>(&mut self, promised_ballot: PromisedBallot, env: &mut Env<'_, O>) {
-        let own = self.replicas.place_of(env.view.own).filter(|&own| promised_ballot.given.contains(own));
-        let Some(own) = own else { return self.prepare(env) };
-        env.counts.rounds_fast_path += 1;
-        self.forget_promises();
-        (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
-        (self.base, self.held) = (None, None);
-        self.new_round(env);
-        self.phase = Phase::Preparing;
-        (self.round.ballot, self.round.recalled) = (promised_ballot.ballot, Some((own, promised_ballot)));
-        self.send_prepare(own, !has_patches(env.view), env);
     }
 
     pub(super) fn send_prepare<O: Effects>(&mut self, place: usize, whole: bool, env: &mut Env<'_, O>) {
@@ -98,16 +87,8 @@ impl Proposer {
                 self.promises.newest.add(place, summary);
                 self.promises.rooms[place] = Some(room);
                 let rank = summary.map(|summary| summary.rank);
-                if let Some((own, promised_ballot)) = self.round.recalled.filter(|(own, _)| *own == place) {
-                    if rank != promised_ballot.over {
-                        return self.prepare(env);
-                    }
-                    self.promises.given = self.promises.given.union(promised_ballot.given);
-                    // The replicas accepted the same cells, so the others have about as much memory as this one.
-                    promised_ballot
-                        .given
-                        .iter()
-                        .for_each(|other| self.promises.rooms[other] = self.promises.rooms[own]);
+                if self.round.opening.is_some_and(|opening| !self.complete_opening(opening, summary, room)) {
+                    return self.prepare(env);
                 }
                 if let Some(value) = value
                     && self.held < rank
@@ -134,7 +115,9 @@ impl Proposer {
 
     pub(super) fn judge_promises<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         self.check_invariants();
-        if !self.quorum.is_met(self.promises.given) {
+        let has_enough =
+            self.quorum.is_met(self.promises.given) || self.is_alone() && !self.promises.given.is_empty();
+        if !has_enough {
             if !self.quorum.is_met(self.promises.given.union(self.round.pending).union(self.round.parked)) {
                 self.lose(env);
             }

@@ -1,0 +1,138 @@
+//! Rounds whose first phase costs no message: the promises come with the change, or with the acceptances. In most
+//! scenarios the proposer's replica has missed a write.
+
+use annulus::cluster::coordinator::{Action, Coordinator};
+use annulus::cluster::replica::Cells;
+use annulus::cluster::view::RoutingView;
+use annulus::message::peer::ReplicaTask;
+use annulus::message::topology::ProtocolVersions;
+use annulus::protocol::peer::PeerMessage;
+use annulus::seeded_bug::SeededBug;
+use annulus::types::{Level, NodeNumber, Timestamp, Version};
+
+use crate::scripted::stage::{
+    KEY, Sink, Stage, begin, cell, coordinator, differs, increment, next_message, replicas, version, view,
+};
+
+fn newest_view(own: NodeNumber) -> RoutingView {
+    let mut view = view(own, &replicas());
+    view.protocol = ProtocolVersions::V17;
+    view
+}
+
+/// The proposer's replica has 0, and the others have 5.
+fn behind() -> Stage {
+    let (stage, [n0, n1, n2]) = (Stage::new(3), replicas());
+    stage.put(&[n0], KEY, cell(400, b"0"));
+    stage.put(&[n1, n2], KEY, cell(300, b"5"));
+    stage
+}
+
+/// Delivers all messages of a proposer, and returns how many of them ask other nodes for a promise.
+fn finish(stage: &Stage, proposer: &mut Coordinator, sink: &mut Sink) -> usize {
+    let ([own, ..], mut prepares) = (replicas(), 0);
+    while let Some(&(to, _)) = sink.sent.first() {
+        let is_prepare = |(node, bytes): &&(NodeNumber, Vec<u8>)| match next_message(bytes) {
+            Some((PeerMessage::ReplicaRequest(request), _)) => {
+                *node == to && to != own && matches!(request.task, ReplicaTask::Prepare { .. })
+            }
+            _ => false,
+        };
+        prepares += sink.sent.iter().filter(is_prepare).count();
+        stage.deliver(proposer, sink, &[to]);
+    }
+    prepares
+}
+
+/// A client of the proposer's node increments the key. Also returns the number of requests for promises.
+fn increment_at_the_proposer(stage: &Stage) -> (Vec<String>, usize) {
+    let [n0, ..] = replicas();
+    let (mut proposer, mut sink) = coordinator(newest_view(n0), 2, 0);
+    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    let prepares = finish(stage, &mut proposer, &mut sink);
+    (sink.told, prepares)
+}
+
+/// The same for any change, through another replica.
+fn forward(stage: &Stage, change: &[u8]) -> (Vec<String>, usize) {
+    let [n0, n1, _] = replicas();
+    let ((mut proposer, mut sink), (mut other, mut told)) =
+        (coordinator(newest_view(n0), 2, 0), coordinator(newest_view(n1), 3, 0));
+    begin((&mut other, &mut told), KEY, Level::Linearizable, Action::Change { change, holds: None });
+    stage.deliver(&mut other, &mut told, &[n1]);
+    stage.hand_on((&mut other, &mut told), n0, (&mut proposer, &mut sink));
+    let prepares = finish(stage, &mut proposer, &mut sink);
+    stage.hand_on((&mut other, &mut told), n0, (&mut proposer, &mut sink));
+    (told.told, prepares)
+}
+
+/// Has the forwarding node's replica promise a ballot just now, so that it reports its cell without a promise.
+fn busy(stage: Stage) -> Stage {
+    let ballot = Version { writer: version(1).writer.of_ballots(), ..version(1) };
+    assert!(Cells::prepare(stage.store(replicas()[1]), KEY, ballot, |found| found.is_ok()));
+    stage
+}
+
+#[test]
+fn no_other_node_is_asked_for_a_promise_if_the_replicas_agree() {
+    let agreeing = || {
+        let stage = Stage::new(3);
+        stage.put(&replicas(), KEY, cell(300, b"5"));
+        stage
+    };
+    let told = |reply: &str| (vec![format!("told {reply}")], 0);
+    assert_eq!(increment_at_the_proposer(&Stage::new(3)), told("1"));
+    assert_eq!(increment_at_the_proposer(&agreeing()), told("6"));
+    assert_eq!(forward(&Stage::new(3), b"+"), told("1"));
+    assert_eq!(forward(&Stage::new(3), b"?"), told("0"));
+    for stage in [agreeing, || busy(Stage::new(3))] {
+        assert_eq!(forward(&stage(), b"+").1, 0);
+    }
+    assert_eq!(forward(&busy(agreeing()), b"?"), told("5"));
+    assert_eq!(forward(&busy(Stage::new(3)), b"?").1, 2, "absence needs promises");
+}
+
+#[test]
+fn every_replica_gets_the_cell_without_having_promised() {
+    let stage = Stage::new(3);
+    forward(&stage, b"+");
+    for node in replicas() {
+        let value = Cells::inspect(stage.store(node), KEY, |cell| cell.map(|cell| cell.value().to_vec()));
+        assert_eq!(value.as_deref(), Some(&b"1"[..]), "{node:?}");
+    }
+}
+
+#[test]
+fn a_replica_that_promises_as_it_accepts_holds_nothing_above_the_base() {
+    let scenario = || increment_at_the_proposer(&behind()).0;
+    differs(scenario, &["told 6"], SeededBug::AcceptedOverNewerCell, &["told 1"]);
+}
+
+#[test]
+fn the_replica_that_alone_has_promised_accepts_after_another() {
+    let scenario = || increment_at_the_proposer(&behind()).0;
+    differs(scenario, &["told 6"], SeededBug::AcceptedAlone, &["told 1"]);
+}
+
+#[test]
+fn a_report_counts_only_for_the_cell_that_it_names() {
+    differs(|| forward(&behind(), b"+").0, &["told 6"], SeededBug::ReportedCellIgnored, &["told 1"]);
+    differs(|| forward(&busy(behind()), b"?").0, &["told 5"], SeededBug::ReportedCellIgnored, &["told 0"]);
+}
+
+/// The refusals of the other replicas arrive after the increment has timed out. Returns its result and that of a read.
+fn refusals_after_the_deadline() -> Vec<String> {
+    let (stage, [n0, n1, n2]) = (behind(), replicas());
+    let (mut proposer, mut sink) = coordinator(newest_view(n0), 2, 0);
+    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    stage.deliver(&mut proposer, &mut sink, &[n0, n0]);
+    proposer.handle_timeout(Timestamp(2_000_000_000), &mut sink);
+    stage.deliver(&mut proposer, &mut sink, &[n1, n2, n1, n2]);
+    [sink.told, stage.read(view(n1, &[n1, n2]), KEY, 0)].concat()
+}
+
+#[test]
+fn a_cell_that_no_majority_has_backed_is_sent_to_nobody_as_a_repair() {
+    let (right, wrong) = (["unknown", "reads 5"], ["unknown", "reads 1"]);
+    differs(refusals_after_the_deadline, &right, SeededBug::UnbackedCellRepaired, &wrong);
+}
