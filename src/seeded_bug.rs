@@ -102,6 +102,10 @@ pub enum SeededBug {
     OldRoundsCounted,
     /// A read answers from the first replica that has told its version.
     ReadsOne,
+    /// A read of a collection is evaluated on the local replica although the other one holds another cell.
+    OtherCellCompared,
+    /// A read of a collection is evaluated on a local cell that has changed since it was compared.
+    ChangedCellLookedAt,
     /// A read shares the operation of an earlier one whose requests have left already.
     SentReadShared,
     /// A replica that refused because of its epoch counts as one that applied the write.

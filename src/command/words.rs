@@ -65,6 +65,15 @@ pub(crate) struct Commands {
 }
 
 impl Commands {
+    /// One command, in buffers of its size.
+    pub(crate) fn of(arguments: &Arguments<'_>) -> Self {
+        let bytes = Vec::with_capacity(arguments.iter_from(0, 1).map(<[u8]>::len).sum());
+        let mut commands =
+            Self { words: Words { bytes, list: Vec::with_capacity(arguments.len()) }, ends: Vec::new() };
+        commands.push(arguments.iter_from(0, 1));
+        commands
+    }
+
     pub(crate) const fn len(&self) -> usize {
         self.ends.len()
     }

@@ -115,5 +115,8 @@ pub const SERIES_COMMANDS_MAX: usize = 256;
 /// See [`SERIES_COMMANDS_MAX`].
 pub const SERIES_BYTES_MAX: usize = 256 << 10;
 
+/// Bytes of replies after which the further reads of a series wait for the next round trip.
+pub const LOOK_REPLY_BYTES_MAX: usize = 1 << 20;
+
 /// So many of them must wait before those on different keys run as one transaction.
 pub const SERIES_ACROSS_KEYS_MIN: usize = 32;

@@ -2,8 +2,9 @@
 //!
 //! Invariant: after the header follow the epoch and the length of the key; for a write, the stamp that its ballot must
 //! exceed, and the expiry if there is one; for a change, the version on the sender's replica or its report, if
-//! there is one; then the key, and the change or the value. A last accept request contains the round, the epoch, the next ballot, the cell without
-//! its value, the length of the reply, the reply and the value. How errors end the link is defined in [`super::peer`].
+//! there is one; then the key, and the change or the value. A last accept request contains the round, the epoch, the
+//! next ballot, the cell without its value, the length of the reply, the reply and the value. How errors end the link
+//! is defined in [`super::peer`].
 
 use super::cell::{cell, content_of, kind_of, put_rank, put_room, put_summary, rank, room, summary};
 use super::codec::{Malformed, Reader, version_bytes, wire_length};

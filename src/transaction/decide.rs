@@ -12,7 +12,7 @@ use crate::command::mutation::{Current, Edited};
 use crate::config::program::SENT_VALUE_BYTES_MAX;
 use crate::message::peer::{Cell, Content, Kind};
 use crate::message::settings::VALUE_BYTES_MAX_BOUND;
-use crate::patch::View;
+use crate::patch::{Edits, View};
 use crate::program::evaluate::{Environment, Evaluator, Unfinished};
 use crate::program::overlay::{Found, Source};
 use crate::program::waiter::Try;
@@ -51,11 +51,11 @@ pub(crate) fn lock_of<'a>(input: &ChangeInput<'a>) -> Option<Lock<'a>> {
     Lock::of(value, expires_at)
 }
 
-fn found_in<'a>(input: &ChangeInput<'a>) -> Option<Found<'a>> {
-    let Cell { version, content: Content::Value { value, expires_at, value_type } } = input.current? else {
+fn found<'a>(cell: Option<Cell<'a>>, edits: Option<&'a Edits>) -> Option<Found<'a>> {
+    let Cell { version, content: Content::Value { value, expires_at, value_type } } = cell? else {
         return None;
     };
-    Some(Found { cell: Current { version, expires_at, value, value_type }, edits: input.edits })
+    Some(Found { cell: Current { version, expires_at, value, value_type }, edits })
 }
 
 /// Evaluates the step in `input`.
@@ -68,7 +68,7 @@ pub(crate) fn decide<N: Proposing>(
         seeded_bug!(LargeResultOfAnotherCell => return true);
         aside.base == input.current.map(|cell| cell.version)
     });
-    let mut deciding = Deciding { input, present: found_in(input), node, evaluated };
+    let mut deciding = Deciding { input, present: found(input.current, input.edits), node, evaluated };
     let Some(step) = Step::decode(input.change) else { return deciding.keep(&Answer::Impossible) };
     match (step, lock_of(input)) {
         (Step::Run(_) | Step::Try(..) | Step::Read { waits: true, .. }, Some(_)) => {
@@ -111,7 +111,8 @@ pub(crate) fn decide_aside<N: Proposing>(
         _ => unreachable!("only programs are large"),
     };
     let (mut evaluated, program) = (Evaluated::default(), Program { blocking, ..program_of(&shipped) });
-    let mut deciding = Deciding { input, present: found_in(input), node, evaluated: &mut evaluated };
+    let mut deciding =
+        Deciding { input, present: found(input.current, input.edits), node, evaluated: &mut evaluated };
     let (action, is_blocked) = deciding.evaluate(&program, shipped.sources.is_empty(), evaluator);
     // The proposer would send no patch of such edits.
     if evaluated.edits.held_bytes() > evaluated.edits.value_bytes() / 2 {
@@ -302,7 +303,7 @@ impl<N: Proposing> Deciding<'_, N> {
         evaluator: &mut Evaluator,
     ) -> (CellAction, bool) {
         let (mut source, mut outcome) =
-            (OneKey { key: self.input.key, found: self.present, lacks: None }, Outcome::default());
+            (OneKey::new(self.input.key, self.input.current, self.input.edits), Outcome::default());
         let result = evaluator.evaluate(program, &mut source, self.node, &mut outcome);
         let is_blocked = outcome.blocked.is_some();
         // Other programs of this round may take as long.
@@ -345,12 +346,18 @@ fn program_of(shipped: &ShippedProgram<'_>) -> Program {
     program
 }
 
-/// The only key that a proposer has at hand.
-struct OneKey<'a> {
+/// The only key that a replica has at hand.
+pub(crate) struct OneKey<'a> {
     key: &'a [u8],
     found: Option<Found<'a>>,
     /// The space of the first other key that was asked for.
-    lacks: Option<Space>,
+    pub(crate) lacks: Option<Space>,
+}
+
+impl<'a> OneKey<'a> {
+    pub(crate) fn new(key: &'a [u8], cell: Option<Cell<'a>>, edits: Option<&'a Edits>) -> Self {
+        Self { key, found: found(cell, edits), lacks: None }
+    }
 }
 
 impl Source for OneKey<'_> {

@@ -1,6 +1,7 @@
 //! Requests to a coordinator.
 
-use crate::types::{KeyHash, RequestContext, Version, WallTime};
+use crate::message::peer::Rank;
+use crate::types::{KeyHash, NodeNumber, RequestContext, Version, WallTime};
 
 /// Where a reply goes, chosen by the caller.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -28,6 +29,13 @@ pub enum Action<'a> {
     Get,
     /// Read the value from all replicas but revoked ones, and repair it there, for an anti-entropy round.
     Repair,
+    /// Find out whether the local replica and one other are a majority that holds a cell.
+    Compare {
+        /// The node of the other replica.
+        with: NodeNumber,
+        /// The rank of the cell, or that there is none.
+        rank: Option<Rank>,
+    },
     /// Write a value.
     Put {
         /// The value.

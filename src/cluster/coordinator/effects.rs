@@ -29,6 +29,8 @@ pub enum KeyReply<'a> {
     },
     /// The key has a collection. Its bytes stay where they are: commands that need them travel there.
     Collection(Summary),
+    /// A majority holds the cell that was to be compared.
+    Same,
     /// The key was written.
     Written {
         /// Its new version.
@@ -124,6 +126,7 @@ impl<'a> Effect<'a> {
             Ok(KeyReply::Removed { existed }) => ReplicaResult::Applied { existed },
             Ok(KeyReply::Collection(summary)) => ReplicaResult::Summary(Some(summary)),
             Ok(KeyReply::Absent) => ReplicaResult::Cell(None),
+            Ok(KeyReply::Same) => unreachable!("a comparison is not forwarded"),
             Err(Failure::Refused(cause)) => {
                 ReplicaResult::Proposal(ProposalOutcome::Refused(cause.refusal()))
             }

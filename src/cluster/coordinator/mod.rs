@@ -18,6 +18,7 @@
 mod agreement;
 mod ask;
 mod claims;
+mod comparison;
 mod context;
 mod counts;
 mod effects;
@@ -31,6 +32,7 @@ mod read;
 mod read_repair;
 mod replicas;
 mod share;
+mod shortcuts;
 mod timers;
 mod unsent_reads;
 mod value;
@@ -193,18 +195,6 @@ impl Coordinator {
         }
     }
 
-    /// Whether the local replica alone can answer a read at level `one` of keys with this hash.
-    #[inline]
-    #[must_use]
-    pub fn reads_alone(&self, hash: KeyHash) -> bool {
-        let replicas = Replicas::of(&self.common.view, hash.token());
-        let own = replicas
-            .place_of(self.common.view.own)
-            .filter(|&own| replicas.reachable(&self.common.view).contains(own));
-        let several = || replicas.quorum(Level::One).takes_several();
-        own.is_some() && !several()
-    }
-
     /// Draws whether read repair is due after a read that a single replica answered. If so, the next read that begins
     /// asks all replicas.
     #[inline]
@@ -251,7 +241,9 @@ impl Coordinator {
         }
         let cause = if self.operations.len() >= self.common.config.operations_max {
             Some(Cause::TooManyOperations)
-        } else if ask.context.level == Level::Linearizable && ask.action != Action::Get {
+        } else if ask.context.level == Level::Linearizable
+            && !matches!(ask.action, Action::Get | Action::Compare { .. })
+        {
             Some(Cause::NotAChange)
         } else if self.common.view.ring.replicas() == 0 {
             Some(Cause::NotOpen)

@@ -85,7 +85,11 @@ impl Replicas {
     pub(super) fn of(view: &RoutingView, token: Token) -> Self {
         let list = view.ring.preference_list(token);
         let mut nodes = [NodeNumber::default(); PLACES_MAX];
-        nodes[..list.len()].copy_from_slice(list);
+        // A copy of a known length needs no call, and most lists have this one.
+        match <[NodeNumber; 3]>::try_from(list) {
+            Ok(three) => nodes[..3].copy_from_slice(&three),
+            Err(_) => nodes[..list.len()].copy_from_slice(list),
+        }
         let holding = list.len() as u8;
         let mut replicas = Self { nodes, count: holding, holding, next: Set::default() };
         if view.next_ring.is_some() {
@@ -196,6 +200,14 @@ impl Replicas {
             return holders;
         }
         self.those(|node| view.counts_toward_quorum(node, version)).common(holders)
+    }
+
+    /// The local replica and the one on the node `with`, if they are reachable and a majority.
+    #[inline]
+    pub(super) fn pair(&self, with: NodeNumber, view: &RoutingView) -> Option<Set> {
+        let pair = Set::default().with(self.place_of(view.own)?).with(self.place_of(with)?);
+        let serve = [view.own, with].into_iter().all(|node| view.is_reachable(node) && view.in_quorum(node));
+        (serve && self.quorum(Level::Linearizable).is_met(pair)).then_some(pair)
     }
 
     /// The replicas that are reachable and not recovering.

@@ -3,10 +3,8 @@
 //! Invariant: a read is shared only until its requests may have left. Every answer then describes a replica at a time
 //! after all readers had arrived. A reader that joined later could miss a write that was acknowledged before it began.
 
-use crate::cluster::coordinator::Coordinator;
-use crate::cluster::coordinator::ask::ClientTag;
 use crate::seeded_bug::seeded_bug;
-use crate::types::{KeyHash, RequestContext};
+use crate::types::KeyHash;
 
 /// Number of reads that are remembered. One that is forgotten is only not shared.
 const PLACES: usize = 128;
@@ -37,28 +35,19 @@ impl UnsentReads {
     pub(super) fn add(&mut self, KeyHash(hash): KeyHash, slot: u32, generation: u32) {
         self.entries[hash as usize % PLACES] = Entry { hash, slot, generation };
     }
-}
 
-impl Coordinator {
-    /// The client of a read of this key, in this context, that has begun since [`close_reads`](Self::close_reads). Its
-    /// reply is right for a read that arrives now.
+    /// The slot and the generation of the latest read of this hash, unless its requests may have left.
     #[inline]
-    #[must_use]
-    pub fn unsent_read(&self, key: &[u8], hash: KeyHash, context: RequestContext) -> Option<ClientTag> {
-        let entry = self.unsent_reads.entries[hash.0 as usize % PLACES];
-        let is_unsent = entry.generation.wrapping_sub(self.unsent_reads.sent).cast_signed() > 0;
+    pub(super) fn find(&self, KeyHash(hash): KeyHash) -> Option<(usize, u32)> {
+        let entry = self.entries[hash as usize % PLACES];
+        let is_unsent = entry.generation.wrapping_sub(self.sent).cast_signed() > 0;
         seeded_bug!(SentReadShared => let is_unsent = true);
-        if entry.hash != hash.0 || !is_unsent {
-            return None;
-        }
-        let read = self.operations.get(entry.slot as usize)?;
-        let is_same = read.generation == entry.generation && read.request() == context && read.of().2 == key;
-        read.client().filter(|_| is_same)
+        (entry.hash == hash && is_unsent).then_some((entry.slot as usize, entry.generation))
     }
 
-    /// Ends the sharing of the reads that have begun. It must be called before a replica gets their requests.
+    /// Records that the requests of all rounds up to this number may leave.
     #[inline]
-    pub const fn close_reads(&mut self) {
-        self.unsent_reads.sent = self.common.rounds;
+    pub(super) const fn close(&mut self, round: u32) {
+        self.sent = round;
     }
 }

@@ -14,7 +14,7 @@ use annulus::server::simulated::Kernel;
 use annulus::space::Space;
 
 use super::cluster::Cluster;
-use super::system::{Fate, MachineId, Network, System};
+use super::system::{Fate, MachineId, System};
 
 /// What a message asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -114,7 +114,12 @@ impl Trap {
 
     /// Lets the messages go on that were held so far.
     pub(crate) fn release(&self) {
-        self.system.with_network(Network::release);
+        self.release_from(|_| true);
+    }
+
+    /// The same for the messages of some nodes.
+    pub(crate) fn release_from(&self, is_free: impl Fn(MachineId) -> bool) {
+        self.system.with_network(|network, around| network.release(is_free, around));
     }
 }
 

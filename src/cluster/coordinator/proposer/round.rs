@@ -43,13 +43,12 @@ use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::{Quorum, Replicas, Set};
 use crate::cluster::coordinator::value::Value;
 use crate::config::coordinator::{HEDGES_MAX, PROMISED_BALLOT_AGE_MAX, ROUNDS_AT_ONCE};
-use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaResponse, ReplicaTask, Summary};
+use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaResponse, ReplicaTask, Room, Summary};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
 use acceptances::Acceptances;
 use history::History;
 use lag::Lag;
-use opening::Opening;
 use promises::Promises;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -102,6 +101,24 @@ struct Round {
     hedges: u32,
     /// Set while only the local replica is asked to promise.
     opening: Option<Opening>,
+}
+
+/// A round in which only the local replica, at the place `own`, has been asked.
+#[derive(Clone, Copy)]
+struct Opening {
+    own: usize,
+    others: Others,
+}
+
+/// Where the promises of the other replicas come from.
+#[derive(Clone, Copy)]
+enum Others {
+    /// They gave them when they accepted the cell of this rank. Only their next acceptance shows that they still hold.
+    Earlier { given: Set, over: Option<Rank> },
+    /// The replica of the forwarding node has just given its own.
+    Reported { place: usize, rank: Option<Rank>, room: Room },
+    /// Each gives its own when it accepts.
+    Later,
 }
 
 /// The ballot that replicas promised with their last acceptance.
@@ -161,6 +178,8 @@ pub(super) struct Proposer {
     failures: u32,
     /// Until when another proposer of the key is expected, because a round has failed.
     competes_until: Timestamp,
+    /// Whether the last round has stored a plain write.
+    follows_write: bool,
     evaluated: Evaluated,
 }
 
@@ -196,6 +215,7 @@ impl Proposer {
             attempts: Vec::new(),
             failures: 0,
             competes_until: Timestamp::default(),
+            follows_write: false,
             evaluated: Evaluated::default(),
         }
     }
@@ -210,7 +230,7 @@ impl Proposer {
         (self.busy, self.listed, self.competes_until) = (0, 0, Timestamp::default());
         (self.round, self.next) = (Round::default(), Next::default());
         (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
-        (self.base, self.held, self.chosen) = (None, None, None);
+        (self.base, self.held, self.chosen, self.follows_write) = (None, None, None, false);
         self.forget_patches();
         self.value.clear(bytes_max);
         self.attempts.clear();

@@ -11,9 +11,9 @@ use crate::cells::lock::Lock;
 use crate::cluster::coordinator::{Action, Ask};
 use crate::command::codec::encode;
 use crate::command::mutation::Current;
-use crate::command::spec::{ProgramCommand, Subject, entry, find};
+use crate::command::spec::{CommandId, Flags, ProgramCommand, Spec, Subject, entry, find};
 use crate::command::update::SetReply;
-use crate::command::words::Words;
+use crate::command::words::{Commands, Words};
 use crate::command::{CommandError, Dialect, Update};
 use crate::config::program::{
     EVALUATED_SCRIPT_BYTES_MAX, EVALUATED_SCRIPT_LIFETIME, EVALUATED_SCRIPT_SHARE, LOADED_SCRIPTS_MAX,
@@ -39,12 +39,12 @@ use crate::server::replication::clients::pending_replies::{Combine, Until};
 use crate::server::replication::clients::reply_to::{DiskWait, Finished, KeptReply, ReplyTo};
 use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
 use crate::server::replication::clients::scans::ClusterScans;
-use crate::server::replication::clients::series::AllSeries;
+use crate::server::replication::clients::series::{AllSeries, Command};
 use crate::server::replication::coordinating::operations::{Operations, Owner};
 use crate::server::replication::coordinating::waiting::Waiting;
 use crate::server::session::transaction::Stage;
 use crate::server::shared::Shared;
-use crate::space::Space;
+use crate::space::{PREFIX_BYTES, Space};
 use crate::store::Store;
 use crate::transaction::{self, LocalCells, LocalValue, ProgramTag, Surroundings, Transactions};
 use crate::types::{KeyHash, Level, RequestContext, Timestamp, Version, WallTime, WriterId};
@@ -62,7 +62,7 @@ const TURN_MAX: Duration = Duration::from_millis(2);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     Command,
-    /// As a command of a collection.
+    /// As a command that may share its program with others of its connection.
     InSeries,
     /// Between MULTI and EXEC.
     Block,
@@ -112,7 +112,7 @@ impl Dispatcher<'_, '_> {
         self.begin_unless(waits, Form::Command, arguments, given)
     }
 
-    /// Starts a command of a collection, which need not wait here for others of its kind.
+    /// Starts a command of a collection or of several keys, which need not wait here for others of its kind.
     pub(super) fn begin_in_series(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
         let pending = self.client.pending_replies.as_ref();
         let joins = pending.is_some_and(|it| it.is_series && it.request_bytes() < SERIES_BYTES_MAX)
@@ -126,8 +126,7 @@ impl Dispatcher<'_, '_> {
         if waits {
             return Dispatch::Deferred;
         }
-        let mut program = Program::default();
-        program.commands.push(arguments.iter_from(0, 1));
+        let program = Program { commands: Commands::of(arguments), ..Program::default() };
         let started = self.start(program, given, form, self.client.silent);
         started.map_or_else(|error| self.refuse(given, &error), |()| Dispatch::Started)
     }
@@ -200,15 +199,30 @@ impl Dispatcher<'_, '_> {
             dialect: given.dialect,
             read: None,
         };
-        let next = if form == Form::InSeries {
-            self.programs.series.add(program, reply_to)
+        let shared = &self.engine.shared;
+        if form == Form::InSeries {
+            let spec = entry(CommandId(given.operation as u8));
+            let key = only_key(spec, &program).map(|key| (shared.store.hash(&key), key));
+            key.iter().for_each(|(hash, _)| shared.store.prefetch_slot(*hash));
+            let reads = spec.flags.has(Flags::READONLY);
+            self.programs.series.add(Command { program, reply_to, key, reads, rank: None });
         } else {
-            self.programs.offered.spread_scripts(&program, self.operations, &self.engine.shared);
-            Some((program, reply_to))
-        };
-        next.into_iter().for_each(|next| self.programs.begin(next, self.operations, &self.engine.shared));
+            self.programs.offered.spread_scripts(&program, self.operations, shared);
+            self.programs.begin((program, reply_to), self.operations, shared);
+        }
         Ok(())
     }
+}
+
+/// The stored key of a program of one command, if that names exactly one.
+fn only_key(spec: &Spec, program: &Program) -> Option<Vec<u8>> {
+    let command = program.commands.get(0)?;
+    let mut places = spec.key_places(&command);
+    let name = command.get(places.next().filter(|_| places.len() == 0)?)?;
+    let mut key = Vec::with_capacity(PREFIX_BYTES + name.len());
+    program.setting.space.put_prefix(&mut key);
+    key.extend_from_slice(name);
+    Some(key)
 }
 
 /// The bytes of scripts that a worker has offered to other nodes. They are not evicted, so they are bounded.
@@ -301,6 +315,8 @@ impl Programs {
     #[inline]
     pub(crate) fn is_ready(&self, operations: &Operations, now: Timestamp) -> bool {
         !operations.outbox.step_answers.is_empty()
+            || !operations.outbox.compared.is_empty()
+            || self.series.is_due()
             || self.transactions.is_ready(now)
             || self.has_listing(operations)
     }
@@ -365,6 +381,9 @@ impl Programs {
         }
         self.take_listings(operations);
         let until = clock.now().after(TURN_MAX);
+        for next in self.series.begin_due(operations, &shared.store, || clock.now() > until) {
+            self.begin(next, operations, shared);
+        }
         self.with(operations, shared, |transactions, surroundings| {
             transactions.advance(surroundings, || clock.now() > until);
         });
@@ -397,10 +416,9 @@ impl Programs {
                 }
                 transaction::Output::Reply { tag, result } => {
                     let outbox = &mut operations.outbox;
-                    let next = self.series.end(self.clients.remove(tag.0), result, |reply_to, result| {
+                    self.series.end(self.clients.remove(tag.0), result, |reply_to, result| {
                         outbox.replies.finish(reply_to, KeptReply::Program(Box::new(result)), &outbox.turn);
                     });
-                    next.into_iter().for_each(|next| self.begin(next, operations, shared));
                 }
             }
         }

@@ -132,13 +132,13 @@ impl Dispatcher<'_, '_> {
         let started = parsed.and_then(|command| match command {
             Command::MultiKey { .. } => match self.check_protocol(ProtocolVersions::V15) {
                 Err(CommandError::Denied(denial)) => Err(CommandError::NotAtomicYet(denial)),
-                _ => Ok(self.begin_alone(arguments, given)),
+                _ => Ok(self.begin_in_series(arguments, given)),
             },
             Command::Read { read, .. }
                 if read.looks_into_collections()
                     && self.operations.view.protocol >= ProtocolVersions::V16 =>
             {
-                Ok(self.begin_alone(arguments, given))
+                Ok(self.begin_in_series(arguments, given))
             }
             Command::PerKey { .. } if self.is_atomic(spec, arguments, &given) => {
                 Ok(self.begin_alone(arguments, given))

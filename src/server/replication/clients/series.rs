@@ -2,38 +2,62 @@
 //!
 //! Invariant: a connection has one such program in progress. It is made of the next commands, and each of them gets its
 //! own reply. If a program of several commands has surely changed nothing, they run one by one, so that none fails
-//! because of another.
+//! because of another. Reads need no program at a proposer if the local replica is up to date (`looks`).
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::command::CommandError;
-use crate::command::spec::{entry, find};
 use crate::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_COMMANDS_MAX};
+use crate::message::peer::Rank;
 use crate::metrics::ErrorKind;
 use crate::program::{Outcome, Program, Setting};
+use crate::server::replication::clients::looks::Look;
 use crate::server::replication::clients::reply_to::ReplyTo;
+use crate::server::replication::coordinating::operations::Operations;
+use crate::store::Store;
+use crate::types::KeyHash;
 
 /// The result of a command.
 type Ran = Result<Outcome, CommandError>;
 
+/// A command of a series.
+pub(super) struct Command {
+    /// The command as a program of its own. One that runs alone has given that away.
+    pub(super) program: Program,
+    pub(super) reply_to: ReplyTo,
+    /// Its stored key, if it names exactly one.
+    pub(super) key: Option<(KeyHash, Vec<u8>)>,
+    /// Whether it only reads.
+    pub(super) reads: bool,
+    /// The rank of the local cell that is being compared for it.
+    pub(super) rank: Option<Rank>,
+}
+
+impl Command {
+    /// Its key, if it reads one and does nothing else.
+    pub(super) fn read_key(&self) -> Option<(&[u8], KeyHash)> {
+        self.key.as_ref().filter(|_| self.reads).map(|(hash, key)| (&key[..], *hash))
+    }
+}
+
 /// The commands of one connection, the oldest first.
 #[derive(Default)]
-struct Series {
-    /// Each as a program of its own. A command that runs alone has given its program away.
-    commands: VecDeque<(Program, ReplyTo)>,
+pub(super) struct Series {
+    pub(super) commands: VecDeque<Command>,
     /// Number of those in progress.
-    running: usize,
+    pub(super) running: usize,
     /// Number of those that must run alone.
     alone: usize,
+    /// Number of those that are left to their proposers, because a look has failed.
+    pub(super) unconfirmed: usize,
+    pub(super) look: Look,
 }
 
 impl Series {
     /// Begins the next commands, and returns their program with the destination of the first reply.
     fn begin_next(&mut self) -> Option<(Program, ReplyTo)> {
-        let (first, reply_to) = self.commands.front()?;
-        let (key, reply_to) = (only_key(first), *reply_to);
-        let on_one_key =
-            self.commands.iter().take_while(|(other, _)| key.is_some() && only_key(other) == key);
+        let Command { program: first, reply_to, key, .. } = self.commands.front()?;
+        let on_one_key = self.commands.iter().take_while(|other| key.is_some() && other.key == *key);
         // A transaction takes several rounds for each key, and pays only if it saves many round trips.
         self.running = match on_one_key.count() {
             _ if self.alone > 0 => 1,
@@ -46,11 +70,14 @@ impl Series {
             count => count.max(1),
         };
         self.alone = self.alone.saturating_sub(1);
+        // The reads that follow a key which is busy may find theirs at rest.
+        self.unconfirmed = self.unconfirmed.saturating_sub(self.running) / 2;
+        let reply_to = *reply_to;
         if self.running == 1 {
-            return Some((std::mem::take(&mut self.commands[0].0), reply_to));
+            return Some((std::mem::take(&mut self.commands[0].program), reply_to));
         }
         let mut all = Program { user: first.user.clone(), ..Program::default() };
-        for (program, _) in self.commands.iter().take(self.running) {
+        for Command { program, .. } in self.commands.iter().take(self.running) {
             program.commands.iter().for_each(|command| all.commands.push(command.iter_from(0, 1)));
             all.setting =
                 Setting { durable: all.setting.durable || program.setting.durable, ..program.setting };
@@ -61,7 +88,7 @@ impl Series {
     /// Passes the results of the commands in progress to `reply`, unless they must run again.
     fn end(&mut self, result: Ran, mut reply: impl FnMut(ReplyTo, Ran)) {
         let running = std::mem::take(&mut self.running);
-        let mut reply_to_next = |result| self.commands.pop_front().map(|(_, to)| reply(to, result));
+        let mut reply_to_next = |result| self.commands.pop_front().map(|it| reply(it.reply_to, result));
         match result {
             _ if running == 1 => _ = reply_to_next(result),
             Err(error) if error.kind() == ErrorKind::Unknown => {
@@ -75,13 +102,6 @@ impl Series {
             _ => self.alone = running,
         }
     }
-}
-
-/// The key of a command that names one.
-fn only_key(program: &Program) -> Option<&[u8]> {
-    let command = program.commands.get(0)?;
-    let mut places = entry(find(command.get(0)?)?).key_places(&command);
-    command.get(places.next().filter(|_| places.len() == 0)?)
 }
 
 /// Splits a sequence of well-formed replies in RESP.
@@ -108,35 +128,70 @@ fn replies(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// The series of a worker's connections, by their sessions.
 #[derive(Default)]
-pub(super) struct AllSeries(HashMap<u64, Series>);
+pub(super) struct AllSeries {
+    series: BTreeMap<u64, Series>,
+    /// The sessions whose next commands are to begin. That waits for the end of the turn, so that more can join them.
+    due: Vec<u64>,
+}
 
 impl AllSeries {
     /// Whether a connection may add another command.
     pub(super) fn has_room(&self, session: u64) -> bool {
-        self.0.get(&session).is_none_or(|series| series.commands.len() < SERIES_COMMANDS_MAX)
+        self.series.get(&session).is_none_or(|series| series.commands.len() < SERIES_COMMANDS_MAX)
     }
 
-    /// Adds a command; returns it if it begins now.
-    pub(super) fn add(&mut self, program: Program, reply_to: ReplyTo) -> Option<(Program, ReplyTo)> {
-        let series = self.0.entry(reply_to.session).or_default();
-        series.commands.push_back((program, reply_to));
-        if series.running == 0 { series.begin_next() } else { None }
+    /// Adds a command.
+    pub(super) fn add(&mut self, command: Command) {
+        let series = self.series.entry(command.reply_to.session).or_insert_with(|| {
+            self.due.push(command.reply_to.session);
+            Series::default()
+        });
+        series.commands.push_back(command);
     }
 
-    /// Passes the result of a program to `reply`, divided among its commands if it belongs to a series. Returns the
-    /// program that begins next.
-    pub(super) fn end(
+    /// Whether [`begin_due`](Self::begin_due) has something to do.
+    #[inline]
+    pub(super) const fn is_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    /// Replies to the reads that were compared, and begins the next commands. Returns the programs among those.
+    pub(super) fn begin_due(
         &mut self,
-        reply_to: ReplyTo,
-        result: Ran,
-        mut reply: impl FnMut(ReplyTo, Ran),
-    ) -> Option<(Program, ReplyTo)> {
-        let Some(series) = self.0.get_mut(&reply_to.session) else {
-            reply(reply_to, result);
-            return None;
-        };
+        operations: &mut Operations,
+        store: &Store,
+        is_late: impl Fn() -> bool,
+    ) -> Vec<(Program, ReplyTo)> {
+        let mut compared = std::mem::take(&mut operations.outbox.compared);
+        for (session, place, agrees) in compared.drain(..) {
+            let series = self.series.get_mut(&session).expect("it waits for the comparison");
+            if series.note_compared(place, agrees) {
+                series.end_look(operations, store, &is_late);
+                self.due.push(session);
+            }
+        }
+        operations.outbox.compared = compared;
+        let mut programs = Vec::new();
+        for session in self.due.drain(..) {
+            let series = self.series.get_mut(&session).expect("a series is due once");
+            if series.commands.is_empty() {
+                self.series.remove(&session);
+            } else if !series.begin_look(session, operations, store) {
+                programs.extend(series.begin_next());
+            }
+        }
+        programs
+    }
+
+    /// Passes the result of a program to `reply`, divided among its commands if it belongs to a series.
+    pub(super) fn end(&mut self, reply_to: ReplyTo, result: Ran, mut reply: impl FnMut(ReplyTo, Ran)) {
+        let Some(series) = self.series.get_mut(&reply_to.session) else { return reply(reply_to, result) };
         series.end(result, reply);
-        series.begin_next().or_else(|| self.0.remove(&reply_to.session).and(None))
+        if series.commands.is_empty() {
+            self.series.remove(&reply_to.session);
+        } else {
+            self.due.push(reply_to.session);
+        }
     }
 }
 

@@ -263,7 +263,9 @@ impl Operations {
         let begun = match &waiting {
             Waiting::Client(reply_to) => reply_to.begun,
             Waiting::Clients { begun, .. } | Waiting::Own { begun, .. } => *begun,
-            Waiting::Requester(_) | Waiting::Comparison | Waiting::Step(_) => self.turn_at,
+            Waiting::Requester(_) | Waiting::Comparison | Waiting::Look { .. } | Waiting::Step(_) => {
+                self.turn_at
+            }
         };
         let client = self.outbox.expect(waiting);
         let ask = Ask { client, key, hash, context, action };

@@ -46,6 +46,8 @@ pub(crate) struct Outbox {
     pub(crate) ended: Vec<(OwnOperation, Option<bool>)>,
     /// The outcomes of the steps that programs of this worker have made.
     pub(crate) step_answers: Vec<(Ticket, Result<Bytes, Failure>)>,
+    /// The outcomes of comparisons: the session, the place in its series, and whether the replicas agree.
+    pub(crate) compared: Vec<(u64, usize, bool)>,
     pub(crate) evaluation: Evaluation,
     /// Operations for which the local replica was asked in this batch.
     pub(crate) served: Vec<ClientTag>,
@@ -68,6 +70,7 @@ impl Outbox {
             || !self.replies.finished.is_empty()
             || !self.ended.is_empty()
             || !self.step_answers.is_empty()
+            || !self.compared.is_empty()
             || self.messages.has_more()
     }
 
@@ -114,7 +117,7 @@ impl Outbox {
                 }
                 _ => self.ended.push((operation, None)),
             },
-            Waiting::Comparison => {}
+            Waiting::Comparison | Waiting::Look { .. } => {}
             Waiting::Step(ticket) => {
                 let outcome = match *result {
                     ReplicaResult::Proposal(ProposalOutcome::Done(reply)) => Ok(self.turn.share(reply)),
@@ -143,9 +146,7 @@ impl Outbox {
                 let (first, others) = self.combined.remove(place);
                 (Some(first), others)
             }
-            Waiting::Requester(_) | Waiting::Comparison | Waiting::Step(_) | Waiting::Own { .. } => {
-                (None, Vec::new())
-            }
+            _ => (None, Vec::new()),
         };
         first.into_iter().chain(others)
     }
@@ -238,6 +239,9 @@ impl Effects for Outbox {
             (Waiting::Requester(requester), effect) => {
                 let answer = effect.as_answer().map(|(_, result)| answer_to(&requester, result, &self.turn));
                 self.answers.extend(answer.map(|answer| (requester.destination, answer)));
+            }
+            (Waiting::Look { session, place }, effect) => {
+                self.compared.push((session, place, matches!(effect, Effect::Reply { outcome: Ok(_), .. })));
             }
             (Waiting::Step(ticket), effect) => {
                 let outcome = match effect {

@@ -24,7 +24,8 @@ fn overtake_an_evaluation(cluster: &Rc<Cluster>) -> Verdict {
     cluster.sleep_ms(20);
     let trap = Trap::set(cluster, |sent| held_if(sent.from == 2 || sent.to == 2));
     popping.post(&[&["SPOP", &key, "6000"]]).map_err(|error| error.to_string())?;
-    cluster.served(0, &["SCARD", &key])?;
+    // This goes to the proposer until another has taken its place. Its first try may still run after the pop.
+    cluster.served(0, &["SREM", &key, "absent"])?;
     cluster.served(0, &["SADD", &key, "late"])?;
     drop(trap);
     let expected: &[i64] = match popping.reply().map_err(|error| error.to_string())? {

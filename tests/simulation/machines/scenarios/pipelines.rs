@@ -9,7 +9,7 @@ use super::transactions::key_at;
 use super::{Scenario, ensure};
 use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::connection::Connection;
-use crate::machines::traps::{Trap, held_if};
+use crate::machines::traps::{Asks, Trap, held_if};
 
 const STALE: &str = "a read misses a write that was acknowledged before it began";
 
@@ -115,4 +115,110 @@ fn pass_a_slow_removal(cluster: &Rc<Cluster>) -> Verdict {
 #[test]
 fn commands_that_work_key_by_key_do_not_wait_for_other_keys() {
     Scenario(Layout::default(), pass_a_slow_removal).holds();
+}
+
+/// Node 0 misses a change of a hash, and is then asked for it.
+fn read_a_hash_at_a_replica_that_is_behind(cluster: &Rc<Cluster>) -> Verdict {
+    let key = key_at(cluster, 2)?;
+    cluster.served(2, &["HSET", &key, "field", "old"])?;
+    cluster.sleep_ms(20);
+    let _trap = Trap::set(cluster, |sent| held_if(sent.to == 0 && sent.asks == Asks::Accept));
+    cluster.served(2, &["HSET", &key, "field", "new"])?;
+    ensure(cluster.served(0, &["HGET", &key, "field"])? == Reply::bulk("new"), STALE)
+}
+
+#[test]
+fn a_collection_is_read_locally_only_if_another_replica_has_the_same_cell() {
+    Scenario(Layout::default(), read_a_hash_at_a_replica_that_is_behind)
+        .holds()
+        .finds(SeededBug::OtherCellCompared, STALE);
+}
+
+const TAKEN_BACK: &str = "a read returns a value, and a later one the value before it";
+
+/// While the answer to a comparison is held, the reader's replica alone accepts a change. Then its node is cut off.
+fn read_a_hash_that_changes_at_the_replica_alone(cluster: &Rc<Cluster>) -> Verdict {
+    let key = (0..500).map(|number| format!("hash:{number}")).find(|key| is_proposed_at_0(cluster, key));
+    let key = key.ok_or("n0 proposes for no key")?;
+    (0..3).try_for_each(|_| cluster.served(0, &["HINCRBY", &key, "field", "1"]).map(drop))?;
+    cluster.sleep_ms(5);
+    let trap = Trap::set(cluster, |sent| held_if(sent.to == 0 || sent.asks == Asks::Accept));
+    let reader = post(cluster, 0, &[&["HGET", &key, "field"]])?;
+    cluster.sleep_ms(2);
+    let _writer = post(cluster, 0, &[&["HINCRBY", &key, "field", "1"]])?;
+    cluster.sleep_ms(2);
+    trap.release_from(|node| node != 0);
+    cluster.sleep_ms(2);
+    cluster.cut_power(0);
+    let first = replies(reader, 1).unwrap_or_default();
+    let later = cluster.served(1, &["HGET", &key, "field"])?;
+    ensure(first != [Reply::bulk("4")] || later == Reply::bulk("4"), TAKEN_BACK)
+}
+
+fn is_proposed_at_0(cluster: &Cluster, key: &str) -> bool {
+    let trap = Trap::set(cluster, |sent| held_if(sent.asks == Asks::Proposal));
+    let client = post(cluster, 0, &[&["DEL", key]]);
+    let is_forwarded = trap.springs();
+    drop(trap);
+    client.and_then(|client| replies(client, 1)).is_ok() && !is_forwarded
+}
+
+#[test]
+fn a_collection_is_not_read_from_a_cell_that_came_after_the_comparison() {
+    Scenario(Layout::default(), read_a_hash_that_changes_at_the_replica_alone)
+        .holds()
+        .finds(SeededBug::ChangedCellLookedAt, TAKEN_BACK);
+}
+
+/// Reads of many hashes leave together, and changes between them keep their places.
+fn read_many_hashes(cluster: &Rc<Cluster>) -> Verdict {
+    let keys: Vec<String> = (0..20).map(|number| format!("hash:{number}")).collect();
+    keys.iter().try_for_each(|key| cluster.served(0, &["HSET", key, "name", key]).map(drop))?;
+    cluster.sleep_ms(20);
+    let reads: Vec<[&str; 3]> = keys.iter().map(|key| ["HGET", key, "name"]).collect();
+    let mut commands: Vec<&[&str]> = reads.iter().map(|read| &read[..]).collect();
+    let before = cluster.info(0, "programs_at_proposer");
+    let names: Vec<Reply> = keys.iter().map(Reply::bulk).collect();
+    ensure(replies(post(cluster, 0, &commands)?, 20)? == names, "wrong names")?;
+    ensure(before.is_some() && cluster.info(0, "programs_at_proposer") == before, "a proposer was asked")?;
+    commands.truncate(1);
+    commands.extend([&["HDEL", "hash:0", "name"][..], &reads[0], &["HLEN", "none"], &reads[1]]);
+    let right = [names[0].clone(), Reply::Integer(1), Reply::Null, Reply::Integer(0), names[1].clone()];
+    ensure(replies(post(cluster, 0, &commands)?, 5)? == right, "a read has overtaken a change")
+}
+
+#[test]
+fn pipelined_reads_of_collections_need_no_proposer() {
+    Scenario(Layout::default(), read_many_hashes).holds();
+}
+
+/// A key that was changed by consensus is then only written.
+fn write_after_a_change(cluster: &Rc<Cluster>) -> Verdict {
+    (0..3).try_for_each(|_| cluster.served(0, &["INCR", "key"]).map(drop))?;
+    for _ in 0..20 {
+        cluster.served(0, &["SET", "key", "0"])?;
+        cluster.sleep_ms(2);
+    }
+    let handed_over = cluster.info(0, "writes_handed_over");
+    ensure(handed_over.is_some_and(|count| count <= 2), &format!("{handed_over:?} writes took consensus"))
+}
+
+#[test]
+fn plain_writes_leave_consensus_when_the_changes_of_their_key_have_ended() {
+    Scenario(Layout::default(), write_after_a_change).holds();
+}
+
+/// The copy of a plain removal reaches the third replica before the value that consensus has just stored.
+fn remove_plainly_after_a_change(cluster: &Rc<Cluster>) -> Verdict {
+    for number in 0..30 {
+        let key = format!("key:{number}");
+        let replies = replies(post(cluster, 0, &[&["INCR", &key], &["AT", "QUORUM", "DEL", &key]])?, 2)?;
+        ensure(replies == [Reply::Integer(1), Reply::Integer(1)], &format!("{key}: {replies:?}"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_plain_removal_counts_the_value_that_its_own_copy_has_overtaken() {
+    Scenario(Layout::default(), remove_plainly_after_a_change).holds();
 }

@@ -147,9 +147,10 @@ impl Network {
         }
     }
 
-    /// Lets everything go on that the filter has held.
-    pub(crate) fn release(&mut self, around: &mut Around<'_>) {
-        for (socket, own) in self.sockets.iter_mut().enumerate().filter(|(_, own)| own.is_held()) {
+    /// Lets everything go on that the filter has held of the machines which `is_free` chooses.
+    pub(crate) fn release(&mut self, is_free: impl Fn(MachineId) -> bool, around: &mut Around<'_>) {
+        let goes_on = |own: &Socket| own.is_held() && is_free(own.machine);
+        for (socket, own) in self.sockets.iter_mut().enumerate().filter(|(_, own)| goes_on(own)) {
             own.sent.retain(|(_, segment)| !matches!(segment, Segment::Barrier));
             around.agenda.plan(around.agenda.now, Due::Segments(socket));
         }

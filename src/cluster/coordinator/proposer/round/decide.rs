@@ -71,10 +71,13 @@ impl Proposer {
                 (CellAction::Wait { locks: false }, Replies::default())
             }
             Proposed::Confirm => (CellAction::Keep, Replies::default()),
-            Proposed::Write { content, .. } => {
+            Proposed::Write { content, above } => {
+                // A copy of the write itself may have reached a replica before the value that it replaces.
+                let is_own_copy = top.is_some_and(|top| top.stamp == *above && !top.is_ballot());
+                let existed = live.is_some() || is_own_copy && self.promises.has_live;
                 self.evaluated.clear();
                 self.evaluated.value.extend_from_slice(&front.bytes);
-                (CellAction::Store(content.kind()), Replies::of_write(live.is_some()))
+                (CellAction::Store(content.kind()), Replies::of_write(existed))
             }
             Proposed::Change(_) => {
                 let mut known = self.known(expired, promises_next || is_alone, env.view);
@@ -344,10 +347,22 @@ impl Proposer {
         let next = env.clock.issue_ballot_above(self.round.ballot.stamp);
         self.extend(bytes, env);
         let small = self.acceptances.is_patched || bytes <= env.config.spare_bytes_max;
-        let ballot = (small && next.stamp.wall() <= env.clock_bound).then_some(next);
+        let is_wanted = self.expects_change(decided_on, env.view);
+        let ballot = (small && is_wanted && next.stamp.wall() <= env.clock_bound).then_some(next);
         self.next = Next { ballot, ..Next::default() };
         self.ask_to_accept(stale, env);
         self.judge_acceptances(env);
+    }
+
+    /// Whether the next ballot is worth promising with the round that replaces the cell of rank `over`. A promise sends
+    /// plain writes to the proposer, so it would keep a key that is mostly written plainly there for good.
+    fn expects_change(&mut self, over: Option<Rank>, view: &RoutingView) -> bool {
+        let is_write =
+            self.queue.front().is_some_and(|front| matches!(front.proposed, Proposed::Write { .. }));
+        let was_written = std::mem::replace(&mut self.follows_write, is_write)
+            || over.is_some_and(|over| !over.version.is_ballot());
+        let opens_slowly = view.protocol < ProtocolVersions::V17 || !is_write && !self.has_pairs(view);
+        opens_slowly || self.waiting() > self.under_way() || !is_write && !was_written
     }
 
     /// Becomes idle: the forwarding node has replied to its client.

@@ -12,34 +12,16 @@ use super::super::Change;
 use super::super::promised_ballots::PromisedBallot;
 use super::promises::is_ample;
 use super::values::has_patches;
-use super::{Next, Proposer};
+use super::{Next, Opening, Others, Proposer};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::view::RoutingView;
 use crate::config::coordinator::{KEEPS_MAX, PROMISED_BALLOT_AGE_MAX};
-use crate::message::peer::{Proposed, Rank, Room, Summary};
+use crate::message::peer::{Proposed, Room, Summary};
 use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Timestamp, Version};
-
-/// A round in which only the local replica, at the place `own`, has been asked.
-#[derive(Clone, Copy)]
-pub(super) struct Opening {
-    pub(super) own: usize,
-    pub(super) others: Others,
-}
-
-/// Where the promises of the other replicas come from.
-#[derive(Clone, Copy)]
-pub(super) enum Others {
-    /// They gave them when they accepted the cell of this rank. Only their next acceptance shows that they still hold.
-    Earlier { given: Set, over: Option<Rank> },
-    /// The replica of the forwarding node has just given its own.
-    Reported { place: usize, rank: Option<Rank>, room: Room },
-    /// Each gives its own when it accepts.
-    Later,
-}
 
 impl Proposer {
     /// Whether any two replicas are a majority, and all can promise and accept in one step.

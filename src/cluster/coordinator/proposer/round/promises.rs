@@ -26,6 +26,8 @@ pub(super) struct Promises {
     pub(super) given: Set,
     /// The newest cell among them.
     pub(super) newest: Newest,
+    /// Whether any of them has a value that has not expired.
+    pub(super) has_live: bool,
     /// The memory that each replica has for the new cell.
     pub(super) rooms: [Option<Room>; PLACES_MAX],
     /// Replicas that were asked for the value too since all were last asked, and those of them that have not answered.
@@ -85,6 +87,7 @@ impl Proposer {
             ReplicaResult::Promised(Promise { summary, value, room }) => {
                 self.promises.given.insert(place);
                 self.promises.newest.add(place, summary);
+                self.promises.has_live |= summary.is_some_and(|it| it.kind.is_live(env.clock.wall()));
                 self.promises.rooms[place] = Some(room);
                 let rank = summary.map(|summary| summary.rank);
                 if self.round.opening.is_some_and(|opening| !self.complete_opening(opening, summary, room)) {

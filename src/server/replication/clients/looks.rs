@@ -1,0 +1,133 @@
+//! Evaluates the reads at the front of a series on the local replica, after another replica has confirmed their cells.
+//!
+//! Invariant: the local replica holds each cell before the other replica is asked, and still when the read is
+//! evaluated. So a majority held that cell, and nothing newer, at the moment at which the other replica answered. All
+//! reads of a look ask the same node, which answers in order, so they take effect in the order in which they were sent.
+//! The first read that cannot be confirmed ends the look: it and the later ones go to their proposers.
+
+use crate::cluster::coordinator::{Action, Ask};
+use crate::config::program::{LOOK_REPLY_BYTES_MAX, SERIES_ACROSS_KEYS_MIN};
+use crate::message::peer::{Cell, Kind, Rank};
+use crate::program::Outcome;
+use crate::seeded_bug::seeded_bug;
+use crate::server::replication::clients::reply_to::KeptReply;
+use crate::server::replication::clients::series::{Command, Series};
+use crate::server::replication::coordinating::operations::Operations;
+use crate::server::replication::coordinating::waiting::Waiting;
+use crate::store::Store;
+use crate::transaction::decide::OneKey;
+use crate::types::{Level, RequestContext, WallTime};
+
+/// The comparisons of one series that are in progress.
+#[derive(Default)]
+pub(super) struct Look {
+    /// Number of those that have not ended.
+    missing: usize,
+    /// Number of commands before the first one whose comparison has failed.
+    confirmed: usize,
+}
+
+/// Whether a read can be answered from a cell without a round: a lock must be waited for, and expiry must be marked.
+fn is_plain(kind: Kind, wall: WallTime) -> bool {
+    let is_locked = matches!(kind, Kind::Value { expires_at: Some(at), .. } if at.marks_lock());
+    !is_locked && !kind.is_unmarked(wall)
+}
+
+impl Series {
+    /// Begins to compare the keys of the reads at the front; returns whether it has.
+    pub(super) fn begin_look(&mut self, session: u64, operations: &mut Operations, store: &Store) -> bool {
+        let Operations { coordinator, outbox, turn_at, .. } = operations;
+        let first = self.commands.front().and_then(Command::read_key).filter(|_| self.unconfirmed == 0);
+        let Some(with) = first.and_then(|(_, hash)| coordinator.partner_for(hash)) else { return false };
+        let keys = self.commands.iter().map_while(Command::read_key);
+        let count = keys.take_while(|(_, hash)| coordinator.is_partner(with, *hash)).count();
+        // In a cluster with many nodes few keys in a row have the same replicas, and a transaction is faster.
+        let reads = self.commands.iter().take_while(|command| command.reads).count();
+        if reads >= SERIES_ACROSS_KEYS_MIN && count < SERIES_ACROSS_KEYS_MIN / 4 {
+            return false;
+        }
+        let keys = self.commands.iter().take(count).filter_map(Command::read_key);
+        keys.for_each(|(_, hash)| store.prefetch_cell(hash));
+        self.look = Look { missing: 0, confirmed: 0 };
+        for place in 0..count {
+            let (command, before) =
+                (&self.commands[place], place.checked_sub(1).map(|it| &self.commands[it]));
+            let (Some((key, hash)), durable) = (command.read_key(), command.program.setting.durable) else {
+                break;
+            };
+            let same = before.filter(|it| it.key == command.key && it.program.setting.durable == durable);
+            let rank = if let Some(before) = same {
+                before.rank
+            } else {
+                let cell = store.inspect(hash, key, |cell| cell.as_ref().map(Cell::summary));
+                if cell.is_some_and(|cell| !is_plain(cell.kind, WallTime(outbox.turn.wall_ms))) {
+                    break;
+                }
+                let (client, rank) =
+                    (outbox.expect(Waiting::Look { session, place }), cell.map(|cell| cell.rank));
+                let context = RequestContext { level: Level::Linearizable, durable };
+                coordinator.begin(
+                    *turn_at,
+                    &Ask { client, key, hash, context, action: Action::Compare { with, rank } },
+                    outbox,
+                );
+                self.look.missing += 1;
+                rank
+            };
+            self.commands[place].rank = rank;
+            self.look.confirmed += 1;
+        }
+        self.running = self.look.confirmed;
+        self.running > 0
+    }
+
+    /// Notes the outcome of the comparison for the command at `place`; returns whether it was the last one.
+    pub(super) fn note_compared(&mut self, place: usize, agrees: bool) -> bool {
+        if !agrees {
+            self.look.confirmed = self.look.confirmed.min(place);
+        }
+        self.look.missing -= 1;
+        self.look.missing == 0
+    }
+
+    /// Replies to the reads that were confirmed. If that `is_late` or long, the others are compared again.
+    pub(super) fn end_look(
+        &mut self,
+        operations: &mut Operations,
+        store: &Store,
+        is_late: impl Fn() -> bool,
+    ) {
+        let (running, mut bytes) = (std::mem::take(&mut self.running), 0);
+        for place in 0..running {
+            if place > 0 && (bytes > LOOK_REPLY_BYTES_MAX || is_late()) {
+                return;
+            }
+            let confirmed = self.commands.front().filter(|_| place < self.look.confirmed);
+            let Some(reply) = confirmed.and_then(|command| evaluate(command, operations, store)) else {
+                self.unconfirmed = running - place;
+                return;
+            };
+            bytes += reply.len();
+            let (outbox, command) = (&mut operations.outbox, self.commands.pop_front().expect("it has run"));
+            outbox.replies.finish(command.reply_to, KeptReply::Resp(reply), &outbox.turn);
+        }
+    }
+}
+
+/// The reply to a read, unless the local cell has changed or the read is large.
+fn evaluate(command: &Command, operations: &mut Operations, store: &Store) -> Option<Vec<u8>> {
+    let ((key, hash), wall) = (command.read_key()?, WallTime(operations.outbox.turn.wall_ms));
+    let (evaluator, mut node) = operations.outbox.evaluation.parts();
+    store.inspect(hash, key, |cell| {
+        let rank: Option<Rank> = cell.as_ref().map(Cell::rank);
+        seeded_bug!(ChangedCellLookedAt => let rank = command.rank);
+        if rank != command.rank || cell.is_some_and(|cell| !is_plain(cell.content.kind(), wall)) {
+            return None;
+        }
+        let (mut source, mut outcome) = (OneKey::new(key, cell, None), Outcome::default());
+        let result = evaluator.evaluate(&command.program, &mut source, &mut node, &mut outcome);
+        let has_only_read = source.lacks.is_none() && evaluator.writes.as_slice().is_empty();
+        evaluator.writes.clear();
+        (result.is_ok() && has_only_read).then_some(outcome.reply)
+    })
+}
