@@ -66,8 +66,9 @@ pub(crate) struct Standalone<'w> {
 impl Standalone<'_> {
     /// Runs `work` within the turn's budget. Replies if it is finished; otherwise the rest runs in later turns.
     pub(crate) fn run_long(&mut self, mut work: impl LongCommand + 'static) -> Result<(), CommandError> {
-        self.engine.ends_turn = true;
-        if work.resume(self.engine)? == Progress::Done {
+        let progress = work.resume(self.engine);
+        self.engine.ends_turn |= self.engine.budget.is_spent();
+        if progress? == Progress::Done {
             work.answer(self.out);
             return Ok(());
         }
