@@ -133,7 +133,8 @@ const WRONG_SCRIPTS: &[&str] = &[
 /// Whether a script gets the parts of a reply in their order. A map of RESP3 becomes a table of Lua, which has none.
 fn keeps_order(source: &str, command: &Command) -> bool {
     let reads_two_streams = command.len() > 5 && is(&command[command.len() - 5], "streams");
-    !source.contains("setresp(3)") || !(reads_two_streams || is(&command[0], "xinfo"))
+    let is_map = reads_two_streams || is(&command[0], "xinfo") || is(&command[0], "lcs");
+    !source.contains("setresp(3)") || !is_map
 }
 
 /// Draws programs for one reference.

@@ -147,7 +147,8 @@ fn compare_users(kind: Reference) {
         for _ in 0..COMMANDS_A_USER {
             let command = generator.command();
             // Redis has no such command. Valkey lets a user compare a value that the user may not read.
-            if for_reference(Reference::Redis7, &command) != command {
+            let compares = |word: &Vec<u8>| ["ifne", "ifdeq", "ifdne"].iter().any(|option| is(word, option));
+            if for_reference(Reference::Redis7, &command) != command || command.iter().any(compares) {
                 continue;
             }
             let command = [words(&["ACL", "DRYRUN", &name]), command].concat();
