@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::cluster::coordinator::counts::Counts;
 use crate::cluster::view::RoutingView;
 use crate::config::CoordinatorConfig;
+use crate::config::coordinator::KEEPS_MAX;
 use crate::hybrid_clock::HybridClock;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Timestamp, WallTime};
@@ -129,6 +130,16 @@ impl<O> Env<'_, O> {
         let early = time > self.clock_bound;
         *self.awaits_clock_bound |= early;
         early
+    }
+
+    /// Records whether a round has kept its cell.
+    pub(super) fn note_decision(&mut self, keeps: bool) {
+        *self.keeps = if keeps { KEEPS_MAX.min(*self.keeps + 1) } else { self.keeps.saturating_sub(1) };
+    }
+
+    /// Whether most of the latest rounds have stored a cell.
+    pub(super) const fn mostly_stores(&self) -> bool {
+        *self.keeps <= KEEPS_MAX / 2
     }
 
     pub(super) fn next_round(&mut self) -> u32 {

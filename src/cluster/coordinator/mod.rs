@@ -51,7 +51,7 @@ use crate::hybrid_clock::HybridClock;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{LastAcceptance, OperationId, ReplicaRefusal, ReplicaResponse, ReplicaResult};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{KeyHash, Level, NodeNumber, Timestamp, WallTime, WriterId};
+use crate::types::{Level, NodeNumber, Timestamp, WallTime, WriterId};
 
 pub use ask::{Action, Ask, ClientTag};
 pub use counts::Counts;

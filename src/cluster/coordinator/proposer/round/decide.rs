@@ -20,7 +20,6 @@ use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::view::RoutingView;
 use crate::config::AMPLE_BYTES;
-use crate::config::coordinator::KEEPS_MAX;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::failure::{Cause, Doubt, Failure};
@@ -36,22 +35,29 @@ impl Proposer {
         self.decide_on(CHANGES_PER_ROUND_MAX, promises_next, env);
     }
 
-    /// The same for at most `most` of the waiting changes.
-    fn decide_on<O: Effects>(&mut self, most: usize, promises_next: bool, env: &mut Env<'_, O>) {
-        let Some(front) = self.queue.front() else { return };
-        let top = self.base.map(|base| base.rank.version);
-        let first_attempt = self.attempts.first();
-        seeded_bug!(LostRoundsForgotten => let first_attempt = None);
-        if let Some(first) = first_attempt
-            && front.changes()
-        {
-            if let Some(own) = self.attempts.iter().find(|attempt| Some(attempt.version) == top) {
-                return self.accept(None, own.replies.clone(), env);
-            }
-            if is_undecidable(first.version, top, env) {
-                return self.give_up(env);
-            }
+    /// Completes an earlier attempt if the key has its version `top`, or gives up if that hides what became of the
+    /// attempts. Returns `false` if the changes are to be evaluated.
+    fn concludes_attempts<O: Effects>(&mut self, top: Option<Version>, env: &mut Env<'_, O>) -> bool {
+        let first = self.attempts.first().filter(|_| self.queue.front().is_some_and(Change::changes));
+        seeded_bug!(LostRoundsForgotten => let first = None);
+        let Some(first) = first else { return false };
+        if let Some(own) = self.attempts.iter().find(|attempt| Some(attempt.version) == top) {
+            self.accept(None, own.replies.clone(), env);
+        } else if is_undecidable(first.version, top, env) {
+            self.give_up(env);
+        } else {
+            return false;
         }
+        true
+    }
+
+    /// Does what [`decide`](Self::decide) says for at most `most` of the waiting changes.
+    fn decide_on<O: Effects>(&mut self, most: usize, promises_next: bool, env: &mut Env<'_, O>) {
+        let top = self.base.map(|base| base.rank.version);
+        if self.concludes_attempts(top, env) {
+            return;
+        }
+        let Some(front) = self.queue.front() else { return };
         let wall = env.clock.wall();
         let live = self.base.filter(|base| base.kind.is_live(wall));
         let expired = self.base.is_some_and(|base| base.kind.is_unmarked(wall));
@@ -63,8 +69,8 @@ impl Proposer {
         let is_locked = self.is_locked();
         seeded_bug!(ReadsPassLocks => let is_locked = false);
         let is_change = matches!(front.proposed, Proposed::Change(_));
-        let (opening, is_alone) =
-            (self.round.opening.filter(|_| !promises_next), self.is_alone() && !promises_next);
+        let opening = self.round.opening.filter(|_| !promises_next);
+        let is_alone = opening.is_some() && self.is_alone();
         let reported = opening.map_or(0, |_| self.count_reported(env));
         let (decided, mut replies) = match &front.proposed {
             Proposed::Confirm | Proposed::Write { .. } if is_locked => {
@@ -98,11 +104,7 @@ impl Proposer {
         let is_recalled = opening.is_some();
         seeded_bug!(RecalledWordSuffices => let is_recalled = false);
         if !promises_next && reported == 0 {
-            *env.keeps = if decided == CellAction::Keep {
-                KEEPS_MAX.min(*env.keeps + 1)
-            } else {
-                env.keeps.saturating_sub(1)
-            };
+            env.note_decision(decided == CellAction::Keep);
         }
         match decided {
             // Only the local replica has the lock for sure, and it may have missed its removal.
@@ -126,22 +128,27 @@ impl Proposer {
                 self.ride(Some(ballot), promised, env);
             }
             CellAction::Keep => self.accept(None, replies, env),
-            // The replicas have promised no more memory than is ample for small changes.
-            CellAction::Store(_) if promises_next && self.grows_much() => self.prepare(env),
-            CellAction::Store(kind) if is_alone && self.is_ample_for(kind) => {
-                self.accept(Some(kind), replies, env)
-            }
-            CellAction::Store(_) if is_alone => self.prepare(env),
+            CellAction::Store(kind) => self.store(kind, replies, promises_next, env),
+        }
+    }
+
+    /// Has the replicas accept a new cell, if enough of them are known to have memory for it.
+    fn store<O: Effects>(&mut self, kind: Kind, replies: Replies, promises_next: bool, env: &mut Env<'_, O>) {
+        if promises_next || self.is_alone() {
+            // The other replicas have promised no more memory than is ample for small changes.
+            let fits = if promises_next { !self.grows_much() } else { self.is_ample_for(kind) };
+            return if fits { self.accept(Some(kind), replies, env) } else { self.prepare(env) };
+        }
+        if !self.lacks_room(kind) {
+            self.accept(Some(kind), replies, env);
+        } else if replies.count() > 1 {
             // A single change may fit where all of them do not.
-            CellAction::Store(kind) if !promises_next && self.lacks_room(kind) && replies.count() > 1 => {
-                self.decide_on(1, promises_next, env);
-            }
+            self.decide_on(1, promises_next, env);
+        } else if self.round.opening.is_some() {
             // Only one replica has reported how much memory it has.
-            CellAction::Store(kind) if !promises_next && self.lacks_room(kind) && opening.is_some() => {
-                self.prepare(env);
-            }
-            CellAction::Store(kind) if !promises_next && self.lacks_room(kind) => self.refuse_for_room(env),
-            CellAction::Store(kind) => self.accept(Some(kind), replies, env),
+            self.prepare(env);
+        } else {
+            self.refuse_for_room(env);
         }
     }
 

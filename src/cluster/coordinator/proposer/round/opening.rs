@@ -17,7 +17,7 @@ use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::view::RoutingView;
-use crate::config::coordinator::{KEEPS_MAX, PROMISED_BALLOT_AGE_MAX};
+use crate::config::coordinator::PROMISED_BALLOT_AGE_MAX;
 use crate::message::peer::{Proposed, Room, Summary};
 use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
@@ -77,8 +77,7 @@ impl Proposer {
     /// if it is likely to keep the cell, or if the local replica would have to wait for their disks before its own.
     pub(super) fn open<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         let is_promising = self.queue.front().is_some_and(|front| {
-            matches!(front.proposed, Proposed::Change(_))
-                && (front.report.is_some() || *env.keeps <= KEEPS_MAX / 2)
+            matches!(front.proposed, Proposed::Change(_)) && (front.report.is_some() || env.mostly_stores())
         });
         let has_partner = self.has_pairs(env.view) && self.replicas.reachable(env.view).len() > 1;
         let own = self.own_place(env.view).filter(|_| is_promising && has_partner && self.durable == 0);
