@@ -95,7 +95,7 @@ pub(crate) struct ClusterOptions {
 #[derive(Args, Debug)]
 pub(crate) struct FailoverOptions {
     /// Number of nodes to kill, one after the other. Every second one is the leader.
-    #[arg(long, value_name = "COUNT", default_value_t = 10)]
+    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = count(1..=u64::MAX))]
     pub(crate) losses: u64,
 
     /// Stop nodes with SIGSTOP for four seconds, instead of killing them.
@@ -153,7 +153,7 @@ pub(crate) struct SaturatedOptions {
 #[derive(Args, Debug)]
 pub(crate) struct FaultsOptions {
     /// Number of runs. Those that the file of results already has are skipped.
-    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = count(1..=u64::MAX))]
     pub(crate) runs: u64,
 
     /// File to which each run appends its result, as a line of JSON.

@@ -6,6 +6,7 @@
 
 use annulus::cli::Durability;
 use annulus_tools::load::Background;
+use annulus_tools::quantities::{count, share};
 use annulus_tools::report::{Phase, Report};
 use annulus_tools::servers::{Servers, Setup, Software, find};
 use annulus_tools::{Protocol, Sending};
@@ -23,34 +24,34 @@ use crate::summary::{Cell, Measurements, Row, RowSummary};
 #[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct Settings {
     /// Rounds; the median is quoted.
-    #[arg(long, default_value_t = 7)]
+    #[arg(long, default_value_t = 7, value_parser = count(0..=1000_usize))]
     rounds: usize,
     /// Length of one measurement in milliseconds.
-    #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 2000, value_parser = count(1..=u32::MAX))]
     cell_ms: u32,
     /// Load before each measurement that is not counted, in milliseconds.
-    #[arg(long, default_value_t = 200)]
+    #[arg(long, default_value_t = 200, value_parser = count(0..=u32::MAX))]
     warm_up_ms: u32,
     /// Requests under way on a connection at most.
-    #[arg(long, value_delimiter = ',', default_value = "1,16,64", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_delimiter = ',', default_value = "1,16,64", value_parser = count(1..=65_536_u32))]
     pub(crate) pipelines: Vec<u32>,
     /// When a connection sends, as for annulus-load.
     #[arg(long, value_enum, default_value_t = Sending::Batch)]
     send: Sending,
     /// Connections at once.
-    #[arg(long, default_value_t = 50)]
+    #[arg(long, default_value_t = 50, value_parser = count(1..=65_536_u32))]
     connections: u32,
     /// Entries preloaded, and the key space.
-    #[arg(long, default_value_t = 1_000_000)]
+    #[arg(long, default_value_t = 1_000_000, value_parser = count(1..=1_u64 << 40))]
     keys: u64,
     /// Bytes of each key.
-    #[arg(long, default_value_t = 16)]
+    #[arg(long, default_value_t = 16, value_parser = count(1..=250_u32))]
     key_bytes: u32,
-    /// Bytes of each value.
-    #[arg(long, default_value_t = 64)]
-    value_bytes: u32,
+    /// Bytes of each value, or a size such as 16KiB.
+    #[arg(long, default_value_t = 64, value_parser = annulus_tools::value_bytes)]
+    value_bytes: usize,
     /// Share of requests that read.
-    #[arg(long, default_value_t = 0.9)]
+    #[arg(long, default_value_t = 0.9, value_parser = share)]
     read_ratio: f64,
     /// How keys are drawn, as for annulus-load.
     #[arg(long, default_value = "uniform")]
@@ -71,7 +72,7 @@ pub(crate) struct Settings {
     #[arg(long)]
     pub(crate) skip_memory: bool,
     /// Counts of entries, ascending, over which bytes per entry are a mean.
-    #[arg(long, value_delimiter = ',', default_value = "1000000,1250000,1500000,1750000,2000000")]
+    #[arg(long, value_delimiter = ',', default_value = "1M,1.25M,1.5M,1.75M,2M", value_parser = count(0..=1_u64 << 40))]
     memory_entries: Vec<u64>,
     /// Core for the servers; the first we may use by default.
     #[arg(long)]

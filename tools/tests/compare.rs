@@ -107,12 +107,13 @@ fn a_comparison_over_unix_sockets_leaves_out_a_peer_without_one() {
 
 #[test]
 fn a_comparison_has_a_row_for_a_peer() {
-    let sizes =
-        "--skip-memory --rounds 1 --pipelines 1 --cell-ms 20 --warm-up-ms 0 --keys 100 --connections 2";
+    let sizes = "--skip-memory --rounds 1 --pipelines 1 --cell-ms 20 --warm-up-ms 0 --keys 0.1k \
+                 --connections 2 --value-bytes 1KiB --read-ratio 50%";
     let output = compare(&format!("--servers echo {sizes} --json -")).arg(any_server()).output().unwrap();
     assert!(output.status.success(), "{}", errors(&output));
     let results: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!([&results["rows"][0]["server"], &results["rows"][1]["server"]], ["echo", "other"]);
+    assert_eq!([&results["settings"]["keys"], &results["settings"]["value_bytes"]], [100, 1024]);
 }
 
 #[test]
