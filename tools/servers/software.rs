@@ -4,6 +4,7 @@
 //! only if it is told to save.
 
 use std::ffi::{OsStr, OsString};
+use std::io;
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
@@ -150,9 +151,12 @@ impl Servers {
             Software::Redis if self.count() > 1 => {
                 ask(0, &["INFO", "replication"]).matches("state=online").count() + 1 == running.count()
             }
-            // A server that still loads its files answers with an error.
+            // A server that still loads its files answers with another error.
             Software::Annulus | Software::Redis | Software::Other => {
-                running.all(|node| ask(node, &["PING"]) == "PONG")
+                let wants_password = |error: io::Error| error.to_string().contains("NOAUTH");
+                running.all(|node| {
+                    self.ask(node, &["PING"]).map_or_else(wants_password, |reply| reply == "PONG")
+                })
             }
             Software::Echo | Software::Memcached | Software::Etcd => {
                 running.all(|node| match self.socket(node) {

@@ -108,7 +108,7 @@ fn a_quicker_side_passes_the_limit() {
 #[test]
 fn each_side_has_its_own_protocol_preload_and_processor_time() {
     let (a, b) = (Baseline::start(), Baseline::node(&[]));
-    let pids = [&a, &b].map(|server| server.child.id().to_string());
+    let pids = [&a, &b].map(Baseline::pid);
     let sides = ["--server-pid", &pids[0], "--against", &b.address, "--against-pid", &pids[1]];
     let work = ["--against-protocol", "native", "--preload", "--keys", "99", "--connections", "2"];
     let output = load(&a.address, &[&sides[..], &work, &["--requests", "600", "--warm-up", "10ms"]].concat());

@@ -30,7 +30,7 @@ use processes::{Baseline, load, report};
 #[test]
 fn a_counted_run_counts_exactly() {
     let baseline = Baseline::start();
-    let pid = baseline.child.id().to_string();
+    let pid = baseline.pid();
     let output = load(
         &baseline.address,
         &[

@@ -2,54 +2,49 @@
 //!
 //! Invariant: whatever is started ends with its owner, by its id. It judges nothing: tests do.
 
-use std::ffi::OsStr;
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Output};
 use std::time::{Duration, Instant};
 
+use annulus_tools::servers::{Servers, Setup, Software};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use support::harness::program;
 
 /// A server that ends with its owner: the baseline, mostly.
 pub(crate) struct Baseline {
-    pub(crate) child: Child,
+    pub(crate) servers: Servers,
     pub(crate) address: String,
 }
 
 impl Baseline {
     pub(crate) fn start() -> Self {
-        Self::at("127.0.0.1:0")
+        Self::of(Setup::new(Software::Echo, env!("CARGO_BIN_EXE_annulus-echo"), 1))
     }
 
-    /// One that listens there.
-    pub(crate) fn at(address: &str) -> Self {
-        Self::of(env!("CARGO_BIN_EXE_annulus-echo"), &["--listen", address, "--value-bytes", "64"])
+    /// One that listens on a Unix socket.
+    pub(crate) fn on_socket() -> Self {
+        Self::of(Setup { unix: true, ..Setup::new(Software::Echo, env!("CARGO_BIN_EXE_annulus-echo"), 1) })
     }
 
     /// A node, which stores what it is sent.
     pub(crate) fn node(arguments: &[&str]) -> Self {
-        let listen = ["node", "--listen", "127.0.0.1:0", "--workers", "1"];
-        Self::of(program("annulus"), &[&listen, arguments].concat())
+        Self::of(Setup::annulus(program("annulus"), 1).with(arguments))
     }
 
-    fn of(program: impl AsRef<OsStr>, arguments: &[&str]) -> Self {
-        let mut child = Command::new(program)
-            .args(arguments)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    fn of(setup: Setup) -> Self {
+        let servers = setup.start().unwrap();
         let address =
-            line.trim().strip_prefix("listening on ").expect("the first line says where").to_owned();
-        Self { child, address }
+            servers.socket(0).map_or(servers.address(0).to_string(), |path| path.display().to_string());
+        Self { address, servers }
+    }
+
+    pub(crate) fn pid(&self) -> String {
+        self.servers.pids()[0].to_string()
     }
 
     /// Sends a signal.
     pub(crate) fn signal(&self, signal: Signal) {
-        send(&self.child, signal);
+        self.servers.signal(0, signal).unwrap();
     }
 }
 
@@ -57,13 +52,6 @@ impl Baseline {
 pub(crate) fn send(child: &Child, signal: Signal) {
     let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).unwrap();
     kill_process(pid, signal).unwrap();
-}
-
-impl Drop for Baseline {
-    fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-    }
 }
 
 pub(crate) fn load(target: &str, arguments: &[&str]) -> Output {

@@ -135,15 +135,14 @@ fn a_run_that_keeps_going_connects_again_to_a_target_that_is_back() {
     let mut baselines: Vec<Baseline> = (0..2).map(|_| Baseline::start()).collect();
     let address = baselines[1].address.clone();
     let arguments = ["--duration", "4s", "--connections", "4", "--keep-going", "--keys", "100"];
-    let dead = baselines.pop().unwrap();
     let progress = Progress::new();
     let output = std::thread::scope(|scope| {
         let targets = format!("{},{address}", baselines[0].address);
         let arguments = [&arguments[..], &progress.arguments()].concat();
         let loading = scope.spawn(move || load(&targets, &arguments));
         progress.wait();
-        drop(dead);
-        baselines.push(Baseline::at(&address));
+        baselines[1].servers.kill(0).unwrap();
+        baselines[1].servers.start_all().unwrap();
         loading.join().unwrap()
     });
     assert_eq!(output.status.code(), Some(4), "{output:?}");

@@ -56,10 +56,11 @@ fn assert_is_hindered(target: &str, arguments: &[&str], why: &str) {
 #[test]
 fn a_unix_socket_is_loaded_with_short_and_long_values() {
     let scratch = Scratch::new().unwrap();
-    let [node, echo] = ["node", "echo"].map(|name| scratch.join(name).display().to_string());
+    let node = scratch.join("node").display().to_string();
+    let (_node, mut echo) = (Baseline::node(&["--unix-listen", &node]), Baseline::on_socket());
     // The second baseline replaces the socket that the first has left.
-    drop(Baseline::at(&echo));
-    let (_node, echo) = (Baseline::node(&["--unix-listen", &node]), Baseline::at(&echo));
+    echo.servers.kill(0).unwrap();
+    echo.servers.start_all().unwrap();
     assert_is_explained(&node, &["--preload", "--value-bytes", "1..600000"]);
     assert_is_hindered(&node, &["--protocol", "native"], "Unix socket");
     // The replies of this pipeline do not fit into the socket.
