@@ -221,7 +221,8 @@ pub(crate) struct WorkOptions {
     /// Seed of the random numbers.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
-    /// Set every key once on each server before the run.
+    /// Set every key once on each server before the run. With --replay, set the absent keys that the recording reads
+    /// before it writes them.
     #[arg(long)]
     pub(crate) preload: bool,
     /// Set every key once on each server, and exit.
@@ -237,7 +238,7 @@ pub(crate) struct ReplayOptions {
     /// standard input.
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "rate", "burst", "arrivals", "send", "wait", "workload", "mix", "read_ratio", "command", "keys", "first_key",
-        "key_bytes", "value_bytes", "distribution", "preload", "preload_only", "find_max",
+        "key_bytes", "distribution", "find_max",
     ])]
     pub(crate) replay: Option<String>,
     /// Speed of the replay: a factor such as 0.5 or 10x, or max for a closed loop [default: 1].

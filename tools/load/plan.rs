@@ -16,7 +16,7 @@ use crate::load::mix::{Mix, Operation};
 use crate::load::settings::Settings;
 
 /// Minimum pipeline length while preloading.
-const PRELOAD_PIPELINE_MIN: usize = 64;
+pub(crate) const PRELOAD_PIPELINE_MIN: usize = 64;
 
 /// The requests of a stage.
 #[derive(Clone, Copy, PartialEq, Eq)]

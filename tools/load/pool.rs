@@ -23,11 +23,11 @@ use crate::load::explain::Explainer;
 use crate::load::greeting::{Unwelcome, connect, password_advice, refusal};
 use crate::load::mix::{Mix, Operation};
 use crate::load::objective::Objective;
-use crate::load::plan::{Plan, Requests, Shared, replies_per_read};
+use crate::load::plan::{PRELOAD_PIPELINE_MIN, Plan, Requests, Shared, replies_per_read};
 use crate::load::process::{Moment, Unreadable};
 use crate::load::rates::Rates;
 use crate::load::reconnect::Reconnector;
-use crate::load::replay::{Feed, Speed};
+use crate::load::replay::{Feed, Replay, Speed};
 use crate::load::schedule::{Arrivals, Lane, Schedule};
 use crate::load::served::Served;
 use crate::load::settings::Settings;
@@ -111,6 +111,8 @@ pub(crate) struct WorkerPool<'a, D> {
     probe: Option<Worker<'a, D>>,
     /// The requests of `--replay` for each worker, until they are sent.
     feeds: Vec<Feed>,
+    /// The same for its preload.
+    preload_feeds: Vec<Feed>,
     /// Number of open loops so far. Each has arrivals of its own.
     open_loops: u64,
     /// Lost connections, and the servers of those that were replaced.
@@ -172,7 +174,9 @@ impl<'a, D: Dialect> Maker<'a, '_, D> {
         // The connection's part of the keys, among all connections to the same server.
         let (place, places) = (number / targets.len(), (load.connections - target).div_ceil(targets.len()));
         let part = |place: usize| (u128::from(load.keys) * place as u128 / places as u128) as u64;
-        connection.to_preload = part(place)..part(place + 1);
+        if self.settings.replay.is_none() {
+            connection.to_preload = part(place)..part(place + 1);
+        }
         Ok(connection)
     }
 }
@@ -206,14 +210,16 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             worker.add(maker.connection(load.connections, 0)?)?;
             probe = Some(worker);
         }
-        let feeds =
-            settings.replay.as_ref().map_or(Ok(Vec::new()), |replay| replay.feeds(load.threads, routes))?;
+        let feeds_of = |replay: &Option<Replay>| {
+            replay.as_ref().map_or(Ok(Vec::new()), |replay| replay.feeds(load.threads, routes.clone()))
+        };
         Ok(Self {
             settings,
             stop,
             workers,
             probe,
-            feeds,
+            feeds: feeds_of(&settings.replay)?,
+            preload_feeds: feeds_of(&settings.replay_preload)?,
             open_loops: 0,
             losses: Vec::new(),
             replaced: Vec::new(),
@@ -231,7 +237,7 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             } else {
                 self.settings.mix.operations().len()
             },
-            open: stage_plan.rate.is_some() || self.is_paced_replay(),
+            open: stage_plan.rate.is_some() || stage_plan.plan == Plan::Replay && self.is_paced_replay(),
         };
         let staged = self.staged(stage_plan, shape, watch).unwrap_or_else(|failure| StageResult {
             phase: None,
@@ -283,8 +289,11 @@ impl<'a, D: Dialect> WorkerPool<'a, D> {
             failed: None,
             cut_short: false,
         };
-        let outstanding_max = if shape.open { OUTSTANDING_MAX } else { self.settings.load.pipeline };
-        for (worker, feed) in self.workers.iter_mut().zip(self.feeds.drain(..)) {
+        let (feeds, outstanding_max) = match stage_plan.plan {
+            Plan::Preload => (&mut self.preload_feeds, PRELOAD_PIPELINE_MIN),
+            _ => (&mut self.feeds, if shape.open { OUTSTANDING_MAX } else { self.settings.load.pipeline }),
+        };
+        for (worker, feed) in self.workers.iter_mut().zip(feeds.drain(..)) {
             worker.replay(feed, begin, outstanding_max);
         }
         watch.begin(stage_plan, count_from);

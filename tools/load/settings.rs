@@ -3,6 +3,7 @@
 //! Invariant: a [`Settings`] can be run. Invalid combinations, such as more threads than connections, are refused with
 //! one line before connecting.
 
+use std::fs;
 use std::time::Duration;
 
 use crate::report::LoadSettings;
@@ -20,7 +21,7 @@ use crate::load::mix::{Mix, Operation, Workload};
 use crate::load::objective::{ErrorsMax, Objective};
 use crate::load::options::{ObjectiveOptions, RunOptions, ServerOptions, WorkOptions};
 use crate::load::rates::Rates;
-use crate::load::replay::{Replay, Speed};
+use crate::load::replay::{Preloading, Replay, Speed};
 use crate::load::schedule::Arrivals;
 use crate::load::values::{Lengths, Values};
 
@@ -83,6 +84,8 @@ pub(crate) struct Settings {
     /// The rate over time, if it is not steady.
     pub(crate) rates: Option<Rates>,
     pub(crate) replay: Option<Replay>,
+    /// The writes of its preload, if there are any.
+    pub(crate) replay_preload: Option<Replay>,
     pub(crate) objective: Objective,
     pub(crate) distribution: Distribution,
     pub(crate) values: Values,
@@ -161,7 +164,18 @@ impl RunOptions {
             return Err(Refused::NoCommands);
         }
         let (is_replay, length) = (self.replay.replay.is_some(), &self.length);
+        let preloads = work.preload || work.preload_only;
+        // A file that is missing gets its own error.
+        let is_stream = |path: &String| path == "-" || fs::metadata(path).is_ok_and(|file| !file.is_file());
         let faults = [
+            (
+                preloads && self.replay.replay.as_ref().is_some_and(is_stream),
+                "--preload reads the recording twice, so --replay needs a file and not a pipe",
+            ),
+            (
+                is_replay && !preloads && work.value_bytes.is_some(),
+                "--replay sends the recorded values; --value-bytes is only for those of its --preload",
+            ),
             (
                 sending.burst.is_some() && sending.rate.is_none(),
                 "--burst needs the --rate between the bursts",
@@ -242,7 +256,22 @@ impl RunOptions {
     /// Converts the options to settings.
     pub(crate) fn settings(&self) -> Result<Settings, Refused> {
         let settings = self.settings_for(&self.servers)?;
-        Ok(Settings { against: self.against(&settings)?.map(Box::new), ..settings })
+        let against = self.against(&settings)?.map(Box::new);
+        Ok(Settings { against, replay_preload: self.replay_preload(&settings)?, ..settings })
+    }
+
+    /// Reads the recording for the keys of `--preload`.
+    fn replay_preload(&self, settings: &Settings) -> Result<Option<Replay>, Refused> {
+        let Some(replay) = settings.replay.as_ref().filter(|_| settings.preload) else { return Ok(None) };
+        let preloading = Preloading {
+            protocol: settings.protocol,
+            targets: settings.targets.len(),
+            connections: settings.load.connections,
+            requests: self.length.requests,
+            length: self.length.duration.map(|duration| duration + settings.warm_up),
+        };
+        let mut rng = fastrand::Rng::with_seed(settings.load.seed);
+        replay.preload(&preloading, &mut || settings.values.draw(&mut rng).len()).map_err(Refused::Recording)
     }
 
     /// The settings of this load for `servers`.
@@ -309,6 +338,7 @@ impl RunOptions {
                 .interval
                 .or_else(|| replay.as_ref()?.interval().filter(|_| length.duration.is_none())),
             replay,
+            replay_preload: None,
             reply_timeout: length.reply_timeout,
             preload: work.preload || work.preload_only,
             preload_only: work.preload_only,

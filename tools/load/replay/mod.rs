@@ -1,12 +1,15 @@
 //! Replays a recording: the output of MONITOR, or one of Twitter's cache traces.
 //!
 //! `lines` reads the file, `monitor` and `twitter` turn its lines into requests, and `feed` hands these to the workers.
-//! Invariant: a recording is read once, as a stream, so it may be of any length and may come from a pipe. Only its
-//! beginning is read before the run, to choose the number of connections and the names of the results.
+//! `preload` finds the keys that must be there before.
+//!
+//! Invariant: a replay reads its recording once, as a stream, so that may be of any length and come from a pipe. Only
+//! its beginning is read before the run, to choose the number of connections and the names of the results.
 
 mod feed;
 mod lines;
 mod monitor;
+mod preload;
 mod twitter;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -24,6 +27,7 @@ use crate::load::pool::usual_interval;
 use crate::report::ReplayReport;
 use lines::Lines;
 use monitor::Monitor;
+use preload::{Survey, Writes};
 use twitter::Twitter;
 
 /// Maximum number and length of the requests that are read before the run.
@@ -112,6 +116,8 @@ impl Notes {
 enum Format {
     Monitor(Monitor),
     Twitter(Twitter),
+    /// The recording has been read to its end, and these are the writes that prepare its replay.
+    Preload(Writes),
 }
 
 /// The requests of a recording, in order.
@@ -152,10 +158,21 @@ impl Recording {
         let entry = match &mut self.format {
             Format::Monitor(monitor) => monitor.next(&mut self.lines, &mut self.notes),
             Format::Twitter(twitter) => twitter.next(&mut self.lines, &mut self.notes),
+            Format::Preload(writes) => Ok(writes.next()),
         }?;
         self.left = if entry.is_some() { self.left - 1 } else { 0 };
         Ok(entry)
     }
+}
+
+/// What a preload must know of its run.
+pub(crate) struct Preloading {
+    pub(crate) protocol: Protocol,
+    pub(crate) targets: usize,
+    pub(crate) connections: usize,
+    /// The limits of the replay, with its warm-up.
+    pub(crate) requests: Option<u64>,
+    pub(crate) length: Option<Duration>,
 }
 
 /// A recording whose beginning has been read.
@@ -213,6 +230,44 @@ impl Replay {
             notes: Arc::new(Mutex::new(notes.clone())),
             recording: Mutex::new(Some(recording)),
         })
+    }
+
+    /// The writes of the keys that this replay expects to find, as a replay of its own; `None` if there are none.
+    ///
+    /// # Errors
+    /// As for [`Self::open`].
+    pub(crate) fn preload(
+        &self,
+        load: &Preloading,
+        value_bytes: &mut dyn FnMut() -> usize,
+    ) -> Result<Option<Self>, String> {
+        let mut recording = Recording::open(&self.path, load.protocol, u64::MAX)?;
+        let (mut survey, mut first) = (Survey::new(value_bytes), None);
+        let span = match self.speed {
+            Speed::Times(times) => load.length.map(|length| length.mul_f64(times)),
+            Speed::Max => None,
+        };
+        for _ in 0..load.requests.unwrap_or(u64::MAX) {
+            let at = match &mut recording.format {
+                Format::Twitter(twitter) => twitter.survey(&mut recording.lines, &mut survey),
+                _ => monitor::survey(&mut recording.lines, &mut survey),
+            }?;
+            if at.is_none_or(|at| span.is_some_and(|span| at.saturating_sub(*first.get_or_insert(at)) > span))
+            {
+                break;
+            }
+        }
+        let writes = survey.writes(load.protocol, load.targets, load.connections);
+        Ok((!writes.is_empty()).then(|| Self {
+            path: self.path.clone(),
+            speed: Speed::Max,
+            format: self.format,
+            names: vec!["set".to_owned()],
+            clients: load.connections,
+            span: None,
+            notes: Arc::default(),
+            recording: Mutex::new(Some(Recording { format: Format::Preload(writes), ..recording })),
+        }))
     }
 
     /// The length of the intervals in the report, unless it is the shortest usual one.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::lines::Lines;
+use super::preload::{Survey, Use};
 use super::{Entry, Notes, number, seconds};
 use crate::VALUE_BYTES_MAX;
 use crate::load::dialect::{Recorded, push_command};
@@ -66,24 +67,9 @@ pub(super) struct Monitor {
 impl Monitor {
     /// The next request.
     pub(super) fn next(&mut self, lines: &mut Lines, notes: &mut Notes) -> Result<Option<Entry>, String> {
-        while let Some(text) = lines.next()? {
-            // The plus is there if the recorder has saved the replies as they came.
-            let text = text.strip_prefix(b"+").unwrap_or(text);
-            if text == b"OK" {
-                continue;
-            }
-            match parse(text) {
-                Some(line) => {
-                    if let Some(entry) = self.take(line, notes) {
-                        return Ok(Some(entry));
-                    }
-                }
-                None if lines.may_be_cut() => notes.skip("incomplete", 1),
-                None => {
-                    return Err(
-                        lines.fault(r#"expected a line of MONITOR, as in 1.5 [0 host:1] "GET" "key""#)
-                    );
-                }
+        while let Some(line) = next_line(lines, notes)? {
+            if let Some(entry) = self.take(line, notes) {
+                return Ok(Some(entry));
             }
             if self.open_bytes > OPEN_BYTES_MAX {
                 return Err(lines.fault("more than 64 MiB of commands follow a MULTI without its EXEC"));
@@ -141,6 +127,49 @@ impl Monitor {
         let place = notes.place(if is_end { b"multi" } else { &words[0] });
         Some(Entry { at, client, place, request })
     }
+}
+
+fn next_line(lines: &mut Lines, notes: &mut Notes) -> Result<Option<Line>, String> {
+    while let Some(text) = lines.next()? {
+        // The plus is there if the recorder has saved the replies as they came.
+        let text = text.strip_prefix(b"+").unwrap_or(text);
+        if text == b"OK" {
+            continue;
+        }
+        match parse(text) {
+            Some(line) => return Ok(Some(line)),
+            None if lines.may_be_cut() => notes.skip("incomplete", 1),
+            None => {
+                return Err(lines.fault(r#"expected a line of MONITOR, as in 1.5 [0 host:1] "GET" "key""#));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Tells `survey` of the keys in the next line, and returns the time of that line. MONITOR shows no replies, so every
+/// read of a string is taken for a hit.
+pub(super) fn survey(lines: &mut Lines, survey: &mut Survey<'_>) -> Result<Option<Duration>, String> {
+    let Some(Line { at, database, words, .. }) = next_line(lines, &mut Notes::default())? else {
+        return Ok(None);
+    };
+    // The use, and the distance between the arguments that it concerns.
+    let (used, step) = match &words[0].to_ascii_lowercase()[..] {
+        b"get" | b"getex" | b"getdel" | b"getset" | b"getrange" | b"strlen" => (Use::Finds(None), usize::MAX),
+        b"mget" => (Use::Finds(None), 1),
+        b"incr" | b"decr" | b"incrby" | b"decrby" | b"incrbyfloat" => (Use::Counts, usize::MAX),
+        b"set" | b"setex" | b"psetex" | b"setnx" | b"append" => (Use::Other, usize::MAX),
+        b"mset" | b"msetnx" => (Use::Other, 2),
+        b"del" | b"unlink" => (Use::Other, 1),
+        // These work on any key or none. The commands that a script calls have lines of their own.
+        b"exists" | b"touch" | b"type" | b"ttl" | b"pttl" | b"expire" | b"pexpire" | b"expireat"
+        | b"pexpireat" | b"persist" | b"watch" | b"eval" | b"evalsha" | b"eval_ro" | b"evalsha_ro" => {
+            return Ok(Some(at));
+        }
+        _ => (Use::Particular, usize::MAX),
+    };
+    words[1..].iter().step_by(step).for_each(|key| survey.note(database, key, used));
+    Ok(Some(at))
 }
 
 /// The bytes before and after the first `separator`.

@@ -12,6 +12,7 @@ use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::lines::Lines;
+use super::preload::{Survey, Use};
 use super::{Entry, Notes, number, seconds};
 use crate::load::dialect::{Recorded, push_command};
 use crate::{Protocol, VALUE_BYTES_MAX};
@@ -37,11 +38,12 @@ const fn verb(name: &'static str, resp: &'static str) -> Verb {
     Verb { name, memcached: name, resp, condition: None }
 }
 
+const ADD: Verb = Verb { condition: Some("NX"), ..verb("add", "SET") };
 const VERBS: [Verb; 11] = [
     verb("get", "GET"),
     verb("gets", "GET"),
     verb("set", "SET"),
-    Verb { condition: Some("NX"), ..verb("add", "SET") },
+    ADD,
     Verb { condition: Some("XX"), ..verb("replace", "SET") },
     // The traces lack the versions that it compares.
     Verb { condition: Some("XX"), memcached: "replace", ..verb("cas", "SET") },
@@ -95,14 +97,30 @@ impl Twitter {
             self.read_second(lines, notes)?;
         }
         let Some(row) = self.second.pop_front() else { return Ok(None) };
-        let bytes = if self.protocol == Protocol::Memcached { row.in_memcached() } else { row.in_resp() };
-        let request = Recorded { bytes, replies: 1, ..Recorded::default() };
+        let request = Recorded { bytes: row.encoded(self.protocol), replies: 1, ..Recorded::default() };
         Ok(Some(Entry {
             at: row.at,
             client: row.client,
             place: notes.place(row.verb.name.as_bytes()),
             request,
         }))
+    }
+
+    /// Tells `survey` of the key in the next line, and returns the time of that line.
+    pub(super) fn survey(
+        &mut self,
+        lines: &mut Lines,
+        survey: &mut Survey<'_>,
+    ) -> Result<Option<Duration>, String> {
+        let Some(row) = self.row(lines, &mut Notes::default())? else { return Ok(None) };
+        // A read has the size of what it has found, and 0 for a miss. A counter may have any size in a trace.
+        let used = match row.verb.name {
+            "get" | "gets" | "replace" | "cas" if row.value_bytes > 0 => Use::Finds(Some(row.value_bytes)),
+            "incr" | "decr" => Use::Counts,
+            _ => Use::Other,
+        };
+        survey.note(0, &row.key, used);
+        Ok(Some(row.at))
     }
 
     fn read_second(&mut self, lines: &mut Lines, notes: &mut Notes) -> Result<(), String> {
@@ -191,7 +209,17 @@ fn parse(line: &[u8], protocol: Protocol) -> Result<Row, &'static str> {
     })
 }
 
+/// A request that writes a value of this length, unless the key exists.
+pub(super) fn addition(key: &[u8], value_bytes: usize, protocol: Protocol) -> Vec<u8> {
+    Row { at: Duration::ZERO, key: key.to_vec(), value_bytes, client: 0, verb: &ADD, ttl_s: 0 }
+        .encoded(protocol)
+}
+
 impl Row {
+    fn encoded(&self, protocol: Protocol) -> Vec<u8> {
+        if protocol == Protocol::Memcached { self.in_memcached() } else { self.in_resp() }
+    }
+
     /// The value of a write. It consists of digits, because the trace may go on to increment it.
     fn value(&self) -> Option<Vec<u8>> {
         matches!(self.verb.resp, "SET" | "APPEND").then(|| vec![b'1'; self.value_bytes])

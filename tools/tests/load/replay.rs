@@ -113,6 +113,69 @@ fn a_trace_arrives_exactly_at_every_speed() {
     assert_eq!(replay(&trace, &["--speed", "max", "--requests", "1k"]).0.received().len(), 1000);
 }
 
+/// The writes of the preload of a recording, sorted.
+fn preloaded(recording: &str, arguments: &[&str]) -> Vec<String> {
+    let (recorder, _) = replay(recording, &[&["--preload-only"], arguments].concat());
+    let mut writes: Vec<String> = recorder.received().into_iter().map(|request| request.text).collect();
+    writes.sort();
+    writes
+}
+
+#[test]
+fn a_preload_adds_the_keys_that_a_trace_has_found_without_writing_them() {
+    let trace = "0,hit,4,3,1,get,0\n0,miss,4,0,1,get,0\n0,new,3,2,1,set,0\n0,new,3,2,1,get,0\n0,n,1,30,1,get,0\n\
+                 0,hit,4,9,1,get,0\n0,n,1,0,1,incr,0\n5,old,3,2,1,cas,9\n9,late,4,1,1,gets,0\n";
+    let all = ["SET hit_ 111 NX", "SET late 1 NX", "SET n 1 NX", "SET old 11 NX"];
+    assert_eq!(preloaded(trace, &[]), all);
+    assert_eq!(preloaded(trace, &["--requests", "2"]), all[..1]);
+    assert!(preloaded("0,new,3,2,1,set,0\n", &[]).is_empty());
+    assert!(
+        !preloaded(&format!("{trace}10,end,3,1,1,get,0\n"), &["--duration", "3s", "--speed", "2"])
+            .concat()
+            .contains("end")
+    );
+}
+
+#[test]
+fn a_preloaded_replay_finds_its_keys_on_each_target_and_keeps_what_was_there() {
+    let lines = [
+        r#""GET" "a""#,
+        r#""MGET" "b" "kept""#,
+        r#""GET" "n""#,
+        r#""INCR" "n""#,
+        r#""GET" "h""#,
+        r#""HSET" "h" "f" "v""#,
+    ];
+    let file = Input::of(lines.map(|line| format!("1.0 [3 client] {line}\n")).concat());
+    let nodes = [Baseline::node(&[]), Baseline::node(&[])];
+    let mut clients = nodes.each_ref().map(|node| Client::connect(node.address.parse().unwrap()));
+    for client in &mut clients {
+        client.call(&["SELECT", "3"]);
+        client.call(&["SET", "kept", "mine"]);
+    }
+    let arguments = ["--replay", file.path(), "--preload", "--value-bytes", "2", "--connections", "5"];
+    let output = load(&format!("{},{}", nodes[0].address, nodes[1].address), &arguments);
+    assert!(is_done(&output), "{output:?}");
+    let report = report(&output);
+    assert_eq!(
+        [&report["preload"]["operations"], &report["measured"]["operations"], &report["measured"]["misses"]],
+        [8, 6, 1]
+    );
+    for client in &mut clients {
+        assert_eq!(
+            [client.call(&["GET", "b"]), client.call(&["GET", "kept"])],
+            ["11", "mine"].map(Reply::bulk)
+        );
+    }
+    for (arguments, says) in
+        [(["-", "--preload"], "not a pipe"), ([file.path(), "--value-bytes=2"], "its --preload")]
+    {
+        assert!(
+            complaint(&load(&nodes[0].address, &[&["--replay"], &arguments[..]].concat())).contains(says)
+        );
+    }
+}
+
 #[test]
 fn no_request_is_sent_before_its_time() {
     let began = Instant::now();
