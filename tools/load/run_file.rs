@@ -25,7 +25,7 @@ const BYTES_MAX: u64 = 1 << 20;
 #[serde(deny_unknown_fields)]
 struct CommandTable {
     send: String,
-    weight: Option<f64>,
+    weight: Option<Value>,
     name: Option<String>,
 }
 
@@ -57,8 +57,13 @@ pub(crate) fn with_file(command: fn() -> Command, arguments: Vec<OsString>) -> R
         format!("{}, line {line}: {}", path.display(), reason.replace(char::is_control, " "))
     };
     let entries: BTreeMap<Spanned<String>, Value> = toml::from_str(&text).map_err(|error| {
-        let advice = if text.contains("p99.9") { "; write p99.9 as \"p99.9\", in quotes" } else { "" };
-        at(error.span().map_or(0, |span| span.start), &format!("{}{advice}", error.message()))
+        let offset = error.span().map_or(0, |span| span.start);
+        // Without quotes, `p99.9` conflicts with `p99`, and the error is at the later one.
+        let line = text.get(..offset).and_then(|before| before.rfind('\n')).map_or(0, |end| end + 1);
+        let is_dotted = text.lines().any(|line| line.trim_start().starts_with("p99.9"));
+        let is_cause = is_dotted && text[line..].trim_start().starts_with("p99");
+        let advice = if is_cause { "; write p99.9 as \"p99.9\", in quotes" } else { "" };
+        at(offset, &format!("{}{advice}", error.message()))
     })?;
     let mut added = Vec::new();
     for (key, value) in &entries {
@@ -117,16 +122,14 @@ fn converted(option: &Arg, value: &Value, path: &Path) -> Result<Vec<String>, St
         Value::String(text) if is_path && text != "-" => {
             Ok(path.parent().unwrap_or(Path::new("")).join(text).to_string_lossy().into_owned())
         }
-        Value::String(text) => Ok(text.clone()),
-        Value::Integer(number) => Ok(number.to_string()),
-        Value::Float(number) => Ok(number.to_string()),
         Value::Table(_) if long == "command" => {
             let CommandTable { send, weight, name } =
                 value.clone().try_into().map_err(|error: toml::de::Error| error.message().to_owned())?;
             let name = name.map(|name| name + "=").unwrap_or_default();
-            Ok(format!("{name}{}: {send}", weight.unwrap_or(1.0)))
+            let weight = weight.as_ref().map_or_else(|| Ok("1".to_owned()), scalar)?;
+            Ok(format!("{name}{weight}: {send}"))
         }
-        _ => Err(format!("expected a string or a number, not this {}", value.type_str())),
+        _ => scalar(value),
     };
     let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
     let texts = values.iter().map(text).collect::<Result<Vec<String>, String>>()?;
@@ -137,6 +140,15 @@ fn converted(option: &Arg, value: &Value, path: &Path) -> Result<Vec<String>, St
             Ok(vec![format!("--{long}={}", texts.join(","))])
         }
         _ => Ok(texts.iter().map(|text| format!("--{long}={text}")).collect()),
+    }
+}
+
+fn scalar(value: &Value) -> Result<String, String> {
+    match value {
+        Value::String(text) => Ok(text.clone()),
+        Value::Integer(number) => Ok(number.to_string()),
+        Value::Float(number) => Ok(number.to_string()),
+        _ => Err(format!("expected a string or a number, not this {}", value.type_str())),
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: every request gets exactly one reply for each of its commands, and leaves its connection fit for another
 //! client. A transaction is therefore one request, and commands that take over or end a connection are skipped.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -41,8 +42,18 @@ const OPEN_BYTES_MAX: usize = 64 << 20;
 
 /// Whether a recording with this first line is the output of MONITOR.
 pub(super) fn begins(line: &[u8]) -> bool {
-    let line = line.strip_prefix(b"+").unwrap_or(line);
-    line == b"OK" || split(line, b" [").is_some_and(|(time, _)| seconds(time).is_some())
+    let line = unwrapped(line);
+    *line == *b"OK" || split(&line, b" [").is_some_and(|(time, _)| seconds(time).is_some())
+}
+
+/// A line as MONITOR has sent it. It follows a plus if the recorder has saved the replies as they came, and is in
+/// quotes after `--csv` or `--json`.
+fn unwrapped(line: &[u8]) -> Cow<'_, [u8]> {
+    match line {
+        [b'+', rest @ ..] => rest.into(),
+        [b'"', rest @ ..] if let Some((text, [])) = unquote(rest) => text.into(),
+        _ => line.into(),
+    }
 }
 
 /// A line.
@@ -131,12 +142,11 @@ impl Monitor {
 
 fn next_line(lines: &mut Lines, notes: &mut Notes) -> Result<Option<Line>, String> {
     while let Some(text) = lines.next()? {
-        // The plus is there if the recorder has saved the replies as they came.
-        let text = text.strip_prefix(b"+").unwrap_or(text);
-        if text == b"OK" {
+        let text = unwrapped(text);
+        if *text == *b"OK" {
             continue;
         }
-        match parse(text) {
+        match parse(&text) {
             Some(line) => return Ok(Some(line)),
             None if lines.may_be_cut() => notes.skip("incomplete", 1),
             None => {

@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io::Write;
+use std::str::FromStr;
 use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -22,6 +23,8 @@ const SECOND_BYTES_MAX: usize = 128 << 20;
 /// Maximum length of a key, and that in memcached.
 const KEY_BYTES_MAX: usize = 65_535;
 const MEMCACHED_KEY_BYTES_MAX: usize = 250;
+/// What may stand between the fields: the traces have commas, and programs that edit tables also write the others.
+const SEPARATORS: [u8; 3] = *b",;\t";
 /// memcached takes a longer TTL for a date.
 const MEMCACHED_TTL_MAX: u32 = 30 * 86_400;
 
@@ -157,6 +160,10 @@ impl Twitter {
         }
         while let Some(line) = lines.next()? {
             let is_first = !std::mem::replace(&mut self.has_begun, true);
+            // A spreadsheet saves an empty row as its separators.
+            if line.iter().all(|byte| SEPARATORS.contains(byte)) {
+                continue;
+            }
             if is_first && fields(line).is_some_and(|titles| !titles.concat().iter().any(u8::is_ascii_digit))
             {
                 continue;
@@ -171,11 +178,14 @@ impl Twitter {
     }
 }
 
-/// The seven fields of a line. Keys may contain commas.
+/// The seven fields of a line, without empty ones at its end. Its separator is the one behind the time, and keys may
+/// contain it.
 fn fields(line: &[u8]) -> Option<[&[u8]; 7]> {
-    let (time, rest) = line.split_at(line.iter().position(|byte| *byte == b',')?);
+    let (time, rest) = line.split_at(line.iter().position(|byte| SEPARATORS.contains(byte))?);
+    let (separator, rest) = rest.split_first()?;
+    let rest = &rest[..=rest.iter().rposition(|byte| byte != separator)?];
     let mut fields = [time; 7];
-    let mut backwards = rest[1..].rsplitn(6, |byte| *byte == b',');
+    let mut backwards = rest.rsplitn(6, |byte| byte == separator);
     for field in fields[1..].iter_mut().rev() {
         *field = backwards.next()?;
     }
@@ -185,10 +195,18 @@ fn fields(line: &[u8]) -> Option<[&[u8]; 7]> {
     }))
 }
 
+/// Parses a whole number, which a program that edits tables may have given a fraction of zero.
+fn whole<T: FromStr>(field: &[u8]) -> Option<T> {
+    number(field.strip_suffix(b".0").unwrap_or(field))
+}
+
 fn parse(line: &[u8], protocol: Protocol) -> Result<Row, &'static str> {
     let [time, key, key_bytes, value_bytes, client, operation, ttl] = fields(line)
         .ok_or("expected time, key, key size, value size, client, operation and TTL between commas")?;
-    let size = |field: &[u8], most: usize| number(field).filter(|bytes: &usize| *bytes <= most);
+    if key.is_empty() {
+        return Err("expected a key in the second column");
+    }
+    let size = |field: &[u8], most: usize| whole(field).filter(|bytes: &usize| *bytes <= most);
     let key_bytes = size(key_bytes, KEY_BYTES_MAX).ok_or("expected a key size up to 65535")?;
     let mut key = key.to_vec();
     key.resize(key.len().max(key_bytes), b'_');
@@ -205,7 +223,7 @@ fn parse(line: &[u8], protocol: Protocol) -> Result<Row, &'static str> {
         verb: VERBS.iter().find(|verb| operation.eq_ignore_ascii_case(verb.name.as_bytes())).ok_or(
             "expected get, gets, set, add, replace, cas, append, prepend, delete, incr or decr as the operation",
         )?,
-        ttl_s: number(ttl).ok_or("expected a TTL in whole seconds")?,
+        ttl_s: whole(ttl).ok_or("expected a TTL in whole seconds")?,
     })
 }
 

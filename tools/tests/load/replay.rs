@@ -46,8 +46,9 @@ fn the_output_of_monitor_arrives_as_it_was_recorded() {
     let second = ["SELECT 2", "get k", "EVAL return 1 0", "select 3", "GET l"];
     let from_windows = format!("\u{feff}{}", MONITOR.replace('\n', "\r\n\r\n"));
     let raw: String = MONITOR.lines().map(|line| format!("+{line}\r\n")).collect();
+    let quoted: String = MONITOR.lines().map(|line| format!("{}\n", json!(line))).collect();
     for (recording, speed) in
-        [(MONITOR, "1"), (MONITOR.trim_end(), "max"), (&from_windows, "2x"), (&raw, "0.5")]
+        [(MONITOR, "1"), (&quoted, "max"), (MONITOR.trim_end(), "max"), (&from_windows, "2x"), (&raw, "0.5")]
     {
         let (recorder, report) = replay(recording, &["--speed", speed]);
         assert_eq!(recorder.by_connection(), [&first[..], &second]);
@@ -111,6 +112,18 @@ fn a_trace_arrives_exactly_at_every_speed() {
         assert_eq!(report["measured"]["open_loop"].is_null(), arguments[1] == "max");
     }
     assert_eq!(replay(&trace, &["--speed", "max", "--requests", "1k"]).0.received().len(), 1000);
+}
+
+#[test]
+fn a_trace_that_a_spreadsheet_has_saved_arrives_the_same() {
+    for trace in [
+        "0;a,b;3;2;1;set;60\n0;c;1;0;1;get;0\n",
+        "0\ta,b\t3\t2\t1\tset\t60\n0\tc\t1\t0\t1\tget\t0\n",
+        "0.0,\"a,b\",3.0,2.0,1,set,60.0,,\r\n,,,,,,,,\r\n0,c,1,0,1,get,0,,\r\n",
+    ] {
+        let (recorder, _) = replay(trace, &["--speed", "max"]);
+        assert_eq!(recorder.by_connection(), [["SET a,b 11 EX 60", "GET c"]], "{trace}");
+    }
 }
 
 /// The writes of the preload of a recording, sorted.
@@ -242,7 +255,8 @@ fn a_wrong_recording_is_refused_before_anything_is_sent() {
     for (recording, expected) in [
         (&b""[..], "has no request to replay"),
         (b"OK\n", "has no request to replay"),
-        (b"0;k;1;0;1;get;0\n", "line 1: expected the output of MONITOR, or a trace"),
+        (b"0|k|1|0|1|get|0\n", "line 1: expected the output of MONITOR, or a trace"),
+        (b"0,,1,0,1,get,0\n", "line 1: expected a key in"),
         (b"0,k,1,0,1,get,0\n\n0,k,1,0,1,fetch,0\n", "line 3: expected get, gets"),
         (b"0,k,1,999999999999,1,set,0\n", "line 1: expected a value size up to"),
         (b"1.0 [0 a] \"GET\" \"k\n1.0 [0 a] \"PING\"\n", "line 1: expected a line of MONITOR"),

@@ -114,6 +114,9 @@ fn a_fault_in_a_file_is_named_with_its_line() {
         ("keys = [1, 2]", "cannot be used multiple times"),
         ("[[command]]\nsend = 'PING'\nwieght = 2", "unknown field `wieght`"),
         ("p99 = '1ms'\np99.9 = '2ms'", "in quotes"),
+        ("p99.9 = '2ms'\np99 = '1ms'", "in quotes"),
+        ("p99.9 = '2ms'\nkeys", "line 2: key with no value, expected `=`\n"),
+        ("[[command]]\nsend = 'PING'\nweight = 'many'", "expected a weight"),
         ("config = 'other'", "line 1: config is not an option"),
     ] {
         let output = load(&recorder.address, &["--config", Input::of(content).path()]);
