@@ -4,7 +4,7 @@
 //! error.
 
 use crate::readable::{count, latency, percent, rate};
-use crate::report::{ErrorObjective, Finding, LatencyObjective, Objectives, Report, SearchReport};
+use crate::report::{ErrorObjective, Finding, LatencyObjective, Objectives, Phase, Report, SearchReport};
 
 /// The marks of a run. With `--against`, those are the marks of the comparison and of both sides.
 pub(crate) fn all(report: &Report) -> Vec<String> {
@@ -52,12 +52,20 @@ pub(crate) fn marks(result: &Report) -> Vec<String> {
         let is_judged = objectives.is_some_and(|objectives| !objectives.latencies.is_empty());
         if phase.is_late() && !is_judged && result.search.is_none() {
             let share = 100.0 * open.late_share();
+            let (discredited, advice) = (discredited(phase), "give it cores of its own with --pin");
             marks.push(format!(
-                "the generator sent {share:.1}% of what was due late: latencies say little of the target"
+                "the generator sent {share:.1}% of what was due late, which discredits {discredited}: {advice}"
             ));
         }
     }
     marks
+}
+
+/// The percentiles with enough samples that the generator's lateness discredits.
+pub(crate) fn discredited(phase: &Phase) -> String {
+    let mut names = phase.discredited();
+    names.retain(|name| phase.latency_us.at(name).is_some());
+    if names.is_empty() { "the slowest latencies".to_owned() } else { names.join(", ") }
 }
 
 /// Why a search found no rate: the result of the lowest one.

@@ -30,6 +30,10 @@ pub(crate) fn page(sides: &[Side<'_>], baseline_us: Option<f64>) -> String {
     let mut sheet = Sheet::page();
     for Plotted { name, report, .. } in &plotted {
         marks(report).iter().for_each(|mark| sheet.verdict(false, &format!("{name}: {mark}")));
+        let outages = report.measured.iter().flat_map(|phase| &phase.outages);
+        if let Some(longest_ms) = outages.map(|outage| outage.duration_ms).reduce(f64::max) {
+            sheet.verdict(false, &format!("{name}: no successful reply for {}", latency(longest_ms * 1e3)));
+        }
     }
     plotted.iter().for_each(|result| sections::against(result.report, &mut sheet));
     for_each(&plotted, VERDICTS, &mut sheet);
@@ -133,5 +137,14 @@ mod tests {
         let figure = longest(vec![Outage { from_ms: 200.0, duration_ms: 100.0 }]);
         assert_eq!((figure.matches("<rect").count(), figure.matches("stroke=\"#0072B2\"").count()), (1, 2));
         assert!(figure.contains("outage") && !longest(Vec::new()).contains("<rect"));
+    }
+
+    #[test]
+    fn the_longest_outage_is_told_before_the_overview() {
+        let mut result = example();
+        let outages = [100.0, 600.0].map(|duration_ms| Outage { from_ms: 0.0, duration_ms });
+        result.measured.as_mut().unwrap().outages = outages.into();
+        let page = page(&[Side::of(&result)], None);
+        assert!(page.split("Overview").next().unwrap().contains("no successful reply for 600 ms"));
     }
 }

@@ -40,7 +40,9 @@ pub(crate) fn draw(against: &Against, sheet: &mut Sheet) {
         })
     });
     let title = format!("Change of {} in each pair of slices", first.title());
-    sheet.figure(&title, "The pairs in order. The dashed line is the typical change.", || {
+    let caption =
+        "The pairs in order. The dashed line is the typical change. A dot at the top may be higher.";
+    sheet.figure(&title, caption, || {
         let numbers = Axis::linear(0.0..pairs.changes.len() as f64 + 1.0, |number| short(number).to_string());
         let shown = pairs.changes.iter().map(|change| change.min(SHOWN_MAX.max(2.0 * pairs.change)));
         plot(numbers, changes(shown), |canvas| {

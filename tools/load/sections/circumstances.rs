@@ -16,14 +16,20 @@ pub(crate) fn write(report: &Report, sheet: &mut Sheet) {
     }
     sheet.line("made", made(environment));
     sheet.line("target", target(load));
-    sheet.line("load", sending(load));
+    // A run that only preloads has no load and no mix.
+    let has_load = report.preload.is_none() || report.measured.is_some() || report.search.is_some();
+    if has_load {
+        sheet.line("load", sending(load));
+    }
     let LoadSettings { key_bytes, first_key, distribution, seed, value_bytes, .. } = load;
     let keys = format!("{} of {key_bytes} bytes from {first_key}", count(load.keys));
     if load.replay_speed.is_none() {
         sheet
             .line("keys", format_args!("{keys}, {distribution}, seed {seed}; values of {value_bytes} bytes"));
     }
-    sheet.line("mix", &load.mix);
+    if has_load {
+        sheet.line("mix", &load.mix);
+    }
     if let Some(preload) = &report.preload {
         let (sets, errors) = (count(preload.operations), count(preload.errors));
         sheet.line(

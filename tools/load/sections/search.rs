@@ -39,8 +39,27 @@ fn verdict(step: &Step) -> String {
             "missed, with error replies"
         }
         Verdict::Missed if step.is_late() => "missed, and the generator was late",
+        Verdict::Missed if !step.cut_short && step.objectives.as_ref().is_some_and(|limits| limits.met) => {
+            "missed, short of its rate"
+        }
         Verdict::Missed => "missed",
         Verdict::Unfinished => "unfinished",
     };
     format!("{verdict}{}", if step.cut_short { " (cut short)" } else { "" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::Objectives;
+
+    #[test]
+    fn a_step_that_keeps_its_limits_says_why_it_is_missed() {
+        let report: Report = serde_json::from_str(include_str!("../page_example.json")).unwrap();
+        let step =
+            Step { verdict: Verdict::Missed, cut_short: false, ..report.search.unwrap().steps.remove(0) };
+        let judged = |met| Some(Objectives { met, latencies: Vec::new(), errors: None });
+        let verdicts = [true, false].map(|met| verdict(&Step { objectives: judged(met), ..step.clone() }));
+        assert_eq!(verdicts, ["missed, short of its rate", "missed"]);
+    }
 }

@@ -3,6 +3,7 @@
 //! Invariant: scripts read the counts, the rate and the CPU times, so those lines have bare numbers.
 
 use super::percentiles;
+use crate::load::marks::discredited;
 use crate::load::sheet::Sheet;
 use crate::readable::{count, latency, percent};
 use crate::report::{OpenLoop, PERCENTILES, Phase, Report, samples_min};
@@ -60,12 +61,8 @@ fn open_loop(phase: &Phase, open: &OpenLoop, sheet: &mut Sheet) {
     if open.short_of_rate {
         sheet.warning("SHORT OF ITS RATE", "answered less than 99% of what was due in time");
     }
-    let mut discredited = phase.discredited();
-    discredited.retain(|name| phase.latency_us.at(name).is_some());
-    if !discredited.is_empty() || phase.is_late() {
-        let share = percent(open.late_share());
-        let what =
-            if discredited.is_empty() { "the slowest latencies".to_owned() } else { discredited.join(", ") };
+    if phase.discredited().iter().any(|name| phase.latency_us.at(name).is_some()) || phase.is_late() {
+        let (share, what) = (percent(open.late_share()), discredited(phase));
         sheet.warning(
             "SENT LATE",
             format_args!("{share} of what was due, by the generator; this discredits {what}"),

@@ -88,11 +88,13 @@ fn stopped(arguments: &[&str]) -> Output {
 #[test]
 fn a_late_generator_is_blamed_unless_the_objective_is_met_all_the_same() {
     let [plain, met, missed] = std::thread::scope(|scope| {
-        let runs = [&[][..], &["--p99", "1h"], &["--p99", "1ms"]].map(|limit| scope.spawn(|| stopped(limit)));
+        // A request may be in flight when the generator is stopped. It would decide the p99 of so few, but not the p90.
+        let runs = [&[][..], &["--p99", "1h"], &["--p90", "1ms"]].map(|limit| scope.spawn(|| stopped(limit)));
         runs.map(|run| run.join().unwrap())
     });
     assert!(
-        complaint(&plain).contains("% of what was due late") && plain.status.code() == Some(3),
+        complaint(&plain).contains("% of what was due late, which discredits p")
+            && plain.status.code() == Some(3),
         "{plain:?}"
     );
     assert!(met.status.success(), "{met:?}");
