@@ -173,7 +173,7 @@ pub(super) const ROWS: &[Row] = &[
     row(Write, STRING, SET),
     row(Write, STRING, SET_EXPIRING),
     // In a cluster, a key that was removed has a ballot.
-    row(Write, NONE, "SET {key} again").after(DEL),
+    row(Write, &[SET, DEL], "SET {key} again").after(DEL),
     row(Write, STRING, "SET {key} {value} XX"),
     row(Write, STRING, "SET {key} {value} GET"),
     row(Write, NONE, "SET {key} {value} NX PX 3600000").after(DEL),
