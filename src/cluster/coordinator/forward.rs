@@ -139,8 +139,8 @@ impl Forward {
         Step::Wait
     }
 
-    /// A new ballot, if the local replica is to be asked before a change goes to the proposer `to`. That happens once.
-    /// The answer to a durable request would wait for the disk.
+    /// A new ballot, if the local replica is to be asked before a change goes to the proposer `to`. That happens
+    /// once, if the two replicas are a majority. The answer to a durable request would wait for the disk.
     fn ballot_to_offer<O>(
         &self,
         to: NodeNumber,
@@ -152,7 +152,7 @@ impl Forward {
             && !context.request.durable
             && env.view.protocol >= ProtocolVersions::V17
             && to != env.view.own
-            && context.replicas.place_of(env.view.own).is_some();
+            && context.replicas.pair(to, env.view).is_some();
         is_wanted
             .then(|| env.clock.issue_ballot_above(Stamp::default()))
             .filter(|it| it.stamp.wall() <= env.clock_bound)

@@ -156,6 +156,9 @@ pub(super) struct Proposer {
     listed: u32,
     /// The highest stamp that replicas reported as being in the way.
     highest: Stamp,
+    /// The highest stamp that the replica of a forwarding node has promised. That replica would refuse a lower ballot,
+    /// and would miss the round.
+    offered: Stamp,
     phase: Phase,
     round: Round,
     promises: Promises,
@@ -200,6 +203,7 @@ impl Proposer {
             busy: 0,
             listed: 0,
             highest: Stamp::default(),
+            offered: Stamp::default(),
             phase: Phase::Idle,
             round: Round::default(),
             promises: Promises::default(),
@@ -228,6 +232,7 @@ impl Proposer {
         self.quorum = replicas.quorum(Level::Linearizable);
         (self.epoch, self.highest, self.failures) = (Epoch::default(), Stamp::default(), 0);
         (self.busy, self.listed, self.competes_until) = (0, 0, Timestamp::default());
+        self.offered = Stamp::default();
         (self.round, self.next) = (Round::default(), Next::default());
         (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
         (self.base, self.held, self.chosen, self.follows_write) = (None, None, None, false);
@@ -301,6 +306,9 @@ impl Proposer {
                 self.move_to_epoch(env);
             }
         }
+        if let Some((ballot, _)) = change.report.and_then(|report| report.promise) {
+            self.offered = self.offered.max(ballot.stamp);
+        }
         self.queue_bytes += change.bytes.len();
         self.durable += usize::from(change.durable);
         self.queue.push_back(change);
@@ -335,7 +343,7 @@ impl Proposer {
             if self.open_with_report(env) {
                 continue;
             }
-            match self.next.ballot.take() {
+            match self.next.ballot.take().filter(|next| next.stamp >= self.offered) {
                 Some(ballot) if promised && env.now < self.next.until => {
                     // The local replica may not have applied the last patch yet. It will before it promises.
                     if self.base.is_some_and(|base| !self.hold(base, env)) {

@@ -136,3 +136,19 @@ fn a_cell_that_no_majority_has_backed_is_sent_to_nobody_as_a_repair() {
     let (right, wrong) = (["unknown", "reads 5"], ["unknown", "reads 1"]);
     differs(refusals_after_the_deadline, &right, SeededBug::UnbackedCellRepaired, &wrong);
 }
+
+#[test]
+fn a_replica_whose_promise_is_not_used_gets_the_cell_under_a_higher_ballot() {
+    let (stage, [n0, n1, _]) = (Stage::new(3), replicas());
+    let ((mut proposer, mut sink), (mut other, mut told)) =
+        (coordinator(newest_view(n0), 2, 0), coordinator(newest_view(n1), 3, 20));
+    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    stage.deliver(&mut proposer, &mut sink, &[n0]);
+    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    begin((&mut other, &mut told), KEY, Level::Linearizable, Action::Change { change: b"+", holds: None });
+    stage.deliver(&mut other, &mut told, &[n1]);
+    stage.hand_on((&mut other, &mut told), n0, (&mut proposer, &mut sink));
+    finish(&stage, &mut proposer, &mut sink);
+    let value = Cells::inspect(stage.store(n1), KEY, |cell| cell.map(|cell| cell.value().to_vec()));
+    assert_eq!(value.as_deref(), Some(&b"3"[..]));
+}

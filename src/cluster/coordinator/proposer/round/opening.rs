@@ -63,6 +63,7 @@ impl Proposer {
         };
         let is_usable = ballot > self.round.ballot.max(self.next.ballot.unwrap_or_default())
             && ballot.stamp > self.highest
+            && ballot.stamp >= self.offered
             && env.clock.wall() <= ballot.stamp.wall().after(PROMISED_BALLOT_AGE_MAX)
             && ballot.stamp.wall() <= env.clock_bound
             && self.replicas.reachable(env.view).contains(place)
