@@ -366,7 +366,13 @@ pub mod wire {
 /// Constants of the store.
 pub mod store {
     /// A shard with more slots than this shrinks if fewer than 1/16 of them are used.
-    pub const SHRINK_BUCKETS_MIN: usize = 64;
+    pub const SHRINK_SLOTS_MIN: usize = 64;
+
+    /// Number of times that readers meet in a shard's lock before it becomes biased toward them. A writer that revokes
+    /// the bias reads all reader words, so this must pay for that.
+    pub const MEETINGS_BEFORE_BIAS: usize = 64;
+    /// Number of words in which threads name the biased lock that they hold; further threads share words.
+    pub const READER_WORDS: usize = 128;
 
     /// A stored value that grows gets this fraction of its length as spare capacity.
     pub const SPARE_SHARE: usize = 8;
@@ -377,11 +383,6 @@ pub mod store {
     /// Maximum number of shards that are locked to fill one page of results, so that this is quick even if the store is
     /// empty.
     pub const SHARDS_PER_PAGE: usize = 256;
-
-    /// Number of cells that are compared to choose one that makes room for a write, in cache mode …
-    pub const SAMPLED_CELLS: usize = 16;
-    /// … among at most this many slots.
-    pub const SAMPLED_SLOTS_MAX: usize = 1024;
 
     /// Number of memory domains. Threads in different domains allocate and count cells without contention; further
     /// threads share domains.

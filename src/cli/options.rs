@@ -72,7 +72,7 @@ pub struct Options {
     #[arg(long, value_name = "SIZE")]
     memory_max: Option<Size<MEMORY_BYTES_MAX_LEAST, { u64::MAX }>>,
 
-    /// Which keys are removed to make room for a write at --memory-max, those written longest ago first [default:
+    /// Which keys are removed to make room for a write at --memory-max, the least used ones first [default:
     /// noeviction].
     #[arg(long, value_name = "POLICY", value_parser = Named(Eviction::named))]
     memory_policy: Option<Eviction>,

@@ -1,10 +1,27 @@
-//! Limits of cache mode in a cluster.
+//! Limits of cache mode: how keys are chosen, and how a cluster evicts them.
 //!
 //! Invariant: keys are evicted before writes must wait, and writes wait before a replica must refuse them.
 
 use std::time::Duration;
 
-/// Keys are evicted while values take more than this percentage of their limit …
+/// Number of cells that are compared to choose one that makes room. At least one of so many is kept on probation.
+pub const SAMPLED_CELLS: u32 = 64;
+/// A sample ends early when it has this many cells on probation, …
+pub const SAMPLED_UNUSED_MIN: u32 = 16;
+/// … or when it has any cell and has passed this many shards and other cells.
+pub const SAMPLE_STEPS_MAX: u32 = 2048;
+/// One of so many samples is aged in any case: each key once while the cache replaces four times its keys.
+pub const AGED_SAMPLE_INTERVAL: u64 = 4 * SAMPLED_CELLS as u64;
+/// How often new keys are used is observed for one of so many keys, …
+pub const OBSERVED_KEY_INTERVAL: u64 = 8;
+/// … as an average over about so many of their creations and first uses.
+pub const OBSERVED_EVENTS: u32 = 64;
+/// In a cluster, one of so many reads of a much used key at level `one` is shown to the other replicas, …
+pub const SHOWN_READ_INTERVAL: u32 = 32;
+/// … and one of so many of a key that this node does not hold.
+pub const SHOWN_FOREIGN_READ_INTERVAL: u32 = 4;
+
+/// In a cluster, keys are evicted while values take more than this percentage of their limit …
 pub const EVICTS_ABOVE_PERCENT: i64 = 90;
 /// … and writes wait that would take them above this one.
 pub const WAITS_ABOVE_PERCENT: i64 = 96;

@@ -39,11 +39,11 @@ pub enum Eviction {
     #[cfg_attr(feature = "cli", value(name = "noeviction"))]
     #[serde(rename = "noeviction")]
     Never,
-    /// All keys, those written longest ago first.
+    /// All keys, the least used ones first.
     #[cfg_attr(feature = "cli", value(name = "allkeys"))]
     #[serde(rename = "allkeys")]
     All,
-    /// Only keys with an expiry time, those written longest ago first.
+    /// Only keys with an expiry time, the least used ones first.
     #[cfg_attr(feature = "cli", value(name = "volatile"))]
     #[serde(rename = "volatile")]
     Volatile,

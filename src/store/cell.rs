@@ -54,6 +54,11 @@ const PREFIXED_TAG: usize = 4;
 const TAGS: usize = EXPIRES_TAG | DEAD_TAG | PREFIXED_TAG;
 const _: () = assert!(TAGS < ALIGNMENT);
 
+/// The top bits of the pointer, which no address of a process has, count the uses of the key in cache mode.
+const USES_SHIFT: u32 = 61;
+pub(super) const USES_MAX: u8 = (usize::MAX >> USES_SHIFT) as u8;
+const BELOW_USES: usize = (1 << USES_SHIFT) - 1;
+
 /// Why a cell has no value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum DeadCellKind {
@@ -290,10 +295,26 @@ impl Cell {
         if self.is_prefixed() { Space::of(self.key()).0 } else { Space::DEFAULT }
     }
 
+    /// How often its key was used, up to [`USES_MAX`]. Reads only the pointer.
+    #[inline]
+    pub(super) fn uses(&self) -> u8 {
+        (self.tagged.addr().get() >> USES_SHIFT) as u8
+    }
+
+    /// Sets that count. Writes only the pointer.
+    #[inline]
+    pub(super) fn set_uses(&mut self, uses: u8) {
+        let counted = |address: NonZeroUsize| {
+            NonZeroUsize::new(address.get() & BELOW_USES).expect("an allocation is not at 0")
+                | usize::from(uses) << USES_SHIFT
+        };
+        self.tagged = self.tagged.map_addr(counted);
+    }
+
     #[inline]
     fn base(&self) -> NonNull<u8> {
         let untagged = |address: NonZeroUsize| {
-            NonZeroUsize::new(address.get() & !TAGS).expect("an aligned allocation is not at 1")
+            NonZeroUsize::new(address.get() & BELOW_USES & !TAGS).expect("an aligned allocation is not at 1")
         };
         self.tagged.map_addr(untagged)
     }

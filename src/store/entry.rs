@@ -6,68 +6,56 @@
 
 use std::mem;
 use std::ops::DerefMut;
+use std::ptr::NonNull;
 
-use dashmap::{RwLockWriteGuard, SharedValue};
-use hashbrown::raw::Bucket;
-
-use crate::cell_size::SLOT_BYTES;
 use crate::patch::{Difference, PATCHED_BYTES_ABOVE};
 use crate::protocol::record::Record;
 use crate::store::cell::Cell;
 use crate::store::peer_cell::describe;
-use crate::store::table::{Element, Shard, Table, signed, table_bytes};
+use crate::store::table::{Shard, Table, WriteGuard, signed};
 use crate::types::{KeyHash, Stamp, Version};
 
 /// The slot of a key in its shard, occupied or not. It holds the shard's lock, or borrows from the holder.
-pub(super) struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
+pub(super) struct Entry<'t, G = WriteGuard<'t, Shard>> {
     table: &'t Table,
     shard: G,
     index: usize,
     hash: KeyHash,
-    bucket: Option<Bucket<Element>>,
+    /// The slot in the shard, if it has a cell.
+    slot: Option<NonNull<Option<Cell>>>,
 }
 
 impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     #[inline]
-    pub(super) fn find(table: &'t Table, shard: G, index: usize, hash: KeyHash, key: &[u8]) -> Self {
+    pub(super) fn find(table: &'t Table, mut shard: G, index: usize, hash: KeyHash, key: &[u8]) -> Self {
         table.journal.note_seen(hash);
-        let bucket = shard.find(hash.0, |(cell, _)| cell.has_key(key));
-        Self { table, shard, index, hash, bucket }
+        let slot = shard.slot_of(hash, move |cell| cell.has_key(key)).map(NonNull::from);
+        Self { table, shard, index, hash, slot }
     }
 
     #[inline]
     pub(super) fn cell(&self) -> Option<&Cell> {
-        // SAFETY: the bucket was found under the lock still held, and any change consumes the entry.
-        self.bucket.as_ref().map(|bucket| unsafe { &bucket.as_ref().0 })
+        // SAFETY: the slot was found with a cell under the lock still held, and any change consumes the entry.
+        self.slot.map(|slot| unsafe { slot.as_ref().as_ref().unwrap_unchecked() })
     }
 
     #[inline]
     pub(super) fn cell_mut(&mut self) -> Option<&mut Cell> {
         // SAFETY: as in `cell`; the lock is exclusive and `&mut self` excludes a second borrow.
-        self.bucket.as_ref().map(|bucket| unsafe { &mut bucket.as_mut().0 })
+        self.slot.map(|mut slot| unsafe { slot.as_mut().as_mut().unwrap_unchecked() })
     }
 
     /// Bytes by which the table would grow if a cell were stored here.
-    ///
-    /// hashbrown doubles a table without free slots, unless enough of its slots are only marked as deleted and can be
-    /// reclaimed in place. A slot marked as deleted may also be reused as it is.
     #[inline]
     pub(super) fn growth_bytes(&self) -> i64 {
-        if self.bucket.is_some() || self.shard.len() < self.shard.capacity() {
-            return 0;
-        }
-        let buckets = self.shard.buckets();
-        let full = if buckets < 8 { buckets - 1 } else { buckets / 8 * 7 };
-        if self.shard.len() < full / 2 {
-            return 0;
-        }
-        signed(if buckets == 1 { 4 } else { 2 * buckets } * SLOT_BYTES) - signed(table_bytes(&self.shard))
+        if self.slot.is_some() { 0 } else { signed(self.shard.growth_bytes()) }
     }
 
     /// Stores `cell`; returns the cell that it replaces, and the growth of the table in bytes.
     #[inline]
-    pub(super) fn put(self, cell: Cell) -> (Option<Cell>, i64) {
+    pub(super) fn put(self, mut cell: Cell) -> (Option<Cell>, i64) {
         if self.table.journal.has_listeners() {
+            cell = self.counted(cell);
             self.announce(&cell);
         }
         self.replace(cell)
@@ -76,7 +64,26 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     /// Stores a `cell` that `patch` has made of the present one, which has the version `base`, and returns that.
     pub(super) fn put_patched(self, cell: Cell, base: Version, patch: Difference<'_>) -> Option<Cell> {
         self.record_patched(&cell, base, patch);
+        let cell = self.counted(cell);
         self.replace(cell).0
+    }
+
+    /// In cache mode, counts that `cell` is stored here.
+    #[cold]
+    fn counted(&self, mut cell: Cell) -> Cell {
+        if self.table.journal.counts_uses() {
+            self.table.uses.count_stored(self.hash, self.cell(), &mut cell);
+        }
+        cell
+    }
+
+    /// In cache mode, counts a use of the present cell.
+    #[cold]
+    fn count_use(&mut self) {
+        let (table, hash) = (self.table, self.hash);
+        if table.journal.counts_uses() {
+            self.cell_mut().into_iter().for_each(|cell| table.uses.count(hash, cell));
+        }
     }
 
     #[inline]
@@ -94,27 +101,26 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
             return (Some(mem::replace(present, cell)), 0);
         }
         self.table.absences.note_created(self.hash);
-        let before = table_bytes(&self.shard);
-        let seed = self.table.seed;
-        let element = (cell, SharedValue::new(()));
-        self.shard.insert(self.hash.0, element, |(cell, _)| KeyHash::of(cell.key(), seed).0);
-        let growth = signed(table_bytes(&self.shard)) - signed(before);
-        if growth != 0 {
-            self.table.publish(self.index, &self.shard);
+        let before = self.shard.bytes();
+        if !self.shard.insert(self.hash, cell, self.table.seed) {
+            return (None, 0);
         }
-        (None, growth)
+        self.table.publish(self.index, &self.shard);
+        (None, signed(self.shard.bytes() - before))
     }
 
     /// Records for the commit log that the cell was changed in place.
     #[inline]
-    pub(super) fn record_change(&self) {
+    pub(super) fn record_change(&mut self) {
         if self.table.journal.has_listeners() {
+            self.count_use();
             self.cell().into_iter().for_each(|cell| self.announce(cell));
         }
     }
 
     /// Records for the commit log that `patch` was applied in place, to the version `base`.
-    pub(super) fn record_patch(&self, base: Version, patch: Difference<'_>) {
+    pub(super) fn record_patch(&mut self, base: Version, patch: Difference<'_>) {
+        self.count_use();
         self.cell().into_iter().for_each(|cell| self.record_patched(cell, base, patch));
     }
 
@@ -170,9 +176,11 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     #[inline]
     pub(super) fn remove(mut self, stamp: Stamp) -> (Option<Cell>, i64) {
         self.table.notes.note_removed(self.index, stamp);
-        let Some(bucket) = self.bucket.take() else { return (None, 0) };
-        // SAFETY: the bucket was found under the lock still held.
-        let ((cell, _), _) = unsafe { self.shard.remove(bucket) };
+        // SAFETY: as in `cell_mut`.
+        let Some(cell) = self.slot.and_then(|mut slot| unsafe { slot.as_mut() }.take()) else {
+            return (None, 0);
+        };
+        self.shard.note_emptied();
         self.table.feed_removed(&cell);
         if self.table.journal.is_on() {
             self.table.journal.record_dropped(self.hash, cell.key(), stamp);

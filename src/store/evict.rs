@@ -1,20 +1,19 @@
-//! Cache mode: makes room for a write at the memory limit by removing other keys, those written longest ago first.
+//! Cache mode: makes room for a write at the memory limit by removing other keys, the least used ones first.
 //!
 //! Invariant: keys are removed only after enough of them were found, so a write that is refused removes none. A write
-//! at the limit frees what it lacks, and the node's periodic work frees what exceeds a lowered limit. Keys are chosen
-//! by their versions, among a few cells next to each other: approximately the oldest ones go. Reads change no version,
-//! so this is no LRU. Without cache mode nothing here runs. A replica only chooses keys, which its node then removes
-//! from all replicas.
+//! at the limit frees what it lacks, and the node's periodic work frees what exceeds a lowered limit.
+//! [`uses`](super::uses) chooses the keys. Without cache mode nothing here runs. A replica only chooses keys, which its
+//! node then removes from all replicas.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use crossbeam::utils::CachePadded;
+
 use crate::cells::Source;
 use crate::config::Eviction;
-use crate::config::store::{LUMP_BYTES, SAMPLED_SLOTS_MAX};
-use crate::store::cell::Cell;
+use crate::config::store::LUMP_BYTES;
 use crate::store::memory::{Exchange, Memory, OutOfMemory};
-use crate::store::table::Table;
-use crate::store::unresolved::is_locked;
+use crate::store::table::{Evictable, Table};
 use crate::types::{KeyHash, Version};
 
 /// One write makes room for at most the limit divided by this, so that it does not remove most other keys.
@@ -46,7 +45,7 @@ pub struct Victim {
     pub key: Box<[u8]>,
     /// Its hash.
     pub hash: KeyHash,
-    /// The version that was found to be old.
+    /// The version that was chosen.
     pub version: Version,
     /// The size of its cell.
     pub bytes: usize,
@@ -59,15 +58,11 @@ pub struct Victim {
 pub struct Evictor {
     policy: AtomicU8,
     /// Number of samples that were taken; determines the next one.
-    samples: AtomicU64,
-    evicted: AtomicU64,
+    samples: CachePadded<AtomicU64>,
+    evicted: CachePadded<AtomicU64>,
 }
 
 impl Evictor {
-    pub(super) fn new(policy: Eviction) -> Self {
-        Self { policy: AtomicU8::new(policy as u8), ..Self::default() }
-    }
-
     /// Which keys may be removed to make room.
     #[must_use]
     pub fn policy(&self) -> Eviction {
@@ -81,8 +76,7 @@ impl Evictor {
         self.policy() != Eviction::Never
     }
 
-    /// Sets which keys may be removed to make room.
-    pub fn set_policy(&self, policy: Eviction) {
+    pub(super) fn set_policy(&self, policy: Eviction) {
         self.policy.store(policy as u8, Ordering::Relaxed);
     }
 
@@ -139,7 +133,7 @@ impl Evictor {
         // Above a lowered limit, a write frees only its own size, so that no single client waits for the rest.
         let lacking = bytes - memory.free_bytes().clamp(0, bytes.max(0));
         let fits = memory.bytes_max().is_some_and(|max| bytes.unsigned_abs() <= max / WRITE_SHARE_MAX as u64);
-        if !fits || !self.can_free(table, lacking) {
+        if !fits || !table.can_free(self.evictable(), self.random(), lacking) {
             return Err(OutOfMemory::Values);
         }
         let mut freed_bytes = 0;
@@ -151,23 +145,14 @@ impl Evictor {
         Ok(freed_bytes)
     }
 
-    /// Whether the keys that may be removed take at least `bytes`.
-    fn can_free(&self, table: &Table, mut bytes: i64) -> bool {
-        let volatile = self.policy() == Eviction::Volatile;
-        let count = |shard, from, fit| {
-            bytes -= table.evictable_bytes(shard, from, fit, bytes);
-            (bytes <= 0).then_some(())
-        };
-        self.sample(table, volatile, count).is_some() || bytes <= 0
+    fn evictable(&self) -> Evictable {
+        Evictable { must_expire: self.policy() == Eviction::Volatile }
     }
 
-    /// Removes the oldest of a few cells; returns the freed bytes, or `None` if no shard has a suitable cell.
+    /// Removes the least used of a few cells; returns the freed bytes, or `None` if no shard has a suitable cell.
     pub(super) fn evict_one(&self, table: &Table, memory: &Memory) -> Option<i64> {
-        let volatile = self.policy() == Eviction::Volatile;
-        let among =
-            |slots| self.sample(table, volatile, |shard, from, fit| table.evict(shard, from, slots, fit));
-        // A few keys with an expiry time among many others may lie outside of every sample.
-        let (cell, table_change) = among(SAMPLED_SLOTS_MAX).or_else(|| among(usize::MAX))?;
+        let (cell, table_change) =
+            table.evict(table.choose(self.evictable(), self.random(), |_| true, &mut 0)?);
         let bytes = cell.charged_bytes() as i64 - table_change;
         // Long values are freed here, without the lock.
         drop(cell);
@@ -176,36 +161,12 @@ impl Evictor {
         Some(bytes)
     }
 
-    /// Calls `take` for shards from a random one on, with a random slot and the test for suitable cells, until it
-    /// returns something.
-    pub(super) fn sample<R>(
-        &self,
-        table: &Table,
-        volatile: bool,
-        mut take: impl FnMut(usize, usize, fn(&Cell) -> bool) -> Option<R>,
-    ) -> Option<R> {
-        let fit: fn(&Cell) -> bool = match volatile {
-            true => |cell| is_evictable(cell) && cell.expires(),
-            false => is_evictable,
-        };
-        let (random, shards) = (self.random(), table.shards());
-        let shards = (0..shards).map(|step| (random as usize).wrapping_add(step) % shards);
-        let mut used = shards
-            .filter(|shard| !table.is_vacant(*shard) && (!volatile || table.notes.expiring(*shard) > 0));
-        used.find_map(|shard| take(shard, (random >> 32) as usize, fit))
-    }
-
     /// A pseudo-random number (`SplitMix64`; Steele, Lea and Flood, 2014).
-    fn random(&self) -> u64 {
+    pub(super) fn random(&self) -> u64 {
         const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
         let mut mixed = self.samples.fetch_add(1, Ordering::Relaxed).wrapping_add(1).wrapping_mul(GAMMA);
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }
-}
-
-/// Whether a cell is a value of a client that no transaction holds.
-fn is_evictable(cell: &Cell) -> bool {
-    cell.dead_kind().is_none() && cell.space().is_database() && !is_locked(Some(cell))
 }

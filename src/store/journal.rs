@@ -144,14 +144,15 @@ struct Domain {
     records: Records,
 }
 
-/// The commit log, and the feed of changes for clients that cache.
+/// The commit log, the feed of changes for clients that cache, and the counts of uses in cache mode.
 const LOG: u8 = 1;
 const FEED: u8 = 2;
+const USES: u8 = 4;
 
 /// The journal of a store.
 #[derive(Default)]
 pub struct Journal {
-    /// Who is told of changes: [`LOG`], [`FEED`] or both. One test tells a write that nobody is.
+    /// Who is told of changes: any of [`LOG`], [`FEED`] and [`USES`]. One test tells a write that nobody is.
     listeners: AtomicU8,
     /// The files lack what was stored before it began to record.
     is_partial: AtomicBool,
@@ -240,7 +241,26 @@ impl Journal {
         self.listeners.load(Ordering::Relaxed) & FEED != 0
     }
 
-    /// Whether changes are recorded or followed.
+    /// Whether the uses of keys are counted.
+    #[inline]
+    pub(super) fn counts_uses(&self) -> bool {
+        self.listeners.load(Ordering::Relaxed) & USES != 0
+    }
+
+    /// Whether a read must be counted, or may have to wait until a change is saved.
+    #[inline]
+    pub(super) fn minds_reads(&self) -> bool {
+        self.listeners.load(Ordering::Relaxed) & (LOG | USES) != 0
+    }
+
+    pub(super) fn set_counts_uses(&self, counts_uses: bool) {
+        match counts_uses {
+            true => self.listeners.fetch_or(USES, Ordering::Relaxed),
+            false => self.listeners.fetch_and(!USES, Ordering::Relaxed),
+        };
+    }
+
+    /// Whether changes are recorded, followed or counted.
     #[inline]
     pub(super) fn has_listeners(&self) -> bool {
         self.listeners.load(Ordering::Relaxed) != 0

@@ -21,9 +21,12 @@ pub struct LockedShards<'s> {
 }
 
 impl Store {
-    /// Locks the shards of these hashes.
-    pub fn lock_shards(&self, hashes: impl Iterator<Item = KeyHash>) -> LockedShards<'_> {
-        let locked = self.table.lock_all(hashes);
+    /// Locks the shards of these hashes. A cache counts that as a use of their keys.
+    pub fn lock_shards(&self, hashes: impl Iterator<Item = KeyHash> + Clone) -> LockedShards<'_> {
+        let mut locked = self.table.lock_all(hashes.clone());
+        if self.table.journal.counts_uses() {
+            hashes.for_each(|hash| locked.count_use(hash));
+        }
         self.table.journal.begin_together();
         LockedShards { store: self, locked }
     }

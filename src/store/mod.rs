@@ -38,6 +38,7 @@ mod sweep;
 mod table;
 mod transactions;
 mod unresolved;
+mod uses;
 mod watch;
 
 use std::ops::DerefMut;
@@ -177,15 +178,17 @@ impl Store {
     /// An empty store.
     #[must_use]
     pub fn new(config: &StoreConfig) -> Self {
-        Self {
+        let store = Self {
             table: Table::new(config.shards.get(), config.hash_seed),
             memory: Arc::new(Memory::new(config.memory_bytes_max, config.dead_bytes_max)),
             promises: Promises::new(PROMISES_MAX),
             floors: Floors::default(),
             seed: config.hash_seed,
-            evictor: Evictor::new(config.eviction),
+            evictor: Evictor::default(),
             unresolved: Unresolved::default(),
-        }
+        };
+        store.set_eviction(config.eviction);
+        store
     }
 
     /// Returns the store with room for `promises_max` promised ballots.
@@ -232,7 +235,7 @@ impl Store {
         self.promises.prefetch(hash);
     }
 
-    /// Passes the key's live cell to `read`, under the shard's shared lock.
+    /// Passes the key's live cell to `read`, under the shard's shared lock. A cache counts that as a use.
     #[inline]
     pub fn get<R>(
         &self,
@@ -255,7 +258,7 @@ impl Store {
         now: WallTime,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> R {
-        self.table.read(hash, key, |cell| read(live(cell, now)))
+        self.table.read_counted(hash, key, |cell| read(live(cell, now)))
     }
 
     /// Passes the key's live cell to `decide`, and carries out the effect that it returns, all under one exclusive
@@ -312,6 +315,12 @@ impl Store {
     #[must_use]
     pub fn evictor(&self) -> &Evictor {
         &self.evictor
+    }
+
+    /// Sets which keys may be removed to make room.
+    pub fn set_eviction(&self, policy: Eviction) {
+        self.evictor.set_policy(policy);
+        self.table.journal.set_counts_uses(policy != Eviction::Never);
     }
 
     /// The memory limit in bytes; `None`: no limit.

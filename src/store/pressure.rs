@@ -7,12 +7,14 @@ use crate::config::Eviction;
 use crate::config::anti_entropy::CROWDED_SHARE;
 use crate::config::cache::{
     DEAD_PERCENT_MAX, EVICTS_ABOVE_PERCENT, PACED_ABOVE_PERCENT, PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX,
-    WAITS_ABOVE_PERCENT,
+    SHOWN_FOREIGN_READ_INTERVAL, SHOWN_READ_INTERVAL, WAITS_ABOVE_PERCENT,
 };
-use crate::config::store::SAMPLED_CELLS;
 use crate::store::Store;
+use crate::store::cell::Cell;
 use crate::store::evict::{Pressure, Victim, WRITE_SHARE_MAX};
 use crate::store::memory::OutOfMemory;
+use crate::store::table::Evictable;
+use crate::store::uses::Uses;
 use crate::types::KeyHash;
 
 impl Store {
@@ -43,8 +45,8 @@ impl Store {
         self.dead_bytes_max().is_some_and(|bytes_max| self.dead_bytes() > bytes_max / CROWDED_SHARE)
     }
 
-    /// Chooses the oldest of a few keys, other than those that are `evicted` already; `None` if no key is left, or no
-    /// `expiring` one. Adds the shards that it has looked at to `shards`: all of them, if few keys are left.
+    /// Chooses the least used of a few keys, other than those that are `evicted` already; `None` if no key is left, or
+    /// no `expiring` one. Adds the shards that it has looked at to `shards`: all of them, if few keys are left.
     #[must_use]
     pub fn victim(
         &self,
@@ -52,24 +54,25 @@ impl Store {
         evicted: impl Fn(KeyHash) -> bool,
         shards: &mut usize,
     ) -> Option<Victim> {
-        let (mut oldest, mut seen) = (None::<Victim>, 0);
-        // A shard may have few cells, so that further ones are needed.
-        self.evictor.sample(&self.table, expiring, |shard, from, fit| {
-            *shards += 1;
-            self.table.sample(shard, from, fit, SAMPLED_CELLS - seen, |cell| {
-                if oldest.as_ref().is_none_or(|oldest| cell.version() < oldest.version) {
-                    let (key, version, bytes) = (cell.key(), cell.version(), cell.charged_bytes());
-                    let hash = self.hash(key);
-                    if evicted(hash) {
-                        return;
-                    }
-                    oldest = Some(Victim { key: key.into(), hash, version, bytes, expires: cell.expires() });
-                }
-                seen += 1;
-            });
-            (seen == SAMPLED_CELLS).then_some(())
-        });
-        oldest
+        let may_go = |cell: &Cell| !evicted(self.hash(cell.key()));
+        let chosen =
+            self.table.choose(Evictable { must_expire: expiring }, self.evictor.random(), may_go, shards)?;
+        let cell = chosen.cell();
+        let (key, version, bytes) = (cell.key(), cell.version(), cell.charged_bytes());
+        Some(Victim { key: key.into(), hash: self.hash(key), version, bytes, expires: cell.expires() })
+    }
+
+    /// Draws whether a read that one replica answers is shown to the others, which would otherwise evict its key as
+    /// unused. In cache mode it is until the key's count here is at its maximum, and otherwise now and then.
+    #[inline]
+    #[must_use]
+    pub fn shows_read(&self, hash: KeyHash, key: &[u8], random: &mut fastrand::Rng) -> bool {
+        self.evictor.evicts()
+            && match self.table.read(hash, key, |cell| cell.map(Uses::would_count)) {
+                Some(would_count) => would_count || random.u32(..SHOWN_READ_INTERVAL) == 0,
+                // Other nodes may hold the key.
+                None => random.u32(..SHOWN_FOREIGN_READ_INTERVAL) == 0,
+            }
     }
 
     /// In cache mode, makes room for several cells that are about to be stored under the locks of their shards, in

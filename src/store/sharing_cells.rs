@@ -1,6 +1,7 @@
 //! The store as a replica for one request, whose long value is shared on its way in or out.
 //!
-//! Invariant: it does what the store itself does as [`Cells`], which copies long values.
+//! Invariant: it does what the store itself does as [`Cells`], which copies long values. But a cache counts
+//! its reads as uses of their keys.
 
 use std::cell::OnceCell;
 
@@ -47,7 +48,7 @@ impl Cells for SharingCells<'_> {
     fn inspect<R>(&self, key: &[u8], read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
         let hash = self.store.hash(key);
         self.store.prefetch_slot(hash);
-        self.store.table.read(hash, key, |cell| read(self.describe(cell)))
+        self.store.table.read_counted(hash, key, |cell| read(self.describe(cell)))
     }
 
     fn merge(&self, key: &[u8], cell: PeerCell<'_>, from: Source, now: WallTime) -> Result<Merged, Full> {

@@ -2,6 +2,7 @@
 //!
 //! All tests use `Store`'s public operations. A failing random test prints its seed.
 
+mod cache;
 mod dead;
 mod expiry;
 mod limit;

@@ -1,4 +1,4 @@
-//! Cache mode: a full cluster evicts its oldest keys from all replicas, and refuses no write.
+//! Cache mode: a full cluster evicts its least used keys from all replicas, and refuses no write.
 
 use rustix::process::Signal;
 use support::harness::{Client, Reply, request, wait_until};
@@ -55,6 +55,27 @@ fn a_full_cluster_evicts_its_oldest_keys_and_takes_values_of_all_sizes() {
         assert_eq!(fill(&mut cluster.resp(1), "other", keys, bytes, &[]), [], "{bytes} bytes");
         assert!((0..3).all(|node| cluster.resp(node).info("used_memory_values") <= LIMIT_BYTES));
     }
+}
+
+#[test]
+fn keys_that_are_read_through_one_node_at_any_level_outlast_newer_ones() {
+    let cluster = start(3, "allkeys");
+    let mut client = cluster.resp(0);
+    for name in ["one", "quorum", "unread"] {
+        assert_eq!(fill(&mut client, name, 100, 4000, &[]), []);
+    }
+    for round in 0..12 {
+        for level in ["one", "quorum"] {
+            for key in 0..100 {
+                client.call(&["AT", level, "GET", &format!("{level}:{key}")]);
+            }
+        }
+        // From the fifth round on, each one writes a quarter of the limit.
+        let keys = if round < 4 { 0 } else { 1000 };
+        assert_eq!(fill(&mut client, &format!("new{round}"), keys, 4000, &[]), []);
+    }
+    let kept = ["one", "quorum", "unread"].map(|name| existing(&mut client, "quorum", name, 0..100).len());
+    assert!(kept[0] >= 90 && kept[1] >= 90 && kept[2] <= 10, "{kept:?}");
 }
 
 #[test]

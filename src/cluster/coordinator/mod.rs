@@ -196,12 +196,12 @@ impl Coordinator {
     }
 
     /// Draws whether read repair is due after a read that a single replica answered. If so, the next read that begins
-    /// asks all replicas.
+    /// asks all replicas. It is also due if it `is_wanted` for another reason.
     #[inline]
-    pub fn draw_repair_for_next_read(&mut self) -> bool {
+    pub fn draw_repair_for_next_read(&mut self, is_wanted: impl FnOnce(&mut fastrand::Rng) -> bool) -> bool {
         // Read repairs wait for silent replicas, so they leave room for clients' operations.
         let has_room = self.operations.len() < self.common.config.operations_max / 4;
-        self.next_read_repairs = has_room && self.draw_repair();
+        self.next_read_repairs = has_room && (self.draw_repair() || is_wanted(&mut self.common.random));
         self.next_read_repairs
     }
 

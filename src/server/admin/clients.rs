@@ -196,7 +196,7 @@ enum Asked {
     Replies,
     SetInfo,
     SetName,
-    /// Options that have no effect: nothing is evicted, and reads are not recorded.
+    /// Options that have no effect: no client is evicted, and a cache counts every read.
     Switch,
     Caching,
     Tracking,

@@ -156,7 +156,7 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
     for change in changes {
         match change {
             Change::MemoryMax(bytes) => shared.store.set_memory_bytes_max(Some(bytes)),
-            Change::Eviction(policy) => shared.store.evictor().set_policy(policy),
+            Change::Eviction(policy) => shared.store.set_eviction(policy),
             Change::DeadMax(bytes) => shared.store.set_dead_bytes_max((bytes > 0).then_some(bytes)),
             Change::LogLevel(level) => set_log_level(level),
             Change::Node(row, number) => (row.set)(&shared.settings, number),

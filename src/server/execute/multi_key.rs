@@ -81,7 +81,7 @@ impl Cells for Locked<'_> {
 /// Locks the shards of these hashes, passes the cells to `act`, and charges the turn's budget.
 fn with_locked<R>(
     engine: &mut Engine,
-    hashes: impl Iterator<Item = KeyHash>,
+    hashes: impl Iterator<Item = KeyHash> + Clone,
     act: impl FnOnce(&mut Locked<'_>) -> R,
 ) -> R {
     let (result, looks, copied_bytes) = {

@@ -1,39 +1,132 @@
-//! Looks at the cells of a shard that a cache may evict, and changes nothing.
+//! The table in cache mode: counts the uses of cells, and samples cells to find one to evict.
+//!
+//! Invariant: nothing here waits for the exclusive lock of a shard. A shard that is locked, perhaps by the caller, is
+//! left out. [`uses`](crate::store::uses) has the policy.
 
-use super::{Table, sample, signed};
-use crate::config::store::SAMPLED_SLOTS_MAX;
+use super::lock::ReadGuard;
+use super::{Shard, Table, WriteGuard, signed};
 use crate::store::cell::Cell;
+use crate::store::unresolved::is_locked;
+use crate::store::uses::Uses;
+use crate::types::KeyHash;
 
-impl Table {
-    /// Bytes of the cells of a shard that `fit`, counted from a slot on until there are `enough`; 0 if it is locked.
-    pub(crate) fn evictable_bytes(
-        &self,
-        index: usize,
-        from: usize,
-        fit: fn(&Cell) -> bool,
-        enough: i64,
-    ) -> i64 {
-        let Some(shard) = self.lock(index).try_read() else { return 0 };
-        let (mut cells, mut bytes) = (sample(&shard, from, usize::MAX, fit), 0);
-        while bytes < enough
-            && let Some((_, cell)) = cells.next()
-        {
-            bytes += signed(cell.charged_bytes());
-        }
-        bytes
+/// Which cells may be evicted.
+#[derive(Clone, Copy)]
+pub(crate) struct Evictable {
+    pub(crate) must_expire: bool,
+}
+
+impl Evictable {
+    /// The test as far as the pointer tells.
+    fn may_include(self, cell: &Cell) -> bool {
+        !cell.is_dead() && (cell.expires() || !self.must_expire)
     }
 
-    /// Passes the next `count` cells that `fit`, from a slot of a shard on, to `visit` under the shared lock.
-    pub(crate) fn sample(
+    /// Whether a cell is such a value of a client, and no transaction holds it.
+    fn includes(self, cell: &Cell) -> bool {
+        self.may_include(cell) && cell.space().is_database() && !is_locked(Some(cell))
+    }
+}
+
+/// A cell that was chosen for eviction, with the lock of its shard.
+pub(crate) struct Chosen<'t> {
+    index: usize,
+    shard: WriteGuard<'t, Shard>,
+    slot: usize,
+}
+
+impl Chosen<'_> {
+    pub(crate) fn cell(&self) -> &Cell {
+        self.shard.cell_at(self.slot).expect("it was found under this lock")
+    }
+}
+
+impl Table {
+    /// Counts a read of a key, whose shard the caller has locked. That lock may be released in between.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn count_read<'t>(
+        &'t self,
+        shard: ReadGuard<'t, Shard>,
+        hash: KeyHash,
+        key: &[u8],
+    ) -> ReadGuard<'t, Shard> {
+        if !shard.get(hash, |cell| cell.has_key(key)).is_some_and(Uses::would_count) {
+            return shard;
+        }
+        drop(shard);
+        if let Some(mut shard) = self.lock_of(hash).try_write()
+            && let Some(Some(cell)) = shard.slot_of(hash, |cell| cell.has_key(key))
+        {
+            self.uses.count(hash, cell);
+        }
+        self.lock_of(hash).read_briefly()
+    }
+
+    /// The shards that may have evictable cells, from the one that `random` selects on.
+    fn shards_with(&self, evictable: Evictable, random: u64) -> impl Iterator<Item = usize> {
+        let first = (random >> self.shard_shift) as usize;
+        let shards = (first..self.shards()).chain(0..first).filter(|shard| !self.is_vacant(*shard));
+        shards.filter(move |shard| !evictable.must_expire || self.notes.expiring(*shard) > 0)
+    }
+
+    /// Whether the evictable cells take at least `bytes`.
+    pub(crate) fn can_free(&self, evictable: Evictable, random: u64, mut bytes: i64) -> bool {
+        let mut shards = self.shards_with(evictable, random).filter_map(|index| self.lock(index).try_read());
+        bytes <= 0
+            || shards.any(|shard| {
+                shard.cells().filter(|cell| evictable.includes(cell)).any(|cell| {
+                    bytes -= signed(cell.charged_bytes());
+                    bytes <= 0
+                })
+            })
+    }
+
+    /// Chooses an evictable cell that `may_go`, among neighbours in as many shards as it takes to have a choice. Adds
+    /// the number of those to `shards`.
+    pub(crate) fn choose(
         &self,
-        index: usize,
-        from: usize,
-        fit: fn(&Cell) -> bool,
-        count: usize,
-        mut visit: impl FnMut(&Cell),
-    ) {
-        sample(&self.lock(index).read(), from, SAMPLED_SLOTS_MAX, fit)
-            .take(count)
-            .for_each(|(_, cell)| visit(cell));
+        evictable: Evictable,
+        random: u64,
+        may_go: impl Fn(&Cell) -> bool,
+        shards: &mut usize,
+    ) -> Option<Chosen<'_>> {
+        let (mut sample, mut chosen) = (self.uses.sample(random), None);
+        for index in self.shards_with(evictable, random) {
+            if !sample.step() {
+                break;
+            }
+            *shards += 1;
+            let Some(mut shard) = self.lock(index).try_write() else { continue };
+            let mut best = None;
+            for (slot, cell) in shard.cells_from((random >> 16) as u32) {
+                if !sample.step() {
+                    break;
+                }
+                if evictable.may_include(cell) && sample.add(cell, |it| evictable.includes(it) && may_go(it))
+                {
+                    best = Some(slot);
+                }
+            }
+            if let Some(slot) = best {
+                chosen = Some(Chosen { index, shard, slot });
+            }
+        }
+        self.uses.conclude(&sample);
+        chosen
+    }
+
+    /// Removes a cell; returns it with the change in the table's size.
+    pub(crate) fn evict(&self, Chosen { index, mut shard, slot }: Chosen<'_>) -> (Cell, i64) {
+        let cell = shard.take_at(slot).expect("it was found under this lock");
+        self.notes.note_removed(index, cell.version().stamp);
+        self.notes.count(index, -i32::from(cell.expires()), 0);
+        self.notes.spaces.subtract(index, &cell);
+        self.feed_lost(&cell);
+        if self.journal.is_on() {
+            let hash = KeyHash::of(cell.key(), self.seed);
+            self.journal.record_dropped(hash, cell.key(), cell.version().stamp);
+        }
+        (cell, self.shrink_if_sparse(index, &mut shard))
     }
 }

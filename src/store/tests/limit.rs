@@ -65,7 +65,7 @@ fn the_limit_holds_for_every_growth_of_a_table() {
         for number in 0..keys {
             refused += u64::from(writer.put(&key(number), b"").is_err());
             assert!(store.used_bytes() <= limit_bytes, "{} of {limit_bytes}", store.used_bytes());
-            // Leaves deleted slots, which the table counts as used.
+            // Leaves free slots between the cells.
             if number % 3 == 2 {
                 writer.remove(&key(number - 1));
             }
@@ -111,7 +111,7 @@ fn memory_comes_back_when_all_is_removed() {
         assert!(writer.remove(&key(number)));
     }
     assert!(store.used_bytes() <= (shards * 64 * 9) as u64, "{} bytes", store.used_bytes());
-    assert_eq!(store.used_bytes() % 9, 0, "slots and their control bytes are left, no part of a cell");
+    assert_eq!(store.used_bytes(), store.table_bytes(), "tables are left, and no part of a cell");
 }
 
 /// Several writers fill `store` and free memory again, for `rounds` rounds; returns how many writes were refused.
@@ -202,7 +202,7 @@ fn in_cache_mode_writes_go_on_at_the_limit_and_the_keys_written_last_stay() {
     const LIMIT_BYTES: u64 = 2_000_000;
     let rounds = if cfg!(miri) { 300 } else { 100_000 };
     let store = store(64, Some(LIMIT_BYTES));
-    store.evictor().set_policy(Eviction::All);
+    store.set_eviction(Eviction::All);
     let mut writer = Writer::new(&store, 0);
     writer.clock.observe(NOW);
     for number in 0..rounds {
@@ -212,7 +212,6 @@ fn in_cache_mode_writes_go_on_at_the_limit_and_the_keys_written_last_stay() {
     let (kept, evicted) = (store.len() as u64, store.evictor().evicted());
     assert_eq!(kept + evicted, rounds);
     if !cfg!(miri) {
-        // Reads do not change the order, so a working set that is only read stays while it is among the last keys.
         let recent = (rounds - kept / 4..rounds).filter(|&number| get(&store, &key(number), NOW).is_some());
         let recent = recent.count() as u64;
         assert!(recent > kept / 4 * 99 / 100, "{recent} of the last {} are there", kept / 4);
@@ -226,7 +225,7 @@ fn in_cache_mode_writes_go_on_at_the_limit_and_the_keys_written_last_stay() {
 #[test]
 fn a_lowered_limit_is_reached_step_by_step_and_keys_without_expiry_time_can_be_spared() {
     let store = store(4, Some(2_000_000));
-    store.evictor().set_policy(Eviction::Volatile);
+    store.set_eviction(Eviction::Volatile);
     let mut writer = Writer::new(&store, 0);
     writer.clock.observe(NOW);
     for number in 0..2000 {

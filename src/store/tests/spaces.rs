@@ -149,7 +149,7 @@ fn a_flush_frees_empty_tables_although_a_script_stays() {
 #[test]
 fn internal_spaces_are_neither_keys_nor_evicted() {
     let store = store(4, Some(64 << 10));
-    store.evictor().set_policy(Eviction::All);
+    store.set_eviction(Eviction::All);
     let (mut writer, internal) = (Writer::new(&store, 1), [Space::SCRIPTS, Space::RECORDS]);
     internal.iter().for_each(|space| _ = writer.put(&space.key(b"oldest"), b"v").unwrap());
     assert_eq!((store.live_len(), store.scan(0, 10, WallTime(0), |_| true).visited), (0, 0));

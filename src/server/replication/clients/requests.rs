@@ -244,7 +244,9 @@ impl Dispatcher<'_, '_> {
         if client.silent {
             client.out.rewind(mark);
         }
-        if self.operations.coordinator.draw_repair_for_next_read() {
+        let store = &engine.shared.store;
+        if self.operations.coordinator.draw_repair_for_next_read(|random| store.shows_read(hash, key, random))
+        {
             let (context, read) = (given.context, KeyOperation::Read(read));
             self.operations.begin(None, Waiting::Comparison, key, hash, context, &read);
         }

@@ -41,7 +41,7 @@ use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
 use crate::server::shared::until_saved::UntilSaved;
 use crate::store::{Store, is_long};
-use crate::types::{KeyHash, NodeNumber, RequestContext, Timestamp};
+use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 
 /// The request to which a part belongs.
 #[derive(Clone, Copy)]
@@ -200,6 +200,10 @@ impl Operations {
         context: RequestContext,
         key_operation: &KeyOperation<'_>,
     ) {
+        if self.cache.is_on() && context.level == Level::One && matches!(key_operation, KeyOperation::Read(_))
+        {
+            self.coordinator.draw_repair_for_next_read(|random| store.shows_read(hash, key, random));
+        }
         if !self.cache.is_on()
             || !self.cache.postpones(waiting, (key, hash), context, key_operation, &mut self.outbox)
         {

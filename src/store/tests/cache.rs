@@ -1,0 +1,118 @@
+//! Cache mode keeps the keys that are used, and lets go of those that no longer are.
+
+use std::ops::Range;
+
+use super::{Writer, get, store};
+use crate::config::Eviction;
+use crate::store::Store;
+use crate::types::WallTime;
+
+const NOW: WallTime = WallTime(1);
+/// About so many values fit into a cache of these tests.
+const PLACES: u64 = 1000;
+
+/// A cache with its client.
+struct Client<'s> {
+    writer: Writer<'s>,
+    value: Vec<u8>,
+}
+
+impl Client<'_> {
+    fn put(&mut self, key: u64) {
+        self.writer.put(&key.to_be_bytes(), &self.value).unwrap();
+    }
+
+    /// Reads a key, and stores it if it is missing; returns whether it was there.
+    fn read(&mut self, key: u64) -> bool {
+        let is_there = get(self.writer.store, &key.to_be_bytes(), NOW).is_some();
+        if !is_there {
+            self.put(key);
+        }
+        is_there
+    }
+
+    /// How many of these keys are there. It is no use of them.
+    fn kept(&self, keys: Range<u64>) -> usize {
+        let store = self.writer.store;
+        let keys = keys.map(u64::to_be_bytes);
+        keys.filter(|key| store.inspect(store.hash(key), key, |cell| cell.is_some())).count()
+    }
+}
+
+/// Runs a test with many keys in each shard, and with at most one in most shards.
+fn with_caches(test: impl Fn(&mut Client<'_>)) {
+    for (shards, value_bytes) in [(8, 100), (2048, 4000)] {
+        println!("{shards} shards");
+        let store = store(shards, Some(PLACES * (value_bytes + 40) + 64 * shards as u64));
+        store.set_eviction(Eviction::All);
+        test(&mut Client { writer: Writer::new(&store, 0), value: vec![b'v'; value_bytes as usize] });
+        assert!(store.evictor().evicted() > PLACES);
+    }
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "it takes too long")]
+fn keys_that_are_used_in_any_way_outlast_a_scan() {
+    let uses: [fn(&mut Client<'_>, u64); 4] = [
+        |client, key| assert!(client.read(key)),
+        |client, key| client.put(key),
+        |client, key| _ = client.writer.append(&key.to_be_bytes(), b"more than fits").unwrap(),
+        |client, key| {
+            let store: &Store = client.writer.store;
+            drop(store.lock_shards([store.hash(&key.to_be_bytes())].into_iter()));
+        },
+    ];
+    with_caches(|client| {
+        (0..500).for_each(|key| client.put(key));
+        for _ in 0..7 {
+            (0..400).for_each(|key| uses[key as usize / 100](client, key));
+        }
+        (1000..1000 + 3 * PLACES).for_each(|key| _ = client.read(key));
+        let kept = [0, 100, 200, 300, 400].map(|first| client.kept(first..first + 100));
+        assert!(kept[..4].iter().all(|kept| *kept >= 97) && kept[4] <= 3, "{kept:?}");
+    });
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "it takes too long")]
+fn keys_that_were_used_often_give_way_to_those_that_are_used_now() {
+    with_caches(|client| {
+        (0..8 * PLACES).for_each(|read| _ = client.read(read / 8));
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut hits = |reads: Range<u64>| {
+            reads.filter(|read| client.read(PLACES + read / 4 + random.u64(..PLACES / 2))).count()
+        };
+        hits(0..10_000);
+        // Every fourth read is the first of its key.
+        let hits = hits(10_000..14_000);
+        assert!(hits > 2800, "{hits} of 4000");
+    });
+}
+
+#[test]
+#[cfg_attr(miri, ignore = "it takes too long")]
+fn keys_that_are_no_longer_used_go_even_if_no_new_key_stays_until_its_second_use() {
+    with_caches(|client| {
+        for key in 0..PLACES {
+            (0..8).for_each(|_| _ = client.read(key));
+            // So few new keys are used that hardly any stay on probation.
+            (0..8).for_each(|unused| client.put(10 * PLACES + 8 * key + unused));
+        }
+        (0..40 * PLACES).for_each(|read| _ = client.read(PLACES + read % 500));
+        let kept = client.kept(PLACES..PLACES + 500);
+        assert!(kept > 475, "{kept} of 500");
+    });
+}
+
+#[test]
+fn reads_are_counted_only_by_a_cache_and_only_up_to_a_maximum() {
+    let store = store(2, None);
+    Writer::new(&store, 0).put(b"key", b"value").unwrap();
+    let uses_after = |reads| {
+        (0..reads).for_each(|_| assert!(get(&store, b"key", NOW).is_some()));
+        store.table.read(store.hash(b"key"), b"key", |cell| cell.unwrap().uses())
+    };
+    assert_eq!(uses_after(3), 0);
+    store.set_eviction(Eviction::Volatile);
+    assert_eq!([uses_after(3), uses_after(20)], [3, 7]);
+}
