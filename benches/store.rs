@@ -1,7 +1,7 @@
 //! The store beside a bare DashMap of boxed slices: one key at a time, in prefetched batches, on one and on two
 //! threads. A million keys drawn uniformly, each thread from its own seed, so that the processor's cache does not
-//! answer instead. Then reads and writes of few hot keys on all cores, which meet in locks and shared counters. Times
-//! are per operation; only ratios of one run mean anything.
+//! answer instead. Then reads of one key and of one shard, and reads and writes of few hot keys on all cores, which
+//! meet in locks and shared counters. Times are per operation; only ratios of one run mean anything.
 #![allow(clippy::disallowed_methods, missing_docs)]
 
 mod arguments;
@@ -12,7 +12,7 @@ use std::sync::{Barrier, LazyLock};
 use std::time::{Duration, Instant};
 
 use annulus::command::string;
-use annulus::config::{ShardCount, StoreConfig};
+use annulus::config::{Eviction, ShardCount, StoreConfig};
 use annulus::hybrid_clock::HybridClock;
 use annulus::message::{Condition, ExpiryChange};
 use annulus::store::{LiveCell, Store};
@@ -117,8 +117,8 @@ fn get(store: &Store, key: &[u8], out: &mut [u8; 64]) {
     store.get(store.hash(key), key, NOW, |view| out.copy_from_slice(view.expect("stored").value()));
 }
 
-fn get_batch<const N: usize>(store: &Store, random: &mut Random, out: &mut [u8; 64]) {
-    let keys: [_; N] = std::array::from_fn(|_| random.key());
+fn get_batch<const N: usize>(store: &Store, mut next_key: impl FnMut() -> [u8; 16], out: &mut [u8; 64]) {
+    let keys: [_; N] = std::array::from_fn(|_| next_key());
     let hashes = keys.map(|key| {
         let hash = store.hash(&key);
         store.prefetch_slot(hash);
@@ -189,7 +189,7 @@ fn reads(criterion: &mut Criterion) {
                 timed(threads, operations, |thread, operations| {
                     let (mut random, mut out) = (Random::new(thread), [0; 64]);
                     for _ in 0..operations.div_ceil(16) {
-                        get_batch::<16>(store, &mut random, &mut out);
+                        get_batch::<16>(store, || random.key(), &mut out);
                     }
                 })
             });
@@ -212,6 +212,37 @@ fn writes(criterion: &mut Criterion) {
         let (mut random, mut clock) = (Random::new(1), HybridClock::new(WriterId(0)));
         bencher.iter(|| put(store, &mut clock, &random.key()));
     });
+    group.finish();
+}
+
+/// Reads of one key, or of 16 keys of one shard, in a store that evicts nothing and in a cache.
+fn contended(criterion: &mut Criterion) {
+    let store = LazyCell::new(filled_store);
+    let mut group = criterion.benchmark_group("get in batches of 16");
+    group.throughput(Throughput::Elements(1));
+    let cases = [
+        ("one key", 1, Eviction::Never),
+        ("one shard", 16, Eviction::Never),
+        ("one key of a cache", 1, Eviction::All),
+    ];
+    for ((name, count, eviction), threads) in cases.into_iter().flat_map(|case| [(case, 1), (case, 2)]) {
+        group.bench_function(format!("{name}, {threads} threads"), |bencher| {
+            let store = &*store;
+            store.set_eviction(eviction);
+            let bits = store.greatest_shard().2.ilog2();
+            let shard = |key: &[u8; 16]| store.hash(key).token().0 >> (u64::BITS - bits);
+            let keys: Vec<_> =
+                (0..*STORED).map(key).filter(|it| shard(it) == shard(&key(0))).take(count).collect();
+            bencher.iter_custom(|operations| {
+                timed(threads, operations, |_, operations| {
+                    let (mut keys, mut out) = (keys.iter().cycle(), [0; 64]);
+                    for _ in 0..operations.div_ceil(16) {
+                        get_batch::<16>(store, || *keys.next().expect("it cycles"), &mut out);
+                    }
+                })
+            });
+        });
+    }
     group.finish();
 }
 
@@ -248,7 +279,7 @@ criterion_group! {
         .sample_size(20)
         .warm_up_time(Duration::from_millis(500))
         .measurement_time(Duration::from_secs(2));
-    targets = reads, writes, hot
+    targets = reads, writes, contended, hot
 }
 criterion_main!(benches);
 
