@@ -4,7 +4,7 @@
 
 use super::rows::Row;
 use super::{
-    Run, callgrind, etcd, generators, headline, latency, resident, saving, standalone, sweep, tables,
+    Run, cache, callgrind, etcd, generators, headline, latency, resident, saving, standalone, sweep, tables,
 };
 use crate::Fallible;
 
@@ -93,6 +93,8 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "Time, latency and memory while a snapshot is written").rounds(3),
         Scenario::new("memory", VALKEY, Procedure(standalone::memory),
             "Resident memory of one node for an entry").rounds(1),
+        Scenario::new("cache", VALKEY, Procedure(cache::hit_rates),
+            "The share of reads that a full cache answers, beside LFU and LRU").rounds(3),
         Scenario::new("latency", REDIS, Procedure(latency::open_loop),
             "Latency and CPU time of one node in an open loop"),
         Scenario::new("instructions", &[], Procedure(callgrind::standalone),

@@ -8,6 +8,7 @@
 //! Invariant: the servers of a row are measured in turns, in an order that rotates from round to round. A scenario that
 //! fails keeps its rows until then, and does not prevent the next one.
 
+mod cache;
 mod callgrind;
 mod catalog;
 mod etcd;
