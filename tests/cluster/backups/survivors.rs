@@ -110,6 +110,23 @@ fn the_guide_rescues_the_newest_keys_of_two_durable_survivors_of_five() {
 }
 
 #[test]
+fn the_directory_of_a_stopped_node_is_later_than_a_copy_from_just_before_its_stop() {
+    let mut cluster = Cluster::start_with_options(1, &DURABLE);
+    fill(&cluster);
+    cluster.nodes[0].signal(Signal::STOP);
+    let copied = Command::new("cp").args(["-R", "n1", "copy"]).current_dir(&cluster.directory).status();
+    assert!(copied.expect("it runs").success());
+    cluster.nodes[0].signal(Signal::CONT);
+    cluster.nodes[0].signal(Signal::TERM);
+    assert_eq!(cluster.nodes[0].exit().0, Some(0));
+    let (target, mut restore) = (Process::start(&[]), Command::new(env!("CARGO_BIN_EXE_annulus")));
+    restore.args(["restore", "copy", "n1", "--target", &target.address.to_string()]);
+    let output = restore.current_dir(&cluster.directory).output().expect("it runs");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(said.contains("copy is outdated") && !said.contains("n1 is outdated"), "{said}");
+}
+
+#[test]
 fn the_guide_rescues_what_two_survivors_of_five_have_in_memory() {
     let mut cluster = Cluster::start(5);
     fill(&cluster);
