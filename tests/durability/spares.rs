@@ -45,5 +45,8 @@ fn damage_in_an_overwritten_spare_is_not_taken_for_its_end() {
     overwriting(&disk, &mut fastrand::Rng::with_seed(1));
     disk.rot("log-00000005", 512);
     let found = load(&disk, &mut Loader::new(&small_store(7), false));
-    assert!(matches!(found, Err(LoadError::Damaged { offset: 512, .. })), "{found:?}");
+    assert!(
+        matches!(&found, Err(LoadError::Damaged { offset: 512, name }) if name == "log-00000005"),
+        "{found:?}"
+    );
 }

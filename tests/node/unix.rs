@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::Stdio;
 
 use annulus::{Client as NativeClient, ClientOptions, Operations};
 use rustix::process::Signal;
@@ -138,7 +139,14 @@ fn a_path_that_cannot_be_used_is_explained_and_left_as_it_is() {
         (&scratch.path("missing/s"), 1, "make it a directory"),
         (&scratch.path(&"s".repeat(100)), 2, "at most 107 bytes"),
     ] {
-        assert_says(&Process::command(&["--unix-listen", path]).output().unwrap(), code, words);
+        // A node that starts all the same ends with its input, when this test fails.
+        let mut command = Process::command(&["--stop-at-eof", "--unix-listen", path]);
+        let (input, writer) = std::io::pipe().unwrap();
+        let child = command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut child = child.unwrap();
+        wait_until("it has ended", || child.try_wait().unwrap().is_some());
+        drop(writer);
+        assert_says(&child.wait_with_output().unwrap(), code, words);
         let check =
             crate::cli::annulus(&["config", "check", "--listen", "127.0.0.1:0", "--unix-listen", path]);
         assert_says(&check, if path.contains("missing") { 0 } else { 2 }, words);
