@@ -1,4 +1,4 @@
-//! How long one put takes at worst while the store grows from nothing: a table that grows must not stall a worker.
+//! How long one put takes at worst while the store grows from nothing: a table that doubles must not stall a worker.
 //!
 //! `cargo bench --bench growth` puts 20 million small entries (`-- COUNT` another number), timing each put by the
 //! thread's CPU time and by the wall. With `--test` it puts a few thousand, to see that it runs.

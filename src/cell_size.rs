@@ -18,7 +18,7 @@ pub(crate) const WIDE_BYTES: usize = 16;
 /// See [`HEADER_BYTES`].
 pub(crate) const EXPIRY_BYTES: usize = 8;
 
-/// Bytes of a key's slot in the hash table, with its tag.
+/// Bytes of a key's slot in the hash table.
 pub(crate) const SLOT_BYTES: usize = 9;
 
 /// Blocks of up to this many bytes come from slabs. Size classes are 1/64 of the next power of two apart, or

@@ -366,13 +366,7 @@ pub mod wire {
 /// Constants of the store.
 pub mod store {
     /// A shard with more slots than this shrinks if fewer than 1/16 of them are used.
-    pub const SHRINK_SLOTS_MIN: usize = 64;
-
-    /// Number of times that readers meet in a shard's lock before it becomes biased toward them. A writer that revokes
-    /// the bias reads all reader words, so this must pay for that.
-    pub const MEETINGS_BEFORE_BIAS: usize = 64;
-    /// Number of words in which threads name the biased lock that they hold; further threads share words.
-    pub const READER_WORDS: usize = 128;
+    pub const SHRINK_BUCKETS_MIN: usize = 64;
 
     /// A stored value that grows gets this fraction of its length as spare capacity.
     pub const SPARE_SHARE: usize = 8;

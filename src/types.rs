@@ -30,7 +30,7 @@ impl KeyHash {
     }
 }
 
-/// Number of top bits of a hash that are the lowest ones of its token.
+/// Number of top bits of a hash that the hash table uses as a tag.
 pub const TAG_BITS: u32 = 7;
 
 /// A position on the ring, 0 to 2^64 - 1, clockwise.

@@ -12,19 +12,18 @@ use mimalloc::MiMalloc;
 
 use crate::cell_size::{SLAB_BLOCK_BYTES_MAX, size_class_bytes};
 use crate::store::slabs;
-use crate::store::table::GROUP_BYTES;
 
 /// The global allocator of a node's process.
 pub struct Allocator;
 
-/// The alignment of hash tables, which hardly any other allocation has. Blocks are aligned to it if their length is a
-/// multiple of it.
-const TABLE_ALIGNMENT: usize = GROUP_BYTES;
+/// The alignment of hash tables, which hardly any other allocation has. Blocks of this length are aligned to it.
+const TABLE_ALIGNMENT: usize = 16;
+const TABLE_BYTES_MIN: usize = 1 << 10;
 
 #[inline]
 const fn is_table(layout: Layout) -> bool {
     layout.align() == TABLE_ALIGNMENT
-        && layout.size().is_multiple_of(TABLE_ALIGNMENT)
+        && layout.size() >= TABLE_BYTES_MIN
         && layout.size() <= SLAB_BLOCK_BYTES_MAX
 }
 
@@ -93,14 +92,14 @@ mod tests {
     #[test]
     #[cfg_attr(miri, ignore = "Miri calls no functions of mimalloc")]
     fn a_block_keeps_its_bytes_when_it_changes_sides() {
-        for align in [1, 8, 16, TABLE_ALIGNMENT, 128] {
+        for align in [1, 8, TABLE_ALIGNMENT, 64] {
             let layout = |bytes| Layout::from_size_align(bytes, align).expect("a layout");
             let mut bytes = 700;
             // SAFETY: each block is used within its length, and given back once, with its layout.
             unsafe {
                 let mut block = Allocator.alloc_zeroed(layout(bytes));
                 block.add(bytes - 1).write(7);
-                for new in [1024, 4672, 2000, SLAB_BLOCK_BYTES_MAX, 20_480, 1536, 700] {
+                for new in [TABLE_BYTES_MIN, 4624, 2000, SLAB_BLOCK_BYTES_MAX, 20_000, 1500, 700] {
                     block.add(699).write(7);
                     block = Allocator.realloc(block, layout(bytes), new);
                     bytes = new;

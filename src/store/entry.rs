@@ -6,49 +6,62 @@
 
 use std::mem;
 use std::ops::DerefMut;
-use std::ptr::NonNull;
 
+use dashmap::{RwLockWriteGuard, SharedValue};
+use hashbrown::raw::Bucket;
+
+use crate::cell_size::SLOT_BYTES;
 use crate::patch::{Difference, PATCHED_BYTES_ABOVE};
 use crate::protocol::record::Record;
 use crate::store::cell::Cell;
 use crate::store::peer_cell::describe;
-use crate::store::table::{Shard, Table, WriteGuard, signed};
+use crate::store::table::{Element, Shard, Table, signed, table_bytes};
 use crate::types::{KeyHash, Stamp, Version};
 
 /// The slot of a key in its shard, occupied or not. It holds the shard's lock, or borrows from the holder.
-pub(super) struct Entry<'t, G = WriteGuard<'t, Shard>> {
+pub(super) struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
     table: &'t Table,
     shard: G,
     index: usize,
     hash: KeyHash,
-    /// The slot in the shard, if it has a cell.
-    slot: Option<NonNull<Option<Cell>>>,
+    bucket: Option<Bucket<Element>>,
 }
 
 impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     #[inline]
-    pub(super) fn find(table: &'t Table, mut shard: G, index: usize, hash: KeyHash, key: &[u8]) -> Self {
+    pub(super) fn find(table: &'t Table, shard: G, index: usize, hash: KeyHash, key: &[u8]) -> Self {
         table.journal.note_seen(hash);
-        let slot = shard.slot_of(hash, move |cell| cell.has_key(key)).map(NonNull::from);
-        Self { table, shard, index, hash, slot }
+        let bucket = shard.find(hash.0, |(cell, _)| cell.has_key(key));
+        Self { table, shard, index, hash, bucket }
     }
 
     #[inline]
     pub(super) fn cell(&self) -> Option<&Cell> {
-        // SAFETY: the slot was found with a cell under the lock still held, and any change consumes the entry.
-        self.slot.map(|slot| unsafe { slot.as_ref().as_ref().unwrap_unchecked() })
+        // SAFETY: the bucket was found under the lock still held, and any change consumes the entry.
+        self.bucket.as_ref().map(|bucket| unsafe { &bucket.as_ref().0 })
     }
 
     #[inline]
     pub(super) fn cell_mut(&mut self) -> Option<&mut Cell> {
         // SAFETY: as in `cell`; the lock is exclusive and `&mut self` excludes a second borrow.
-        self.slot.map(|mut slot| unsafe { slot.as_mut().as_mut().unwrap_unchecked() })
+        self.bucket.as_ref().map(|bucket| unsafe { &mut bucket.as_mut().0 })
     }
 
     /// Bytes by which the table would grow if a cell were stored here.
+    ///
+    /// hashbrown doubles a table without free slots, unless enough of its slots are only marked as deleted and can be
+    /// reclaimed in place. A slot marked as deleted may also be reused as it is.
     #[inline]
     pub(super) fn growth_bytes(&self) -> i64 {
-        if self.slot.is_some() { 0 } else { signed(self.shard.growth_bytes()) }
+        if self.bucket.is_some() || self.shard.len() < self.shard.capacity() {
+            return 0;
+        }
+        let buckets = self.shard.buckets();
+        let full = if buckets < 8 { buckets - 1 } else { buckets / 8 * 7 };
+        if self.shard.len() < full / 2 {
+            return 0;
+        }
+        signed(if buckets == 1 { 4 } else { 2 * buckets } * SLOT_BYTES) - signed(table_bytes(&self.shard))
     }
 
     /// Stores `cell`; returns the cell that it replaces, and the growth of the table in bytes.
@@ -101,12 +114,15 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
             return (Some(mem::replace(present, cell)), 0);
         }
         self.table.absences.note_created(self.hash);
-        let before = self.shard.bytes();
-        if !self.shard.insert(self.hash, cell, self.table.seed) {
-            return (None, 0);
+        let before = table_bytes(&self.shard);
+        let seed = self.table.seed;
+        let element = (cell, SharedValue::new(()));
+        self.shard.insert(self.hash.0, element, |(cell, _)| KeyHash::of(cell.key(), seed).0);
+        let growth = signed(table_bytes(&self.shard)) - signed(before);
+        if growth != 0 {
+            self.table.publish(self.index, &self.shard);
         }
-        self.table.publish(self.index, &self.shard);
-        (None, signed(self.shard.bytes() - before))
+        (None, growth)
     }
 
     /// Records for the commit log that the cell was changed in place.
@@ -176,11 +192,9 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     #[inline]
     pub(super) fn remove(mut self, stamp: Stamp) -> (Option<Cell>, i64) {
         self.table.notes.note_removed(self.index, stamp);
-        // SAFETY: as in `cell_mut`.
-        let Some(cell) = self.slot.and_then(|mut slot| unsafe { slot.as_mut() }.take()) else {
-            return (None, 0);
-        };
-        self.shard.note_emptied();
+        let Some(bucket) = self.bucket.take() else { return (None, 0) };
+        // SAFETY: the bucket was found under the lock still held.
+        let ((cell, _), _) = unsafe { self.shard.remove(bucket) };
         self.table.feed_removed(&cell);
         if self.table.journal.is_on() {
             self.table.journal.record_dropped(self.hash, cell.key(), stamp);

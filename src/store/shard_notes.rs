@@ -4,29 +4,30 @@
 //! Invariant: notes are changed under the shard's lock. A walk that must not miss a cell reads them under that lock
 //! too; others may miss what is stored meanwhile. Addresses are never dereferenced.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use crate::store::space_counts::SpaceCounts;
 use crate::types::Stamp;
 
-/// Address and number of a shard's groups, to prefetch them and to skip empty shards. Never dereferenced.
+/// Address and number of a shard's slots in one atomic, to prefetch them and to skip empty shards. Never dereferenced.
 #[derive(Default)]
-#[repr(align(16))]
-pub(super) struct Hint {
-    address: AtomicUsize,
-    groups: AtomicUsize,
-}
+pub(super) struct Hint(AtomicU64);
+
+/// Bits of a hint for the logarithm of the number of buckets.
+const HINT_LOG_BITS: u32 = 6;
 
 impl Hint {
-    pub(super) fn publish(&self, (address, groups): (usize, usize)) {
-        self.address.store(address, Ordering::Relaxed);
-        self.groups.store(groups, Ordering::Release);
+    /// Records the address behind the slots, and their number, a power of two.
+    pub(super) fn publish(&self, address: u64, buckets: usize) {
+        self.0.store(address << HINT_LOG_BITS | u64::from(buckets.trailing_zeros()), Ordering::Release);
     }
 
-    /// The address and the number, which may be those of two tables.
+    /// The address of the control bytes, which follow the slots, and the mask for bucket numbers.
     #[inline]
     pub(super) fn guess(&self) -> (usize, usize) {
-        (self.address.load(Ordering::Relaxed), self.groups.load(Ordering::Acquire))
+        let packed = self.0.load(Ordering::Acquire);
+        let log = (packed & ((1 << HINT_LOG_BITS) - 1)) as u32;
+        ((packed >> HINT_LOG_BITS) as usize, (1usize << log) - 1)
     }
 }
 

@@ -1,24 +1,24 @@
-//! The hash table: cells in shards, each behind a lock, with hashes that are computed once per request.
+//! The hash table: cells in the shards of a DashMap, with hashes that are computed once per request.
 //!
 //! Invariant: an operation locks one shard, once; one on several keys locks their shards in ascending order. A shard is
 //! an arc of the ring: the bits that select it are the top bits of the token. `prefetch_slot` takes no lock and so only
 //! guesses addresses, which are never dereferenced. This file does not know expiry, conditions or memory limits.
 #![allow(unsafe_code)]
 
-mod lock;
 mod sampling;
-mod shard;
 pub(super) mod spaces;
 
+use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
+use dashmap::{DashMap, RwLock, RwLockWriteGuard, SharedValue};
+use hashbrown::raw::RawTable;
 
-use self::lock::ShardLock;
-pub(super) use self::lock::WriteGuard;
 pub(super) use self::sampling::Evictable;
-pub(super) use self::shard::{GROUP_BYTES, Shard};
+use crate::cell_size::SLOT_BYTES;
+use crate::config::store::SHRINK_BUCKETS_MIN;
 use crate::seeded_bug::seeded_bug;
 use crate::space::Spaces;
 use crate::store::absences::Absences;
@@ -28,15 +28,36 @@ use crate::store::entry::Entry;
 use crate::store::journal::Journal;
 use crate::store::shard_notes::ShardNotes;
 use crate::store::uses::Uses;
-use crate::types::{KeyHash, STAMP_COUNTER_BITS, Stamp, Token};
+use crate::types::{KeyHash, STAMP_COUNTER_BITS, Stamp, TAG_BITS, Token};
+
+pub(super) type Element = (Cell, SharedValue<()>);
+pub(super) type Shard = RawTable<Element>;
+
+// The size of a slot and its control byte.
+const _: () = assert!(SLOT_BYTES == size_of::<Element>() + 1);
+const _: () = assert!(size_of::<Element>() == 8);
 
 const CACHE_LINE_BYTES: usize = 64;
 
 /// Number of cells that a walk over a shard prefetches.
 const WALKED_AHEAD: usize = 8;
 
+/// A hasher that is never called, because every access passes its hash. DashMap requires the type.
+#[derive(Default)]
+pub(super) struct NoHasher(u64);
+
+impl Hasher for NoHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = KeyHash::of(bytes, self.0).0;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 pub(super) struct Table {
-    locks: Box<[ShardLock<Shard>]>,
+    map: DashMap<Cell, (), BuildHasherDefault<NoHasher>>,
     pub(super) notes: ShardNotes,
     pub(super) journal: Journal,
     pub(super) feed: Feed,
@@ -54,8 +75,9 @@ impl Table {
     /// Creates a table with `shards` shards, a power of two above 1.
     pub(super) fn new(shards: usize, seed: u64) -> Self {
         assert!(shards.is_power_of_two() && shards > 1, "the number of shards is a power of two above 1");
+        let hasher = BuildHasherDefault::default();
         Self {
-            locks: (0..shards).map(|_| ShardLock::default()).collect(),
+            map: DashMap::with_capacity_and_hasher_and_shard_amount(0, hasher, shards),
             notes: ShardNotes::new(shards),
             journal: Journal::default(),
             feed: Feed::default(),
@@ -72,7 +94,7 @@ impl Table {
         self.notes.hints.len()
     }
 
-    /// The shard of a token: its top bits.
+    /// The shard of a token: its top bits, which are those that DashMap itself would use.
     #[inline]
     pub(super) fn shard_of(&self, token: Token) -> usize {
         (token.0 >> self.shard_shift) as usize
@@ -96,32 +118,27 @@ impl Table {
     }
 
     #[inline]
-    fn lock(&self, shard: usize) -> &ShardLock<Shard> {
-        &self.locks[shard]
+    fn lock(&self, shard: usize) -> &RwLock<Shard> {
+        &self.map.shards()[shard]
     }
 
-    /// The lock of the shard of a hash.
-    #[inline]
-    fn lock_of(&self, hash: KeyHash) -> &ShardLock<Shard> {
-        // SAFETY: `new` has made a lock for each number that the shift in `shard_of` leaves.
-        unsafe { self.locks.get_unchecked(self.shard_of(hash.token())) }
-    }
-
-    /// The first step of a batch: prefetches the shard and the probable groups. Takes no lock.
+    /// The first step of a batch: prefetches the shard and the probable slot. Takes no lock.
     #[inline]
     pub(super) fn prefetch_slot(&self, hash: KeyHash) {
-        prefetch(std::ptr::from_ref(self.lock_of(hash)).addr());
-        let (address, groups) = self.notes.hints[self.shard_of(hash.token())].guess();
-        let home = address.wrapping_add(shard::home(hash, groups) * GROUP_BYTES);
-        prefetch(home);
-        prefetch(home.wrapping_add(GROUP_BYTES));
+        let shard = self.shard_of(hash.token());
+        prefetch(std::ptr::from_ref(self.lock(shard)).addr());
+        let (control, mask) = self.notes.hints[shard].guess();
+        let bucket = hash.0 as usize & mask;
+        prefetch(control.wrapping_add(bucket));
+        prefetch(control.wrapping_sub((bucket + 1) * size_of::<Element>()));
+        prefetch(control.wrapping_sub((bucket + 8) * size_of::<Element>()));
     }
 
     /// The second step, when the slots are in the cache: prefetches the cell.
     #[inline]
     pub(super) fn prefetch_cell(&self, hash: KeyHash) {
-        let shard = self.lock_of(hash).read_briefly();
-        if let Some(cell) = shard.guess(hash) {
+        let shard = self.lock(self.shard_of(hash.token())).read();
+        if let Some((cell, _)) = shard.get(hash.0, |_| true) {
             let address = cell.address();
             drop(shard);
             prefetch(address);
@@ -132,10 +149,10 @@ impl Table {
     /// Passes the key's cell to `read` under the shard's shared lock.
     #[inline]
     pub(super) fn read<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<&Cell>) -> R) -> R {
-        let shard = self.lock_of(hash).read_briefly();
+        let shard = self.lock(self.shard_of(hash.token())).read();
         self.journal.note_seen(hash);
         seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
-        read(shard.get(hash, move |cell| cell.has_key(key)))
+        read(shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell))
     }
 
     /// The same for a read of a client, which a cache counts.
@@ -146,7 +163,7 @@ impl Table {
         key: &[u8],
         read: impl FnOnce(Option<&Cell>) -> R,
     ) -> R {
-        let mut shard = self.lock_of(hash).read_briefly();
+        let mut shard = self.lock(self.shard_of(hash.token())).read();
         if self.journal.minds_reads() {
             if self.journal.counts_uses() {
                 shard = self.count_read(shard, hash, key);
@@ -154,7 +171,7 @@ impl Table {
             self.journal.note_seen(hash);
         }
         seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
-        read(shard.get(hash, move |cell| cell.has_key(key)))
+        read(shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell))
     }
 
     /// The slot of the key. The shard is locked exclusively until the entry is dropped.
@@ -162,7 +179,7 @@ impl Table {
     pub(super) fn entry(&self, hash: KeyHash, key: &[u8]) -> Entry<'_> {
         self.prefetch_slot(hash);
         let index = self.shard_of(hash.token());
-        Entry::find(self, self.lock_of(hash).write(), index, hash, key)
+        Entry::find(self, self.lock(index).write(), index, hash, key)
     }
 
     /// Locks the shards of `hashes` exclusively, in ascending order to avoid deadlocks. This is the only way to hold
@@ -192,7 +209,9 @@ impl Table {
     ) {
         let shard = self.lock(index).read();
         self.journal.note_all_seen();
-        visit(&mut shard.cells().map(|cell| (KeyHash::of(cell.key(), self.seed).token(), cell)));
+        // SAFETY: the table is neither changed nor dropped while the shared lock is held, which outlives `visit`.
+        let cells = unsafe { shard.iter().map(|bucket| &bucket.as_ref().0) };
+        visit(&mut cells.map(|cell| (KeyHash::of(cell.key(), self.seed).token(), cell)));
     }
 
     /// Passes each cell of a shard with a stamp above `above`, and the hash of its key, to `visit` under the shared
@@ -210,11 +229,15 @@ impl Table {
             return 0;
         }
         self.journal.note_all_relied_on();
-        let mut ahead = shard.cells();
+        // SAFETY: the table is neither changed nor dropped while the shared lock is held, which outlives the iterators.
+        let (cells, mut ahead) = unsafe {
+            let cells = || shard.iter().map(|bucket| &bucket.as_ref().0);
+            (cells(), cells())
+        };
         let mut prefetch_next = || ahead.next().into_iter().for_each(|cell| prefetch(cell.address()));
         (0..WALKED_AHEAD).for_each(|_| prefetch_next());
         let mut highest = Stamp::default();
-        for cell in shard.cells() {
+        for cell in cells {
             prefetch_next();
             let stamp = cell.version().stamp;
             highest = highest.max(stamp);
@@ -233,13 +256,19 @@ impl Table {
             return (Swept { slots: 0, cells: 0, bytes: 0 }, 0);
         }
         let mut shard = self.lock(index).write();
-        let mut swept = Swept { slots: shard.slots(), cells: 0, bytes: 0 };
-        let token = |cell: &Cell| KeyHash::of(cell.key(), self.seed).token();
-        for cell in shard.extract(|cell| cell.is_dead() && gone(token(cell), cell)) {
-            swept.cells += 1;
-            self.notes.note_removed(index, cell.version().stamp);
-            swept.bytes -= signed(cell.charged_bytes());
-            self.notes.spaces.subtract(index, &cell);
+        let mut swept = Swept { slots: shard.buckets(), cells: 0, bytes: 0 };
+        // SAFETY: as in `sweep`.
+        unsafe {
+            for bucket in shard.iter() {
+                let cell = &bucket.as_ref().0;
+                if cell.is_dead() && gone(KeyHash::of(cell.key(), self.seed).token(), cell) {
+                    swept.cells += 1;
+                    self.notes.note_removed(index, cell.version().stamp);
+                    swept.bytes -= signed(cell.charged_bytes());
+                    self.notes.spaces.subtract(index, cell);
+                    shard.erase(bucket);
+                }
+            }
         }
         self.notes.count(index, 0, -(swept.cells as i32));
         (swept, self.shrink_if_sparse(index, &mut shard))
@@ -252,13 +281,21 @@ impl Table {
             return Swept { slots: 0, cells: 0, bytes: 0 };
         }
         let mut shard = self.lock(index).write();
-        let mut swept = Swept { slots: shard.slots(), cells: 0, bytes: 0 };
-        for cell in shard.extract(|cell| cell.expires() && gone(cell)) {
-            self.feed_lost(&cell);
-            swept.cells += 1;
-            self.notes.note_removed(index, cell.version().stamp);
-            self.notes.spaces.subtract(index, &cell);
-            swept.bytes -= signed(cell.charged_bytes());
+        let mut swept = Swept { slots: shard.buckets(), cells: 0, bytes: 0 };
+        // SAFETY: the exclusive lock is held; erasing the bucket just yielded is allowed while iterating, and an
+        // erased element is dropped once, here.
+        unsafe {
+            for bucket in shard.iter() {
+                let cell = &bucket.as_ref().0;
+                if cell.expires() && gone(cell) {
+                    self.feed_lost(cell);
+                    swept.cells += 1;
+                    self.notes.note_removed(index, cell.version().stamp);
+                    self.notes.spaces.subtract(index, cell);
+                    swept.bytes -= signed(cell.charged_bytes());
+                    shard.erase(bucket);
+                }
+            }
         }
         self.notes.count(index, -(swept.cells as i32), 0);
         swept.bytes += self.shrink_if_sparse(index, &mut shard);
@@ -277,9 +314,11 @@ impl Table {
         if self.notes.expiring(index) == 0 {
             return (swept, false);
         }
-        let mut shard = self.lock(index).write();
-        swept.slots = shard.slots();
-        for cell in shard.cells_mut().filter(|cell| cell.expires()) {
+        let shard = self.lock(index).write();
+        swept.slots = shard.buckets();
+        // SAFETY: the exclusive lock is held, no slot is added or erased meanwhile, and each cell is borrowed once.
+        let cells = unsafe { shard.iter().map(|bucket| &mut bucket.as_mut().0) };
+        for cell in cells.filter(|cell| cell.expires()) {
             let Some(new) = replace(cell) else { continue };
             if swept.cells == cells_max {
                 self.notes.count(index, -(swept.cells as i32), swept.cells as i32);
@@ -300,12 +339,12 @@ impl Table {
 
     /// Bytes of the slots of all shards.
     pub(super) fn bytes(&self) -> usize {
-        self.locks.iter().map(|shard| shard.read().bytes()).sum()
+        self.map.shards().iter().map(|shard| table_bytes(&shard.read())).sum()
     }
 
     /// The shard with the most cells, and their number.
     pub(super) fn greatest(&self) -> (usize, usize) {
-        let lengths = self.locks.iter().map(|shard| shard.read().len());
+        let lengths = self.map.shards().iter().map(|shard| shard.read().len());
         lengths.enumerate().max_by_key(|(_, length)| *length).unwrap_or((0, 0))
     }
 
@@ -315,7 +354,7 @@ impl Table {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.locks.iter().map(|shard| shard.read().len()).sum()
+        self.map.shards().iter().map(|shard| shard.read().len()).sum()
     }
 
     /// Records a stamp that was issued for a cell, before the cell is stored.
@@ -333,17 +372,68 @@ impl Table {
     }
 
     pub(super) fn publish(&self, index: usize, shard: &Shard) {
-        self.notes.hints[index].publish(shard.extent());
+        self.notes.hints[index].publish(shard.data_end().addr().get() as u64, shard.buckets());
     }
 
     pub(super) fn shrink_if_sparse(&self, index: usize, shard: &mut Shard) -> i64 {
-        let bytes = shard.bytes();
-        if !shard.shrink_if_sparse(self.seed) {
+        let before = shard.buckets();
+        if before <= SHRINK_BUCKETS_MIN || shard.len() * 16 > before {
             return 0;
         }
+        let bytes = table_bytes(shard);
+        shard.shrink_to(shard.len() * 2, |(cell, _)| KeyHash::of(cell.key(), self.seed).0);
         self.publish(index, shard);
-        signed(shard.bytes()) - signed(bytes)
+        signed(table_bytes(shard)) - signed(bytes)
     }
+}
+
+/// The cells of a table.
+fn cells_of(table: &Shard) -> impl Iterator<Item = &Cell> {
+    // SAFETY: the table is borrowed, and so neither changed nor dropped, as long as the iterator and its cells are.
+    unsafe { table.iter().map(|bucket| &bucket.as_ref().0) }
+}
+
+/// Removes the `count` cells that `fit` from a table.
+fn extract(table: &mut Shard, count: usize, fit: impl Fn(&Cell) -> bool) -> Vec<Cell> {
+    let mut cells = Vec::with_capacity(count);
+    // SAFETY: the table is borrowed exclusively, and removing the bucket just yielded is allowed while iterating.
+    unsafe {
+        let mut buckets = table.iter();
+        while cells.len() < count
+            && let Some(bucket) = buckets.next()
+        {
+            if fit(&bucket.as_ref().0) {
+                let ((cell, _), _) = table.remove(bucket);
+                cells.push(cell);
+            }
+        }
+    }
+    cells
+}
+
+/// All cells of a table with the numbers of their slots, from any slot on.
+fn cells_from(table: &mut Shard, from: usize) -> impl Iterator<Item = (usize, &mut Cell)> {
+    let (table, buckets) = (&*table, table.buckets());
+    let slots = (from..).take(buckets).map(move |slot| slot & (buckets - 1));
+    // SAFETY: these slots exist, only full ones are read, and each only once. The table is borrowed exclusively as long
+    // as its cells are.
+    slots.filter_map(|slot| unsafe {
+        table.is_bucket_full(slot).then(|| (slot, &mut table.bucket(slot).as_mut().0))
+    })
+}
+
+/// The cell in the slot with this number.
+fn cell_at(table: &Shard, slot: usize) -> Option<&Cell> {
+    // SAFETY: the slot exists and is full, and the table is borrowed as long as the cell is.
+    unsafe { (slot < table.buckets() && table.is_bucket_full(slot)).then(|| &table.bucket(slot).as_ref().0) }
+}
+
+/// Removes the cell in the slot with this number.
+fn take_at(table: &mut Shard, slot: usize) -> Option<Cell> {
+    cell_at(table, slot)?;
+    // SAFETY: the slot exists and is full.
+    let ((cell, _), _) = unsafe { table.remove(table.bucket(slot)) };
+    Some(cell)
 }
 
 /// The result of sweeping one shard.
@@ -366,13 +456,13 @@ pub(super) struct Replaced {
 pub(super) struct Locked<'t> {
     table: &'t Table,
     /// The shard and its index, if there is exactly one. Otherwise they are in `several`, by ascending indexes.
-    only: Option<(usize, WriteGuard<'t, Shard>)>,
-    several: Vec<(usize, WriteGuard<'t, Shard>)>,
+    only: Option<(usize, RwLockWriteGuard<'t, Shard>)>,
+    several: Vec<(usize, RwLockWriteGuard<'t, Shard>)>,
 }
 
 impl<'t> Locked<'t> {
     #[inline]
-    fn shards(&self) -> &[(usize, WriteGuard<'t, Shard>)] {
+    fn shards(&self) -> &[(usize, RwLockWriteGuard<'t, Shard>)] {
         self.only.as_ref().map_or(&self.several, std::slice::from_ref)
     }
 
@@ -390,14 +480,16 @@ impl<'t> Locked<'t> {
     pub(super) fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<&Cell> {
         self.table.journal.note_seen(hash);
         let (_, shard) = &self.shards()[self.place(hash).expect("locked by the caller")];
-        shard.get(hash, move |cell| cell.has_key(key))
+        shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell)
     }
 
     /// Counts a use of the key with this hash, whose shard must be locked.
     pub(super) fn count_use(&mut self, hash: KeyHash) {
         let (table, place) = (self.table, self.place(hash).expect("locked by the caller"));
         let (_, shard) = self.only.as_mut().unwrap_or_else(|| &mut self.several[place]);
-        if let Some(Some(cell)) = shard.slot_of(hash, |cell| KeyHash::of(cell.key(), table.seed) == hash) {
+        if let Some((cell, _)) =
+            shard.get_mut(hash.0, |(cell, _)| KeyHash::of(cell.key(), table.seed) == hash)
+        {
             table.uses.count(hash, cell);
         }
     }
@@ -408,6 +500,12 @@ impl<'t> Locked<'t> {
         let (index, shard) = self.only.as_mut().unwrap_or_else(|| &mut self.several[place]);
         Entry::find(self.table, &mut **shard, *index, hash, key)
     }
+}
+
+/// Bytes of a shard's slots and control bytes. A shard that never held a cell has one static bucket.
+#[inline]
+pub(super) fn table_bytes(shard: &Shard) -> usize {
+    if shard.buckets() == 1 { 0 } else { shard.buckets() * SLOT_BYTES }
 }
 
 #[inline]
@@ -433,20 +531,5 @@ pub(super) fn prefetch(address: usize) {
     let _ = address;
 }
 
-/// A bit for each of the `bytes` that is equal to `wanted`; the bits above those are arbitrary.
-#[inline]
-fn equal_bytes(bytes: [u8; 8], wanted: u8) -> u32 {
-    #[cfg(target_arch = "x86_64")]
-    // SAFETY: every processor of this architecture has SSE2, and no memory is accessed.
-    unsafe {
-        use std::arch::x86_64::{
-            _mm_cmpeq_epi8, _mm_cvtsi32_si128, _mm_cvtsi64_si128, _mm_movemask_epi8, _mm_shufflelo_epi16,
-            _mm_unpacklo_epi8,
-        };
-        let wanted = _mm_cvtsi32_si128(wanted.into());
-        let wanted = _mm_shufflelo_epi16::<0>(_mm_unpacklo_epi8(wanted, wanted));
-        _mm_movemask_epi8(_mm_cmpeq_epi8(_mm_cvtsi64_si128(i64::from_le_bytes(bytes)), wanted)) as u32
-    }
-    #[cfg(not(target_arch = "x86_64"))]
-    (0..).zip(bytes).fold(0, |bits, (place, byte)| bits | u32::from(byte == wanted) << place)
-}
+// Between the low bits, which a table of up to 2^57 buckets uses, and the tag there is space for the shard's bits.
+const _: () = assert!(TAG_BITS == 7);

@@ -6,7 +6,7 @@
 //! frequent keys, as LFU does. Where they mostly are, up to half of the cache is for them, and it acts like LRU.
 //!
 //! Invariant: a count is only a hint. It is not saved or sent, and a use may go uncounted. A key whose count is at its
-//! maximum is read without any write. This file takes no locks and removes nothing.
+//! maximum is read under the shared lock alone. This file takes no locks and removes nothing.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 

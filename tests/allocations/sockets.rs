@@ -169,8 +169,10 @@ fn is_done(dialect: Dialect, kind: Kind, answers: &[u8]) -> bool {
     }
 }
 
-/// Tables consist of groups of this size.
-const GROUP_BYTES: usize = 64;
+/// Bytes of a table of `buckets` buckets: slots, control bytes, and a group of those that wraps around.
+fn table_bytes(buckets: usize) -> usize {
+    buckets * 8 + buckets + 16
+}
 
 /// What was counted since `before`, but for the table of waiting threads that the locks' library makes when a thread
 /// first has to wait for another: once a process, whenever that happens, or twice if two threads make it at a time.
@@ -214,9 +216,12 @@ pub(crate) fn workers_allocate_only_tables(workers: usize, dialect: Dialect) {
     clients.run(Kind::Set, KEYS, SETS, u64::MAX);
     let mut news = since(&before);
     println!("{SETS} SETs of new keys, {}", what(&news));
-    // The keys doubled, for which a table grows three times; one that is ahead of the others, once more.
-    let tables: u64 = news.aligned[..SIZES - 1].iter_mut().step_by(GROUP_BYTES).map(std::mem::take).sum();
-    assert!((1..=4 * SHARDS).contains(&tables), "{tables} tables of {SHARDS} shards grew");
+    // The keys doubled, so each shard's table doubled once; one that was about to, or is ahead of the others, twice.
+    let mut tables = 0;
+    for buckets in (2..).map(|power| 1 << power).take_while(|&buckets| table_bytes(buckets) < SIZES - 1) {
+        tables += std::mem::take(&mut news.aligned[table_bytes(buckets)]);
+    }
+    assert!((1..=2 * SHARDS).contains(&tables), "{tables} tables of {SHARDS} shards grew");
     assert_eq!(news.total(), 0, "no tables: {}", what(&news));
     drop(clients);
     node.stop().expect("a clean stop");

@@ -3,8 +3,9 @@
 //! Invariant: nothing here waits for the exclusive lock of a shard. A shard that is locked, perhaps by the caller, is
 //! left out. [`uses`](crate::store::uses) has the policy.
 
-use super::lock::ReadGuard;
-use super::{Shard, Table, WriteGuard, signed};
+use dashmap::{RwLockReadGuard, RwLockWriteGuard};
+
+use super::{Shard, Table, cell_at, cells_from, cells_of, signed, take_at};
 use crate::store::cell::Cell;
 use crate::store::unresolved::is_locked;
 use crate::store::uses::Uses;
@@ -31,13 +32,13 @@ impl Evictable {
 /// A cell that was chosen for eviction, with the lock of its shard.
 pub(crate) struct Chosen<'t> {
     index: usize,
-    shard: WriteGuard<'t, Shard>,
+    shard: RwLockWriteGuard<'t, Shard>,
     slot: usize,
 }
 
 impl Chosen<'_> {
     pub(crate) fn cell(&self) -> &Cell {
-        self.shard.cell_at(self.slot).expect("it was found under this lock")
+        cell_at(&self.shard, self.slot).expect("it was found under this lock")
     }
 }
 
@@ -47,20 +48,22 @@ impl Table {
     #[inline(never)]
     pub(super) fn count_read<'t>(
         &'t self,
-        shard: ReadGuard<'t, Shard>,
+        shard: RwLockReadGuard<'t, Shard>,
         hash: KeyHash,
         key: &[u8],
-    ) -> ReadGuard<'t, Shard> {
-        if !shard.get(hash, |cell| cell.has_key(key)).is_some_and(Uses::would_count) {
+    ) -> RwLockReadGuard<'t, Shard> {
+        let found = shard.get(hash.0, |(cell, _)| cell.has_key(key));
+        if !found.is_some_and(|(cell, _)| Uses::would_count(cell)) {
             return shard;
         }
         drop(shard);
-        if let Some(mut shard) = self.lock_of(hash).try_write()
-            && let Some(Some(cell)) = shard.slot_of(hash, |cell| cell.has_key(key))
+        let lock = self.lock(self.shard_of(hash.token()));
+        if let Some(mut shard) = lock.try_write()
+            && let Some((cell, _)) = shard.get_mut(hash.0, |(cell, _)| cell.has_key(key))
         {
             self.uses.count(hash, cell);
         }
-        self.lock_of(hash).read_briefly()
+        lock.read()
     }
 
     /// The shards that may have evictable cells, from the one that `random` selects on.
@@ -75,7 +78,7 @@ impl Table {
         let mut shards = self.shards_with(evictable, random).filter_map(|index| self.lock(index).try_read());
         bytes <= 0
             || shards.any(|shard| {
-                shard.cells().filter(|cell| evictable.includes(cell)).any(|cell| {
+                cells_of(&shard).filter(|cell| evictable.includes(cell)).any(|cell| {
                     bytes -= signed(cell.charged_bytes());
                     bytes <= 0
                 })
@@ -99,7 +102,7 @@ impl Table {
             *shards += 1;
             let Some(mut shard) = self.lock(index).try_write() else { continue };
             let mut best = None;
-            for (slot, cell) in shard.cells_from((random >> 16) as u32) {
+            for (slot, cell) in cells_from(&mut shard, (random >> 16) as u32 as usize) {
                 if !sample.step() {
                     break;
                 }
@@ -118,7 +121,7 @@ impl Table {
 
     /// Removes a cell; returns it with the change in the table's size.
     pub(crate) fn evict(&self, Chosen { index, mut shard, slot }: Chosen<'_>) -> (Cell, i64) {
-        let cell = shard.take_at(slot).expect("it was found under this lock");
+        let cell = take_at(&mut shard, slot).expect("it was found under this lock");
         self.notes.note_removed(index, cell.version().stamp);
         self.notes.count(index, -i32::from(cell.expires()), 0);
         self.notes.spaces.subtract(index, &cell);

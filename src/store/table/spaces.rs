@@ -6,7 +6,9 @@
 use std::mem;
 use std::sync::atomic::Ordering;
 
-use super::{Shard, Table, signed};
+use dashmap::SharedValue;
+
+use super::{Shard, Table, cells_of, extract, signed, table_bytes};
 use crate::space::{Space, Spaces};
 use crate::store::cell::Cell;
 use crate::store::memory::hollow_bytes;
@@ -69,7 +71,7 @@ impl Table {
     ) -> usize {
         let shard = self.lock(index).read();
         let is_wanted = self.selector(index, spaces);
-        let cells = shard.cells().filter(|cell| is_wanted(cell));
+        let cells = cells_of(&shard).filter(|cell| is_wanted(cell));
         visit(&mut cells.map(|cell| (KeyHash::of(cell.key(), self.seed).token(), cell)));
         shard.len()
     }
@@ -113,20 +115,20 @@ impl Table {
 
     /// Detaches the `count` cells of these spaces from a locked shard.
     fn detach(&self, index: usize, shard: &mut Shard, spaces: Spaces, count: usize) -> Taken {
-        let (is_gone, kept, bytes) = (self.selector(index, spaces), shard.len() - count, shard.bytes());
-        let mut taken = Taken { table: Shard::default(), loose: Vec::new(), table_bytes: 0 };
+        let (is_gone, kept, bytes) = (self.selector(index, spaces), shard.len() - count, table_bytes(shard));
+        let mut taken = Taken { table: Shard::new(), loose: Vec::new(), table_bytes: 0 };
         if kept * MOVED_SHARE <= count {
             taken.table = mem::replace(shard, Shard::with_capacity(kept));
-            for cell in taken.table.extract(|cell| !is_gone(cell)).take(kept) {
-                shard.insert(KeyHash::of(cell.key(), self.seed), cell, self.seed);
+            let hash = |cell: &Cell| KeyHash::of(cell.key(), self.seed).0;
+            for cell in extract(&mut taken.table, kept, |cell| !is_gone(cell)) {
+                shard.insert(hash(&cell), (cell, SharedValue::new(())), |(cell, _)| hash(cell));
             }
             self.publish(index, shard);
         } else {
-            taken.loose.reserve_exact(count);
-            taken.loose.extend(shard.extract(is_gone).take(count));
+            taken.loose = extract(shard, count, is_gone);
             self.shrink_if_sparse(index, shard);
         }
-        taken.table_bytes = signed(bytes) - signed(shard.bytes());
+        taken.table_bytes = signed(bytes) - signed(table_bytes(shard));
         taken
     }
 }
@@ -156,7 +158,7 @@ impl Taken {
     /// Bytes that are freed when it is dropped.
     pub(crate) fn bytes(&self) -> TakenBytes {
         let mut bytes = TakenBytes { values: self.table_bytes, dead: 0, reserved: 0 };
-        for cell in self.table.cells().chain(&self.loose) {
+        for cell in cells_of(&self.table).chain(&self.loose) {
             *(if cell.is_dead() { &mut bytes.dead } else { &mut bytes.values }) +=
                 signed(cell.charged_bytes());
             if cell.expires() {

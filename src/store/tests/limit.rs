@@ -65,7 +65,7 @@ fn the_limit_holds_for_every_growth_of_a_table() {
         for number in 0..keys {
             refused += u64::from(writer.put(&key(number), b"").is_err());
             assert!(store.used_bytes() <= limit_bytes, "{} of {limit_bytes}", store.used_bytes());
-            // Leaves free slots between the cells.
+            // Leaves deleted slots, which the table counts as used.
             if number % 3 == 2 {
                 writer.remove(&key(number - 1));
             }

@@ -16,8 +16,8 @@ use crate::message::{Condition, ExpiryChange};
 use crate::store::{OutOfMemory, Store, Sweeper};
 use crate::types::{Stamp, Version, WallTime, WriterId};
 
-/// Tables consist of groups of this size.
-const GROUP_BYTES: u64 = 64;
+/// The slot and control byte of a bucket.
+const SLOT_BYTES: u64 = 9;
 
 #[derive(Clone, Debug)]
 enum When {
@@ -279,7 +279,7 @@ impl Model {
         }
         assert_eq!(store.len(), self.cells.len());
         let table_bytes = store.used_bytes().checked_sub(self.cell_bytes()).expect("all cells are charged");
-        assert_eq!(table_bytes % GROUP_BYTES, 0, "what is left is the tables'");
+        assert_eq!(table_bytes % SLOT_BYTES, 0, "what is left is the tables'");
         assert!(may_grow || table_bytes <= self.table_bytes, "tables grow for a new key only");
         self.table_bytes = table_bytes;
     }

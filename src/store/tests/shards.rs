@@ -1,4 +1,6 @@
-//! Shards are arcs of the ring.
+//! Shards are arcs of the ring, and those that DashMap itself would choose.
+
+use dashmap::DashMap;
 
 use super::{Writer, store};
 use crate::types::{KeyHash, Token};
@@ -21,9 +23,19 @@ fn shards_are_arcs_of_the_ring_in_order() {
 }
 
 #[test]
-fn a_token_has_all_bits_of_its_hash() {
-    for hash in [0, 1, u64::MAX, 1 << 56, 1 << 57, 1 << 63, 0x0123_4567_89ab_cdef].map(KeyHash) {
-        assert_eq!(hash.token().hash(), hash);
+fn dashmap_would_choose_the_same_shard() {
+    let seed = 11;
+    println!("seed {seed}");
+    let mut random = fastrand::Rng::with_seed(seed);
+    for shards in [2, 64, 4096, 1 << 16] {
+        let store = store(shards, None);
+        let map = DashMap::<u8, u8>::with_shard_amount(shards);
+        let edges = [0, 1, u64::MAX, 1 << 56, 1 << 57, 1 << 63];
+        for hash in edges.into_iter().chain(std::iter::repeat_with(|| random.u64(..)).take(1_000)) {
+            let token = KeyHash(hash).token();
+            assert_eq!(store.table.shard_of(token), map.determine_shard(hash as usize), "{hash:#x}");
+            assert_eq!(token.hash(), KeyHash(hash));
+        }
     }
 }
 
