@@ -177,7 +177,7 @@ pub mod huge_pages {
     pub const MOVED_MIN: Duration = Duration::from_micros(50);
 }
 
-/// How long coordinators check the free memory of each replica after a write for which only some had memory.
+/// How long coordinators check the free memory of each replica after they have seen that some lack it.
 pub const CRAMPED_FOR: Duration = Duration::from_secs(10);
 
 /// Limits of the buffers of clients' connections. Their total is limited by a setting of the node, `buffered_bytes_max`

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::cluster::coordinator::counts::Counts;
 use crate::cluster::view::RoutingView;
-use crate::config::CoordinatorConfig;
 use crate::config::coordinator::KEEPS_MAX;
+use crate::config::{CRAMPED_FOR, CoordinatorConfig};
 use crate::hybrid_clock::HybridClock;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Timestamp, WallTime};
@@ -25,6 +25,9 @@ pub(super) struct Common {
     /// Until then, writes are proposed as changes, because some replicas are out of memory: a plain write would be
     /// applied by some and refused by others.
     pub(super) cramped_until: Timestamp,
+    /// Until then, every round asks for promises first, because some replica has little memory. If the others refused
+    /// a cell that came with the first phase, its outcome could be unknown.
+    pub(super) scarce_until: Timestamp,
     /// How many more of the latest rounds have kept their cell than have stored one, within bounds.
     pub(super) keeps: u8,
     /// The present monotonic time.
@@ -44,6 +47,7 @@ pub(super) struct Env<'a, O> {
     pub(super) clock_bound: WallTime,
     pub(super) awaits_clock_bound: &'a mut bool,
     pub(super) cramped_until: &'a mut Timestamp,
+    pub(super) scarce_until: &'a mut Timestamp,
     pub(super) keeps: &'a mut u8,
     /// Whether this worker proposes for the operation's key.
     pub(super) proposes: bool,
@@ -73,6 +77,7 @@ impl Common {
             clock_bound: WallTime(u64::MAX),
             awaits_clock_bound: false,
             cramped_until: Timestamp::default(),
+            scarce_until: Timestamp::default(),
             keeps: 0,
             now: Timestamp::default(),
             favourite: 0,
@@ -97,6 +102,7 @@ impl Common {
             counts,
             awaits_clock_bound,
             cramped_until,
+            scarce_until,
             keeps,
             ..
         } = self;
@@ -111,6 +117,7 @@ impl Common {
             clock_bound,
             awaits_clock_bound,
             cramped_until,
+            scarce_until,
             keeps,
             proposes,
             remaining_ms,
@@ -135,6 +142,11 @@ impl<O> Env<'_, O> {
     /// Records whether a round has kept its cell.
     pub(super) fn note_decision(&mut self, keeps: bool) {
         *self.keeps = if keeps { KEEPS_MAX.min(*self.keeps + 1) } else { self.keeps.saturating_sub(1) };
+    }
+
+    /// Records that a replica has little memory, or none.
+    pub(super) fn note_scarcity(&mut self) {
+        *self.scarce_until = self.now.after(CRAMPED_FOR);
     }
 
     /// Whether most of the latest rounds have stored a cell.

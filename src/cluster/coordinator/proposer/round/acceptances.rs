@@ -261,6 +261,7 @@ impl Proposer {
             // The replica may have memory later. But if only one copy was sent, none is left that it could still
             // accept.
             ReplicaResult::Refused(ReplicaRefusal::OutOfMemory | ReplicaRefusal::DeadCells) => {
+                env.note_scarcity();
                 self.acceptances.never.insert(place);
             }
             _ => {}

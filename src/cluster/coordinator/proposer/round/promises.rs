@@ -89,6 +89,9 @@ impl Proposer {
                 self.promises.newest.add(place, summary);
                 self.promises.has_live |= summary.is_some_and(|it| it.kind.is_live(env.clock.wall()));
                 self.promises.rooms[place] = Some(room);
+                if !is_ample(room, 0) {
+                    env.note_scarcity();
+                }
                 let rank = summary.map(|summary| summary.rank);
                 if self.round.opening.is_some_and(|opening| !self.complete_opening(opening, summary, room)) {
                     return self.prepare(env);
