@@ -154,7 +154,9 @@ impl Proposer {
 
     /// Finds out whether the cell that the proposer has written last is still the newest one.
     fn check_kept<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        if !self.queue.front().is_some_and(|front| self.is_reported(front, env)) {
+        // A script that was stopped would run again in the same turn, and other nodes would hear nothing for too long.
+        let is_reported = self.queue.front().is_some_and(|front| self.is_reported(front, env));
+        if !is_reported || self.evaluated.ends_round {
             return self.prepare(env);
         }
         let Next { given, over, .. } = self.next;
