@@ -78,8 +78,8 @@ impl Proposer {
     }
 
     /// Begins with a new ballot. The other replicas are asked at once if the change would need their answers anyway:
-    /// if it is likely to keep the cell, if memory is scarce, or if the local replica would have to wait for their disks
-    /// before its own.
+    /// if it is likely to keep the cell, if memory is scarce, or if the local replica would have to wait for their
+    /// disks before its own.
     pub(super) fn open<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         let is_promising = self.queue.front().is_some_and(|front| {
             matches!(front.proposed, Proposed::Change(_)) && (front.report.is_some() || env.mostly_stores())
