@@ -62,6 +62,8 @@ pub struct Evaluated {
     pub must_store_version: bool,
     /// The reply contains a version, so no later change can share this round: the key has only one version after it.
     pub ends_round: bool,
+    /// A program has exceeded a limit, and the reply says only that.
+    pub is_stopped: bool,
     /// The evaluation may have read every byte of a long value, so no later change shares this round either.
     pub has_read_all: bool,
     /// The new cell may take the memory that replicas reserve for repairs.
@@ -90,6 +92,7 @@ impl Evaluated {
         self.value.clear();
         (self.long, self.must_store_version, self.ends_round) = (None, false, false);
         (self.uses_reserve, self.is_edited, self.has_read_all) = (false, false, false);
+        self.is_stopped = false;
     }
 
     /// Has the new value begin as `present`, which has the base of the input, and returns it for changing.

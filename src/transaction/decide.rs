@@ -313,7 +313,7 @@ impl<N: Proposing> Deciding<'_, N> {
             (Some(_), ..) | (None, Err(Unfinished::Listing(..)), _) => self.keep(&Answer::NeedsMore),
             (None, Err(Unfinished::Large), _) => CellAction::Large,
             (None, Err(Unfinished::Failed(error)), _) => {
-                outcome = Outcome::default();
+                (outcome, self.evaluated.is_stopped) = (Outcome::default(), true);
                 reply::error(&mut outcome.reply, error.to_string());
                 self.keep(&Answer::Ran(outcome))
             }

@@ -101,6 +101,7 @@ impl Proposer {
         // Otherwise a later round could find a lower version and report it as newer.
         let told = is_change && self.evaluated.must_store_version;
         seeded_bug!(SeenVersionReused => let told = false);
+        let is_stopped = is_change && self.evaluated.is_stopped && replies.count() == 1;
         let is_recalled = opening.is_some();
         seeded_bug!(RecalledWordSuffices => let is_recalled = false);
         if !promises_next && reported == 0 {
@@ -111,6 +112,7 @@ impl Proposer {
             CellAction::Wait { .. } if is_alone => self.prepare(env),
             CellAction::Wait { locks } => self.park(locks, promises_next, env),
             CellAction::Large => self.await_evaluation(env),
+            CellAction::Keep if is_stopped && !attempted => self.reply_stopped(replies, env),
             CellAction::Keep if promises_next => self.check_kept(env),
             CellAction::Keep if let Some(opening) = opening.filter(|_| reported > 0 && !told) => {
                 self.note_chosen();
@@ -130,6 +132,13 @@ impl Proposer {
             CellAction::Keep => self.accept(None, replies, env),
             CellAction::Store(kind) => self.store(kind, replies, promises_next, env),
         }
+    }
+
+    /// Answers a program that has exceeded a limit. The reply says nothing of the cell, and a second run would keep
+    /// this node silent for as long again.
+    fn reply_stopped<O: Effects>(&mut self, mut replies: Replies, env: &mut Env<'_, O>) {
+        self.forget_promises();
+        self.reply(&mut replies, env);
     }
 
     /// Has the replicas accept a new cell, if enough of them are known to have memory for it.
@@ -154,9 +163,7 @@ impl Proposer {
 
     /// Finds out whether the cell that the proposer has written last is still the newest one.
     fn check_kept<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        // A script that was stopped would run again in the same turn, and other nodes would hear nothing for too long.
-        let is_reported = self.queue.front().is_some_and(|front| self.is_reported(front, env));
-        if !is_reported || self.evaluated.ends_round {
+        if !self.queue.front().is_some_and(|front| self.is_reported(front, env)) {
             return self.prepare(env);
         }
         let Next { given, over, .. } = self.next;
