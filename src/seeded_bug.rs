@@ -159,6 +159,8 @@ pub enum SeededBug {
     PromiseBindsCatchUp,
     /// A replica is brought up to a cell that no majority holds, whatever it has promised.
     UnchosenCellCopied,
+    /// A proposer sends cells with the first phase although plain writes race with its changes.
+    RacesUnnoticed,
     /// A change that keeps its cell is answered from promises that were given before it arrived.
     LateReadCombined,
     /// A write that replicas may have applied before a flush is sent again after it.

@@ -25,9 +25,9 @@ pub(super) struct Common {
     /// Until then, writes are proposed as changes, because some replicas are out of memory: a plain write would be
     /// applied by some and refused by others.
     pub(super) cramped_until: Timestamp,
-    /// Until then, every round asks for promises first, because some replica has little memory. If the others refused
-    /// a cell that came with the first phase, its outcome could be unknown.
-    pub(super) scarce_until: Timestamp,
+    /// Until then, every round asks for promises first. A refusal of a cell that came with the first phase makes its
+    /// outcome unknown if another replica has accepted it, or if the request had to be repeated.
+    pub(super) prepares_until: Timestamp,
     /// How many more of the latest rounds have kept their cell than have stored one, within bounds.
     pub(super) keeps: u8,
     /// The present monotonic time.
@@ -47,7 +47,7 @@ pub(super) struct Env<'a, O> {
     pub(super) clock_bound: WallTime,
     pub(super) awaits_clock_bound: &'a mut bool,
     pub(super) cramped_until: &'a mut Timestamp,
-    pub(super) scarce_until: &'a mut Timestamp,
+    pub(super) prepares_until: &'a mut Timestamp,
     pub(super) keeps: &'a mut u8,
     /// Whether this worker proposes for the operation's key.
     pub(super) proposes: bool,
@@ -77,7 +77,7 @@ impl Common {
             clock_bound: WallTime(u64::MAX),
             awaits_clock_bound: false,
             cramped_until: Timestamp::default(),
-            scarce_until: Timestamp::default(),
+            prepares_until: Timestamp::default(),
             keeps: 0,
             now: Timestamp::default(),
             favourite: 0,
@@ -102,7 +102,7 @@ impl Common {
             counts,
             awaits_clock_bound,
             cramped_until,
-            scarce_until,
+            prepares_until,
             keeps,
             ..
         } = self;
@@ -117,7 +117,7 @@ impl Common {
             clock_bound,
             awaits_clock_bound,
             cramped_until,
-            scarce_until,
+            prepares_until,
             keeps,
             proposes,
             remaining_ms,
@@ -144,9 +144,9 @@ impl<O> Env<'_, O> {
         *self.keeps = if keeps { KEEPS_MAX.min(*self.keeps + 1) } else { self.keeps.saturating_sub(1) };
     }
 
-    /// Records that a replica has little memory, or none.
-    pub(super) fn note_scarcity(&mut self) {
-        *self.scarce_until = self.now.after(CRAMPED_FOR);
+    /// Records that replicas are likely to refuse cells: one has little memory, or plain writes race with changes.
+    pub(super) fn expect_refusals(&mut self) {
+        *self.prepares_until = self.now.after(CRAMPED_FOR);
     }
 
     /// Whether most of the latest rounds have stored a cell.

@@ -4,14 +4,15 @@
 use annulus::cluster::coordinator::{Action, Coordinator};
 use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
-use annulus::message::peer::ReplicaTask;
+use annulus::message::peer::{Cell, ReplicaTask};
 use annulus::message::topology::ProtocolVersions;
 use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::SeededBug;
-use annulus::types::{Level, NodeNumber, Timestamp, Version};
+use annulus::types::{Level, NodeNumber, Stamp, Timestamp, Version};
 
 use crate::scripted::stage::{
-    KEY, Sink, Stage, begin, cell, coordinator, differs, increment, next_message, replicas, version, view,
+    KEY, Sink, Stage, WALL, begin, cell, coordinator, differs, increment, next_message, replicas, version,
+    view,
 };
 
 fn newest_view(own: NodeNumber) -> RoutingView {
@@ -151,4 +152,24 @@ fn a_replica_whose_promise_is_not_used_gets_the_cell_under_a_higher_ballot() {
     finish(&stage, &mut proposer, &mut sink);
     let value = Cells::inspect(stage.store(n1), KEY, |cell| cell.map(|cell| cell.value().to_vec()));
     assert_eq!(value.as_deref(), Some(&b"3"[..]));
+}
+
+/// After one lost race, an increment of another key is repeated, and a plain write overtakes it.
+fn races_of_two_keys() -> Vec<String> {
+    let (stage, [n0, n1, n2]) = (behind(), replicas());
+    let (mut proposer, mut sink) = coordinator(newest_view(n0), 2, 0);
+    increment(&mut proposer, &mut sink, stage.store(n0), KEY);
+    finish(&stage, &mut proposer, &mut sink);
+    increment(&mut proposer, &mut sink, stage.store(n0), b"other");
+    stage.deliver(&mut proposer, &mut sink, &[n0]);
+    proposer.handle_timeout(Timestamp(20_000_000), &mut sink);
+    let version = Version { stamp: Stamp::last_of(WALL), ..version(0) };
+    stage.put(&[n1, n2], b"other", Cell { version, ..cell(0, b"70") });
+    finish(&stage, &mut proposer, &mut sink);
+    sink.told
+}
+
+#[test]
+fn promises_come_first_while_plain_writes_race_with_changes() {
+    differs(races_of_two_keys, &["told 6", "told 71"], SeededBug::RacesUnnoticed, &["told 6", "unknown"]);
 }

@@ -65,6 +65,15 @@ impl Acceptances {
     }
 }
 
+/// Whether a replica has refused a cell because it holds a plain write.
+fn names_plain_write(refusal: &ReplicaResult<'_>) -> bool {
+    match *refusal {
+        ReplicaResult::Superseded { what, .. } => what == Supersession::Plain,
+        ReplicaResult::Summary(Some(holds)) => !holds.rank.version.is_ballot(),
+        _ => false,
+    }
+}
+
 impl Proposer {
     /// The replicas that may be asked to accept. One that alone has promised must wait for another.
     pub(super) fn askable(&self, view: &RoutingView) -> Set {
@@ -200,6 +209,10 @@ impl Proposer {
     ) {
         if !matches!(result, ReplicaResult::Accepted { .. }) {
             self.acceptances.refused.insert(place);
+            seeded_bug!(RacesUnnoticed => let result = &ReplicaResult::Summary(None));
+            if names_plain_write(result) {
+                env.expect_refusals();
+            }
         }
         match *result {
             ReplicaResult::Accepted { promises_next } => {
@@ -261,7 +274,7 @@ impl Proposer {
             // The replica may have memory later. But if only one copy was sent, none is left that it could still
             // accept.
             ReplicaResult::Refused(ReplicaRefusal::OutOfMemory | ReplicaRefusal::DeadCells) => {
-                env.note_scarcity();
+                env.expect_refusals();
                 self.acceptances.never.insert(place);
             }
             _ => {}

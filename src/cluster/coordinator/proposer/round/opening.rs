@@ -59,7 +59,7 @@ impl Proposer {
             return false;
         };
         if !is_ample(room, 0) {
-            env.note_scarcity();
+            env.expect_refusals();
         }
         let (Some(own), Some(place)) = (self.own_place(env.view), self.replicas.place_of(node)) else {
             return false;
@@ -78,14 +78,14 @@ impl Proposer {
     }
 
     /// Begins with a new ballot. The other replicas are asked at once if the change would need their answers anyway:
-    /// if it is likely to keep the cell, if memory is scarce, or if the local replica would have to wait for their
-    /// disks before its own.
+    /// if it is likely to keep the cell, if they are likely to refuse, or if the local replica would have to wait for
+    /// their disks before its own.
     pub(super) fn open<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         let is_promising = self.queue.front().is_some_and(|front| {
             matches!(front.proposed, Proposed::Change(_)) && (front.report.is_some() || env.mostly_stores())
         });
         let has_partner = self.has_pairs(env.view) && self.replicas.reachable(env.view).len() > 1;
-        let is_cheap = self.durable == 0 && env.now >= *env.scarce_until;
+        let is_cheap = self.durable == 0 && env.now >= *env.prepares_until;
         let own = self.own_place(env.view).filter(|_| is_promising && has_partner && is_cheap);
         let Some(own) = own else { return self.prepare(env) };
         let ballot = env.clock.issue_ballot_above(self.highest);

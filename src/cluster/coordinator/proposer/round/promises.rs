@@ -90,7 +90,7 @@ impl Proposer {
                 self.promises.has_live |= summary.is_some_and(|it| it.kind.is_live(env.clock.wall()));
                 self.promises.rooms[place] = Some(room);
                 if !is_ample(room, 0) {
-                    env.note_scarcity();
+                    env.expect_refusals();
                 }
                 let rank = summary.map(|summary| summary.rank);
                 if self.round.opening.is_some_and(|opening| !self.complete_opening(opening, summary, room)) {
