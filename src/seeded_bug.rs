@@ -159,6 +159,8 @@ pub enum SeededBug {
     PromiseBindsCatchUp,
     /// A replica is brought up to a cell that no majority holds, whatever it has promised.
     UnchosenCellCopied,
+    /// A plain write that a promise has overtaken at one replica is stored in a new version by the next read.
+    OvertakenWriteStoredAnew,
     /// A proposer sends cells with the first phase although plain writes race with its changes.
     RacesUnnoticed,
     /// A change that keeps its cell is answered from promises that were given before it arrived.

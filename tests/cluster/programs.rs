@@ -21,6 +21,23 @@ fn wait_until_nothing_is_left(cluster: &Cluster, nodes: impl Iterator<Item = usi
 }
 
 #[test]
+fn a_read_of_a_key_that_was_just_written_fails_no_watch() {
+    let cluster = Cluster::start_with_options(3, &PATIENT);
+    for node in 0..3 {
+        let mut client = cluster.resp(node);
+        for (write, number) in
+            ["SET", "APPEND"].into_iter().flat_map(|write| (0..100).map(move |n| (write, n)))
+        {
+            let key = format!("{write}:{node}:{number}");
+            client.call(&[write, &key, "v"]);
+            assert_eq!(client.call(&["WATCH", &key]), Reply::ok());
+            assert_eq!(client.call(&["GET", &key]), Reply::bulk("v"));
+            assert_eq!(transaction(&mut client, &["SET x y"]), Reply::List(vec![Reply::ok()]), "{key}");
+        }
+    }
+}
+
+#[test]
 fn a_cluster_replies_as_a_standalone_node_does() {
     let cluster = Cluster::start_with_options(5, &PATIENT);
     converse(&mut cluster.resp(0), TRANSACTIONS);

@@ -1,4 +1,5 @@
-//! Brings replicas up to date that have refused a patch because they lack its base.
+//! Brings replicas up to date that have refused a patch because they lack its base, or that refuse a plain write
+//! because a promise has overtaken it.
 //!
 //! Invariant: a replica gets the patches that it has missed if the history has them, and otherwise the whole cell. It
 //! stores them whatever it has promised, so only a cell that a majority holds is sent in this way. If a round cannot
@@ -8,6 +9,7 @@ use bytes::Bytes;
 
 use super::Proposer;
 use super::lag::{Lag, Transfer};
+use super::values::has_patches;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
@@ -15,6 +17,16 @@ use crate::config::coordinator::HISTORY_SLACK_BYTES;
 use crate::message::peer::{Kind, OperationId, ReplicaRequest, ReplicaResult, ReplicaTask, Summary};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Timestamp, Version};
+
+/// Whether a cell is the value of a plain write whose copies may still be on their way.
+pub(super) fn is_fresh_write<O>(cell: Summary, env: &Env<'_, O>) -> bool {
+    seeded_bug!(OvertakenWriteStoredAnew => return false);
+    let (version, wall) = (cell.rank.version, env.clock.wall());
+    has_patches(env.view)
+        && cell.kind.is_live(wall)
+        && !version.is_ballot()
+        && wall < version.stamp.wall().after(env.config.timeout)
+}
 
 impl Proposer {
     /// Bytes of the patches that it keeps.
@@ -59,6 +71,14 @@ impl Proposer {
     pub(super) fn fall_behind(&mut self, place: usize, holds: Option<Summary>) {
         self.lags.resize(self.replicas.all().len(), Lag::new(self.round.number));
         self.lags[place].fall_behind(holds);
+    }
+
+    /// Records that these replicas have promised a ballot without holding the chosen cell. If that is a fresh write,
+    /// they will refuse its copy. They get it in the same version, because a new one would fail the watches of the key.
+    pub(super) fn note_overtaken<O>(&mut self, behind: Set, env: &Env<'_, O>) {
+        if !behind.is_empty() && self.chosen.is_some_and(|chosen| is_fresh_write(chosen, env)) {
+            behind.iter().for_each(|place| self.fall_behind(place, None));
+        }
     }
 
     /// Records that a majority holds the present cell.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::super::Change;
 use super::super::promised_ballots::PromisedBallot;
 use super::acceptances::Acceptances;
+use super::catch_up::is_fresh_write;
 use super::made::Made;
 use super::promises::is_ample;
 use super::values::Sent;
@@ -62,10 +63,7 @@ impl Proposer {
         let live = self.base.filter(|base| base.kind.is_live(wall));
         let expired = self.base.is_some_and(|base| base.kind.is_unmarked(wall));
         seeded_bug!(ExpiryByTwoClocks => let expired = false);
-        // The reader has found replicas that differ, so all that promise get the same cell, unless they have it by now.
-        let agree = self.round.pending.is_empty()
-            && self.replicas.reachable(env.view).is_within(self.promises.newest.holders);
-        let settles = !front.changes() && self.base.is_some() && !agree;
+        let settles = !front.changes() && self.replicas_differ(env);
         let is_locked = self.is_locked();
         seeded_bug!(ReadsPassLocks => let is_locked = false);
         let is_change = matches!(front.proposed, Proposed::Change(_));
@@ -125,6 +123,7 @@ impl Proposer {
                 let (ballot, promised) = (self.round.ballot, self.with_ample_room());
                 self.note_chosen();
                 self.note_if_fetched(env);
+                self.note_overtaken(self.promises.given.without(self.promises.newest.holders), env);
                 self.reply(&mut replies, env);
                 // The promised ballot can be used for the next change.
                 self.ride(Some(ballot), promised, env);
@@ -132,6 +131,14 @@ impl Proposer {
             CellAction::Keep => self.accept(None, replies, env),
             CellAction::Store(kind) => self.store(kind, replies, promises_next, env),
         }
+    }
+
+    /// Whether a reader, which has found replicas that differ, needs all of them to get the same cell in a new version.
+    /// They may have it by now, or lack only a write that was on its way.
+    fn replicas_differ<O>(&self, env: &Env<'_, O>) -> bool {
+        let agree = self.round.pending.is_empty()
+            && self.replicas.reachable(env.view).is_within(self.promises.newest.holders);
+        self.base.is_some_and(|base| !agree && !is_fresh_write(base, env))
     }
 
     /// Answers a program that has exceeded a limit. The reply says nothing of the cell, and a second run would keep

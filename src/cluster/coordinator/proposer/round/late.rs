@@ -95,6 +95,9 @@ impl Proposer {
             // asks for memory first.
             ReplicaResult::Promised(Promise { summary, room, .. }) if self.phase == Phase::Idle => {
                 let has = summary.map(|summary| summary.rank);
+                if has < self.chosen.map(|chosen| chosen.rank) {
+                    self.note_overtaken(Set::default().with(place), env);
+                }
                 if is_ample(room, self.value.bytes().len())
                     && self.next.ballot.is_some()
                     && has <= self.base.map(|base| base.rank)
