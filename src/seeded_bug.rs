@@ -159,7 +159,7 @@ pub enum SeededBug {
     PromiseBindsCatchUp,
     /// A replica is brought up to a cell that no majority holds, whatever it has promised.
     UnchosenCellCopied,
-    /// A plain write that a promise has overtaken at one replica is stored in a new version by the next read.
+    /// A write that a promise has overtaken at one replica is stored in a new version by the next read.
     OvertakenWriteStoredAnew,
     /// A proposer sends cells with the first phase although plain writes race with its changes.
     RacesUnnoticed,

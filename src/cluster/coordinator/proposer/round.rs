@@ -170,7 +170,7 @@ pub(super) struct Proposer {
     value: Value,
     held: Option<Rank>,
     is_value_local: bool,
-    /// The last cell with a value that a majority was known to hold in this epoch.
+    /// The last value or tombstone that a majority was known to hold in this epoch.
     chosen: Option<Summary>,
     /// The latest patches, and by their places the replicas that get them. Both are empty for most keys.
     history: History,

@@ -174,14 +174,14 @@ fn promises_come_first_while_plain_writes_race_with_changes() {
     differs(races_of_two_keys, &["told 6", "told 71"], SeededBug::RacesUnnoticed, &["told 6", "unknown"]);
 }
 
-/// The third replica lacks a write of a moment ago when it promises the ballot of a request that keeps the key. Returns
-/// the reply, and what each replica holds afterwards.
-fn promise_before_the_copy(action: Action<'_>) -> Vec<String> {
+/// The third replica lacks a write of a moment ago when it promises the ballot of a request that keeps the key. The
+/// replica at the place `second` answers after the proposer's. Returns the reply, and what each one holds afterwards.
+fn promise_before_the_copy(action: Action<'_>, second: usize) -> Vec<String> {
     let (stage, [n0, n1, n2]) = (Stage::new(3), replicas());
     stage.put(&[n0, n1], KEY, cell(1, b"5"));
     let (mut proposer, mut sink) = coordinator(newest_view(n0), 2, 0);
     begin((&mut proposer, &mut sink), KEY, Level::Linearizable, action);
-    stage.deliver(&mut proposer, &mut sink, &[n0, n0, n1, n2]);
+    stage.deliver(&mut proposer, &mut sink, &[n0, n0, replicas()[second], n1, n2]);
     finish(&stage, &mut proposer, &mut sink);
     let held = replicas().map(|node| {
         Cells::inspect(stage.store(node), KEY, |cell| match cell {
@@ -196,8 +196,9 @@ fn promise_before_the_copy(action: Action<'_>) -> Vec<String> {
 #[test]
 fn a_write_that_a_promise_has_overtaken_arrives_in_its_own_version() {
     let (bug, same, anew) = (SeededBug::OvertakenWriteStoredAnew, "the write", "a new version");
-    let watch = || promise_before_the_copy(Action::Change { change: b"?", holds: None });
-    differs(watch, &["told 5", same, same, same], bug, &["told 5", same, same, "nothing"]);
-    let read = || promise_before_the_copy(Action::Confirm);
+    let watch = |second| promise_before_the_copy(Action::Change { change: b"?", holds: None }, second);
+    differs(|| watch(1), &["told 5", same, same, same], bug, &["told 5", same, same, "nothing"]);
+    differs(|| watch(2), &["told 5", same, same, same], bug, &["told 5", anew, anew, anew]);
+    let read = || promise_before_the_copy(Action::Confirm, 1);
     differs(read, &["reads 5", same, same, same], bug, &["reads 5", anew, anew, anew]);
 }

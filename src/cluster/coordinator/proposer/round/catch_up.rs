@@ -1,5 +1,5 @@
-//! Brings replicas up to date that have refused a patch because they lack its base, or that refuse a plain write
-//! because a promise has overtaken it.
+//! Brings replicas up to date that have refused a patch because they lack its base, or a whole value because a
+//! promise has overtaken it.
 //!
 //! Invariant: a replica gets the patches that it has missed if the history has them, and otherwise the whole cell. It
 //! stores them whatever it has promised, so only a cell that a majority holds is sent in this way. If a round cannot
@@ -17,16 +17,6 @@ use crate::config::coordinator::HISTORY_SLACK_BYTES;
 use crate::message::peer::{Kind, OperationId, ReplicaRequest, ReplicaResult, ReplicaTask, Summary};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Timestamp, Version};
-
-/// Whether a cell is the value of a plain write whose copies may still be on their way.
-pub(super) fn is_fresh_write<O>(cell: Summary, env: &Env<'_, O>) -> bool {
-    seeded_bug!(OvertakenWriteStoredAnew => return false);
-    let (version, wall) = (cell.rank.version, env.clock.wall());
-    has_patches(env.view)
-        && cell.kind.is_live(wall)
-        && !version.is_ballot()
-        && wall < version.stamp.wall().after(env.config.timeout)
-}
 
 impl Proposer {
     /// Bytes of the patches that it keeps.
@@ -73,17 +63,27 @@ impl Proposer {
         self.lags[place].fall_behind(holds);
     }
 
+    /// Whether a value or a removal was just sent whole, so that a promise may have overtaken one of its copies.
+    pub(super) fn is_fresh<O>(&self, cell: Summary, env: &Env<'_, O>) -> bool {
+        seeded_bug!(OvertakenWriteStoredAnew => return false);
+        let (version, wall) = (cell.rank.version, env.clock.wall());
+        has_patches(env.view)
+            && (cell.kind.is_live(wall) || cell.kind == Kind::Tombstone)
+            && (!version.is_ballot() || self.history.bytes() == 0)
+            && wall < version.stamp.wall().after(env.config.timeout)
+    }
+
     /// Records that these replicas have promised a ballot without holding the chosen cell. If that is a fresh write,
     /// they will refuse its copy. They get it in the same version, because a new one would fail the watches of the key.
     pub(super) fn note_overtaken<O>(&mut self, behind: Set, env: &Env<'_, O>) {
-        if !behind.is_empty() && self.chosen.is_some_and(|chosen| is_fresh_write(chosen, env)) {
+        if !behind.is_empty() && self.chosen.is_some_and(|chosen| self.is_fresh(chosen, env)) {
             behind.iter().for_each(|place| self.fall_behind(place, None));
         }
     }
 
     /// Records that a majority holds the present cell.
     pub(super) fn note_chosen(&mut self) {
-        self.chosen = self.base.filter(|base| matches!(base.kind, Kind::Value { .. }));
+        self.chosen = self.base.filter(|base| matches!(base.kind, Kind::Value { .. } | Kind::Tombstone));
     }
 
     /// Sends the cell that a majority holds to the replicas that are behind. No round may be in progress: the patch of

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use super::super::Change;
 use super::super::promised_ballots::PromisedBallot;
 use super::acceptances::Acceptances;
-use super::catch_up::is_fresh_write;
 use super::made::Made;
 use super::promises::is_ample;
 use super::values::Sent;
@@ -138,7 +137,7 @@ impl Proposer {
     fn replicas_differ<O>(&self, env: &Env<'_, O>) -> bool {
         let agree = self.round.pending.is_empty()
             && self.replicas.reachable(env.view).is_within(self.promises.newest.holders);
-        self.base.is_some_and(|base| !agree && !is_fresh_write(base, env))
+        self.base.is_some_and(|base| !agree && !self.is_fresh(base, env))
     }
 
     /// Answers a program that has exceeded a limit. The reply says nothing of the cell, and a second run would keep

@@ -131,10 +131,12 @@ impl Proposer {
         }
         // The reader has found a difference, perhaps outside this majority, so all answers that arrive in time count.
         let settles = self.queue.front().is_some_and(|front| !front.changes());
-        if settles && self.round.hedges == 0 && !self.round.pending.is_empty() {
+        // The others may show that a majority holds a fresh write, which then keeps its version.
+        let Newest { cell: newest, holders, .. } = self.promises.newest;
+        let is_in_doubt = || !self.quorum.is_met(holders) && newest.is_some_and(|it| self.is_fresh(it, env));
+        if self.round.hedges == 0 && !self.round.pending.is_empty() && (settles || is_in_doubt()) {
             return;
         }
-        let newest = self.promises.newest.cell;
         if let Some(newest) = newest
             && !self.hold(newest, env)
         {
