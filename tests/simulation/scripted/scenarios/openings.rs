@@ -181,7 +181,7 @@ fn promise_before_the_copy(action: Action<'_>, second: usize) -> Vec<String> {
     stage.put(&[n0, n1], KEY, cell(1, b"5"));
     let (mut proposer, mut sink) = coordinator(newest_view(n0), 2, 0);
     begin((&mut proposer, &mut sink), KEY, Level::Linearizable, action);
-    stage.deliver(&mut proposer, &mut sink, &[n0, n0, replicas()[second], n1, n2]);
+    stage.deliver(&mut proposer, &mut sink, &[n0, n0, n0, replicas()[second], n0, n1, n2]);
     finish(&stage, &mut proposer, &mut sink);
     let held = replicas().map(|node| {
         Cells::inspect(stage.store(node), KEY, |cell| match cell {

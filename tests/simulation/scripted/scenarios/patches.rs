@@ -258,7 +258,7 @@ fn a_replica_without_the_value_gets_it_once_although_patches_and_promises_overta
 #[test]
 fn a_replica_that_a_round_needs_is_sent_what_it_lacks_at_once() {
     let (stage, [n0, n1, n2]) = (Stage::new(3), replicas());
-    stage.put(&[n0], KEY, cell(400, &vec![b'-'; LARGE]));
+    stage.put(&[n0], KEY, cell(4000, &vec![b'-'; LARGE]));
     let mut proposer = Proposer::new(&stage, &[n0, n1, n2], 2);
     proposer.propose("SETRANGE key 0 a");
     proposer.deliver(&[n0, n1, n0, n1]);
