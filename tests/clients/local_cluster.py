@@ -1,4 +1,4 @@
-"""Clusters of processes on this machine, for `tests/programs/jobs`."""
+"""Clusters of processes on this machine, for `tests/programs/jobs` and `tests/differential/suite`."""
 
 import json
 import os
