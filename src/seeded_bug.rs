@@ -163,6 +163,12 @@ pub enum SeededBug {
     OvertakenWriteStoredAnew,
     /// A proposer sends cells with the first phase although plain writes race with its changes.
     RacesUnnoticed,
+    /// A paired read returns the local cell although the other replica has reported another one.
+    PairedCellsDiffer,
+    /// A paired read returns a cell that is locked, or has expired without a mark.
+    PairedCellNeedsNoRound,
+    /// A paired read counts an answer of an earlier epoch.
+    PairedAcrossEpochs,
     /// A change that keeps its cell is answered from promises that were given before it arrived.
     LateReadCombined,
     /// A write that replicas may have applied before a flush is sent again after it.

@@ -697,6 +697,13 @@ impl Kind {
         }
     }
 
+    /// Whether a read can be answered from such a cell at once: a lock must be waited for, and expiry must be marked.
+    #[inline]
+    pub(crate) fn needs_no_round(self, now: WallTime) -> bool {
+        let is_locked = matches!(self, Self::Value { expires_at: Some(at), .. } if at.marks_lock());
+        !is_locked && !self.is_unmarked(now)
+    }
+
     /// Whether it is a value that has expired and has no expiry mark yet.
     #[inline]
     #[must_use]

@@ -12,7 +12,9 @@ use crate::cell_size::cell_bytes;
 use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use crate::config::PROMISE_HOLDS_OFF_MS;
 use crate::config::coordinator::BUSY_KEY_TIME;
-use crate::message::peer::{Cell as PeerCell, Content, Kind, Rank, Room, Series, Splice, Supersession};
+use crate::message::peer::{
+    Cell as PeerCell, Content, Kind, Rank, Room, Series, Splice, Summary, Supersession,
+};
 use crate::patch::Difference;
 use crate::patch::{Draft, Edits, Patch};
 use crate::seeded_bug::seeded_bug;
@@ -297,6 +299,23 @@ impl Store {
     pub fn inspect<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<PeerCell<'_>>) -> R) -> R {
         self.table.prefetch_slot(hash);
         self.table.read(hash, key, |cell| read(cell.map(describe)))
+    }
+
+    /// Returns the summary of the key's cell, and appends its string to `value`. A cache counts this as a use. `None`
+    /// if the string is long, or the cell is not saved yet.
+    #[inline]
+    pub fn read_short(&self, hash: KeyHash, key: &[u8], value: &mut Vec<u8>) -> Option<Option<Summary>> {
+        self.journal().take_awaited();
+        let found = self.table.read_counted(hash, key, |cell| {
+            let Some(cell) = cell.map(describe) else { return Some(None) };
+            let summary = cell.summary();
+            let string = if summary.kind.is_collection() { &[] } else { cell.value() };
+            (!is_long(string)).then(|| {
+                value.extend_from_slice(string);
+                Some(summary)
+            })
+        });
+        found.filter(|_| self.journal().take_awaited().is_none())
     }
 
     /// Stores `cell` if it ranks above the present one and no promise or fence forbids it.

@@ -173,6 +173,19 @@ pub trait Effects {
         None
     }
 
+    /// Whether the local replica can be read at once. If so, a key with this hash will soon be.
+    fn expect_local_read(&mut self, hash: KeyHash) -> bool {
+        let _ = hash;
+        false
+    }
+
+    /// Reads the local replica at once: returns the summary of the cell of `key`, and appends its string to `value`.
+    /// `None` if the replica must be sent a request instead, as for a long string or one that is not saved yet.
+    fn read_local(&mut self, hash: KeyHash, key: &[u8], value: &mut Vec<u8>) -> Option<Option<Summary>> {
+        let _ = (hash, key, value);
+        None
+    }
+
     /// Evaluates a change on the present value of a key, and decides the reply. May be called again with another cell;
     /// the result depends only on the arguments.
     fn decide(&mut self, input: &ChangeInput<'_>, evaluated: &mut Evaluated) -> CellAction {

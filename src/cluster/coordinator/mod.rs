@@ -2,8 +2,10 @@
 //!
 //! Invariants: an operation gets exactly one reply, at its deadline at the latest, and the reply never claims more than
 //! is known: done (the level was met), refused (nothing was applied) or unknown. An answer counts only for the round in
-//! which it was requested, and a round belongs to one epoch. The local replica gets the same messages as any other; for
-//! a write it is asked last. The coordinator touches no store and no socket, and allocates nothing for an operation but
+//! which it was requested, and a round belongs to one epoch. The local replica gets the same messages as any other,
+//! except in `paired_reads`; for a write it is asked last.
+//!
+//! The coordinator touches no store and no socket, and allocates nothing for an operation but
 //! the copy of its key and value.
 //!
 //! ```text
@@ -27,6 +29,7 @@ mod forward;
 mod invariants;
 mod newest;
 mod operation;
+mod paired_reads;
 mod proposer;
 mod read;
 mod read_repair;
@@ -61,7 +64,9 @@ pub use share::Share;
 use claims::is_credible;
 use env::{Common, Env};
 use operation::{Ended, Operation, Progress};
+use paired_reads::PairedRead;
 use proposer::{Proposers, Traces, Wanted};
+use read::Read;
 use read_repair::ReadRepairSampler;
 use replicas::Replicas;
 use timers::Timers;
@@ -71,6 +76,9 @@ use unsent_reads::UnsentReads;
 pub struct Coordinator {
     common: Common,
     operations: Slab<Operation>,
+    paired: Slab<PairedRead>,
+    /// A buffer for the value of a paired read.
+    value: Vec<u8>,
     proposers: Proposers,
     timers: Timers,
     unsent_reads: UnsentReads,
@@ -90,6 +98,8 @@ impl Coordinator {
         Self {
             common: Common::new(view, clock, config, seed),
             operations: Slab::new(),
+            paired: Slab::new(),
+            value: Vec::new(),
             proposers: Proposers::default(),
             timers: Timers::default(),
             unsent_reads: UnsentReads::default(),
@@ -156,7 +166,7 @@ impl Coordinator {
 
     /// Operations in progress, including repairs after a reply.
     pub fn under_way(&self) -> usize {
-        self.operations.len() + self.proposers.under_way()
+        self.operations.len() + self.paired.len() + self.proposers.under_way()
     }
 
     /// Bytes of the changes that wait for consensus or are being agreed on.
@@ -200,7 +210,7 @@ impl Coordinator {
     #[inline]
     pub fn draw_repair_for_next_read(&mut self, is_wanted: impl FnOnce(&mut fastrand::Rng) -> bool) -> bool {
         // Read repairs wait for silent replicas, so they leave room for clients' operations.
-        let has_room = self.operations.len() < self.common.config.operations_max / 4;
+        let has_room = self.operations.len() + self.paired.len() < self.common.config.operations_max / 4;
         self.next_read_repairs = has_room && (self.draw_repair() || is_wanted(&mut self.common.random));
         self.next_read_repairs
     }
@@ -234,12 +244,33 @@ impl Coordinator {
             };
             return self.agree(&wanted, out);
         }
+        if ask.action != Action::Get {
+            self.begin_operation(now, ask, None, out);
+            return;
+        }
+        let repairs = std::mem::take(&mut self.next_read_repairs) || self.draw_repair();
+        if (repairs || !self.begin_paired(ask, out))
+            && let Some((slot, generation)) = self.begin_operation(now, ask, Some(Read::new(repairs)), out)
+        {
+            self.unsent_reads.add(ask.hash, slot, generation);
+        }
+    }
+
+    /// Makes an operation whose time counts from `begun` on, in the state `read` if that is given. Returns its slot and
+    /// generation, unless it has ended at once.
+    fn begin_operation<O: Effects>(
+        &mut self,
+        begun: Timestamp,
+        ask: &Ask<'_>,
+        read: Option<Read>,
+        out: &mut O,
+    ) -> Option<(u32, u32)> {
         let mut replicas = Replicas::of(&self.common.view, ask.hash.token());
         if ask.action == Action::Repair {
             // In another epoch the round has ended, and it does not matter that all replicas are needed then.
             replicas.leave_out_revoked(&self.common.view);
         }
-        let cause = if self.operations.len() >= self.common.config.operations_max {
+        let cause = if self.operations.len() + self.paired.len() >= self.common.config.operations_max {
             Some(Cause::TooManyOperations)
         } else if ask.context.level == Level::Linearizable
             && !matches!(ask.action, Action::Get | Action::Compare { .. })
@@ -254,29 +285,33 @@ impl Coordinator {
         };
         if let Some(cause) = cause {
             out.emit(Effect::Reply { client: ask.client, outcome: Err(Failure::Refused(cause)) });
-            return;
+            return None;
         }
         let buffer = self.spare.pop().unwrap_or_default();
-        let repairs =
-            ask.action == Action::Get && (std::mem::take(&mut self.next_read_repairs) || self.draw_repair());
         let bytes = if let Action::Put { value, .. } = ask.action { value.len() } else { 0 };
-        let deadline = now.after(self.common.config.timeout_for(bytes));
-        let operation = Operation::new(ask, replicas, buffer, deadline, repairs, out);
-        let slot = self.operations.insert(operation);
+        let deadline = begun.after(self.common.config.timeout_for(bytes));
+        let slot = self.operations.insert(Operation::new(ask, replicas, buffer, deadline, read, out));
         self.with(slot, out, Operation::start);
-        if let Some(operation) = self.operations.get(slot) {
-            let hedge_after = self.common.config.hedge_after_for(operation.value_bytes());
-            let timer = (now.after(hedge_after), slot as u32, operation.generation);
-            self.timers.push(timer);
-            if ask.action == Action::Get {
-                self.unsent_reads.add(ask.hash, slot as u32, operation.generation);
-            }
-        }
+        let operation = self.operations.get(slot)?;
+        let (hedge_after, generation) =
+            (self.common.config.hedge_after_for(operation.value_bytes()), operation.generation);
+        self.timers.push((begun.after(hedge_after), slot as u32, generation));
         self.check_invariants();
+        Some((slot as u32, generation))
     }
 
     /// Handles a replica's answer.
+    #[inline]
     pub fn answer<O: Effects>(&mut self, from: NodeNumber, answer: &ReplicaResponse<'_>, out: &mut O) {
+        match answer.operation {
+            OperationId::Operation { slot, round } if slot as usize >= paired_reads::FIRST_SLOT => {
+                self.answer_paired((slot as usize, round), from, &answer.result, out);
+            }
+            _ => self.answer_operation(from, answer, out),
+        }
+    }
+
+    fn answer_operation<O: Effects>(&mut self, from: NodeNumber, answer: &ReplicaResponse<'_>, out: &mut O) {
         let incredible;
         let answer = if is_credible(&answer.result, self.common.clock.wall(), self.common.config.drift_max) {
             answer
@@ -337,6 +372,7 @@ impl Coordinator {
             self.with(slot, out, |operation, env| operation.link_lost(node, env));
         }
         self.with_proposers(out, |proposers, env| proposers.link_lost(node, env));
+        self.unpair_all(Some(node), out);
     }
 
     /// Stops waiting for a silent node to propose changes. They have no known outcome, because it may still propose
@@ -374,6 +410,8 @@ impl Coordinator {
                 self.with(slot, out, Operation::start_over);
             }
             self.with_proposers(out, Proposers::start_over);
+            seeded_bug!(PairedAcrossEpochs => return);
+            self.unpair_all(None, out);
         }
     }
 
@@ -381,7 +419,10 @@ impl Coordinator {
     pub fn handle_timeout<O: Effects>(&mut self, now: Timestamp, out: &mut O) {
         self.common.now = now;
         while let Some((_, slot, generation)) = self.timers.pop_due(now) {
-            let Some(operation) = self.operations.get(slot as usize) else { continue };
+            let Some(operation) = self.operations.get(slot as usize) else {
+                self.hedge_paired(slot as usize, generation, out);
+                continue;
+            };
             if operation.generation != generation {
                 continue;
             }
@@ -453,14 +494,15 @@ impl Coordinator {
                 };
                 self.agree(&wanted, out);
             }
-            self.keep_buffer(operation);
+            self.keep_buffer(operation.into_buffer());
         }
     }
 
     #[inline]
-    fn keep_buffer(&mut self, ended: Operation) {
-        if self.spare.len() < self.common.config.spare_buffers_max {
-            self.spare.push(ended.into_buffer(self.common.config.spare_bytes_max));
+    fn keep_buffer(&mut self, buffer: Vec<u8>) {
+        let config = &self.common.config;
+        if self.spare.len() < config.spare_buffers_max && buffer.capacity() <= config.spare_bytes_max {
+            self.spare.push(buffer);
         }
     }
 }

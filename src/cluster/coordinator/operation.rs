@@ -49,7 +49,7 @@ impl Operation {
         replicas: Replicas,
         mut buffer: Vec<u8>,
         deadline: Timestamp,
-        repairs: bool,
+        read: Option<Read>,
         out: &mut O,
     ) -> Self {
         buffer.clear();
@@ -63,7 +63,7 @@ impl Operation {
             buffer.extend_from_slice(carried);
         }
         let state = match ask.action {
-            Action::Get => State::Read(Read::new(repairs)),
+            Action::Get => State::Read(read.unwrap_or(Read::new(false))),
             Action::Repair => State::Read(Read::for_repair()),
             Action::Compare { with, rank } => State::Comparison(Comparison { with, rank }),
             Action::Put { expires_at, .. } => State::Write(Write::new(Kind::string(expires_at))),
@@ -104,7 +104,7 @@ impl Operation {
         let action = Action::Change { change: proposed.value(), holds: None };
         let level = if wanted.is_write_at_all() { Level::All } else { Level::Linearizable };
         let ask = Ask { client, key, hash, context: context.with(Some(level), false), action };
-        let mut operation = Self::new(&ask, replicas, buffer, deadline, false, out);
+        let mut operation = Self::new(&ask, replicas, buffer, deadline, None, out);
         operation.state = State::Forward(Forward::new(wanted));
         operation
     }
@@ -167,9 +167,9 @@ impl Operation {
         if in_transfer { self.deadline.after(EXTENSION_MAX) } else { self.deadline }
     }
 
-    /// Returns its buffer for reuse; an empty one if it has grown beyond `bytes_max`.
-    pub(super) fn into_buffer(self, bytes_max: usize) -> Vec<u8> {
-        if self.context.buffer.capacity() > bytes_max { Vec::new() } else { self.context.buffer }
+    /// Its buffer, for another operation.
+    pub(super) fn into_buffer(self) -> Vec<u8> {
+        self.context.buffer
     }
 
     /// Checks the invariants. Called whenever the operation has acted and continues.

@@ -55,6 +55,14 @@ impl Read {
         Self { newest, answered, asked, whole, refusing, held, repairs, confirmed, passes_locks }
     }
 
+    /// A read to which the replica at `place` has reported this cell already.
+    pub(super) fn knowing(place: usize, cell: Option<Summary>) -> Self {
+        let mut read = Self::new(false);
+        read.asked.insert(place);
+        read.note(place, cell);
+        read
+    }
+
     /// A read that only repairs.
     pub(super) fn for_repair() -> Self {
         Self { passes_locks: true, ..Self::new(false) }

@@ -3,6 +3,7 @@
 //! Invariant: a set has one bit for each place in the preference list, so it is copied like a number.
 
 use crate::cluster::view::RoutingView;
+use crate::config::REPLICAS_MAX;
 use crate::config::coordinator::PLACES_MAX;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Level, NodeNumber, Token, Version};
@@ -32,9 +33,9 @@ impl Quorum {
     #[inline]
     pub(super) const fn is_met(self, by: Set) -> bool {
         let ((holding, enough), (next, enough_next)) = (self.holding, self.next);
-        // This is on the hot path: counting bits dominates, and keys that do not move have no second set.
-        by.common(holding).len() >= enough as usize
-            && (enough_next == 0 || by.common(next).len() >= enough_next as usize)
+        // This is on the hot path, and keys that do not move have no second set.
+        by.common(holding).has_at_least(enough)
+            && (enough_next == 0 || by.common(next).has_at_least(enough_next))
     }
 
     /// Whether more than one replica has to answer.
@@ -55,7 +56,7 @@ impl Quorum {
     ) -> impl Iterator<Item = usize> {
         from.filter(move |&place| {
             let lacks = |(set, enough): (Set, u8)| {
-                have.common(set).len() < usize::from(enough) && set.contains(place) && !have.contains(place)
+                !have.common(set).has_at_least(enough) && set.contains(place) && !have.contains(place)
             };
             let helps = lacks(self.holding) || lacks(self.next);
             if helps {
@@ -84,18 +85,31 @@ impl Replicas {
     #[inline]
     pub(super) fn of(view: &RoutingView, token: Token) -> Self {
         let list = view.ring.preference_list(token);
-        let mut nodes = [NodeNumber::default(); PLACES_MAX];
-        // A copy of a known length needs no call, and most lists have this one.
-        match <[NodeNumber; 3]>::try_from(list) {
-            Ok(three) => nodes[..3].copy_from_slice(&three),
-            Err(_) => nodes[..list.len()].copy_from_slice(list),
-        }
+        // A copy of the slice would be a call.
+        let nodes = std::array::from_fn(|place| match place {
+            0..REPLICAS_MAX => list.get(place).copied().unwrap_or_default(),
+            _ => NodeNumber::default(),
+        });
         let holding = list.len() as u8;
         let mut replicas = Self { nodes, count: holding, holding, next: Set::default() };
         if view.next_ring.is_some() {
             replicas.add_next(view.next_list(token));
         }
         replicas
+    }
+
+    /// The favourite among the nodes whose replica of keys at `token` makes a majority with the local one. There is
+    /// none during a rebalance.
+    #[inline]
+    pub(super) fn partner(view: &RoutingView, token: Token, favourite: u32) -> Option<NodeNumber> {
+        let serves = |node| view.is_reachable(node) && view.in_quorum(node);
+        let (one, other) = match *view.ring.preference_list(token) {
+            [own, one, other] | [one, own, other] | [one, other, own] if own == view.own => (one, other),
+            [own, other] | [other, own] if own == view.own => (other, other),
+            _ => return None,
+        };
+        let both = if order(one, favourite) < order(other, favourite) { [one, other] } else { [other, one] };
+        both.into_iter().find(|node| serves(*node)).filter(|_| view.next_ring.is_none() && serves(view.own))
     }
 
     #[cold]
@@ -169,8 +183,7 @@ impl Replicas {
         let staying = some.common(self.next);
         let mut left = [staying, some.without(staying)];
         let nodes = self.nodes;
-        // Of any two nodes, a random `favourite` puts each first about equally often.
-        let order = move |&place: &usize| (u32::from(nodes[place].0) ^ favourite).wrapping_mul(0x9E37_79B1);
+        let order = move |&place: &usize| order(nodes[place], favourite);
         std::iter::from_fn(move || {
             let set = left.iter_mut().find(|set| !set.is_empty())?;
             let next = set.iter().min_by_key(order)?;
@@ -229,6 +242,12 @@ impl Replicas {
     }
 }
 
+/// Orders nodes. Of any two, a random `favourite` puts each first about equally often.
+#[inline]
+const fn order(NodeNumber(node): NodeNumber, favourite: u32) -> u32 {
+    (node as u32 ^ favourite).wrapping_mul(0x9E37_79B1)
+}
+
 /// A set of a key's replicas, by their places in the preference list.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Set(u32);
@@ -273,6 +292,12 @@ impl Set {
     #[inline]
     pub(super) const fn len(self) -> usize {
         self.0.count_ones() as usize
+    }
+
+    /// Counting bits takes a dozen instructions, which the usual majority of two does without.
+    #[inline]
+    const fn has_at_least(self, count: u8) -> bool {
+        if count == 2 { self.0 & self.0.wrapping_sub(1) != 0 } else { self.len() >= count as usize }
     }
 
     #[inline]

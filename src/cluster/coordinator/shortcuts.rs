@@ -26,6 +26,9 @@ impl Coordinator {
     #[must_use]
     pub fn unsent_read(&self, key: &[u8], hash: KeyHash, context: RequestContext) -> Option<ClientTag> {
         let (slot, generation) = self.unsent_reads.find(hash)?;
+        if let Some(read) = self.paired_read(slot, generation) {
+            return (read.context == context && read.key == key).then_some(read.client);
+        }
         let read = self.operations.get(slot)?;
         let is_same = read.generation == generation && read.request() == context && read.of().2 == key;
         read.client().filter(|_| is_same)

@@ -207,6 +207,7 @@ impl Replication {
         let up = self.links.up().filter(|node| !cluster_view.dead.contains(node));
         operations.view.renew(cluster_view.routing(own, up));
         operations.local_is_behind |= role == ReplicaRole::Flushing;
+        operations.outbox.is_local_active = role == ReplicaRole::Active;
         operations.adopt_view();
         self.cluster.note_serving(self.index as usize, cluster_view.ring.replicas() > 0);
         self.next_tick_at = now;
@@ -360,6 +361,7 @@ impl Replication {
     ) {
         let store = &shared.store;
         self.operations.coordinator.close_reads();
+        self.operations.outbox.prefetch_local_reads(store);
         self.release_saved(store);
         self.operations.make_room(store, self.replica.role, self.grace.at(self.operations.turn_at));
         self.operations.begin_combined(store);

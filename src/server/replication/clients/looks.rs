@@ -7,7 +7,7 @@
 
 use crate::cluster::coordinator::{Action, Ask};
 use crate::config::program::{LOOK_REPLY_BYTES_MAX, SERIES_ACROSS_KEYS_MIN};
-use crate::message::peer::{Cell, Kind, Rank};
+use crate::message::peer::{Cell, Rank};
 use crate::program::Outcome;
 use crate::seeded_bug::seeded_bug;
 use crate::server::replication::clients::reply_to::KeptReply;
@@ -25,12 +25,6 @@ pub(super) struct Look {
     missing: usize,
     /// Number of commands before the first one whose comparison has failed.
     confirmed: usize,
-}
-
-/// Whether a read can be answered from a cell without a round: a lock must be waited for, and expiry must be marked.
-fn is_plain(kind: Kind, wall: WallTime) -> bool {
-    let is_locked = matches!(kind, Kind::Value { expires_at: Some(at), .. } if at.marks_lock());
-    !is_locked && !kind.is_unmarked(wall)
 }
 
 impl Series {
@@ -60,7 +54,7 @@ impl Series {
                 before.rank
             } else {
                 let cell = store.inspect(hash, key, |cell| cell.as_ref().map(Cell::summary));
-                if cell.is_some_and(|cell| !is_plain(cell.kind, WallTime(outbox.turn.wall_ms))) {
+                if cell.is_some_and(|cell| !cell.kind.needs_no_round(WallTime(outbox.turn.wall_ms))) {
                     break;
                 }
                 let (client, rank) =
@@ -121,7 +115,7 @@ fn evaluate(command: &Command, operations: &mut Operations, store: &Store) -> Op
     store.inspect(hash, key, |cell| {
         let rank: Option<Rank> = cell.as_ref().map(Cell::rank);
         seeded_bug!(ChangedCellLookedAt => let rank = command.rank);
-        if rank != command.rank || cell.is_some_and(|cell| !is_plain(cell.content.kind(), wall)) {
+        if rank != command.rank || cell.is_some_and(|cell| !cell.content.kind().needs_no_round(wall)) {
             return None;
         }
         let (mut source, mut outcome) = (OneKey::new(key, cell, None), Outcome::default());

@@ -15,7 +15,7 @@ use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::program::STEPS_ON_WORKER_MAX;
 use crate::config::work::BYTES_PER_STEP;
 use crate::message::failure::{Doubt, Failure};
-use crate::message::peer::{OperationId, ProposalOutcome, ReplicaResponse, ReplicaResult};
+use crate::message::peer::{OperationId, ProposalOutcome, ReplicaResponse, ReplicaResult, Summary};
 use crate::protocol::peer::{encode_answer, encode_last_acceptance};
 use crate::server::replication::clients::reply_to::ReplyTo;
 use crate::server::replication::coordinating::evaluation::Evaluation;
@@ -25,9 +25,13 @@ use crate::server::replication::coordinating::turn::Turn;
 use crate::server::replication::coordinating::waiting::{
     Destination, OwnOperation, ProposalRequester, Waiting,
 };
+use crate::store::Store;
 use crate::transaction::step::Step;
 use crate::transaction::{self, Ticket};
 use crate::types::{KeyHash, NodeNumber, Version};
+
+/// Room for the frame of a usual answer to a proposal, so that it need not grow.
+const FRAME_BYTES: usize = 128;
 
 /// The receiver of the effects.
 #[derive(Default)]
@@ -51,6 +55,9 @@ pub(crate) struct Outbox {
     pub(crate) evaluation: Evaluation,
     /// Operations for which the local replica was asked in this batch.
     pub(crate) served: Vec<ClientTag>,
+    /// Whether the local replica serves reads, and the keys of this turn that it will be read for at once.
+    pub(crate) is_local_active: bool,
+    local_reads: Vec<KeyHash>,
 }
 
 impl Outbox {
@@ -72,6 +79,12 @@ impl Outbox {
             || !self.step_answers.is_empty()
             || !self.compared.is_empty()
             || self.messages.has_more()
+    }
+
+    /// Prefetches the cells that will be read when other nodes have answered.
+    #[inline]
+    pub(crate) fn prefetch_local_reads(&mut self, store: &Store) {
+        self.local_reads.drain(..).for_each(|hash| store.prefetch_cell(hash));
     }
 
     /// Records who waits for a reply; returns the tag of the reply.
@@ -209,7 +222,7 @@ impl Effects for Outbox {
             }
             Effect::Leave { client, acceptance } => {
                 if let Some(Waiting::Requester(requester)) = self.waiting.get(client.0 as usize) {
-                    let (operation, mut frame) = (requester.operation, Vec::new());
+                    let (operation, mut frame) = (requester.operation, Vec::with_capacity(FRAME_BYTES));
                     encode_last_acceptance(operation, &acceptance, &mut frame);
                     self.answers
                         .push((requester.destination, Long { operation, frame, value: Bytes::new() }));
@@ -294,6 +307,19 @@ impl Effects for Outbox {
         self.evaluation.store()?.value_of_version(hash, key, version)
     }
 
+    #[inline]
+    fn expect_local_read(&mut self, hash: KeyHash) -> bool {
+        let Some(store) = self.evaluation.store().filter(|_| self.is_local_active) else { return false };
+        store.prefetch_slot(hash);
+        self.local_reads.push(hash);
+        true
+    }
+
+    #[inline]
+    fn read_local(&mut self, hash: KeyHash, key: &[u8], value: &mut Vec<u8>) -> Option<Option<Summary>> {
+        self.evaluation.store().filter(|_| self.is_local_active)?.read_short(hash, key, value)
+    }
+
     fn decide(&mut self, input: &ChangeInput<'_>, evaluated: &mut Evaluated) -> CellAction {
         let action = if Step::is_one(input.change) {
             let (evaluator, mut node) = self.evaluation.parts();
@@ -326,7 +352,7 @@ fn has_removed(reply: &[u8]) -> bool {
 
 /// Encodes an answer to `requester`.
 fn answer_to(requester: &ProposalRequester, result: ReplicaResult<'_>, turn: &Turn) -> Long {
-    let (operation, mut frame) = (requester.operation, Vec::new());
+    let (operation, mut frame) = (requester.operation, Vec::with_capacity(FRAME_BYTES));
     let (result, value) = match result.value() {
         long if long.len() >= LONG_VALUE_BYTES_MIN => (result.with_value(&[]), turn.share(long)),
         _ => (result, Bytes::new()),

@@ -10,6 +10,7 @@ mod guards;
 mod late_flush;
 mod leaves;
 mod openings;
+mod pairs;
 mod patches;
 mod quorums;
 mod reads;
