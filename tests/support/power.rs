@@ -102,7 +102,8 @@ impl KeyHistory {
             if matches!(&found, Reply::Error(text) if text.starts_with("WRONGTYPE")) {
                 found = client.call(&["LRANGE", &self.key, "0", "-1"]);
             }
-            !matches!(found, Reply::Error(_))
+            // A removal that only one replica has may show between the two reads.
+            !matches!(found, Reply::Error(_)) && found != Reply::List(Vec::new())
         });
         let kept = self.changes[told..=sent].iter().any(|change| change.value == found);
         assert!(kept, "{} has {found:?}, not one of the changes {told} to {sent}", self.key);
