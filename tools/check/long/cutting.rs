@@ -20,7 +20,7 @@ use clap::ValueEnum;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::cluster::{ALL, View, on};
-use super::{Fallible, pause, require, wait};
+use super::{Fallible, pause, pushes, require, wait};
 use crate::judge::{Judgement, judge};
 use crate::load::Load;
 use crate::options::LoadOptions;
@@ -78,8 +78,9 @@ fn one_run(
         options,
     };
     let (stop, started, mut lost) = (AtomicBool::new(false), Instant::now(), Vec::new());
-    let (outcome, mut told) = thread::scope(|scope| {
+    let (outcome, mut told, pushed) = thread::scope(|scope| {
         let clients = scope.spawn(|| load.run(&stop));
+        let pusher = scope.spawn(|| pushes::push(view, durable, &stop));
         let mut inject = || -> Fallible<()> {
             while !clients.is_finished() {
                 pause(0.5 + fastrand::f64())?;
@@ -92,17 +93,18 @@ fn one_run(
         };
         let outcome = inject();
         stop.store(true, Ordering::Relaxed);
-        (outcome, clients.join().expect("clients do not panic"))
+        (outcome, clients.join().expect("clients do not panic"), pusher.join().expect("nor does this one"))
     });
     outcome?;
     require(told.done > 0, || "no operation succeeded".to_owned())?;
+    pushes::check(view, &pushed)?;
     load.read_all(&mut told, started.elapsed());
     let judged = judge(&told);
     require(judged.judgement == Judgement::Kept, || {
         format!("{}\n{}", judged.judgement, judged.violations.join("\n"))
     })?;
     require(durable || view.sum("losses", &ALL)? == 0.0, || "the cluster has counted a loss".to_owned())?;
-    Ok((lost, told.done))
+    Ok((lost, told.done + pushed.len() as u64))
 }
 
 /// Cuts the power of these nodes at once, and waits until they serve again. Returns the number of lost sectors.

@@ -9,6 +9,7 @@ mod cluster;
 pub(crate) mod cutting;
 pub(crate) mod lasting;
 pub(crate) mod moving;
+mod pushes;
 
 use std::error::Error;
 use std::path::PathBuf;
