@@ -25,6 +25,8 @@ impl Connections {
         publication: &Publication,
         budget: &mut Budget,
     ) {
+        // The message may be newer than the rules that this turn has adopted.
+        self.adopt_users(engine);
         let mut receivers = Vec::new();
         self.channels.subscribers.audience.find(
             publication.channel(),

@@ -21,18 +21,22 @@ impl Connections {
     pub(in crate::server::worker) fn send_monitor_lines(&mut self, engine: &mut Engine) -> bool {
         let mut has_more = false;
         for (slot, monitor) in self.channels.monitors.0.clone() {
-            let connection = &mut self.slab[slot];
-            let session = &mut connection.session;
+            let connection = &self.slab[slot];
+            let is_busy = connection.waiting_bytes() > 0 || connection.delays_messages();
+            let backlog = (!is_busy).then(|| monitor.take());
+            // Another worker may have changed the rules, and run a later request, since this turn adopted them.
+            self.adopt_users(engine);
+            let session = &mut self.slab[slot].session;
             if !session.monitoring.is_monitor || session.closing {
                 self.channels.monitors.forget(engine, slot);
             } else if !may_monitor(session) {
                 session.closing = true;
                 self.channels.monitors.forget(engine, slot);
                 self.queue(slot);
-            } else if connection.waiting_bytes() > 0 || connection.delays_messages() {
-                has_more |= !monitor.backlog().is_empty();
+            } else if let Some(backlog) = backlog {
+                self.send_backlog(engine, slot, backlog);
             } else {
-                self.send_backlog(engine, slot, monitor.take());
+                has_more |= !monitor.backlog().is_empty();
             }
         }
         has_more
