@@ -181,8 +181,14 @@ pub trait Effects {
 
     /// Reads the local replica at once: returns the summary of the cell of `key`, and appends its string to `value`.
     /// `None` if the replica must be sent a request instead, as for a long string or one that is not saved yet.
-    fn read_local(&mut self, hash: KeyHash, key: &[u8], value: &mut Vec<u8>) -> Option<Option<Summary>> {
-        let _ = (hash, key, value);
+    fn read_local(
+        &mut self,
+        client: ClientTag,
+        hash: KeyHash,
+        key: &[u8],
+        value: &mut Vec<u8>,
+    ) -> Option<Option<Summary>> {
+        let _ = (client, hash, key, value);
         None
     }
 

@@ -88,7 +88,8 @@ impl Coordinator {
         let is_plain = theirs.is_none_or(|cell| cell.kind.needs_no_round(wall) && counts(cell));
         seeded_bug!(PairedCellNeedsNoRound => let is_plain = true);
         self.value.clear();
-        let own = if is_plain { out.read_local(read.hash, &read.key, &mut self.value) } else { None };
+        let own =
+            if is_plain { out.read_local(read.client, read.hash, &read.key, &mut self.value) } else { None };
         seeded_bug!(PairedCellsDiffer => let theirs = own.unwrap_or(theirs));
         if own != Some(theirs) {
             return self.unpair(read, Some(theirs), out);

@@ -65,6 +65,11 @@ impl Evaluation {
         self.node.as_ref().map(|(shared, _)| &shared.store)
     }
 
+    /// The clock of the worker.
+    pub(crate) fn clock(&self) -> Option<Clock> {
+        self.node.as_ref().map(|(_, clock)| *clock)
+    }
+
     /// The evaluator, and the node for it.
     pub(crate) fn parts(&mut self) -> (&mut Evaluator, Node<'_>) {
         let (shared, clock) = self.node.as_ref().expect("the worker has started");

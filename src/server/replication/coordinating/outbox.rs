@@ -58,6 +58,8 @@ pub(crate) struct Outbox {
     /// Whether the local replica serves reads, and the keys of this turn that it will be read for at once.
     pub(crate) is_local_active: bool,
     local_reads: Vec<KeyHash>,
+    /// The time of the first such read in this turn. It stands for all, because the clock costs as much as a read.
+    local_read_ns: u64,
 }
 
 impl Outbox {
@@ -84,6 +86,7 @@ impl Outbox {
     /// Prefetches the cells that will be read when other nodes have answered.
     #[inline]
     pub(crate) fn prefetch_local_reads(&mut self, store: &Store) {
+        self.local_read_ns = 0;
         self.local_reads.drain(..).for_each(|hash| store.prefetch_cell(hash));
     }
 
@@ -316,8 +319,22 @@ impl Effects for Outbox {
     }
 
     #[inline]
-    fn read_local(&mut self, hash: KeyHash, key: &[u8], value: &mut Vec<u8>) -> Option<Option<Summary>> {
-        self.evaluation.store().filter(|_| self.is_local_active)?.read_short(hash, key, value)
+    fn read_local(
+        &mut self,
+        client: ClientTag,
+        hash: KeyHash,
+        key: &[u8],
+        value: &mut Vec<u8>,
+    ) -> Option<Option<Summary>> {
+        let store = self.evaluation.store().filter(|_| self.is_local_active)?;
+        let timed = self.evaluation.clock().filter(|_| self.local_read_ns == 0).map(|it| (it, it.now()));
+        let found = store.read_short(hash, key, value);
+        if let Some((clock, begun)) = timed {
+            self.local_read_ns = clock.now().nanos_since(begun).max(1);
+        }
+        let local_ns = self.local_read_ns;
+        self.for_each_part(client, |reply_to| reply_to.local_ns += local_ns);
+        found
     }
 
     fn decide(&mut self, input: &ChangeInput<'_>, evaluated: &mut Evaluated) -> CellAction {

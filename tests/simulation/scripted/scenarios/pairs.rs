@@ -27,7 +27,13 @@ impl Effects for Node<'_> {
         true
     }
 
-    fn read_local(&mut self, hash: KeyHash, key: &[u8], value: &mut Vec<u8>) -> Option<Option<Summary>> {
+    fn read_local(
+        &mut self,
+        _: ClientTag,
+        hash: KeyHash,
+        key: &[u8],
+        value: &mut Vec<u8>,
+    ) -> Option<Option<Summary>> {
         self.store.read_short(hash, key, value)
     }
 }
