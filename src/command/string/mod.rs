@@ -26,6 +26,7 @@ use crate::types::WallTime;
 ///
 /// # Errors
 /// [`Rejection::ConditionFailed`].
+#[inline]
 pub fn put<'v>(
     current: Option<Current<'_>>,
     value: &'v [u8],
