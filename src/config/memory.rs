@@ -104,6 +104,8 @@ pub mod purge {
     pub const CHANGE_BYTES_MIN: u64 = 1 << 20;
     /// The longest interval, while nothing changes.
     pub const MEASURING_PAUSE_MAX: Duration = Duration::from_millis(500);
+    /// The same while half of the limit is resident. Clients can replace 100 MiB within the longer one.
+    pub const MEASURING_PAUSE_NEAR_LIMIT: Duration = Duration::from_millis(40);
     /// A worker purges its heap when its unused memory has changed by at least this.
     pub const GROWTH_BYTES_MIN: u64 = 4 << 20;
     /// Number of purges after such a change, because blocks that other threads free are collected with a delay.

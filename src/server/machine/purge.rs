@@ -11,8 +11,8 @@ use std::{io, thread};
 use libmimalloc_sys::{mi_collect, mi_option_eager_commit_delay, mi_option_set, mi_option_t};
 
 use crate::config::purge::{
-    CHANGE_BYTES_MIN, GROWTH_BYTES_MIN, LAST_LOOKS, MEASURING_PAUSE_MAX, MEASURING_PAUSE_MIN, PAUSE_MAX,
-    PAUSE_MIN, SEGMENT_DELAY_MS, TIME_SHARE,
+    CHANGE_BYTES_MIN, GROWTH_BYTES_MIN, LAST_LOOKS, MEASURING_PAUSE_MAX, MEASURING_PAUSE_MIN,
+    MEASURING_PAUSE_NEAR_LIMIT, PAUSE_MAX, PAUSE_MIN, SEGMENT_DELAY_MS, TIME_SHARE,
 };
 use crate::server::machine::clock::Clock;
 use crate::server::machine::memory::resident_bytes;
@@ -22,8 +22,9 @@ use crate::types::Timestamp;
 const PURGE_DELAY: mi_option_t = mi_option_eager_commit_delay + 1;
 
 /// Starts the thread that measures the memory of the process and returns completely free segments. `unused_of` gets the
-/// number of resident bytes, and returns how many of them are unused; `None` ends the thread.
-pub(crate) fn begin(unused_of: impl Fn(u64) -> Option<u64> + Send + 'static) -> io::Result<()> {
+/// number of resident bytes, and returns how many of them are unused, and whether they are near the limit; `None` ends
+/// the thread.
+pub(crate) fn begin(unused_of: impl Fn(u64) -> Option<(u64, bool)> + Send + 'static) -> io::Result<()> {
     let Some(at_start_bytes) = resident_bytes() else { return Ok(()) };
     // SAFETY: an option is one atomic number; any thread may set it at any time.
     unsafe { mi_option_set(PURGE_DELAY, SEGMENT_DELAY_MS) };
@@ -31,13 +32,19 @@ pub(crate) fn begin(unused_of: impl Fn(u64) -> Option<u64> + Send + 'static) -> 
     thread.spawn(move || give_back(at_start_bytes, unused_of)).map(drop)
 }
 
-fn give_back(at_start_bytes: u64, unused_of: impl Fn(u64) -> Option<u64>) {
+fn give_back(at_start_bytes: u64, unused_of: impl Fn(u64) -> Option<(u64, bool)>) {
     let (mut measured, mut pause) = ((at_start_bytes, 0), MEASURING_PAUSE_MIN);
     loop {
         thread::park_timeout(pause);
         let Some(resident_bytes) = resident_bytes() else { return };
-        let Some(unused_bytes) = unused_of(resident_bytes.saturating_sub(at_start_bytes)) else { return };
+        let Some((unused_bytes, is_near_limit)) = unused_of(resident_bytes.saturating_sub(at_start_bytes))
+        else {
+            return;
+        };
         (measured, pause) = next_measurement(measured, (resident_bytes, unused_bytes), pause);
+        if is_near_limit {
+            pause = pause.min(MEASURING_PAUSE_NEAR_LIMIT);
+        }
         if unused_bytes >= GROWTH_BYTES_MIN {
             collect(true);
         }

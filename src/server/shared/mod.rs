@@ -151,9 +151,9 @@ impl Shared {
         self.cluster.as_ref().map(|cluster| description::describe(cluster, now))
     }
 
-    /// Records the number of resident bytes since the start; returns how many of them are unused, or `None` when the
-    /// node stops.
-    pub(crate) fn note_memory(&self, grown_bytes: u64) -> Option<u64> {
+    /// Records the number of resident bytes since the start; returns how many of them are unused, and whether they are
+    /// half of the limit or more. `None` when the node stops.
+    pub(crate) fn note_memory(&self, grown_bytes: u64) -> Option<(u64, bool)> {
         if self.stopping.load(Ordering::Relaxed) {
             return None;
         }
@@ -163,6 +163,6 @@ impl Shared {
         let unused_bytes =
             self.store.note_resident_bytes(grown_bytes.saturating_sub(buffers), self.cluster.is_some());
         self.unused_bytes.store(unused_bytes, Ordering::Relaxed);
-        Some(unused_bytes)
+        Some((unused_bytes, self.store.memory_bytes_max().is_some_and(|max| grown_bytes >= max / 2)))
     }
 }
