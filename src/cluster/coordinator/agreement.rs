@@ -97,7 +97,7 @@ impl Coordinator {
         if proposer == Some(self.common.view.own) && self.share.has(hash) && !needs_all {
             return self.with_proposers(out, |proposers, env| proposers.propose(wanted, env));
         }
-        let cause = if self.operations.len() >= self.common.config.operations_max {
+        let cause = if self.occupied() >= self.common.config.operations_max {
             Some(Cause::TooManyOperations)
         } else if needs_all && !replicas.quorum(Level::All).is_met(replicas.reachable(&self.common.view)) {
             Some(Cause::TooFewReachable)

@@ -5,8 +5,8 @@
 //! which it was requested, and a round belongs to one epoch. The local replica gets the same messages as any other,
 //! except in `paired_reads`; for a write it is asked last.
 //!
-//! The coordinator touches no store and no socket, and allocates nothing for an operation but
-//! the copy of its key and value.
+//! The coordinator touches no store and no socket, and allocates nothing for an operation but the copy of its key and
+//! value.
 //!
 //! ```text
 //!            write: send to the others, then to the local replica ── a quorum applied ─► done
@@ -166,7 +166,7 @@ impl Coordinator {
 
     /// Operations in progress, including repairs after a reply.
     pub fn under_way(&self) -> usize {
-        self.operations.len() + self.paired.len() + self.proposers.under_way()
+        self.occupied() + self.proposers.under_way()
     }
 
     /// Bytes of the changes that wait for consensus or are being agreed on.
@@ -210,7 +210,7 @@ impl Coordinator {
     #[inline]
     pub fn draw_repair_for_next_read(&mut self, is_wanted: impl FnOnce(&mut fastrand::Rng) -> bool) -> bool {
         // Read repairs wait for silent replicas, so they leave room for clients' operations.
-        let has_room = self.operations.len() + self.paired.len() < self.common.config.operations_max / 4;
+        let has_room = self.occupied() < self.common.config.operations_max / 4;
         self.next_read_repairs = has_room && (self.draw_repair() || is_wanted(&mut self.common.random));
         self.next_read_repairs
     }
@@ -270,7 +270,7 @@ impl Coordinator {
             // In another epoch the round has ended, and it does not matter that all replicas are needed then.
             replicas.leave_out_revoked(&self.common.view);
         }
-        let cause = if self.operations.len() + self.paired.len() >= self.common.config.operations_max {
+        let cause = if self.occupied() >= self.common.config.operations_max {
             Some(Cause::TooManyOperations)
         } else if ask.context.level == Level::Linearizable
             && !matches!(ask.action, Action::Get | Action::Compare { .. })
@@ -448,6 +448,12 @@ impl Coordinator {
     #[must_use]
     pub fn next_timeout(&self) -> Option<Timestamp> {
         self.timers.next().into_iter().chain(self.proposers.next_timeout()).min()
+    }
+
+    /// How much of `operations_max` is taken. A paired read counts, so that it can always become an operation.
+    #[inline]
+    fn occupied(&self) -> usize {
+        self.operations.len() + self.paired.len()
     }
 
     fn slots(&self) -> Vec<usize> {

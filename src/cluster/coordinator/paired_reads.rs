@@ -31,9 +31,9 @@ impl Coordinator {
     /// Begins a read as a paired one, if it can be; returns whether it has.
     #[inline]
     pub(super) fn begin_paired<O: Effects>(&mut self, ask: &Ask<'_>, out: &mut O) -> bool {
+        let has_room = self.occupied() < self.common.config.operations_max;
         let (Ask { client, key, hash, context, .. }, common) = (*ask, &mut self.common);
         let is_of_majority = matches!(context.level, Level::Quorum | Level::Linearizable);
-        let has_room = self.operations.len() + self.paired.len() < common.config.operations_max;
         if !is_of_majority || context.durable || !has_room {
             return false;
         }
