@@ -660,7 +660,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
 ];
 const _: () = assert!(COMMANDS.len() < NOWHERE as usize);
 
-/// Names of up to so many letters are packed into an integer and found by hashing; the few others are searched.
+/// Names of up to so many letters are packed into an integer and found by that; the others have [`LONG_INDEX`].
 const PACKED_BYTES_MAX: usize = 8;
 const INDEX_SLOTS: usize = 512;
 const NOWHERE: u8 = u8::MAX;
@@ -709,7 +709,7 @@ const SMALL: u64 = 0x2020_2020_2020_2020;
 /// Finds a command by its name, in upper or lower case.
 #[inline]
 pub(crate) fn find(name: &[u8]) -> Option<CommandId> {
-    let Some(packed) = pack(name) else { return search(name) };
+    let Some(packed) = pack(name) else { return find_long(name) };
     // The index has only letters, and only an upper-case letter becomes a lower-case one when this bit is set.
     let packed = packed | (SMALL >> (8 * (PACKED_BYTES_MAX - name.len())));
     let mut slot = slot_of(packed);
@@ -719,7 +719,7 @@ pub(crate) fn find(name: &[u8]) -> Option<CommandId> {
             return Some(CommandId(number));
         }
         if number == NOWHERE {
-            return search(name);
+            return find_long(name);
         }
         slot = (slot + 1) % INDEX_SLOTS;
     }
@@ -743,11 +743,37 @@ fn pack(name: &[u8]) -> Option<u64> {
     }
 }
 
-/// Finds a command that is not in the index, because its name is long or has an underscore.
-#[cold]
-fn search(name: &[u8]) -> Option<CommandId> {
-    let order = |command: &Spec| command.name.bytes().cmp(name.iter().map(u8::to_ascii_lowercase));
-    COMMANDS.binary_search_by(order).ok().map(|number| CommandId(number as u8))
+/// The same kind of table for the names that are long or have an underscore. It has only the numbers of the commands.
+static LONG_INDEX: [u8; INDEX_SLOTS] = long_index();
+
+const fn long_index() -> [u8; INDEX_SLOTS] {
+    let (mut slots, mut number) = ([NOWHERE; INDEX_SLOTS], 0);
+    while number < COMMANDS.len() {
+        let name = COMMANDS[number].name.as_bytes();
+        if name.len() > PACKED_BYTES_MAX || !has_only_letters(name) {
+            let mut slot = long_slot_of(name);
+            while slots[slot] != NOWHERE {
+                slot = (slot + 1) % INDEX_SLOTS;
+            }
+            slots[slot] = number as u8;
+        }
+        number += 1;
+    }
+    slots
+}
+
+/// Hashes the length of a name and four of its letters, whatever their case.
+const fn long_slot_of(name: &[u8]) -> usize {
+    let [first, second, .., last] = *name else { return 0 };
+    let letters = u32::from_le_bytes([first, second, name[name.len() / 2], last]);
+    slot_of((name.len() as u64) << 32 | (letters | SMALL as u32) as u64)
+}
+
+#[inline(never)]
+fn find_long(name: &[u8]) -> Option<CommandId> {
+    let slots = (long_slot_of(name)..).map(|slot| LONG_INDEX[slot % INDEX_SLOTS]);
+    let mut ids = slots.take_while(|number| *number != NOWHERE).map(CommandId);
+    ids.find(|id| entry(*id).name.as_bytes().eq_ignore_ascii_case(name))
 }
 
 /// The most frequent commands, as constants.
