@@ -19,6 +19,7 @@ pub struct Allocator;
 /// The alignment of hash tables, which hardly any other allocation has. Blocks of this length are aligned to it.
 const TABLE_ALIGNMENT: usize = 16;
 const TABLE_BYTES_MIN: usize = 1 << 10;
+const WORD_BYTES: usize = size_of::<usize>();
 
 #[inline]
 const fn is_table(layout: Layout) -> bool {
@@ -34,6 +35,10 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if is_table(layout) {
             return slabs::allocate(size_class_bytes(layout.size())).as_ptr();
+        }
+        if layout.align() <= WORD_BYTES {
+            // SAFETY: any size may be asked for. Each block of mimalloc is aligned to a word, and is freed alike.
+            return unsafe { libmimalloc_sys::mi_malloc(layout.size()).cast() };
         }
         // SAFETY: the caller's promises are passed on.
         unsafe { MiMalloc.alloc(layout) }

@@ -10,6 +10,9 @@ use super::arguments::at_least;
 use crate::collection::Damaged;
 use crate::command::error::CommandError;
 
+/// Number of members for which a union makes room at once.
+const RESERVED_MAX: usize = 4096;
+
 /// A member with its score.
 pub(crate) type Scored<'a> = (Cow<'a, [u8]>, f64);
 
@@ -97,7 +100,9 @@ fn smallest_first<'a>(operands: &'a [Operand<'_>]) -> Vec<&'a Operand<'a>> {
 
 /// The members are in the order in which they were first met.
 fn union<'a>(operands: &'a [Operand<'_>], aggregate: Aggregate) -> Result<Vec<Scored<'a>>, Damaged> {
-    let mut found: HashMap<Cow<'_, [u8]>, (usize, f64)> = HashMap::new();
+    // A table that grows hashes its members again. The count of a damaged collection can be anything.
+    let most = operands.iter().fold(0_usize, |sum, operand| sum.saturating_add(operand.members.count()));
+    let mut found: HashMap<Cow<'_, [u8]>, (usize, f64)> = HashMap::with_capacity(most.min(RESERVED_MAX));
     for operand in smallest_first(operands) {
         for scored in operand.members.scored() {
             let (member, score) = scored?;
