@@ -382,6 +382,9 @@ pub mod store {
     /// threads share domains.
     pub const DOMAINS: usize = 16;
 
+    /// Number of parts in which the cells of the whole store are counted, so that workers rarely write the same one.
+    pub const COUNTED_STRIPES: usize = 32;
+
     /// Number of empty slabs that are kept for reuse: 4 MiB.
     pub const IDLE_SLABS_MAX: usize = 64;
 

@@ -105,11 +105,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         let expiring = i32::from(cell.expires()) - i32::from(present.is_some_and(Cell::expires));
         let dead = i32::from(cell.is_dead()) - i32::from(present.is_some_and(Cell::is_dead));
         self.table.notes.count(self.index, expiring, dead);
-        if cell.is_prefixed() {
-            // In this order, a scan that reads the counts without the lock never misses the key.
-            self.table.notes.spaces.add(self.index, &cell);
-            present.into_iter().for_each(|present| self.table.notes.spaces.subtract(self.index, present));
-        }
+        self.table.notes.spaces.exchange(self.index, present, &cell);
         if let Some(present) = self.cell_mut() {
             return (Some(mem::replace(present, cell)), 0);
         }

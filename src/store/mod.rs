@@ -369,7 +369,7 @@ impl Store {
         u64::try_from(self.memory.reserved_bytes()).unwrap_or(0)
     }
 
-    /// Bytes of the tables, which [`used_bytes`](Self::used_bytes) includes. Locks each shard for a moment.
+    /// Bytes of the tables, which [`used_bytes`](Self::used_bytes) includes.
     #[must_use]
     pub fn table_bytes(&self) -> u64 {
         self.table.bytes() as u64
@@ -378,7 +378,7 @@ impl Store {
     /// Number of cells, including expired ones that were not swept yet.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.table.len()
+        self.counts(Spaces::ALL).cells
     }
 
     /// The shard with the most cells, their number, and the number of shards.
@@ -391,13 +391,13 @@ impl Store {
     /// The numbers of cells of these spaces.
     #[must_use]
     pub fn counts(&self, spaces: impl Into<Spaces>) -> CellCounts {
-        self.table.counts(spaces.into())
+        self.table.notes.spaces.total(spaces.into())
     }
 
     /// Number of dead cells.
     #[must_use]
     pub fn dead_len(&self) -> usize {
-        self.table.dead_len()
+        self.counts(Spaces::ALL).dead
     }
 
     /// Number of keys in all databases, including expired ones that were not swept yet.

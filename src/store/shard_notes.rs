@@ -84,11 +84,6 @@ impl ShardNotes {
         self.dead[shard].load(Ordering::Relaxed)
     }
 
-    /// The same, of all shards.
-    pub(super) fn all_dead(&self) -> usize {
-        self.dead.iter().map(|cells| cells.load(Ordering::Relaxed) as usize).sum()
-    }
-
     /// Adds to the number of expiring values and to that of dead cells; negative amounts are subtracted.
     #[inline]
     pub(super) fn count(&self, shard: usize, expiring: i32, dead: i32) {

@@ -1,13 +1,16 @@
-//! Counts the cells of each space other than database 0, shard by shard. Those of database 0 are the rest.
+//! Counts the cells of each space in the whole store, and those outside database 0 also shard by shard.
 //!
-//! Invariant: counts are changed under the lock of their shard. A space that never had a cell takes no memory and no
-//! time.
+//! Invariant: counts are changed under the lock of their shard. A key is always counted in the same stripe of the
+//! totals, so a sum never has its removal without its creation. A space that never had a cell has no counts of shards.
 
 use std::iter::Sum;
 use std::ops::Sub;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crossbeam::utils::CachePadded;
+
+use crate::config::store::COUNTED_STRIPES;
 use crate::space::{Space, Spaces};
 use crate::store::cell::Cell;
 
@@ -51,17 +54,27 @@ impl Sub for CellCounts {
 /// The fields of [`CellCounts`] for one space in one shard.
 type Counters = [AtomicU32; 3];
 
+/// The numbers of values, of those that expire, and of dead cells. An overwrite of a value changes none of them.
+type Totals = [AtomicU32; 3];
+
 /// The counts of a store.
 pub(super) struct SpaceCounts {
     shards: usize,
     /// The bits of the spaces that have counters.
     used: AtomicU32,
     counters: [OnceLock<Box<[Counters]>>; Spaces::PLACES],
+    totals: Box<[CachePadded<[Totals; Spaces::PLACES]>; COUNTED_STRIPES]>,
 }
 
 impl SpaceCounts {
     pub(super) fn new(shards: usize) -> Self {
-        Self { shards, used: AtomicU32::new(0), counters: [const { OnceLock::new() }; Spaces::PLACES] }
+        let totals = Box::new(std::array::from_fn(|_| CachePadded::default()));
+        Self {
+            shards,
+            used: AtomicU32::new(0),
+            counters: [const { OnceLock::new() }; Spaces::PLACES],
+            totals,
+        }
     }
 
     /// The spaces other than database 0 that have ever had a cell.
@@ -69,11 +82,17 @@ impl SpaceCounts {
         Spaces::from_bits(self.used.load(Ordering::Acquire))
     }
 
-    /// Counts a cell that enters a shard.
+    /// Counts a cell that enters a shard, in the place of the `present` one of its key.
     #[inline]
-    pub(super) fn add(&self, shard: usize, cell: &Cell) {
+    pub(super) fn exchange(&self, shard: usize, present: Option<&Cell>, cell: &Cell) {
         if cell.is_prefixed() {
+            // In this order, a scan that reads the counts without the lock never misses the key.
             self.change(shard, cell, 1);
+            present.into_iter().for_each(|present| self.change(shard, present, -1));
+        }
+        let (before, after) = (present.map_or([0; 3], totals_of), totals_of(cell));
+        if before != after {
+            self.change_totals(shard, cell.space(), before, after);
         }
     }
 
@@ -83,6 +102,26 @@ impl SpaceCounts {
         if cell.is_prefixed() {
             self.change(shard, cell, -1);
         }
+        self.change_totals(shard, cell.space(), totals_of(cell), [0; 3]);
+    }
+
+    #[inline]
+    fn change_totals(&self, shard: usize, space: Space, before: [u32; 3], after: [u32; 3]) {
+        let totals = &self.totals[shard % COUNTED_STRIPES][space.place()];
+        for place in (0..3).filter(|place| before[*place] != after[*place]) {
+            totals[place].fetch_add(after[place].wrapping_sub(before[place]), Ordering::Relaxed);
+        }
+    }
+
+    /// The cells of these spaces in all shards.
+    pub(super) fn total(&self, spaces: Spaces) -> CellCounts {
+        let read = |totals: &Totals| {
+            let [values, expiring, dead] = totals.each_ref().map(|it| it.load(Ordering::Relaxed) as usize);
+            CellCounts { cells: values + dead, expiring, dead }
+        };
+        let of = |space: Space| self.totals.iter().map(|stripe| read(&stripe[space.place()])).sum();
+        let default = spaces.contains(Space::DEFAULT).then_some(Space::DEFAULT);
+        spaces.intersection(self.used()).iter().chain(default).map(of).sum()
     }
 
     #[inline(never)]
@@ -113,8 +152,24 @@ impl SpaceCounts {
         self.counters(shard, spaces).map(read).sum()
     }
 
-    /// Records that a shard has no cells of these spaces any more.
-    pub(super) fn forget(&self, shard: usize, spaces: Spaces) {
+    /// Records that a shard has lost all its cells of these spaces: `gone` together.
+    pub(super) fn forget(&self, shard: usize, spaces: Spaces, mut gone: CellCounts) {
+        let subtract = |space, counts: CellCounts| {
+            let before = [counts.keys(), counts.expiring, counts.dead].map(|count| count as u32);
+            self.change_totals(shard, space, before, [0; 3]);
+        };
+        for space in spaces.intersection(self.used()).iter() {
+            let counts = self.of(shard, space.into());
+            subtract(space, counts);
+            gone = gone - counts;
+        }
+        subtract(Space::DEFAULT, gone);
         self.counters(shard, spaces).flatten().for_each(|counter| counter.store(0, Ordering::Relaxed));
     }
+}
+
+/// What a cell adds to the [`Totals`] of its space.
+#[inline]
+fn totals_of(cell: &Cell) -> [u32; 3] {
+    [!cell.is_dead(), cell.expires(), cell.is_dead()].map(u32::from)
 }

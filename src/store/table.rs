@@ -328,8 +328,7 @@ impl Table {
             swept.cells += 1;
             swept.bytes_before += signed(cell.charged_bytes());
             swept.bytes_after += signed(new.charged_bytes());
-            self.notes.spaces.add(index, &new);
-            self.notes.spaces.subtract(index, cell);
+            self.notes.spaces.exchange(index, Some(cell), &new);
             self.feed_lost(cell);
             *cell = new;
         }
@@ -339,22 +338,13 @@ impl Table {
 
     /// Bytes of the slots of all shards.
     pub(super) fn bytes(&self) -> usize {
-        self.map.shards().iter().map(|shard| table_bytes(&shard.read())).sum()
+        self.notes.hints.iter().map(|hint| bytes_of_buckets(hint.guess().1 + 1)).sum()
     }
 
     /// The shard with the most cells, and their number.
     pub(super) fn greatest(&self) -> (usize, usize) {
         let lengths = self.map.shards().iter().map(|shard| shard.read().len());
         lengths.enumerate().max_by_key(|(_, length)| *length).unwrap_or((0, 0))
-    }
-
-    /// Number of dead cells.
-    pub(super) fn dead_len(&self) -> usize {
-        self.notes.all_dead()
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.map.shards().iter().map(|shard| shard.read().len()).sum()
     }
 
     /// Records a stamp that was issued for a cell, before the cell is stored.
@@ -502,10 +492,16 @@ impl<'t> Locked<'t> {
     }
 }
 
-/// Bytes of a shard's slots and control bytes. A shard that never held a cell has one static bucket.
+/// Bytes of a shard's slots and control bytes.
 #[inline]
 pub(super) fn table_bytes(shard: &Shard) -> usize {
-    if shard.buckets() == 1 { 0 } else { shard.buckets() * SLOT_BYTES }
+    bytes_of_buckets(shard.buckets())
+}
+
+/// A shard that never held a cell has one static bucket.
+#[inline]
+const fn bytes_of_buckets(buckets: usize) -> usize {
+    if buckets == 1 { 0 } else { buckets * SLOT_BYTES }
 }
 
 #[inline]

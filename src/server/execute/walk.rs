@@ -129,7 +129,6 @@ impl LongCommand for Drawing {
 
 fn count(local: &mut Standalone<'_>, space: Space) -> Result<(), CommandError> {
     let count = local.engine.shared.store.counts(space).cells;
-    local.engine.ends_turn = true;
     reply::integer(local.out.bytes(), count as i64);
     Ok(())
 }

@@ -28,18 +28,6 @@ impl Table {
         CellCounts { cells: shard.len(), expiring, dead } - self.notes.spaces.of(index, spaces.others())
     }
 
-    /// The cells of these spaces.
-    pub(crate) fn counts(&self, spaces: Spaces) -> CellCounts {
-        let shards = 0..self.shards();
-        if spaces.contains(Space::DEFAULT) {
-            shards.map(|index| self.counts_in(index, &self.lock(index).read(), spaces)).sum()
-        } else if spaces.intersection(self.notes.spaces.used()).is_empty() {
-            CellCounts::default()
-        } else {
-            shards.map(|index| self.notes.spaces.of(index, spaces)).sum()
-        }
-    }
-
     /// Whether a shard surely has no cell of these spaces. Cells that were stored before this call are taken into
     /// account.
     pub(crate) fn lacks(&self, index: usize, spaces: Spaces) -> bool {
@@ -101,7 +89,7 @@ impl Table {
                 self.notes.note_removed(index, until);
                 taken.push(self.detach(index, &mut shard, spaces, gone.cells));
                 self.notes.count(index, -(gone.expiring as i32), -(gone.dead as i32));
-                self.notes.spaces.forget(index, spaces);
+                self.notes.spaces.forget(index, spaces, gone);
             } else {
                 self.notes.note_issued(index, until);
                 // Scans skip a shard only if it has no table.
