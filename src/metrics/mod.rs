@@ -9,6 +9,7 @@ mod rate;
 mod stages;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use crate::types::{Level, Timestamp};
 
@@ -189,6 +190,22 @@ pub(crate) struct Totals {
     pub requests_per_second: u64,
 }
 
+/// Which histograms a copy of a recorder has. They take much more memory than its counters.
+#[derive(Default)]
+pub(crate) struct Histograms {
+    /// Those of all operations, and that of turns.
+    pub(crate) all: bool,
+    /// Those of the operations with these numbers.
+    pub(crate) operations: BTreeSet<usize>,
+    /// Those of the stages of replicated requests.
+    pub(crate) stages: bool,
+}
+
+impl Histograms {
+    /// All of them, but for the stages.
+    pub(crate) const OF_REQUESTS: Self = Self { all: true, operations: BTreeSet::new(), stages: false };
+}
+
 /// Counters and histograms of one worker, or of several that were merged.
 #[derive(Debug)]
 pub(crate) struct Recorder {
@@ -229,12 +246,20 @@ impl Recorder {
         }
     }
 
-    /// Returns a copy, without the stages if they are not needed: they take much more memory than the rest.
+    /// Returns a copy of the counters, with the histograms that are `wanted`.
     #[must_use]
-    pub(crate) fn copy(&self, with_stages: bool) -> Self {
-        let stages = if with_stages { self.stages.clone() } else { LeveledStages::new(0) };
-        let Self { ref operations, errors, totals, ref turns, ref counters, .. } = *self;
-        let (operations, turns, counters) = (operations.clone(), turns.clone(), counters.clone());
+    pub(crate) fn copy(&self, wanted: &Histograms) -> Self {
+        let stages = if wanted.stages { self.stages.clone() } else { LeveledStages::new(0) };
+        let turns = if wanted.all { self.turns.clone() } else { Latencies::default() };
+        let copy = |(number, operation): (usize, &Operation)| {
+            let Operation { count, errors, rejections, .. } = *operation;
+            match wanted.all || wanted.operations.contains(&number) {
+                true => operation.clone(),
+                false => Operation { count, errors, rejections, ..Operation::default() },
+            }
+        };
+        let Self { ref operations, errors, totals, ref counters, .. } = *self;
+        let (operations, counters) = (operations.iter().enumerate().map(copy).collect(), counters.clone());
         Self {
             operations,
             errors,

@@ -9,11 +9,12 @@ use crate::command::CommandError;
 use crate::command::Reply;
 use crate::command::counted::operation_name;
 use crate::command::error::small_letters;
-use crate::config::Durability;
+use crate::config::{Durability, work};
 use crate::message::description::{ClusterNode, ReplicaSetDescription, RoundsDescription};
 use crate::message::{self, Counter, OperationStats, Outcome, RequestId, Stats};
-use crate::metrics::{ErrorKind, Latencies, Recorder, Stage};
+use crate::metrics::{ErrorKind, Histograms, Latencies, Recorder, Stage};
 use crate::protocol::client::encode_response;
+use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
 use crate::server::execute::engine::Engine;
@@ -31,50 +32,78 @@ pub(super) const COMPATIBLE_VERSION: &str = "7.2.0";
 
 pub(super) fn ask(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let sections = arguments.iter_from(1, 1).take(32);
-    let sections = sections.map(small_letters).collect();
-    context.ask(Query::Info { sections });
+    let sections: Vec<String> = sections.map(small_letters).collect();
+    if needs(&sections) == Needs::Node {
+        let text = info(context.engine, &context.engine.recorder, &sections);
+        reply::verbatim(context.out.bytes(), context.session.resp, &text);
+        context.engine.budget.charge(work::STEPS_PER_ANSWER);
+        context.engine.ends_turn |= context.engine.budget.is_spent();
+    } else {
+        context.ask(Query::Info { sections });
+    }
     Ok(())
 }
 
 type Section = fn(&mut String, &Engine, &Recorder);
 
-/// The sections; `true` marks those that INFO without arguments returns.
-const SECTIONS: [(&str, bool, Section); 14] = [
-    ("server", true, server),
-    ("clients", true, clients),
-    ("memory", true, memory),
-    ("persistence", true, persistence),
-    ("stats", true, stats),
-    ("cpu", true, cpu),
-    ("background", true, background),
-    ("commandstats", false, command_stats),
-    ("errorstats", true, error_stats),
-    ("latencystats", false, latency_stats),
-    ("levelstats", false, level_stats),
-    ("replication", true, replication),
-    ("cluster", true, cluster),
-    ("keyspace", true, keyspace),
+/// What a section is made from; each includes the ones before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Needs {
+    /// What all workers share.
+    Node,
+    /// The counters of each worker.
+    Counters,
+    Histograms,
+    Stages,
+}
+
+/// The sections. INFO without arguments returns those that need no histograms.
+const SECTIONS: [(&str, Needs, Section); 14] = [
+    ("server", Needs::Node, server),
+    ("clients", Needs::Counters, clients),
+    ("memory", Needs::Node, memory),
+    ("persistence", Needs::Node, persistence),
+    ("stats", Needs::Counters, stats),
+    ("cpu", Needs::Node, cpu),
+    ("background", Needs::Node, background),
+    ("commandstats", Needs::Histograms, command_stats),
+    ("errorstats", Needs::Counters, error_stats),
+    ("latencystats", Needs::Histograms, latency_stats),
+    ("levelstats", Needs::Stages, level_stats),
+    ("replication", Needs::Counters, replication),
+    ("cluster", Needs::Counters, cluster),
+    ("keyspace", Needs::Node, keyspace),
 ];
 
-/// Whether these sections need the latencies of the stages of replicated requests.
-pub(crate) fn shows_stages(sections: &[String]) -> bool {
-    sections.iter().any(|name| ["levelstats", "all", "everything"].contains(&name.as_str()))
+/// The sections that these arguments of INFO choose.
+fn chosen(sections: &[String]) -> impl Iterator<Item = (&'static str, Needs, Section)> {
+    let has = |name: &str| sections.iter().any(|wanted| wanted == name);
+    let (all, defaults) = (has("all") || has("everything"), sections.is_empty() || has("default"));
+    SECTIONS
+        .into_iter()
+        .filter(move |(name, needs, _)| all || defaults && *needs <= Needs::Counters || has(name))
+}
+
+fn needs(sections: &[String]) -> Needs {
+    chosen(sections).map(|(_, needs, _)| needs).max().unwrap_or(Needs::Node)
+}
+
+/// Adds the histograms that these sections show.
+pub(crate) fn want_histograms(sections: &[String], histograms: &mut Histograms) {
+    histograms.all |= needs(sections) >= Needs::Histograms;
+    histograms.stages |= needs(sections) == Needs::Stages;
 }
 
 /// Returns the text of INFO from the merged counters of all workers.
 pub(crate) fn info(engine: &Engine, merged: &Recorder, sections: &[String]) -> String {
-    let all = sections.iter().any(|name| name == "all" || name == "everything");
-    let defaults = sections.is_empty() || sections.iter().any(|name| name == "default");
     let mut text = String::with_capacity(4096);
-    for (name, shown, write) in SECTIONS {
-        if all || (defaults && shown) || sections.iter().any(|wanted| wanted == name) {
-            if !text.is_empty() {
-                text.push_str("\r\n");
-            }
-            let (first, rest) = name.split_at(1);
-            let _ = write!(text, "# {}{rest}\r\n", first.to_uppercase());
-            write(&mut text, engine, merged);
+    for (name, _, write) in chosen(sections) {
+        if !text.is_empty() {
+            text.push_str("\r\n");
         }
+        let (first, rest) = name.split_at(1);
+        let _ = write!(text, "# {}{rest}\r\n", first.to_uppercase());
+        write(&mut text, engine, merged);
     }
     text
 }

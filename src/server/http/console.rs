@@ -21,6 +21,7 @@ use crate::config::metrics::{KEYS_SHOWN, WATCH_INTERVAL, WATCH_WINDOW, WATCHER_T
 use crate::message::control::{ControlMessage, CopyState, KeyCopy};
 use crate::message::description::ClusterNode;
 use crate::message::description::survey::Survey;
+use crate::metrics::Histograms;
 use crate::metrics::Recorder;
 use crate::server::admin::info::stats_counters;
 use crate::server::shared::Shared;
@@ -89,7 +90,8 @@ impl Updates {
             self.opened.notified().await;
             let mut history = History::default();
             while self.latest.receiver_count() > 0 {
-                let wanted = Wanted { counters: true, slow_log: true, ..Wanted::default() };
+                let wanted =
+                    Wanted { counters: Some(Histograms::OF_REQUESTS), slow_log: true, ..Wanted::default() };
                 let collected = collect(&endpoint.shared.mailboxes, wanted).await;
                 let Endpoint { shared, clock, .. } = endpoint;
                 let survey = survey(shared, || clock.now()).await;

@@ -38,6 +38,7 @@ use console::Updates;
 
 use crate::config::HttpConfig;
 use crate::config::metrics::{COLLECTION_PAUSE, HTTP_CONNECTIONS_MAX, HTTP_HEADER_TIMEOUT, KEYS_SHOWN};
+use crate::metrics::Histograms;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::process::spares_files;
 use crate::server::shared::Shared;
@@ -228,7 +229,8 @@ impl Endpoint {
     }
 
     async fn metrics(&self, redis_names: bool) -> Response<Body> {
-        let wanted = Wanted { counters: true, stages: !redis_names, ..Wanted::default() };
+        let counters = Some(Histograms { stages: !redis_names, ..Histograms::OF_REQUESTS });
+        let wanted = Wanted { counters, ..Wanted::default() };
         let collected = collect(&self.shared.mailboxes, wanted).await;
         let Some(merged) = collected.and_then(|collected| collected.counters) else { return no_answer() };
         typed(metrics::CONTENT_TYPE, metrics::scrape(&self.shared, &self.clock, &merged, redis_names).await)
@@ -250,7 +252,7 @@ impl Endpoint {
             _ => {
                 let (slow_log, key_samples) = (true, true);
                 let wanted = Wanted {
-                    counters: true,
+                    counters: Some(Histograms::OF_REQUESTS),
                     slow_log,
                     key_samples,
                     heaviest: KEYS_SHOWN,

@@ -11,7 +11,7 @@ use crossbeam::queue::ArrayQueue;
 use crate::config::metrics::{COLLECTION_PAUSE, COLLECTION_TIMEOUT};
 use crate::message::control::{ControlMessage, CopyState, KeyCopy, SlowEntry};
 use crate::message::peer::{Cell, Content};
-use crate::metrics::Recorder;
+use crate::metrics::{Histograms, Recorder};
 use crate::program::wait::Unblocking;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::session::client_filter::ClientFilter;
@@ -32,9 +32,8 @@ pub(crate) enum Forget {
 /// The data that is requested from every worker, for all queries of one round.
 #[derive(Default)]
 pub(crate) struct Wanted {
-    pub(crate) counters: bool,
-    /// Whether to include the stages of replicated requests, which take much more memory than the rest.
-    pub(crate) stages: bool,
+    /// The counters, with these histograms.
+    pub(crate) counters: Option<Histograms>,
     pub(crate) slow_log: bool,
     /// Whether to include sampled keys.
     pub(crate) key_samples: bool,

@@ -16,7 +16,7 @@ use crate::command::error::quoted;
 use crate::command::{CommandError, Dialect, Reply, refuse, write_resp};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work;
-use crate::metrics::ErrorKind;
+use crate::metrics::{ErrorKind, Histograms};
 use crate::protocol::resp::{RespVersion, reply};
 use crate::server::admin::{answer_login, client_line, info};
 use crate::server::execute::engine::Engine;
@@ -51,11 +51,16 @@ impl PendingQuery {
             wanted.lists.len() + wanted.kills.len() + wanted.unblocks.len() < work::FILTERS_AT_ONCE_MAX;
         match &self.query {
             Query::Info { sections } => {
-                wanted.counters = true;
-                wanted.stages |= info::shows_stages(sections);
+                info::want_histograms(sections, wanted.counters.get_or_insert_default());
             }
-            Query::Stats { .. } => (wanted.counters, wanted.stages) = (true, true),
-            Query::Latencies { .. } => wanted.counters = true,
+            Query::Stats { .. } => {
+                wanted.counters = Some(Histograms { stages: true, ..Histograms::OF_REQUESTS });
+            }
+            Query::Latencies { operations } => {
+                let histograms = wanted.counters.get_or_insert_default();
+                histograms.all |= operations.is_empty();
+                histograms.operations.extend(operations);
+            }
             Query::SlowLog { .. } => wanted.slow_log = true,
             Query::Clients(filter) => match wanted.lists.iter().position(|listed| listed == filter) {
                 Some(place) => self.place = place,
@@ -372,7 +377,7 @@ impl QueryContext<'_> {
             recorder.counters = replication.counters();
         }
         Collected {
-            counters: wanted.counters.then(|| recorder.copy(wanted.stages)),
+            counters: wanted.counters.as_ref().map(|histograms| recorder.copy(histograms)),
             slow: if wanted.slow_log { self.engine.slow_log.entries() } else { Vec::new() },
             key_samples: if wanted.key_samples {
                 self.engine.key_samples.hashes().to_vec()
