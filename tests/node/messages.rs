@@ -94,6 +94,23 @@ fn a_subscriber_of_resp3_gets_pushes_between_replies_even_without_replies() {
 }
 
 #[test]
+fn pipelined_subscriptions_share_turns_and_keep_their_places_among_messages() {
+    let node = node(|_| {});
+    let a = &mut Client::connect(node.address());
+    a.call(&["HELLO", "3"]);
+    let (subscribed, unsubscribed) = (">3 $9 subscribe $1 a :1", ">3 $11 unsubscribe $1 a :0");
+    says(
+        a,
+        "PUBLISH a early;SUBSCRIBE a;PUBLISH a m;UNSUBSCRIBE a;PUBLISH a late",
+        &format!(":0 {subscribed} :1 >3 $7 message $1 a $1 m {unsubscribed} :0"),
+    );
+    let before = a.info("event_loop_turns");
+    says(a, &["SUBSCRIBE a;UNSUBSCRIBE a"; 500].join(";"), &[subscribed, unsubscribed].repeat(500).join(" "));
+    let turns = a.info("event_loop_turns") - before;
+    assert!(turns < 500, "{turns} turns");
+}
+
+#[test]
 fn a_burst_reaches_the_subscribers_of_all_workers_in_its_order() {
     let node = node(|_| {});
     let mut subscribers = Vec::from([(); 4].map(|()| Client::connect(node.address())));

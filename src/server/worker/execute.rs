@@ -30,6 +30,7 @@ use crate::server::session::{Replies, Session};
 use crate::server::shared::users::refused;
 use crate::server::worker::batch::{Batch, Failure, Kind, Request};
 use crate::server::worker::connection::Connection;
+use crate::server::worker::connections::Connections;
 use crate::server::worker::{dispatch, transactions};
 use crate::store::{LiveCell, is_long};
 use crate::types::{KeyHash, Level};
@@ -104,13 +105,37 @@ impl Ran<'_> {
         &self,
         engine: &mut Engine,
         mut replication: Option<&mut Replication>,
+        connections: &mut Connections,
+        output: &mut Output,
+        output_bytes_high: usize,
+    ) -> (Option<usize>, Option<Box<Query>>) {
+        let mut first = self.requests.start;
+        loop {
+            let (replication, connection) = (replication.as_deref_mut(), &mut connections.slab[self.slot]);
+            let (at, query) =
+                self.run_from(first, engine, replication, connection, output, output_bytes_high);
+            let Some(query) = query else { return (at, None) };
+            let query = connections.subscribe_at_once(engine, self.slot, query, output);
+            let (Some(at), None) = (at, &query) else { return (at, query) };
+            first +=
+                self.batch.requests[first..self.requests.end].partition_point(|request| request.start < at);
+        }
+    }
+
+    /// The same from the index `first` on, up to the first query.
+    #[inline(always)]
+    fn run_from(
+        &self,
+        first: usize,
+        engine: &mut Engine,
+        mut replication: Option<&mut Replication>,
         connection: &mut Connection,
         output: &mut Output,
         output_bytes_high: usize,
     ) -> (Option<usize>, Option<Box<Query>>) {
         let requests = &self.batch.requests;
         let here = looks_here(engine, &connection.session);
-        for index in self.requests.clone() {
+        for index in first..self.requests.end {
             let request = &requests[index];
             if connection.session.closing || output.waiting_bytes() >= output_bytes_high {
                 return (Some(request.start), None);

@@ -192,8 +192,8 @@ impl Intake {
         if let Some(Own::Held(bytes)) = &own {
             share_input(engine, replication.as_deref_mut(), Some(bytes));
         }
-        let (stopped_at, query) = ran.run(engine, replication.as_deref_mut(), connection, &mut output, high);
-        let stopped_at = stopped_at.or(waits);
+        let (stopped_at, query) = ran.run(engine, replication.as_deref_mut(), connections, &mut output, high);
+        let (stopped_at, connection) = (stopped_at.or(waits), &mut connections.slab[slot]);
         if let Some(Own::Held(_)) = own {
             share_input(engine, replication, None);
         }

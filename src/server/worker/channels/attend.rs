@@ -11,8 +11,10 @@ use crate::metrics::ErrorKind;
 use crate::protocol::resp::reply;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::publishing::ChannelQuery;
+use crate::server::execute::query::Query;
+use crate::server::net::output::Output;
 use crate::server::replication::Replication;
-use crate::server::session::Presence;
+use crate::server::session::{Presence, Session};
 use crate::server::shared::messages::ToWorker;
 use crate::server::shared::users::refused;
 use crate::server::worker::connections::Connections;
@@ -90,18 +92,68 @@ impl Connections {
         if !self.slab[slot].is_within_reply() {
             self.release_messages(slot);
         }
-        let version = self.slab[slot].session.resp;
-        let mut replies = Confirmations { version, bytes: Vec::new() };
+        let mut reply = Vec::new();
+        let awaited = self.confirm(engine, (slot, session), query, &mut reply, budget);
+        self.channels.delayed.push(Delayed {
+            slot,
+            session,
+            reply,
+            awaited,
+            until: engine.now.after(WAIT_MAX),
+        });
+    }
+
+    /// Changes subscriptions between two requests, and writes the reply, if no message comes before it and no other
+    /// node must know. Otherwise returns the query.
+    #[cold]
+    pub(crate) fn subscribe_at_once(
+        &mut self,
+        engine: &mut Engine,
+        slot: usize,
+        query: Box<Query>,
+        output: &mut Output,
+    ) -> Option<Box<Query>> {
+        let (connection, WorkerChannels { asked, taken, .. }) = (&self.slab[slot], &self.channels);
+        let Session { id, holds_messages, drops_answer, .. } = connection.session;
+        let is_next =
+            matches!(*query, Query::Channels(ChannelQuery::Subscribe(..) | ChannelQuery::Unsubscribe(..)))
+                && engine.standalone
+                && !(holds_messages
+                    || drops_answer
+                    || connection.is_within_reply()
+                    || engine.budget.is_spent())
+                && asked.is_empty()
+                && engine.shared.channels.inbox(self.index).added == *taken;
+        if !is_next {
+            return Some(query);
+        }
+        let Query::Channels(query) = *query else { unreachable!("it changes subscriptions") };
+        let mut budget = std::mem::replace(&mut engine.budget, Budget::unlimited());
+        self.confirm(engine, (slot, id), query, output.bytes(), &mut budget);
+        engine.budget = budget;
+        None
+    }
+
+    /// Carries out a query, and appends its reply or its error to `out`; returns what that waits for.
+    fn confirm(
+        &mut self,
+        engine: &mut Engine,
+        (slot, session): (usize, u64),
+        query: ChannelQuery,
+        out: &mut Vec<u8>,
+        budget: &mut Budget,
+    ) -> Awaited {
+        let (version, start) = (self.slab[slot].session.resp, out.len());
+        let mut replies = Confirmations { version, bytes: out };
         let before: u32 = self.channels.subscribers.counts(slot).iter().sum();
         let awaited = self.change(engine, (slot, session), query, &mut replies).unwrap_or_else(|error| {
             engine.recorder.error(ErrorKind::Command, None);
-            refuse(Dialect::Resp(version), "", &error, &mut replies.bytes);
+            refuse(Dialect::Resp(version), "", &error, replies.bytes);
             Awaited::Nothing
         });
         let changed = before.abs_diff(self.channels.subscribers.counts(slot).iter().sum());
-        budget.charge(STEPS_PER_SUBSCRIPTION * (1 + changed as usize) + replies.bytes.len());
-        let (reply, until) = (replies.bytes, engine.now.after(WAIT_MAX));
-        self.channels.delayed.push(Delayed { slot, session, reply, awaited, until });
+        budget.charge(STEPS_PER_SUBSCRIPTION * (1 + changed as usize) + replies.bytes.len() - start);
+        awaited
     }
 
     /// Does what a query asks for, and writes its reply; returns what the reply waits for.
@@ -110,14 +162,14 @@ impl Connections {
         engine: &mut Engine,
         (slot, session): (usize, u64),
         query: ChannelQuery,
-        replies: &mut Confirmations,
+        replies: &mut Confirmations<'_>,
     ) -> Result<Awaited, CommandError> {
         let is_gone = self.presence(slot, session) == Presence::Gone;
         let (connection, subscribers) = (&mut self.slab[slot], &mut self.channels.subscribers);
         let is_reset = matches!(query, ChannelQuery::Reset);
         match query {
             ChannelQuery::Published(route) => {
-                reply::integer(&mut replies.bytes, route.receivers as i64);
+                reply::integer(replies.bytes, route.receivers as i64);
                 return Ok(Awaited::Room(route));
             }
             ChannelQuery::Forbidden(forbidden) => {
@@ -129,12 +181,12 @@ impl Connections {
             }
             ChannelQuery::Monitor(sample) => {
                 self.channels.monitors.begin(engine, (slot, &mut connection.session), sample)?;
-                reply::ok(&mut replies.bytes);
+                reply::ok(replies.bytes);
                 return Ok(Awaited::Nothing);
             }
             ChannelQuery::Track(tracking, search) => {
                 self.begin_tracking(engine, slot, tracking, search.as_deref())?;
-                reply::ok(&mut replies.bytes);
+                reply::ok(replies.bytes);
                 return Ok(Awaited::all_nodes(engine));
             }
             ChannelQuery::Subscribe(kind, names) => {
@@ -149,7 +201,7 @@ impl Connections {
             }
             ChannelQuery::Reset => {
                 subscribers.remove(engine, slot);
-                reply::simple(&mut replies.bytes, "RESET");
+                reply::simple(replies.bytes, "RESET");
             }
         }
         // As in Valkey, CLIENT REPLY does not silence confirmations.

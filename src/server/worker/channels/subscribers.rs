@@ -20,6 +20,9 @@ use crate::server::execute::engine::Engine;
 use crate::server::session::subscriptions::SubscriptionCounts;
 use crate::server::shared::channels::Load;
 
+/// Number of changes for which room is kept.
+const UNTOLD_KEPT: usize = 16;
+
 /// The subscriptions of one connection, by their kind.
 #[derive(Default)]
 struct Subscriber {
@@ -34,21 +37,24 @@ impl Subscriber {
 }
 
 /// The replies that tell a client of changes of its subscriptions, one for each name.
-pub(super) struct Confirmations {
+pub(super) struct Confirmations<'o> {
     pub(super) version: RespVersion,
-    pub(super) bytes: Vec<u8>,
+    pub(super) bytes: &'o mut Vec<u8>,
 }
 
-impl Confirmations {
+impl Confirmations<'_> {
     fn add(&mut self, command: &str, kind: Subscription, name: Option<&[u8]>, counts: SubscriptionCounts) {
-        let (out, [channels, patterns, shard_channels]) = (&mut self.bytes, counts);
+        let (out, [channels, patterns, shard_channels]) = (&mut *self.bytes, counts);
         let (prefix, count) = match kind {
             Subscription::Channel => ("", channels + patterns),
             Subscription::Pattern => ("p", channels + patterns),
             Subscription::ShardChannel => ("s", shard_channels),
         };
         reply::push_head(out, self.version, 3);
-        reply::bulk(out, [prefix, command].concat().as_bytes());
+        reply::bulk_head(out, prefix.len() + command.len());
+        [prefix.as_bytes(), command.as_bytes(), reply::END]
+            .iter()
+            .for_each(|part| out.extend_from_slice(part));
         match name {
             Some(name) => reply::bulk(out, name),
             None => reply::null(out, self.version),
@@ -91,7 +97,7 @@ impl Subscribers {
         engine: &Engine,
         (slot, kind): (usize, Subscription),
         names: &[Bytes],
-        confirmations: &mut Confirmations,
+        confirmations: &mut Confirmations<'_>,
     ) -> Result<(), ChannelError> {
         let (channels, present) = (&engine.shared.channels, self.by_slot.get(&slot));
         let is_new =
@@ -126,7 +132,7 @@ impl Subscribers {
         engine: &Engine,
         (slot, kind): (usize, Subscription),
         mut names: Vec<Bytes>,
-        mut confirmations: Option<&mut Confirmations>,
+        mut confirmations: Option<&mut Confirmations<'_>>,
     ) {
         let (channels, present) = (&engine.shared.channels, self.by_slot.remove(&slot));
         let (was_subscriber, mut subscriber) = (present.is_some(), present.unwrap_or_default());
@@ -175,9 +181,10 @@ impl Subscribers {
 
     /// Passes the latest changes to the streams for other nodes.
     pub(super) fn tell(&mut self, engine: &mut Engine) {
-        for (kind, name, subscribers) in std::mem::take(&mut self.untold) {
+        for (kind, name, subscribers) in self.untold.drain(..) {
             engine.publishing.streams.values_mut().for_each(|stream| stream.tell(kind, &name, subscribers));
         }
+        self.untold.shrink_to(UNTOLD_KEPT);
     }
 
     /// Tells a new stream all subscriptions. The other node has forgotten them with the last link, or never knew them.
