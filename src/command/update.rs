@@ -155,6 +155,13 @@ impl<'a> Update<'a> {
         Self::Set { value, condition, equal_to: None, expiry, reply: SetReply::Status }
     }
 
+    /// The update that [`as_blind_write`](Self::as_blind_write) turns into this value and expiry time.
+    pub(crate) fn blind_write(value: &'a [u8], expires_at: Option<WallTime>) -> Self {
+        let (condition, expiry) =
+            (Condition::Always, expires_at.map_or(ExpiryChange::Clear, ExpiryChange::At));
+        Self::Set { value, condition, equal_to: None, expiry, reply: SetReply::Status }
+    }
+
     /// Removes the key unconditionally.
     pub(crate) const REMOVE: Self = Self::Remove { condition: Condition::Always };
 

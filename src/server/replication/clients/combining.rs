@@ -1,14 +1,17 @@
 //! Combines the writes of one key that a client pipelines. Changes are sent to the key's proposer as one change, and of
-//! plain writes only the last is made, because nothing can read the others in between.
+//! plain writes only the last is made, because nothing can read the others in between. Plain writes at quorum that meet
+//! a change become a part of it.
 //!
 //! Invariant: combined writes come from one connection and one turn, without another request about the key in between,
-//! so they keep their order. Each change gets the outcome of its own update, and each plain write that of the last one.
+//! so they keep their order. Each client of a change gets the outcome of its own update, and each of plain writes that
+//! of the last one.
 
 use std::ops::Range;
 
 use crate::cluster::coordinator::Action;
-use crate::command::Dialect;
+use crate::command::codec::encode;
 use crate::command::spec::named;
+use crate::command::{Dialect, Update};
 use crate::config::coordinator::COMBINED_VALUE_BYTES_MAX;
 use crate::config::link::KEPT_BYTES_MAX;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
@@ -90,9 +93,21 @@ impl CombinedWrites {
             return self.list.push(Combined { clients: (reply_to, Vec::new()), key, context, write });
         };
         combined.clients.1.push(reply_to);
+        let as_update = |value: &Range<usize>, expires_at: Option<WallTime>| {
+            encode(&Update::blind_write(&self.bytes[value.clone()], expires_at), false)
+        };
         match (&mut combined.write, write) {
             (Write::Change(change), Write::Change(update)) => change.extend_from_slice(&update),
-            (earlier, later) => *earlier = later,
+            (Write::Change(change), Write::Put { value, expires_at }) => {
+                change.extend(as_update(&value, expires_at));
+            }
+            (Write::Put { value, expires_at }, Write::Change(update)) => {
+                // Each earlier client needs a reply, but only the last of their values counts.
+                let overwritten = as_update(&(0..0), None).repeat(combined.clients.1.len() - 1);
+                let change = [overwritten, as_update(value, *expires_at), update].concat();
+                (combined.write, combined.context) = (Write::Change(change), context);
+            }
+            (earlier @ Write::Put { .. }, later @ Write::Put { .. }) => *earlier = later,
         }
     }
 
@@ -101,13 +116,17 @@ impl CombinedWrites {
         self.bytes.len() - bytes.len()..self.bytes.len()
     }
 
-    /// The index of the writes that a combinable one of the connection with this session can be added to. Changes and
-    /// plain writes never have the same context.
+    /// The index of the writes that a combinable one of the connection with this session can be added to.
     pub(crate) fn place_of(&self, session: u64, part: &Part<'_>) -> Option<usize> {
         let mut latest = self.owners.iter().rev().take(LOOKED_AT_MAX).take_while(|owner| owner.1 == session);
         let place = self.list.len().checked_sub(1 + latest.position(|owner| owner.0 == part.hash)?)?;
         let Combined { clients, key, context, .. } = &self.list[place];
-        let fits = *context == part.own_context() && self.bytes[key.clone()] == *part.key;
+        // A change needs the same replicas as a write at quorum.
+        let agreed = |context: RequestContext| match context.level {
+            Level::Quorum => RequestContext { level: Level::Linearizable, ..context },
+            Level::One | Level::All | Level::Linearizable => context,
+        };
+        let fits = agreed(*context) == agreed(part.own_context()) && self.bytes[key.clone()] == *part.key;
         (fits && clients.1.len() + 1 < CHANGES_PER_ROUND_MAX).then_some(place)
     }
 

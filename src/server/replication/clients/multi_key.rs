@@ -103,6 +103,16 @@ impl KeyParts {
     /// Returns the next part.
     pub(crate) fn take<'a>(&mut self, arguments: &Arguments<'a>) -> Option<Part<'a>> {
         let (number, hash) = std::mem::replace(&mut self.next, self.behind.take())?;
+        self.part(arguments, number, hash)
+    }
+
+    /// The part of the key with this number and hash.
+    pub(crate) fn part<'a>(
+        &self,
+        arguments: &Arguments<'a>,
+        number: usize,
+        hash: KeyHash,
+    ) -> Option<Part<'a>> {
         let place = self.each.place(number);
         let key = arguments.get(place)?;
         let Given { operation, context, dialect, .. } = self.given;

@@ -283,8 +283,18 @@ impl Dispatcher<'_, '_> {
         let Self { engine, operations, client, .. } = self;
         let shared = &engine.shared;
         let pending_replies = client.pending_replies.get_or_insert_default();
-        if let Some(hash) = hashes.iter().find(|hash| pending_replies.concerns(**hash)) {
-            pending_replies.wait_until(Until::Free(*hash));
+        let mut parts = KeyParts::new(each, given, keys);
+        let part = |number: usize| parts.part(arguments, number, hashes[number]).expect("the key is there");
+        let in_use: Vec<usize> =
+            (0..hashes.len()).filter(|number| pending_replies.concerns(hashes[*number])).collect();
+        let is_exclusive = pending_replies.is_exclusive();
+        if !in_use.is_empty() && !is_exclusive {
+            pending_replies.note_repetition();
+        }
+        if let Some(number) =
+            in_use.iter().find(|it| is_exclusive || !operations.combines(&owner, &part(**it)))
+        {
+            pending_replies.wait_until(Until::Free(hashes[*number]));
             return Dispatch::Deferred;
         }
         let wanted = || (keys, arguments.iter_from(1, 1).map(<[u8]>::len).sum());
@@ -295,7 +305,13 @@ impl Dispatcher<'_, '_> {
         }
         let sequence = pending_replies.add(hashes, Combine::Each(each), keys as u32, client.silent);
         pending_replies.note_about(&arguments[each.place(0)]);
-        let mut parts = KeyParts::new(each, given, keys);
+        if !in_use.is_empty() {
+            // These come first: a new operation may displace one that they are to share.
+            for number in in_use.iter().copied().chain((0..keys).filter(|number| !in_use.contains(number))) {
+                operations.begin_part(shared, pending_replies, owner, sequence, part(number));
+            }
+            return Dispatch::Started;
+        }
         let budget = &mut engine.budget;
         if !operations.begin_keys(shared, budget, pending_replies, owner, sequence, &mut parts, arguments) {
             let parts = Parts::Keys(parts, engine.own(arguments));

@@ -45,15 +45,25 @@ fn a_read_shares_no_operation_that_has_asked_a_replica_before_it_arrived() {
 /// Counts the requests that other nodes get about a key that one connection reads, or writes, forty times in a row.
 fn repeat_one_key(cluster: &Rc<Cluster>) -> Verdict {
     cluster.served(0, &["AT", "ALL", "SET", "hot", "0"])?;
-    for command in [&["GET", "hot"][..], &["EXISTS", "hot"], &["SET", "hot", "0"], &["DEL", "hot"]] {
+    let (set, set_two) = (&["SET", "hot", "0"][..], &["MSET", "hot", "0", "other", "0"][..]);
+    let pairs = [
+        [&["GET", "hot"][..]; 2],
+        [&["EXISTS", "hot"]; 2],
+        [&["MGET", "other", "hot"], &["EXISTS", "hot", "other"]],
+        [set; 2],
+        [&["DEL", "hot"]; 2],
+        [set, &["EXPIRE", "hot", "100"]],
+        [&["DEL", "other", "hot"], set_two],
+    ];
+    for pair in pairs {
         let asked = Rc::new(std::cell::Cell::new(0));
         let counts = Rc::clone(&asked);
         let _trap = Trap::set(cluster, move |sent| {
             counts.set(counts.get() + usize::from(sent.key == b"hot"));
             held_if(false)
         });
-        replies(post(cluster, 0, &[command; 40])?, 40)?;
-        ensure((1..20).contains(&asked.get()), &format!("{} requests for {command:?}", asked.get()))?;
+        replies(post(cluster, 0, &pair.repeat(20))?, 40)?;
+        ensure((1..20).contains(&asked.get()), &format!("{} requests for {pair:?}", asked.get()))?;
     }
     Ok(())
 }
@@ -66,7 +76,17 @@ fn pipelined_requests_about_one_key_share_their_messages() {
 /// Each request must see exactly the earlier ones of its connection, whichever of them share an operation.
 fn mix_requests_about_two_keys(cluster: &Rc<Cluster>) -> Verdict {
     let (ok, text, number) = (Reply::ok, Reply::bulk, Reply::Integer);
-    let steps: [(&[&str], Reply); 19] = [
+    let steps: [(&[&str], Reply); 29] = [
+        (&["SET", "a", "x"], ok()),
+        (&["SET", "a", "40", "EX", "100"], ok()),
+        (&["INCR", "a"], number(41)),
+        (&["PERSIST", "a"], number(1)),
+        (&["MSET", "b", "x", "a", "x"], ok()),
+        (&["APPEND", "a", "y"], number(2)),
+        (&["AT", "ONE", "SET", "a", "7"], ok()),
+        (&["DEL", "none", "b", "a"], number(2)),
+        (&["SET", "b", "1", "PXAT", "1"], ok()),
+        (&["DEL", "a", "b"], number(0)),
         (&["SET", "a", "1"], ok()),
         (&["SET", "a", "2", "EX", "100"], ok()),
         (&["MSET", "a", "3", "b", "4"], ok()),
