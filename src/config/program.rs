@@ -109,11 +109,16 @@ pub const LOOK_PAUSE_PER_LOCK: Duration = Duration::from_micros(20);
 /// The answer to a lock or a read contains a value up to this length. A longer one is taken from the local replica.
 pub const SENT_VALUE_BYTES_MAX: usize = 2 << 10;
 
-/// Maximum number of pipelined commands of collections that a connection has in progress in a cluster, and the bytes
-/// from which no further one is added.
+/// Maximum number of pipelined scripts and commands of collections that a connection has in progress in a cluster,
+/// and the bytes from which no further one is added.
 pub const SERIES_COMMANDS_MAX: usize = 256;
 /// See [`SERIES_COMMANDS_MAX`].
 pub const SERIES_BYTES_MAX: usize = 256 << 10;
+
+/// Maximum number of a connection's scripts that share a program, …
+pub const SERIES_SCRIPTS_MAX: usize = 64;
+/// … and the time after which they run one by one instead, so that other clients need not wait for all of them.
+pub const SERIES_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// Bytes of replies after which the further reads of a series wait for the next round trip.
 pub const LOOK_REPLY_BYTES_MAX: usize = 1 << 20;

@@ -4,6 +4,7 @@
 //! and its writes are then dropped. The rules of the user are checked for every command, also for those of scripts.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::collection::Meter;
 use crate::command::channels::check_name;
@@ -15,16 +16,17 @@ use crate::command::spec::{CommandId, NodeCommand, ProgramCommand, Spec, Subject
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Scan, write_resp};
+use crate::config::program::SERIES_TIME_MAX;
 use crate::config::work::STEPS_PER_WORD;
 use crate::message::peer::Subscription;
 use crate::message::topology::{Denial, ProtocolVersions};
 use crate::program::overlay::{Overlay, Source, Writes};
-use crate::program::{Effect, Outcome, Program};
+use crate::program::{Effect, Outcome, Program, Setting};
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
 use crate::script::{Interpreter, Script, Sha};
 use crate::space::Space;
-use crate::types::Level;
+use crate::types::{Level, WallTime};
 
 /// The limits of a program.
 #[derive(Clone, Copy)]
@@ -47,6 +49,9 @@ pub(crate) trait Environment {
 
     /// The time limit in milliseconds, if the evaluation has exceeded it.
     fn exceeded_ms(&mut self) -> Option<u64>;
+
+    /// How long the evaluation had taken when [`exceeded_ms`](Self::exceeded_ms) was last asked.
+    fn elapsed(&self) -> Duration;
 
     /// Whether the evaluation has taken so long that others should not wait for it again.
     fn is_slow(&self) -> bool;
@@ -148,6 +153,9 @@ impl Evaluator {
         }
         for (number, arguments) in program.commands.iter().enumerate() {
             run.at = out.len() - start;
+            if !setting.is_block && run.scripts > 0 && !run.has_time_for_series() {
+                break;
+            }
             run.command_of_client(interpreter, &arguments, out);
             if out.len() - start > limits.reply_bytes_max {
                 run.end(ProgramError::ReplyTooLong(limits.reply_bytes_max));
@@ -218,6 +226,15 @@ impl Run<'_> {
         if let Some(limit_ms) = self.environment.exceeded_ms() {
             self.end(ProgramError::TooSlow(limit_ms));
         }
+    }
+
+    /// Whether a script may be followed by a further command that was sent apart from it. If not, the program ends.
+    fn has_time_for_series(&mut self) -> bool {
+        self.check_time();
+        if self.environment.elapsed() > SERIES_TIME_MAX {
+            self.end(ProgramError::TooSlow(SERIES_TIME_MAX.as_millis() as u64));
+        }
+        !self.has_ended()
     }
 
     pub(super) const fn bounds(&self, space: Space) -> Bounds {
@@ -387,7 +404,10 @@ impl Run<'_> {
             (NodeCommand::Ping | NodeCommand::Echo, 2) => reply::bulk(out, &arguments[1]),
             (NodeCommand::Ping, _) => return Err(CommandError::Arity),
             (NodeCommand::Time, _) => {
-                let (ms, micros) = (self.program.setting.now.0, u64::from(self.program.setting.micros));
+                let Setting { is_block, now: WallTime(ms), micros, .. } = self.program.setting;
+                // Scripts that were sent apart get different times.
+                let earlier = if is_block { 0 } else { self.scripts.saturating_sub(1) };
+                let micros = (u64::from(micros) + earlier).min(999);
                 reply::array_head(out, 2);
                 for number in [ms / 1000, ms % 1000 * 1000 + micros] {
                     reply::bulk(out, itoa::Buffer::new().format(number).as_bytes());

@@ -49,6 +49,21 @@ fn a_cluster_replies_as_a_standalone_node_does() {
 }
 
 #[test]
+fn pipelined_scripts_that_are_too_slow_together_run_once_each() {
+    let cluster = Cluster::start_with_options(3, &PATIENT);
+    let mut client = cluster.resp(0);
+    let slow = "for i = 1, 3e5 do end return redis.call('incr', KEYS[1])";
+    for keys in [&["1", "one"][..], &["2", "first", "second"]] {
+        let script = request(&[&["EVAL", slow], keys].concat());
+        let endless = request(&[&["EVAL", "redis.call('incr', KEYS[1]) while true do end"], keys].concat());
+        client.send(&[script.repeat(30), endless, script.repeat(30)].concat());
+        let mut replies: Vec<Reply> = (0..61).filter_map(|_| client.next_reply()).collect();
+        assert!(replies.remove(30).error().starts_with("ERR"));
+        assert_eq!(replies, (1..=60).map(Reply::Integer).collect::<Vec<_>>());
+    }
+}
+
+#[test]
 fn transfers_through_all_nodes_add_up() {
     let cluster = Cluster::start_patient(3, 2);
     transfers_add_up(&[0, 1, 2].map(|node| cluster.nodes[node].address), 30);

@@ -110,6 +110,10 @@ impl Environment for Node<'_> {
         is_over.then_some(self.allowed.as_millis() as u64)
     }
 
+    fn elapsed(&self) -> Duration {
+        self.elapsed
+    }
+
     fn is_slow(&self) -> bool {
         self.elapsed >= SLOW
     }

@@ -45,7 +45,7 @@ pub(crate) struct PendingReplies {
     until: Until,
     /// The key or pattern of each request, truncated for the slow log.
     about: VecDeque<u8>,
-    /// Whether all requests are commands of collections, which further ones may join.
+    /// Whether all requests belong to a series, which further ones may join.
     pub(crate) is_series: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The commands of collections that a connection has pipelined: they take effect in their order, and share programs.
+//! The scripts and the commands of collections that a connection has pipelined: they take effect in their order, and
+//! share programs.
 //!
 //! Invariant: a connection has one such program in progress. It is made of the next commands, and each of them gets its
 //! own reply. If a program of several commands has surely changed nothing, they run one by one, so that none fails
@@ -7,7 +8,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::command::CommandError;
-use crate::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_COMMANDS_MAX};
+use crate::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_COMMANDS_MAX, SERIES_SCRIPTS_MAX};
+use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::Rank;
 use crate::metrics::ErrorKind;
 use crate::program::{Outcome, Program, Setting};
@@ -16,6 +18,9 @@ use crate::server::replication::clients::reply_to::ReplyTo;
 use crate::server::replication::coordinating::operations::Operations;
 use crate::store::Store;
 use crate::types::KeyHash;
+
+/// So many commands in a row on one key are worth a program of their own.
+const FEW_ALIKE: usize = SERIES_ACROSS_KEYS_MIN / 4;
 
 /// The result of a command.
 type Ran = Result<Outcome, CommandError>;
@@ -27,8 +32,9 @@ pub(super) struct Command {
     pub(super) reply_to: ReplyTo,
     /// Its stored key, if it names exactly one.
     pub(super) key: Option<(KeyHash, Vec<u8>)>,
-    /// Whether it only reads.
+    /// Whether it only reads, and is no script.
     pub(super) reads: bool,
+    pub(super) is_script: bool,
     /// The rank of the local cell that is being compared for it.
     pub(super) rank: Option<Rank>,
 }
@@ -57,18 +63,22 @@ impl Series {
     /// Begins the next commands, and returns their program with the destination of the first reply.
     fn begin_next(&mut self) -> Option<(Program, ReplyTo)> {
         let Command { program: first, reply_to, key, .. } = self.commands.front()?;
-        let on_one_key = self.commands.iter().take_while(|other| key.is_some() && other.key == *key);
+        // Those without exactly one key are transactions anyway.
+        let alike = self.commands.iter().take_while(|other| other.key == *key);
         // A transaction takes several rounds for each key, and pays only if it saves many round trips.
-        self.running = match on_one_key.count() {
+        let wanted = match alike.count() {
             _ if self.alone > 0 => 1,
-            count
-                if count.max(SERIES_ACROSS_KEYS_MIN) <= self.commands.len()
-                    && count < SERIES_ACROSS_KEYS_MIN / 4 =>
-            {
-                self.commands.len()
-            }
-            count => count.max(1),
+            ..FEW_ALIKE if self.commands.len() >= SERIES_ACROSS_KEYS_MIN => self.commands.len(),
+            count => count,
         };
+        // The rules of the user are judged by the level of the program.
+        let (level, mut scripts) = (first.setting.level, 0);
+        let fits = |other: &&Command| {
+            let fits = other.program.setting.level == level && scripts < SERIES_SCRIPTS_MAX;
+            scripts += usize::from(fits && other.is_script);
+            fits
+        };
+        self.running = self.commands.iter().take(wanted).take_while(fits).count();
         self.alone = self.alone.saturating_sub(1);
         // The reads that follow a key which is busy may find theirs at rest.
         self.unconfirmed = self.unconfirmed.saturating_sub(self.running) / 2;
@@ -82,6 +92,7 @@ impl Series {
             all.setting =
                 Setting { durable: all.setting.durable || program.setting.durable, ..program.setting };
         }
+        all.setting.micros = all.setting.micros.saturating_sub(scripts.saturating_sub(1) as u16);
         Some((all, reply_to))
     }
 
@@ -94,12 +105,19 @@ impl Series {
             Err(error) if error.kind() == ErrorKind::Unknown => {
                 (0..running).for_each(|_| _ = reply_to_next(Err(error.clone())));
             }
+            Err(_) => self.alone = running,
             // A program that has exceeded a limit at its proposer has one reply.
-            Ok(Outcome { reply, .. }) if replies(&reply).count() == running => {
-                replies(&reply)
-                    .for_each(|it| _ = reply_to_next(Ok(Outcome { reply: it.into(), ..Outcome::default() })));
+            Ok(Outcome { reply, .. }) if replies(&reply).eq([&reply[..]]) => self.alone = running,
+            Ok(Outcome { reply, mut effects, .. }) => {
+                let mut replies = replies(&reply);
+                for _ in 0..running {
+                    // The messages of all scripts leave with the first reply.
+                    let effects = std::mem::take(&mut effects);
+                    let outcome =
+                        replies.next().map(|it| Outcome { reply: it.into(), effects, ..Outcome::default() });
+                    reply_to_next(outcome.ok_or(Failure::Unknown(Doubt::Untold).into()));
+                }
             }
-            _ => self.alone = running,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Which requests of a connection overlap, and which share an operation.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use annulus::seeded_bug::SeededBug;
@@ -241,4 +242,74 @@ fn remove_plainly_after_a_change(cluster: &Rc<Cluster>) -> Verdict {
 #[test]
 fn a_plain_removal_counts_the_value_that_its_own_copy_has_overtaken() {
     Scenario(Layout::default(), remove_plainly_after_a_change).holds();
+}
+
+/// Counts at its first key, sends that number as a message, and returns it with the time and some odd replies.
+const COUNTING: &str = "local n = redis.call('incr', KEYS[1]); if KEYS[2] then redis.call('set', KEYS[2], n) end; \
+    redis.call('publish', 'counts', n); \
+    return {n, table.concat(redis.call('time'), '.'), {ok = 'a\\nb'}, '*1\\r\\n', {}, false}";
+
+/// A connection pipelines scripts on one key and on two, with one that fails and one that is unknown among them.
+fn pipeline_scripts(cluster: &Rc<Cluster>) -> Verdict {
+    let mut subscriber = post(cluster, 1, &[&["SUBSCRIBE", "counts"]])?;
+    subscriber.reply().map_err(|error| error.to_string())?;
+    let unknown = "0".repeat(40);
+    let programs =
+        || ["programs_at_proposer", "transaction_commits"].map(|name| cluster.info(0, name).unwrap_or(0));
+    for script in [&["EVAL", COUNTING, "1", "one"][..], &["EVAL", COUNTING, "2", "first", "second"]] {
+        let mut commands = vec![script; 100];
+        let [failing, missing] =
+            [["EVAL", "return nosuch()"], ["EVALSHA", &unknown]].map(|it| [&it, &script[2..]].concat());
+        commands.splice(50..50, [&failing[..], &missing]);
+        let before = programs();
+        let mut got = replies(post(cluster, 0, &commands)?, commands.len())?;
+        ensure(got.drain(50..52).all(|reply| matches!(reply, Reply::Error(_))), "a script has not failed")?;
+        let mut times = BTreeSet::new();
+        for (number, reply) in (1..).zip(got) {
+            let Reply::List(parts) = &reply else { return Err(format!("script {number}: {reply:?}")) };
+            ensure(
+                parts[0] == Reply::Integer(number) && parts.len() == 6,
+                &format!("script {number}: {reply:?}"),
+            )?;
+            times.insert(format!("{:?}", parts[1]));
+            let message = ["message", "counts", &number.to_string()].map(Reply::bulk).to_vec();
+            ensure(subscriber.reply().ok() == Some(Reply::List(message)), "a message is lost or repeated")?;
+        }
+        ensure(times.len() == 100, "two scripts have got the same time")?;
+        let used = programs().iter().sum::<u64>() - before.iter().sum::<u64>();
+        ensure((1..10).contains(&used), &format!("100 scripts have taken {used} programs"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn pipelined_scripts_share_programs_and_each_runs_once_in_its_place() {
+    Scenario(Layout::default(), pipeline_scripts).holds();
+}
+
+/// After many changes of bit fields at different keys, a connection repeats one key, and reads it.
+fn pipeline_bit_fields(cluster: &Rc<Cluster>) -> Verdict {
+    let keys: Vec<String> = (0..320).map(|number| format!("bits:{}", number.min(300))).collect();
+    let commands: Vec<[&str; 6]> =
+        keys.iter().map(|key| ["BITFIELD", key, "INCRBY", "u8", "0", "3"]).collect();
+    let mut connection = post(cluster, 0, &[])?;
+    let mut got = Vec::new();
+    for (number, part) in commands.chunks(40).enumerate() {
+        let before = cluster.info(0, "transaction_attempts");
+        connection
+            .post(&part.iter().map(|it| &it[..]).collect::<Vec<_>>())
+            .map_err(|error| error.to_string())?;
+        part.iter().for_each(|_| got.extend(connection.reply().ok()));
+        ensure(
+            number < 7 || cluster.info(0, "transaction_attempts") == before,
+            "bit fields took a transaction",
+        )?;
+    }
+    let right = (0..320).map(|number: i64| Reply::List(vec![Reply::Integer(3 * (number - 299).max(1))]));
+    ensure(got.into_iter().eq(right), "the changes of one key have lost their order")
+}
+
+#[test]
+fn bit_fields_of_different_keys_do_not_wait_for_each_other() {
+    Scenario(Layout::default(), pipeline_bit_fields).holds();
 }
