@@ -385,6 +385,12 @@ pub mod store {
     /// Number of parts in which the cells of the whole store are counted, so that workers rarely write the same one.
     pub const COUNTED_STRIPES: usize = 32;
 
+    /// A shard gets a lease if a worker samples it twice among so many samples.
+    pub const RECENT_SAMPLES: usize = 8;
+
+    /// Number of threads that can read leased shards without sharing a cache line.
+    pub const LEASE_READERS: usize = 64;
+
     /// Number of empty slabs that are kept for reuse: 4 MiB.
     pub const IDLE_SLABS_MAX: usize = 64;
 

@@ -5,5 +5,6 @@
 mod decoders;
 mod durability;
 mod history;
+mod leases;
 mod mailbox;
 mod protocol;

@@ -19,6 +19,8 @@ mod evict;
 mod feeding;
 mod floors;
 mod journal;
+#[doc(hidden)]
+pub mod leases;
 mod load;
 mod locked_shards;
 mod memory;
@@ -62,6 +64,7 @@ pub use scan::{Around, ScannedPage};
 pub use sharing::{Shareable, is_long};
 pub use space_counts::CellCounts;
 pub use sweep::{Garbage, Sweeper};
+pub use table::RecentShards;
 
 use crate::cell_size::cell_bytes;
 use crate::cells::Source;
@@ -235,7 +238,8 @@ impl Store {
         self.promises.prefetch(hash);
     }
 
-    /// Passes the key's live cell to `read`, under the shard's shared lock. A cache counts that as a use.
+    /// Passes the key's live cell to `read`, under the shard's shared lock. A cache counts that as a use. `read`
+    /// must not use the store.
     #[inline]
     pub fn get<R>(
         &self,

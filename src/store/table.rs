@@ -5,6 +5,7 @@
 //! guesses addresses, which are never dereferenced. This file does not know expiry, conditions or memory limits.
 #![allow(unsafe_code)]
 
+mod locks;
 mod sampling;
 pub(super) mod spaces;
 
@@ -16,9 +17,10 @@ use crossbeam::utils::CachePadded;
 use dashmap::{DashMap, RwLock, RwLockWriteGuard, SharedValue};
 use hashbrown::raw::RawTable;
 
+pub use self::locks::RecentShards;
 pub(super) use self::sampling::Evictable;
 use crate::cell_size::SLOT_BYTES;
-use crate::config::store::SHRINK_BUCKETS_MIN;
+use crate::config::store::{LEASE_READERS, SHRINK_BUCKETS_MIN};
 use crate::seeded_bug::seeded_bug;
 use crate::space::Spaces;
 use crate::store::absences::Absences;
@@ -26,6 +28,7 @@ use crate::store::cell::Cell;
 use crate::store::changes::Feed;
 use crate::store::entry::Entry;
 use crate::store::journal::Journal;
+use crate::store::leases::Leases;
 use crate::store::shard_notes::ShardNotes;
 use crate::store::uses::Uses;
 use crate::types::{KeyHash, STAMP_COUNTER_BITS, Stamp, TAG_BITS, Token};
@@ -58,6 +61,7 @@ impl Hasher for NoHasher {
 
 pub(super) struct Table {
     map: DashMap<Cell, (), BuildHasherDefault<NoHasher>>,
+    pub(super) leases: Leases,
     pub(super) notes: ShardNotes,
     pub(super) journal: Journal,
     pub(super) feed: Feed,
@@ -78,6 +82,7 @@ impl Table {
         let hasher = BuildHasherDefault::default();
         Self {
             map: DashMap::with_capacity_and_hasher_and_shard_amount(0, hasher, shards),
+            leases: Leases::new(LEASE_READERS),
             notes: ShardNotes::new(shards),
             journal: Journal::default(),
             feed: Feed::default(),
@@ -137,7 +142,12 @@ impl Table {
     /// The second step, when the slots are in the cache: prefetches the cell.
     #[inline]
     pub(super) fn prefetch_cell(&self, hash: KeyHash) {
-        let shard = self.lock(self.shard_of(hash.token())).read();
+        let index = self.shard_of(hash.token());
+        // What is read so often is in the cache.
+        if self.leases.has(index) {
+            return;
+        }
+        let shard = self.lock(index).read();
         if let Some((cell, _)) = shard.get(hash.0, |_| true) {
             let address = cell.address();
             drop(shard);
@@ -155,7 +165,7 @@ impl Table {
         read(shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell))
     }
 
-    /// The same for a read of a client, which a cache counts.
+    /// The same for a read of a client, which a cache counts. `read` must not lock a shard.
     #[inline]
     pub(super) fn read_counted<R>(
         &self,
@@ -163,7 +173,7 @@ impl Table {
         key: &[u8],
         read: impl FnOnce(Option<&Cell>) -> R,
     ) -> R {
-        let mut shard = self.lock(self.shard_of(hash.token())).read();
+        let mut shard = self.reading(self.shard_of(hash.token()));
         if self.journal.minds_reads() {
             if self.journal.counts_uses() {
                 shard = self.count_read(shard, hash, key);
@@ -179,14 +189,14 @@ impl Table {
     pub(super) fn entry(&self, hash: KeyHash, key: &[u8]) -> Entry<'_> {
         self.prefetch_slot(hash);
         let index = self.shard_of(hash.token());
-        Entry::find(self, self.lock(index).write(), index, hash, key)
+        Entry::find(self, self.write(index), index, hash, key)
     }
 
     /// Locks the shards of `hashes` exclusively, in ascending order to avoid deadlocks. This is the only way to hold
     /// more than one.
     pub(super) fn lock_all(&self, hashes: impl Iterator<Item = KeyHash>) -> Locked<'_> {
         let mut indexes = hashes.map(|hash| self.shard_of(hash.token()));
-        let lock = |index: usize| (index, self.lock(index).write());
+        let lock = |index: usize| (index, self.write(index));
         // Most programs have one key, and allocate nothing here.
         let Some(first) = indexes.next() else {
             return Locked { table: self, only: None, several: Vec::new() };
@@ -255,7 +265,7 @@ impl Table {
         if self.notes.dead(index) == 0 {
             return (Swept { slots: 0, cells: 0, bytes: 0 }, 0);
         }
-        let mut shard = self.lock(index).write();
+        let mut shard = self.write(index);
         let mut swept = Swept { slots: shard.buckets(), cells: 0, bytes: 0 };
         // SAFETY: as in `sweep`.
         unsafe {
@@ -280,7 +290,7 @@ impl Table {
         if self.notes.expiring(index) == 0 {
             return Swept { slots: 0, cells: 0, bytes: 0 };
         }
-        let mut shard = self.lock(index).write();
+        let mut shard = self.write(index);
         let mut swept = Swept { slots: shard.buckets(), cells: 0, bytes: 0 };
         // SAFETY: the exclusive lock is held; erasing the bucket just yielded is allowed while iterating, and an
         // erased element is dropped once, here.
@@ -314,7 +324,7 @@ impl Table {
         if self.notes.expiring(index) == 0 {
             return (swept, false);
         }
-        let shard = self.lock(index).write();
+        let shard = self.write(index);
         swept.slots = shard.buckets();
         // SAFETY: the exclusive lock is held, no slot is added or erased meanwhile, and each cell is borrowed once.
         let cells = unsafe { shard.iter().map(|bucket| &mut bucket.as_mut().0) };

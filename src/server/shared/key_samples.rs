@@ -25,7 +25,7 @@ impl Default for KeySamples {
 impl KeySamples {
     /// Counts `requests` further requests, and samples the hashes of some; `hash_of` returns that of a request's key.
     #[inline]
-    pub(crate) fn count(&mut self, requests: usize, hash_of: impl Fn(usize) -> Option<KeyHash>) {
+    pub(crate) fn count(&mut self, requests: usize, mut hash_of: impl FnMut(usize) -> Option<KeyHash>) {
         while self.skips < requests {
             if let Some(hash) = hash_of(self.skips) {
                 self.keep(hash);

@@ -17,10 +17,12 @@ use crate::server::execute::query::Query;
 use crate::server::net::input::Input;
 use crate::server::replication::Replication;
 use crate::server::session::Protocol;
+use crate::server::shared::Shared;
 use crate::server::worker::batch::{Batch, Behind, Failure, Kind, Source, Span};
 use crate::server::worker::connection::{Connection, Received, output_bytes_max};
 use crate::server::worker::connections::Connections;
 use crate::server::worker::execute::{Ran, fail, looks_here, prefetch_cell, prefetch_slot};
+use crate::store::RecentShards;
 
 /// A connection's buffer while its requests run.
 enum Own {
@@ -43,6 +45,7 @@ pub(super) struct Intake {
     used: usize,
     pub(super) batch: Batch,
     spare_inputs: Vec<Vec<u8>>,
+    recent_shards: RecentShards,
     /// Queries of this turn.
     pub(super) asked: Vec<Asked>,
 }
@@ -54,6 +57,7 @@ impl Intake {
             used: 0,
             batch: Batch::new(limits),
             spare_inputs: Vec::new(),
+            recent_shards: RecentShards::default(),
             asked: Vec::new(),
         }
     }
@@ -145,9 +149,14 @@ impl Intake {
         for request in self.batch.requests.iter().take(CELLS_AHEAD) {
             prefetch_cell(engine, request, here);
         }
-        let store = &engine.shared.store;
+        let Shared { store, mailboxes, .. } = &*engine.shared;
         let hash_of = |index| {
-            super::sampling::stored_hash(&self.batch, index, (&self.input, connections), store.seed())
+            let hash =
+                super::sampling::stored_hash(&self.batch, index, (&self.input, connections), store.seed())?;
+            if mailboxes.len() > 1 {
+                store.note_sample(hash, &mut self.recent_shards);
+            }
+            Some(hash)
         };
         engine.key_samples.count(self.batch.requests.len(), hash_of);
         for index in 0..self.batch.spans.len() {

@@ -3,8 +3,9 @@
 //! Invariant: nothing here waits for the exclusive lock of a shard. A shard that is locked, perhaps by the caller, is
 //! left out. [`uses`](crate::store::uses) has the policy.
 
-use dashmap::{RwLockReadGuard, RwLockWriteGuard};
+use dashmap::RwLockWriteGuard;
 
+use super::locks::Reading;
 use super::{Shard, Table, cell_at, cells_from, cells_of, signed, take_at};
 use crate::store::cell::Cell;
 use crate::store::unresolved::is_locked;
@@ -46,24 +47,19 @@ impl Table {
     /// Counts a read of a key, whose shard the caller has locked. That lock may be released in between.
     #[cold]
     #[inline(never)]
-    pub(super) fn count_read<'t>(
-        &'t self,
-        shard: RwLockReadGuard<'t, Shard>,
-        hash: KeyHash,
-        key: &[u8],
-    ) -> RwLockReadGuard<'t, Shard> {
+    pub(super) fn count_read<'t>(&'t self, shard: Reading<'t>, hash: KeyHash, key: &[u8]) -> Reading<'t> {
         let found = shard.get(hash.0, |(cell, _)| cell.has_key(key));
         if !found.is_some_and(|(cell, _)| Uses::would_count(cell)) {
             return shard;
         }
         drop(shard);
-        let lock = self.lock(self.shard_of(hash.token()));
-        if let Some(mut shard) = lock.try_write()
+        let index = self.shard_of(hash.token());
+        if let Some(mut shard) = self.try_write(index)
             && let Some((cell, _)) = shard.get_mut(hash.0, |(cell, _)| cell.has_key(key))
         {
             self.uses.count(hash, cell);
         }
-        lock.read()
+        self.reading(index)
     }
 
     /// The shards that may have evictable cells, from the one that `random` selects on.
@@ -100,7 +96,7 @@ impl Table {
                 break;
             }
             *shards += 1;
-            let Some(mut shard) = self.lock(index).try_write() else { continue };
+            let Some(mut shard) = self.try_write(index) else { continue };
             let mut best = None;
             for (slot, cell) in cells_from(&mut shard, (random >> 16) as u32 as usize) {
                 if !sample.step() {

@@ -67,7 +67,7 @@ impl Table {
     /// Detaches all cells of these spaces atomically; the caller drops them after the locks are released. Only shards
     /// that have cells of other spaces too are walked, and each is unlocked as soon as it is done.
     pub(crate) fn take(&self, spaces: Spaces) -> Vec<Taken> {
-        let shards: Vec<_> = (0..self.shards()).map(|index| (index, self.lock(index).write())).collect();
+        let shards: Vec<_> = (0..self.shards()).map(|index| (index, self.write(index))).collect();
         let until = Stamp(self.issued.load(Ordering::Relaxed));
         let has =
             |spaces| shards.iter().any(|(index, shard)| self.counts_in(*index, shard, spaces).cells > 0);
