@@ -230,8 +230,7 @@ fn contended(criterion: &mut Criterion) {
         group.bench_function(format!("{name}, {threads} threads"), |bencher| {
             let store = &*store;
             store.set_eviction(eviction);
-            let bits = store.greatest_shard().2.ilog2();
-            let shard = |key: &[u8; 16]| store.hash(key).token().0 >> (u64::BITS - bits);
+            let shard = |key: &[u8; 16]| store.shard_of(store.hash(key));
             let keys: Vec<_> =
                 (0..*STORED).map(key).filter(|it| shard(it) == shard(&key(0))).take(count).collect();
             // This ends the lease of an earlier case.

@@ -83,6 +83,11 @@ impl ComparedCells for Store {
             if ends_slice && seen >= cells_max {
                 return digests;
             }
+            // Many arcs in a row may end within slices. The next call then walks this shard again.
+            if digests.len() > 1 && seen >= cells_max.saturating_mul(2) {
+                digests.pop();
+                return digests;
+            }
             shard += 1;
         }
     }
@@ -159,6 +164,30 @@ mod tests {
     use super::*;
     use crate::store::tests::store;
     use crate::types::Version;
+
+    #[test]
+    fn digests_come_in_short_steps_wherever_the_arcs_of_shards_end() {
+        let (store, version) = (store(4096, None), Version { stamp: Stamp(5), writer: WriterId(1) });
+        for key in (0..if cfg!(miri) { 100 } else { 20_000_u32 }).map(u32::to_le_bytes) {
+            let entry = store.table.entry(store.hash(&key), &key);
+            entry.note_written();
+            entry.put(Cell::new(version, None, &key, &[], b"v"));
+        }
+        let digests = |slice: usize, cells_max| {
+            let span = TokenSpan { first: Token((slice as u64) << 54), last: Token(u64::MAX) };
+            store.digest(span, Stamp(0), Stamp(9), 10, cells_max)
+        };
+        let (whole, mut joined) = (digests(0, usize::MAX), Vec::new());
+        while joined.len() < whole.len() {
+            let step = digests(joined.len(), 50);
+            assert!(
+                !step.is_empty() && step.iter().map(|digest| digest.cells).sum::<u32>() < 130,
+                "{step:?}"
+            );
+            joined.extend(step);
+        }
+        assert_eq!(joined, whole);
+    }
 
     #[test]
     fn a_cell_that_is_about_to_be_stored_is_waited_for() {

@@ -12,7 +12,7 @@ use crate::store::cell::Cell;
 use crate::store::memory::Exchange;
 use crate::store::table::Locked;
 use crate::store::{HybridClock, LiveCell, OutOfMemory, Store, Updated, is_long, live};
-use crate::types::{KeyHash, Token, WallTime};
+use crate::types::{KeyHash, WallTime};
 
 /// The locked shards of several keys.
 pub struct LockedShards<'s> {
@@ -33,8 +33,7 @@ impl Store {
 
     /// Locks all shards.
     pub fn lock_all_shards(&self) -> LockedShards<'_> {
-        let shards = self.table.shards() as u64;
-        self.lock_shards((0..shards).map(|shard| Token(shard * (u64::MAX / shards + 1)).hash()))
+        self.lock_shards((0..self.table.shards()).map(|shard| self.table.first_token(shard).hash()))
     }
 }
 

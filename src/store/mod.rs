@@ -11,6 +11,7 @@
 
 mod absences;
 mod allocator;
+mod arcs;
 mod cell;
 mod changes;
 mod compare;
@@ -383,6 +384,12 @@ impl Store {
     #[must_use]
     pub fn len(&self) -> usize {
         self.counts(Spaces::ALL).cells
+    }
+
+    /// The shard of the keys with this hash.
+    #[must_use]
+    pub fn shard_of(&self, hash: KeyHash) -> usize {
+        self.table.shard_of(hash.token())
     }
 
     /// The shard with the most cells, their number, and the number of shards.

@@ -1,7 +1,7 @@
 //! The hash table: cells in the shards of a DashMap, with hashes that are computed once per request.
 //!
 //! Invariant: an operation locks one shard, once; one on several keys locks their shards in ascending order. A shard is
-//! an arc of the ring: the bits that select it are the top bits of the token. `prefetch_slot` takes no lock and so only
+//! an arc of the ring (`arcs`). `prefetch_slot` takes no lock and so only
 //! guesses addresses, which are never dereferenced. This file does not know expiry, conditions or memory limits.
 #![allow(unsafe_code)]
 
@@ -24,6 +24,7 @@ use crate::config::store::{LEASE_READERS, SHRINK_BUCKETS_MIN};
 use crate::seeded_bug::seeded_bug;
 use crate::space::Spaces;
 use crate::store::absences::Absences;
+use crate::store::arcs::Arcs;
 use crate::store::cell::Cell;
 use crate::store::changes::Feed;
 use crate::store::entry::Entry;
@@ -72,7 +73,7 @@ pub(super) struct Table {
     /// How often each space was flushed.
     pub(super) flushes: [AtomicU64; Spaces::PLACES],
     pub(super) seed: u64,
-    shard_shift: u32,
+    arcs: Arcs,
 }
 
 impl Table {
@@ -91,7 +92,7 @@ impl Table {
             issued: CachePadded::default(),
             flushes: Default::default(),
             seed,
-            shard_shift: u64::BITS - shards.trailing_zeros(),
+            arcs: Arcs::new(shards),
         }
     }
 
@@ -99,10 +100,15 @@ impl Table {
         self.notes.hints.len()
     }
 
-    /// The shard of a token: its top bits, which are those that DashMap itself would use.
+    /// The shard of a token. DashMap itself would choose another one, and is never asked.
     #[inline]
     pub(super) fn shard_of(&self, token: Token) -> usize {
-        (token.0 >> self.shard_shift) as usize
+        let shard = self.arcs.shard_of(token);
+        // SAFETY: there are as many arcs as shards and hints. This saves each request four checks of bounds.
+        unsafe {
+            std::hint::assert_unchecked(shard < self.map.shards().len() && shard < self.notes.hints.len());
+        }
+        shard
     }
 
     /// Whether a shard has no slots, and so no cells. Takes no lock; cells that were stored before this call are taken
@@ -114,12 +120,12 @@ impl Table {
 
     /// The first token of a shard's arc.
     pub(super) fn first_token(&self, shard: usize) -> Token {
-        Token((shard as u64) << self.shard_shift)
+        self.arcs.first_token(shard)
     }
 
     /// The last token of a shard's arc.
     pub(super) fn last_token(&self, shard: usize) -> Token {
-        Token(self.first_token(shard).0 | (u64::MAX >> (u64::BITS - self.shard_shift)))
+        self.arcs.last_token(shard)
     }
 
     #[inline]

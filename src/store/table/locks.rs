@@ -63,7 +63,7 @@ pub struct RecentShards([Option<usize>; RECENT_SAMPLES]);
 impl Store {
     /// Notes a request that a worker has sampled. A shard that comes up again soon gets a lease, until it is written.
     pub fn note_sample(&self, hash: KeyHash, RecentShards(recent): &mut RecentShards) {
-        let index = self.table.shard_of(hash.token());
+        let index = self.shard_of(hash);
         if recent.contains(&Some(index))
             && !self.table.leases.has(index)
             && let Some(guard) = self.table.lock(index).try_read()

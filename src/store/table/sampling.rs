@@ -10,7 +10,7 @@ use super::{Shard, Table, cell_at, cells_from, cells_of, signed, take_at};
 use crate::store::cell::Cell;
 use crate::store::unresolved::is_locked;
 use crate::store::uses::Uses;
-use crate::types::KeyHash;
+use crate::types::{KeyHash, Token};
 
 /// Which cells may be evicted.
 #[derive(Clone, Copy)]
@@ -64,7 +64,7 @@ impl Table {
 
     /// The shards that may have evictable cells, from the one that `random` selects on.
     fn shards_with(&self, evictable: Evictable, random: u64) -> impl Iterator<Item = usize> {
-        let first = (random >> self.shard_shift) as usize;
+        let first = self.shard_of(Token(random));
         let shards = (first..self.shards()).chain(0..first).filter(|shard| !self.is_vacant(*shard));
         shards.filter(move |shard| !evictable.must_expire || self.notes.expiring(*shard) > 0)
     }

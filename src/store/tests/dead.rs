@@ -31,7 +31,8 @@ fn put(store: &Store, key: u32, cell: Cell<'_>, from: Source) -> Result<(), OutO
 }
 
 fn free_expired(store: &Store) -> u64 {
-    store.free_expired(&mut Sweeper::new(0, 1), NOW, usize::MAX)
+    let steps = std::iter::repeat_with(|| store.free_expired(&mut Sweeper::new(0, 1), NOW, usize::MAX));
+    steps.take_while(|freed| *freed > 0).sum()
 }
 
 /// Returns a store whose limit of dead cells is reached, and the number of the first key that was refused.

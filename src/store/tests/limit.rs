@@ -224,7 +224,7 @@ fn in_cache_mode_writes_go_on_at_the_limit_and_the_keys_written_last_stay() {
 
 #[test]
 fn a_lowered_limit_is_reached_step_by_step_and_keys_without_expiry_time_can_be_spared() {
-    let store = store(4, Some(2_000_000));
+    let store = store(64, Some(2_000_000));
     store.set_eviction(Eviction::Volatile);
     let mut writer = Writer::new(&store, 0);
     writer.clock.observe(NOW);

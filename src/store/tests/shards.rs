@@ -1,9 +1,7 @@
-//! Shards are arcs of the ring, and those that DashMap itself would choose.
-
-use dashmap::DashMap;
+//! Shards are arcs of the ring, of different lengths.
 
 use super::{Writer, store};
-use crate::types::{KeyHash, Token};
+use crate::types::Token;
 
 #[test]
 fn shards_are_arcs_of_the_ring_in_order() {
@@ -16,26 +14,22 @@ fn shards_are_arcs_of_the_ring_in_order() {
                 next if next == shards => Token(u64::MAX),
                 next => Token(store.table.first_token(next).0 - 1),
             };
-            assert!(first < last);
+            assert!(first < last && last == store.table.last_token(shard));
             assert_eq!((store.table.shard_of(first), store.table.shard_of(last)), (shard, shard));
         }
     }
 }
 
 #[test]
-fn dashmap_would_choose_the_same_shard() {
-    let seed = 11;
-    println!("seed {seed}");
-    let mut random = fastrand::Rng::with_seed(seed);
-    for shards in [2, 64, 4096, 1 << 16] {
-        let store = store(shards, None);
-        let map = DashMap::<u8, u8>::with_shard_amount(shards);
-        let edges = [0, 1, u64::MAX, 1 << 56, 1 << 57, 1 << 63];
-        for hash in edges.into_iter().chain(std::iter::repeat_with(|| random.u64(..)).take(1_000)) {
-            let token = KeyHash(hash).token();
-            assert_eq!(store.table.shard_of(token), map.determine_shard(hash as usize), "{hash:#x}");
-            assert_eq!(token.hash(), KeyHash(hash));
-        }
+fn tables_take_about_as_much_for_each_key_whatever_the_number_of_keys() {
+    let store = store(256, None);
+    let mut writer = Writer::new(&store, 0);
+    for keys in 1..=140_000_u32 {
+        writer.put(&keys.to_le_bytes(), b"").unwrap();
+        let bytes =
+            (keys >= 60_000 && keys % 1000 == 0).then(|| store.table_bytes() as f64 / f64::from(keys));
+        // Equal shards would take up to 19.
+        assert!(bytes.is_none_or(|bytes| bytes < 16.5), "{bytes:?} bytes for each of {keys} keys");
     }
 }
 
