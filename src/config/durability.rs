@@ -35,12 +35,33 @@ pub const SHORT_SYNC_BYTES: u64 = 32 << 10;
 /// … as many as the segment has bytes, up to this number.
 pub const PREALLOCATED_BYTES_MAX: u64 = 1 << 20;
 
+/// If synced groups are shorter than this on average, …
+pub const GATHERED_BYTES: u64 = 8 << 10;
+
+/// … although the log grows by so many bytes a second, …
+pub const GATHERED_RATE_MIN: u64 = 24 << 20;
+
+/// … the saver pauses so long between them, …
+pub const GATHERING_PAUSE: Duration = Duration::from_micros(100);
+
+/// … as long as that keeps this percentage of the throughput.
+pub const GATHERING_KEEPS_PERCENT: u64 = 85;
+
+/// The throughput is judged at this interval, …
+pub const GATHERING_WINDOW: Duration = Duration::from_millis(100);
+
+/// … and is measured without pauses again after so many of them.
+pub const GATHERING_WINDOWS: u32 = 20;
+
 /// Spares are removed if no segment of the commit log has begun for this long.
 pub const SPARES_UNUSED_MAX: Duration = Duration::from_secs(600);
 
 /// A snapshot is written when the commit log has become longer than this, and longer than the parts of the last
 /// snapshot that are outdated.
 pub const LOG_BYTES_MIN: u64 = 256 << 20;
+
+/// While the disk has ample space, the log may be this many times as long as those parts.
+pub const LOG_PER_OUTDATED: u64 = 2;
 
 /// A snapshot rests only while it has written this many times what the commit log has grown by since its beginning.
 pub const SNAPSHOT_LEAD: u64 = 2;

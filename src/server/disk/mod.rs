@@ -13,6 +13,7 @@ mod acknowledged;
 mod aside;
 mod damage;
 mod files;
+mod gathering;
 pub(crate) mod inspect;
 mod loading;
 mod pace;

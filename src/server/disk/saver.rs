@@ -9,12 +9,13 @@ use std::sync::atomic::Ordering;
 
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
-use crate::config::durability::{IDLE, RESERVE_BYTES_LEAST, SPACE_INTERVAL};
+use crate::config::durability::{GATHERING_PAUSE, IDLE, RESERVE_BYTES_LEAST, SPACE_INTERVAL};
 use crate::config::store::DOMAINS;
 use crate::durability::is_full;
 use crate::server::disk::Opened;
 use crate::server::disk::acknowledged::Acknowledged;
 use crate::server::disk::files::Directory;
+use crate::server::disk::gathering::Gathering;
 use crate::server::disk::scrubs::Scrubs;
 use crate::server::disk::snapshots::Snapshots;
 use crate::server::disk::synced_log::SyncedLog;
@@ -34,6 +35,7 @@ pub(super) struct Saver {
     durability: Durability,
     /// The group that is being written.
     records: [Records; DOMAINS],
+    gathering: Gathering,
     snapshots: Snapshots,
     scrubs: Scrubs,
 }
@@ -46,6 +48,7 @@ impl Saver {
             log: SyncedLog::new(log, Arc::clone(&shared), clock),
             acknowledged,
             records: std::array::from_fn(|_| Records::default()),
+            gathering: Gathering::default(),
             snapshots: Snapshots::new(Arc::clone(&shared), clock, disk.clone(), manifest),
             scrubs: Scrubs { running: None, ended_at: clock.now() },
             shared,
@@ -117,7 +120,9 @@ impl Saver {
     /// Saves what has changed; returns whether there was anything.
     fn save(&mut self) -> io::Result<bool> {
         let group = self.shared.store.journal().take(&mut self.records);
+        let mut bytes = 0;
         if let Some(group) = group {
+            bytes = self.records.iter().map(Records::bytes).sum::<usize>() as u64;
             self.write(group)?;
             self.records.iter_mut().for_each(Records::clear);
         }
@@ -133,6 +138,9 @@ impl Saver {
         if let Some(group) = group {
             self.shared.store.journal().set_saved(group);
             self.shared.saving.answer(&self.shared.mailboxes);
+            if self.durability == Durability::Always && self.gathering.pauses_after(bytes, self.clock.now()) {
+                pause(GATHERING_PAUSE);
+            }
         }
         Ok(group.is_some())
     }

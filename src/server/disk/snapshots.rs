@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::config::durability::{
-    FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, RESERVE_BYTES, RESERVE_BYTES_LEAST, SNAPSHOT_LEAD,
-    SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL, SPACE_INTERVAL_BYTES, SPARES_UNUSED_MAX,
+    FULL_SNAPSHOT_RETRY_PAUSE, LOG_BYTES_MIN, LOG_PER_OUTDATED, RESERVE_BYTES, RESERVE_BYTES_LEAST,
+    SNAPSHOT_LEAD, SNAPSHOT_RETRY_PAUSE, SNAPSHOT_SYNC_PAUSE, SPACE_INTERVAL, SPACE_INTERVAL_BYTES,
+    SPARES_UNUSED_MAX,
 };
 use crate::durability::{
     CommitLog, Manifest, SnapshotSizes, SnapshotStep, SnapshotWriter, is_full, remove_spares,
@@ -140,7 +141,8 @@ impl Snapshots {
             self.attend_space(log)?;
         }
         self.shared.saving.log_bytes.store(log.bytes(), Ordering::Relaxed);
-        let is_long = log.bytes() > LOG_BYTES_MIN.max(self.outdated_bytes) || self.frees_space(log.bytes());
+        let worth_bytes = self.outdated_bytes * if self.space.is_ample { LOG_PER_OUTDATED } else { 1 };
+        let is_long = log.bytes() > LOG_BYTES_MIN.max(worth_bytes) || self.frees_space(log.bytes());
         let may_begin = self.clock.now() >= self.snapshot_at && !self.shared.saving.ends();
         let is_first = !is_saving && self.manifest.parts.is_empty();
         if (is_long || is_first || self.is_damaged) && self.writing.is_none() && !is_checking && may_begin {

@@ -16,6 +16,8 @@ use crate::store::Store;
 pub(super) struct Space {
     /// The free space, including the node's reserve.
     pub(super) free: u64,
+    /// Whether a second snapshot fits with room to spare, beside the log that grows while it is written.
+    pub(super) is_ample: bool,
     /// Whether a second snapshot may not fit beside the first. Otherwise the remaining fields are not looked up.
     pub(super) is_tight: bool,
     /// An upper estimate of the length of a snapshot of the store.
@@ -30,10 +32,17 @@ impl Space {
         let (free, used) =
             (disk.free_bytes()? + disk.reserve().bytes(), store.used_bytes() + store.dead_bytes());
         if free > used + 2 * FREE_BYTES_MIN {
-            return Ok(Self { free, ..Self::default() });
+            return Ok(Self { free, is_ample: free > 2 * (used + FREE_BYTES_MIN), ..Self::default() });
         }
         let live = used.saturating_sub(store.table_bytes()) + store.len() as u64 * CELL_BYTES_ON_DISK_MORE;
-        Ok(Self { free, is_tight: true, live, parts: disk.bytes()?.saturating_sub(log), log })
+        Ok(Self {
+            free,
+            is_ample: false,
+            is_tight: true,
+            live,
+            parts: disk.bytes()?.saturating_sub(log),
+            log,
+        })
     }
 
     /// What only the commit log has: the parts grow by this before the log can be removed.
@@ -79,7 +88,8 @@ mod tests {
         for (disk_mib, parts_mib) in [(200, 0), (370, 0), (370, 150), (4_000, 0), (100_000, 99_000)] {
             let with_log = |log_mib: u64| {
                 let (parts, log) = (parts_mib << 20, log_mib << 20);
-                Space { free: (disk_mib << 20) - parts - log, is_tight: true, live: parts + log, parts, log }
+                let free = (disk_mib << 20) - parts - log;
+                Space { free, is_ample: false, is_tight: true, live: parts + log, parts, log }
             };
             let full_at = (0..).find(|mib| with_log(*mib).is_full()).expect("it fills");
             assert!(with_log(full_at).fits_snapshot(), "{disk_mib}, {parts_mib}");
