@@ -233,6 +233,11 @@ impl Store {
         self.table.prefetch_cell(hash);
     }
 
+    /// Notes a request that a worker has sampled. A shard that comes up again soon gets a lease, until it is written.
+    pub fn note_sample(&self, hash: KeyHash, recent: &mut RecentShards) {
+        self.table.note_sample(self.table.shard_of(hash.token()), recent);
+    }
+
     /// Prefetches the promises for this hash.
     #[inline]
     pub fn prefetch_promise(&self, hash: KeyHash) {

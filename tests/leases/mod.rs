@@ -1,8 +1,8 @@
 //! The leases of shards, run through the orders in which their threads can meet: no reader overlaps a writer, a reader
 //! sees what was written before, and no writer waits for ever.
 //!
-//! The code is the node's own, `src/store/leases.rs`, on the atomics of the model checker loom. Not modelled: the inside
-//! of DashMap's lock, which a count of readers stands for.
+//! The code is the node's own, `src/store/leases.rs`, on the atomics of the model checker loom. Not modelled: the
+//! inside of DashMap's lock, which a count of readers stands for.
 
 use std::sync::atomic::Ordering;
 
@@ -79,6 +79,12 @@ impl Shard {
         }
     }
 
+    fn read_under_two_leases(&self) {
+        self.read();
+        self.lease();
+        self.read();
+    }
+
     fn write(&self) {
         let lock = || {
             let mut readers = self.readers.lock().expect("no thread panics with it");
@@ -126,7 +132,7 @@ fn a_writer_waits_for_the_reader_of_a_lease_whoever_ends_it() {
 #[test]
 fn a_lease_that_begins_beside_a_writer_neither_blocks_it_nor_lets_a_reader_overlap_it() {
     check(false, &[Shard::read, Shard::write, Shard::lease]);
-    check(true, &[Shard::read, Shard::write, Shard::lease]);
+    check(true, &[Shard::read_under_two_leases, Shard::write]);
 }
 
 #[test]

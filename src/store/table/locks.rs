@@ -13,9 +13,7 @@ use dashmap::{RwLock, RwLockWriteGuard};
 
 use super::{Shard, Table};
 use crate::config::store::RECENT_SAMPLES;
-use crate::store::Store;
 use crate::store::leases::Visit;
-use crate::types::KeyHash;
 
 thread_local! {
     /// The number of this thread among the readers of leased shards; 0 until it has one.
@@ -60,23 +58,20 @@ impl Drop for Reading<'_> {
 #[derive(Default)]
 pub struct RecentShards([Option<usize>; RECENT_SAMPLES]);
 
-impl Store {
-    /// Notes a request that a worker has sampled. A shard that comes up again soon gets a lease, until it is written.
-    pub fn note_sample(&self, hash: KeyHash, RecentShards(recent): &mut RecentShards) {
-        let index = self.shard_of(hash);
+impl Table {
+    /// Grants a lease to the shard of a sampled request, if that is among the `recent` ones.
+    pub(in crate::store) fn note_sample(&self, index: usize, RecentShards(recent): &mut RecentShards) {
         if recent.contains(&Some(index))
-            && !self.table.leases.has(index)
-            && let Some(guard) = self.table.lock(index).try_read()
+            && !self.leases.has(index)
+            && let Some(guard) = self.lock(index).try_read()
         {
             mem::forget(guard);
-            self.table.leases.grant(index, |index| self.table.release_lease(index));
+            self.leases.grant(index, |index| self.release_lease(index));
         }
         recent.rotate_right(1);
         recent[0] = Some(index);
     }
-}
 
-impl Table {
     /// Begins to read a shard for a client.
     #[inline]
     pub(super) fn reading(&self, index: usize) -> Reading<'_> {

@@ -47,8 +47,8 @@ fn a_read_shares_no_operation_that_has_asked_a_replica_before_it_arrived() {
 fn repeat_one_key(cluster: &Rc<Cluster>) -> Verdict {
     cluster.served(0, &["AT", "ALL", "SET", "hot", "0"])?;
     let (set, set_two) = (&["SET", "hot", "0"][..], &["MSET", "hot", "0", "other", "0"][..]);
-    let pairs = [
-        [&["GET", "hot"][..]; 2],
+    let pairs: [[&[&str]; 2]; 7] = [
+        [&["GET", "hot"]; 2],
         [&["EXISTS", "hot"]; 2],
         [&["MGET", "other", "hot"], &["EXISTS", "hot", "other"]],
         [set; 2],
