@@ -25,6 +25,9 @@ use crate::Fallible;
 
 /// The keys of a row: enough that no two requests in flight have the same one. A scale above 1 adds none.
 const KEYS: u64 = 1600;
+/// The keys of earlier rows are removed after so many new sets of keys. Otherwise a row in which anti-entropy compares
+/// them is charged for all of them.
+const GENERATIONS_KEPT: u32 = 8;
 /// How long a server is loaded for one figure, unless its first batches take longer.
 const SLICE_US: u64 = 40_000;
 /// The greatest shares of the peer's CPU time.
@@ -185,6 +188,9 @@ impl Subject {
                 .is_none_or(|last| last.data != row.data || !matches!(last.kind, Kind::Read | Kind::Keyless))
             {
                 self.generation += 1;
+                if self.generation.is_multiple_of(GENERATIONS_KEPT) {
+                    self.started.servers.ask(0, &["FLUSHALL"])?;
+                }
                 self.send_to_each_key(&mut clients, row.data, self.keys)?;
             }
             clients.begin(&self.started.servers, row.first)?;
