@@ -55,6 +55,7 @@ pub struct Ring {
     /// The number of low bits that the index ignores.
     shift: u32,
     replicas: usize,
+    members: usize,
 }
 
 impl Ring {
@@ -78,7 +79,15 @@ impl Ring {
         }
         let tokens: Box<[u64]> = places.iter().map(|place| place.token.0).collect();
         let (starts, shift) = index(&tokens);
-        Self { places: places.into(), tokens, lists: lists.into(), starts, shift, replicas }
+        Self {
+            places: places.into(),
+            tokens,
+            lists: lists.into(),
+            starts,
+            shift,
+            replicas,
+            members: members.len(),
+        }
     }
 
     /// Number of replicas of each key; 0 without members.
@@ -86,6 +95,12 @@ impl Ring {
     #[must_use]
     pub fn replicas(&self) -> usize {
         self.replicas
+    }
+
+    /// Number of nodes that own keys.
+    #[must_use]
+    pub const fn owners(&self) -> usize {
+        self.members
     }
 
     /// How many of a key's other replicas must deliver everything to a node that has lost its data: N-W+1 for N

@@ -20,11 +20,17 @@ pub const OBSERVED_EVENTS: u32 = 64;
 pub const SHOWN_READ_INTERVAL: u32 = 32;
 /// … and one of so many of a key that this node does not hold.
 pub const SHOWN_FOREIGN_READ_INTERVAL: u32 = 4;
+/// A read at quorum is shown to all replicas while its key has fewer uses than this.
+pub const SHOWN_USES: u8 = 3;
 
-/// In a cluster, keys are evicted while values take more than this percentage of their limit …
-pub const EVICTS_ABOVE_PERCENT: i64 = 90;
-/// … and writes wait that would take them above this one.
-pub const WAITS_ABOVE_PERCENT: i64 = 96;
+/// In a cluster, keys are evicted while less than this share of the limit of values is free, as its divisor.
+pub const HEADROOM_SHARE: i64 = 10;
+/// If each node has all keys, writes wait wherever they arrive, so less is enough: this share, and so many bytes.
+pub const CLOSE_HEADROOM_SHARE: i64 = 256;
+/// See [`CLOSE_HEADROOM_SHARE`].
+pub const CLOSE_HEADROOM_BYTES: i64 = 512 << 10;
+/// Writes wait that would leave less than this percentage of that room.
+pub const WAITS_BELOW_PERCENT: i64 = 40;
 /// A write needs so many times its size, because other replicas may not have evicted as much yet.
 pub const ROOM_FACTOR: usize = 2;
 /// Keys that expire are evicted while their future tombstones take more than this percentage of the limit of dead
@@ -49,5 +55,5 @@ pub const SHARDS_PER_TURN_MAX: usize = 2048;
 /// Pause after an eviction has failed, or no key was found for one.
 pub const PAUSE: Duration = Duration::from_millis(100);
 
-const _: () = assert!(EVICTS_ABOVE_PERCENT < WAITS_ABOVE_PERCENT && RESERVED_PERCENT_MAX < DEAD_PERCENT_MAX);
+const _: () = assert!(RESERVED_PERCENT_MAX < DEAD_PERCENT_MAX);
 const _: () = assert!(RESERVED_PERCENT_MAX < PACED_UP_TO_PERCENT && PACED_UP_TO_PERCENT < DEAD_PERCENT_MAX);

@@ -6,8 +6,9 @@
 use crate::config::Eviction;
 use crate::config::anti_entropy::CROWDED_SHARE;
 use crate::config::cache::{
-    DEAD_PERCENT_MAX, EVICTS_ABOVE_PERCENT, PACED_ABOVE_PERCENT, PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX,
-    SHOWN_FOREIGN_READ_INTERVAL, SHOWN_READ_INTERVAL, WAITS_ABOVE_PERCENT,
+    CLOSE_HEADROOM_BYTES, CLOSE_HEADROOM_SHARE, DEAD_PERCENT_MAX, HEADROOM_SHARE, PACED_ABOVE_PERCENT,
+    PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX, SHOWN_FOREIGN_READ_INTERVAL, SHOWN_READ_INTERVAL, SHOWN_USES,
+    WAITS_BELOW_PERCENT,
 };
 use crate::store::Store;
 use crate::store::cell::Cell;
@@ -18,20 +19,26 @@ use crate::store::uses::Uses;
 use crate::types::KeyHash;
 
 impl Store {
-    /// How near this replica is to its limits, if it is to store `wanted_bytes` more.
+    /// How near this replica is to its limits, if it is to store `wanted_bytes` more. All replicas are about as near
+    /// if each `has_all_keys`.
     #[must_use]
-    pub fn pressure(&self, wanted_bytes: usize) -> Pressure {
+    pub fn pressure(&self, wanted_bytes: usize, has_all_keys: bool) -> Pressure {
+        let headroom = |max: i64| {
+            let close = has_all_keys.then_some(CLOSE_HEADROOM_BYTES + max / CLOSE_HEADROOM_SHARE);
+            close.unwrap_or(max).min(max / HEADROOM_SHARE)
+        };
         let (max, dead_max) = self.memory.limits();
         let (used, dead) = (self.used_bytes() as i64, self.dead_bytes() as i64);
         let set_max = self.memory.bytes_max().map_or(i64::MAX, u64::cast_signed);
         let reserved = self.memory.reserved_bytes();
-        let excess = used + wanted_bytes as i64 - max / 100 * EVICTS_ABOVE_PERCENT;
+        let excess = used + wanted_bytes as i64 - (max - headroom(max));
         let bytes = |bytes: i64| usize::try_from(bytes).unwrap_or(0);
         Pressure {
             excess_bytes: bytes(excess.max(reserved - dead_max / 100 * RESERVED_PERCENT_MAX)),
             needs_expiring: excess <= 0 || self.evictor.policy() == Eviction::Volatile,
             used_bytes: bytes(used),
-            waits_above_bytes: [max, set_max].map(|max| bytes(max / 100 * WAITS_ABOVE_PERCENT)),
+            waits_above_bytes: [max, set_max]
+                .map(|max| bytes(max - headroom(max) / 100 * WAITS_BELOW_PERCENT)),
             is_crowded: dead + reserved > dead_max / 100 * DEAD_PERCENT_MAX,
             dead_room_bytes: (dead + reserved > dead_max / 100 * PACED_ABOVE_PERCENT)
                 .then(|| bytes(dead_max / 100 * PACED_UP_TO_PERCENT - dead - reserved)),
@@ -73,6 +80,14 @@ impl Store {
                 // Other nodes may hold the key.
                 None => random.u32(..SHOWN_FOREIGN_READ_INTERVAL) == 0,
             }
+    }
+
+    /// Whether a read that a majority answers is shown to the other replicas too, because its key has had few uses
+    /// here. They would otherwise evict it as unused.
+    #[inline]
+    #[must_use]
+    pub fn shows_read_of_majority(&self, hash: KeyHash, key: &[u8]) -> bool {
+        self.table.read(hash, key, |cell| cell.is_some_and(|it| !it.is_dead() && it.uses() < SHOWN_USES))
     }
 
     /// In cache mode, makes room for several cells that are about to be stored under the locks of their shards, in

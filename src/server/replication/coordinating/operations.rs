@@ -200,9 +200,12 @@ impl Operations {
         context: RequestContext,
         key_operation: &KeyOperation<'_>,
     ) {
-        if self.cache.is_on() && context.level == Level::One && matches!(key_operation, KeyOperation::Read(_))
-        {
-            self.coordinator.draw_repair_for_next_read(|random| store.shows_read(hash, key, random));
+        if self.cache.is_on() && matches!(key_operation, KeyOperation::Read(_)) {
+            self.coordinator.draw_repair_for_next_read(|random| match context.level {
+                Level::One => store.shows_read(hash, key, random),
+                Level::Quorum | Level::Linearizable => store.shows_read_of_majority(hash, key),
+                Level::All => false,
+            });
         }
         if !self.cache.is_on()
             || !self.cache.postpones(waiting, (key, hash), context, key_operation, &mut self.outbox)
@@ -215,7 +218,8 @@ impl Operations {
     /// `role` is that of the local replica.
     #[inline]
     pub(crate) fn make_room(&mut self, store: &Store, role: ReplicaRole, grace: Duration) {
-        let writers = (self.coordinator.share().workers as usize, self.view.ring.replicas());
+        let writers =
+            (self.coordinator.share().workers as usize, self.view.ring.replicas(), self.view.ring.owners());
         let under_way = self.coordinator.under_way() + self.forwarding.under_way();
         self.cache.observe(store, role, writers, grace, under_way, &mut self.outbox);
         for count in 0.. {

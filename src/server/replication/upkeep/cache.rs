@@ -176,7 +176,7 @@ impl Cache {
         &mut self,
         store: &Store,
         role: ReplicaRole,
-        (workers, replicas): (usize, usize),
+        (workers, replicas, nodes): (usize, usize, usize),
         grace: Duration,
         under_way: usize,
         outbox: &mut Outbox,
@@ -211,8 +211,8 @@ impl Cache {
             self.begun_bytes -= self.begun.pop_front().unwrap_or(0);
         }
         let wanted_bytes = self.postponed.front().map_or(0, |first| ROOM_FACTOR * first.bytes());
-        self.pressure =
-            (evicts && outbox.turn.now >= self.exhausted_until).then(|| store.pressure(wanted_bytes));
+        self.pressure = (evicts && outbox.turn.now >= self.exhausted_until)
+            .then(|| store.pressure(wanted_bytes, nodes <= replicas));
         (self.writers, self.sampled_shards) = (writers, 0);
         if let Some(Pressure { waits_above_bytes: [wanted, most], .. }) = self.pressure {
             let followed = evicted_bytes * workers / 4 * 3;
