@@ -87,27 +87,33 @@ impl CombinedWrites {
             }
             KeyOperation::Write(_) | KeyOperation::Read(_) => unreachable!("it is combinable"),
         };
-        let Some(combined) = place.map(|place| &mut self.list[place]) else {
+        let Some(place) = place else {
             let key = self.keep(part.key);
             self.owners.push((part.hash, reply_to.session));
             return self.list.push(Combined { clients: (reply_to, Vec::new()), key, context, write });
         };
+        if let Write::Change(_) = write {
+            self.make_change(place);
+        }
+        let combined = &mut self.list[place];
         combined.clients.1.push(reply_to);
-        let as_update = |value: &Range<usize>, expires_at: Option<WallTime>| {
-            encode(&Update::blind_write(&self.bytes[value.clone()], expires_at), false)
-        };
         match (&mut combined.write, write) {
             (Write::Change(change), Write::Change(update)) => change.extend_from_slice(&update),
             (Write::Change(change), Write::Put { value, expires_at }) => {
-                change.extend(as_update(&value, expires_at));
+                change.extend(as_update(&self.bytes[value], expires_at));
             }
-            (Write::Put { value, expires_at }, Write::Change(update)) => {
-                // Each earlier client needs a reply, but only the last of their values counts.
-                let overwritten = as_update(&(0..0), None).repeat(combined.clients.1.len() - 1);
-                let change = [overwritten, as_update(value, *expires_at), update].concat();
-                (combined.write, combined.context) = (Write::Change(change), context);
-            }
-            (earlier @ Write::Put { .. }, later @ Write::Put { .. }) => *earlier = later,
+            (earlier, later) => *earlier = later,
+        }
+    }
+
+    /// Turns the plain writes at this index into a change.
+    pub(crate) fn make_change(&mut self, place: usize) {
+        let Combined { clients, context, write, .. } = &mut self.list[place];
+        if let Write::Put { value, expires_at } = write {
+            // Each client needs a reply, but only the last value counts.
+            let mut change = as_update(&[], None).repeat(clients.1.len());
+            change.extend(as_update(&self.bytes[value.clone()], *expires_at));
+            (*write, context.level) = (Write::Change(change), Level::Linearizable);
         }
     }
 
@@ -116,7 +122,7 @@ impl CombinedWrites {
         self.bytes.len() - bytes.len()..self.bytes.len()
     }
 
-    /// The index of the writes that a combinable one of the connection with this session can be added to.
+    /// The index of the writes that a part of the connection with this session follows, and could be added to.
     pub(crate) fn place_of(&self, session: u64, part: &Part<'_>) -> Option<usize> {
         let mut latest = self.owners.iter().rev().take(LOOKED_AT_MAX).take_while(|owner| owner.1 == session);
         let place = self.list.len().checked_sub(1 + latest.position(|owner| owner.0 == part.hash)?)?;
@@ -149,4 +155,9 @@ impl CombinedWrites {
         self.bytes.clear();
         self.bytes.shrink_to(KEPT_BYTES_MAX);
     }
+}
+
+/// A plain write as a part of a change.
+fn as_update(value: &[u8], expires_at: Option<WallTime>) -> Vec<u8> {
+    encode(&Update::blind_write(value, expires_at), false)
 }

@@ -208,6 +208,7 @@ impl Dispatcher<'_, '_> {
             }
             pending_replies.note_repetition();
             if !operations.combines(&owner, &part) {
+                operations.note_waiting(&owner, &part);
                 pending_replies.wait_until(Until::Free(hash));
                 return Dispatch::Deferred;
             }

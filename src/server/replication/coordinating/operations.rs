@@ -164,6 +164,16 @@ impl Operations {
         }
     }
 
+    /// Notes that a part waits for earlier requests about its key. Plain writes before a change would probably meet
+    /// its last ballot, and then take a round each, whereas changes share their rounds.
+    pub(crate) fn note_waiting(&mut self, owner: &Owner, part: &Part<'_>) {
+        if let KeyOperation::Change { .. } = part.key_operation
+            && let Some(place) = self.combined.place_of(owner.session, part)
+        {
+            self.combined.make_change(place);
+        }
+    }
+
     /// The read of this turn that a part can share, with the session of its last reader.
     #[inline]
     fn shared_read(&self, part: &Part<'_>) -> Option<(ClientTag, u64)> {

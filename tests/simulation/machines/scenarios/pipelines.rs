@@ -77,7 +77,10 @@ fn pipelined_requests_about_one_key_share_their_messages() {
 /// Each request must see exactly the earlier ones of its connection, whichever of them share an operation.
 fn mix_requests_about_two_keys(cluster: &Rc<Cluster>) -> Verdict {
     let (ok, text, number) = (Reply::ok, Reply::bulk, Reply::Integer);
-    let steps: [(&[&str], Reply); 29] = [
+    let steps: [(&[&str], Reply); 32] = [
+        (&["SET", "a", "first"], ok()),
+        (&["SET", "a", "second"], ok()),
+        (&["GETDEL", "a"], text("second")),
         (&["SET", "a", "x"], ok()),
         (&["SET", "a", "40", "EX", "100"], ok()),
         (&["INCR", "a"], number(41)),
