@@ -228,7 +228,7 @@ impl Store {
     }
 
     /// Prefetches the cache lines of the key's cell; waits for those of its slot.
-    #[inline]
+    #[inline(always)]
     pub fn prefetch_cell(&self, hash: KeyHash) {
         self.table.prefetch_cell(hash);
     }
@@ -259,8 +259,8 @@ impl Store {
         self.get_prefetched(hash, key, now, read)
     }
 
-    /// The same for a key whose slot was prefetched.
-    #[inline]
+    /// The same for a key whose slot was prefetched. Inlined, `read` is specialised for its command.
+    #[inline(always)]
     pub fn get_prefetched<R>(
         &self,
         hash: KeyHash,
@@ -268,7 +268,12 @@ impl Store {
         now: WallTime,
         read: impl FnOnce(Option<LiveCell<'_>>) -> R,
     ) -> R {
-        self.table.read_counted(hash, key, |cell| read(live(cell, now)))
+        self.table.read_counted(
+            hash,
+            key,
+            #[inline(always)]
+            |cell| read(live(cell, now)),
+        )
     }
 
     /// Passes the key's live cell to `decide`, and carries out the effect that it returns, all under one exclusive

@@ -146,7 +146,7 @@ impl Table {
     }
 
     /// The second step, when the slots are in the cache: prefetches the cell.
-    #[inline]
+    #[inline(always)]
     pub(super) fn prefetch_cell(&self, hash: KeyHash) {
         let index = self.shard_of(hash.token());
         // What is read so often is in the cache.
@@ -172,7 +172,7 @@ impl Table {
     }
 
     /// The same for a read of a client, which a cache counts. `read` must not lock a shard.
-    #[inline]
+    #[inline(always)]
     pub(super) fn read_counted<R>(
         &self,
         hash: KeyHash,

@@ -75,12 +75,18 @@ pub(crate) fn read_one(
         return read_versioned(engine, hash, key, dialect.into(), out);
     }
     let now = engine.clock.wall();
-    let (found, bytes) = engine.shared.store.get_prefetched(hash, key, now, |view| {
-        let dialect = dialect.into();
-        let copied = answer(out, dialect, &read.evaluate(view.map(LiveCell::current), now), view);
-        let examined = if read.looks_at_all() { view.map_or(0, |view| view.value().len()) } else { 0 };
-        (view.is_some(), copied + examined)
-    });
+    let (found, bytes) = engine.shared.store.get_prefetched(
+        hash,
+        key,
+        now,
+        #[inline(always)]
+        |view| {
+            let dialect = dialect.into();
+            let copied = answer(out, dialect, &read.evaluate(view.map(LiveCell::current), now), view);
+            let examined = if read.looks_at_all() { view.map_or(0, |view| view.value().len()) } else { 0 };
+            (view.is_some(), copied + examined)
+        },
+    );
     engine.recorder.found(found);
     if bytes > 0 {
         engine.charge_bytes(bytes);
