@@ -16,9 +16,10 @@ use crate::store::slabs;
 /// The global allocator of a node's process.
 pub struct Allocator;
 
-/// The alignment of hash tables, which hardly any other allocation has. Blocks of this length are aligned to it.
+/// The alignment of hash tables, which hardly any other allocation has.
 const TABLE_ALIGNMENT: usize = 16;
-const TABLE_BYTES_MIN: usize = 1 << 10;
+/// The tables of 32 slots and more.
+const TABLE_BYTES_MIN: usize = 288;
 const WORD_BYTES: usize = size_of::<usize>();
 
 #[inline]
@@ -28,13 +29,19 @@ const fn is_table(layout: Layout) -> bool {
         && layout.size() <= SLAB_BLOCK_BYTES_MAX
 }
 
+/// The size class of a table. It is a multiple of the alignment, so all its blocks are aligned.
+#[inline]
+const fn block_bytes(layout: Layout) -> usize {
+    size_class_bytes(layout.size().next_multiple_of(TABLE_ALIGNMENT))
+}
+
 // SAFETY: both allocators keep the promises, and what one has allocated is given back to it, because the layout is the
 // same then. A reallocation that changes sides copies.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if is_table(layout) {
-            return slabs::allocate(size_class_bytes(layout.size())).as_ptr();
+            return slabs::allocate(block_bytes(layout)).as_ptr();
         }
         if layout.align() <= WORD_BYTES {
             // SAFETY: any size may be asked for. Each block of mimalloc is aligned to a word, and is freed alike.
@@ -50,7 +57,7 @@ unsafe impl GlobalAlloc for Allocator {
             && let Some(block) = NonNull::new(pointer)
         {
             // SAFETY: `alloc` took it from there for this layout.
-            unsafe { slabs::free(block, size_class_bytes(layout.size())) }
+            unsafe { slabs::free(block, block_bytes(layout)) }
         } else {
             // SAFETY: the caller's promises are passed on.
             unsafe { MiMalloc.dealloc(pointer, layout) }
@@ -96,6 +103,22 @@ mod tests {
 
     #[test]
     #[cfg_attr(miri, ignore = "Miri calls no functions of mimalloc")]
+    fn blocks_of_every_size_are_aligned_beside_each_other() {
+        for (bytes, align) in
+            (1..=SLAB_BLOCK_BYTES_MAX + 8).flat_map(|bytes| [(bytes, 8), (bytes, TABLE_ALIGNMENT)])
+        {
+            let layout = Layout::from_size_align(bytes, align).expect("a layout");
+            // SAFETY: each block is given back once, with its layout.
+            unsafe {
+                let blocks = [(); 3].map(|()| Allocator.alloc(layout));
+                assert!(blocks.iter().all(|block| block.addr().is_multiple_of(align)), "{bytes} {align}");
+                blocks.into_iter().for_each(|block| Allocator.dealloc(block, layout));
+            }
+        }
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "Miri calls no functions of mimalloc")]
     fn a_block_keeps_its_bytes_when_it_changes_sides() {
         for align in [1, 8, TABLE_ALIGNMENT, 64] {
             let layout = |bytes| Layout::from_size_align(bytes, align).expect("a layout");
@@ -104,7 +127,7 @@ mod tests {
             unsafe {
                 let mut block = Allocator.alloc_zeroed(layout(bytes));
                 block.add(bytes - 1).write(7);
-                for new in [TABLE_BYTES_MIN, 4624, 2000, SLAB_BLOCK_BYTES_MAX, 20_000, 1500, 700] {
+                for new in [1024, 4624, 2000, SLAB_BLOCK_BYTES_MAX, 20_000, 1500, 20_000, 700] {
                     block.add(699).write(7);
                     block = Allocator.realloc(block, layout(bytes), new);
                     bytes = new;
