@@ -4,7 +4,7 @@
 //! A table doubles when it is full, so equal shards would all double at the same number of keys, and be half empty
 //! together. With these lengths, tables of every fullness exist at any number of keys.
 
-use crate::types::Token;
+use crate::types::{TAG_BITS, Token};
 
 /// A *position* is the top bits of a token.
 const POSITION_BITS: u32 = 24;
@@ -31,7 +31,7 @@ impl Arcs {
     /// So many arcs, a power of two up to 65,536.
     pub(super) fn new(shards: usize) -> Self {
         let (step, shift) = (1 << (POSITION_BITS - shards.ilog2() - STEP_BITS), SHARE_BITS - shards.ilog2());
-        let mut arcs = Self { mask: !(step - 1), shift, firsts: Box::default() };
+        let mut arcs = Self { mask: (1 << POSITION_BITS) - step, shift, firsts: Box::default() };
         let mut firsts = Vec::with_capacity(shards);
         for position in (0..1 << POSITION_BITS).step_by(step as usize) {
             if arcs.shard_of(token_at(position)) == firsts.len() {
@@ -46,8 +46,10 @@ impl Arcs {
     /// The shard of a token, which is below the number of arcs.
     #[inline]
     pub(super) const fn shard_of(&self, token: Token) -> usize {
-        let position = token.0 >> (u64::BITS - POSITION_BITS) & self.mask;
-        ((position * (LINEAR + SQUARE * position)) >> self.shift) as usize
+        // Requests have the hash, and the mask removes its tag. Nothing wraps.
+        let position = token.hash().0 >> (u64::BITS - POSITION_BITS - TAG_BITS) & self.mask;
+        position.wrapping_mul(SQUARE.wrapping_mul(position).wrapping_add(LINEAR)).wrapping_shr(self.shift)
+            as usize
     }
 
     /// The first token of a shard's arc.

@@ -96,7 +96,7 @@ impl<W: Word> Drop for Visit<'_, W> {
 /// A shard as a word.
 #[inline]
 const fn word_of(shard: usize) -> u32 {
-    shard as u32 + 1
+    (shard as u32).wrapping_add(1)
 }
 
 impl<W: Word> Leases<W> {
