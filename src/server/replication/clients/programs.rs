@@ -1,7 +1,6 @@
 //! Starts clients' programs in a cluster, and carries out what their transactions ask for.
 //!
-//! Invariant: a program begins when all earlier requests of its connection are answered, and later ones wait for it,
-//! unless it concerns only the string of one key.
+//! Invariant: a program begins when all earlier requests of its connection are answered, and later ones wait for it.
 //! [`Transactions`] decides; this file connects it with the coordinator, the scans and the replies.
 
 use std::time::Duration;
@@ -38,7 +37,7 @@ use crate::server::replication::clients::given::Given;
 use crate::server::replication::clients::key_operation::KeyOperation;
 use crate::server::replication::clients::pending_replies::{Combine, Until};
 use crate::server::replication::clients::reply_to::{DiskWait, Finished, KeptReply, ReplyTo};
-use crate::server::replication::clients::requests::{Dispatch, Dispatcher, lacks_room};
+use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
 use crate::server::replication::clients::scans::ClusterScans;
 use crate::server::replication::clients::series::{AllSeries, Command};
 use crate::server::replication::coordinating::operations::{Operations, Owner};
@@ -65,8 +64,6 @@ enum Form {
     Command,
     /// As a command that may share its program with others of its connection.
     InSeries,
-    /// As a command about the string of one key, which runs beside requests about other keys.
-    Beside,
     /// Between MULTI and EXEC.
     Block,
 }
@@ -122,20 +119,6 @@ impl Dispatcher<'_, '_> {
             && self.programs.series.has_room(self.client.session.id);
         let waits = !joins && self.waits_for_all();
         self.begin_unless(waits, Form::InSeries, arguments, given)
-    }
-
-    /// Starts a command that changes the string of one key. Only a connection that repeats keys gains by a series.
-    pub(super) fn begin_beside(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
-        let pending = self.client.pending_replies.get_or_insert_default();
-        if !pending.is_exclusive() && pending.concerns(given.hash) {
-            pending.note_repetition();
-        }
-        if pending.is_exclusive() || pending.may_repeat() {
-            return self.begin_in_series(arguments, given);
-        }
-        let wanted = (1, arguments.iter_from(1, 1).map(<[u8]>::len).sum());
-        let waits = lacks_room(pending, self.operations, wanted, self.engine.limits.request_bytes_max);
-        self.begin_unless(waits, Form::Beside, arguments, given)
     }
 
     fn begin_unless(&mut self, waits: bool, form: Form, arguments: &Arguments<'_>, given: Given) -> Dispatch {
@@ -196,8 +179,7 @@ impl Dispatcher<'_, '_> {
         }
         let Owner { slot, session, received, begun } = self.owner();
         let pending_replies = self.client.pending_replies.get_or_insert_default();
-        let keys = (form == Form::Beside).then_some(given.hash);
-        let sequence = pending_replies.add(keys.as_slice(), Combine::One, 1, silent);
+        let sequence = pending_replies.add(&[], Combine::One, 1, silent);
         let first = program.commands.get(0).and_then(|command| command.get(1));
         pending_replies.note_about(first.unwrap_or_default());
         pending_replies.note_begun(sequence, program.commands.bytes());

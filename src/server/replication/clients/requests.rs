@@ -9,7 +9,7 @@ use crate::command::level::Leveled;
 use crate::command::parse::parse;
 use crate::command::spec::{CommandId, Spec, Subject, entry};
 use crate::command::words::Words;
-use crate::command::{Command, CommandError, Dialect, MultiKey, PerKey, Read, Scan, ScanEnd};
+use crate::command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
 use crate::config::coordinator::KEYS_BESIDE_OTHERS_MAX;
 use crate::message::topology::{Denial, ProtocolVersions};
 use crate::protocol::resp::request::Arguments;
@@ -130,11 +130,8 @@ impl Dispatcher<'_, '_> {
             Subject::Node(_) | Subject::AtLevel => return self.begin_other(),
         };
         let started = parsed.and_then(|command| match command {
-            Command::MultiKey { multi_key, .. } => match self.check_protocol(ProtocolVersions::V15) {
+            Command::MultiKey { .. } => match self.check_protocol(ProtocolVersions::V15) {
                 Err(CommandError::Denied(denial)) => Err(CommandError::NotAtomicYet(denial)),
-                _ if multi_key == MultiKey::Fields && spec.writes() => {
-                    Ok(self.begin_beside(arguments, given))
-                }
                 _ => Ok(self.begin_in_series(arguments, given)),
             },
             Command::Read { read, .. }
@@ -405,7 +402,7 @@ impl Dispatcher<'_, '_> {
 /// Whether a connection must wait before it starts so many further operations with so many bytes. If so, it waits until
 /// half of what it has in progress is answered.
 #[inline]
-pub(super) fn lacks_room(
+fn lacks_room(
     pending_replies: &mut PendingReplies,
     operations: &Operations,
     (count, bytes): (usize, usize),

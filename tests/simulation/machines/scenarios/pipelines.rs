@@ -289,30 +289,3 @@ fn pipeline_scripts(cluster: &Rc<Cluster>) -> Verdict {
 fn pipelined_scripts_share_programs_and_each_runs_once_in_its_place() {
     Scenario(Layout::default(), pipeline_scripts).holds();
 }
-
-/// After many changes of bit fields at different keys, a connection repeats one key, and reads it.
-fn pipeline_bit_fields(cluster: &Rc<Cluster>) -> Verdict {
-    let keys: Vec<String> = (0..320).map(|number| format!("bits:{}", number.min(300))).collect();
-    let commands: Vec<[&str; 6]> =
-        keys.iter().map(|key| ["BITFIELD", key, "INCRBY", "u8", "0", "3"]).collect();
-    let mut connection = post(cluster, 0, &[])?;
-    let mut got = Vec::new();
-    for (number, part) in commands.chunks(40).enumerate() {
-        let before = cluster.info(0, "transaction_attempts");
-        connection
-            .post(&part.iter().map(|it| &it[..]).collect::<Vec<_>>())
-            .map_err(|error| error.to_string())?;
-        part.iter().for_each(|_| got.extend(connection.reply().ok()));
-        ensure(
-            number < 7 || cluster.info(0, "transaction_attempts") == before,
-            "bit fields took a transaction",
-        )?;
-    }
-    let right = (0..320).map(|number: i64| Reply::List(vec![Reply::Integer(3 * (number - 299).max(1))]));
-    ensure(got.into_iter().eq(right), "the changes of one key have lost their order")
-}
-
-#[test]
-fn bit_fields_of_different_keys_do_not_wait_for_each_other() {
-    Scenario(Layout::default(), pipeline_bit_fields).holds();
-}
