@@ -7,6 +7,7 @@
 use crate::command::cells::Cells;
 use crate::command::mutation::{Edited, Mutation};
 use crate::command::parse::parse;
+use crate::command::program_error::ProgramError;
 use crate::command::spec::{Spec, Subject, entry, named};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Scan, glob};
@@ -53,6 +54,11 @@ fn strings(mut reply: &[u8]) -> impl Iterator<Item = &[u8]> {
 impl<'a> Run<'a> {
     /// The reply to a scan. If it is not at hand, the program ends and asks for it.
     fn listing(&mut self, space: Space, scan: Box<Scan>, arguments: &Arguments<'_>) -> Option<&'a [u8]> {
+        // A listing stands for one moment, so commands that were sent apart cannot share it. They then run one by one.
+        if !self.program.setting.is_block && self.program.commands.len() > 1 {
+            self.end(ProgramError::TooManyPasses);
+            return None;
+        }
         let mut name = vec![space.number()];
         arguments.iter_from(0, 1).for_each(|word| reply::bulk(&mut name, word));
         let found = self.program.listings.0.iter().find(|(known, _)| *known == name);

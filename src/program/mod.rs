@@ -1,7 +1,7 @@
 //! Programs: a transaction (MULTI … EXEC), a script, or a command that is atomic across keys.
 //!
 //! Invariant: evaluating a program changes nothing. It yields a reply, a new value for each key that it writes, and
-//! effects that follow its commit. The time and the random numbers are fixed when the program arrives, so it can be
+//! effects that follow its commit. The time and the random numbers are fixed when the program begins, so it can be
 //! evaluated again on other cells, or on another node. A standalone node stores the result under the locks of the
 //! shards; in a cluster [`crate::transaction`] does.
 
@@ -58,6 +58,23 @@ pub(crate) struct Setting {
     pub(crate) micros: u16,
     /// The seed of its random numbers.
     pub(crate) seed: u64,
+}
+
+/// Gives programs the microseconds of their times. The clock has only milliseconds, but scripts use TIME to make names,
+/// so two programs should not get the same.
+#[derive(Default)]
+pub(crate) struct Microseconds {
+    last: (WallTime, u16),
+}
+
+impl Microseconds {
+    /// Sets the time of a program that begins `now`, and leaves one microsecond for each of its `scripts`.
+    #[inline]
+    pub(crate) fn stamp(&mut self, setting: &mut Setting, now: WallTime, scripts: u16) {
+        let micros =
+            if now == self.last.0 { (self.last.1 + 1).min(999) } else { (setting.seed % 500) as u16 };
+        (setting.now, setting.micros, self.last) = (now, micros, (now, micros + scripts.saturating_sub(1)));
+    }
 }
 
 impl Program {

@@ -14,8 +14,7 @@ use crate::command::spec::{ProgramCommand, entry, named};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Dialect, Scan};
 use crate::config::program::{
-    KEPT_BYTES_MAX, KEYS_MAX, PASSES_BEFORE_ALL_SHARDS, PASSES_MAX, SERIES_SCRIPTS_MAX, STEPS_ON_WORKER_MAX,
-    TIME_MAX_STANDALONE,
+    KEPT_BYTES_MAX, KEYS_MAX, PASSES_BEFORE_ALL_SHARDS, PASSES_MAX, STEPS_ON_WORKER_MAX, TIME_MAX_STANDALONE,
 };
 use crate::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
 use crate::program::evaluate::{Environment, Unfinished};
@@ -57,19 +56,11 @@ const SCRIPT_HELP: &[&str] = &[
 
 /// Notes in a program the circumstances of its client, at this moment.
 pub(crate) fn prepare(program: &mut Program, engine: &mut Engine, session: &Session, is_block: bool) {
-    let (now, seed, (last, last_micros)) =
-        (engine.clock.wall(), fastrand::u64(..), engine.workbench.last_time);
-    // The clock has milliseconds. Scripts use TIME to make names, so two programs should not get the same. Those
-    // that share a program count back from the last one.
-    let micros = if now == last {
-        (last_micros + 1).min(999)
-    } else {
-        (SERIES_SCRIPTS_MAX as u64 + seed % 400) as u16
-    };
-    engine.workbench.last_time = (now, micros);
     let (space, resp, level) = (session.database(), session.resp, session.context.level);
     let durable = program.setting.durable || session.context.durable;
-    program.setting = Setting { is_block, space, resp, level, durable, now, micros, seed };
+    program.setting =
+        Setting { is_block, space, resp, level, durable, seed: fastrand::u64(..), ..Setting::default() };
+    engine.workbench.microseconds.stamp(&mut program.setting, engine.clock.wall(), 1);
     program.user = session.restricted_user().map(|user| user.name().to_owned());
 }
 

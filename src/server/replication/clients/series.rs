@@ -12,12 +12,12 @@ use crate::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_COMMANDS_MAX, SERIES
 use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::Rank;
 use crate::metrics::ErrorKind;
-use crate::program::{Outcome, Program, Setting};
+use crate::program::{Microseconds, Outcome, Program, Setting};
 use crate::server::replication::clients::looks::Look;
 use crate::server::replication::clients::reply_to::ReplyTo;
 use crate::server::replication::coordinating::operations::Operations;
 use crate::store::Store;
-use crate::types::KeyHash;
+use crate::types::{KeyHash, WallTime};
 
 /// So many commands in a row on one key are worth a program of their own.
 const FEW_ALIKE: usize = SERIES_ACROSS_KEYS_MIN / 4;
@@ -60,8 +60,9 @@ pub(super) struct Series {
 }
 
 impl Series {
-    /// Begins the next commands, and returns their program with the destination of the first reply.
-    fn begin_next(&mut self) -> Option<(Program, ReplyTo)> {
+    /// Begins the next commands, and returns their program with the destination of the first reply. Its time is `now`,
+    /// because they may have waited long.
+    fn begin_next(&mut self, now: WallTime, microseconds: &mut Microseconds) -> Option<(Program, ReplyTo)> {
         let Command { program: first, reply_to, key, .. } = self.commands.front()?;
         // Those without exactly one key are transactions anyway.
         let alike = self.commands.iter().take_while(|other| other.key == *key);
@@ -84,7 +85,9 @@ impl Series {
         self.unconfirmed = self.unconfirmed.saturating_sub(self.running) / 2;
         let reply_to = *reply_to;
         if self.running == 1 {
-            return Some((std::mem::take(&mut self.commands[0].program), reply_to));
+            let mut only = std::mem::take(&mut self.commands[0].program);
+            microseconds.stamp(&mut only.setting, now, 1);
+            return Some((only, reply_to));
         }
         let mut all = Program { user: first.user.clone(), ..Program::default() };
         for Command { program, .. } in self.commands.iter().take(self.running) {
@@ -92,7 +95,7 @@ impl Series {
             all.setting =
                 Setting { durable: all.setting.durable || program.setting.durable, ..program.setting };
         }
-        all.setting.micros = all.setting.micros.saturating_sub(scripts.saturating_sub(1) as u16);
+        microseconds.stamp(&mut all.setting, now, scripts as u16);
         Some((all, reply_to))
     }
 
@@ -150,6 +153,7 @@ pub(super) struct AllSeries {
     series: BTreeMap<u64, Series>,
     /// The sessions whose next commands are to begin. That waits for the end of the turn, so that more can join them.
     due: Vec<u64>,
+    microseconds: Microseconds,
 }
 
 impl AllSeries {
@@ -195,7 +199,9 @@ impl AllSeries {
             if series.commands.is_empty() {
                 self.series.remove(&session);
             } else if !series.begin_look(session, operations, store) {
-                programs.extend(series.begin_next());
+                programs.extend(
+                    series.begin_next(WallTime(operations.outbox.turn.wall_ms), &mut self.microseconds),
+                );
             }
         }
         programs

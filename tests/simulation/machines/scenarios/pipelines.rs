@@ -289,3 +289,24 @@ fn pipeline_scripts(cluster: &Rc<Cluster>) -> Verdict {
 fn pipelined_scripts_share_programs_and_each_runs_once_in_its_place() {
     Scenario(Layout::default(), pipeline_scripts).holds();
 }
+
+/// Scripts that scan are pipelined; then one waits behind a slow change, and takes a short lock.
+fn pipeline_scans_and_a_lock(cluster: &Rc<Cluster>) -> Verdict {
+    (0..5).try_for_each(|number| cluster.served(0, &["SET", &format!("key:{number}"), "v"]).map(drop))?;
+    let remove_any = ["EVAL", "return redis.call('del', redis.call('randomkey'))", "0"];
+    let got = replies(post(cluster, 0, &[&remove_any[..]; 5])?, 5)?;
+    ensure(got == vec![Reply::Integer(1); 5], &format!("scripts have shared a scan: {got:?}"))?;
+    let slow = key_at(cluster, 2)?;
+    let trap = Trap::set(cluster, |sent| held_if((sent.from, sent.to) == (0, 2)));
+    let lock = ["EVAL", "return redis.call('set', KEYS[1], 'x', 'PX', 100)", "1", "lock"];
+    let client = post(cluster, 0, &[&["HSET", &slow, "field", "v"], &lock, &["GET", "lock"]])?;
+    cluster.sleep_ms(150);
+    drop(trap);
+    let got = replies(client, 3)?;
+    ensure(got[2] == Reply::bulk("x"), &format!("a lock has expired before it was taken: {got:?}"))
+}
+
+#[test]
+fn a_pipelined_script_gets_its_own_scans_and_the_time_at_which_it_begins() {
+    Scenario(Layout::default(), pipeline_scans_and_a_lock).holds();
+}
