@@ -39,6 +39,12 @@ impl Store {
         self.journal().check_space().is_ok()
     }
 
+    /// Whether it takes writes, and has memory for many small ones.
+    #[must_use]
+    pub fn has_ample_room(&self) -> bool {
+        self.memory.is_ample() && self.takes_writes()
+    }
+
     /// Passes each lock and record to `visit`, with its key and under the lock of its shard.
     pub fn for_each_unresolved(&self, mut visit: impl FnMut(&[u8], Cell<'_>)) {
         let listed = self.unresolved.take();

@@ -48,6 +48,9 @@ pub(crate) struct CombinedWrites {
     owners: Vec<(KeyHash, u64)>,
     /// Keys and values.
     bytes: Vec<u8>,
+    /// Whether this node has ample memory and disk space. Otherwise plain writes stay apart from changes, because a
+    /// removal would be refused together with them.
+    pub(crate) has_room: bool,
 }
 
 impl Part<'_> {
@@ -129,8 +132,8 @@ impl CombinedWrites {
         let Combined { clients, key, context, .. } = &self.list[place];
         // A change needs the same replicas as a write at quorum.
         let agreed = |context: RequestContext| match context.level {
-            Level::Quorum => RequestContext { level: Level::Linearizable, ..context },
-            Level::One | Level::All | Level::Linearizable => context,
+            Level::Quorum if self.has_room => RequestContext { level: Level::Linearizable, ..context },
+            _ => context,
         };
         let fits = agreed(*context) == agreed(part.own_context()) && self.bytes[key.clone()] == *part.key;
         (fits && clients.1.len() + 1 < CHANGES_PER_ROUND_MAX).then_some(place)

@@ -185,6 +185,7 @@ impl Operations {
     /// Starts the writes that clients have requested in this turn.
     #[inline]
     pub(crate) fn begin_combined(&mut self, store: &Store) {
+        self.combined.has_room = store.has_ample_room();
         if self.combined.len() == 0 {
             return;
         }
