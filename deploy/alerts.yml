@@ -90,7 +90,8 @@ groups:
 
       # Limits.
       - alert: AnnulusMemoryNearLimit
-        expr: annulus_memory_used_bytes / (annulus_memory_max_bytes > 0) > 0.9
+        # A cache is meant to be full, and stays so while nothing is written.
+        expr: annulus_memory_used_bytes / (annulus_memory_max_bytes > 0) > 0.9 unless annulus_evicted_total > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -30,6 +30,8 @@ pub struct Pressure {
     pub used_bytes: usize,
     /// Writes wait that would take them above this: by the limit to which keys are evicted, and by the configured one.
     pub waits_above_bytes: [usize; 2],
+    /// By how much the room above that is less than in a cluster whose nodes have different keys.
+    pub saved_bytes: usize,
     /// Whether dead cells are near their limit, so that new keys should wait for a collection.
     pub is_crowded: bool,
     /// Bytes of tombstones that may be made before that, if they are so few that they must be made at a pace.

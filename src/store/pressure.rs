@@ -39,6 +39,7 @@ impl Store {
             used_bytes: bytes(used),
             waits_above_bytes: [max, set_max]
                 .map(|max| bytes(max - headroom(max) / 100 * WAITS_BELOW_PERCENT)),
+            saved_bytes: bytes((set_max / HEADROOM_SHARE - headroom(set_max)) / 100 * WAITS_BELOW_PERCENT),
             is_crowded: dead + reserved > dead_max / 100 * DEAD_PERCENT_MAX,
             dead_room_bytes: (dead + reserved > dead_max / 100 * PACED_ABOVE_PERCENT)
                 .then(|| bytes(dead_max / 100 * PACED_UP_TO_PERCENT - dead - reserved)),

@@ -153,9 +153,14 @@ impl Cache {
         true
     }
 
+    /// The free memory that a write needs. Each other coordinator may begin as large a one at the same moment.
+    fn room_for(&self, bytes: usize) -> usize {
+        ROOM_FACTOR * bytes + self.pressure.map_or(0, |it| it.saved_bytes.min(bytes * self.writers))
+    }
+
     /// Takes room for a write, if there is any. One that `has_waited` is not held up by dead cells.
     fn admits(&mut self, bytes: usize, reserved_bytes: usize, has_waited: bool) -> bool {
-        let needed = self.begun_bytes * self.writers + ROOM_FACTOR * bytes;
+        let needed = self.begun_bytes * self.writers + self.room_for(bytes);
         let is_paced = reserved_bytes > 0 && !self.pace.allows();
         let fits = |it: Pressure| {
             it.used_bytes + needed <= self.ceiling_bytes && (has_waited || !it.is_crowded && !is_paced)
@@ -210,7 +215,7 @@ impl Cache {
         while self.begun.len() > under_way.saturating_sub(self.evictions.len()) {
             self.begun_bytes -= self.begun.pop_front().unwrap_or(0);
         }
-        let wanted_bytes = self.postponed.front().map_or(0, |first| ROOM_FACTOR * first.bytes());
+        let wanted_bytes = self.postponed.front().map_or(0, |first| self.room_for(first.bytes()));
         self.pressure = (evicts && outbox.turn.now >= self.exhausted_until)
             .then(|| store.pressure(wanted_bytes, nodes <= replicas));
         (self.writers, self.sampled_shards) = (writers, 0);
