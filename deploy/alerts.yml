@@ -127,7 +127,7 @@ groups:
           summary: "{{ $labels.instance }} cannot write a snapshot, so its commit log grows."
           action: The node has logged an ERROR with the reason, and tries again each minute.
       - alert: AnnulusSnapshotOverdue
-        expr: annulus_commit_log_bytes > 2 * (annulus_snapshot_bytes + 2 ^ 28)
+        expr: annulus_commit_log_bytes > 3 * (annulus_snapshot_bytes + 2 ^ 28)
         for: 30m
         labels: {severity: warning}
         annotations:
