@@ -11,7 +11,7 @@ use crate::message::peer::{Cell, Rank};
 use crate::program::Outcome;
 use crate::seeded_bug::seeded_bug;
 use crate::server::replication::clients::reply_to::KeptReply;
-use crate::server::replication::clients::series::{Command, Series};
+use crate::server::replication::clients::series::{Command, FEW_ALIKE, Series};
 use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::coordinating::waiting::Waiting;
 use crate::store::Store;
@@ -37,7 +37,7 @@ impl Series {
         let count = keys.take_while(|(_, hash)| coordinator.is_partner(with, *hash)).count();
         // In a cluster with many nodes few keys in a row have the same replicas, and a transaction is faster.
         let reads = self.commands.iter().take_while(|command| command.reads).count();
-        if reads >= SERIES_ACROSS_KEYS_MIN && count < SERIES_ACROSS_KEYS_MIN / 4 {
+        if reads >= SERIES_ACROSS_KEYS_MIN && count < FEW_ALIKE {
             return false;
         }
         let keys = self.commands.iter().take(count).filter_map(Command::read_key);

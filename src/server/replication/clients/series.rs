@@ -19,8 +19,8 @@ use crate::server::replication::coordinating::operations::Operations;
 use crate::store::Store;
 use crate::types::{KeyHash, WallTime};
 
-/// So many commands in a row on one key are worth a program of their own.
-const FEW_ALIKE: usize = SERIES_ACROSS_KEYS_MIN / 4;
+/// So many commands in a row with the same key, or the same replicas, are worth a round of their own.
+pub(super) const FEW_ALIKE: usize = SERIES_ACROSS_KEYS_MIN / 4;
 
 /// The result of a command.
 type Ran = Result<Outcome, CommandError>;
