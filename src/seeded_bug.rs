@@ -108,6 +108,14 @@ pub enum SeededBug {
     ChangedCellLookedAt,
     /// A read shares the operation of an earlier one whose requests have left already.
     SentReadShared,
+    /// A pipelined plain write is dropped when a change of its key joins it.
+    CombinedWriteDropped,
+    /// Pipelined scripts that have shared a program run again one by one, although it has taken effect.
+    SharedProgramRepeated,
+    /// Pipelined scripts that share a program get the same reply to a scan.
+    ScriptsShareScan,
+    /// A pipelined script runs at the time at which it was read, however long it has waited.
+    ScriptKeepsEarlyTime,
     /// A replica that refused because of its epoch counts as one that applied the write.
     OldEpochAccepted,
     /// A replica carries out requests of any epoch.

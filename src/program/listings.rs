@@ -14,6 +14,7 @@ use crate::command::{Command, CommandError, Scan, glob};
 use crate::program::evaluate::{Run, Unfinished};
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
+use crate::seeded_bug::seeded_bug;
 use crate::space::{DATABASES, Space};
 use crate::types::ValueType;
 
@@ -55,7 +56,9 @@ impl<'a> Run<'a> {
     /// The reply to a scan. If it is not at hand, the program ends and asks for it.
     fn listing(&mut self, space: Space, scan: Box<Scan>, arguments: &Arguments<'_>) -> Option<&'a [u8]> {
         // A listing stands for one moment, so commands that were sent apart cannot share it. They then run one by one.
-        if !self.program.setting.is_block && self.program.commands.len() > 1 {
+        let is_shared = !self.program.setting.is_block && self.program.commands.len() > 1;
+        seeded_bug!(ScriptsShareScan => let is_shared = false);
+        if is_shared {
             self.end(ProgramError::TooManyPasses);
             return None;
         }

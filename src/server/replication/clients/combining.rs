@@ -15,6 +15,7 @@ use crate::command::{Dialect, Update};
 use crate::config::coordinator::COMBINED_VALUE_BYTES_MAX;
 use crate::config::link::KEPT_BYTES_MAX;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
+use crate::seeded_bug::seeded_bug;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::reply_to::ReplyTo;
 use crate::types::{KeyHash, Level, RequestContext, WallTime};
@@ -116,6 +117,7 @@ impl CombinedWrites {
             // Each client needs a reply, but only the last value counts.
             let mut change = as_update(&[], None).repeat(clients.1.len());
             change.extend(as_update(&self.bytes[value.clone()], *expires_at));
+            seeded_bug!(CombinedWriteDropped => change = as_update(&[], None).repeat(clients.1.len() + 1));
             (*write, context.level) = (Write::Change(change), Level::Linearizable);
         }
     }

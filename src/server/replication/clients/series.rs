@@ -13,6 +13,7 @@ use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::Rank;
 use crate::metrics::ErrorKind;
 use crate::program::{Microseconds, Outcome, Program, Setting};
+use crate::seeded_bug::seeded_bug;
 use crate::server::replication::clients::looks::Look;
 use crate::server::replication::clients::reply_to::ReplyTo;
 use crate::server::replication::coordinating::operations::Operations;
@@ -64,6 +65,7 @@ impl Series {
     /// because they may have waited long.
     fn begin_next(&mut self, now: WallTime, microseconds: &mut Microseconds) -> Option<(Program, ReplyTo)> {
         let Command { program: first, reply_to, key, .. } = self.commands.front()?;
+        seeded_bug!(ScriptKeepsEarlyTime => let now = first.setting.now);
         // Those without exactly one key are transactions anyway.
         let alike = self.commands.iter().take_while(|other| other.key == *key);
         // A transaction takes several rounds for each key, and pays only if it saves many round trips.
@@ -112,6 +114,7 @@ impl Series {
             // A program that has exceeded a limit at its proposer has one reply.
             Ok(Outcome { reply, .. }) if replies(&reply).eq([&reply[..]]) => self.alone = running,
             Ok(Outcome { reply, mut effects, .. }) => {
+                seeded_bug!(SharedProgramRepeated => return self.alone = running);
                 let mut replies = replies(&reply);
                 for _ in 0..running {
                     // The messages of all scripts leave with the first reply.

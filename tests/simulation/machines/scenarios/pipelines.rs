@@ -121,7 +121,9 @@ fn mix_requests_about_two_keys(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn requests_about_one_key_keep_their_order() {
-    Scenario(Layout::default(), mix_requests_about_two_keys).holds();
+    Scenario(Layout::default(), mix_requests_about_two_keys)
+        .holds()
+        .finds(SeededBug::CombinedWriteDropped, "through n0");
 }
 
 /// The proposer of one key gets no message for a while. Requests about other keys behind it reach the third node.
@@ -287,7 +289,7 @@ fn pipeline_scripts(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn pipelined_scripts_share_programs_and_each_runs_once_in_its_place() {
-    Scenario(Layout::default(), pipeline_scripts).holds();
+    Scenario(Layout::default(), pipeline_scripts).holds().finds(SeededBug::SharedProgramRepeated, "script ");
 }
 
 /// Scripts that scan are pipelined; then one waits behind a slow change, and takes a short lock.
@@ -308,5 +310,8 @@ fn pipeline_scans_and_a_lock(cluster: &Rc<Cluster>) -> Verdict {
 
 #[test]
 fn a_pipelined_script_gets_its_own_scans_and_the_time_at_which_it_begins() {
-    Scenario(Layout::default(), pipeline_scans_and_a_lock).holds();
+    Scenario(Layout::default(), pipeline_scans_and_a_lock)
+        .holds()
+        .finds(SeededBug::ScriptsShareScan, "scripts have shared a scan")
+        .finds(SeededBug::ScriptKeepsEarlyTime, "a lock has expired before it was taken");
 }
