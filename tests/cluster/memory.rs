@@ -309,3 +309,23 @@ fn dead_cells_stay_bounded_while_a_node_is_away_and_no_removed_key_returns_with_
         assert_eq!(client.info("cells"), 0, "node {node}");
     }
 }
+
+#[test]
+fn a_full_cluster_removes_a_key_although_the_write_behind_the_removal_is_refused() {
+    let cluster = Cluster::start_with_options(3, &["--memory-max", "64MiB"]);
+    let mut client = cluster.resp(0);
+    assert_eq!(client.call(&["AT", "ALL", "SET", "key", "short"]), Reply::ok());
+    for key in 0..20 {
+        assert_eq!(
+            client.call(&["AT", "ALL", "SET", &format!("long:{key}"), &"v".repeat(1 << 20)]),
+            Reply::ok()
+        );
+    }
+    (0..3).for_each(|node| {
+        assert_eq!(cluster.resp(node).call(&["CONFIG", "SET", "maxmemory", "16MiB"]), Reply::ok());
+    });
+    assert!(client.call(&["SET", "other", "v"]).error().starts_with("OOM"));
+    client.send(&[request(&["DEL", "key"]), request(&["SET", "key", &"v".repeat(2000)])].concat());
+    assert_eq!(client.reply(), Reply::Integer(1));
+    assert!(client.reply().error().starts_with("OOM"));
+}
