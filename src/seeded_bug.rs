@@ -219,6 +219,10 @@ pub enum SeededBug {
     ChangesRepeated,
     /// Nodes choose proposers as if all live nodes answered and reached each other.
     PartitionIgnored,
+    /// A node that leaves the cluster proposes changes until the others close their links to it.
+    LeavingNodeProposes,
+    /// Operations learn that the link to a node that has left is closed before they learn that it owns nothing.
+    LinkClosedBeforeEpoch,
     /// A recovering node counts toward quorums.
     RecoveringCounted,
     /// A revoked node counts toward quorums, although the others drop dead cells without it.

@@ -5,6 +5,7 @@
 use crate::cluster::view::RoutingView;
 use crate::config::REPLICAS_MAX;
 use crate::config::coordinator::PLACES_MAX;
+use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Level, NodeNumber, Token, Version};
 
@@ -193,15 +194,25 @@ impl Replicas {
     }
 
     /// The node that proposes changes of the key: of those that are reachable and not recovering, the one that reaches
-    /// most others, and the first among equals. Nodes that know the same choose the same.
+    /// most others, then one that keeps the key, and the first among equals. Nodes that know the same choose the same.
     pub(super) fn proposer(&self, view: &RoutingView) -> Option<NodeNumber> {
         let owners = &self.nodes[..usize::from(self.holding)];
         let mut able = owners.iter().copied().filter(|&node| view.is_reachable(node) && view.in_quorum(node));
         seeded_bug!(PartitionIgnored => return able.next());
-        if view.is_connected() {
+        if view.is_connected() && self.next.is_empty() {
             return able.next();
         }
-        able.min_by_key(|&node| view.obstacles(node, owners))
+        able.min_by_key(|&node| (view.obstacles(node, owners), self.hands_over(node, view)))
+    }
+
+    /// Whether an owner gives up the key with the present rebalance. It should propose nothing by then: if it leaves
+    /// the cluster, the others close their links to it, and never learn the outcome of its last changes.
+    fn hands_over(&self, owner: NodeNumber, view: &RoutingView) -> bool {
+        seeded_bug!(LeavingNodeProposes => return false);
+        // Nodes of earlier versions would choose otherwise, and two proposers cost each other rounds.
+        view.protocol >= ProtocolVersions::V17
+            && !self.next.is_empty()
+            && self.place_of(owner).is_some_and(|place| !self.next.contains(place))
     }
 
     /// The replicas among `holders` whose cell of this version counts toward a quorum: they accepted it themselves, it

@@ -202,18 +202,21 @@ impl Replication {
         let mut changes = LinkEvents::new();
         let numbers = self.links.adopt(cluster_view, own, &mut changes);
         self.operations.outbox.messages.make_room(numbers);
-        self.note_link_events(changes);
+        seeded_bug!(LinkClosedBeforeEpoch => self.note_link_events(std::mem::take(&mut changes)));
         let operations = &mut self.operations;
         let up = self.links.up().filter(|node| !cluster_view.dead.contains(node));
         operations.view.renew(cluster_view.routing(own, up));
         operations.local_is_behind |= role == ReplicaRole::Flushing;
         operations.outbox.is_local_active = role == ReplicaRole::Active;
         operations.adopt_view();
+        // Operations have started over by now, so they do not fail for want of a node that has left.
+        self.note_link_events(changes);
         self.cluster.note_serving(self.index as usize, cluster_view.ring.replicas() > 0);
         self.next_tick_at = now;
         // The first worker does the recovery of the node.
         if self.index == 0 {
-            self.recoveries.consider(now, (receiving, paused), role, operations, &self.cluster, store);
+            let Self { recoveries, operations, cluster, .. } = self;
+            recoveries.consider(now, (receiving, paused), role, operations, cluster, store);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Changes of the ring that the death of another node interrupts, and the removal of nodes whose data is lost.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use annulus::config::Durability;
@@ -9,6 +10,7 @@ use support::harness::Reply;
 use super::{Scenario, ensure, fill, keys, saving};
 use crate::machines::clients::Clients;
 use crate::machines::cluster::{Cluster, Layout, Verdict, name};
+use crate::machines::connection::Connection;
 use crate::machines::faults::{Fault, Faults, cuts_off, set_cut};
 use crate::machines::operator;
 
@@ -118,4 +120,38 @@ fn leave_beside_a_dead_voter(cluster: &Rc<Cluster>) -> Verdict {
 fn a_node_that_leaves_takes_no_vote_with_it() {
     let scenario = Scenario(Layout { nodes: 4, replicas: 2, ..Layout::default() }, leave_beside_a_dead_voter);
     scenario.holds().finds(SeededBug::ReportsEndMoveTogether, "lost its majority");
+}
+
+/// While a node leaves, the clients of the others repeat a command, each with keys of its own.
+fn ask_while_a_node_leaves(cluster: &Rc<Cluster>, command: fn(&str) -> Vec<&str>) -> Verdict {
+    fill(cluster, 0, &["SET"])?;
+    let is_gone = Cell::new(false);
+    let verdicts = cluster.at_once(13, move |cluster, place| {
+        if place == 0 {
+            cluster.sleep_ms(20);
+            let left = operator::retire(cluster, 3, "LEAVE");
+            cluster.sleep_ms(20);
+            is_gone.set(true);
+            return left;
+        }
+        let mut connection = Connection::resp(&cluster.system, place % 3).expect("the node runs");
+        (0..).take_while(|_| !is_gone.get()).try_for_each(|count| {
+            match connection.call(&command(&format!("{place}:{}", count % 8))).expect("the node runs") {
+                Reply::Error(why) => Err(format!("a request has failed: {why}")),
+                _ => Ok(()),
+            }
+        })
+    });
+    verdicts.into_iter().collect()
+}
+
+#[test]
+fn no_change_and_no_write_at_all_fails_because_a_node_leaves() {
+    let layout = || Layout { nodes: 4, ..Layout::default() };
+    let changes = Scenario(layout(), |cluster| ask_while_a_node_leaves(cluster, |key| vec!["INCR", key]));
+    changes.holds().finds(SeededBug::LeavingNodeProposes, "proposer did not answer");
+    let writes = Scenario(layout(), |cluster| {
+        ask_while_a_node_leaves(cluster, |key| vec!["AT", "ALL", "SET", key, "v"])
+    });
+    writes.holds().finds(SeededBug::LinkClosedBeforeEpoch, "too few replicas");
 }
