@@ -105,6 +105,7 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         let expiring = i32::from(cell.expires()) - i32::from(present.is_some_and(Cell::expires));
         let dead = i32::from(cell.is_dead()) - i32::from(present.is_some_and(Cell::is_dead));
         self.table.notes.count(self.index, expiring, dead);
+        self.note_expiry(&cell);
         self.table.notes.spaces.exchange(self.index, present, &cell);
         if let Some(present) = self.cell_mut() {
             return (Some(mem::replace(present, cell)), 0);
@@ -121,17 +122,24 @@ impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
         (None, growth)
     }
 
-    /// Records for the commit log that the cell was changed in place.
+    #[inline]
+    fn note_expiry(&self, cell: &Cell) {
+        cell.expires_at().into_iter().for_each(|at| self.table.notes.note_expiry(self.index, at));
+    }
+
+    /// Records for the sweep and the commit log that the cell was changed in place.
     #[inline]
     pub(super) fn record_change(&mut self) {
+        self.cell().into_iter().for_each(|cell| self.note_expiry(cell));
         if self.table.journal.has_listeners() {
             self.count_use();
             self.cell().into_iter().for_each(|cell| self.announce(cell));
         }
     }
 
-    /// Records for the commit log that `patch` was applied in place, to the version `base`.
+    /// Records for the sweep and the commit log that `patch` was applied in place, to the version `base`.
     pub(super) fn record_patch(&mut self, base: Version, patch: Difference<'_>) {
+        self.cell().into_iter().for_each(|cell| self.note_expiry(cell));
         self.count_use();
         self.cell().into_iter().for_each(|cell| self.record_patched(cell, base, patch));
     }

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use crate::store::space_counts::SpaceCounts;
-use crate::types::Stamp;
+use crate::types::{Stamp, WallTime};
 
 /// Address and number of a shard's slots in one atomic, to prefetch them and to skip empty shards. Never dereferenced.
 #[derive(Default)]
@@ -37,7 +37,9 @@ pub(super) struct ShardNotes {
     pub(super) spaces: SpaceCounts,
     /// Number of cells with a value that may expire.
     expiring: Box<[AtomicU32]>,
-    /// Whether any shard has ever had one.
+    /// No value of the shard expires before this time.
+    soonest: Box<[AtomicU64]>,
+    /// Whether any shard has ever had a value that may expire.
     had_expiring: AtomicBool,
     /// Number of dead cells.
     dead: Box<[AtomicU32]>,
@@ -60,6 +62,7 @@ impl ShardNotes {
             hints: (0..shards).map(|_| Hint::default()).collect(),
             spaces: SpaceCounts::new(shards),
             expiring: counts(),
+            soonest: numbers(),
             had_expiring: AtomicBool::new(false),
             dead: counts(),
             removed: numbers(),
@@ -72,6 +75,25 @@ impl ShardNotes {
     /// Number of cells with a value that may expire.
     pub(super) fn expiring(&self, shard: usize) -> u32 {
         self.expiring[shard].load(Ordering::Relaxed)
+    }
+
+    /// Whether a value of the shard may have expired by this time.
+    pub(super) fn may_have_expired(&self, shard: usize, by: WallTime) -> bool {
+        self.expiring(shard) > 0 && self.soonest[shard].load(Ordering::Relaxed) <= by.0
+    }
+
+    /// Records the expiry time of a value. Mostly another one expires sooner, and the note is only read.
+    #[inline]
+    pub(super) fn note_expiry(&self, shard: usize, at: WallTime) {
+        if at.0 < self.soonest[shard].load(Ordering::Relaxed) {
+            self.set_soonest(shard, at);
+        }
+    }
+
+    /// Records the soonest expiry time of all values of a shard.
+    #[inline]
+    pub(super) fn set_soonest(&self, shard: usize, at: WallTime) {
+        self.soonest[shard].store(at.0, Ordering::Relaxed);
     }
 
     /// Whether any value has ever had an expiry time.

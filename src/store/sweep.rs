@@ -12,10 +12,10 @@ use crate::config::store::FREED_AT_ONCE_MAX;
 use crate::patch::PATCHED_BYTES_ABOVE;
 use crate::seeded_bug::seeded_bug;
 use crate::space::{Space, Spaces};
+use crate::store::Store;
 use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::memory::Memory;
 use crate::store::table::spaces::Taken;
-use crate::store::{Store, expired};
 use crate::types::{Stamp, WallTime};
 
 /// One worker's sweep over its share of the shards.
@@ -109,19 +109,18 @@ impl Store {
     /// Returns the number of removed cells. The last shard may exceed the limit.
     pub fn sweep(&self, sweeper: &mut Sweeper, now: WallTime, slots_max: usize) -> u64 {
         self.sweep_shards(sweeper, slots_max, |shard| {
-            let swept = self.table.sweep(shard, |cell| expired(cell, now) && self.note_expired(cell));
+            let swept = self.table.sweep(shard, now, |cell| self.note_expired(cell));
             self.memory.release(-swept.bytes);
             Step { slots: swept.slots, cells: swept.cells, stopped: false }
         })
     }
 
-    /// Records the removal of an expired cell if the log may end with a patch of it, and returns `true`. A snapshot
-    /// that lacks the cell would otherwise leave that patch without a base.
-    fn note_expired(&self, cell: &Cell) -> bool {
+    /// Records the removal of an expired cell if the log may end with a patch of it. A snapshot that lacks the cell
+    /// would otherwise leave that patch without a base.
+    fn note_expired(&self, cell: &Cell) {
         if self.journal().is_on() && cell.value().len() > PATCHED_BYTES_ABOVE {
             self.journal().record_dropped(self.hash(cell.key()), cell.key(), cell.version().stamp);
         }
-        true
     }
 
     /// Frees the values of cells that expired at `before` or earlier, within the limits of [`sweep`](Self::sweep), and
@@ -129,14 +128,13 @@ impl Store {
     /// other replicas as the values did.
     pub fn free_expired(&self, sweeper: &mut Sweeper, before: WallTime, slots_max: usize) -> u64 {
         seeded_bug!(ExpiredForgotten => return self.sweep(sweeper, before, slots_max));
-        let hollow = |cell: &Cell| {
-            let expires_at = cell.expires_at().filter(|at| *at <= before)?;
+        let hollow = |cell: &Cell, expires_at| {
             seeded_bug!(ExpiredMarkedByOneClock =>
-                return Some(Cell::dead(cell.version(), DeadCellKind::Expired, cell.key())));
-            Some(Cell::dead(cell.version(), DeadCellKind::Hollow { expires_at }, cell.key()))
+                return Cell::dead(cell.version(), DeadCellKind::Expired, cell.key()));
+            Cell::dead(cell.version(), DeadCellKind::Hollow { expires_at }, cell.key())
         };
         self.sweep_shards(sweeper, slots_max, |shard| {
-            let (swept, stopped) = self.table.replace_expiring(shard, FREED_AT_ONCE_MAX, hollow);
+            let (swept, stopped) = self.table.replace_expired(shard, before, FREED_AT_ONCE_MAX, hollow);
             self.memory.release(swept.bytes_before);
             self.memory.release_dead(-swept.bytes_after);
             self.memory.release_reserved(swept.bytes_after);

@@ -32,7 +32,7 @@ use crate::store::journal::Journal;
 use crate::store::leases::Leases;
 use crate::store::shard_notes::ShardNotes;
 use crate::store::uses::Uses;
-use crate::types::{KeyHash, STAMP_COUNTER_BITS, Stamp, TAG_BITS, Token};
+use crate::types::{KeyHash, STAMP_COUNTER_BITS, Stamp, TAG_BITS, Token, WallTime};
 
 pub(super) type Element = (Cell, SharedValue<()>);
 pub(super) type Shard = RawTable<Element>;
@@ -290,20 +290,25 @@ impl Table {
         (swept, self.shrink_if_sparse(index, &mut shard))
     }
 
-    /// Removes the cells of a shard that may expire and for which `gone` returns `true`. Returns the number of visited
-    /// slots, the removed cells and the change in bytes.
-    pub(super) fn sweep(&self, index: usize, gone: impl Fn(&Cell) -> bool) -> Swept {
-        if self.notes.expiring(index) == 0 {
+    /// Removes the cells of a shard that have expired `by` this time, and shows each to `gone`. Returns the number of
+    /// visited slots, the removed cells and the change in bytes.
+    pub(super) fn sweep(&self, index: usize, by: WallTime, gone: impl Fn(&Cell)) -> Swept {
+        if !self.notes.may_have_expired(index, by) {
             return Swept { slots: 0, cells: 0, bytes: 0 };
         }
         let mut shard = self.write(index);
         let mut swept = Swept { slots: shard.buckets(), cells: 0, bytes: 0 };
+        let mut soonest = WallTime(u64::MAX);
         // SAFETY: the exclusive lock is held; erasing the bucket just yielded is allowed while iterating, and an
         // erased element is dropped once, here.
         unsafe {
             for bucket in shard.iter() {
                 let cell = &bucket.as_ref().0;
-                if cell.expires() && gone(cell) {
+                let Some(at) = cell.expires_at() else { continue };
+                if at > by {
+                    soonest = soonest.min(at);
+                } else {
+                    gone(cell);
                     self.feed_lost(cell);
                     swept.cells += 1;
                     self.notes.note_removed(index, cell.version().stamp);
@@ -313,33 +318,40 @@ impl Table {
                 }
             }
         }
+        self.notes.set_soonest(index, soonest);
         self.notes.count(index, -(swept.cells as i32), 0);
         swept.bytes += self.shrink_if_sparse(index, &mut shard);
         swept
     }
 
-    /// Replaces cells of a shard that may expire by the result of `replace`, at most `cells_max` of them. The result
-    /// says whether it stopped there.
-    pub(super) fn replace_expiring(
+    /// Replaces the cells of a shard that have expired `by` this time, at most `cells_max` of them. `replace` gets each
+    /// with its expiry time. The result says whether it stopped at that number.
+    pub(super) fn replace_expired(
         &self,
         index: usize,
+        by: WallTime,
         cells_max: u32,
-        replace: impl Fn(&Cell) -> Option<Cell>,
+        replace: impl Fn(&Cell, WallTime) -> Cell,
     ) -> (Replaced, bool) {
-        let mut swept = Replaced::default();
-        if self.notes.expiring(index) == 0 {
+        let (mut swept, mut soonest) = (Replaced::default(), WallTime(u64::MAX));
+        if !self.notes.may_have_expired(index, by) {
             return (swept, false);
         }
         let shard = self.write(index);
         swept.slots = shard.buckets();
         // SAFETY: the exclusive lock is held, no slot is added or erased meanwhile, and each cell is borrowed once.
         let cells = unsafe { shard.iter().map(|bucket| &mut bucket.as_mut().0) };
-        for cell in cells.filter(|cell| cell.expires()) {
-            let Some(new) = replace(cell) else { continue };
+        for cell in cells {
+            let Some(at) = cell.expires_at() else { continue };
+            if at > by {
+                soonest = soonest.min(at);
+                continue;
+            }
             if swept.cells == cells_max {
                 self.notes.count(index, -(swept.cells as i32), swept.cells as i32);
                 return (swept, true);
             }
+            let new = replace(cell, at);
             assert!(new.dead_kind().is_some(), "what takes the place of such a cell is not swept again");
             swept.cells += 1;
             swept.bytes_before += signed(cell.charged_bytes());
@@ -348,6 +360,7 @@ impl Table {
             self.feed_lost(cell);
             *cell = new;
         }
+        self.notes.set_soonest(index, soonest);
         self.notes.count(index, -(swept.cells as i32), swept.cells as i32);
         (swept, false)
     }

@@ -21,6 +21,8 @@ pub(super) struct Housekeeping {
     job: Job,
     pub(super) next_at: Timestamp,
     sweeper: Sweeper,
+    /// When it next looks for expired cells. Rounds that other work brings forward do not.
+    sweeps_at: Timestamp,
     /// Drops dead cells that all replicas have agreed on.
     collector: Sweeper,
     purge: Purge,
@@ -39,6 +41,7 @@ impl Housekeeping {
             job: Job::Sweep(index as u16),
             next_at: Timestamp::default(),
             sweeper: Sweeper::new(index, workers),
+            sweeps_at: Timestamp::default(),
             collector: Sweeper::new(index, workers),
             purge: Purge::default(),
             dead_cells_logged: false,
@@ -95,7 +98,8 @@ impl Housekeeping {
     fn sweep(&mut self, engine: &mut Engine, frees: Frees) -> bool {
         let collected = matches!(frees, Frees::Values { .. })
             && engine.shared.store.collect(&mut self.collector, turn::SWEEP_SLOTS) > 0;
-        engine.shared.store.had_expiring() && self.free_expired(engine, frees) || collected
+        let is_due = engine.shared.store.had_expiring() && engine.now >= self.sweeps_at;
+        is_due && self.free_expired(engine, frees) || collected
     }
 
     fn free_expired(&mut self, engine: &mut Engine, frees: Frees) -> bool {
@@ -121,6 +125,8 @@ impl Housekeeping {
                 // Looking for expired cells takes little, and should not count as a job.
                 if fruitful {
                     engine.shared.background.spent(self.job, now, worked_ns);
+                } else {
+                    self.sweeps_at = engine.now.after(turn::HOUSEKEEPING_INTERVAL / 2);
                 }
                 return fruitful;
             }

@@ -127,3 +127,25 @@ fn steps_up_to_the_end_of_the_share_take_the_few_that_expired_among_many() {
     assert!(other.has_come_round(), "one step was enough");
     assert_eq!((swept, steps), (KEYS / 40, 32), "a shard a step");
 }
+
+/// A step of one slot ends with the first shard that it walks, so it comes round only if it walks none.
+#[test]
+fn a_sweep_walks_no_shard_before_its_soonest_expiry_however_that_was_set() {
+    type Sweep = fn(&super::Store, &mut Sweeper, WallTime, usize) -> u64;
+    let sweeps: [Sweep; 2] = [super::Store::sweep, super::Store::free_expired];
+    for (sweep, bytes) in sweeps.into_iter().flat_map(|sweep| [5, 5_000, 100_000].map(|it| (sweep, it))) {
+        let (store, value) = (store(16, None), vec![b'v'; bytes]);
+        let mut writer = Writer::new(&store, 0);
+        let at = |time| ExpiryChange::At(WallTime(time));
+        (0..40).for_each(|number| _ = writer.put_expiring(&key(number), &value, at(100)).unwrap());
+        let sweep_all = |now| sweep(&store, &mut Sweeper::new(0, 1), WallTime(now), usize::MAX);
+        assert_eq!(sweep_all(1), 0);
+        let mut sweeper = Sweeper::new(0, 1);
+        assert_eq!(sweep(&store, &mut sweeper, WallTime(99), 1), 0);
+        assert!(sweeper.has_come_round(), "a shard was walked in vain");
+        writer.put_expiring(b"new", &value, at(40)).unwrap();
+        writer.put_expiring(&key(1), &value, at(30)).unwrap();
+        writer.update(&key(2), |current, now| (keyspace::expire(current, at(20), now), ())).unwrap();
+        assert_eq!([19, 20, 30, 40, 99, 100].map(sweep_all), [0, 1, 1, 1, 0, 38], "values of {bytes} bytes");
+    }
+}
