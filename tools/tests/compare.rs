@@ -96,6 +96,15 @@ fn a_sweep_of_a_cluster_is_filtered_and_tells_its_goals() {
 }
 
 #[test]
+fn no_goal_is_reached_by_a_comparison_with_another_build() {
+    let build = program("annulus").parent().unwrap().display().to_string();
+    let findings = findings(&format!("sweep --scale 0.01 --commands get --shapes 1x100 --beside {build}"));
+    let row = &findings["rows"][0];
+    assert!(row["servers"][1]["share"].is_object(), "{row:#}");
+    assert_eq!((&row["goal"], &row["reached"]), (&Value::Null, &Value::Null));
+}
+
+#[test]
 fn the_rows_that_need_pogocache_are_left_out_in_words() {
     let output = compare("run main-rows --only Pogocache").output().unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains("left out: give --peer PATH/pogocache"));

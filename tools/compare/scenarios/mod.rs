@@ -281,7 +281,12 @@ impl<'o> Run<'o> {
         }))
     }
 
-    fn record(&mut self, heading: Heading, measured: Measured) {
+    fn record(&mut self, mut heading: Heading, measured: Measured) {
+        // Goals are shares of a peer's figure, and say nothing about another build.
+        let other_build = self.options.beside.as_ref().map(|build| &build.name);
+        if !heading.is_absolute && measured.get(1).is_some_and(|(name, _)| Some(name) == other_build) {
+            (heading.goal, heading.wanted) = (None, None);
+        }
         if self.wants(&heading.name) {
             let finding = Finding::new(heading, measured);
             eprintln!("{}: {}", self.findings.name, finding.line());
