@@ -14,7 +14,10 @@ use crate::cluster::rolling::restart_each;
 /// Names the program of the former release.
 const FORMER: &str = "FORMER_RELEASE";
 
-/// Commands that need all nodes to be upgraded.
+/// The version of the protocol between nodes that `NEW_COMMANDS` need.
+const NEW_COMMANDS_PROTOCOL: u64 = 15;
+
+/// Commands that are refused while a node lacks that version.
 const NEW_COMMANDS: [&[&str]; 6] = [
     &["EVAL", "return redis.call('incr', KEYS[1])", "1", "new"],
     &["SCRIPT", "LOAD", "return 1"],
@@ -40,7 +43,9 @@ fn nodes_are_upgraded_one_by_one_and_go_back_until_all_use_a_newer_protocol() {
         cluster.nodes[2].exit();
         cluster.restart_at(2, address);
         wait_until("it is whole", || (0..3).all(|node| cluster.described(node, 2).get("state") == "active"));
-        for line in NEW_COMMANDS.iter().filter(|_| cluster.program.is_none()) {
+        for line in
+            NEW_COMMANDS.iter().filter(|_| cluster.program.is_none() && protocol < NEW_COMMANDS_PROTOCOL)
+        {
             let error = cluster.resp(2).call(line).error();
             assert!(error.contains("upgrade all nodes"), "{line:?}: {error}");
         }
