@@ -58,6 +58,24 @@ fn a_full_cluster_evicts_its_oldest_keys_and_takes_values_of_all_sizes() {
 }
 
 #[test]
+fn a_full_cluster_takes_large_writes_that_all_its_workers_begin_at_once() {
+    let cluster = start(3, "allkeys");
+    let mut writers: Vec<Client> = (0..12).map(|writer| cluster.resp(writer % 3)).collect();
+    // Each fits twice into the memory that a node keeps free, but those of six workers do not.
+    let value = "v".repeat(256 << 10);
+    for round in 0..10 {
+        let keys = if round == 0 { 2000 } else { 400 };
+        assert_eq!(fill(&mut writers[0], &format!("small{round}"), keys, 10_000, &[]), []);
+        for (number, writer) in writers.iter_mut().enumerate() {
+            let write = request(&["AT", "all", "SET", &format!("large{round}:{number}"), &value]);
+            writer.send(write.strip_suffix(b"\r\n").unwrap());
+        }
+        writers.iter_mut().for_each(|writer| writer.send(b"\r\n"));
+        writers.iter_mut().for_each(|writer| assert_eq!(writer.reply(), Reply::ok(), "round {round}"));
+    }
+}
+
+#[test]
 fn keys_that_are_read_through_one_node_at_any_level_outlast_newer_ones() {
     let cluster = start(3, "allkeys");
     let mut client = cluster.resp(0);
