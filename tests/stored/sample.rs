@@ -46,7 +46,9 @@ fn copy(from: &Path, to: &Path) {
 
 impl Sample {
     pub(crate) fn copy(name: &str) -> Self {
-        let lock = File::create(std::env::temp_dir().join(format!("annulus-stored-{name}.lock"))).unwrap();
+        // Samples of the same version have the same addresses.
+        let version = fs::read(samples().join(name).join("n1/metadata")).unwrap()[8];
+        let lock = File::create(std::env::temp_dir().join(format!("annulus-stored-{version}.lock"))).unwrap();
         lock.lock().unwrap();
         let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("stored-{name}"));
         // The copy of the last test stays until now, with the logs of its nodes.
