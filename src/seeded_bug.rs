@@ -381,6 +381,8 @@ pub enum SeededBug {
     TransactionsWithoutReserve,
     /// A script begins before the earlier writes of its connection have ended.
     ProgramsOvertakeWrites,
+    /// A proposer judges a script by older rules of its user than the node of the client knew.
+    ScriptJudgedByOldRules,
     /// A key that was absent twice counts as unchanged.
     AbsencesAreAlike,
     /// The result of a large change is used although the key has changed while a helper evaluated it.

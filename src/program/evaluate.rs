@@ -21,6 +21,7 @@ use crate::config::work::STEPS_PER_WORD;
 use crate::message::peer::Subscription;
 use crate::message::topology::{Denial, ProtocolVersions};
 use crate::program::overlay::{Overlay, Source, Writes};
+use crate::program::rights::{Caller, Origin, Refused, add_refusal};
 use crate::program::{Effect, Outcome, Program, Setting};
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
@@ -65,8 +66,11 @@ pub(crate) trait Environment {
     /// Number of loaded scripts that the node stores.
     fn loaded_scripts(&self) -> usize;
 
-    /// What a user may not do of a command. If the command `was_sent`, and not only asked about, that is logged.
-    fn forbidden(&mut self, user: &str, asked: Asked<'_>, was_sent: bool) -> Option<Forbidden>;
+    /// What a user may not do of a command.
+    fn forbidden(&mut self, user: &Caller, asked: Asked<'_>) -> Option<Forbidden>;
+
+    /// Logs the refusals of a program that has exceeded a limit, and so has no outcome.
+    fn log_refusals(&self, refusals: &[Refused]);
 
     /// Number of subscribers that would get a message.
     fn receivers(&self, channel: &[u8], sharded: bool) -> usize;
@@ -132,7 +136,9 @@ impl Evaluator {
             meter,
             exceeded: None,
         };
-        let Outcome { reply: out, effects, selected, blocked, .. } = outcome;
+        let Outcome { reply: out, effects, selected, blocked, refusals, databases, .. } = outcome;
+        refusals.clear();
+        databases.clear();
         let (start, space) = (out.len(), setting.space);
         let mut run = Run {
             program,
@@ -142,6 +148,9 @@ impl Evaluator {
             words,
             space,
             effects,
+            refusals,
+            origin: Origin::Client,
+            databases,
             at: 0,
             scripts: 0,
             unfinished: None,
@@ -171,12 +180,12 @@ impl Evaluator {
         if meter.is_spent() {
             return Err(Unfinished::Large);
         }
-        *blocked = run.blocked.filter(|_| !setting.is_block && run.scripts == 0).map(Box::new);
+        *blocked = run.blocked.take().filter(|_| !setting.is_block && run.scripts == 0).map(Box::new);
         if blocked.is_some() && program.blocking.is_some_and(|blocking| blocking.is_repeated) {
             run.cells.writes.clear();
         }
         *selected = Some(run.space).filter(|selected| *selected != space);
-        run.unfinished.or(run.cells.exceeded.map(Unfinished::Failed)).map_or(Ok(()), Err)
+        run.finish()
     }
 }
 
@@ -200,6 +209,10 @@ pub(super) struct Run<'a> {
     /// The selected database.
     pub(super) space: Space,
     effects: &'a mut Vec<(usize, Effect)>,
+    refusals: &'a mut Vec<Refused>,
+    /// Where the present command stands.
+    origin: Origin,
+    databases: &'a mut Vec<Space>,
     /// The offset of the present command's reply.
     at: usize,
     /// Number of scripts that have begun.
@@ -213,6 +226,20 @@ pub(super) struct Run<'a> {
 impl Run<'_> {
     pub(super) const fn has_ended(&self) -> bool {
         self.unfinished.is_some() || self.cells.exceeded.is_some() || self.cells.meter.is_spent()
+    }
+
+    /// Completes the outcome, or returns why there is none.
+    fn finish(self) -> Result<(), Unfinished> {
+        if self.databases.iter().all(|database| *database == self.space) {
+            self.databases.clear();
+        } else {
+            self.databases.push(self.space);
+        }
+        let unfinished = self.unfinished.or(self.cells.exceeded.map(Unfinished::Failed));
+        if matches!(unfinished, Some(Unfinished::Failed(_))) {
+            self.environment.log_refusals(&std::mem::take(self.refusals));
+        }
+        unfinished.map_or(Ok(()), Err)
     }
 
     /// Ends the program, unless it has ended for another reason.
@@ -242,16 +269,20 @@ impl Run<'_> {
         Bounds { now: self.program.setting.now, key_bytes_max, value_bytes_max, space }
     }
 
-    /// What the user may not do of a command.
+    /// What the user may not do of a command. If the command `was_sent`, and not only asked about, that is logged.
     pub(super) fn forbidden(
         &mut self,
         id: CommandId,
         arguments: &Arguments<'_>,
         was_sent: bool,
     ) -> Option<Forbidden> {
-        let user = self.program.user.as_deref()?;
+        let user = self.program.user.as_ref()?;
         let asked = Asked { id, arguments: *arguments, level: self.program.setting.level, space: self.space };
-        self.environment.forbidden(user, asked, was_sent)
+        let forbidden = self.environment.forbidden(user, asked)?;
+        if was_sent {
+            add_refusal(self.refusals, user, self.origin, &forbidden);
+        }
+        Some(forbidden)
     }
 
     /// Evaluates a command of the program itself.
@@ -261,12 +292,16 @@ impl Run<'_> {
         arguments: &Arguments<'_>,
         out: &mut Vec<u8>,
     ) {
-        let Some(name) = arguments.get(0) else { return self.effects.push((self.at, Effect::Command)) };
+        let Some(name) = arguments.get(0) else {
+            self.databases.push(self.space);
+            return self.effects.push((self.at, Effect::Command));
+        };
         // The node of the client has checked name and arity, but it may run another release.
         let Some(id) = find(name).filter(|id| entry(*id).fits(arguments.len())) else {
             return reply::error(out, CommandError::Unknown.text(""));
         };
         let (spec, resp) = (entry(id), self.program.setting.resp);
+        self.origin = Origin::Transaction;
         // The rules may have changed since the command was queued.
         let forbidden =
             if self.program.setting.is_block { self.forbidden(id, arguments, true) } else { None };
@@ -294,6 +329,7 @@ impl Run<'_> {
         (resp, read_only): (RespVersion, bool),
         out: &mut Vec<u8>,
     ) {
+        self.origin = Origin::Script;
         let mut name = "";
         let result = self.checked(arguments, read_only).and_then(|(spec, arguments)| {
             name = spec.name;

@@ -9,6 +9,7 @@ pub(crate) mod evaluate;
 pub(crate) mod library;
 mod listings;
 pub(crate) mod overlay;
+pub(crate) mod rights;
 pub(crate) mod scripts;
 pub(crate) mod wait;
 pub(crate) mod waiter;
@@ -23,6 +24,7 @@ use crate::protocol::resp::RespVersion;
 use crate::protocol::resp::request::Arguments;
 use crate::space::Space;
 use crate::types::{Level, WallTime};
+use rights::{Caller, Refused};
 use waiter::Try;
 use watch::Watch;
 
@@ -34,8 +36,8 @@ pub(crate) struct Program {
     /// A command without words stands for one that the connection runs itself, after the commit.
     pub(crate) commands: Commands,
     pub(crate) setting: Setting,
-    /// The name of the user, if its rules must be checked.
-    pub(crate) user: Option<String>,
+    /// The user, if its rules must be checked.
+    pub(crate) user: Option<Caller>,
     /// In a cluster, the keys that must be unchanged.
     pub(crate) watches: Vec<Watch>,
     pub(crate) listings: Listings,
@@ -107,7 +109,7 @@ impl Program {
 }
 
 /// The database that a valid SELECT chooses.
-fn selected(arguments: &Arguments<'_>) -> Option<Space> {
+pub(crate) fn selected(arguments: &Arguments<'_>) -> Option<Space> {
     let number = arguments.get(1).filter(|_| arguments[0].eq_ignore_ascii_case(b"select"))?;
     crate::command::parse::database(number).ok()
 }
@@ -129,9 +131,22 @@ pub(crate) struct Outcome {
     /// How a blocking command that stands alone goes on, if it has found nothing.
     #[serde(skip)]
     pub(crate) blocked: Option<Box<Blocked>>,
+    /// What the rules of the user have refused, for ACL LOG.
+    #[serde(skip)]
+    pub(crate) refusals: Vec<Refused>,
+    /// The database of each command that the connection runs itself, and then the last one that was selected. It is
+    /// empty if they are all the same.
+    #[serde(skip)]
+    pub(crate) databases: Vec<Space>,
 }
 
 impl Outcome {
+    /// Whether it has parts that do not travel between nodes. They are rare, so the node of the client evaluates such a
+    /// program again.
+    pub(crate) const fn is_local(&self) -> bool {
+        !self.refusals.is_empty() || !self.databases.is_empty()
+    }
+
     /// The outcome of a transaction that has not run, because a watched key has changed.
     pub(crate) fn aborted(resp: RespVersion) -> Self {
         let nil: &[u8] = if resp == RespVersion::Two { b"*-1\r\n" } else { b"_\r\n" };

@@ -15,6 +15,7 @@ use crate::message::settings::VALUE_BYTES_MAX_BOUND;
 use crate::patch::{Edits, View};
 use crate::program::evaluate::{Environment, Evaluator, Unfinished};
 use crate::program::overlay::{Found, Source};
+use crate::program::rights::Caller;
 use crate::program::waiter::Try;
 use crate::program::watch::Seen;
 use crate::program::{Outcome, Program};
@@ -36,8 +37,8 @@ pub(crate) trait Proposing: Environment {
     /// Whether the disk of the local replica takes more writes.
     fn has_disk_space(&self) -> bool;
 
-    /// Whether the node knows a user.
-    fn has_user(&self, name: &str) -> bool;
+    /// Whether the node knows the rules of a user that the node of its client knew, or later ones.
+    fn has_rules(&mut self, user: &Caller) -> bool;
 
     /// Tells the waiters of a key what a step does to it. If the step is a program, that is given, and whether it is a
     /// blocking command that has found nothing.
@@ -273,14 +274,14 @@ impl<N: Proposing> Deciding<'_, N> {
         if shipped.watched.is_some_and(|watched| !watched.lasts_until(&self.seen())) {
             return self.keep(&Answer::Ran(Outcome::aborted(shipped.setting.resp)));
         }
-        // A user may be so new that only the node of the client knows it.
-        if shipped.user.is_some_and(|user| !self.node.has_user(user)) {
+        let program = Program { blocking, ..program_of(shipped) };
+        // A change of a user may be so new that only the node of the client knows it.
+        if program.user.as_ref().is_some_and(|user| !self.node.has_rules(user)) {
             return self.keep(&Answer::NeedsMore);
         }
         for script in shipped.sources.iter().filter_map(|source| Script::new(source.0).ok()) {
             self.node.keep_script(&Arc::new(script));
         }
-        let program = Program { blocking, ..program_of(shipped) };
         let (action, is_blocked) = match aside {
             Some(aside) => {
                 *self.evaluated = aside.evaluated;
@@ -317,6 +318,7 @@ impl<N: Proposing> Deciding<'_, N> {
                 reply::error(&mut outcome.reply, error.to_string());
                 self.keep(&Answer::Ran(outcome))
             }
+            (None, Ok(()), _) if outcome.is_local() => self.keep(&Answer::NeedsMore),
             (None, Ok(()), writes) => {
                 let kept = match outcome.blocked.take() {
                     Some(blocked) => self.keep(&Answer::Blocked(outcome, blocked)),
@@ -338,7 +340,7 @@ impl<N: Proposing> Deciding<'_, N> {
 }
 
 fn program_of(shipped: &ShippedProgram<'_>) -> Program {
-    let (setting, user) = (shipped.setting, shipped.user.map(str::to_owned));
+    let (setting, user) = (shipped.setting, shipped.user.map(Caller::decode));
     let (mut program, mut words) = (Program { setting, user, ..Program::default() }, shipped.words.iter());
     for length in &shipped.lengths {
         program.commands.push(words.by_ref().take(*length as usize).map(|word| word.0));

@@ -6,6 +6,7 @@ use crate::command::CommandError;
 use crate::command::spec::{ProgramCommand, Subject, entry, find};
 use crate::message::failure::Failure;
 use crate::program::Outcome;
+use crate::program::rights::Caller;
 use crate::script::Sha;
 use crate::transaction::interface::{Output, Surroundings, Ticket};
 use crate::transaction::job::Job;
@@ -89,9 +90,15 @@ fn encode(job: &Job, with_sources: bool, surroundings: &Surroundings<'_>) -> Opt
     if with_sources && scripts.is_empty() {
         return None;
     }
+    // The node of the client has checked all other commands.
+    let is_checked = |_: &&Caller| {
+        let mut names = program.commands.iter().filter_map(|command| command.get(0).and_then(find));
+        program.setting.is_block || names.any(|id| matches!(entry(id).subject, Subject::Program(_)))
+    };
+    let user = program.user.as_ref().filter(is_checked).map(Caller::encode);
     let shipped = ShippedProgram {
         setting: program.setting,
-        user: program.user.as_deref(),
+        user: user.as_deref(),
         watched: program.watches.first().and_then(|watch| watch.seen),
         lengths: program.commands.iter().map(|command| command.len() as u32).collect(),
         words: program.commands.iter().flat_map(|command| command.iter_from(0, 1)).map(Blob).collect(),

@@ -96,6 +96,7 @@ pub(crate) enum Step<'a> {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ShippedProgram<'a> {
     pub(super) setting: Setting,
+    /// An encoded [`Caller`](crate::program::rights::Caller), if the program is a transaction or has a script.
     pub(super) user: Option<&'a str>,
     pub(super) watched: Option<Seen>,
     /// The number of words of each command, and all words.
@@ -112,7 +113,7 @@ pub(crate) enum Answer<'a> {
     Ran(Outcome),
     /// To `Run`: nothing was done, because the proposer lacks a script.
     NeedsScripts,
-    /// To `Run`: nothing was done, because the program needs more than this key.
+    /// To `Run`: nothing was done, because the program needs more than this key, or the node of its client.
     NeedsMore,
     /// To `Read` and `Lock`: what the key had, and how it counts from now on if this read gave it a new version.
     Found {

@@ -8,6 +8,7 @@ use crate::node::programs::{
     SCRIPTS, TRANSACTIONS, a_full_store_can_be_emptied, converse, messages_follow_the_commit,
     rules_hold_inside, transaction, transfers_add_up, watches_notice_every_write,
 };
+use crate::node::rights::{refusals_are_logged_with_their_context, select_in_a_transaction_decides};
 
 /// A timeout that a busy machine meets. A script's time is a fifth of it.
 const PATIENT: [&str; 2] = ["--operation-timeout-ms", "4000"];
@@ -35,6 +36,13 @@ fn a_read_of_a_key_that_was_just_written_fails_no_watch() {
             assert_eq!(transaction(&mut client, &["SET x y"]), Reply::List(vec![Reply::ok()]), "{key}");
         }
     }
+}
+
+#[test]
+fn the_node_of_the_client_judges_and_logs_as_a_standalone_node_does() {
+    let cluster = Cluster::start_with_options(3, &PATIENT);
+    select_in_a_transaction_decides(&mut cluster.resp(0), &mut cluster.resp(0));
+    refusals_are_logged_with_their_context(&mut cluster.resp(1), &mut cluster.resp(1));
 }
 
 #[test]

@@ -23,6 +23,7 @@ mod power;
 mod process;
 pub(crate) mod programs;
 mod redis_rs;
+pub(crate) mod rights;
 mod saving;
 mod serving;
 mod slow;

@@ -94,6 +94,7 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
             "help",
             "id",
             "info",
+            "no-touch",
             "reply",
             "setinfo",
             "setname",
@@ -104,7 +105,7 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
     (
         "client",
         OPERATOR.and(Categories::CONNECTION),
-        &["kill", "list", "no-evict", "no-touch", "pause", "unblock", "unpause"],
+        &["kill", "list", "no-evict", "pause", "unblock", "unpause"],
     ),
     (
         "cluster",

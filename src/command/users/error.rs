@@ -1,5 +1,7 @@
 //! Errors about users: texts of Redis where Redis has the same error.
 
+use crate::config::work::QUOTED_BYTES_MAX;
+
 /// Why a rule of ACL SETUSER is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum RuleError {
@@ -67,6 +69,18 @@ pub(crate) enum Forbidden {
     Database(String),
     #[error("this user has no permissions to use the consistency level '{0}'")]
     Level(&'static str),
+}
+
+impl Forbidden {
+    /// A copy with only as much of a key or channel as is logged.
+    pub(crate) fn truncated(&self) -> Self {
+        let cut = |name: &[u8]| name[..name.len().min(QUOTED_BYTES_MAX)].to_vec();
+        match self {
+            Self::Key(key) => Self::Key(cut(key)),
+            Self::Channel(channel) => Self::Channel(cut(channel)),
+            other => other.clone(),
+        }
+    }
 }
 
 /// Why a command about users failed.

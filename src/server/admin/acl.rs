@@ -276,16 +276,20 @@ fn log(engine: &Engine, argument: Option<&[u8]>) -> Result<Reply<'static>, Comma
         None => 10,
     };
     let count = usize::try_from(count).unwrap_or(0).min(LOG_ENTRIES_MAX);
-    let describe = |RefusalEntry { count, reason, object, user, client, at }: &RefusalEntry| {
+    let describe = |entry: &RefusalEntry| {
+        let RefusalEntry { id, count, origin, reason, object, user, client, at, created, updated } = entry;
         let age = format!("{:.3}", engine.now.nanos_since(*at) as f64 / 1e9);
         Reply::fields([
             ("count", Reply::Integer(*count as i64)),
             ("reason", Reply::text(reason)),
-            ("context", Reply::text("toplevel")),
+            ("context", Reply::text(origin.name())),
             ("object", Reply::text(object)),
             ("username", Reply::text(user)),
             ("age-seconds", Reply::Double(age.bytes().collect())),
             ("client-info", Reply::text(client)),
+            ("entry-id", Reply::Integer(*id as i64)),
+            ("timestamp-created", Reply::Integer(created.0 as i64)),
+            ("timestamp-last-updated", Reply::Integer(updated.0 as i64)),
         ])
     };
     Ok(Reply::array(users.refusals().iter().take(count).map(describe)))

@@ -20,6 +20,7 @@ use crate::server::execute::publishing::ChannelQuery;
 use crate::server::execute::query::Query;
 use crate::server::session::client_filter::ClientFilter;
 use crate::server::session::subscriptions::SubscriptionCounts;
+use crate::server::session::tracking::redirection;
 use crate::server::session::{Replies, Session};
 use crate::server::shared::users::LoginReply;
 use crate::store::is_long;
@@ -251,7 +252,7 @@ pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
         }
         Asked::Unblock => unblock(context, arguments)?,
         Asked::Redirection => {
-            reply::integer(context.out.bytes(), tracking::redirection(context.session.tracking()));
+            reply::integer(context.out.bytes(), redirection(context.session.tracking()));
         }
         Asked::List => context.ask(Query::Clients(ClientFilter::of_list(arguments)?)),
         Asked::Kill => {

@@ -268,6 +268,7 @@ fn stats(text: &mut String, engine: &Engine, merged: &Recorder) {
     line(text, "timed_out_connections", totals.connections_timed_out);
     line(text, "cut_connections", totals.connections_cut);
     line(text, "wrong_passwords", totals.wrong_passwords);
+    engine.shared.users.refusal_counts().into_iter().for_each(|(name, count)| line(text, name, count));
     line(text, "foreign_connections", totals.foreign_connections);
     line(text, "total_commands_processed", merged.requests());
     line(text, "instantaneous_ops_per_sec", totals.requests_per_second);

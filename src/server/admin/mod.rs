@@ -5,7 +5,6 @@
 mod acl;
 mod audit;
 mod cells;
-pub(crate) mod client_line;
 mod clients;
 mod cluster;
 mod command_docs;

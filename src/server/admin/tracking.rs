@@ -16,7 +16,7 @@ use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
 use crate::server::execute::publishing::ChannelQuery;
 use crate::server::execute::query::Query;
-use crate::server::session::tracking::{Exception, Mode, Tracking};
+use crate::server::session::tracking::{Exception, Mode, Tracking, redirection};
 use crate::server::session::transaction::Stage;
 
 /// The options of CLIENT TRACKING.
@@ -170,18 +170,4 @@ pub(super) fn describe(tracking: Option<&Tracking>) -> Reply<'static> {
         ("redirect", Reply::Integer(redirection(tracking))),
         ("prefixes", Reply::array(prefixes.map(Reply::text))),
     ])
-}
-
-/// The client that receives the invalidations: 0 for the client itself, -1 for none.
-pub(super) fn redirection(tracking: Option<&Tracking>) -> i64 {
-    tracking.map_or(-1, |tracking| tracking.redirection.cast_signed())
-}
-
-/// The flags of CLIENT LIST that concern tracking, each with whether it is set.
-pub(super) fn marks(tracking: Option<&Tracking>) -> [(bool, char); 3] {
-    [
-        (tracking.is_some(), 't'),
-        (tracking.is_some_and(|tracking| tracking.is_broken), 'R'),
-        (tracking.is_some_and(|tracking| tracking.mode == Mode::Broadcast), 'B'),
-    ]
 }

@@ -203,6 +203,7 @@ impl Engine {
                 self.shared.store.evictor().forget();
                 self.shared.channels.forget_counts();
                 self.shared.monitors.forget_counts();
+                self.shared.users.forget_counts();
             }
             Forget::SlowLog => self.slow_log.clear(),
         }

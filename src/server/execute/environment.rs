@@ -17,10 +17,11 @@ use crate::config::program::{TIME_PER_COMMAND, WRITTEN_BYTES_BOUND};
 use crate::config::work::STEPS_OF_PERMISSION;
 use crate::program::Program;
 use crate::program::evaluate::{Asked, Environment, ProgramLimits};
+use crate::program::rights::{Caller, Refused};
 use crate::script::{Script, Sha};
 use crate::server::machine::clock::{Clock, thread_time};
 use crate::server::shared::Shared;
-use crate::server::shared::users::{Users, refused};
+use crate::server::shared::users::Users;
 use crate::server::shared::waiters::notices::Notices;
 use crate::space::Space;
 use crate::transaction::decide::Proposing;
@@ -131,18 +132,17 @@ impl Environment for Node<'_> {
         counts.cells.saturating_sub(counts.dead + counts.expiring)
     }
 
-    fn forbidden(&mut self, user: &str, asked: Asked<'_>, was_sent: bool) -> Option<Forbidden> {
+    fn forbidden(&mut self, user: &Caller, asked: Asked<'_>) -> Option<Forbidden> {
         let Asked { id, arguments, level, space } = asked;
         let (registry, budget) = (&self.shared.users, &mut Budget::new(STEPS_OF_PERMISSION));
-        let forbidden = match self.users.get_or_insert_with(|| registry.current()).get(user.as_bytes()) {
-            Some(account) => forbidden_of_command(&account.user, id, &arguments, space, level, budget)?,
-            None => Forbidden::Command(entry(id).name.into()),
-        };
-        if was_sent {
-            let client = || "a transaction or script".to_owned();
-            registry.note_refusal(self.clock.now(), user, None, refused(&forbidden), client);
+        match self.users.get_or_insert_with(|| registry.current()).of_caller(user) {
+            Some(account) => forbidden_of_command(&account.user, id, &arguments, space, level, budget),
+            None => Some(Forbidden::Command(entry(id).name.into())),
         }
-        Some(forbidden)
+    }
+
+    fn log_refusals(&self, refusals: &[Refused]) {
+        self.shared.users.note_without_client(self.clock, refusals);
     }
 
     fn receivers(&self, channel: &[u8], sharded: bool) -> usize {
@@ -175,8 +175,8 @@ impl Proposing for Node<'_> {
         self.shared.store.takes_writes()
     }
 
-    fn has_user(&self, name: &str) -> bool {
-        self.shared.users.current().get(name.as_bytes()).is_some()
+    fn has_rules(&mut self, user: &Caller) -> bool {
+        self.users.insert(self.shared.users.current()).of_caller(user).is_some()
     }
 
     fn tell_waiters(&mut self, key: &[u8], action: CellAction, ran: Option<(&Program, bool)>) {

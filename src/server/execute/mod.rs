@@ -4,6 +4,7 @@
 //! the keys' shards, and writes the reply. A turn does a bounded amount of work.
 
 pub(crate) mod blocking;
+pub(crate) mod client_line;
 pub(crate) mod client_waits;
 pub(crate) mod context;
 pub(crate) mod deferred;
@@ -18,6 +19,7 @@ pub(crate) mod programs;
 pub(crate) mod publishing;
 pub(crate) mod query;
 pub(crate) mod reads;
+pub(crate) mod refusals;
 mod snapshot;
 mod standalone;
 pub(crate) mod tracking;

@@ -28,6 +28,7 @@ use crate::server::execute::deferred::{Deferred, DeferredRequest};
 use crate::server::execute::engine::Engine;
 use crate::server::execute::environment::Node;
 use crate::server::execute::query::Query;
+use crate::server::execute::refusals::log_refusals;
 use crate::server::execute::snapshot::Evaluated;
 use crate::server::execute::workbench::Workbench;
 use crate::server::net::output::Output;
@@ -61,7 +62,7 @@ pub(crate) fn prepare(program: &mut Program, engine: &mut Engine, session: &Sess
     program.setting =
         Setting { is_block, space, resp, level, durable, seed: fastrand::u64(..), ..Setting::default() };
     engine.workbench.microseconds.stamp(&mut program.setting, engine.clock.wall(), 1);
-    program.user = session.restricted_user().map(|user| user.name().to_owned());
+    program.user = session.caller();
 }
 
 /// Why EXEC does not run its transaction, if it does not: an error, or `None` for the reply nil.
@@ -160,6 +161,7 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     }
     program.clear();
     engine.workbench.program = program;
+    log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
     result.map(|_| reply_with(engine, outcome, out))
 }
 
@@ -203,6 +205,7 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
         defer(context, arguments, (program, watches), hindrance);
         return Ok(());
     }
+    log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
     transaction.program = program;
     let transaction = session.transaction.insert(transaction);
     let selected = outcome.selected.filter(|_| result.is_ok());

@@ -10,10 +10,12 @@ pub(crate) mod subscriptions;
 pub(crate) mod tracking;
 pub(crate) mod transaction;
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use crate::command::spec::CommandId;
 use crate::command::users::{DEFAULT_USER, User};
+use crate::program::rights::{Caller, Origin};
 use crate::protocol::resp::RespVersion;
 use crate::server::session::last_write::LastWrite;
 use crate::server::session::monitoring::Monitoring;
@@ -72,6 +74,8 @@ pub(crate) struct Session {
     pub(crate) library_name: Box<[u8]>,
     pub(crate) library_version: Box<[u8]>,
     pub(crate) connected_at: Timestamp,
+    /// The file descriptor of its connection.
+    pub(crate) descriptor: i32,
     /// Whether the client needs no password: none is set, or it has presented a certificate.
     trusted: bool,
     /// Whether the client is authenticated, or needs no password.
@@ -129,6 +133,7 @@ impl Session {
             library_name: Box::default(),
             library_version: Box::default(),
             connected_at,
+            descriptor: -1,
             trusted,
             authenticated: trusted,
             user: None,
@@ -212,6 +217,13 @@ impl Session {
             .filter(|user| self.restricted || user.limits_channels())
     }
 
+    /// The same for a program.
+    #[inline]
+    pub(crate) fn caller(&self) -> Option<Caller> {
+        let name = self.restricted_user()?.name().to_owned();
+        Some(Caller { name, revision: self.user.as_ref().map(|it| it.changed_at.load(Ordering::Relaxed)) })
+    }
+
     /// Adopts the present rules of its user. RESET will make it `first`, as [`Self::begin_as`] does.
     pub(crate) fn adopt_rules(&mut self, present: &Arc<Account>, first: &Arc<Account>, trusted: bool) {
         let authenticated = self.authenticated;
@@ -225,6 +237,16 @@ impl Session {
     #[inline]
     pub(crate) const fn database(&self) -> Space {
         self.database
+    }
+
+    /// The database in which the next command will run. A queued SELECT chooses it for the rest of its transaction.
+    pub(crate) fn next_database(&self) -> Space {
+        self.transaction.as_ref().and_then(|transaction| transaction.selected).unwrap_or(self.database)
+    }
+
+    /// Where the present command stands.
+    pub(crate) fn origin(&self) -> Origin {
+        if self.stage == Stage::None { Origin::Client } else { Origin::Transaction }
     }
 
     pub(crate) fn select(&mut self, database: Space) {

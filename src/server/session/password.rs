@@ -7,6 +7,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, PoisonError, RwLock};
 
 use ring::hmac;
@@ -62,7 +63,9 @@ impl PasswordKey {
 pub(crate) struct Account {
     pub(crate) user: User,
     /// The revision of the users that created it.
-    created_at: u64,
+    pub(crate) created_at: u64,
+    /// The last revision that set its rules. It rises if the same rules are set again.
+    pub(crate) changed_at: AtomicU64,
     /// The digests of the last right passwords, the latest first.
     known: Mutex<Vec<hmac::Tag>>,
 }
@@ -75,7 +78,7 @@ impl std::fmt::Debug for Account {
 
 impl Account {
     pub(crate) const fn new(user: User, created_at: u64) -> Self {
-        Self { user, created_at, known: Mutex::new(Vec::new()) }
+        Self { user, created_at, changed_at: AtomicU64::new(created_at), known: Mutex::new(Vec::new()) }
     }
 
     /// Whether both are the same user, possibly with other rules. A user that was deleted and created again is another

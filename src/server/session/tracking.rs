@@ -51,3 +51,17 @@ impl Tracking {
         }
     }
 }
+
+/// The client that receives the invalidations: 0 for the client itself, -1 for none.
+pub(crate) fn redirection(tracking: Option<&Tracking>) -> i64 {
+    tracking.map_or(-1, |tracking| tracking.redirection.cast_signed())
+}
+
+/// The flags of CLIENT LIST that concern tracking, each with whether it is set.
+pub(crate) fn marks(tracking: Option<&Tracking>) -> [(bool, char); 3] {
+    [
+        (tracking.is_some(), 't'),
+        (tracking.is_some_and(|tracking| tracking.is_broken), 'R'),
+        (tracking.is_some_and(|tracking| tracking.mode == Mode::Broadcast), 'B'),
+    ]
+}

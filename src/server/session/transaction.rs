@@ -10,8 +10,9 @@ use crate::command::program_error::ProgramError;
 use crate::command::words::Commands;
 use crate::config::program::{COMMANDS_MAX, KEYS_MAX};
 use crate::program::watch::{Seen, Watch};
-use crate::program::{Outcome, Program};
+use crate::program::{Outcome, Program, selected};
 use crate::protocol::resp::request::Arguments;
+use crate::space::Space;
 use crate::store::Absence;
 use crate::types::Version;
 
@@ -58,6 +59,8 @@ pub(crate) struct Transaction {
     pub(crate) program: Program,
     /// The commands that the connection runs itself.
     pub(crate) own_commands: Commands,
+    /// The database of the last valid SELECT that was queued.
+    pub(super) selected: Option<Space>,
     /// Whether a command was refused since MULTI.
     pub(crate) is_broken: bool,
     pub(crate) watched: Watches,
@@ -87,6 +90,7 @@ impl Transaction {
         is_evaluated: bool,
         bytes_max: usize,
     ) -> Result<(), ProgramError> {
+        self.selected = selected(arguments).or(self.selected);
         // It will not run, so it need not be kept.
         if self.is_broken {
             return Ok(());
@@ -158,7 +162,7 @@ impl Transaction {
     pub(crate) fn clear(&mut self) {
         self.forget_commands();
         self.unwatch();
-        (self.is_broken, self.unsent) = (false, Unsent::default());
+        (self.is_broken, self.selected, self.unsent) = (false, None, Unsent::default());
     }
 
     /// Bytes of memory that it takes.

@@ -18,12 +18,15 @@ use crate::command::users::{DEFAULT_RULES, DEFAULT_USER, User};
 use crate::config::users::{LOG_ENTRIES_MAX, LOG_GROUPED_FOR, WAITING_MAX};
 use crate::message::RequestId;
 use crate::message::topology::{StoredUser, UserTable};
+use crate::program::rights::{Caller, Origin, Refused};
 use crate::protocol::resp::RespVersion;
+use crate::seeded_bug::seeded_bug;
+use crate::server::machine::clock::Clock;
 use crate::server::machine::threads::{self, Thread};
 use crate::server::net::link::{LimitedLog, client_name};
 use crate::server::session::password::{Account, PasswordKey, source};
 use crate::server::shared::messages::Requester;
-use crate::types::Timestamp;
+use crate::types::{Timestamp, WallTime};
 
 /// Maximum number of logins of all addresses that wait for the thread that hashes passwords.
 const LOGINS_WAITING_MAX: usize = 4 * WAITING_MAX;
@@ -38,7 +41,7 @@ pub(crate) struct Users {
 impl Users {
     /// Compiles rules; accounts of the same users with the same rules as in `before` are kept.
     fn new(table: UserTable, before: Option<&Self>) -> Self {
-        let account = |(name, StoredUser { rules, created_at, .. }): (&String, &StoredUser)| {
+        let account = |(name, StoredUser { rules, created_at, changed_at }): (&String, &StoredUser)| {
             let is_same = |before: &StoredUser| (&before.rules, before.created_at) == (rules, *created_at);
             let has_same = |before: &&Self| before.table.users.get(name).is_some_and(is_same);
             let same = before.filter(has_same);
@@ -53,6 +56,7 @@ impl Users {
                 });
                 Arc::new(Account::new(user, *created_at))
             });
+            account.changed_at.store(*changed_at, Ordering::Relaxed);
             (name.clone(), account)
         };
         let mut accounts: BTreeMap<_, _> = table.users.iter().map(account).collect();
@@ -66,6 +70,16 @@ impl Users {
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&Arc<Account>> {
         self.accounts.get(std::str::from_utf8(name).ok()?)
+    }
+
+    /// The account of a program's user, unless its rules are older than the program requires. A user that was deleted
+    /// and created again is another one.
+    pub(crate) fn of_caller(&self, caller: &Caller) -> Option<&Arc<Account>> {
+        let account = self.accounts.get(&caller.name)?;
+        seeded_bug!(ScriptJudgedByOldRules => return Some(account));
+        let created_at = if caller.name == DEFAULT_USER { 0 } else { account.created_at };
+        let changed_at = self.table.users.get(&caller.name).map_or(0, |stored| stored.changed_at);
+        caller.revision.is_none_or(|known| (created_at..=changed_at).contains(&known)).then_some(account)
     }
 
     /// The default user.
@@ -195,21 +209,46 @@ pub(crate) struct Actor {
     pub(crate) peer: Option<SocketAddr>,
 }
 
+/// What a user was refused, and how often.
+#[derive(Clone, Copy)]
+pub(crate) struct Refusal<'a> {
+    pub(crate) user: &'a str,
+    pub(crate) origin: Origin,
+    pub(crate) reason: &'static str,
+    pub(crate) object: &'a [u8],
+    pub(crate) count: u64,
+}
+
+impl<'a> From<&'a Refused> for Refusal<'a> {
+    fn from(Refused { user, origin, forbidden, count }: &'a Refused) -> Self {
+        let (reason, object) = refused(forbidden);
+        Self { user, origin: *origin, reason, object, count: *count }
+    }
+}
+
 /// A refusal in ACL LOG.
 #[derive(Clone, Debug)]
 pub(crate) struct RefusalEntry {
+    pub(crate) id: u64,
     pub(crate) count: u64,
+    pub(crate) origin: Origin,
     pub(crate) reason: &'static str,
     pub(crate) object: Vec<u8>,
     pub(crate) user: String,
     pub(crate) client: String,
+    /// When the last of its refusals happened.
     pub(crate) at: Timestamp,
+    pub(crate) created: WallTime,
+    pub(crate) updated: WallTime,
 }
 
 /// The last refusals, and the log lines about users.
 #[derive(Default)]
 struct Records {
     refusals: VecDeque<RefusalEntry>,
+    next_id: u64,
+    /// The number of refusals for each reason.
+    counts: BTreeMap<&'static str, u64>,
     lines: AuditLog,
 }
 
@@ -307,14 +346,12 @@ impl UserRegistry {
     #[cold]
     pub(crate) fn note_refusal(
         &self,
-        now: Timestamp,
-        user: &str,
+        (now, updated): (Timestamp, WallTime),
+        Refusal { user, origin, reason, object, count }: Refusal<'_>,
         peer: Option<SocketAddr>,
-        (reason, object): (&'static str, &[u8]),
-        client: impl FnOnce() -> String,
+        client: &str,
     ) {
         let object = &object[..object.len().min(crate::config::work::QUOTED_BYTES_MAX)];
-        let client = client();
         let mut records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
         let (category, what) = match reason {
             "auth" => ("login", "wrong password".into()),
@@ -322,16 +359,49 @@ impl UserRegistry {
         };
         records.lines.write(now, &Audit { category, user, peer, what: &what, outcome: "refused" });
         let is_same = |entry: &RefusalEntry| {
-            (entry.reason, entry.object.as_slice(), entry.user.as_str()) == (reason, object, user)
+            (entry.reason, entry.origin, &*entry.object, &*entry.user) == (reason, origin, object, user)
                 && now < entry.at.after(LOG_GROUPED_FOR)
         };
         let same = records.refusals.iter().position(is_same).and_then(|place| records.refusals.remove(place));
-        let count = same.map_or(0, |entry| entry.count) + 1;
-        let entry = RefusalEntry { count, reason, object: object.into(), user: user.into(), client, at: now };
+        *records.counts.entry(reason).or_default() += count;
+        let (id, count, created) = match &same {
+            Some(same) => (same.id, same.count + count, same.created),
+            None => (records.next_id, count, updated),
+        };
+        records.next_id += u64::from(same.is_none());
+        let (object, user, client) = (object.into(), user.into(), client.trim_end().into());
+        let entry =
+            RefusalEntry { id, count, origin, reason, object, user, client, at: now, created, updated };
         records.refusals.push_front(entry);
         if records.refusals.len() > LOG_ENTRIES_MAX {
             forget_one(&mut records.refusals);
         }
+    }
+
+    /// Records refusals of a program whose connection is not at hand.
+    pub(crate) fn note_without_client(&self, clock: Clock, refusals: &[Refused]) {
+        for refused in refusals {
+            let client = format!("id=0 fd=-1 user={}", refused.user);
+            self.note_refusal((clock.now(), clock.wall()), refused.into(), None, &client);
+        }
+    }
+
+    /// The numbers of refusals, with their names in INFO.
+    pub(crate) fn refusal_counts(&self) -> [(&'static str, u64); 5] {
+        let records = self.records.lock().unwrap_or_else(PoisonError::into_inner);
+        [
+            ("acl_access_denied_auth", "auth"),
+            ("acl_access_denied_cmd", "command"),
+            ("acl_access_denied_key", "key"),
+            ("acl_access_denied_channel", "channel"),
+            ("acl_access_denied_db", "database"),
+        ]
+        .map(|(name, reason)| (name, records.counts.get(reason).copied().unwrap_or(0)))
+    }
+
+    /// Resets those numbers.
+    pub(crate) fn forget_counts(&self) {
+        self.records.lock().unwrap_or_else(PoisonError::into_inner).counts.clear();
     }
 
     /// The last refusals, the newest first.
@@ -430,7 +500,13 @@ mod tests {
         assert!(first.accepts(&registry.key, b"secret"));
         assert!(registry.replace(table(1, 2)));
         assert!(account().is_same_user(&first) && account().knows(&registry.key, b"secret"));
+        let judges = |revision| {
+            let caller = Caller::decode(&Caller { name: "a".into(), revision }.encode());
+            registry.current().of_caller(&caller).is_some()
+        };
+        assert_eq!([None, Some(1), Some(2), Some(3)].map(judges), [true, true, true, false]);
         assert!(registry.replace(table(4, 4)));
+        assert_eq!([Some(2), Some(4)].map(judges), [false, true]);
         assert!(!account().is_same_user(&first) && !account().knows(&registry.key, b"secret"));
     }
 
@@ -472,8 +548,9 @@ mod tests {
     #[test]
     fn guessed_passwords_displace_no_other_refusal() {
         let registry = UserRegistry::new(UserTable::default(), true);
-        let refuse = |user: &str, refused: (&'static str, &[u8])| {
-            registry.note_refusal(Timestamp(1), user, None, refused, String::new);
+        let refuse = |user: &str, (reason, object): (&'static str, &[u8])| {
+            let refusal = Refusal { user, origin: Origin::Client, reason, object, count: 1 };
+            registry.note_refusal((Timestamp(1), WallTime(1)), refusal, None, "");
         };
         (0..3).for_each(|key: u8| refuse("a", ("key", &[key])));
         (0..1000).for_each(|name| refuse(&name.to_string(), ("auth", b"AUTH")));

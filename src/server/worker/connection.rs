@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::{Limits, turn, work};
-use crate::server::admin::client_line::{self, Traffic};
+use crate::server::execute::client_line::{self, Traffic};
 use crate::server::execute::engine::Engine;
 use crate::server::net::input::Input;
 use crate::server::net::output::Output;
@@ -20,7 +20,7 @@ use crate::server::session::password::Account;
 use crate::server::session::transaction::Stage;
 use crate::server::session::{Presence, Protocol, Session};
 use crate::server::shared::Shared;
-use crate::server::shared::users::Users;
+use crate::server::shared::users::{Refusal, Users};
 use crate::types::Timestamp;
 
 /// A connection.
@@ -74,7 +74,13 @@ pub(crate) enum Received {
 }
 
 impl Connection {
-    pub(crate) fn new(stream: Stream, peer: Option<SocketAddr>, session: Session, now: Timestamp) -> Self {
+    pub(crate) fn new(
+        stream: Stream,
+        peer: Option<SocketAddr>,
+        mut session: Session,
+        now: Timestamp,
+    ) -> Self {
+        session.descriptor = stream.descriptor();
         Self {
             stream,
             peer,
@@ -252,28 +258,22 @@ impl Connection {
 
     /// The state for CLIENT LIST.
     pub(crate) fn traffic(&self, now: Timestamp, shared: &Shared) -> Traffic {
-        let seconds_since = |since| now.nanos_since(since) / 1_000_000_000;
         Traffic {
-            ends: shared.ends_of(self.peer),
-            is_unix: self.peer.is_none(),
-            descriptor: self.stream.descriptor(),
-            age_s: seconds_since(self.session.connected_at),
-            idle_s: seconds_since(self.active_at),
+            idle_s: now.nanos_since(self.active_at) / 1_000_000_000,
             input_bytes: self.input.len(),
             output_bytes: self.waiting_bytes(),
             output_held_bytes: self.output.as_ref().map_or(0, |output| output.held_bytes()),
             held_bytes: size_of::<Self>() + self.held_bytes(),
+            ..Traffic::of(&self.session, self.peer, now, shared)
         }
     }
 
     /// Records a refusal for ACL LOG: its reason, and what was refused.
     #[cold]
-    pub(crate) fn note_refusal(&self, engine: &Engine, user: &str, refused: (&'static str, &[u8])) {
-        let client = || {
-            let line = client_line::describe(&self.session, &self.traffic(engine.now, &engine.shared));
-            line.trim_end().to_owned()
-        };
-        engine.shared.users.note_refusal(engine.now, user, self.peer, refused, client);
+    pub(crate) fn note_refusal(&self, engine: &Engine, user: &str, (reason, object): (&'static str, &[u8])) {
+        let client = client_line::describe(&self.session, &self.traffic(engine.now, &engine.shared));
+        let refusal = Refusal { user, origin: self.session.origin(), reason, object, count: 1 };
+        engine.shared.users.note_refusal((engine.now, engine.time.wall()), refusal, self.peer, &client);
     }
 
     /// The state of a waiting client.

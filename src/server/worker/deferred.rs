@@ -13,6 +13,7 @@ use crate::server::execute::context::fail;
 use crate::server::execute::deferred::{Deferred, DeferredRequest, Pending};
 use crate::server::execute::engine::Engine;
 use crate::server::execute::programs::{publish, reply_with};
+use crate::server::execute::refusals::log_refusals;
 use crate::server::session::transaction::Stage;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
@@ -81,7 +82,10 @@ impl Connections {
         engine.budget.charge(work::STEPS_PER_REPLY);
         // The worker then sends wake-ups and invalidations, and computes anew how long it may sleep.
         engine.publishing.set_due(true);
-        if self.slab.get(slot).is_some_and(|it| it.session.id == session) {
+        let client =
+            self.slab.get(slot).filter(|it| it.session.id == session).map(|it| (&it.session, it.peer));
+        result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
+        if client.is_some() {
             self.hold(engine, slot);
         }
         let Some((operation, excerpt)) = request else {

@@ -344,7 +344,7 @@ impl Ran<'_> {
         let mut budget = Budget::new(STEPS_OF_PERMISSION);
         let forbidden = match request.kind {
             Kind::Command(id) => {
-                let (space, level) = (session.database(), session.context.level);
+                let (space, level) = (session.next_database(), session.context.level);
                 forbidden_of_command(user, id, &self.arguments(request), space, level, &mut budget)
             }
             Kind::Frame => {

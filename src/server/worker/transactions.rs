@@ -13,6 +13,7 @@ use crate::command::users::categories::has_subcommands;
 use crate::command::users::error::UserError;
 use crate::command::{CommandError, Dialect, error::WrongWord};
 use crate::program::evaluate::is_evaluated;
+use crate::program::rights::{Origin, Refused};
 use crate::program::{Effect, Outcome};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
@@ -20,6 +21,7 @@ use crate::server::execute::context::{Context, fail};
 use crate::server::execute::engine::Engine;
 use crate::server::execute::programs::publish;
 use crate::server::execute::query::Query;
+use crate::server::execute::refusals::log_refusals;
 use crate::server::net::output::Output;
 use crate::server::replication::{Finished, KeptReply};
 use crate::server::session::last_write::LastWrite;
@@ -156,7 +158,7 @@ fn run_effects(
     Transaction { unsent, own_commands, .. }: &mut Transaction,
     is_sent: bool,
 ) -> Option<Box<Query>> {
-    let Outcome { reply, effects, .. } = &unsent.outcome;
+    let Outcome { reply, effects, databases, .. } = &unsent.outcome;
     while let Some(entire @ (at, effect)) = effects.get(unsent.effects) {
         out.bytes().extend_from_slice(reply.get(unsent.bytes..*at).unwrap_or_default());
         (unsent.bytes, unsent.effects) = (*at, unsent.effects + 1);
@@ -166,16 +168,14 @@ fn run_effects(
         };
         let Some(arguments) = own_commands.get(unsent.commands) else { continue };
         let Some(id) = find(&arguments[0]) else { continue };
+        databases.get(unsent.commands).into_iter().for_each(|database| session.select(*database));
         unsent.commands += 1;
         // The rules may have changed since the command was queued.
         if let Some(forbidden) = forbidden_for(session, id, &arguments) {
-            fail(
-                engine,
-                out,
-                Dialect::Resp(session.resp),
-                id.0.into(),
-                &UserError::Forbidden(forbidden).into(),
-            );
+            let (user, error) = (session.user_name().to_owned(), UserError::Forbidden(forbidden.clone()));
+            let refused = Refused { user, origin: Origin::Transaction, forbidden, count: 1 };
+            log_refusals(engine, Some((session, engine.peer)), &[refused]);
+            fail(engine, out, Dialect::Resp(session.resp), id.0.into(), &error.into());
             continue;
         }
         let hash = engine.first_hash(entry(id), &arguments);
@@ -185,6 +185,7 @@ fn run_effects(
             return Some(query);
         }
     }
+    databases.last().into_iter().for_each(|database| session.select(*database));
     match unsent.bytes {
         0 => out.give(std::mem::take(&mut unsent.outcome.reply)),
         sent_bytes => out.bytes().extend_from_slice(reply.get(sent_bytes..).unwrap_or_default()),
@@ -200,9 +201,11 @@ pub(super) fn conclude(engine: &mut Engine, connections: &mut Connections, finis
         return;
     };
     let (reply_to, mut result) = (finished.reply_to, *result);
-    let connection = connections.slab.get_mut(reply_to.connection);
-    let mut session =
-        connection.map(|connection| &mut connection.session).filter(|it| it.id == reply_to.session);
+    let connection =
+        connections.slab.get_mut(reply_to.connection).filter(|it| it.session.id == reply_to.session);
+    let client = connection.as_ref().map(|connection| (&connection.session, connection.peer));
+    result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
+    let mut session = connection.map(|connection| &mut connection.session);
     if let Some(session) = &mut session {
         note_outcome(session, entry(CommandId(reply_to.operation as u8)).subject, &mut result);
     }

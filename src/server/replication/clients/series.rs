@@ -74,10 +74,11 @@ impl Series {
             ..FEW_ALIKE if self.commands.len() >= SERIES_ACROSS_KEYS_MIN => self.commands.len(),
             count => count,
         };
-        // The rules of the user are judged by the level of the program.
-        let (level, mut scripts) = (first.setting.level, 0);
+        // A program is judged by one revision of the user's rules, at one level.
+        let (judged, mut scripts) = ((&first.user, first.setting.level), 0);
         let fits = |other: &&Command| {
-            let fits = other.program.setting.level == level && scripts < SERIES_SCRIPTS_MAX;
+            let fits =
+                (&other.program.user, other.program.setting.level) == judged && scripts < SERIES_SCRIPTS_MAX;
             scripts += usize::from(fits && other.is_script);
             fits
         };
@@ -113,14 +114,18 @@ impl Series {
             Err(_) => self.alone = running,
             // A program that has exceeded a limit at its proposer has one reply.
             Ok(Outcome { reply, .. }) if replies(&reply).eq([&reply[..]]) => self.alone = running,
-            Ok(Outcome { reply, mut effects, .. }) => {
+            Ok(Outcome { reply, mut effects, mut refusals, .. }) => {
                 seeded_bug!(SharedProgramRepeated => return self.alone = running);
                 let mut replies = replies(&reply);
                 for _ in 0..running {
-                    // The messages of all scripts leave with the first reply.
-                    let effects = std::mem::take(&mut effects);
-                    let outcome =
-                        replies.next().map(|it| Outcome { reply: it.into(), effects, ..Outcome::default() });
+                    // The messages and refusals of all scripts go with the first reply.
+                    let (effects, refusals) = (std::mem::take(&mut effects), std::mem::take(&mut refusals));
+                    let outcome = replies.next().map(|it| Outcome {
+                        reply: it.into(),
+                        effects,
+                        refusals,
+                        ..Outcome::default()
+                    });
                     reply_to_next(outcome.ok_or(Failure::Unknown(Doubt::Untold).into()));
                 }
             }

@@ -14,6 +14,7 @@ mod patches;
 mod pipelines;
 mod power;
 mod random;
+mod rights;
 mod ring;
 mod starts;
 mod stops;

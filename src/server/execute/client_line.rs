@@ -4,19 +4,22 @@
 //! read buffers, have the values of a client that does not use them.
 
 use std::fmt::Write;
+use std::net::SocketAddr;
 
 use crate::command::spec::entry;
 use crate::protocol::resp::RespVersion;
-use crate::server::admin::tracking::{self, redirection};
 use crate::server::session::Session;
+use crate::server::session::tracking::{self, redirection};
 use crate::server::session::transaction::Stage;
+use crate::server::shared::Shared;
+use crate::types::Timestamp;
 
 /// State of a connection that is not in its session.
+#[derive(Default)]
 pub(crate) struct Traffic {
     /// The addresses of the client and of the node.
     pub(crate) ends: [String; 2],
     pub(crate) is_unix: bool,
-    pub(crate) descriptor: i32,
     pub(crate) age_s: u64,
     /// Seconds since bytes were last read or written.
     pub(crate) idle_s: u64,
@@ -29,13 +32,22 @@ pub(crate) struct Traffic {
     pub(crate) held_bytes: usize,
 }
 
+impl Traffic {
+    /// That of a connection whose request is running, without its buffers.
+    pub(crate) fn of(session: &Session, peer: Option<SocketAddr>, now: Timestamp, shared: &Shared) -> Self {
+        let age_s = now.nanos_since(session.connected_at) / 1_000_000_000;
+        Self { ends: shared.ends_of(peer), is_unix: peer.is_none(), age_s, ..Self::default() }
+    }
+}
+
 /// Returns the line of one connection.
 pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     let text = String::from_utf8_lossy;
-    let Traffic { ends: [peer, local], descriptor, age_s, idle_s, input_bytes, output_bytes, .. } = traffic;
+    let Traffic { ends: [peer, local], age_s, idle_s, input_bytes, output_bytes, .. } = traffic;
     let mut line = format!(
-        "id={} addr={peer} laddr={local} fd={descriptor} name={} age={age_s} idle={idle_s}",
+        "id={} addr={peer} laddr={local} fd={} name={} age={age_s} idle={idle_s}",
         session.id,
+        session.descriptor,
         text(&session.name)
     );
     let queuing = session.transaction.as_ref().filter(|_| session.stage() == Stage::Queuing);
