@@ -13,6 +13,7 @@ use crate::command::program_error::ProgramError;
 use crate::command::spec::{entry, find};
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::config::program::LOADED_SCRIPTS_MAX;
+use crate::config::script::{MEMORY_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::program::evaluate::Run;
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
@@ -103,7 +104,14 @@ impl Run<'_> {
         // Each script of a transaction gets other random numbers.
         let seed = setting.seed.wrapping_add(self.scripts);
         self.scripts += 1;
-        let call = Call { keys: arguments.behind(3), key_count, resp: setting.resp, seed };
+        let call = Call {
+            keys: arguments.behind(3),
+            key_count,
+            resp: setting.resp,
+            seed,
+            memory_bytes_max: MEMORY_BYTES_MAX,
+            reply_bytes_max: REPLY_BYTES_MAX,
+        };
         let host = &mut ScriptHost { run: self, read_only: read_only || flags.no_writes };
         match interpreter.run(&script, &call, host, out) {
             Ok(()) | Err(Stopped::Host) => {}

@@ -2,11 +2,10 @@
 //!
 //! Invariant: no metamethod runs, so a script has ended before its result is read.
 
-use crate::config::script::REPLY_BYTES_MAX;
 use crate::protocol::resp::{RespVersion, reply};
 use crate::script::native::{Kind, Raise, Slot};
 use crate::script::state::Stack;
-use crate::script::{Stopped, number};
+use crate::script::{Call, Stopped, number};
 
 /// Pushes `{err = text}`. A text of one word has no error code, and gets `ERR`.
 pub(super) fn push_error(stack: &Stack<'_>, text: &[u8]) {
@@ -87,15 +86,16 @@ pub(super) fn push_reply(stack: &Stack<'_>, input: &mut &[u8], depth: usize) -> 
     Ok(())
 }
 
-/// Appends the value in `slot` as a reply to a client that speaks `resp`.
+/// Appends the value in `slot` as the reply to `call`.
 pub(super) fn put_reply(
     stack: &Stack<'_>,
     slot: Slot,
-    resp: RespVersion,
+    call: &Call<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), Raise> {
     let has_booleans = stack.run().resp == RespVersion::Three;
-    let mut writer = Writer { stack, resp, has_booleans, end_max: out.len() + REPLY_BYTES_MAX, out };
+    let (resp, bytes_max) = (call.resp, call.reply_bytes_max);
+    let mut writer = Writer { stack, resp, has_booleans, start: out.len(), bytes_max, out };
     writer.value(slot, 0)?;
     writer.make_room(0)
 }
@@ -105,14 +105,15 @@ struct Writer<'a> {
     resp: RespVersion,
     /// Whether the script has chosen RESP3, in which `false` is not a null.
     has_booleans: bool,
-    end_max: usize,
+    start: usize,
+    bytes_max: usize,
     out: &'a mut Vec<u8>,
 }
 
 impl Writer<'_> {
     fn make_room(&self, bytes: usize) -> Result<(), Raise> {
-        if self.out.len() + bytes > self.end_max {
-            return Err(self.stack.stop(Stopped::Reply));
+        if self.out.len() - self.start + bytes > self.bytes_max {
+            return Err(self.stack.stop(Stopped::Reply { bytes_max: self.bytes_max }));
         }
         self.stack.work(bytes)
     }

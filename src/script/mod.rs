@@ -26,7 +26,7 @@ mod tests;
 use std::collections::HashMap;
 
 use crate::config::script::{
-    COMPILED_MAX, COMPILED_SOURCE_BYTES_MAX, DEPTH_MAX, GARBAGE_BYTES_MAX, MEMORY_BYTES_MAX, REPLY_BYTES_MAX,
+    COMPILED_MAX, COMPILED_SOURCE_BYTES_MAX, DEPTH_MAX, GARBAGE_BYTES_MAX, MEMORY_BYTES_MAX,
 };
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
@@ -44,6 +44,10 @@ pub(crate) struct Call<'a> {
     pub(crate) resp: RespVersion,
     /// The seed of `math.random`.
     pub(crate) seed: u64,
+    /// Maximum memory of the run, beyond its arguments. Garbage counts until it is collected.
+    pub(crate) memory_bytes_max: usize,
+    /// Maximum length of the reply.
+    pub(crate) reply_bytes_max: usize,
 }
 
 /// The limit at which a run was ended. Its text is that of an error reply.
@@ -51,23 +55,21 @@ pub(crate) struct Call<'a> {
 pub(crate) enum Stopped {
     #[error("ERR script ran longer than its time limit and was stopped; nothing was changed")]
     Time,
-    #[error(
-        "ERR script used more than {} MiB of memory and was stopped; nothing was changed",
-        MEMORY_BYTES_MAX >> 20
-    )]
-    Memory,
+    #[error("ERR script used more than {} of memory and was stopped; nothing was changed", size(*.bytes_max))]
+    Memory { bytes_max: usize },
     #[error(
         "ERR script nested deeper than {DEPTH_MAX} levels of data, 200 calls through libraries or 20000 calls in Lua \
          and was stopped; nothing was changed"
     )]
     Depth,
-    #[error(
-        "ERR script returned more than {} MiB and was stopped; nothing was changed",
-        REPLY_BYTES_MAX >> 20
-    )]
-    Reply,
+    #[error("ERR script returned more than {} and was stopped; nothing was changed", size(*.bytes_max))]
+    Reply { bytes_max: usize },
     #[error("ERR script was stopped by the server; nothing was changed")]
     Host,
+}
+
+fn size(bytes: usize) -> String {
+    if bytes.is_multiple_of(1 << 20) { format!("{} MiB", bytes >> 20) } else { format!("{bytes} bytes") }
 }
 
 /// The host's decision to end a run.
@@ -134,10 +136,10 @@ impl Interpreter {
                     return Ok(());
                 }
             };
-            stack.limit_memory();
+            stack.limit_memory(call.memory_bytes_max);
             match stack.call(function, false, Some(handler)) {
                 // The handler has turned an error into a table that is an error reply.
-                Ok(()) | Err(Raise::Thrown) => convert::put_reply(stack, function, call.resp, out),
+                Ok(()) | Err(Raise::Thrown) => convert::put_reply(stack, function, call, out),
                 Err(stopped) => Err(stopped),
             }
         })
@@ -183,7 +185,7 @@ impl Cache {
             stack.keep(Kept::Compiled);
         }
         let compiled = stack.push_kept(Kept::Compiled);
-        stack.limit_memory();
+        stack.limit_memory(MEMORY_BYTES_MAX);
         match stack.load(script.code(), c"@user_script") {
             Err(Raise::Thrown) => {
                 let text =

@@ -18,8 +18,7 @@ use std::ptr::{self, NonNull};
 use mlua_sys::{self as ffi, lua_State};
 
 use crate::config::script::{
-    GARBAGE_BYTES_MAX, INSTRUCTIONS_PER_CHECK_MAX, MEMORY_BYTES_MAX, SCANNED_BYTES_PER_CHECK,
-    STACK_BYTES_MAX, WORK_PER_CHECK,
+    GARBAGE_BYTES_MAX, INSTRUCTIONS_PER_CHECK_MAX, SCANNED_BYTES_PER_CHECK, STACK_BYTES_MAX, WORK_PER_CHECK,
 };
 use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot};
 use crate::script::run::Run;
@@ -42,6 +41,8 @@ struct Context {
     may_refuse: Cell<bool>,
     used_bytes: Cell<usize>,
     allowed_bytes: Cell<usize>,
+    /// The part of `allowed_bytes` that was free when the limit was set.
+    granted_bytes: Cell<usize>,
     /// Above this, the hook collects all garbage. Lua's own steps fall behind a script that makes long strings.
     crowded_bytes: Cell<usize>,
     largest_bytes: Cell<usize>,
@@ -117,7 +118,7 @@ impl Context {
     #[inline]
     fn grow(&self, old: usize, new: usize) {
         if self.used_bytes.get().saturating_add(new - old) > self.allowed_bytes.get() {
-            self.stop(Stopped::Memory);
+            self.stop(Stopped::Memory { bytes_max: self.granted_bytes.get() });
         }
         if new > self.largest_bytes.get() {
             self.largest_bytes.set(new);
@@ -401,9 +402,10 @@ impl<'a> Stack<'a> {
         self.context.used_bytes.get()
     }
 
-    /// Starts the limit of memory from what is in use now.
-    pub(super) fn limit_memory(&self) {
-        self.context.allowed_bytes.set(self.used_bytes() + MEMORY_BYTES_MAX);
+    /// Allows `bytes` of memory beyond what is in use now.
+    pub(super) fn limit_memory(&self, bytes: usize) {
+        self.context.granted_bytes.set(bytes);
+        self.context.allowed_bytes.set(self.used_bytes().saturating_add(bytes));
         self.context.plan_collection();
         self.context.arm();
     }
@@ -771,7 +773,9 @@ impl<'a> Stack<'a> {
         self.work(0)?;
         match status {
             0 => Ok(()),
-            ffi::LUA_ERRMEM => Err(self.stop(Stopped::Memory)),
+            ffi::LUA_ERRMEM => {
+                Err(self.stop(Stopped::Memory { bytes_max: self.context.granted_bytes.get() }))
+            }
             ffi::LUA_ERRERR => Err(self.stop(Stopped::Depth)),
             _ => Err(Raise::Thrown),
         }

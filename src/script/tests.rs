@@ -5,6 +5,8 @@ use super::*;
 use crate::command::words::Words;
 use crate::config::script::{BRANCH_WORDS_MAX, SOURCE_BYTES_MAX};
 
+const BYTES_MAX: usize = 128 << 20;
+
 /// Its time is a number of looks at the clock.
 struct Fake {
     looks_left: usize,
@@ -49,12 +51,20 @@ struct Bench {
     looks: usize,
     resp: RespVersion,
     seed: u64,
+    bytes_max: usize,
 }
 
 impl Bench {
     fn new() -> Self {
         let host = Fake { looks_left: 0, logged: Vec::new() };
-        Self { interpreter: Interpreter::default(), host, looks: 100_000, resp: RespVersion::Two, seed: 1 }
+        Self {
+            interpreter: Interpreter::default(),
+            host,
+            looks: 100_000,
+            resp: RespVersion::Two,
+            seed: 1,
+            bytes_max: BYTES_MAX,
+        }
     }
 
     /// Returns the reply with a space for each line break. `KEYS` is `{"k"}`, and `ARGV` is `{"a", "b"}`.
@@ -63,7 +73,14 @@ impl Bench {
         for word in [b"k", b"a", b"b"] {
             words.push(word);
         }
-        let call = Call { keys: words.arguments(), key_count: 1, resp: self.resp, seed: self.seed };
+        let call = Call {
+            keys: words.arguments(),
+            key_count: 1,
+            resp: self.resp,
+            seed: self.seed,
+            memory_bytes_max: self.bytes_max,
+            reply_bytes_max: self.bytes_max,
+        };
         let mut out = b"before".to_vec();
         self.host.looks_left = self.looks;
         let ran =
@@ -330,7 +347,7 @@ fn time_ends_a_script_wherever_it_is_spent() {
 fn memory_is_limited_but_garbage_is_collected() {
     let mut bench = Bench::new();
     bench.stops(
-        Stopped::Memory,
+        Stopped::Memory { bytes_max: BYTES_MAX },
         &[
             "return pcall(string.rep, 'ab', 2^62)",
             "local s = ('a'):rep(1e6) pcall(function() while true do s = s .. s .. s .. s end end) return 1",
@@ -341,6 +358,19 @@ fn memory_is_limited_but_garbage_is_collected() {
     let litter = "local live, s = {}, ('a'):rep(4e6) for i = 1, 2e4 do live[i] = {} end \
                   for i = 1, 60 do local copy = i .. s end return 1";
     bench.replies(&[(litter, ":1")]);
+}
+
+#[test]
+fn the_caller_sets_the_limits_and_the_errors_name_them() {
+    let (large, long) =
+        ("return #('a'):rep(3e6)", "local s = ('a'):rep(1e4) return {s, s, s, s, s, s, s, s, s, s, s}");
+    let mut bench = Bench::new();
+    bench.bytes_max = 2 << 20;
+    assert!(bench.run(large).unwrap_err().to_string().contains("used more than 2 MiB of memory"));
+    bench.bytes_max = 100_000;
+    assert!(bench.run(long).unwrap_err().to_string().contains("returned more than 100000 bytes"));
+    bench.bytes_max = usize::MAX;
+    assert!(bench.run(large).is_ok() && bench.run(long).is_ok());
 }
 
 #[test]
@@ -367,7 +397,10 @@ fn depth_is_limited_within_a_small_stack() {
 #[test]
 fn a_long_reply_and_the_host_stop_a_script() {
     let mut bench = Bench::new();
-    bench.stops(Stopped::Reply, &["local t, s = {}, ('a'):rep(1e6) for i = 1, 200 do t[i] = s end return t"]);
+    bench.stops(
+        Stopped::Reply { bytes_max: BYTES_MAX },
+        &["local t, s = {}, ('a'):rep(1e6) for i = 1, 200 do t[i] = s end return t"],
+    );
     bench.stops(Stopped::Host, &["pcall(redis.pcall, 'stop') redis.log(0, 'still running')"]);
     assert_eq!(bench.host.logged, []);
 }
