@@ -51,8 +51,8 @@ pub use durability::Durability;
 pub use gossip::MembershipConfig;
 pub use memory::{
     AMPLE_BYTES, CRAMPED_FOR, DEAD_BYTES_MAX_LEAST, DEAD_SHARE_DEFAULT, Eviction, HugePages,
-    MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX, StoreConfig,
-    buffers, huge_pages, purge,
+    MEMORY_BYTES_MAX_LEAST, MEMORY_PERCENT_DEFAULT, RESERVE_BYTES_MAX, RESERVE_ON_FULL_DISK_BYTES_MAX,
+    RESERVE_SHARE, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX, StoreConfig, buffers, huge_pages, purge,
 };
 pub use settings::{BUFFERED_SHARE, KEY_BYTES_MAX, Limits};
 pub use values::{LogLevel, parse_duration, parse_size};

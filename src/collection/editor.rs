@@ -15,9 +15,37 @@ use crate::patch::{Draft, Edits};
 /// A large collection is packed again when it uses no more bytes than this.
 const REPACKED_BYTES_MAX: usize = 4608;
 
-/// A large collection is compacted when its free bytes exceed its used bytes by this much. The removals that freed them
-/// pay for the copy.
-const SLACK_BYTES: usize = 16 * 1024;
+/// When a large collection is copied without its free bytes. The removals that freed them pay for the copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Compaction {
+    /// The free bytes exceed the used ones divided by this, …
+    pub share: usize,
+    /// … by at least this many.
+    pub slack_bytes: usize,
+    /// A collection that uses more bytes than this is left as it is.
+    pub used_bytes_max: usize,
+}
+
+impl Compaction {
+    /// While at least half of the memory is free.
+    pub const USUAL: Self = Self { share: 1, slack_bytes: 16 << 10, used_bytes_max: usize::MAX };
+
+    /// The rule of a node that has so many eighths of its memory in use. The fuller it is, the more it copies.
+    #[must_use]
+    pub const fn at_fullness(eighths: u8) -> Self {
+        match eighths {
+            ..4 => Self::USUAL,
+            4..7 => Self { share: 8, slack_bytes: 4 << 10, ..Self::USUAL },
+            7.. => Self { share: 16, slack_bytes: 2 << 10, ..Self::USUAL },
+        }
+    }
+
+    /// The same for collections that use at most so many bytes.
+    #[must_use]
+    pub fn up_to(self, used_bytes_max: usize) -> Self {
+        Self { used_bytes_max: used_bytes_max.min(self.used_bytes_max), ..self }
+    }
+}
 
 /// A collection for changing. After an error its draft must be dropped.
 pub struct Editor<'a> {
@@ -114,21 +142,30 @@ impl<'a> Editor<'a> {
     /// Ends the changes of a command: compacts a collection that has shrunk, and leaves no bytes of an empty one.
     /// Returns whether anything counts as changed.
     #[inline]
-    pub fn finish(mut self) -> Result<bool, Damaged> {
+    pub fn finish(self) -> Result<bool, Damaged> {
+        self.finish_with(Compaction::USUAL)
+    }
+
+    /// The same with another rule for compacting. After an error the draft is as it was.
+    #[inline]
+    pub fn finish_with(mut self, compaction: Compaction) -> Result<bool, Damaged> {
         if self.head.is_large && self.draft.is_touched() {
-            self.shrink()?;
+            self.shrink(compaction)?;
         }
         Ok(self.draft.is_touched())
     }
 
-    fn shrink(&mut self) -> Result<(), Damaged> {
+    fn shrink(
+        &mut self,
+        Compaction { share, slack_bytes, used_bytes_max }: Compaction,
+    ) -> Result<(), Damaged> {
         let free_bytes = large::free_bytes(self.draft.view())?;
         let used_bytes = self.draft.view().len().checked_sub(free_bytes).ok_or(Damaged)?;
         let are_few =
             self.head.roots.iter().all(|root| root.entries as usize <= packed::entries_max(root.order) / 2);
         if used_bytes <= REPACKED_BYTES_MAX && are_few {
             *self.draft.replace() = to_packed(self.read())?;
-        } else if free_bytes > used_bytes + SLACK_BYTES {
+        } else if free_bytes > used_bytes / share + slack_bytes && used_bytes <= used_bytes_max {
             charge(self.meter, 0, 2 * used_bytes)?;
             *self.draft.replace() = large::compacted(self.draft.view(), self.head, used_bytes)?;
         }

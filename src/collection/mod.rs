@@ -24,7 +24,7 @@ use large::Tree;
 use meter::charge;
 use packed::Packed;
 
-pub use editor::Editor;
+pub use editor::{Compaction, Editor};
 pub use meter::{Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
 
 /// The bytes of a value are no collection, or the [`Meter`] of the caller is spent.

@@ -183,6 +183,7 @@ impl<S: Fn(&[u8]) -> Bytes> Overlay<'_, S> {
         let Self { before, action, share, evaluated, .. } = self;
         let ((base, earlier), is_first) = (before.parts(), *action == CellAction::Keep);
         let is_large = earlier.is_some() || base.len() > PATCHED_BYTES_ABOVE;
+        evaluated.uses_reserve = matches!(value, NewValue::Unchanged) && (is_first || evaluated.uses_reserve);
         let is_made_from_present = value.length_from(0).is_some();
         if is_made_from_present && is_first && is_large {
             value.apply_to_draft(&mut evaluated.edit(*before));

@@ -12,6 +12,7 @@ pub(crate) mod codec;
 pub(crate) mod collections;
 pub(crate) mod counted;
 pub(crate) mod decide;
+pub mod demand;
 pub(crate) mod dump;
 mod encoding;
 pub(crate) mod error;

@@ -6,6 +6,7 @@
 use std::num::{NonZeroU8, NonZeroUsize};
 
 use crate::command::collections::Run;
+use crate::command::demand::Purpose;
 use crate::command::dump;
 use crate::command::keyspace::{parse as keyspace, scan};
 use crate::command::parse::Parser;
@@ -342,6 +343,19 @@ impl Spec {
         self.flags.has(Flags::WRITE)
     }
 
+    /// What it is for, if it writes.
+    #[inline]
+    pub(crate) fn purpose(&self, arguments: &Arguments<'_>) -> Purpose {
+        let creates = |word: &[u8]| word.get(..6).is_some_and(|start| start.eq_ignore_ascii_case(b"create"));
+        match self.subject {
+            _ if self.flags.has(Flags::MOVES) => Purpose::Consumes,
+            _ if self.flags.has(Flags::DENYOOM) => Purpose::Adds,
+            Subject::Collection(_) if self.name == "xgroup" && creates(&arguments[1]) => Purpose::Adds,
+            Subject::Collection(_) => Purpose::Consumes,
+            _ => Purpose::Tidies,
+        }
+    }
+
     /// Whether it concerns keys.
     pub(crate) const fn is_about_keys(&self) -> bool {
         matches!(self.subject, Subject::Keys(_) | Subject::Collection(_))
@@ -389,7 +403,7 @@ fn tells_value(set: &Arguments<'_>) -> bool {
 
 /// Properties of a command that do not depend on its arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Flags(u8);
+pub(crate) struct Flags(u16);
 
 impl Flags {
     pub(crate) const READONLY: Self = Self(1);
@@ -400,6 +414,8 @@ impl Flags {
     const LOADING: Self = Self(1 << 5);
     const STALE: Self = Self(1 << 6);
     const NO_AUTH: Self = Self(1 << 7);
+    /// It adds only what it takes from another collection. Redis has no such flag.
+    const MOVES: Self = Self(1 << 8);
 
     /// Their names in Redis, in the order of their bits.
     const NAMES: [&str; 8] =
@@ -428,6 +444,8 @@ const READ: Flags = READ_SLOW.with(Flags::FAST);
 const READ_SLOW: Flags = Flags::READONLY;
 const WRITE: Flags = WRITE_SLOW.with(Flags::FAST);
 const WRITE_SLOW: Flags = Flags::WRITE.with(Flags::DENYOOM);
+/// Redis refuses these when memory is full, although they are how queues are drained.
+const MOVE_SLOW: Flags = WRITE_SLOW.with(Flags::MOVES);
 /// Writes that are allowed when memory is full.
 const OOM_OK: Flags = OOM_SLOW.with(Flags::FAST);
 const OOM_SLOW: Flags = Flags::WRITE;
@@ -453,11 +471,11 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("bitfield_ro", -2, READ,       BITMAP,    ONE_KEY,         READS,  Subject::Keys(fields::bitfield_ro)),
     command("bitop",       -4, WRITE_SLOW, BITMAP,    FROM_SECOND,     STORES, Subject::Keys(string::bitop)),
     command("bitpos",      -3, READ_SLOW,  BITMAP,    ONE_KEY,         READS,  Subject::Keys(string::bitpos)),
-    command("blmove",      6,  WRITE_SLOW, B_LIST,    TWO_KEYS,        MOVES,  run(list::blmove)),
+    command("blmove",      6,  MOVE_SLOW,  B_LIST,    TWO_KEYS,        MOVES,  run(list::blmove)),
     command("blmpop",      -5, OOM_SLOW,   B_LIST,    COUNTED_LATER,   BOTH,   run(list::blmpop)),
     command("blpop",       -3, OOM_SLOW,   B_LIST,    BUT_LAST,        BOTH,   run(list::blpop)),
     command("brpop",       -3, OOM_SLOW,   B_LIST,    BUT_LAST,        BOTH,   run(list::brpop)),
-    command("brpoplpush",  4,  WRITE_SLOW, B_LIST,    TWO_KEYS,        MOVES,  run(list::brpoplpush)),
+    command("brpoplpush",  4,  MOVE_SLOW,  B_LIST,    TWO_KEYS,        MOVES,  run(list::brpoplpush)),
     command("bzmpop",      -5, OOM_SLOW,   B_ZSET,    COUNTED_LATER,   BOTH,   run(sorted_set::bzmpop)),
     command("bzpopmax",    -3, OOM_OK,     B_ZSET,    BUT_LAST,        BOTH,   run(sorted_set::bzpopmax)),
     command("bzpopmin",    -3, OOM_OK,     B_ZSET,    BUT_LAST,        BOTH,   run(sorted_set::bzpopmin)),
@@ -525,7 +543,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("lindex",      3,  READ_SLOW,  LIST,      ONE_KEY,         READS,  run(list::lindex)),
     command("linsert",     5,  WRITE_SLOW, LIST,      ONE_KEY,         WRITES, run(list::linsert)),
     command("llen",        2,  READ,       LIST,      ONE_KEY,         NAMES,  run(list::llen)),
-    command("lmove",       5,  WRITE_SLOW, LIST,      TWO_KEYS,        MOVES,  run(list::lmove)),
+    command("lmove",       5,  MOVE_SLOW,  LIST,      TWO_KEYS,        MOVES,  run(list::lmove)),
     command("lmpop",       -4, OOM_SLOW,   LIST,      COUNTED,         BOTH,   run(list::lmpop)),
     command("lpop",        -2, OOM_OK,     LIST,      ONE_KEY,         BOTH,   run(list::lpop)),
     command("lpos",        -3, READ_SLOW,  LIST,      ONE_KEY,         READS,  run(list::lpos)),
@@ -565,7 +583,7 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("restore",     -4, WRITE_SLOW, RESTORES,  ONE_KEY,         WRITES, Subject::Keys(dump::restore)),
     command("restoreparts", -5, WRITE_SLOW, RESTORES, FROM_THIRD,      STORES, Subject::Keys(dump::restoreparts)),
     command("rpop",        -2, OOM_OK,     LIST,      ONE_KEY,         BOTH,   run(list::rpop)),
-    command("rpoplpush",   3,  WRITE_SLOW, LIST,      TWO_KEYS,        MOVES,  run(list::rpoplpush)),
+    command("rpoplpush",   3,  MOVE_SLOW,  LIST,      TWO_KEYS,        MOVES,  run(list::rpoplpush)),
     command("rpush",       -3, WRITE,      LIST,      ONE_KEY,         WRITES, run(list::rpush)),
     command("rpushx",      -3, WRITE,      LIST,      ONE_KEY,         WRITES, run(list::rpushx)),
     command("sadd",        -3, WRITE,      SETS,      ONE_KEY,         WRITES, run(set::sadd)),

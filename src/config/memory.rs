@@ -27,6 +27,13 @@ pub const DEAD_BYTES_MAX_LEAST: u64 = 1 << 20;
 /// The default limit for dead cells, in addition to `--memory-max`, is that setting divided by this.
 pub const DEAD_SHARE_DEFAULT: i64 = 4;
 
+/// The reserve for writes that drain a full node, in addition to `--memory-max`, is that setting divided by this, …
+pub const RESERVE_SHARE: i64 = 16;
+/// … at most this many bytes, …
+pub const RESERVE_BYTES_MAX: i64 = 256 << 20;
+/// … and at most this many while the disk is full.
+pub const RESERVE_ON_FULL_DISK_BYTES_MAX: i64 = 8 << 20;
+
 /// While less memory than this is free, a coordinator asks the replicas for room before each change of a key.
 pub const AMPLE_BYTES: i64 = 256 << 10;
 

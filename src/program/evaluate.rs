@@ -6,9 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::collection::Meter;
+use crate::collection::{Compaction, Meter};
 use crate::command::channels::check_name;
 use crate::command::collections::{self, Blocked, Call, Keys, Replies};
+use crate::command::demand::Purpose;
 use crate::command::level::Leveled;
 use crate::command::parse::{Bounds, database, parse};
 use crate::command::program_error::ProgramError;
@@ -39,6 +40,7 @@ pub(crate) struct ProgramLimits {
     pub(crate) written_bytes_max: usize,
     pub(crate) reply_bytes_max: usize,
     pub(crate) hash_seed: u64,
+    pub(crate) compaction: Compaction,
     /// The work on collections after which the evaluation is abandoned, if any.
     pub(crate) steps_max: Option<u32>,
 }
@@ -127,6 +129,8 @@ impl Evaluator {
         let (now, collection_bytes_max) = (setting.now, limits.collection_bytes_max.unwrap_or(0));
         let meter = &Meter::new(limits.steps_max);
         let cells = Overlay {
+            compaction: limits.compaction.up_to(source.compacted_bytes_max()),
+            purpose: Purpose::Adds,
             source,
             writes,
             hash_seed,
@@ -378,6 +382,7 @@ impl Run<'_> {
         resp: RespVersion,
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
+        self.cells.purpose = spec.purpose(arguments);
         let parser = match spec.subject {
             Subject::Keys(parser) => parser,
             Subject::Collection(run) => return self.command_of_collection(run, spec, arguments, (resp, out)),
@@ -406,6 +411,9 @@ impl Run<'_> {
         meter.charge(arguments.len() * STEPS_PER_WORD)?;
         let arguments = self.words.in_space(self.space, spec, arguments);
         spec.key_places(&arguments).try_for_each(|place| bounds.check_key(&arguments[place]))?;
+        if self.cells.purpose == Purpose::Adds {
+            collections::check_elements(spec, &arguments, bounds.value_bytes_max)?;
+        }
         let mut call = Call {
             arguments,
             keys: Keys(&mut self.cells, meter),

@@ -8,10 +8,11 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use hashbrown::HashTable;
 
-use crate::collection::Meter;
+use crate::collection::{Compaction, Meter};
 use crate::command::CommandError;
 use crate::command::cells::{Cells, Held};
 use crate::command::collections::{Change, CollectionCells};
+use crate::command::demand::{Demand, Purpose, Share};
 use crate::command::mutation::{Current, Edited, Mutation};
 use crate::command::program_error::ProgramError;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
@@ -60,6 +61,11 @@ pub(crate) trait Source {
 
     /// The same answer for a key that was asked for before.
     fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
+
+    /// The bytes of the largest collection that a program compacts. Whoever stores a larger one does that.
+    fn compacted_bytes_max(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// A key that a program has written.
@@ -99,9 +105,15 @@ pub(crate) struct Writes {
     count: usize,
     places: HashTable<usize>,
     bytes: usize,
+    demand: Demand,
 }
 
 impl Writes {
+    /// Their share of the reserve of a full node.
+    pub(crate) const fn share(&self) -> Share {
+        self.demand.share()
+    }
+
     pub(crate) fn as_slice(&self) -> &[Written] {
         &self.entries[..self.count]
     }
@@ -134,7 +146,7 @@ impl Writes {
             *self = Self::default();
         }
         self.places.clear();
-        (self.count, self.bytes) = (0, 0);
+        (self.count, self.bytes, self.demand) = (0, 0, Demand::default());
     }
 
     fn place(&self, hash: KeyHash, key: &[u8]) -> Option<usize> {
@@ -170,6 +182,9 @@ pub(crate) struct Overlay<'a> {
     pub(super) bytes_max: usize,
     pub(super) collection_bytes_max: usize,
     pub(super) meter: &'a Meter,
+    pub(super) compaction: Compaction,
+    /// What the present command is for.
+    pub(super) purpose: Purpose,
     /// The limit that was exceeded, which ends the program.
     pub(super) exceeded: Option<ProgramError>,
 }
@@ -224,6 +239,7 @@ impl Overlay<'_> {
         if !is_changed? {
             return Ok(());
         }
+        writes.demand.note(self.purpose);
         if place == writes.count {
             writes.places.insert_unique(hash.0, place, |place| writes.entries[*place].hash);
             writes.count += 1;
@@ -308,6 +324,10 @@ impl Cells for Overlay<'_> {
 }
 
 impl CollectionCells for Overlay<'_> {
+    fn compaction(&self) -> Compaction {
+        self.compaction
+    }
+
     fn open(&mut self, key: &[u8]) -> Option<(ValueType, View<'_>)> {
         self.found(key).map(|found| (found.cell.value_type, found.view()))
     }

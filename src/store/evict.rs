@@ -121,7 +121,7 @@ impl Evictor {
                 Some(more) => freed_bytes += more,
                 None if freed_bytes == 0 => return Err(error),
                 None => {
-                    memory.exchange_anyway(exchange);
+                    memory.charge_anyway(bytes);
                     break;
                 }
             }

@@ -284,11 +284,16 @@ impl Journal {
         self.is_full.load(Ordering::Relaxed)
     }
 
+    /// Whether the disk is slower than the writes.
+    #[inline]
+    pub(super) fn is_behind(&self) -> bool {
+        self.is_behind.load(Ordering::Relaxed)
+    }
+
     /// Refuses new values while the disk is full or too slow. Removals go on.
     #[inline]
     pub(super) fn check_space(&self) -> Result<(), OutOfMemory> {
-        let is_behind = self.is_behind.load(Ordering::Relaxed);
-        if self.is_full() || is_behind { Err(OutOfMemory::Disk) } else { Ok(()) }
+        if self.is_full() || self.is_behind() { Err(OutOfMemory::Disk) } else { Ok(()) }
     }
 
     /// Records a stored cell, under the lock of the key's shard.

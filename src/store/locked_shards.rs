@@ -1,11 +1,14 @@
 //! Operations that are atomic across several keys: their shards are locked together.
 //!
-//! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them takes no
-//! other lock of the store.
+//! Invariant: shards are locked in ascending order, so that there are no deadlocks. A caller that holds them waits for
+//! no other lock of the store.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::cell_size::{SLOT_BYTES, cell_bytes};
+use crate::cell_size::cell_bytes;
+use crate::command::demand::Share;
 use crate::command::mutation::{Edited, Mutation};
 use crate::patch::{Difference, View};
 use crate::store::cell::Cell;
@@ -18,6 +21,15 @@ use crate::types::{KeyHash, WallTime};
 pub struct LockedShards<'s> {
     store: &'s Store,
     locked: Locked<'s>,
+}
+
+/// What writes may take beyond the memory that is free.
+#[derive(Clone, Copy, Debug)]
+pub struct Entitlement {
+    /// Their share of the reserve.
+    pub share: Share,
+    /// Whether [`Store::make_room`] has evicted keys for them. They are then stored even if others have taken that room.
+    pub has_made_room: bool,
 }
 
 impl Store {
@@ -75,26 +87,22 @@ impl LockedShards<'_> {
     /// A long value that is `assembled` at the index of its key takes the place of the edits. `buffer` is for patches.
     ///
     /// # Errors
-    /// Together they need more memory than is free: the reason, and how many bytes they need.
+    /// Together they need more memory than is free, or the disk is full: the reason, and how many bytes they need.
     pub fn write_all<'w>(
         &mut self,
-        writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)> + Clone,
+        (writes, entitlement): (
+            impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)> + Clone,
+            Entitlement,
+        ),
         assembled: &[Option<Bytes>],
         clock: &mut HybridClock,
         buffer: &mut Vec<u8>,
     ) -> Result<(), (OutOfMemory, usize)> {
+        let mut prepaid = self.growth(writes.clone()).max(0);
+        if writes.clone().any(|(_, _, new)| new.is_some()) {
+            self.charge(prepaid, entitlement).map_err(|full| (full, prepaid as usize))?;
+        }
         let Self { store, locked } = self;
-        let growth = writes.clone().map(|(hash, key, new)| {
-            let size = |new: &Edited| {
-                cell_bytes(key.len(), new.edits.value_bytes(), new.expires_at.is_some()) + SLOT_BYTES
-            };
-            let before = locked.cell(hash, key).map_or(0, |cell| cell.charged_bytes() + SLOT_BYTES);
-            new.map_or(0, size) as i64 - before as i64
-        });
-        let growth = growth.sum::<i64>().max(0);
-        let stores = writes.clone().any(|(_, _, new)| new.is_some());
-        let space = if stores { store.journal().check_space() } else { Ok(()) };
-        space.and_then(|()| store.memory.charge(growth)).map_err(|full| (full, growth as usize))?;
         for (index, (hash, key, new)) in writes.enumerate() {
             let mut entry = locked.entry(hash, key);
             let version = clock.issue_above(entry.last_stamp());
@@ -113,7 +121,7 @@ impl LockedShards<'_> {
             }
             let (bytes, grows) =
                 (cell_bytes(key.len(), edits.value_bytes(), expires_at.is_some()), entry.growth_bytes());
-            store.memory.exchange_anyway(&Exchange::new(entry.cell(), bytes, false, grows));
+            prepaid -= Exchange::new(entry.cell(), bytes, false, grows).values_bytes();
             if let Some(Some(value)) = assembled.get(index) {
                 let cell = Cell::holding(version, expires_at, key, value.clone());
                 store.put_cell(entry, cell.of_type(value_type), grows);
@@ -138,8 +146,52 @@ impl LockedShards<'_> {
             };
             store.put_cell(entry, cell.of_type(value_type), grows);
         }
-        store.memory.release(growth);
+        // The growth of tables was only estimated, and removed cells have released their memory by themselves.
+        store.memory.charge_anyway(-prepaid);
         Ok(())
+    }
+
+    /// By how many bytes these writes change the cells and the tables.
+    fn growth<'w>(&mut self, writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)>) -> i64 {
+        let (mut growth, mut grown_shards) = (0, BTreeSet::new());
+        for (hash, key, new) in writes {
+            let size =
+                |new: &Edited| cell_bytes(key.len(), new.edits.value_bytes(), new.expires_at.is_some());
+            let before = self.locked.cell(hash, key).map(Cell::charged_bytes);
+            growth += new.map_or(0, size) as i64 - before.unwrap_or(0) as i64;
+            if before.is_none() && new.is_some() {
+                let table = self.locked.entry(hash, key).growth_bytes();
+                let counts = table > 0 && grown_shards.insert(self.store.shard_of(hash));
+                growth += if counts { table } else { 0 };
+            }
+        }
+        growth
+    }
+
+    /// Charges the growth of writes that store something. A cache makes room in the other shards.
+    #[inline]
+    fn charge(&self, bytes: i64, entitlement: Entitlement) -> Result<(), OutOfMemory> {
+        let charged = self.store.journal().check_space().and_then(|()| self.store.memory.charge(bytes));
+        charged.or_else(|error| self.charge_when_full(bytes, entitlement, error))
+    }
+
+    #[cold]
+    fn charge_when_full(
+        &self,
+        bytes: i64,
+        entitlement: Entitlement,
+        error: OutOfMemory,
+    ) -> Result<(), OutOfMemory> {
+        let Store { evictor, table, memory, .. } = self.store;
+        if entitlement.has_made_room && error == OutOfMemory::Values {
+            memory.charge_anyway(bytes);
+            return Ok(());
+        }
+        // The shard of an evicted key is unlocked at once, so its record must not wait for those of the writes.
+        table.journal.end_together();
+        let charged = evictor.make_room(table, memory, &Exchange::of_values(bytes), error);
+        table.journal.begin_together();
+        charged.or_else(|error| self.store.charge_reserve(bytes, entitlement.share, error))
     }
 
     /// Changes a key as [`Store::update`] does.

@@ -5,10 +5,11 @@
 //! the memory of its dead cell is reserved at once. Cells that other replicas hold already (repairs and streamed cells)
 //! may exceed one limit while the sum of both accounts is within the sum of the limits, so that a full replica can
 //! catch up. A cell that dies may always do so, because it frees memory. Sizes are rounded up to size classes. The
-//! buffers of connections have their own limits.
+//! buffers of connections have their own limits. Writes that drain the store have a [reserve](super::reserve).
 //!
 //! Threads charge memory in lumps, so that they rarely write the same cache line. Near the limit, unused parts of the
-//! lumps are returned first. A write is refused too early only if other threads take memory at the same moment.
+//! lumps are returned first. A write is refused too early only if other threads take memory at the same moment. No
+//! lump lies above the limit, where any write could take it.
 
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
@@ -20,6 +21,7 @@ use crate::config::store::{DOMAINS, LUMP_BYTES, SPARE_LUMPS_MAX};
 use crate::config::{AMPLE_BYTES, DEAD_SHARE_DEFAULT, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX};
 use crate::message::peer::Room;
 use crate::store::cell::Cell;
+use crate::store::reserve::reserve_bytes;
 
 /// Marks a limit of dead cells that follows the limit of values.
 const FOLLOWS: i64 = -1;
@@ -36,6 +38,10 @@ pub(super) struct Memory {
     max_set: AtomicI64,
     /// The limit to which a replica evicts keys. It is lowered in place of `max`, so that no write is refused for that.
     max_wanted: AtomicI64,
+    /// What was in use when the limit was lowered, or the least that was seen since.
+    used_when_lowered: AtomicI64,
+    /// What was in use when the disk became full; the maximum while it is not full.
+    used_when_disk_filled: AtomicI64,
     /// Dead cells.
     dead: CachePadded<AtomicI64>,
     /// Dead cells that present values will leave when they expire.
@@ -66,6 +72,22 @@ pub enum OutOfMemory {
     /// The disk of the commit log.
     #[error("the disk is full, or slower than the writes: look at that of --data-dir")]
     Disk,
+}
+
+/// Whose limits apply to a cell.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Allowance {
+    Client,
+    Repair,
+    /// A lock, what replaces one, or a record. It has the room of repairs, also above a lowered limit.
+    Transaction,
+}
+
+impl From<Source> for Allowance {
+    #[inline]
+    fn from(source: Source) -> Self {
+        if source == Source::Client { Self::Client } else { Self::Repair }
+    }
 }
 
 /// The change of the accounts when one cell replaces another.
@@ -101,6 +123,11 @@ impl Exchange {
         exchange
     }
 
+    /// Returns the change when values grow by `bytes`.
+    pub(super) const fn of_values(bytes: i64) -> Self {
+        Self { values: bytes, dead: 0, reserved: 0, leaves: 0, makes_key: false }
+    }
+
     /// Adds the reservation for dead cells; `expires` says whether the new value has an expiry time.
     #[inline]
     pub(super) fn reserving(mut self, present: Option<&Cell>, key_bytes: usize, expires: bool) -> Self {
@@ -130,6 +157,8 @@ impl Memory {
             max: AtomicI64::new(signed(bytes_max)),
             max_set: AtomicI64::new(signed(bytes_max)),
             max_wanted: AtomicI64::new(signed(bytes_max)),
+            used_when_lowered: AtomicI64::new(0),
+            used_when_disk_filled: AtomicI64::new(i64::MAX),
             dead: CachePadded::new(AtomicI64::new(0)),
             reserved: CachePadded::new(AtomicI64::new(0)),
             dead_max: AtomicI64::new(dead_max),
@@ -154,10 +183,38 @@ impl Memory {
     }
 
     fn set_max(&self, max: i64) {
-        if self.max.swap(max, Ordering::Relaxed) > max {
+        let before = self.max.swap(max, Ordering::Relaxed);
+        if before > max {
             // The unused parts of lumps may exceed the new limit.
             self.give_spare_back();
+            // What was taken of the reserve stays taken.
+            self.used_when_lowered.fetch_max(self.in_use().min(before), Ordering::Relaxed);
         }
+    }
+
+    pub(super) fn set_disk_full(&self, is_full: bool) {
+        self.used_when_disk_filled.store(if is_full { self.in_use() } else { i64::MAX }, Ordering::Relaxed);
+    }
+
+    /// The limit, or what is in use above it because it was lowered.
+    fn ceiling(&self) -> i64 {
+        let (max, lowered) = (self.max.load(Ordering::Relaxed), &self.used_when_lowered);
+        if lowered.load(Ordering::Relaxed) <= max {
+            return max;
+        }
+        let in_use = self.in_use();
+        lowered.fetch_min(in_use, Ordering::Relaxed).min(in_use).max(max)
+    }
+
+    /// The bytes in use from which on the reserve is taken.
+    pub(super) fn reserve_start(&self) -> i64 {
+        self.ceiling().min(self.used_when_disk_filled.load(Ordering::Relaxed))
+    }
+
+    #[inline]
+    pub(super) fn eighths_in_use(&self) -> u8 {
+        let eighth = (self.max.load(Ordering::Relaxed) / 8).max(1);
+        (self.used.load(Ordering::Relaxed) / eighth).clamp(0, 7) as u8
     }
 
     /// Lowers the limit of values if the allocator holds more unused memory than is allowed for; returns how much it
@@ -197,26 +254,34 @@ impl Memory {
 
     /// Charges a change, or refuses it.
     #[inline]
-    pub(super) fn exchange(&self, exchange: &Exchange, source: Source) -> Result<(), OutOfMemory> {
+    pub(super) fn exchange(&self, exchange: &Exchange, of: impl Into<Allowance>) -> Result<(), OutOfMemory> {
+        let allowance = of.into();
         if exchange.makes_key && self.dead_or_reserved() > 0 {
-            self.admit_key(exchange, source)?;
+            self.admit_key(exchange, allowance)?;
         }
-        match source {
-            Source::Client => self.charge(exchange.values)?,
-            Source::Repair => self.charge_within(exchange.values, self.max_of_repairs())?,
+        match allowance {
+            Allowance::Client => self.charge(exchange.values)?,
+            _ => self.charge_within(exchange.values, self.max_of_repairs(allowance))?,
         }
+        self.exchange_dead(exchange);
+        Ok(())
+    }
+
+    /// Charges what a change does to dead cells and their reservation.
+    #[inline]
+    pub(super) fn exchange_dead(&self, exchange: &Exchange) {
         if exchange.dead != 0 {
             self.dead.fetch_add(exchange.dead, Ordering::Relaxed);
         }
         if exchange.reserved != 0 {
             self.reserved.fetch_add(exchange.reserved, Ordering::Relaxed);
         }
-        Ok(())
     }
 
-    /// Charges a change of values beyond the limit; the caller has released more than that.
-    pub(super) fn exchange_anyway(&self, exchange: &Exchange) {
-        self.used.fetch_add(exchange.values, Ordering::Relaxed);
+    /// Charges `bytes` of values, or releases them if they are negative, whatever the limit is.
+    #[inline]
+    pub(super) fn charge_anyway(&self, bytes: i64) {
+        self.charge_within(bytes, i64::MAX).expect("there is no limit");
     }
 
     /// Bytes of dead cells, including reservations.
@@ -226,17 +291,15 @@ impl Memory {
     }
 
     #[cold]
-    fn admit_key(&self, exchange: &Exchange, source: Source) -> Result<(), OutOfMemory> {
+    fn admit_key(&self, exchange: &Exchange, allowance: Allowance) -> Result<(), OutOfMemory> {
         let dead_max = self.dead_max();
-        let allowed = match source {
-            Source::Client => self.dead_or_reserved().saturating_add(exchange.leaves) <= dead_max,
-            Source::Repair => {
-                let dead = self.dead.load(Ordering::Relaxed);
-                let max = self.max.load(Ordering::Relaxed);
-                let sum = self.in_use().saturating_add(dead);
-                let grows = exchange.dead.saturating_add(exchange.values.max(0));
-                sum.saturating_add(grows) <= max.saturating_add(dead_max)
-            }
+        let allowed = if allowance == Allowance::Client {
+            self.dead_or_reserved().saturating_add(exchange.leaves) <= dead_max
+        } else {
+            let sum = self.in_use().saturating_add(self.dead.load(Ordering::Relaxed));
+            let grows = exchange.dead.saturating_add(exchange.values.max(0));
+            let (max, more) = self.limit_and_more(allowance);
+            sum.saturating_add(grows) <= max.saturating_add(dead_max).saturating_add(more)
         };
         if allowed { Ok(()) } else { Err(OutOfMemory::DeadCells) }
     }
@@ -260,10 +323,22 @@ impl Memory {
         free >= AMPLE_BYTES && (dead == 0 || dead.saturating_add(AMPLE_BYTES) < self.dead_max())
     }
 
-    /// The limit of values for repairs.
-    fn max_of_repairs(&self) -> i64 {
+    /// The limit above which the room of repairs begins, and what is added to that room: the record and the new
+    /// values of a transaction that drains the store must fit, however many dead cells there are.
+    fn limit_and_more(&self, allowance: Allowance) -> (i64, i64) {
+        match allowance {
+            Allowance::Transaction => {
+                (self.ceiling(), 2 * reserve_bytes(self.max_set.load(Ordering::Relaxed)))
+            }
+            Allowance::Client | Allowance::Repair => (self.max.load(Ordering::Relaxed), 0),
+        }
+    }
+
+    /// The limit of values for repairs and transactions.
+    fn max_of_repairs(&self, allowance: Allowance) -> i64 {
         let room = self.dead_max().saturating_sub(self.dead.load(Ordering::Relaxed));
-        self.max.load(Ordering::Relaxed).saturating_add(room.max(0))
+        let (max, more) = self.limit_and_more(allowance);
+        max.saturating_add(room.max(more))
     }
 
     /// Charges `bytes`, or refuses. Negative amounts are never refused, and 0 costs nothing.
@@ -272,8 +347,9 @@ impl Memory {
         self.charge_within(bytes, self.max.load(Ordering::Relaxed))
     }
 
+    /// The same with another limit.
     #[inline]
-    fn charge_within(&self, bytes: i64, max: i64) -> Result<(), OutOfMemory> {
+    pub(super) fn charge_within(&self, bytes: i64, max: i64) -> Result<(), OutOfMemory> {
         if bytes <= 0 {
             self.release(-bytes);
             return Ok(());
@@ -285,24 +361,24 @@ impl Memory {
         }
     }
 
-    /// Charges `bytes` and a reserve for later if both fit; otherwise `bytes` alone.
+    /// Charges `bytes` and a lump for later if both fit; otherwise `bytes` alone.
     #[inline(never)]
     fn charge_lump(&self, bytes: i64, max: i64) -> Result<(), OutOfMemory> {
         // This must not add first and subtract after a failure: meanwhile the account would be above the limit, and
         // other writes would be refused without need.
-        let add = |bytes: i64| {
+        let add = |bytes: i64, max: i64| {
             let fits = |used: i64| used.checked_add(bytes).filter(|&after| after <= max);
             self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
         };
-        if bytes < LUMP_BYTES && add(LUMP_BYTES) {
+        if bytes < LUMP_BYTES && add(LUMP_BYTES, max.min(self.max.load(Ordering::Relaxed))) {
             self.own_spare().fetch_add(LUMP_BYTES - bytes, Ordering::Relaxed);
             return Ok(());
         }
-        if add(bytes) {
+        if add(bytes, max) {
             return Ok(());
         }
         self.give_spare_back();
-        if add(bytes) { Ok(()) } else { Err(OutOfMemory::Values) }
+        if add(bytes, max) { Ok(()) } else { Err(OutOfMemory::Values) }
     }
 
     #[inline]
@@ -325,7 +401,9 @@ impl Memory {
     pub(super) fn release(&self, bytes: i64) {
         if bytes > 0 {
             let spare = self.own_spare();
-            if spare.fetch_add(bytes, Ordering::Relaxed) + bytes > SPARE_LUMPS_MAX * LUMP_BYTES {
+            if spare.fetch_add(bytes, Ordering::Relaxed) + bytes > SPARE_LUMPS_MAX * LUMP_BYTES
+                || self.used.load(Ordering::Relaxed) > self.max.load(Ordering::Relaxed)
+            {
                 self.used.fetch_sub(spare.swap(0, Ordering::Relaxed), Ordering::Relaxed);
             }
         } else if bytes < 0 {

@@ -30,6 +30,7 @@ mod peer_cell;
 mod pressure;
 mod promises;
 mod replica;
+mod reserve;
 mod scan;
 mod shard_notes;
 mod sharing;
@@ -59,7 +60,7 @@ pub use evict::{Evictor, Pressure, Victim};
 pub use journal::swap_thread_state;
 pub use journal::{Journal, Records};
 pub use load::Loader;
-pub use locked_shards::LockedShards;
+pub use locked_shards::{Entitlement, LockedShards};
 pub use memory::OutOfMemory;
 pub use scan::{Around, ScannedPage};
 pub use sharing::{Shareable, is_long};
@@ -69,6 +70,7 @@ pub use table::RecentShards;
 
 use crate::cell_size::cell_bytes;
 use crate::cells::Source;
+use crate::command::demand::Share;
 use crate::command::mutation::{Current, Mutation, NewValue};
 use crate::config::{Eviction, PROMISES_MAX, StoreConfig};
 use crate::hybrid_clock::HybridClock;
@@ -467,7 +469,12 @@ impl Store {
         (expires_at, value_type): (Option<WallTime>, ValueType),
         value: NewValue<'_>,
     ) -> Result<usize, OutOfMemory> {
-        self.journal().check_space()?;
+        // A new expiry time is no new data.
+        let is_renewal = || matches!(value, NewValue::Unchanged);
+        self.journal().check_space().or_else(|full| match is_renewal() {
+            true => self.charge_reserve(0, Share::Whole, full),
+            false => Err(full),
+        })?;
         let mut digits = itoa::Buffer::new();
         let present_bytes = entry.cell().map_or(0, |cell| cell.value().len());
         let (kept_bytes, added) = match value {
@@ -488,7 +495,8 @@ impl Store {
         }
         let bytes = cell_bytes(key.len(), kept_bytes + added.len(), expires_at.is_some());
         let growth = entry.growth_bytes();
-        self.charge(&Exchange::new(entry.cell(), bytes, false, growth))?;
+        let exchange = Exchange::new(entry.cell(), bytes, false, growth);
+        if is_renewal() { self.charge_renewal(&exchange) } else { self.charge(&exchange) }?;
         let kept = entry.cell().map_or(&[][..], |cell| &cell.value()[..kept_bytes]);
         let make = || Cell::new(version, expires_at, key, kept, added);
         let length = kept.len() + added.len();

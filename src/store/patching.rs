@@ -41,7 +41,12 @@ impl Store {
             edits.patch(present, &mut bytes)
         };
         let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
-        self.charge(&Exchange::new(entry.cell(), bytes, false, 0))?;
+        let exchange = Exchange::new(entry.cell(), bytes, false, 0);
+        if matches!(value, NewValue::Unchanged) {
+            self.charge_renewal(&exchange)
+        } else {
+            self.charge(&exchange)
+        }?;
         Ok(patch.bytes().len() + Self::patch(entry, version, expires_at, Difference::Patch(patch)))
     }
 

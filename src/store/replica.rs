@@ -20,7 +20,7 @@ use crate::patch::{Draft, Edits, Patch};
 use crate::seeded_bug::seeded_bug;
 use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::entry::Entry;
-use crate::store::memory::{Exchange, OutOfMemory};
+use crate::store::memory::{Allowance, Exchange, OutOfMemory};
 use crate::store::peer_cell::{describe, rank};
 use crate::store::promises::Bounds;
 use crate::store::sharing::{Shareable, is_long};
@@ -94,7 +94,7 @@ impl Cells for Store {
             !bounds.promised.is_some_and(is_recent) && self.refuses_ballot(cell, &bounds, ballot).is_none();
         let room = is_free.then(|| {
             self.promises.promise(hash, ballot);
-            self.memory.room(cell, entry.growth_bytes(), key.len())
+            self.room(cell, entry.growth_bytes(), key.len())
         });
         read(cell.map(describe), room)
     }
@@ -144,7 +144,7 @@ impl Cells for Store {
             }
         };
         // Near a limit the next ballot is not promised, so that the next change asks for memory first.
-        let next = next.filter(|_| self.memory.is_ample());
+        let next = next.filter(|_| self.has_ample_room());
         let promise = || self.promises.promise(hash, next.unwrap_or(cell.version));
         self.put_patch(entry, key, (cell.version, expiry_of(cell)), patch, Source::Client, promise)?;
         Ok(Accepted::Stored { promises_next: next.is_some() })
@@ -178,8 +178,13 @@ impl Store {
             return read(Err(by));
         }
         self.promises.promise(hash, ballot);
-        let room = self.memory.room(entry.cell(), entry.growth_bytes(), key.len());
+        let room = self.room(entry.cell(), entry.growth_bytes(), key.len());
         read(Ok((entry.cell(), room)))
+    }
+
+    /// The largest cell that may replace `present`, if the table grows by `growth` and the key has this length.
+    fn room(&self, present: Option<&Cell>, growth: i64, key_bytes: usize) -> Room {
+        if self.takes_writes() { self.memory.room(present, growth, key_bytes) } else { Room::Bytes(0) }
     }
 
     /// Why a ballot cannot be promised, if it cannot.
@@ -213,7 +218,7 @@ impl Store {
             (None, Over::Promise) => {}
         }
         // Near a limit the next ballot is not promised, so that the next change asks for memory first.
-        let next = next.filter(|_| self.memory.is_ample());
+        let next = next.filter(|_| self.has_ample_room());
         let promise = || {
             self.promises.promise(hash, next.unwrap_or(cell.version));
             seeded_bug!(AcceptedPromiseForgotten => self.promises.promise(hash, next.unwrap_or_default()));
@@ -448,28 +453,42 @@ impl Store {
                 .is_ok()
     }
 
-    /// Prepares the storing of a cell of this kind; returns whose memory limit applies to it.
+    /// Prepares the storing of a cell of this kind; returns whose memory limit applies to it. That is nobody's if the
+    /// cell `is_renewal`: a proposer has left the value as it is, so the cell may take the reserve.
     #[inline]
     fn admit<G: DerefMut<Target = Shard>>(
         &self,
         entry: &Entry<'_, G>,
         key: &[u8],
-        kind: Kind,
-        from: Source,
-    ) -> Result<Source, OutOfMemory> {
+        (kind, from): (Kind, Source),
+        is_renewal: impl FnOnce(&Cell) -> bool,
+    ) -> Result<Option<Allowance>, OutOfMemory> {
         let is_unresolved = matches!(kind, Kind::Value { expires_at, .. } if is_unresolved(key, expires_at));
         // A transaction checks the memory before its commit. Afterwards nothing may keep it from ending.
         let uses_reserve = is_unresolved || is_locked(entry.cell());
         seeded_bug!(TransactionsWithoutReserve => let uses_reserve = false);
-        let from = if uses_reserve { Source::Repair } else { from };
+        let mut allowance = Some(if uses_reserve { Allowance::Transaction } else { from.into() });
         if is_unresolved {
             self.unresolved.note_stored(key);
         }
-        if from == Source::Client && kind != Kind::Tombstone {
-            self.journal().check_space()?;
+        if allowance == Some(Allowance::Client) && kind != Kind::Tombstone && !self.has_ample_room() {
+            if entry.cell().is_some_and(|present| !present.is_dead() && is_renewal(present)) {
+                allowance = None;
+            } else {
+                self.journal().check_space()?;
+            }
         }
         entry.note_written();
-        Ok(from)
+        Ok(allowance)
+    }
+
+    /// Charges a change as [`admit`](Self::admit) has said.
+    #[inline]
+    fn charge_admitted(&self, exchange: &Exchange, allowance: Option<Allowance>) -> Result<(), OutOfMemory> {
+        match allowance {
+            Some(allowance) => self.memory.exchange(exchange, allowance),
+            None => self.charge_renewal(exchange),
+        }
     }
 
     /// Applies a patch to the present value, which it fits, for a new version and expiry time. If there is enough
@@ -483,10 +502,12 @@ impl Store {
         from: Source,
         sure: impl FnOnce(),
     ) -> Result<(), OutOfMemory> {
-        let from = self.admit(&entry, key, Kind::string(expires_at), from)?;
+        let is_renewal =
+            |present: &Cell| patch.new_bytes() == present.value().len() && patch.ranges().next().is_none();
+        let allowance = self.admit(&entry, key, (Kind::string(expires_at), from), is_renewal)?;
         let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
         let exchange = Exchange::new(entry.cell(), bytes, false, 0);
-        self.memory.exchange(&exchange.reserving(entry.cell(), key.len(), expires_at.is_some()), from)?;
+        self.charge_admitted(&exchange.reserving(entry.cell(), key.len(), expires_at.is_some()), allowance)?;
         sure();
         Self::patch(entry, version, expires_at, Difference::Patch(patch));
         Ok(())
@@ -503,7 +524,11 @@ impl Store {
         now: WallTime,
         sure: impl FnOnce(),
     ) -> Result<bool, OutOfMemory> {
-        let from = self.admit(&entry, key, cell.content.kind(), from)?;
+        let is_renewal = |present: &Cell| {
+            cell.version.is_ballot()
+                && matches!(cell.content, Content::Value { value, .. } if value == present.value())
+        };
+        let allowance = self.admit(&entry, key, (cell.content.kind(), from), is_renewal)?;
         let existed = entry.cell().is_some_and(|present| is_live(present, now));
         let value_type = match cell.content {
             Content::Value { value_type, .. } => value_type,
@@ -528,7 +553,7 @@ impl Store {
         let growth = entry.growth_bytes();
         let exchange = Exchange::new(entry.cell(), bytes, dead_kind.is_some(), growth);
         let exchange = exchange.reserving(entry.cell(), key.len(), expires_at.is_some());
-        self.memory.exchange(&exchange, from)?;
+        self.charge_admitted(&exchange, allowance)?;
         sure();
         let cell = match dead_kind {
             Some(dead_kind) => Cell::dead(cell.version, dead_kind, key),

@@ -6,8 +6,10 @@
 
 use std::sync::Arc;
 
+use crate::cell_size::cell_bytes;
 use crate::cells::change::{CellAction, ChangeInput, Evaluated, EvaluatedAside};
 use crate::cells::lock::{AttemptId, LOCK_BYTES, Lock};
+use crate::command::collections::compact;
 use crate::command::mutation::{Current, Edited};
 use crate::config::program::SENT_VALUE_BYTES_MAX;
 use crate::message::peer::{Cell, Content, Kind};
@@ -23,6 +25,7 @@ use crate::protocol::resp::reply;
 use crate::script::Script;
 use crate::seeded_bug::seeded_bug;
 use crate::space::Space;
+use crate::transaction::room::Room;
 use crate::transaction::step::{Answer, Blob, ShippedProgram, Step, Value};
 use crate::types::{Epoch, KeyHash, Stamp, ValueType, Version};
 
@@ -33,6 +36,9 @@ pub(crate) trait Proposing: Environment {
 
     /// The highest stamp that a tombstone of this key may have had, if a majority has no cell of it.
     fn dropped(&self, key: &[u8]) -> Stamp;
+
+    /// How much of the local replica's reserve is in use, and its size.
+    fn reserve_in_use(&self) -> (i64, i64);
 
     /// Whether the disk of the local replica takes more writes.
     fn has_disk_space(&self) -> bool;
@@ -201,13 +207,24 @@ impl<N: Proposing> Deciding<'_, N> {
         if self.input.view().len() + LOCK_BYTES > VALUE_BYTES_MAX_BOUND {
             return self.keep(&Answer::Impossible);
         }
-        let room_bytes = if self.node.has_disk_space() { self.input.known.room_bytes } else { Some(0) };
+        let room_bytes = self.room().encode();
         self.answer_with(bytes_max, |value| Answer::Locked { seen, value, room_bytes });
         let expiry = self.present.map(|found| found.cell.expires_at);
         let marker = Lock::put(attempt, expiry, &mut self.evaluated.edit(self.input.view()));
         self.evaluated.ends_round = true;
         self.use_reserve();
         CellAction::Store(Kind::Value { expires_at: Some(marker), value_type: self.value_type() })
+    }
+
+    /// What the replicas have room for. If that is nothing, the local one stands for all in how much reserve is left.
+    fn room(&self) -> Room {
+        let expires = self.present.is_some_and(|found| found.cell.expires_at.is_some());
+        let present_bytes = cell_bytes(self.input.key.len(), self.input.view().len(), expires);
+        match (self.input.known.room_bytes, self.node.has_disk_space()) {
+            (None, true) => Room::Ample,
+            (Some(bytes), _) if bytes as usize > present_bytes => Room::Bytes(bytes),
+            (_, has_disk_space) => Room::short(self.node.reserve_in_use(), !has_disk_space),
+        }
     }
 
     /// Removes the attempt's `own` lock. The lock is named, and not a version, because a read may have had the same
@@ -225,6 +242,9 @@ impl<N: Proposing> Deciding<'_, N> {
                 Some(under.map_or(Kind::Tombstone, |(_, expires_at)| Kind::Value { expires_at, value_type }))
             }
         };
+        if matches!(new, Some(Value::Patched(..))) && kind.is_some_and(Kind::is_collection) {
+            compact(value, self.node.begin(0).compaction);
+        }
         self.evaluated.is_edited = matches!(kind, Some(Kind::Value { .. }));
         // The value under the lock is not the one that was read. The lock stays, and raises an alert.
         let Some(kind) = kind else { return self.keep(&Answer::Impossible) };

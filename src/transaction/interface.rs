@@ -27,6 +27,8 @@ pub(crate) enum Output {
     /// Propose a change, and pass its outcome to `Transactions::answer` if there is a ticket. In cache mode, a
     /// change that `adds` data waits for room.
     Change { ticket: Option<Ticket>, key: Vec<u8>, change: Vec<u8>, durable: bool, adds: bool },
+    /// Evict keys until so many bytes more are free.
+    MakeRoom { bytes: usize },
     /// Scan the keys for a program, and pass the reply in RESP2 to `Transactions::add_listing`.
     Scan { task: usize, tag: ProgramTag, scan: Box<Scan> },
     /// Repair the key at all its replicas.
@@ -58,8 +60,10 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) timeout: Duration,
     pub(crate) flushed: Epoch,
     pub(crate) hash_seed: u64,
-    /// Whether keys are evicted, so that memory which is lacking will soon be there.
-    pub(crate) evicts: bool,
+    /// In a cache, the largest growth for which keys are evicted, so that memory which is lacking will soon be there.
+    pub(crate) evicted_bytes_max: Option<usize>,
+    /// The size of this node's reserve for writes that drain it. Those of the other nodes are taken to be the same.
+    pub(crate) reserve_bytes: i64,
     /// The number of the last attempt. No other worker has its writer.
     pub(crate) last_number: &'a mut Version,
     pub(crate) evaluator: &'a mut Evaluator,

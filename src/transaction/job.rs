@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::command::CommandError;
+use crate::command::demand::Purpose;
 use crate::command::program_error::ProgramError;
+use crate::command::spec::{Subject, entry, find};
 use crate::config::program::{ALLOWANCE_MAX, FAILURE_PAUSE, FAILURES_MAX, TIME_PER_KEY, TIMEOUTS_MAX};
 use crate::message::failure::{Cause, Failure};
 use crate::program::Program;
@@ -33,6 +35,8 @@ pub(super) enum Setback {
     Late,
     /// Its programs are too large or too slow together.
     Crowded,
+    /// The writes need more memory than the replicas have or can make.
+    NoRoom,
     /// Replicas have refused a step, or have not answered it.
     Failed(Cause),
 }
@@ -100,6 +104,16 @@ impl Job {
         !self.program.setting.is_block && self.program.commands.is_empty()
     }
 
+    /// Whether it may be entitled to the reserve of full nodes.
+    pub(super) fn may_drain(&self) -> bool {
+        self.program.commands.iter().any(|arguments| {
+            arguments.get(0).and_then(find).map(entry).is_some_and(|spec| {
+                matches!(spec.subject, Subject::Program(_))
+                    || spec.writes() && spec.purpose(&arguments) != Purpose::Adds
+            })
+        })
+    }
+
     /// Whether no further attempt may begin.
     pub(super) fn is_overdue(&self, surroundings: &Surroundings<'_>) -> bool {
         surroundings.now >= self.begun.after((surroundings.timeout + 2 * self.allowance) * TIMEOUTS_MAX)
@@ -122,11 +136,15 @@ impl Job {
                 self.allowance = (4 * self.allowance).min(ALLOWANCE_MAX).max(self.allowance);
             }
             Setback::Crowded => self.company = Company::None,
+            Setback::NoRoom => {
+                (self.company, error) = (Company::None, Failure::Refused(Cause::OutOfMemory).into());
+                self.failures += if was_alone { FAILURES_MAX + 1 } else { 0 };
+            }
             Setback::Failed(cause) => {
                 let lacks_memory = matches!(cause, Cause::OutOfMemory | Cause::DeadCells);
                 self.failures += match (was_alone, lacks_memory) {
                     (false, _) => 0,
-                    (true, true) if surroundings.evicts => 0,
+                    (true, true) if surroundings.evicted_bytes_max.is_some() => 0,
                     (true, true) => FAILURES_MAX + 1,
                     (true, false) => 1,
                 };

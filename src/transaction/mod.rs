@@ -23,6 +23,7 @@ pub(crate) mod decide;
 mod interface;
 mod job;
 mod resolution;
+pub(crate) mod room;
 mod shipped;
 mod sink;
 pub(crate) mod step;

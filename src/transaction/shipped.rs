@@ -4,7 +4,7 @@
 
 use crate::command::CommandError;
 use crate::command::spec::{ProgramCommand, Subject, entry, find};
-use crate::message::failure::Failure;
+use crate::message::failure::{Cause, Failure};
 use crate::program::Outcome;
 use crate::program::rights::Caller;
 use crate::script::Sha;
@@ -14,9 +14,13 @@ use crate::transaction::sink::{Progress, Sink};
 use crate::transaction::step::{Answer, Blob, ShippedProgram, Step};
 
 enum State {
-    Unsent { with_sources: bool },
+    Unsent {
+        with_sources: bool,
+    },
     Sent,
     NeedsTransaction,
+    /// The replicas have no room for it. Only a transaction can take their reserve, or have keys evicted.
+    NoRoom,
     Ended(Result<Outcome, CommandError>),
 }
 
@@ -38,6 +42,7 @@ impl Shipped {
             Ok(Answer::NeedsScripts) => State::Unsent { with_sources: true },
             Ok(Answer::NeedsMore) => State::NeedsTransaction,
             Ok(_) => State::Ended(Err(CommandError::Unknown)),
+            Err(Failure::Refused(Cause::OutOfMemory)) => State::NoRoom,
             Err(failure) => State::Ended(Err(failure.into())),
         };
     }
@@ -66,6 +71,10 @@ impl Shipped {
                 sink.again.extend(self.job.take());
             }
             State::NeedsTransaction => sink.again.extend(self.job.take()),
+            State::NoRoom if surroundings.evicted_bytes_max.is_some() || job.may_drain() => {
+                sink.again.extend(self.job.take());
+            }
+            State::NoRoom => sink.reply(job, Err(Failure::Refused(Cause::OutOfMemory).into())),
             State::Ended(result) => {
                 sink.counts.programs_at_proposer += 1;
                 sink.reply(job, result);

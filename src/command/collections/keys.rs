@@ -3,7 +3,7 @@
 //! Invariant: an absent key is an empty collection, and a collection that becomes empty is no key. A key keeps its
 //! expiry time while it exists.
 
-use crate::collection::{Collection, Damaged, Editor, Meter};
+use crate::collection::{Collection, Compaction, Damaged, Editor, Meter};
 use crate::command::error::CommandError;
 use crate::patch::{Draft, View};
 use crate::types::ValueType;
@@ -24,6 +24,16 @@ pub(crate) trait CollectionCells {
 
     /// Removes a key of any type.
     fn remove(&mut self, key: &[u8]) -> Result<(), CommandError>;
+
+    /// When a collection that has shrunk is compacted.
+    fn compaction(&self) -> Compaction {
+        Compaction::USUAL
+    }
+}
+
+/// Compacts a changed collection if that is due. A damaged one stays as it is, and its next command says so.
+pub(crate) fn compact(draft: Draft<'_>, compaction: Compaction) {
+    _ = Editor::new(draft).and_then(|editor| editor.finish_with(compaction));
 }
 
 impl From<Damaged> for CommandError {
@@ -77,12 +87,13 @@ impl<'a> Keys<'a> {
         edit: impl FnOnce(&mut Editor<'_>) -> Result<R, CommandError>,
     ) -> Result<R, CommandError> {
         let (mut edit, mut result, meter) = (Some(edit), None, self.1);
+        let compaction = self.0.compaction();
         self.0.change(key, wanted, &mut |draft| {
             let mut editor = Editor::new(draft)?.metered(meter);
             result = edit.take().map(|edit| edit(&mut editor));
             match result {
                 Some(Err(CommandError::Damaged)) => Err(CommandError::Damaged),
-                _ => Ok(editor.finish()?),
+                _ => Ok(editor.finish_with(compaction)?),
             }
         })?;
         result.expect("the change was made")

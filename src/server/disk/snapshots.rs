@@ -116,7 +116,7 @@ impl Snapshots {
     fn note_space(&self) {
         let (Shared { saving, store, .. }, is_full) = (&*self.shared, self.space.is_full());
         saving.free_bytes.store(self.space.free, Ordering::Relaxed);
-        if store.journal().set_full(is_full) != is_full {
+        if store.set_disk_full(is_full) != is_full {
             let path = self.disk.path().display();
             if is_full {
                 tracing::error!(

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::cells::change::CellAction;
 use crate::cells::lock::LOCK_BYTES;
+use crate::collection::Compaction;
 use crate::command::budget::Budget;
 use crate::command::spec::entry;
 use crate::command::users::error::Forbidden;
@@ -96,6 +97,7 @@ impl Environment for Node<'_> {
             written_bytes_max: self.request_bytes_max.min(WRITTEN_BYTES_BOUND),
             reply_bytes_max: settings.output_bytes_max().min(WRITTEN_BYTES_BOUND),
             hash_seed: store.seed(),
+            compaction: Compaction::at_fullness(store.eighths_in_use()),
             steps_max: self.steps_max,
         }
     }
@@ -169,6 +171,10 @@ impl Proposing for Node<'_> {
 
     fn dropped(&self, key: &[u8]) -> Stamp {
         self.shared.store.last_stamp(key)
+    }
+
+    fn reserve_in_use(&self) -> (i64, i64) {
+        self.shared.store.reserve_in_use()
     }
 
     fn has_disk_space(&self) -> bool {

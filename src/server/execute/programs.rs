@@ -36,7 +36,7 @@ use crate::server::session::Session;
 use crate::server::session::transaction::{Stage, Transaction, Watched, Watches};
 use crate::server::shared::slow_log::excerpt;
 use crate::space::Space;
-use crate::store::{LiveCell, LockedShards, OutOfMemory, Store};
+use crate::store::{Entitlement, LiveCell, LockedShards, OutOfMemory, Store};
 use crate::types::{KeyHash, WallTime};
 
 const SCRIPT_HELP: &[&str] = &[
@@ -278,7 +278,7 @@ impl Source for Locked<'_> {
 enum Again {
     MoreShards,
     Listing(Vec<u8>, Box<Scan>),
-    /// Keys must be evicted for so many bytes, which is not possible in locked shards.
+    /// Keys must be evicted for so many bytes, and the shards that are not locked have too few.
     Room(usize),
     Hindered(Hindrance),
 }
@@ -324,20 +324,18 @@ pub(super) fn carry_out(
     if let Manner::Evaluated(evaluated) = manner {
         hashes.extend(evaluated.hashes());
     }
-    let (mut misses, mut evictions) = (0, 0);
+    let (mut misses, mut has_made_room) = (0, false);
     for _ in 0..PASSES_MAX {
-        let passed = pass(engine, (program, watches), manner, misses >= PASSES_BEFORE_ALL_SHARDS, outcome);
+        let all = misses >= PASSES_BEFORE_ALL_SHARDS;
+        let passed = pass(engine, (program, watches), manner, (all, has_made_room), outcome);
         engine.workbench.evaluator.writes.clear();
         match passed? {
             None => return Ok(None),
             Some(Again::Hindered(hindrance)) => return Ok(Some(hindrance)),
             Some(Again::MoreShards) => misses += 1,
             Some(Again::Listing(name, scan)) => program.listings.add(name, list(engine, *scan)?),
-            Some(Again::Room(_)) if evictions == PASSES_BEFORE_ALL_SHARDS => {
-                return Err(CommandError::OutOfMemory);
-            }
             Some(Again::Room(bytes)) => {
-                evictions += 1;
+                has_made_room = true;
                 engine.shared.store.make_room(bytes, || true)?;
             }
         }
@@ -357,7 +355,7 @@ fn pass(
     engine: &mut Engine,
     (program, watches): (&Program, Option<&Watches>),
     manner: Manner<'_>,
-    all: bool,
+    (all, has_made_room): (bool, bool),
     outcome: &mut Outcome,
 ) -> Result<Option<Again>, CommandError> {
     let turn_at = engine.now;
@@ -403,7 +401,12 @@ fn pass(
         }
     };
     let new = writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
-    let written = shards.write_all(new, assembled, clock, buffer);
+    let written = shards.write_all(
+        (new, Entitlement { share: writes.share(), has_made_room }),
+        assembled,
+        clock,
+        buffer,
+    );
     buffer.clear();
     buffer.shrink_to(4 * KEPT_BYTES_MAX);
     match written {

@@ -107,9 +107,31 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
             {
                 return programs::run_alone(context, arguments);
             }
+            if let Command::MultiKey {
+                multi_key: MultiKey::Move { .. } | MultiKey::Relocate { .. }, ..
+            } = command
+            {
+                return run_renaming(context, arguments, (command, &stored[1]));
+            }
             context.standalone().run(command)
         }
     }
+}
+
+/// Runs a command that gives a `key` another name. Alone it shares the value instead of copying it, but needs memory
+/// for both names at once. A program needs only the difference, and may take that from the reserve.
+fn run_renaming(
+    context: &mut Context<'_>,
+    arguments: &Arguments<'_>,
+    (command, key): (Command<'_>, &[u8]),
+) -> Result<(), CommandError> {
+    if context.engine.shared.store.has_room_for_copy(key) {
+        match context.standalone().run(command) {
+            Err(CommandError::OutOfMemory | CommandError::DiskFull) => {}
+            result => return result,
+        }
+    }
+    programs::run_alone(context, arguments)
 }
 
 /// Runs the command after AT; a standalone node meets every level.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::keys::{Locking, Miss, View};
 use super::{Attempt, Member};
 use crate::cells::lock::AttemptId;
+use crate::command::demand::Share;
 use crate::command::program_error::ProgramError;
 use crate::config::program::{
     ALLOWANCE_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, KEYS_MAX, PASSES_MAX, TIME_PER_KEY, TIME_PER_KIB,
@@ -197,7 +198,8 @@ impl Attempt {
         environment: &mut dyn Environment,
         local: &dyn LocalCells,
     ) -> bool {
-        let Self { members, keys, setback, .. } = self;
+        let Self { members, keys, setback, share, .. } = self;
+        *share = Share::Whole;
         let (is_alone, mut written_bytes) = (members.len() == 1, 0);
         for (number, member) in members.iter_mut().enumerate() {
             let (program, mut outcome) = (&member.job.program, Outcome::default());
@@ -218,6 +220,7 @@ impl Attempt {
                 written_bytes += written.key.len() + new.as_ref().map_or(0, |new| new.edits.held_bytes());
                 keys.all[place].new = Some(new);
             }
+            *share = evaluator.writes.share().min(*share);
             evaluator.writes.clear();
             let is_slow = environment.is_slow();
             let is_large = written_bytes > environment.begin(0).written_bytes_max;

@@ -10,12 +10,14 @@ use hashbrown::HashTable;
 use crate::cell_size::cell_bytes;
 use crate::cells::lock::AttemptId;
 use crate::command::mutation::{Current, Edited};
+use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::program::KEYS_MAX;
 use crate::patch;
 use crate::program::overlay::{Found, Source};
 use crate::program::watch::Seen;
 use crate::seeded_bug::seeded_bug;
 use crate::transaction::interface::{LocalCells, LocalValue};
+use crate::transaction::room::Room;
 use crate::transaction::step::{Blob, Value};
 use crate::types::{KeyHash, ValueType, Version, WallTime};
 
@@ -76,8 +78,8 @@ pub(super) struct Key {
     pub(super) seen: Option<Seen>,
     pub(super) value: Option<Present>,
     pub(super) locking: Locking,
-    /// The largest cell that its replicas take, unless their memory is ample.
-    pub(super) room_bytes: Option<u32>,
+    /// What its replicas had room for when it was locked.
+    pub(super) room: Room,
     /// What the programs have made of it in the last evaluation, if they have written it; `None` inside for a removal.
     pub(super) new: Option<Option<Edited>>,
     /// The new value as a patch, if that is much shorter.
@@ -200,7 +202,7 @@ impl Keys {
             seen: None,
             value: None,
             locking: Locking::No,
-            room_bytes: None,
+            room: Room::Ample,
             new: None,
             patch: None,
             has_waited: false,
@@ -244,5 +246,10 @@ impl Source for View<'_> {
 
     fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
         self.keys.all[self.keys.find(hash, key)?].found(self.now)
+    }
+
+    /// The record would hold all of a compacted collection, and a full node has no room for that.
+    fn compacted_bytes_max(&self) -> usize {
+        LONG_VALUE_BYTES_MIN
     }
 }

@@ -9,6 +9,7 @@ mod keys;
 
 use crate::cells::lock::AttemptId;
 use crate::command::CommandError;
+use crate::command::demand::Share;
 use crate::command::program_error::ProgramError;
 use crate::config::program::ORDERED_KEYS;
 use crate::message::failure::{Cause, Doubt, Failure};
@@ -17,9 +18,10 @@ use crate::program::evaluate::Unfinished;
 use crate::program::watch::Seen;
 use crate::seeded_bug::seeded_bug;
 use crate::transaction::batches::Claim;
-use crate::transaction::interface::Surroundings;
+use crate::transaction::interface::{Output, Surroundings};
 use crate::transaction::job::{Job, Setback};
 use crate::transaction::resolution::forget;
+use crate::transaction::room::{Need, Room};
 use crate::transaction::sink::{Progress, Sink};
 use crate::transaction::step::{Answer, Blob, Record, Step, record_key};
 use crate::transaction::window::Window;
@@ -63,6 +65,8 @@ pub(super) struct Attempt {
     passes: usize,
     /// Whether a helper has just made the last one.
     is_evaluated: bool,
+    /// The least share of the reserve that any of its programs has had in the last one.
+    share: Share,
     /// Why it cannot commit.
     setback: Option<Setback>,
     /// Whether a key may still have the lock after its release.
@@ -82,6 +86,7 @@ impl Attempt {
             phase: Phase::New,
             passes: 0,
             is_evaluated: false,
+            share: Share::Whole,
             setback: None,
             leaves_locks: false,
         }
@@ -134,7 +139,7 @@ impl Attempt {
             }
             Ok(Answer::Locked { seen, value, room_bytes }) => {
                 (key.seen, key.value, key.locking) = (Some(seen), Present::of(value), Locking::Held);
-                key.room_bytes = room_bytes;
+                key.room = Room::decode(room_bytes);
                 self.check_watches(place, seen, seen);
             }
             Ok(Answer::Held(_)) => {
@@ -219,7 +224,7 @@ impl Attempt {
                     Gathered::Some => Phase::Gathering,
                     Gathered::Large => return Progress::Aside,
                 },
-                Phase::Validating => self.commit(),
+                Phase::Validating => self.commit(surroundings, sink),
                 Phase::Committing => self.release(Phase::Applying),
             };
         }
@@ -249,7 +254,7 @@ impl Attempt {
     }
 
     /// Writes the record, unless the programs have written nothing or memory is lacking.
-    fn commit(&mut self) -> Phase {
+    fn commit(&mut self, surroundings: &Surroundings<'_>, sink: &mut Sink) -> Phase {
         let keys = &self.keys.all;
         let Some(attempt) = self.id.filter(|_| keys.iter().any(|key| key.new.is_some())) else {
             return self.release(Phase::Unlocking);
@@ -259,17 +264,20 @@ impl Attempt {
         let locked = keys.iter().filter(|key| key.locking == Locking::Held);
         let record = Record(locked.map(|key| (Blob(&key.key), key.new_value())).collect());
         let record = record.encode();
-        // One node may hold all keys, and the record too, which stays until they have their new values.
-        let needed = growth + record.len() as i64;
-        let lacks_room = |key: &Key| {
-            let (before, after) = key.sizes();
-            after > before && key.room_bytes.is_some_and(|room| i64::from(room) < before as i64 + needed)
-        };
-        if growth > 0 && keys.iter().any(lacks_room) {
-            self.set_back(Setback::Failed(Cause::OutOfMemory));
+        let need = Need { growth, record_bytes: record.len() as i64, share: self.share };
+        let mut written = keys.iter().filter(|key| key.new.is_some());
+        if !written.all(|key| need.is_met(key.room, key.sizes(), surroundings.reserve_bytes)) {
+            let is_full = |key: &Key| matches!(key.room, Room::Short { is_disk_full: true, .. });
+            let evicts = surroundings.evicted_bytes_max.is_some_and(|bytes_max| growth <= bytes_max as i64);
+            if evicts && !keys.iter().any(is_full) {
+                sink.outputs.push(Output::MakeRoom { bytes: growth.max(0) as usize + record.len() });
+                self.set_back(Setback::Failed(Cause::OutOfMemory));
+            }
+            self.set_back(Setback::NoRoom);
             return self.release(Phase::Unlocking);
         }
-        let step = Step::Commit { attempt, record: Blob(&record), grows: growth > 0 };
+        let grows = growth > 0 && self.share == Share::Nothing;
+        let step = Step::Commit { attempt, record: Blob(&record), grows };
         self.window.add(0, &record_key(&attempt), &step);
         Phase::Committing
     }

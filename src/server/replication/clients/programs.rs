@@ -341,14 +341,15 @@ impl Programs {
         let mut unused = Version::default();
         let last_number = self.last_number.as_mut().unwrap_or(&mut unused);
         let (evaluator, environment) = &mut operations.outbox.evaluation.parts();
-        let (hash_seed, evicts) = (store.seed(), store.evictor().evicts());
+        let hash_seed = store.seed();
         let surroundings = &mut Surroundings {
             now,
             wall,
             timeout,
             flushed,
             hash_seed,
-            evicts,
+            evicted_bytes_max: store.evicted_bytes_max(),
+            reserve_bytes: store.reserve_bytes(),
             last_number,
             evaluator,
             environment,
@@ -400,6 +401,7 @@ impl Programs {
                     let waiting = ticket.map_or(Waiting::Comparison, Waiting::Step);
                     propose(operations, store, waiting, (&key, change), durable, adds);
                 }
+                transaction::Output::MakeRoom { bytes } => operations.want_room(bytes),
                 transaction::Output::Repair { key } => {
                     let (client, context) =
                         (operations.outbox.expect(Waiting::Comparison), RequestContext::at(Level::All));

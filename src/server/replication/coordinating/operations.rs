@@ -35,7 +35,7 @@ use crate::server::replication::coordinating::outbox::Outbox;
 use crate::server::replication::coordinating::waiting::{Destination, OwnAnswer, ProposalRequester, Waiting};
 use crate::server::replication::links::inbound_links::InboundLinks;
 use crate::server::replication::serving::requests::next_message;
-use crate::server::replication::upkeep::cache::Cache;
+use crate::server::replication::upkeep::cache::{Cache, padding_bytes};
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
@@ -218,11 +218,17 @@ impl Operations {
                 Level::All => false,
             });
         }
+        let write = || (key_operation, padding_bytes(store, (key, hash), key_operation));
         if !self.cache.is_on()
-            || !self.cache.postpones(waiting, (key, hash), context, key_operation, &mut self.outbox)
+            || !self.cache.postpones(waiting, (key, hash), context, write(), &mut self.outbox)
         {
             self.begin(Some(store), waiting, key, hash, context, key_operation);
         }
+    }
+
+    /// In cache mode, has keys evicted for a write that was refused and is tried again.
+    pub(crate) fn want_room(&mut self, bytes: usize) {
+        self.cache.want(bytes, self.turn_at);
     }
 
     /// Starts evictions, and the writes that have waited for room, which are not admitted again.

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use slab::Slab;
 
+use crate::cell_size::cell_bytes;
 use crate::cluster::coordinator::{CellAction, ChangeInput, ClientTag, Effect, Effects, Evaluated};
 use crate::cluster::link::Long;
 use crate::command::codec::{ChangeReply, Unknown, replies};
@@ -347,7 +348,10 @@ impl Effects for Outbox {
         } else if transaction::decide::lock_of(input).is_some() {
             CellAction::Wait { locks: false }
         } else {
-            decide(input, self.value_bytes_max, |value| self.turn.share(value), evaluated)
+            let action = decide(input, self.value_bytes_max, |value| self.turn.share(value), evaluated);
+            evaluated.uses_reserve =
+                evaluated.uses_reserve && renews_from_reserve(input, self.evaluation.store());
+            action
         };
         let read_bytes = if evaluated.has_read_all { input.view().len() } else { 0 };
         let bytes = read_bytes + evaluated.made_bytes() + evaluated.reply.len();
@@ -360,6 +364,14 @@ impl Effects for Outbox {
         self.turn.note_work(STEPS_ON_WORKER_MAX as usize * BYTES_PER_STEP);
         self.evaluation.put_change_aside(operation, input, self.turn.share(input.view().parts().0));
     }
+}
+
+/// Whether a new expiry time needs the reserve of the replicas, and gets it. The last eighth is left alone, so that the
+/// change is refused here, and not by only some of the replicas.
+fn renews_from_reserve(input: &ChangeInput<'_>, store: Option<&Store>) -> bool {
+    let bytes = cell_bytes(input.key.len(), input.view().len(), true);
+    input.known.room_bytes.is_some_and(|room| (room as usize) < bytes)
+        && store.map(Store::reserve_in_use).is_some_and(|(spent, bytes)| spent < bytes - bytes / 8)
 }
 
 /// Whether the reply to a change says that it has removed its key.

@@ -14,16 +14,17 @@ use crate::cluster::coordinator::{Action, Effects};
 use crate::cluster::replica::ReplicaRole;
 use crate::cluster::tombstone_pace::TombstonePace;
 use crate::command::Update;
-use crate::command::codec::encode;
-use crate::config::Eviction;
+use crate::command::codec::{encode, updates};
 use crate::config::cache::{
-    EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, ROOM_FACTOR, SHARDS_PER_TURN_MAX, WAIT_MAX,
+    EVICTIONS_MAX, EVICTIONS_PER_TURN_MAX, PAUSE, ROOM_FACTOR, SHARDS_PER_TURN_MAX, WAIT_MAX, WANTED_FOR,
 };
+use crate::config::{Eviction, VALUE_BYTES_MAX_BOUND};
 use crate::message::Condition;
 use crate::server::replication::clients::key_operation::KeyOperation;
 use crate::server::replication::coordinating::outbox::Outbox;
 use crate::server::replication::coordinating::waiting::{OwnOperation, Waiting};
 use crate::store::{Pressure, Store, Victim};
+use crate::transaction::step::Step;
 use crate::types::{KeyHash, Level, RequestContext, Timestamp, WallTime};
 
 /// An operation that has not begun, with its own copy of its bytes.
@@ -33,6 +34,7 @@ pub(crate) struct Postponed {
     pub(crate) hash: KeyHash,
     pub(crate) context: RequestContext,
     write: OwnedWrite,
+    padding_bytes: usize,
     until: Timestamp,
 }
 
@@ -69,6 +71,7 @@ impl Postponed {
 
     fn bytes(&self) -> usize {
         self.key.len()
+            + self.padding_bytes
             + match &self.write {
                 OwnedWrite::Put { value, .. } => value.len(),
                 OwnedWrite::Change(change) => change.len(),
@@ -79,6 +82,23 @@ impl Postponed {
 
 fn reserved_bytes(key: &[u8], expires: bool) -> usize {
     if expires { cell_bytes(key.len(), 0, true) } else { 0 }
+}
+
+/// The zeros that an operation adds to the local value of its key by writing beyond its end.
+pub(crate) fn padding_bytes(
+    store: &Store,
+    (key, hash): (&[u8], KeyHash),
+    operation: &KeyOperation<'_>,
+) -> usize {
+    let KeyOperation::Change { change, .. } = operation else { return 0 };
+    let update = (!Step::is_one(change)).then(|| updates(change).next()?.ok()).flatten();
+    let offset = match update {
+        Some((_, Update::SetRange { offset, .. })) => offset,
+        Some((_, Update::SetBit { offset, .. })) => offset / 8,
+        _ => return 0,
+    };
+    let present_bytes = store.inspect(hash, key, |cell| cell.map_or(0, |cell| cell.value().len()));
+    (offset.min(VALUE_BYTES_MAX_BOUND as u64) as usize).saturating_sub(present_bytes)
 }
 
 /// The state of one worker.
@@ -95,6 +115,8 @@ pub(crate) struct Cache {
     begun: VecDeque<usize>,
     begun_bytes: usize,
     postponed: VecDeque<Postponed>,
+    /// The bytes that a refused transaction needs, and until when room is kept for them.
+    wanted: (usize, Timestamp),
     pace: TombstonePace,
     /// Whether the local replica recovers. It then takes no part in consensus, and would keep what is evicted by that.
     /// So its keys are evicted by plain removals, which it gets too. Without them, a node that restarts with a lower
@@ -129,10 +151,10 @@ impl Cache {
         waiting: Waiting,
         (key, hash): (&[u8], KeyHash),
         context: RequestContext,
-        operation: &KeyOperation<'_>,
+        (operation, padding_bytes): (&KeyOperation<'_>, usize),
         outbox: &mut Outbox,
     ) -> bool {
-        let bytes = key.len() + operation.bytes();
+        let bytes = key.len() + operation.bytes() + padding_bytes;
         let is_hopeless = self.pressure.is_some_and(|pressure| bytes > pressure.write_bytes_max);
         let expires = matches!(operation, KeyOperation::Write(Action::Put { expires_at: Some(_), .. }));
         let write = match operation {
@@ -149,8 +171,21 @@ impl Cache {
             KeyOperation::Write(_) => return false,
         };
         let until = outbox.turn.now.after(WAIT_MAX);
-        self.postponed.push_back(Postponed { waiting, key: key.into(), hash, context, write, until });
+        self.postponed.push_back(Postponed {
+            waiting,
+            key: key.into(),
+            hash,
+            context,
+            write,
+            padding_bytes,
+            until,
+        });
         true
+    }
+
+    /// Keeps so many bytes more free for a while, and has other writes leave them.
+    pub(crate) fn want(&mut self, bytes: usize, now: Timestamp) {
+        self.wanted = (bytes.max(self.wanted.0), now.after(WANTED_FOR));
     }
 
     /// The free memory that a write needs. Each other coordinator may begin as large a one at the same moment.
@@ -160,7 +195,7 @@ impl Cache {
 
     /// Takes room for a write, if there is any. One that `has_waited` is not held up by dead cells.
     fn admits(&mut self, bytes: usize, reserved_bytes: usize, has_waited: bool) -> bool {
-        let needed = self.begun_bytes * self.writers + self.room_for(bytes);
+        let needed = self.begun_bytes * self.writers + self.room_for(bytes) + self.wanted.0;
         let is_paced = reserved_bytes > 0 && !self.pace.allows();
         let fits = |it: Pressure| {
             it.used_bytes + needed <= self.ceiling_bytes && (has_waited || !it.is_crowded && !is_paced)
@@ -215,7 +250,11 @@ impl Cache {
         while self.begun.len() > under_way.saturating_sub(self.evictions.len()) {
             self.begun_bytes -= self.begun.pop_front().unwrap_or(0);
         }
-        let wanted_bytes = self.postponed.front().map_or(0, |first| self.room_for(first.bytes()));
+        if outbox.turn.now >= self.wanted.1 {
+            self.wanted.0 = 0;
+        }
+        let wanted_bytes =
+            self.wanted.0 + self.postponed.front().map_or(0, |first| self.room_for(first.bytes()));
         self.pressure = (evicts && outbox.turn.now >= self.exhausted_until)
             .then(|| store.pressure(wanted_bytes, nodes <= replicas));
         (self.writers, self.sampled_shards) = (writers, 0);
@@ -264,6 +303,14 @@ impl Cache {
             let change = encode(&Update::Remove { condition: Condition::VersionIs(version) }, false);
             (Level::Linearizable, OwnedWrite::Change(change))
         };
-        Postponed { waiting, key, hash, context: RequestContext::at(level), write, until: now }
+        Postponed {
+            waiting,
+            key,
+            hash,
+            context: RequestContext::at(level),
+            write,
+            padding_bytes: 0,
+            until: now,
+        }
     }
 }

@@ -134,7 +134,10 @@ impl Proposer {
         // The others may show that a majority holds a fresh write, which then keeps its version.
         let Newest { cell: newest, holders, .. } = self.promises.newest;
         let is_in_doubt = || !self.quorum.is_met(holders) && newest.is_some_and(|it| self.is_fresh(it, env));
-        if self.round.hedges == 0 && !self.round.pending.is_empty() && (settles || is_in_doubt()) {
+        // One replica without any room does not refuse a change that the others can take.
+        let is_full = || self.promises.rooms.contains(&Some(Room::Bytes(0)));
+        if self.round.hedges == 0 && !self.round.pending.is_empty() && (settles || is_in_doubt() || is_full())
+        {
             return;
         }
         if let Some(newest) = newest

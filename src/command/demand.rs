@@ -1,0 +1,61 @@
+//! What the writes of a program are for, and how much of a full node's reserve they may therefore take.
+//!
+//! Invariant: only commands that have changed something count. Programs that add data never take more than half of the
+//! reserve, so the other half is left for those that add none.
+
+/// What a command that writes is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Purpose {
+    /// It adds data, as `SET` and `RPUSH` do.
+    #[default]
+    Adds,
+    /// It takes elements from a collection, or notes who has taken them, as `LPOP`, `LMOVE` and `XREADGROUP` do.
+    Consumes,
+    /// It removes or renames a key, or changes its expiry time.
+    Tidies,
+}
+
+/// The part of the reserve that a write may take at the memory limit, or on a full disk.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Share {
+    /// None: it only adds data.
+    Nothing,
+    /// Half: it consumes data and adds other data, as a script does that hands out a job.
+    Half,
+    /// All: it adds no data, although it may need some memory.
+    Whole,
+}
+
+impl Share {
+    /// The bytes of a reserve that belong to it.
+    pub(crate) const fn of(self, reserve_bytes: i64) -> i64 {
+        match self {
+            Self::Nothing => 0,
+            Self::Half => reserve_bytes / 2,
+            Self::Whole => reserve_bytes,
+        }
+    }
+}
+
+/// The purposes of a program's writes so far.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Demand {
+    adds: bool,
+    consumes: bool,
+}
+
+impl Demand {
+    #[inline]
+    pub(crate) fn note(&mut self, purpose: Purpose) {
+        self.adds |= purpose == Purpose::Adds;
+        self.consumes |= purpose == Purpose::Consumes;
+    }
+
+    pub(crate) const fn share(self) -> Share {
+        match (self.adds, self.consumes) {
+            (true, false) => Share::Nothing,
+            (true, true) => Share::Half,
+            (false, _) => Share::Whole,
+        }
+    }
+}
