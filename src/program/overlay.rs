@@ -198,6 +198,11 @@ impl Overlay<'_> {
         }
     }
 
+    /// Lets the program take a part of the reserve of a full node, although it consumes nothing.
+    pub(super) fn allow_when_full(&mut self) {
+        self.writes.demand.note(Purpose::Consumes);
+    }
+
     /// Whether the program has written this key.
     pub(super) fn has_written(&self, key: &[u8]) -> bool {
         self.writes.place(KeyHash::of(key, self.hash_seed), key).is_some()

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::command::CommandError;
 use crate::command::cells::Cells;
+use crate::command::demand::Purpose;
 use crate::command::mutation::{Mutation, NewValue};
 use crate::command::parse::integer;
 use crate::command::program_error::ProgramError;
@@ -100,6 +101,9 @@ impl Run<'_> {
         if read_only && flags.has_shebang && !flags.no_writes {
             return Err(ProgramError::ScriptWrites.into());
         }
+        if flags.allow_oom {
+            self.cells.allow_when_full();
+        }
         let (setting, space) = (self.program.setting, self.space);
         // Each script of a transaction gets other random numbers.
         let seed = setting.seed.wrapping_add(self.scripts);
@@ -161,6 +165,9 @@ impl Run<'_> {
                     if self.environment.loaded_scripts() >= LOADED_SCRIPTS_MAX {
                         return Err(ProgramError::TooManyScripts.into());
                     }
+                    // A consumer that starts on a full node must be able to load its scripts.
+                    self.cells.allow_when_full();
+                    self.cells.purpose = Purpose::Adds;
                     let value = NewValue::Bytes(script.source());
                     self.cells.put(&key, Mutation::string(value, None))?;
                 }
