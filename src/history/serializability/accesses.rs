@@ -4,9 +4,10 @@
 //! This file reports the anomalies that do not depend on an order, and leaves the order to `search`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use super::anomaly::{AnomalyKind, Finding};
-use super::transaction::{Ending, KeyStep, ObservedTransaction};
+use super::transaction::{Ending, KeyStep, ObservedCount, ObservedTransaction};
 use crate::history::operation::Key;
 
 /// What a key holds.
@@ -43,6 +44,27 @@ pub(super) struct Access {
     pub(super) left: Option<State>,
 }
 
+/// An [`ObservedCount`] whose keys are indexes into [`Derived::keys`].
+pub(super) struct Count {
+    things: Vec<Vec<usize>>,
+    pub(super) existing: RangeInclusive<usize>,
+}
+
+impl Count {
+    pub(super) fn keys(&self) -> impl Iterator<Item = usize> {
+        self.things.iter().flatten().copied()
+    }
+
+    /// The number of its things that exist in these states.
+    pub(super) fn among(&self, states: &[State]) -> usize {
+        self.things.iter().filter(|keys| keys.iter().any(|key| states[*key] != State::Absent)).count()
+    }
+
+    pub(super) fn fits(&self, states: &[State]) -> bool {
+        self.existing.contains(&self.among(states))
+    }
+}
+
 /// A transaction that has a place in the order, or may have one.
 pub(super) struct Candidate {
     /// An index into the history.
@@ -53,6 +75,13 @@ pub(super) struct Candidate {
     /// Whether it was done, or one of its tokens was read.
     pub(super) is_certain: bool,
     pub(super) accesses: Vec<Access>,
+    pub(super) counts: Vec<Count>,
+}
+
+impl Candidate {
+    pub(super) fn counted_keys(&self) -> impl Iterator<Item = usize> {
+        self.counts.iter().flat_map(Count::keys)
+    }
 }
 
 /// A history in the form that the search needs.
@@ -67,16 +96,18 @@ impl Derived {
     /// Forgets all keys but those of these transactions.
     pub(super) fn keep_keys_of(&mut self, transactions: &[usize]) {
         let named = self.candidates.iter().filter(|candidate| transactions.contains(&candidate.index));
-        let kept: BTreeSet<usize> =
-            named.flat_map(|named| &named.accesses).map(|access| access.key).collect();
+        let kept: BTreeSet<usize> = named
+            .flat_map(|named| named.accesses.iter().map(|access| access.key).chain(named.counted_keys()))
+            .collect();
         for candidate in &mut self.candidates {
             candidate.accesses.retain(|access| kept.contains(&access.key));
+            candidate.counts.retain(|count| count.keys().all(|key| kept.contains(&key)));
         }
-        self.candidates.retain(|candidate| !candidate.accesses.is_empty());
+        self.candidates.retain(|candidate| !candidate.accesses.is_empty() || !candidate.counts.is_empty());
     }
 }
 
-pub(super) fn derive(history: &[ObservedTransaction]) -> Result<Derived, Finding> {
+pub(super) fn derive(history: &[ObservedTransaction], counts: &[ObservedCount]) -> Result<Derived, Finding> {
     let mut tokens = Tokens::of(history);
     let possible = || history.iter().enumerate().filter(|(_, observed)| observed.ending != Ending::Refused);
     let mut was_read = vec![false; history.len()];
@@ -87,6 +118,8 @@ pub(super) fn derive(history: &[ObservedTransaction]) -> Result<Derived, Finding
             }
         }
     }
+    let mut counts = tokens.counts(counts);
+    let counted: BTreeSet<usize> = counts.values().flatten().flat_map(Count::keys).collect();
     let mut candidates = Vec::new();
     for (index, observed) in possible() {
         let ended = if let Ending::Done(at) = observed.ending { at } else { u64::MAX };
@@ -96,9 +129,14 @@ pub(super) fn derive(history: &[ObservedTransaction]) -> Result<Derived, Finding
             Err(finding) if is_certain => return Err(finding),
             Err(_) => continue,
         };
-        // A transaction that left no trace can explain a read only by having removed a key.
-        if is_certain || accesses.iter().any(|access| access.left == Some(State::Absent)) {
-            candidates.push(Candidate { index, began: observed.began, ended, is_certain, accesses });
+        // A transaction that left no trace can explain a read only by having removed a key, and a count also by having
+        // made one.
+        let explains = |access: &Access| {
+            access.left.is_some_and(|left| left == State::Absent || counted.contains(&access.key))
+        };
+        if is_certain || accesses.iter().any(explains) {
+            let counts = counts.remove(&index).unwrap_or_default();
+            candidates.push(Candidate { index, began: observed.began, ended, is_certain, accesses, counts });
         }
     }
     candidates.sort_by_key(|candidate| candidate.began);
@@ -168,6 +206,18 @@ impl Tokens {
             }
         }
         tokens
+    }
+
+    /// The counts of each transaction. A key that no step names never exists, and is left out.
+    fn counts(&self, observed: &[ObservedCount]) -> BTreeMap<usize, Vec<Count>> {
+        let numbers =
+            |keys: &Vec<Key>| keys.iter().filter_map(|key| self.key_numbers.get(key)).copied().collect();
+        let mut counts: BTreeMap<usize, Vec<Count>> = BTreeMap::new();
+        for ObservedCount { transaction, things, existing } in observed {
+            let count = Count { things: things.iter().map(numbers).collect(), existing: existing.clone() };
+            counts.entry(*transaction).or_default().push(count);
+        }
+        counts
     }
 
     /// Notes the order of the tokens in a list that was read, and that their writers took effect.

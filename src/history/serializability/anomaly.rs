@@ -31,6 +31,8 @@ pub enum AnomalyKind {
     WriteSkew,
     /// A key was absent although nothing can have removed it.
     Vanished,
+    /// A transaction found a number of keys that existed at no possible moment.
+    Miscounted,
 }
 
 impl AnomalyKind {
@@ -47,6 +49,7 @@ impl AnomalyKind {
             Self::TornRead => "a read is torn",
             Self::WriteSkew => "transactions missed each other's writes (write skew)",
             Self::Vanished => "a key was found absent after it had been written",
+            Self::Miscounted => "a count of keys fits no moment",
         }
     }
 }

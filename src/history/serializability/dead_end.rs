@@ -1,7 +1,7 @@
 //! Explains why an order cannot be continued.
 //!
-//! Each waiting transaction waits for another, or needs a key to be absent that nothing removes. Following the waits
-//! from the transaction that ended first therefore leads to a cycle or to such a key.
+//! Each waiting transaction waits for another, needs a key to be absent that nothing removes, or has counted other keys
+//! than exist. Following the waits from the transaction that ended first therefore leads to a cycle or to such a need.
 //!
 //! Invariant: no certain transaction is ready at the position that is explained.
 
@@ -104,7 +104,15 @@ fn wait_of(search: &Search<'_>, later: usize, first: usize) -> Result<Wait, Find
     let wait = written.find_map(|access| {
         Some(Wait { later, earlier: search.reader(access.key, later)?, cause: Cause::Overwrites(access.key) })
     });
-    Ok(wait.expect("a transaction that waits for nothing is ready"))
+    wait.ok_or_else(|| {
+        let count = candidate.counts.iter().find(|count| !count.fits(&search.states));
+        let (count, index) = (count.expect("a transaction that waits for nothing is ready"), candidate.index);
+        let (existing, found) = (&count.existing, count.among(&search.states));
+        let reason = format!(
+            "T{index} counted {existing:?} keys. At the latest place that it can have, {found} exist."
+        );
+        Finding::new(AnomalyKind::Miscounted, &[index], reason)
+    })
 }
 
 fn describe(search: &Search<'_>, cycle: &[Wait]) -> Finding {

@@ -4,9 +4,9 @@
 //! A value is a list of tokens, each written to its key only once, so a read tells which writes came before it and in
 //! which order. This is the list-append method of Elle (Kingsbury and Alvaro, 2020). `accesses` derives from the lists
 //! which version of each key a transaction found, and reports what no order can explain. Those versions fix most of
-//! the order, but an absent key looks the same each time, and a transaction without a reply does not tell what it
-//! replaced. `search` therefore builds the order, and tries alternatives only in these places. If there is no order,
-//! `dead_end` names the transactions that wait for each other.
+//! the order, but an absent key looks the same each time, a count of keys names no version, and a transaction without
+//! a reply does not tell what it replaced. `search` therefore builds the order, and tries alternatives only in these
+//! places. If there is no order, `dead_end` names the transactions that wait for each other.
 //!
 //! Invariant: the verdict is exact, or it is undecided. All keys are absent before the first transaction.
 
@@ -17,7 +17,7 @@ mod search;
 mod transaction;
 
 pub use anomaly::{Anomaly, AnomalyKind};
-pub use transaction::{Ending, KeyStep, ObservedTransaction};
+pub use transaction::{Ending, KeyStep, ObservedCount, ObservedTransaction};
 
 use search::{Found, Search};
 
@@ -47,7 +47,16 @@ pub enum SerialVerdict {
 /// If the history writes the same token to the same key twice.
 #[must_use]
 pub fn check(history: &[ObservedTransaction]) -> SerialVerdict {
-    let mut derived = match accesses::derive(history) {
+    check_with_counts(history, &[])
+}
+
+/// The same for a history whose transactions have also counted keys.
+///
+/// # Panics
+/// As [`check`] does.
+#[must_use]
+pub fn check_with_counts(history: &[ObservedTransaction], counts: &[ObservedCount]) -> SerialVerdict {
+    let mut derived = match accesses::derive(history, counts) {
         Ok(derived) => derived,
         Err(finding) => return SerialVerdict::Violation(finding.into_anomaly(history)),
     };

@@ -40,6 +40,8 @@ pub(super) struct Search<'d> {
     readers: BTreeSet<(usize, usize)>,
     /// The transactions that are not placed, after each key in which they did not find a particular version.
     unpinned: BTreeSet<(usize, usize)>,
+    /// The transactions that are not placed, after each key that they count.
+    counters: BTreeSet<(usize, usize)>,
     /// The versions that optional transactions found, each with whether the transaction changed it.
     found_by_optional: BTreeSet<(usize, bool)>,
     order: Vec<usize>,
@@ -59,6 +61,7 @@ impl<'d> Search<'d> {
             optional: BTreeSet::new(),
             readers: BTreeSet::new(),
             unpinned: BTreeSet::new(),
+            counters: BTreeSet::new(),
             found_by_optional: BTreeSet::new(),
             order: Vec::new(),
             overwritten: Vec::new(),
@@ -123,8 +126,8 @@ impl<'d> Search<'d> {
             }
             let mut ready: Vec<usize> = self.ready().collect();
             ready.sort_by_key(|&rank| self.derived.candidates[rank].ended);
-            let removers = self.in_time(&self.optional).filter(|&rank| self.removes(rank) && self.fits(rank));
-            let next = ready.into_iter().chain(removers).nth(choice.tried);
+            let optional = self.in_time(&self.optional).filter(|&rank| self.matters(rank) && self.fits(rank));
+            let next = ready.into_iter().chain(optional).nth(choice.tried);
             if let Some(rank) = next {
                 choice.tried += 1;
                 self.place(rank);
@@ -154,11 +157,18 @@ impl<'d> Search<'d> {
         let accesses = self.accesses(rank);
         accesses.iter().all(|access| access.found.is_none_or(|found| found == self.states[access.key]))
             && accesses.iter().all(|access| access.left.is_none() || self.reader(access.key, rank).is_none())
+            && self.derived.candidates[rank].counts.iter().all(|count| count.fits(&self.states))
     }
 
-    fn removes(&self, rank: usize) -> bool {
-        let removes = |access: &Access| access.left == Some(State::Absent);
-        self.accesses(rank).iter().any(|access| removes(access) && self.states[access.key] != State::Absent)
+    /// Whether an optional transaction would now remove a key, or make one that another counts.
+    fn matters(&self, rank: usize) -> bool {
+        self.accesses(rank).iter().filter(|access| self.changes_existence(access)).any(|access| {
+            access.left == Some(State::Absent) || other(&self.counters, access.key, rank).is_some()
+        })
+    }
+
+    fn changes_existence(&self, access: &Access) -> bool {
+        access.left.is_some_and(|left| (left == State::Absent) != (self.states[access.key] == State::Absent))
     }
 
     /// A waiting transaction other than `except` that has to find what the key holds now.
@@ -179,6 +189,8 @@ impl<'d> Search<'d> {
             // Nothing else can write a key before a transaction that found its present version.
             let is_pinned = matches!(access.found, Some(State::Version(_)));
             !is_found(false)
+                && (!self.changes_existence(access)
+                    || other(&self.counters, access.key, rank).is_none_or(is_late))
                 && (is_pinned
                     || (!is_found(true) && other(&self.unpinned, access.key, rank).is_none_or(is_late)))
         })
@@ -230,6 +242,7 @@ impl<'d> Search<'d> {
         } else {
             set_member(&mut self.optional, rank, is_unplaced);
         }
+        candidate.counted_keys().for_each(|key| set_member(&mut self.counters, (key, rank), is_unplaced));
         for access in &candidate.accesses {
             match access.found {
                 Some(State::Version(_)) if !candidate.is_certain => {}

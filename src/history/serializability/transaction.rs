@@ -3,6 +3,7 @@
 //! Invariant: times are in any monotonic unit, and transactions with equal times are concurrent.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use crate::history::operation::{ClientId, Key};
 
@@ -56,6 +57,17 @@ pub struct ObservedTransaction {
     /// Its steps in order, without the reads whose results never arrived. The reads between `WATCH` and `MULTI` count
     /// as its first steps, also if the outcome is unknown.
     pub steps: Vec<KeyStep>,
+}
+
+/// How many things existed right before the first step of a transaction, as `EXISTS`, `DEL` or `DBSIZE` tell it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ObservedCount {
+    /// An index into the history.
+    pub transaction: usize,
+    /// The keys of each thing. It exists if any of them does, as a hash does with any of its fields.
+    pub things: Vec<Vec<Key>>,
+    /// The numbers that agree with the reply.
+    pub existing: RangeInclusive<usize>,
 }
 
 impl fmt::Display for KeyStep {

@@ -1,15 +1,32 @@
 //! Random histories: small ones are judged as the reference judges them, and long ones are decided.
 
-use annulus::history::serializability::{Ending, KeyStep, SerialVerdict, check};
+use annulus::history::Key;
+use annulus::history::serializability::{
+    Ending, KeyStep, ObservedCount, SerialVerdict, check, check_with_counts,
+};
 use fastrand::Rng;
 
 use super::reference::is_strictly_serializable;
 use super::store::{Shape, damage, history};
 
+/// A count of one or two things by some transaction, which may be right or wrong.
+fn any_count(transactions: usize, keys: u64, random: &mut Rng) -> ObservedCount {
+    let mut things = vec![Vec::new(); random.usize(1..=2)];
+    for key in 0..keys {
+        things.get_mut(random.usize(..3)).into_iter().for_each(|thing| thing.push(Key(key)));
+    }
+    let least = random.usize(..=things.iter().filter(|thing| !thing.is_empty()).count());
+    ObservedCount {
+        transaction: random.usize(..transactions),
+        things,
+        existing: least..=least + random.usize(..2),
+    }
+}
+
 #[test]
 fn small_histories_get_the_verdict_of_the_reference() {
     let count =
-        std::env::var("TRANSACTION_HISTORIES").map_or(10_000, |count| count.parse().expect("a number"));
+        std::env::var("TRANSACTION_HISTORIES").map_or(20_000, |count| count.parse().expect("a number"));
     let mut violations = 0;
     for seed in 0..count {
         let random = &mut Rng::with_seed(seed);
@@ -24,13 +41,16 @@ fn small_histories_get_the_verdict_of_the_reference() {
         history.truncate(history.len() - random.usize(..2));
         (0..random.u8(..4)).for_each(|_| damage(&mut history, random));
         random.shuffle(&mut history);
-        let verdict = check(&history);
+        let counts: Vec<_> = (0..[0, 0, 1, 2][random.usize(..4)])
+            .map(|_| any_count(history.len(), shape.keys, random))
+            .collect();
+        let verdict = check_with_counts(&history, &counts);
         let agrees = match verdict {
-            SerialVerdict::Holds => is_strictly_serializable(&history),
-            SerialVerdict::Violation(_) => !is_strictly_serializable(&history),
+            SerialVerdict::Holds => is_strictly_serializable(&history, &counts),
+            SerialVerdict::Violation(_) => !is_strictly_serializable(&history, &counts),
             SerialVerdict::Undecided(_) => false,
         };
-        assert!(agrees, "seed {seed}: {verdict:?} for {history:#?}");
+        assert!(agrees, "seed {seed}: {verdict:?} for {history:#?} with {counts:?}");
         violations += u64::from(verdict != SerialVerdict::Holds);
     }
     assert!(violations > count / 10 && violations < count * 9 / 10, "{violations} of {count} are violations");

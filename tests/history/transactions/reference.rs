@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use annulus::history::Key;
-use annulus::history::serializability::{Ending, KeyStep, ObservedTransaction};
+use annulus::history::serializability::{Ending, KeyStep, ObservedCount, ObservedTransaction};
 
 pub(super) type Lists = BTreeMap<Key, Vec<u64>>;
 
@@ -19,14 +19,19 @@ pub(super) fn apply<'l>(lists: &'l mut Lists, step: &KeyStep) -> &'l [u64] {
     list
 }
 
-pub(super) fn is_strictly_serializable(history: &[ObservedTransaction]) -> bool {
-    let open: Vec<_> = history.iter().filter(|observed| observed.ending != Ending::Refused).collect();
-    continues(&open, &Lists::new(), &[])
+pub(super) fn is_strictly_serializable(history: &[ObservedTransaction], counts: &[ObservedCount]) -> bool {
+    let open: Vec<_> = history.iter().enumerate().filter(|(_, it)| it.ending != Ending::Refused).collect();
+    continues(&open, counts, &Lists::new(), &[])
 }
 
 /// `held` has all values that keys have had so far.
-fn continues(open: &[&ObservedTransaction], lists: &Lists, held: &[KeyStep]) -> bool {
-    let end = |observed: &&ObservedTransaction| match observed.ending {
+fn continues(
+    open: &[(usize, &ObservedTransaction)],
+    counts: &[ObservedCount],
+    lists: &Lists,
+    held: &[KeyStep],
+) -> bool {
+    let end = |(_, observed): &(usize, &ObservedTransaction)| match observed.ending {
         Ending::Done(at) => Some(at),
         Ending::Refused | Ending::Unknown => None,
     };
@@ -34,16 +39,22 @@ fn continues(open: &[&ObservedTransaction], lists: &Lists, held: &[KeyStep]) -> 
     // A transaction that never took effect has still read, after its `WATCH`, only values that existed.
     let existed =
         |step: &KeyStep| !matches!(step, KeyStep::Read(_, list) if !list.is_empty()) || held.contains(step);
-    if first_end.is_none() && open.iter().flat_map(|observed| &observed.steps).all(existed) {
+    if first_end.is_none() && open.iter().flat_map(|(_, observed)| &observed.steps).all(existed) {
         return true;
     }
-    (0..open.len()).filter(|&next| first_end.is_none_or(|end| open[next].began <= end)).any(|next| {
+    (0..open.len()).filter(|&next| first_end.is_none_or(|end| open[next].1.began <= end)).any(|next| {
         let (mut rest, mut lists, mut held) = (open.to_vec(), lists.clone(), held.to_vec());
-        let fits = rest.remove(next).steps.iter().all(|step| {
-            let list = apply(&mut lists, step);
-            held.push(KeyStep::Read(step.key(), list.to_vec()));
-            !matches!(step, KeyStep::Read(_, read) if read != list)
-        });
-        fits && continues(&rest, &lists, &held)
+        let (index, observed) = rest.remove(next);
+        let exists =
+            |keys: &&Vec<Key>| keys.iter().any(|key| lists.get(key).is_some_and(|list| !list.is_empty()));
+        let is_right =
+            |count: &ObservedCount| count.existing.contains(&count.things.iter().filter(exists).count());
+        let fits = counts.iter().filter(|count| count.transaction == index).all(is_right)
+            && observed.steps.iter().all(|step| {
+                let list = apply(&mut lists, step);
+                held.push(KeyStep::Read(step.key(), list.to_vec()));
+                !matches!(step, KeyStep::Read(_, read) if read != list)
+            });
+        fits && continues(&rest, counts, &lists, &held)
     })
 }
