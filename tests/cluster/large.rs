@@ -111,6 +111,18 @@ fn a_value_beyond_the_limit_is_refused_in_words_and_its_connection_goes_on() {
 
 #[test]
 fn neighbours_of_long_values_are_served() {
+    write_and_change_long_values("all", 2);
+}
+
+// The last copy of a plain write at `quorum` is still under way when its client sends the change.
+#[test]
+#[ignore = "fails: a change that races a plain write can end in TIMEOUT"]
+fn a_change_right_after_a_plain_write_of_a_long_value_is_done() {
+    write_and_change_long_values("quorum", 50);
+}
+
+/// Four clients each write a long value at `level` and then change it, so many times, while others use small keys.
+fn write_and_change_long_values(level: &str, rounds: usize) {
     let cluster = Cluster::start(3);
     let done = AtomicBool::new(false);
     std::thread::scope(|threads| {
@@ -135,9 +147,9 @@ fn neighbours_of_long_values_are_served() {
                 let mut client = cluster.resp(writer % 3);
                 threads.spawn(move || {
                     let (key, written) = (format!("long:{writer}"), value(LIMIT, writer as u8));
-                    for _ in 0..2 {
-                        // A change that races the last copy of a plain write may have an unknown outcome.
-                        let set = call(&mut client, &[b"AT", b"all", b"SET", key.as_bytes(), &written]);
+                    for _ in 0..rounds {
+                        let set =
+                            call(&mut client, &[b"AT", level.as_bytes(), b"SET", key.as_bytes(), &written]);
                         assert_eq!(set, Reply::ok());
                         let reply = call(&mut client, &[b"SETBIT", key.as_bytes(), b"134217727", b"1"]);
                         assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
