@@ -14,7 +14,14 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+        with:
+          # A test upgrades from the former release, which is built from the history.
+          fetch-depth: 0
       - uses: actions/setup-node@v4
         with:
           node-version: 22
+      # The gate installs Valkey with it.
+      - uses: mamba-org/setup-micromamba@v2
+      # Tests mount small disks in user namespaces.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 use support::harness::{Client, Process, Reply, StopOnDrop, assert_serves, program, request, wait_until};
+use support::needs::note_unchecked;
 
 const IDLE: usize = 10_000;
 const DRIPPING: usize = 1_000;
@@ -187,16 +188,17 @@ fn thousands_of_idle_and_dripping_clients_hardly_slow_a_healthy_one() {
     let (least, most) = range(|turn| turn.cpu_us);
     // A processor that is shared, or changes its speed, takes another time for the same instructions.
     if cpu_us_a_byte >= CPU_US_A_BYTE_MAX && most > STEADY * least {
-        println!(
-            "the node's time undecided: without the crowd alone it was anything from {least:.1} to {most:.1} us"
-        );
+        note_unchecked(&format!(
+            "the node's time, which varies from {least:.1} to {most:.1} us without the crowd"
+        ));
     } else {
         assert!(cpu_us_a_byte < CPU_US_A_BYTE_MAX, "{cpu_us_a_byte}");
     }
     let (best, worst) = range(|turn| turn.p99_us);
     if ratio > GOAL + MARGIN && worst > UNDECIDED * best {
-        println!("p99 undecided: without the crowd alone it was anything from {best:.0} to {worst:.0} us");
-        return;
+        return note_unchecked(&format!(
+            "the p99, which varies from {best:.0} to {worst:.0} us without the crowd"
+        ));
     }
     assert!(ratio <= GOAL + MARGIN, "{ratio}");
 }

@@ -1,9 +1,8 @@
 //! Clocks: machines whose clocks are set while nodes run on them, and the persisted clock bound after a restart.
 //!
-//! Invariant: each node reads a clock of its own, through libfaketime, and monotonic time as it is. Where that library
-//! is not installed these tests are skipped, and say so.
+//! Invariant: each node reads a clock of its own, through libfaketime, and monotonic time as it is.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use annulus::message::peer::{Cell, Content, OperationId, ReplicaRequest, ReplicaTask};
@@ -12,13 +11,11 @@ use annulus::protocol::peer::encode_replica_request;
 use annulus::types::{Epoch, Stamp, Version, WallTime, WriterId};
 use rustix::process::Signal;
 use support::harness::{Reply, wait_until};
+use support::needs::{Need, faketime};
 
 use crate::cluster::durability::damage::stop;
 use crate::cluster::forged::{Forger, assert_unharmed};
 use crate::cluster::nodes::{Cluster, clock_bound, metadata_path, name, topology};
-
-/// Where Debian has the library for programs with threads.
-const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 
 const HOUR_S: i64 = 3600;
 
@@ -28,10 +25,7 @@ pub(crate) struct MachineClocks(PathBuf);
 impl MachineClocks {
     /// Clocks that are right, if they can be set.
     fn new(purpose: &str) -> Option<Self> {
-        if !Path::new(LIBRARY).exists() {
-            println!("NOT RUN: this test needs libfaketime (Debian: faketime)");
-            return None;
-        }
+        Need::Faketime.is_met().then_some(())?;
         let directory = std::env::temp_dir().join(format!("annulus-clocks-{purpose}-{}", std::process::id()));
         std::fs::create_dir_all(&directory).expect("there is room");
         let clocks = Self(directory);
@@ -53,7 +47,7 @@ impl MachineClocks {
     /// What a node is started with to read its machine's clock.
     pub(crate) fn environment(&self, node: usize) -> [(&'static str, PathBuf); 4] {
         [
-            ("LD_PRELOAD", LIBRARY.into()),
+            ("LD_PRELOAD", faketime()),
             ("FAKETIME_TIMESTAMP_FILE", self.file(node)),
             ("FAKETIME_NO_CACHE", "1".into()),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),

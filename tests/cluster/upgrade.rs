@@ -1,18 +1,14 @@
 //! Upgrades from the former release, node by node, while clients work.
 //!
-//! Invariant: the former program is the one that `.ci/deep upgrade` has built from the commit that the changelog names.
-
-use std::path::Path;
+//! Invariant: the former program is the one that `build_former_release` makes of the commit in the changelog.
 
 use annulus::message::topology::ProtocolVersions;
 use rustix::process::Signal;
 use support::harness::{Reply, wait_until};
+use support::needs::{Need, former_release};
 
 use crate::cluster::nodes::Cluster;
 use crate::cluster::rolling::restart_each;
-
-/// Names the program of the former release.
-const FORMER: &str = "FORMER_RELEASE";
 
 /// The version of the protocol between nodes that `NEW_COMMANDS` need.
 const NEW_COMMANDS_PROTOCOL: u64 = 15;
@@ -29,10 +25,10 @@ const NEW_COMMANDS: [&[&str]; 6] = [
 
 #[test]
 fn nodes_are_upgraded_one_by_one_and_go_back_until_all_use_a_newer_protocol() {
-    let Some(former) = std::env::var_os(FORMER) else {
-        return println!("NOT CHECKED: .ci/deep upgrade builds the former release");
-    };
-    let former = Path::new(&former);
+    if !Need::FormerRelease.is_met() {
+        return;
+    }
+    let former = &former_release();
     let mut cluster = Cluster::start_program(3, former, &[]);
     let protocol = cluster.resp(0).info("protocol");
     // One node is upgraded, and goes back.

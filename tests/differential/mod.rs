@@ -127,8 +127,8 @@ fn every_reply_with_collections_through_a_cluster_is_that_of_valkey() {
 }
 
 fn compare_collections(start: fn() -> Server, count: usize, offered: Offered) {
-    if !Reference::installed().contains(&Reference::Valkey9) {
-        return println!("NOT RUN: this test needs valkey-server 9 on the PATH");
+    if !support::needs::Need::Valkey.is_met() {
+        return;
     }
     let elements_max = setting("DIFFERENTIAL_ELEMENTS").map_or(ELEMENTS, |count| count.max(1) as usize);
     compare(Reference::Valkey9, &start(), count, elements_max, offered);

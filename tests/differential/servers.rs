@@ -5,6 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use support::needs::Need;
+
 use annulus::local::{LocalAddresses, Nodes, Plan, free_addresses};
 
 /// How long anything may take.
@@ -42,16 +44,10 @@ pub(crate) enum Reference {
 }
 
 impl Reference {
-    /// The references that are installed. Without any, the test is skipped, or fails if `CI` is set.
+    /// The references that are installed. The test counts as skipped if one is not.
     pub(crate) fn installed() -> Vec<Self> {
-        let installed: Vec<_> =
-            [Self::Valkey9, Self::Redis7].into_iter().filter(|it| it.is_installed()).collect();
-        if installed.is_empty() {
-            let text = "NOT RUN: this test needs valkey-server 9 or redis-server 7 on the PATH";
-            assert!(std::env::var_os("CI").is_none(), "{text}");
-            println!("{text}");
-        }
-        installed
+        let needs = [(Self::Valkey9, Need::Valkey), (Self::Redis7, Need::Redis)];
+        needs.into_iter().filter(|(_, need)| need.is_met()).map(|(reference, _)| reference).collect()
     }
 
     fn program(self) -> &'static str {
@@ -59,15 +55,6 @@ impl Reference {
             Self::Valkey9 => "valkey-server",
             Self::Redis7 => "redis-server",
         }
-    }
-
-    fn is_installed(self) -> bool {
-        let version = match self {
-            Self::Valkey9 => "Valkey server v=9.",
-            Self::Redis7 => "Redis server v=7.",
-        };
-        let output = Command::new(self.program()).arg("--version").output();
-        output.is_ok_and(|output| output.stdout.starts_with(version.as_bytes()))
     }
 }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, program, request, wait_until};
+use support::needs::Need;
 
 /// A directory that is removed with its owner.
 pub(crate) struct Directory(PathBuf);
@@ -26,7 +27,7 @@ impl Directory {
         Self(path)
     }
 
-    fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 
@@ -192,8 +193,7 @@ fn a_full_disk_refuses_values_until_there_is_space() {
         command.args(["--map-root-user", "--mount", "sh", "-c", WITH_DISK, place]).args(program);
         command
     };
-    if !in_namespace(&["true"]).status().is_ok_and(|status| status.success()) {
-        println!("NOT CHECKED: this user may not mount a disk");
+    if !Need::Namespaces.is_met() {
         return;
     }
     let data = format!("{place}/data");

@@ -1,5 +1,5 @@
 //! What several test programs, benches and fuzz targets share: a node under test and its clients, what must hold of any
-//! bytes from outside, a simulated disk, and histories of a store that keeps its promises.
+//! bytes from outside, a simulated disk, histories of a store that keeps its promises, and a workload of all commands.
 
 // A test's deadlines are in real time.
 #![allow(clippy::disallowed_methods, clippy::missing_panics_doc)]
@@ -8,6 +8,7 @@ pub mod decoders;
 pub mod disk;
 pub mod harness;
 pub mod histories;
+pub mod needs;
 pub mod power;
 pub mod small_disk;
 

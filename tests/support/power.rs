@@ -10,11 +10,11 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::harness::{Client, Reply, program, request, wait_until};
+use crate::needs::Need;
 
 /// The unit that a disk writes as a whole.
 const SECTOR_BYTES: usize = 512;
@@ -32,13 +32,10 @@ pub fn recorder(directory: &Path) -> Option<PathBuf> {
     strace(directory, &["--seccomp-bpf", "-ttt", "-T", "-y", "-xx", "-s", "67108864", "-e", CALLS])
 }
 
-/// Writes a program to `directory` that runs `annulus` under strace with these options. `None` if strace is not there,
-/// which must not happen in continuous integration.
+/// Writes a program to `directory` that runs `annulus` under strace with these options. `None` if the test must be
+/// skipped.
 pub fn strace(directory: &Path, options: &[&str]) -> Option<PathBuf> {
-    let probe = Command::new("strace").args(["-D", "-o", "/dev/null", "true"]).stderr(Stdio::null()).status();
-    if !probe.is_ok_and(|status| status.success()) {
-        println!("SKIPPED: strace cannot be run");
-        assert!(std::env::var_os("CI").is_none(), "continuous integration has strace");
+    if !Need::Strace.is_met() {
         return None;
     }
     let (program, log, options) = (program("annulus"), log_of(directory, "$$"), options.join(" "));

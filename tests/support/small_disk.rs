@@ -7,6 +7,8 @@ use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use crate::needs::Need;
+
 /// A file system in memory.
 pub struct SmallDisk {
     /// The process that keeps the namespace, until its input ends.
@@ -16,8 +18,9 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts one of so many MiB; `None` if this user may not.
+    /// Mounts one of so many MiB; `None` if the test must be skipped.
     pub fn mount(mib: u64) -> Option<Self> {
+        Need::Namespaces.is_met().then_some(())?;
         let script = format!("mount -t tmpfs -o size={mib}m tmpfs /mnt && echo mounted && exec cat");
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--mount", "sh", "-c", &script]);
@@ -25,10 +28,7 @@ impl SmallDisk {
         let mut said = String::new();
         BufReader::new(holder.stdout.take().expect("it was piped")).read_line(&mut said).expect("it is text");
         let disk = Self { path: format!("/proc/{}/root/mnt", holder.id()).into(), holder };
-        if said.is_empty() {
-            println!("NOT CHECKED: this user may not mount a disk");
-            return None;
-        }
+        assert_eq!(said, "mounted\n");
         Some(disk)
     }
 

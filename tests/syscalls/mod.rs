@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
+use support::needs::Need;
+
 const BATCHES: usize = 500;
 const PIPELINE: usize = 16;
 const CALLS_PER_BATCH_MAX: usize = 3;
@@ -26,14 +28,9 @@ struct Traced {
 }
 
 impl Traced {
-    /// A node under strace; why not, if it cannot be traced here.
-    fn start() -> Result<Self, String> {
+    /// A node under strace.
+    fn start() -> Self {
         let log = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("syscalls-{}", std::process::id()));
-        let probe = Command::new("strace").args(["-f", "-o", "/dev/null", "true"]).output();
-        let probe = probe.map_err(|error| format!("strace cannot be run: {error}"))?;
-        if !probe.status.success() {
-            return Err(format!("strace may not trace: {}", String::from_utf8_lossy(&probe.stderr)));
-        }
         let mut strace = Command::new("strace")
             .args(["-f", "-s", "64", "-o"])
             .arg(&log)
@@ -43,7 +40,7 @@ impl Traced {
             .spawn()
             .expect("strace ran a moment ago");
         let stdout = BufReader::new(strace.stdout.take().expect("piped"));
-        Ok(Self { strace, stdout, log })
+        Self { strace, stdout, log }
     }
 
     fn connect(&mut self) -> TcpStream {
@@ -112,14 +109,10 @@ fn calls(log: &str) -> BTreeMap<&str, usize> {
 
 #[test]
 fn a_readable_batch_costs_three_system_calls() {
-    let mut node = match Traced::start() {
-        Ok(node) => node,
-        Err(reason) => {
-            println!("SKIPPED: {reason}");
-            assert!(std::env::var_os("CI").is_none(), "continuous integration has strace: {reason}");
-            return;
-        }
-    };
+    if !Need::Strace.is_met() {
+        return;
+    }
+    let mut node = Traced::start();
     let mut stream = node.connect();
     let sets: Vec<u8> = (0..PIPELINE)
         .flat_map(|number| format!("*3\r\n$3\r\nSET\r\n$5\r\nkey{number:02}\r\n$1\r\nv\r\n").into_bytes())

@@ -109,12 +109,10 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn this_process_is_within_its_machine() {
-        let (Some(machine), Some(allowed), Some(resident)) =
-            (machine_bytes(), allowed_bytes(), resident_bytes())
-        else {
-            return println!("skipped: this system does not tell");
-        };
+        let [machine, allowed, resident] =
+            [machine_bytes(), allowed_bytes(), resident_bytes()].map(Option::unwrap);
         assert!(resident > 0 && resident < machine && allowed <= machine);
     }
 }

@@ -107,9 +107,10 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn no_more_connections_fit_than_files_may_be_open() {
         assert_eq!(raise_open_files_for(1, 64), 1);
-        let Some(maximum) = getrlimit(Resource::Nofile).maximum else { return println!("skipped: no limit") };
+        let maximum = getrlimit(Resource::Nofile).maximum.expect("Linux always has a limit");
         let most = maximum.saturating_sub(64).max(maximum / 2) as usize;
         assert_eq!(raise_open_files_for(usize::MAX / 2, 64), most);
     }

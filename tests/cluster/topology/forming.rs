@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
 use support::harness::{Process, Reply, wait_until};
+use support::needs::Need;
 
 use crate::cluster::nodes::{Cluster, name};
 
@@ -74,6 +75,9 @@ fn five_nodes_form_a_cluster_through_three_seeds() {
 #[test]
 fn nodes_form_a_cluster_although_each_resolves_its_own_name_as_debian_does() {
     const WITH_HOSTS: &str = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
+    if !Need::Namespaces.is_met() {
+        return;
+    }
     let mut cluster = Cluster::start(0);
     fs::create_dir_all(&cluster.directory).unwrap();
     let on_machine = |node: usize| {
@@ -87,10 +91,6 @@ fn nodes_form_a_cluster_although_each_resolves_its_own_name_as_debian_does() {
         command.args(["--map-root-user", "--mount", "sh", "-c", WITH_HOSTS]).arg(hosts);
         command
     };
-    if !on_machine(0).arg("true").status().is_ok_and(|status| status.success()) {
-        println!("NOT CHECKED: this user may not mount a file");
-        return;
-    }
     let named = |node: usize| format!("{}.example:{}", name(node), cluster.peers_at(node).port());
     let all = [0, 1, 2].map(named).join(",");
     let start = |node: usize| {
