@@ -39,6 +39,8 @@ mod slabs;
 mod space_counts;
 mod stream;
 mod sweep;
+#[cfg(feature = "simulation")]
+pub(crate) mod switching;
 mod table;
 mod transactions;
 mod unresolved;

@@ -165,6 +165,7 @@ impl Table {
     /// Passes the key's cell to `read` under the shard's shared lock.
     #[inline]
     pub(super) fn read<R>(&self, hash: KeyHash, key: &[u8], read: impl FnOnce(Option<&Cell>) -> R) -> R {
+        self.let_others_run();
         let shard = self.lock(self.shard_of(hash.token())).read();
         self.journal.note_seen(hash);
         seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
@@ -223,6 +224,7 @@ impl Table {
         index: usize,
         visit: impl FnOnce(&mut dyn Iterator<Item = (Token, &Cell)>) + 't,
     ) {
+        self.let_others_run();
         let shard = self.lock(index).read();
         self.journal.note_all_seen();
         // SAFETY: the table is neither changed nor dropped while the shared lock is held, which outlives `visit`.

@@ -18,6 +18,8 @@ use mio::Token;
 
 pub use sockets::Event;
 
+use crate::store::switching::set_switch;
+
 /// The number by which a kernel knows a thread, a socket or a poll.
 pub type Handle = usize;
 
@@ -44,6 +46,8 @@ pub trait Kernel {
     fn park(&self, duration: Duration);
     /// Ends the present or the next [`park`](Self::park) of a thread.
     fn unpark(&self, thread: Handle);
+    /// May take the core from the calling thread for a while. That thread holds no lock.
+    fn preempt(&self);
 
     /// Makes a queue of events.
     fn new_poll(&self) -> Handle;
@@ -89,7 +93,12 @@ thread_local! {
 
 /// Makes `kernel` the system of the calling thread, or with `None` the real one again.
 pub fn install(kernel: Option<Rc<dyn Kernel>>) {
+    set_switch(kernel.is_some().then_some(preempt));
     KERNEL.set(kernel);
+}
+
+fn preempt() {
+    issuer().preempt();
 }
 
 /// The kernel of the calling thread, if it has one.

@@ -75,6 +75,7 @@ impl Table {
     /// Begins to read a shard for a client.
     #[inline]
     pub(super) fn reading(&self, index: usize) -> Reading<'_> {
+        self.let_others_run();
         let lock = self.lock(index);
         let visit = if self.leases.has(index) { self.visit(index) } else { None };
         if visit.is_none() {
@@ -92,6 +93,7 @@ impl Table {
     /// Locks a shard exclusively.
     #[inline]
     pub(super) fn write(&self, index: usize) -> RwLockWriteGuard<'_, Shard> {
+        self.let_others_run();
         self.lock(index).try_write().unwrap_or_else(|| self.wait_to_write(index))
     }
 
@@ -105,6 +107,24 @@ impl Table {
     pub(super) fn try_write(&self, index: usize) -> Option<RwLockWriteGuard<'_, Shard>> {
         self.leases.end(index, |index| self.release_lease(index));
         self.lock(index).try_write()
+    }
+
+    /// Marks a point at which the simulator may switch threads. Without the feature `simulation` it does nothing.
+    #[inline(always)]
+    pub(super) fn let_others_run(&self) {
+        #[cfg(feature = "simulation")]
+        if let Some(switch) = crate::store::switching::switch() {
+            self.switch_if_unlocked(switch);
+        }
+    }
+
+    /// Other threads have stopped without locks, so any lock but that of a lease is the caller's.
+    #[cfg(feature = "simulation")]
+    #[cold]
+    fn switch_if_unlocked(&self, switch: fn()) {
+        if (0..self.shards()).all(|index| !self.lock(index).is_locked() || self.leases.has(index)) {
+            switch();
+        }
     }
 
     fn release_lease(&self, index: usize) {

@@ -57,6 +57,7 @@ impl Table {
         spaces: Spaces,
         visit: impl FnOnce(&mut dyn Iterator<Item = (Token, &Cell)>),
     ) -> usize {
+        self.let_others_run();
         let shard = self.lock(index).read();
         let is_wanted = self.selector(index, spaces);
         let cells = cells_of(&shard).filter(|cell| is_wanted(cell));

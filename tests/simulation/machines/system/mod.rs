@@ -41,6 +41,8 @@ pub(crate) struct Machine {
     pub(crate) paused_until: Duration,
     /// The longest time for which one of its threads waits for a core.
     pub(crate) lag_max: Duration,
+    /// Its threads lose their cores at one in so many locks of shards and calls on sockets; never if this is 0.
+    pub(crate) preemption_odds: u32,
     pub(crate) clock_error_ms: i64,
     pub(crate) disk: Disk,
 }
@@ -202,6 +204,16 @@ impl Kernel for System {
         self.give_permit(thread);
     }
 
+    fn preempt(&self) {
+        let odds = self.state.borrow().machines[self.machine()].preemption_odds;
+        if odds > 0 && fastrand::u32(..odds) == 0 {
+            // Some pauses are so long that keys expire and groups are saved meanwhile.
+            self.sleep(Duration::from_micros(fastrand::u64(
+                1..if fastrand::u8(..16) == 0 { 3_000 } else { 100 },
+            )));
+        }
+    }
+
     fn new_poll(&self) -> Handle {
         self.state.borrow_mut().network.new_poll()
     }
@@ -243,10 +255,12 @@ impl Kernel for System {
     }
 
     fn read(&self, socket: Handle, room: usize, take: &mut dyn FnMut(&[u8])) -> io::Result<usize> {
+        self.preempt();
         self.call_socket(socket, |network, _| network.read(socket, room, take))
     }
 
     fn write(&self, socket: Handle, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.preempt();
         self.call_socket(socket, |network, around| network.write(socket, parts, around))
     }
 

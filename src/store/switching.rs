@@ -1,0 +1,22 @@
+//! The points at which the simulator may switch threads in the middle of a turn: before a shard is locked.
+//!
+//! Invariant: simulated threads share a real one, so a thread that holds the lock of a shard is never switched away
+//! from, and no thread may lock a shard while it holds another kind of lock. This module exists only with the feature
+//! `simulation`.
+
+use std::cell::Cell;
+
+thread_local! {
+    static SWITCH: Cell<Option<fn()>> = const { Cell::new(None) };
+}
+
+/// Has this thread call `switch` at each such point of any store.
+pub(crate) fn set_switch(switch: Option<fn()>) {
+    SWITCH.set(switch);
+}
+
+/// What this thread calls at such a point.
+#[inline(always)]
+pub(super) fn switch() -> Option<fn()> {
+    SWITCH.get()
+}
