@@ -1,6 +1,6 @@
 //! COMMAND and ACL CAT describe the commands as Valkey does, because clients find keys and route requests by that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::differential::servers::{Connection, Reference, Server, bulks};
 use crate::differential::tree::Tree;
@@ -67,4 +67,26 @@ fn commands_are_described_as_by_valkey() {
         let asked = words(&format!("COMMAND GETKEYS {command}"));
         assert_eq!(String::from_utf8(here.ask(&asked)), String::from_utf8(there.ask(&asked)), "{command}");
     }
+}
+
+#[test]
+fn rules_with_any_category_allow_what_they_do_in_valkey() {
+    if !Reference::installed().contains(&Reference::Valkey9) {
+        return println!("NOT RUN: this test needs valkey-server 9 on the PATH");
+    }
+    let categories = |server: &Server| {
+        let (connection, mut all) = (&mut Connection::open(server, 3), BTreeMap::<_, Vec<_>>::new());
+        for category in names(connection, "ACL CAT") {
+            for name in names(connection, &format!("ACL CAT {category}")) {
+                all.entry(name).or_default().push(category.clone());
+            }
+        }
+        all
+    };
+    let (there, mut here) =
+        (categories(&Server::reference(Reference::Valkey9)), categories(&Server::annulus()));
+    // CLIENT without a subcommand does nothing.
+    here.retain(|name, _| there.contains_key(name) && name != NOT_BLOCKING && name != "client");
+    assert!(here.len() > 250, "{here:?}");
+    here.iter().for_each(|(name, own)| assert_eq!(own, &there[name], "{name}"));
 }

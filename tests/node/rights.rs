@@ -101,6 +101,7 @@ pub(crate) fn refusals_are_logged_with_their_context(operator: &mut Client, clie
         ]
     );
     let entries = entries(operator);
+    assert!(entries[1]["client-info"].contains(" cmd=get "), "{entries:?}");
     let number = |place: usize, name: &str| entries[place][name].parse::<u64>().unwrap();
     for (place, entry) in entries.iter().enumerate() {
         let line = &entry["client-info"];

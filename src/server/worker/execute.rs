@@ -217,6 +217,10 @@ impl Ran<'_> {
         let in_transaction =
             connection.session.refuses_transaction() && !self.is_allowed_unauthenticated(request);
         let forbidden = self.forbidden(engine, &connection.session, request);
+        if let (Some(_), Kind::Command(id)) = (connection.session.restricted_user(), request.kind) {
+            // ACL LOG names the command that is running.
+            connection.session.command = Some(id);
+        }
         let barred = self.barred(&connection.session, request);
         let refused = in_transaction || forbidden.is_some() || barred.is_some();
         let queued = if refused { None } else { self.to_queue(&connection.session, request) };
