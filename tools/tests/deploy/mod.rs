@@ -68,3 +68,42 @@ fn a_stopping_node_is_not_killed_while_a_recovery_may_depend_on_it() {
         assert!(between(name, before, after).parse::<u64>().unwrap() >= 90, "{name}");
     }
 }
+
+/// The version of the program.
+fn version() -> String {
+    let manifest = std::fs::read_to_string(path("../Cargo.toml")).unwrap();
+    manifest.lines().find_map(|line| line.strip_prefix("version = ")).unwrap().trim_matches('"').to_owned()
+}
+
+#[test]
+fn the_manifests_and_the_guide_name_the_image_and_the_package_of_this_version() {
+    let guide = "../docs/guide/install.md";
+    for (name, before) in
+        [("compose.yaml", "image: "), ("kubernetes.yaml", "image: "), (guide, "secrets/password ")]
+    {
+        assert_eq!(between(name, before, "\n"), format!("annulus:{}", version()), "{name}");
+    }
+    assert_eq!(between(guide, "debian/annulus_", "-1_"), version().replace('-', "~"));
+}
+
+#[test]
+fn the_package_of_a_development_build_sorts_below_its_release() {
+    let target = std::env::temp_dir().join(format!("annulus-package-{}", std::process::id()));
+    let bin = target.join("release");
+    std::fs::create_dir_all(&bin).unwrap();
+    for (name, body) in [("annulus", "echo annulus $VERSION"), ("cargo", "echo \"$@\""), ("cargo-deb", "")] {
+        // A file that this process had open for writing could be busy when it is run.
+        let script = "printf '#!/bin/sh\\n%s\\n' \"$1\" >\"$0\" && chmod +x \"$0\"";
+        printed(Command::new("sh").args(["-c", script]).arg(bin.join(name)).arg(body));
+    }
+    let search = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
+    let given = |version: &str, options: &[&str]| {
+        let mut command = Command::new(path("package"));
+        command.arg("--no-build").args(options).env("VERSION", version).env("PATH", &search);
+        printed(command.env("CARGO_TARGET_DIR", &target)).split_once("--deb-version ").unwrap().1.to_owned()
+    };
+    // A tilde sorts before everything, even the end of a version.
+    assert_eq!([given("1.2.3-dev", &[]), given("1.2.3", &[])], ["1.2.3~dev-1", "1.2.3-1"]);
+    assert_eq!(given("1.2.3-dev", &["--deb-version", "7"]), "7");
+    std::fs::remove_dir_all(target).unwrap();
+}
