@@ -2,7 +2,9 @@
 //!
 //! Invariant: a target may be a URL with a password, which neither errors nor reports repeat.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 
 use annulus::cli::{TargetAddress, TlsTarget, read_password};
 use annulus::message::address::Address;
@@ -47,10 +49,10 @@ pub struct Login {
 /// # Errors
 /// A line that says what is wrong with the command line or a file.
 pub fn resolve(given: &[String], options: &LoginOptions) -> Result<(Vec<Target>, Login), String> {
-    let read = options.password_file.as_deref().map(read_password).transpose();
+    let read = options.password_file.as_deref().map(password_in).transpose();
     let mut login = Login {
         user: options.user.clone(),
-        password: read.map_err(|error| error.to_string())?.map(|password| password.bytes().to_vec()),
+        password: read?,
         tls: options.tls.options().map_err(|error| error.to_string())?,
     };
     let mut targets = Vec::new();
@@ -97,4 +99,28 @@ pub fn without_logins(argument: &str) -> String {
         None => part.to_owned(),
     };
     argument.split(',').map(hide).collect::<Vec<_>>().join(",")
+}
+
+/// The password in a file. Other servers take longer ones than Annulus does.
+fn password_in(path: &Path) -> Result<Vec<u8>, String> {
+    const BYTES_MAX: usize = 64 << 10;
+    let long = || {
+        let mut bytes = Vec::new();
+        File::open(path).ok()?.take(BYTES_MAX as u64).read_to_end(&mut bytes).ok()?;
+        let line = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
+        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        (!line.is_empty() && !line.contains(&b'\n') && bytes.len() < BYTES_MAX).then(|| line.to_vec())
+    };
+    let short = read_password(path).map(|password| password.bytes().to_vec());
+    short.or_else(|error| path.is_file().then(long).flatten().ok_or_else(|| error.to_string()))
+}
+
+#[test]
+fn a_password_may_be_longer_than_annulus_takes() {
+    let path = std::env::temp_dir().join(format!("annulus-long-password-{}", std::process::id()));
+    for (text, bytes) in [("p".repeat(2000) + "\r\n", Some(2000)), ("a\nb\n".into(), None)] {
+        std::fs::write(&path, text).expect("there is space");
+        assert_eq!(password_in(&path).ok().map(|password| password.len()), bytes);
+    }
+    std::fs::remove_file(path).expect("it is there");
 }

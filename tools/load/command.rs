@@ -64,7 +64,7 @@ impl FromStr for Template {
             rest = behind;
             let command = commands.last_mut().expect("there is one from the start");
             match word {
-                ";" if !is_quoted => commands.push(Vec::new()),
+                ";" if !is_quoted && begins_command(rest) => commands.push(Vec::new()),
                 _ if command.is_empty() && word.contains(';') => return Err(NoCommand::Separator),
                 _ => command.push(parts(word)?),
             }
@@ -74,6 +74,19 @@ impl FromStr for Template {
         }
         Ok(Self { text: text.to_owned(), name, weight, commands })
     }
+}
+
+/// Whether the text after a `;` can be a command. Otherwise that `;` is an argument, as in `SET {key} ; EX 60`.
+fn begins_command(mut rest: &str) -> bool {
+    const OPTIONS_OF_SET: [&str; 7] = ["ex", "px", "exat", "pxat", "nx", "xx", "keepttl"];
+    while let Some((word, _, behind)) = word(rest) {
+        if word != ";" {
+            let is_option = OPTIONS_OF_SET.iter().any(|option| word.eq_ignore_ascii_case(option));
+            return word.starts_with(char::is_alphabetic) && !is_option;
+        }
+        rest = behind;
+    }
+    false
 }
 
 /// Splits `NAME=WEIGHT:` or `WEIGHT:` off the start of `text`. The weight is 1 without them.
@@ -207,6 +220,14 @@ mod tests {
     fn quotes_hold_words_together_and_other_braces_are_text() {
         assert_eq!(sent(r#"EVAL "return {1, 'a'}" '' ";""#), "*4|$4|EVAL|$15|return {1, 'a'}|$0||$1|;|");
         assert_eq!(sent(r#"SET a:b {"it's":{}}; "x"#), r#"*4|$3|SET|$3|a:b|$12|{"it's":{}};|$2|"x|"#);
+    }
+
+    #[test]
+    fn a_semicolon_that_no_command_follows_is_an_argument() {
+        assert_eq!(sent("APPEND {key} ; "), "*3|$6|APPEND|$1|1|$1|;|");
+        assert_eq!(sent("PING ; ECHO ;"), "*1|$4|PING|*2|$4|ECHO|$1|;|");
+        assert_eq!(sent("MSET {key} ; {key} ;"), "*5|$4|MSET|$1|1|$1|;|$1|2|$1|;|");
+        assert_eq!(sent("SET {key} ; ex 5"), "*5|$3|SET|$1|1|$1|;|$2|ex|$1|5|");
     }
 
     #[test]
