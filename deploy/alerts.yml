@@ -184,4 +184,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate of {{ $labels.instance }} ({{ $labels.port }}) expires in {{ $value | humanizeDuration }}."
-          action: Replace the file; the node reads it again on SIGHUP.
+          action: Renew it, or the authority above it that expires; the node reads the files again on SIGHUP.

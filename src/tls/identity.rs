@@ -13,6 +13,7 @@ use rustls::{ClientConfig, ClientConnection, Error, RootCertStore, ServerConfig,
 
 use super::authority::{Authority, Secret};
 use super::certificate::{Fields, dns_names};
+use super::expiry::first_expiry_s;
 use super::{
     CertificateVerifier, IdentityError, any_name, certificates_in, chain_and_key, cryptography, trusted,
 };
@@ -26,6 +27,8 @@ pub struct Identity(Arc<RwLock<Arc<Credentials>>>);
 struct Credentials {
     chain: Vec<CertificateDer<'static>>,
     key: Arc<PrivateKeyDer<'static>>,
+    /// See [`Identity::expires_at_s`].
+    expires_at_s: Option<i64>,
     /// Verifies the certificates of nodes.
     nodes: Arc<CertificateVerifier>,
     /// The encoded names of the authorities for clients, if they are separate ones.
@@ -125,10 +128,10 @@ impl Identity {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = renewed;
     }
 
-    /// When the operator's certificate expires, in seconds since 1970; `None` with a shared secret.
+    /// When the first certificate of the operator's chain expires, up to its root, in seconds since 1970; `None` with a
+    /// shared secret.
     pub(crate) fn expires_at_s(&self) -> Option<i64> {
-        let own = self.credentials();
-        Fields::of(own.chain.first().filter(|_| own.is_named)?).expires_at_s
+        self.credentials().expires_at_s
     }
 
     /// The DNS names in the certificate.
@@ -209,6 +212,7 @@ impl Credentials {
         is_named: bool,
     ) -> Result<Self, IdentityError> {
         let provider = Arc::new(cryptography());
+        let expires_at_s = is_named.then(|| first_expiry_s(&chain, &authorities)).flatten();
         let trusted = trusted(authorities)?;
         let serves = server(&chain, &key, clients_of(Arc::clone(&trusted))?)?;
         let nodes = Arc::new(CertificateVerifier::new(trusted, None, &provider));
@@ -223,7 +227,17 @@ impl Credentials {
         // Links are long-lived, and each new one is authenticated anew.
         (connects.resumption, connects.enable_sni) = (Resumption::disabled(), false);
         let (key, connects) = (Arc::new(key), Arc::new(connects));
-        Ok(Self { chain, key, nodes, client_issuers: Vec::new(), connects, accepts, serves, is_named })
+        Ok(Self {
+            chain,
+            key,
+            expires_at_s,
+            nodes,
+            client_issuers: Vec::new(),
+            connects,
+            accepts,
+            serves,
+            is_named,
+        })
     }
 
     fn has_client_issuer(&self, chain: &[CertificateDer<'_>]) -> bool {
@@ -270,23 +284,5 @@ impl CurrentIdentity {
 
     pub(crate) fn get(&self) -> Option<Identity> {
         self.0.clone()
-    }
-}
-
-#[test]
-fn the_operators_certificate_tells_when_it_expires() {
-    use std::time::Duration;
-
-    // Times from 2050 on have another form.
-    for until_s in [1_900_000_000, 2_600_000_000] {
-        let validity =
-            super::authority::Validity { from: Duration::ZERO, until: Duration::from_secs(until_s) };
-        let (certificate, key) = Authority::generate(validity);
-        let authority = Authority::from_pem(&certificate, &key).expect("it was made here");
-        let names = ["n1".to_owned()];
-        let (own, key) =
-            authority.issue(&names, super::authority::Holder::Node, validity).expect("it is a name");
-        let identity = Identity::of_certificate(own.as_bytes(), key.as_bytes(), certificate.as_bytes());
-        assert_eq!(identity.expect("they fit").expires_at_s(), i64::try_from(until_s).ok());
     }
 }

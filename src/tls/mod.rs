@@ -11,6 +11,8 @@ pub mod authority;
 #[cfg(feature = "node")]
 mod certificate;
 #[cfg(feature = "node")]
+mod expiry;
+#[cfg(feature = "node")]
 mod identity;
 mod reason;
 

@@ -198,8 +198,8 @@ impl Options {
                 &format!("its DNS names ({names}) lack --id {id}: issue one for {id}"),
             );
         }
-        let soon = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + EXPIRES_SOON);
-        if identity.verify(soon).is_err() {
+        let soon_s = (now.as_secs() + EXPIRES_SOON.as_secs()).cast_signed();
+        if identity.expires_at_s().is_some_and(|at_s| at_s < soon_s) {
             return found(false, "it, or its authority, expires within 30 days");
         }
         let shares_authority = self.id.is_some() && self.tls_listen.is_some() && self.tls_client_ca.is_none();

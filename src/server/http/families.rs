@@ -51,7 +51,7 @@ pub(super) static FAMILIES: [Family; 121] = [
     ),
     gauge(
         "certificate_expiry_timestamp_seconds",
-        "Unix time at which the certificate for `clients` or `peers` expires, in seconds.",
+        "Unix time at which the certificate for `clients` or `peers`, or an authority above it, expires, in seconds.",
     ),
     gauge(
         "background_share_permille",
