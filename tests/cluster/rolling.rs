@@ -272,6 +272,7 @@ fn a_node_that_waits_tells_its_clients_why() {
         answer.contains(&seed.to_string())
     });
     assert!(answer.starts_with("LOADING this node is waiting to join its cluster: "), "{answer}");
+    assert_eq!(RespClient::connect(clients).info("loading"), 1);
 }
 
 #[test]
@@ -293,10 +294,12 @@ fn a_node_whose_cluster_never_opened_joins_another() {
     assert_eq!(RespClient::connect(alone.address).info_text("open"), Some("0".into()));
     let error = RespClient::connect(alone.address).call(&["GET", "key"]).error();
     assert!(error.starts_with("LOADING "), "{error}");
+    assert_eq!(RespClient::connect(alone.address).info("loading"), 1);
     alone.signal(Signal::TERM);
     alone.exit();
     cluster.add(2, &[]);
     wait_until("it owns keys", || cluster.state(2) == "active");
+    assert_eq!(cluster.resp(2).info("loading"), 0);
     cluster.logs(2, &["of a cluster that never opened"]);
     assert_eq!(cluster.described(0, 2).get("state"), "active", "{} is in the first cluster", name(2));
 }

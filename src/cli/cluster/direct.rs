@@ -37,7 +37,8 @@ fn info(addresses: &[Address], options: &ClientOptions) -> Option<BTreeMap<Strin
     else {
         return None;
     };
-    let text = String::from_utf8(text).ok()?;
+    // A node that does not run yet has no other fields.
+    let text = String::from_utf8(text).ok().filter(|text| !text.contains("\nloading_status:"))?;
     Some(
         text.lines()
             .filter_map(|line| line.split_once(':'))

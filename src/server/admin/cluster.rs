@@ -127,7 +127,9 @@ pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
     let version = context.session.resp;
     let out = context.out.bytes();
     match asked {
-        Asked::Info => reply::verbatim(out, version, &slots::info(&described)),
+        Asked::Info => {
+            reply::verbatim(out, version, &slots::info(&described, context.engine.shared.is_loading()));
+        }
         Asked::Nodes => reply::verbatim(out, version, &slots::nodes(&described)),
         Asked::Slots => context.reply(&slots::slots(&described)),
         Asked::Shards => context.reply(&slots::shards(&described)),

@@ -189,7 +189,7 @@ fn persistence(text: &mut String, engine: &Engine, _merged: &Recorder) {
     let (wanted, journal) = (saving.wanted(), engine.shared.store.journal());
     let begins = wanted != Durability::None && !journal.is_whole();
     let present = durability_in_effect(&engine.shared);
-    line(text, "loading", 0);
+    line(text, "loading", u8::from(engine.shared.is_loading()));
     line(text, "aof_enabled", u8::from(wanted != Durability::None));
     line(text, "durability", present.name());
     line(text, "durability_wanted", wanted.name());

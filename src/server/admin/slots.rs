@@ -47,12 +47,12 @@ pub(super) fn id(cluster: &Cluster, node: &ClusterNode) -> String {
     format!("{}{:024x}", cluster.id, node.number)
 }
 
-pub(super) fn info(cluster: &Cluster) -> String {
+pub(super) fn info(cluster: &Cluster, is_loading: bool) -> String {
     let shares = shares(cluster);
     let with = |liveness: &str| cluster.nodes.iter().filter(|node| node.liveness == liveness).count();
     let (assigned, dead, suspected) =
         (if shares.is_empty() { 0 } else { SLOTS }, with("dead"), with("suspected"));
-    let state = if cluster.open && assigned > 0 { "ok" } else { "fail" };
+    let state = if !is_loading && assigned > 0 { "ok" } else { "fail" };
     format!(
         "cluster_state:{state}\r\ncluster_slots_assigned:{assigned}\r\ncluster_slots_ok:{assigned}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{}\r\ncluster_size:{}\r\n\

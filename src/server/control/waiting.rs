@@ -14,6 +14,7 @@ use rustls::StreamOwned;
 use crate::config::control::{PROBES_AT_ONCE, WAITING_LOG_INTERVAL};
 use crate::config::durability::LOADING_ANSWER_INTERVAL;
 use crate::config::process::{EARLY_CLIENT_TIMEOUT, EARLY_CLIENTS_MAX};
+use crate::protocol::resp::request::{Arguments, parse};
 use crate::server::machine::sockets::{BlockingStream, TcpListener, TcpStream, block_for};
 use crate::server::machine::threads;
 use crate::server::net::unix::UnixListener;
@@ -74,11 +75,11 @@ impl ClientPorts {
             && let Ok(socket) = accept()
         {
             let (counted, identity) = (Arc::clone(&self.answering), identity.cloned());
-            let line = format!("-LOADING this node is {}\r\n", status.replace(['\r', '\n'], " "));
+            let status = status.replace(['\r', '\n'], " ");
             // A client whose answer fails, or gets no thread, sees its connection closed.
             let _ = threads::spawn("early client", move || {
                 let _counted = counted;
-                answer(socket.into(), identity.as_ref(), &line)
+                answer(socket.into(), identity.as_ref(), &status)
             });
         }
     }
@@ -102,20 +103,36 @@ pub(super) fn callers(listener: &TcpListener) -> impl Iterator<Item = BlockingSt
     std::iter::from_fn(|| listener.accept().ok()).take(PROBES_AT_ONCE).map(|(stream, _)| stream.into())
 }
 
-/// Answers the first bytes of a client with one line.
-fn answer(mut socket: BlockingStream, identity: Option<&Identity>, line: &str) -> io::Result<()> {
+/// Answers the first request of a client.
+fn answer(mut socket: BlockingStream, identity: Option<&Identity>, status: &str) -> io::Result<()> {
     block_for(&socket, EARLY_CLIENT_TIMEOUT)?;
-    let Some(identity) = identity else { return reply(&mut socket, line) };
+    let Some(identity) = identity else { return reply(&mut socket, status) };
     let mut stream = StreamOwned::new(identity.serve_blocking().map_err(io::Error::other)?, socket);
-    reply(&mut stream, line)?;
+    reply(&mut stream, status)?;
     stream.conn.send_close_notify();
     stream.flush()
 }
 
-fn reply(stream: &mut (impl Read + Write), line: &str) -> io::Result<()> {
+fn reply(stream: &mut (impl Read + Write), status: &str) -> io::Result<()> {
     // If the connection were closed before its request is read, it would be reset and the reply lost.
-    let _ = stream.read(&mut [0; 4096])?;
-    stream.write_all(line.as_bytes())
+    let mut input = [0; 4096];
+    let bytes = stream.read(&mut input)?;
+    let text = if is_info(&input[..bytes]) {
+        let section = format!("# Persistence\r\nloading:1\r\nloading_status:{status}\r\n");
+        format!("${}\r\n{section}\r\n", section.len())
+    } else {
+        format!("-LOADING this node is {status}\r\n")
+    };
+    stream.write_all(text.as_bytes())
+}
+
+/// Whether the input begins with an INFO command.
+fn is_info(input: &[u8]) -> bool {
+    let (mut list, mut scratch) = (Vec::new(), Vec::new());
+    parse(input, input.len(), &mut list, &mut scratch).is_ok()
+        && Arguments::new(input, &scratch, &list)
+            .get(0)
+            .is_some_and(|name| name.eq_ignore_ascii_case(b"info"))
 }
 
 /// Logs the reason for waiting when it changes, and each minute.

@@ -47,7 +47,7 @@ pub(super) fn ready(shared: &Shared, now: Timestamp) -> Checks {
         let owners = cluster.nodes.iter().filter(|node| node.owns());
         let alive = owners.clone().filter(|node| node.is_alive()).count();
         checks.extend([
-            ("open", cluster.open),
+            ("open", !shared.is_loading()),
             ("active", own.is_some_and(|own| own.state == "active")),
             ("most-owners-alive", alive > owners.count() / 2),
         ]);

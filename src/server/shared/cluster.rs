@@ -281,6 +281,12 @@ impl ClusterHandle {
         self.serving[worker].store(serves, Ordering::Release);
     }
 
+    /// Whether some worker refuses requests with -LOADING, or is about to.
+    pub(crate) fn is_loading(&self) -> bool {
+        let ClusterSnapshot { topology, admitted, .. } = &*self.snapshot();
+        !(*admitted && topology.open && self.serving.iter().all(|serves| serves.load(Ordering::Acquire)))
+    }
+
     /// Counts a turn of the control thread.
     pub(crate) fn note_turn(&self) {
         self.turns.fetch_add(1, Ordering::Relaxed);

@@ -113,6 +113,11 @@ impl Shared {
         }
     }
 
+    /// Whether commands about keys get -LOADING.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.is_loading())
+    }
+
     /// Whether the node stops, or serves only until a recovery does not need it any more.
     pub(crate) fn is_told_to_stop(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
