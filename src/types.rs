@@ -126,6 +126,15 @@ const BALLOT: u32 = 1 << 31;
 const _: () = assert!(INCARNATIONS_MAX as u64 * WORKERS_MAX as u64 == BALLOT as u64);
 
 impl WriterId {
+    /// The incarnation of a standalone node.
+    pub const STANDALONE: u32 = 1;
+
+    /// Whether a standalone node may have this id. It issues no ballots.
+    #[must_use]
+    pub const fn may_be_standalone(self) -> bool {
+        self.0 / WORKERS_MAX == Self::STANDALONE
+    }
+
     /// The writer id of `worker` in an `incarnation`; `None` if either is out of range.
     #[must_use]
     pub const fn new(incarnation: u32, worker: u32) -> Option<Self> {

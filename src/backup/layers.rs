@@ -58,10 +58,7 @@ impl<F: DiskFile> Layers<F> {
                         true => self.decided.is_empty() || !self.decided.contains(&id_of(key)),
                         false => self.decided.insert(id_of(key)),
                     };
-                    if let (true, Content::Value { value, value_type, expires_at }) = (is_new, cell.content) {
-                        let (key, value, version) = (key.into(), value.into(), Some(cell.version));
-                        keys.push(SavedKey { key, value_type, value, expires_at, version });
-                    }
+                    keys.extend(is_new.then(|| SavedKey::of(key, cell)).flatten());
                 }
                 Record::Dropped { key, .. } => _ = self.decided.insert(id_of(key)),
                 Record::Patched { .. } | Record::Removals(_) | Record::Cleared { .. } => {

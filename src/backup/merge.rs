@@ -8,18 +8,15 @@
 //!   key that only such an outdated node has counts as removed if an up-to-date replica of it is among the sources.
 //!   Between up-to-date replicas absence proves nothing: one of them may just have missed the write.
 
+use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
 
 use super::saved_key::SavedKey;
-use crate::cells::lock::Lock;
 use crate::cluster::ring::Ring;
-use crate::message::peer::Kind;
 use crate::message::peer::{Cell, Content, Rank};
 use crate::message::topology::{Flush, NodeState, Topology};
-use crate::patch::{Draft, Edits};
 use crate::space::{Space, Spaces};
-use crate::transaction::step::committed_values;
+use crate::transaction::step::settle::Records;
 use crate::types::ValueType;
 use crate::types::{KeyHash, NodeNumber, WallTime};
 
@@ -105,6 +102,10 @@ pub struct MergedKeys {
     pub standings: Vec<Standing>,
     /// Number of keys that only outdated sources have, and that count as removed.
     pub outdated_keys: u64,
+    /// Number of locked keys that keep their values from before, because no source has a commit for them.
+    pub unlocked_keys: u64,
+    /// Number of loaded scripts, which are left out.
+    pub scripts: u64,
     /// The share of the ring, in thousandths, without an up-to-date replica among the sources.
     pub missing_permille: u16,
     /// The share with some, but with too few to have every write that was acknowledged at `quorum`.
@@ -164,10 +165,10 @@ impl Merge {
         }
     }
 
-    /// Adds a cell of a source, unless it is a script or was flushed.
+    /// Adds a cell of a source, unless it was flushed.
     pub fn add(&mut self, source: usize, key: &[u8], cell: Cell<'_>) {
         let (space, _) = Space::of(key);
-        if space == Space::SCRIPTS || self.missed[source].contains(space) {
+        if self.missed[source].contains(space) {
             return;
         }
         let is_doubtful = match (self.sources[source], &self.newest) {
@@ -202,7 +203,10 @@ impl Merge {
     #[must_use]
     pub fn finish(self, now: WallTime) -> MergedKeys {
         let Self { newest, sources, mut cells, .. } = self;
-        settle_locks(&mut cells);
+        let unlocked_keys = settle_locks(&mut cells, newest.is_none());
+        // The cell of a script that was only evaluated expires.
+        let scripts = cells.extract_if(|key, _| Space::of(key).0 == Space::SCRIPTS);
+        let scripts = scripts.filter(|(_, cell)| matches!(cell.value, Some((_, None, _)))).count() as u64;
         let is_up_to_date = |node: &&NodeNumber| sources.contains(&(Standing::UpToDate, Some(**node)));
         let replicas = |list: &[NodeNumber]| list.iter().filter(is_up_to_date).count();
         let is_covered = |key: &[u8]| match &newest {
@@ -233,6 +237,8 @@ impl Merge {
         MergedKeys {
             keys,
             outdated_keys,
+            unlocked_keys,
+            scripts,
             missing_permille: permille(&|read, _| read == 0),
             uncertain_permille: permille(&|read, all| read > 0 && all - read > all / 2),
             standings: sources.iter().map(|(standing, _)| *standing).collect(),
@@ -284,33 +290,30 @@ fn standing_alone(origin: &CellOrigin, all: &[CellOrigin]) -> Standing {
     if all.iter().any(is_later) { Standing::Outdated } else { Standing::UpToDate }
 }
 
-/// Gives each locked key the value from its transaction's record, or the one under the lock if there is no record, and
-/// drops the records.
-fn settle_locks(cells: &mut HashMap<Vec<u8>, NewestCell>) {
-    let records: Vec<_> = cells.extract_if(|key, _| Space::of(key).0 == Space::RECORDS).collect();
-    let records = records.iter().filter_map(|(key, record)| Some((key, &record.value.as_ref()?.0)));
-    let committed: BTreeMap<_, _> = records.flat_map(|(key, record)| committed_values(key, record)).collect();
-    for (key, cell) in cells {
-        let Some((locked, marker, value_type)) = &cell.value else { continue };
-        let Some(lock) = Lock::of(locked, *marker) else { continue };
-        let (under, mut edits) = (lock.under.unwrap_or_default().0, Edits::default());
-        edits.reset(under.len());
-        let mut value = Draft::new(under, &mut edits);
-        let new = committed.get(&(lock.attempt, &key[..])).and_then(|new| new.apply(&mut value, *value_type));
-        cell.value = match new {
-            Some(Kind::Value { expires_at, value_type }) => {
-                Some((std::mem::take(value.whole_mut()), expires_at, value_type))
-            }
-            Some(_) => None,
-            None => lock.under.map(|(value, expires_at)| (value.to_vec(), expires_at, *value_type)),
-        };
+/// Resolves the locks and drops the records. Returns the number of locked keys without a record.
+fn settle_locks(cells: &mut HashMap<Vec<u8>, NewestCell>, are_standalone: bool) -> u64 {
+    let stored: Vec<_> = cells.extract_if(|key, _| Space::of(key).0 == Space::RECORDS).collect();
+    let is_locked = |cell: &NewestCell| matches!(cell.value, Some((_, Some(at), _)) if at.marks_lock());
+    if stored.is_empty() && !cells.values().any(is_locked) {
+        return 0;
     }
+    let records = stored.iter().filter_map(|(key, record)| Some((&key[..], &record.value.as_ref()?.0[..])));
+    let (records, mut unlocked) = (Records::of(records), 0);
+    for (key, cell) in cells.iter_mut().filter(|(_, cell)| are_standalone || is_locked(cell)) {
+        let Some((ref value, expires_at, value_type)) = cell.value else { continue };
+        let content = Content::Value { value, expires_at, value_type };
+        if let Some(settled) = records.settle(key, Cell { version: cell.rank.version, content }) {
+            (cell.value, unlocked) = (settled.value, unlocked + u64::from(!settled.is_committed));
+        }
+    }
+    unlocked
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cells::lock::AttemptId;
+    use crate::cells::lock::{AttemptId, Lock};
+    use crate::patch::{Draft, Edits};
     use crate::transaction::step::{Blob, Value};
     use crate::types::{Epoch, Version};
 

@@ -3,6 +3,7 @@
 //! Invariant: it has its own copy of all bytes.
 
 use crate::message::peer::{Cell, Content};
+use crate::transaction::step::settle::Records;
 use crate::types::{ValueType, Version, WallTime};
 
 /// Values of this length and longer are requested one at a time.
@@ -24,6 +25,18 @@ pub struct SavedKey {
 }
 
 impl SavedKey {
+    /// The key with this cell of a backup, if it exists. A standalone node of release 0.5.0 has given locks to backups
+    /// if it was started on the files of a member.
+    pub(super) fn of(key: &[u8], cell: Cell<'_>) -> Option<Self> {
+        let Content::Value { value, value_type, expires_at } = cell.content else { return None };
+        let is_locked = expires_at.is_some_and(WallTime::marks_lock);
+        let (value, expires_at, value_type) = match is_locked.then(|| Records::default().settle(key, cell)) {
+            Some(Some(settled)) => settled.value?,
+            _ => (value.into(), expires_at, value_type),
+        };
+        Some(Self { key: key.into(), value_type, value, expires_at, version: Some(cell.version) })
+    }
+
     /// Its cell in a backup. An unknown version is the default one there.
     pub(super) fn cell(&self) -> Cell<'_> {
         let Self { value, value_type, expires_at, version, .. } = self;

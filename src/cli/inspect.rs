@@ -12,8 +12,8 @@ use serde_json::json;
 use super::backup::{KeySource, TypeCounts, each_cell, is_data_dir};
 use super::output::{CliError, note, print, write};
 use crate::backup::{Found, SavedKey};
-use crate::cells::lock::Lock;
 use crate::message::peer::Content;
+use crate::server::disk::locks::resolve_locks;
 use crate::server::{adopt_values, read_values};
 use crate::space::Space;
 use crate::store::Store;
@@ -117,6 +117,9 @@ impl Inspect {
         if self.adopt {
             adopt_values(&self.path).map_err(|error| failed(&error))?;
         }
+        if let Some(resolved) = resolve_locks(&store).filter(|_| !self.json) {
+            note(&resolved.to_string());
+        }
         if let Some(mut format) = self.format() {
             let mut out = Vec::new();
             each_key(&store, &mut |key| format.put(&mut out, key))?;
@@ -205,15 +208,12 @@ fn put_line(out: &mut Vec<u8>, key: Key<'_>, contents: Option<Contents>) {
     out.extend_from_slice(format!("{line}\n").as_bytes());
 }
 
-/// Visits the keys of the databases. A key that a transaction has locked has its value from before.
+/// Visits the keys of the databases.
 fn each_key(store: &Store, visit: &mut dyn FnMut(Key<'_>) -> Result<(), CliError>) -> Result<(), CliError> {
-    each_cell(store, |key, cell| {
-        let Content::Value { value, value_type, expires_at } = cell.content else { return Ok(()) };
-        match Lock::of(value, expires_at).map_or(Some((value, expires_at)), |lock| lock.under) {
-            Some((value, expires_at)) if Space::of(key).0.is_database() => {
-                visit(Key { key, value_type, value, expires_at })
-            }
-            _ => Ok(()),
+    each_cell(store, |key, cell| match cell.content {
+        Content::Value { value, value_type, expires_at } if Space::of(key).0.is_database() => {
+            visit(Key { key, value_type, value, expires_at })
         }
+        _ => Ok(()),
     })
 }

@@ -24,8 +24,8 @@ use crate::types::Version;
 pub(crate) const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// The error for a collection whose bytes are wrong.
-pub(crate) const DAMAGED: &str = "ERR nothing was changed: the bytes of a collection are damaged: remove its key, or \
-                                  restore it from a backup";
+pub(crate) const DAMAGED: &str = "ERR nothing was changed: the bytes of a collection are damaged: keep a copy of \
+                                  the node's files, and restore the key from a backup";
 
 /// The part of `bytes` to quote. Like Redis, it ends at a zero byte.
 pub(crate) fn quoted(bytes: &[u8], bytes_max: usize) -> &[u8] {

@@ -96,9 +96,6 @@ pub use user_file::UserFileError;
 use users::UserThread;
 use worker::{Listener, WAKER, Worker};
 
-/// The incarnation of a standalone node.
-const INCARNATION: u32 = 1;
-
 /// A running node.
 pub struct RunningNode {
     shared: Arc<Shared>,
@@ -223,7 +220,7 @@ impl RunningNode {
         peers: Option<TcpListener>,
     ) -> io::Result<()> {
         // In a cluster, the coordinator's clock issues all versions.
-        let writer = WriterId::new(INCARNATION, index as u32).expect("config.rs bounds the workers");
+        let writer = WriterId::new(WriterId::STANDALONE, index as u32).expect("config.rs bounds the workers");
         let replication = peers.and_then(|listener| self.replication(config, listener, index as u32));
         let engine = Engine::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
         let worker = Worker::new(index, poll, ports, engine, replication, config.spin);

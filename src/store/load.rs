@@ -7,6 +7,7 @@
 //! client is served meanwhile.
 
 mod lower;
+mod replace;
 
 use std::collections::HashMap;
 

@@ -3,6 +3,8 @@
 //! Invariant: a step begins with a byte that no update begins with. The numbers of steps and answers are their
 //! positions in the enums, and records are stored in files, so new variants and fields are added at the end.
 
+pub(crate) mod settle;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 

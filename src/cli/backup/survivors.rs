@@ -25,6 +25,10 @@ use crate::server::disk::inspect::{has_stopped, read_manifest, read_removals};
 use crate::server::{ValuesError, read_metadata, read_values};
 use crate::types::{NodeNumber, Version, WallTime};
 
+/// What follows the number of scripts.
+pub(super) const SCRIPTS_LEFT_OUT: &str =
+    "loaded scripts are left out: clients load them again after NOSCRIPT";
+
 /// A share of the ring in words.
 pub(super) fn share(permille: u16) -> String {
     format!("{:.1}%", f64::from(permille) / 10.0)
@@ -42,7 +46,16 @@ pub(super) fn remarks(merged: &MergedKeys, names: &[String]) -> String {
         };
         text += &format!("\n{name} {remark}");
     }
-    let MergedKeys { outdated_keys, missing_permille, uncertain_permille, .. } = *merged;
+    let MergedKeys { outdated_keys, unlocked_keys, scripts, missing_permille, uncertain_permille, .. } =
+        *merged;
+    if unlocked_keys > 0 {
+        text += &format!(
+            "\n{unlocked_keys} locked keys keep their values from before: no commit was found for them"
+        );
+    }
+    if scripts > 0 {
+        text += &format!("\n{scripts} {SCRIPTS_LEFT_OUT}");
+    }
     if outdated_keys > 0 {
         text += &format!("\n{outdated_keys} keys that only outdated replicas have count as removed");
     }

@@ -16,6 +16,7 @@ mod files;
 mod gathering;
 pub(crate) mod inspect;
 mod loading;
+pub(crate) mod locks;
 mod pace;
 mod saver;
 mod scrubs;
@@ -199,6 +200,11 @@ pub(crate) fn open(
     store.journal().begin(loaded.group);
     if durability == Durability::Interval {
         store.journal().set_syncs_later();
+    }
+    if process.is_none()
+        && let Some(resolved) = locks::resolve_locks(store)
+    {
+        tracing::warn!("{}: {resolved}", path.display());
     }
     Ok(Some(Opened { disk, log, acknowledged, snapshot: loaded.snapshot, kept, group: loaded.group }))
 }

@@ -1,0 +1,24 @@
+//! Replaces loaded cells, before a standalone store serves.
+//!
+//! Invariant: neither the memory limit nor a slow disk refuses that, and the journal gets each change.
+
+use crate::message::peer::{Cell as PeerCell, Content};
+use crate::store::cell::Cell;
+use crate::store::load::cell_of;
+use crate::store::{Store, charged};
+use crate::types::{Stamp, Version};
+
+impl Store {
+    /// Gives a key that has a cell this content in the next version, or removes the cell.
+    pub(crate) fn replace_loaded(&self, key: &[u8], content: Option<Content<'_>>) {
+        let entry = self.table.entry(self.hash(key), key);
+        let Some(present) = entry.cell().map(Cell::version) else { return };
+        let version = Version { stamp: Stamp(present.stamp.0 + 1), ..present };
+        let Some(content) = content else { return self.remove(entry, version.stamp) };
+        let (new, growth) = (cell_of(key, &PeerCell { version, content }), entry.growth_bytes());
+        self.memory.charge_anyway(charged(&new) - entry.cell().map_or(0, charged) + growth);
+        self.table.note_issued(version.stamp);
+        entry.note_written();
+        self.put_cell(entry, new, growth);
+    }
+}
