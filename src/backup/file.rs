@@ -22,6 +22,52 @@ pub enum Found {
     LeftOut(LeftOut),
 }
 
+/// An entry of a file, with the names of what is not returned.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum FileEntry {
+    /// A key.
+    Key(SavedKey),
+    /// A key that is not returned.
+    LeftOut {
+        /// The reason.
+        why: LeftOut,
+        /// Its database in the file.
+        database: u64,
+        /// Its name.
+        name: Vec<u8>,
+    },
+    /// Something other than a key that Annulus lacks, and its name or that of its key.
+    PassedOver(PassedOver, Vec<u8>),
+}
+
+impl FileEntry {
+    /// The same without names; `None` if it is no key.
+    pub(super) fn found(self) -> Option<Found> {
+        match self {
+            Self::Key(saved) => Some(Found::Key(saved)),
+            Self::LeftOut { why, .. } => Some(Found::LeftOut(why)),
+            Self::PassedOver(..) => None,
+        }
+    }
+}
+
+/// What an RDB file can have besides keys.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
+pub enum PassedOver {
+    /// A library of FUNCTION LOAD.
+    #[error("library of functions")]
+    Functions,
+    /// A script of SCRIPT LOAD, which Redis 4 to 6 save for their replicas.
+    #[error("loaded script")]
+    Script,
+    /// What a module has saved for itself, or has attached to a key.
+    #[error("data of a module")]
+    Module,
+    /// What a stream remembers for XADD with IDMP.
+    #[error("ids that a stream remembers of its producers")]
+    Producers,
+}
+
 /// Why a key of a file is left out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
 pub enum LeftOut {
@@ -46,12 +92,17 @@ impl SavedKey {
     /// Turns a key that has only its name into an entry of this database.
     #[must_use]
     pub fn placed_in(self, database: Space) -> Found {
+        self.moved(0, database).found().unwrap_or(Found::LeftOut(LeftOut::Reserved))
+    }
+
+    /// The same for a key of the database `from` of a file.
+    pub(crate) fn moved(self, from: u64, database: Space) -> FileEntry {
         if database != Space::DEFAULT {
-            Found::Key(Self { key: database.key(&self.key), ..self })
+            FileEntry::Key(Self { key: database.key(&self.key), ..self })
         } else if Space::of(&self.key).0 == database {
-            Found::Key(self)
+            FileEntry::Key(self)
         } else {
-            Found::LeftOut(LeftOut::Reserved)
+            FileEntry::LeftOut { why: LeftOut::Reserved, database: from, name: self.key }
         }
     }
 }
@@ -172,13 +223,22 @@ impl<F: DiskFile + Read> KeyFile<F> {
         if let Self::Backup { description, .. } = self { description.as_deref() } else { None }
     }
 
-    fn read_next(&mut self) -> Result<Option<Found>, KeyFileError> {
+    /// The next entry, until the end of the file or an error.
+    pub fn next_entry(&mut self) -> Option<Result<FileEntry, KeyFileError>> {
+        let next = self.read_next().transpose();
+        if !matches!(next, Some(Ok(_))) {
+            *self = Self::Ended;
+        }
+        next
+    }
+
+    fn read_next(&mut self) -> Result<Option<FileEntry>, KeyFileError> {
         match self {
             Self::Ended => Ok(None),
-            Self::Rdb(file) => Ok(file.read_next()?),
+            Self::Rdb(file) => Ok(file.read_entry()?),
             Self::Backup { layers, names, keys, .. } => loop {
                 if let Some(key) = keys.next() {
-                    return Ok(Some(Found::Key(key)));
+                    return Ok(Some(FileEntry::Key(key)));
                 }
                 let page = layers.page().map_err(|source| match names.get(layers.files_left() - 1) {
                     Some(name) => KeyFileError::Part { name: name.clone(), source },
@@ -196,10 +256,6 @@ impl<F: DiskFile + Read> Iterator for KeyFile<F> {
     type Item = Result<Found, KeyFileError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let next = self.read_next().transpose();
-        if !matches!(next, Some(Ok(_))) {
-            *self = Self::Ended;
-        }
-        next
+        std::iter::from_fn(|| self.next_entry()).find_map(|entry| entry.map(FileEntry::found).transpose())
     }
 }

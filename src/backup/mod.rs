@@ -32,9 +32,13 @@ pub(crate) use commands::{Commands, is_of_collection};
 pub use copy::{BackupError, Copied, KeysDone, back_up, back_up_keys};
 pub use description::{BackupDescription, SavedUsers};
 pub use draft::{BACKUP_PREFIX, FileDraft, directory_of, remove_abandoned, remove_backup};
-pub use file::{BEGINNING_BYTES, Found, KeyFile, KeyFileError, LeftOut, check_beginning};
+pub use file::{
+    BEGINNING_BYTES, FileEntry, Found, KeyFile, KeyFileError, LeftOut, PassedOver, check_beginning,
+};
 pub use incremental::{Earlier, back_up_changes, is_incremental, open_incremental};
 pub use merge::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergedKeys, Standing};
 pub use rdb::{RdbError, RdbReader};
-pub use restore::{Existing, KEYS_AT_ONCE, RestoreError, Restored, Restorer, count_absent};
+pub use restore::{
+    Existing, KEYS_AT_ONCE, Limit, RestoreError, Restored, Restorer, count_absent, find_absent,
+};
 pub use saved_key::SavedKey;

@@ -10,7 +10,7 @@
 use std::io::{self, Read};
 
 use super::checksummed::Checksummed;
-use super::file::{Found, LeftOut};
+use super::file::{FileEntry, Found, LeftOut, PassedOver};
 use super::saved_key::SavedKey;
 use crate::command::rdb::{Decoder, Length, ValueError, decompress, signed};
 use crate::config::VALUE_BYTES_MAX_BOUND;
@@ -68,6 +68,11 @@ pub struct RdbReader<R> {
     /// The database of the present key, and the only one whose keys are returned.
     database: u64,
     wanted: Option<u64>,
+    /// The expiry time of the next key.
+    expires_at: Option<WallTime>,
+    /// What was passed over of the present key, which is returned after that key.
+    lost: Option<PassedOver>,
+    next: Option<FileEntry>,
 }
 
 impl<R: Read> RdbReader<R> {
@@ -78,7 +83,16 @@ impl<R: Read> RdbReader<R> {
     /// [`RdbError`], here and below.
     pub fn open(input: R, wanted: impl Into<Option<u64>>) -> Result<Self, RdbError> {
         let (input, wanted) = (Checksummed::new(input), wanted.into());
-        let mut reader = Self { input, decoder: Decoder::default(), version: 0, database: 0, wanted };
+        let mut reader = Self {
+            input,
+            decoder: Decoder::default(),
+            version: 0,
+            database: 0,
+            wanted,
+            expires_at: None,
+            lost: None,
+            next: None,
+        };
         let begin: [u8; 9] = reader.bytes()?;
         reader.decoder.is_valkey = begin.starts_with(b"VALKEY");
         let digits = begin.strip_prefix(b"VALKEY").or_else(|| begin.strip_prefix(b"REDIS"));
@@ -98,8 +112,16 @@ impl<R: Read> RdbReader<R> {
     /// # Errors
     /// [`RdbError`].
     pub fn read_next(&mut self) -> Result<Option<Found>, RdbError> {
-        let mut expires_at = None;
-        loop {
+        let mut entries = std::iter::from_fn(|| self.read_entry().transpose());
+        entries.find_map(|entry| entry.map(FileEntry::found).transpose()).transpose()
+    }
+
+    /// Returns the next entry; `None` at the end of the file.
+    ///
+    /// # Errors
+    /// [`RdbError`].
+    pub fn read_entry(&mut self) -> Result<Option<FileEntry>, RdbError> {
+        while self.next.is_none() {
             let [kind] = self.bytes()?;
             match kind {
                 // How often or how recently the key was used.
@@ -109,10 +131,14 @@ impl<R: Read> RdbReader<R> {
                 251 => self.skip_numbers(2)?,
                 244 => self.skip_numbers(3)?,
                 250 => self.read_property()?,
-                // A library of functions.
-                245 => self.skip_strings(1)?,
-                // Data of a module.
-                247 => self.skip_module()?,
+                245 => {
+                    self.next =
+                        Some(FileEntry::PassedOver(PassedOver::Functions, library_name(&self.string()?)));
+                }
+                247 => {
+                    self.next =
+                        Some(FileEntry::PassedOver(PassedOver::Module, module_name(self.skip_module()?)));
+                }
                 // Slots that the server was importing: the name of the job, and ranges.
                 243 if self.decoder.is_valkey => {
                     self.skip_strings(1)?;
@@ -120,6 +146,7 @@ impl<R: Read> RdbReader<R> {
                 }
                 // What modules have attached to the next key, each after the name of its class.
                 243 => self.repeat(|file| {
+                    file.lost = Some(PassedOver::Module);
                     file.skip_bytes(4)?;
                     file.skip_module_values()
                 })?,
@@ -129,21 +156,30 @@ impl<R: Read> RdbReader<R> {
                     self.decoder.templates.insert(id, fields);
                 }
                 // A time before 1970 has passed too.
-                252 => expires_at = Some(WallTime(i64::from_le_bytes(self.bytes()?).max(0).cast_unsigned())),
-                253 => expires_at = Some(WallTime(1000 * u64::from(u32::from_le_bytes(self.bytes()?)))),
+                252 => {
+                    self.expires_at =
+                        Some(WallTime(i64::from_le_bytes(self.bytes()?).max(0).cast_unsigned()));
+                }
+                253 => self.expires_at = Some(WallTime(1000 * u64::from(u32::from_le_bytes(self.bytes()?)))),
                 254 => self.database = self.number()?,
                 255 => return self.end(),
                 _ => {
-                    if let Some(found) = self.read_key(kind, expires_at.take())? {
-                        return Ok(Some(found));
+                    let (entry, lost) = (self.read_key(kind)?, self.lost.take());
+                    if let (Some(FileEntry::Key(saved)), Some(lost)) = (&entry, lost) {
+                        self.next = Some(FileEntry::PassedOver(lost, Space::of(&saved.key).1.into()));
+                    }
+                    if entry.is_some() {
+                        return Ok(entry);
                     }
                 }
             }
         }
+        Ok(self.next.take())
     }
 
     /// Reads a key with a value of this kind; `None` for a collection without elements, which is no key.
-    fn read_key(&mut self, kind: u8, expires_at: Option<WallTime>) -> Result<Option<Found>, RdbError> {
+    fn read_key(&mut self, kind: u8) -> Result<Option<FileEntry>, RdbError> {
+        let (database, expires_at) = (self.database, self.expires_at.take());
         let space = match self.wanted {
             Some(wanted) => (wanted == self.database).then_some(Space::DEFAULT),
             None => Space::database(self.database.cast_signed()),
@@ -154,21 +190,22 @@ impl<R: Read> RdbReader<R> {
             28 if !self.decoder.is_valkey => Some("array"),
             number => return Err(RdbError::Unknown { number, offset: self.input.offset }),
         };
+        let key = self.string()?;
         let Some(space) = space.filter(|_| other_type.is_none()) else {
-            self.skip_strings(1)?;
             self.skip(kind)?;
             let why = space.and(other_type).map_or(LeftOut::Database(self.database), LeftOut::Type);
-            return Ok(Some(Found::LeftOut(why)));
+            return Ok(Some(FileEntry::LeftOut { why, database, name: key }));
         };
-        let key = self.string()?;
         let value = if kind == 0 { Ok((ValueType::String, self.string()?)) } else { self.collection(kind)? };
         Ok(Some(match value {
             Ok((value_type, value)) if value_type.is_collection() && value.is_empty() => return Ok(None),
             Ok((value_type, value)) => {
-                SavedKey { key, value_type, value, expires_at, version: None }.placed_in(space)
+                SavedKey { key, value_type, value, expires_at, version: None }.moved(database, space)
             }
-            Err(ValueError::ExpiringFields) => Found::LeftOut(LeftOut::ExpiringFields),
-            Err(ValueError::TooLarge) => Found::LeftOut(LeftOut::TooLarge),
+            Err(ValueError::ExpiringFields) => {
+                FileEntry::LeftOut { why: LeftOut::ExpiringFields, database, name: key }
+            }
+            Err(ValueError::TooLarge) => FileEntry::LeftOut { why: LeftOut::TooLarge, database, name: key },
             Err(ValueError::Damaged | ValueError::OtherType) => {
                 return Err(RdbError::Damaged(self.input.offset));
             }
@@ -185,13 +222,17 @@ impl<R: Read> RdbReader<R> {
 
     /// Reads a property of the file.
     fn read_property(&mut self) -> Result<(), RdbError> {
-        if !matches!(&self.string()?[..], b"aof-base" | b"aof-preamble") {
-            return self.skip_strings(1);
+        match &self.string()?[..] {
+            b"aof-base" | b"aof-preamble" => {
+                return (self.string()? == b"0").then_some(()).ok_or(RdbError::AppendOnly);
+            }
+            b"lua" => self.next = Some(FileEntry::PassedOver(PassedOver::Script, Vec::new())),
+            _ => {}
         }
-        if self.string()? == b"0" { Ok(()) } else { Err(RdbError::AppendOnly) }
+        self.skip_strings(1)
     }
 
-    fn end(&mut self) -> Result<Option<Found>, RdbError> {
+    fn end(&mut self) -> Result<Option<FileEntry>, RdbError> {
         let computed = self.input.checksum;
         if self.version >= 5 {
             let checksum = u64::from_le_bytes(self.bytes()?);
@@ -225,7 +266,7 @@ impl<R: Read> RdbReader<R> {
                 file.skip_strings(1)?;
                 file.skip_bytes(8)
             })?,
-            7 => self.skip_module()?,
+            7 => drop(self.skip_module()?),
             15 | 19 | 21 | 26 | 27 => self.skip_stream(kind)?,
             18 => self.repeat(|file| {
                 file.number()?;
@@ -276,10 +317,10 @@ impl<R: Read> RdbReader<R> {
         Ok(())
     }
 
-    /// Passes over the id of a module and what it has written.
-    fn skip_module(&mut self) -> Result<(), RdbError> {
-        self.number()?;
-        self.skip_module_values()
+    /// Passes over what a module has written, and returns its id.
+    fn skip_module(&mut self) -> Result<u64, RdbError> {
+        let id = self.number()?;
+        self.skip_module_values().map(|()| id)
     }
 
     fn skip_module_values(&mut self) -> Result<(), RdbError> {
@@ -322,6 +363,7 @@ impl<R: Read> RdbReader<R> {
         self.repeat(|file| {
             file.skip_strings(1)?;
             file.repeat(|file| {
+                file.lost = Some(PassedOver::Producers);
                 file.skip_strings(1)?;
                 file.skip_numbers(2)
             })
@@ -403,6 +445,21 @@ impl<R: Read> RdbReader<R> {
             }
         }
     }
+}
+
+/// The name in the first line of a library, such as `#!lua name=billing`.
+fn library_name(source: &[u8]) -> Vec<u8> {
+    let line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    line.split(u8::is_ascii_whitespace)
+        .find_map(|word| word.strip_prefix(b"name="))
+        .unwrap_or_default()
+        .into()
+}
+
+/// The id of a module has nine letters of six bits, and then its version in ten bits.
+fn module_name(id: u64) -> Vec<u8> {
+    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    (0..9).map(|place| LETTERS[(id >> (58 - 6 * place) & 63) as usize]).collect()
 }
 
 #[cfg(test)]

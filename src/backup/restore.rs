@@ -9,6 +9,7 @@ use super::commands::{Commands, REPETITIONS_MAX, is_of_collection};
 use super::saved_key::SavedKey;
 use crate::client::{ClusterClient, Error, Operations, is_absent};
 use crate::message::{Condition, ExpiryChange, Refusal, Request};
+use crate::protocol::Field;
 use crate::space::Space;
 use crate::types::WallTime;
 
@@ -44,20 +45,44 @@ pub struct Restored {
 
 impl Restored {
     /// Counts the outcome of a write; returns the error unless it concerns this key alone.
-    fn note(&mut self, outcome: Result<(), Error>) -> Option<Error> {
-        let count = match outcome {
-            Ok(()) => &mut self.written,
-            Err(Error::Refused { reason: Refusal::ConditionFailed { .. }, .. }) => &mut self.kept,
-            Err(
-                Error::TooLarge { .. }
-                | Error::Refused { reason: Refusal::KeyTooLarge | Refusal::ValueTooLarge, .. },
-            ) => &mut self.too_large,
-            Err(error) => return Some(error),
+    fn note(&mut self, saved: &SavedKey, outcome: Result<(), Error>, refused: &mut Refused) -> Option<Error> {
+        let mut exceeds = |limit| {
+            refused.push((limit, saved.key.clone()));
+            self.too_large += 1;
         };
-        *count += 1;
+        match outcome {
+            Ok(()) => self.written += 1,
+            Err(Error::Refused { reason: Refusal::ConditionFailed { .. }, .. }) => self.kept += 1,
+            Err(
+                Error::TooLarge { field: Field::Key } | Error::Refused { reason: Refusal::KeyTooLarge, .. },
+            ) => {
+                exceeds(Limit::Key);
+            }
+            Err(Error::TooLarge { .. } | Error::Refused { reason: Refusal::ValueTooLarge, .. }) => {
+                exceeds(if saved.value_type.is_collection() { Limit::Collection } else { Limit::Value });
+            }
+            Err(error) => return Some(error),
+        }
         None
     }
 }
+
+/// The limit of a cluster that a key exceeds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Limit {
+    /// That of names.
+    #[error("name above the limit of keys")]
+    Key,
+    /// That of strings.
+    #[error("string above --value-max")]
+    Value,
+    /// That of collections.
+    #[error("collection above --collection-max")]
+    Collection,
+}
+
+/// Stored keys that were too large.
+type Refused = Vec<(Limit, Vec<u8>)>;
 
 /// Why a key was not written.
 #[derive(Debug, thiserror::Error)]
@@ -93,13 +118,14 @@ pub struct Restorer<'c> {
     waiting: Vec<SavedKey>,
     waiting_bytes: usize,
     restored: Restored,
+    refused: Refused,
 }
 
 impl<'c> Restorer<'c> {
     /// Begins a restoration at the time `now`.
     pub fn new(client: &'c mut ClusterClient, existing: Existing, now: WallTime) -> Self {
         let (commands, waiting, restored) = (Commands::beside(client), Vec::new(), Restored::default());
-        Self { client, commands, existing, now, waiting, waiting_bytes: 0, restored }
+        Self { client, commands, existing, now, waiting, waiting_bytes: 0, restored, refused: Vec::new() }
     }
 
     /// Writes a key, now or with later ones.
@@ -133,6 +159,11 @@ impl<'c> Restorer<'c> {
         self.restored
     }
 
+    /// Takes the stored keys that were too large since the last call, each with its limit.
+    pub fn take_too_large(&mut self) -> Vec<(Limit, Vec<u8>)> {
+        std::mem::take(&mut self.refused)
+    }
+
     fn write(&mut self) -> Result<(), RestoreError> {
         let mut collections: Vec<_> =
             self.waiting.extract_if(.., |it| it.value_type.is_collection()).collect();
@@ -140,7 +171,7 @@ impl<'c> Restorer<'c> {
         for keys in collections.chunk_by_mut(|one, other| Space::of(&one.key).0 == Space::of(&other.key).0) {
             let (outcomes, mut failed) = (self.commands.store_all(keys, self.existing), None);
             for (saved, (outcome, is_in_doubt)) in keys.iter().zip(outcomes) {
-                if let Some(error) = self.restored.note(outcome) {
+                if let Some(error) = self.restored.note(saved, outcome, &mut self.refused) {
                     self.restored.in_doubt |= is_in_doubt;
                     failed.get_or_insert(RestoreError::of(saved, error));
                 }
@@ -151,7 +182,7 @@ impl<'c> Restorer<'c> {
     }
 
     fn write_strings(&mut self) -> Result<(), RestoreError> {
-        let Self { client, existing, waiting, restored, .. } = self;
+        let Self { client, existing, waiting, restored, refused, .. } = self;
         let condition = match existing {
             Existing::Keep => Condition::Absent,
             Existing::Replace => Condition::Always,
@@ -162,22 +193,28 @@ impl<'c> Restorer<'c> {
         });
         let requests: Vec<Request<'_>> = requests.collect();
         let (mut unknown, mut failed) = (Vec::new(), None);
-        client.call_all(&requests, |index, reply| match restored.note(reply.map(drop)) {
-            Some(error) if error.may_have_applied() => {
-                unknown.push(index);
-                ControlFlow::Continue(())
+        client.call_all(&requests, |index, reply| {
+            match restored.note(&waiting[index], reply.map(drop), refused) {
+                Some(error) if error.may_have_applied() => {
+                    unknown.push(index);
+                    ControlFlow::Continue(())
+                }
+                Some(error) => {
+                    failed.get_or_insert((index, error));
+                    ControlFlow::Break(())
+                }
+                None => ControlFlow::Continue(()),
             }
-            Some(error) => {
-                failed.get_or_insert((index, error));
-                ControlFlow::Break(())
-            }
-            None => ControlFlow::Continue(()),
         });
         restored.in_doubt |= failed.is_some() && !unknown.is_empty();
         for index in unknown {
             let mut repetitions = 0;
             while failed.is_none()
-                && let Some(error) = restored.note(write_again(client, requests[index], &waiting[index]))
+                && let Some(error) = restored.note(
+                    &waiting[index],
+                    write_again(client, requests[index], &waiting[index]),
+                    refused,
+                )
             {
                 repetitions += 1;
                 if !error.may_have_applied() || repetitions == REPETITIONS_MAX {
@@ -212,12 +249,22 @@ fn write_again(client: &mut ClusterClient, request: Request<'_>, saved: &SavedKe
 /// # Errors
 /// A key could not be read.
 pub fn count_absent(client: &mut ClusterClient, keys: &[Vec<u8>]) -> Result<u64, Error> {
+    find_absent(client, keys).map(|absent| absent.len() as u64)
+}
+
+/// The indexes of those of these keys that the cluster does not have.
+///
+/// # Errors
+/// A key could not be read.
+pub fn find_absent(client: &mut ClusterClient, keys: &[Vec<u8>]) -> Result<Vec<usize>, Error> {
     let requests: Vec<_> = keys.iter().map(|key| Request::GetRange { key, start: 0, end: 0 }).collect();
-    let (mut absent, mut failed) = (0, None);
-    client.call_all(&requests, |_, reply| {
+    let (mut absent, mut failed) = (Vec::new(), None);
+    client.call_all(&requests, |index, reply| {
         match reply {
-            Ok(reply) => absent += u64::from(is_absent(&reply)),
-            Err(Error::TooLarge { .. }) => absent += 1,
+            Ok(reply) => absent.extend(is_absent(&reply).then_some(index)),
+            Err(Error::TooLarge { .. } | Error::Refused { reason: Refusal::KeyTooLarge, .. }) => {
+                absent.push(index);
+            }
             Err(error) if is_of_collection(&error) => {}
             Err(error) => failed = Some(error),
         }

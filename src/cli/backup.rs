@@ -4,6 +4,7 @@
 //! `annulus restore`, and what both commands share.
 
 mod destination;
+mod omissions;
 mod progress;
 mod restore;
 mod rotation;
@@ -100,11 +101,23 @@ impl Backup {
         let Job { description, rescued, progress, .. } = job;
         drop(progress);
         let remarks = rescued.map(|rescued| survivors::remarks(&rescued, &description.nodes));
-        self.report(&destination, copied, &description, &remarks.unwrap_or_default())?;
+        self.report(
+            &destination,
+            copied,
+            &description,
+            &remarks.unwrap_or_else(|| self.remark_on_scripts()),
+        )?;
         if let (Some(keep), Destination::New(path)) = (self.keep, &destination) {
             rotation::remove_old(path, keep, self.allow_smaller)?;
         }
         Ok(if description.missing_permille == 0 { ExitCode::SUCCESS } else { EXIT_PART.into() })
+    }
+
+    /// A line about the scripts that the node has at hand, if it has any.
+    fn remark_on_scripts(&self) -> String {
+        let scripts = restore::info_field(&self.target, "memory", "number_of_cached_scripts");
+        let has_any = scripts.is_some_and(|count| count != "0");
+        if has_any { format!("\n{}", survivors::SCRIPTS_LEFT_OUT) } else { String::new() }
     }
 
     /// Connects, and reads all but the keys; with `--accept-loss`, the keys too.

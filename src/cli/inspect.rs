@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::backup::{KeySource, TypeCounts, each_cell, is_data_dir};
 use super::output::{CliError, note, print, write};
-use crate::backup::{Found, SavedKey};
+use crate::backup::{FileEntry, SavedKey};
 use crate::message::peer::Content;
 use crate::server::disk::locks::resolve_locks;
 use crate::server::{adopt_values, read_values};
@@ -164,12 +164,12 @@ impl Inspect {
         let Some(mut format) = self.format() else {
             return print(self.json, &contents.json(), || format!("{contents}\nthe file is intact"));
         };
-        if !contents.left_out.is_empty() {
+        if contents.has_omissions() {
             note(contents.remarks().trim_start());
         }
         let mut out = Vec::new();
         for found in source.keys(None)? {
-            if let Found::Key(SavedKey { ref key, value_type, ref value, expires_at, .. }) = found? {
+            if let FileEntry::Key(SavedKey { ref key, value_type, ref value, expires_at, .. }) = found? {
                 format.put(&mut out, Key { key, value_type, value, expires_at })?;
             }
         }

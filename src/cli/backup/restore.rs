@@ -3,6 +3,7 @@
 //! Invariant: a damaged source changes nothing. The exit code is 0 only if every key of the source that has not expired
 //! exists in the cluster afterwards, or was left out on request.
 
+use std::collections::HashSet;
 use std::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -10,10 +11,11 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::json;
 
+use super::omissions::Omissions;
 use super::progress::Progress;
 use super::source::{Chosen, Entries, KeySource};
 use super::users::{UserRestoration, are_initial};
-use crate::backup::{Existing, Found, KEYS_AT_ONCE, Restored, Restorer, count_absent};
+use crate::backup::{Existing, FileEntry, KEYS_AT_ONCE, Restored, Restorer, find_absent};
 use crate::cli::clock::wall_time;
 use crate::cli::database::{check_offered, parse_database};
 use crate::cli::output::{CliError, EXIT_PART, print};
@@ -77,7 +79,7 @@ impl Restore {
         }
         let (users, missing_permille, mut remarks) = match &source {
             KeySource::Directories { users, missing_permille, remarks, .. } => {
-                (users.as_ref(), *missing_permille, remarks.clone())
+                (users.as_ref(), *missing_permille, contents.remarks() + remarks)
             }
             _ => (contents.description.as_ref().and_then(|it| it.users.as_ref()), 0, contents.remarks()),
         };
@@ -88,7 +90,9 @@ impl Restore {
             }
             _ => None,
         };
-        let (restored, evicted) = self.write_keys(&source, contents.keys)?;
+        let mut missing = Omissions::default();
+        let (restored, evicted) = self.write_keys(&source, contents.keys, &mut missing)?;
+        remarks.insert_str(0, &missing.lines("missing"));
         let written = restored.written.saturating_sub(evicted);
         let users_written = plan.as_ref().map(|plan| plan.run(&self.target)).transpose();
         let users_written =
@@ -105,28 +109,27 @@ impl Restore {
             "too_large": restored.too_large,
             "evicted": evicted,
             "left_out": contents.left_out,
+            "left_out_keys": contents.named.json(),
+            "passed_over": contents.passed_over.json(),
+            "missing_keys": missing.json(),
             "missing_permille": missing_permille,
             "users_restored": users_written,
             "users_kept": plan.map(|plan| plan.kept),
         });
-        print(self.target.json, &value, || {
-            let others = [
-                (restored.kept, "exist and were kept"),
-                (restored.expired, "have expired"),
-                (restored.too_large, "exceed the limits of the cluster"),
-                (evicted, "are gone again, because the cluster evicts keys at its memory limit"),
-            ];
-            let others = others.into_iter().filter(|(count, _)| *count > 0);
-            let others: String = others.map(|(count, why)| format!(", {count} {why}")).collect();
-            format!("{written} keys restored{others}{remarks}")
-        })?;
+        print(self.target.json, &value, || summary(restored, evicted) + &remarks)?;
         let has_all = restored.too_large == 0 && evicted == 0 && missing_permille == 0;
         let is_whole = has_all && (contents.left_out.is_empty() || self.skip_other);
         Ok(if is_whole { ExitCode::SUCCESS } else { EXIT_PART.into() })
     }
 
-    /// Writes the `total` keys of a source. Also returns how many of them a cache has evicted again.
-    fn write_keys(&self, source: &KeySource, total: u64) -> Result<(Restored, u64), CliError> {
+    /// Writes the `total` keys of a source. Also returns how many of them a cache has evicted again. Those, and
+    /// the keys that are too large, are added to `missing`.
+    fn write_keys(
+        &self,
+        source: &KeySource,
+        total: u64,
+        missing: &mut Omissions,
+    ) -> Result<(Restored, u64), CliError> {
         let mut client = self.target.connect()?.with_level(Level::Quorum);
         let may_evict =
             info_field(&self.target, "memory", "maxmemory_policy").as_deref() != Some("noeviction");
@@ -135,7 +138,7 @@ impl Restore {
         let mut restorer = Restorer::new(&mut client, existing, wall_time());
         let mut write_all = || -> Result<(), Box<dyn Error>> {
             for found in source.keys(self.chosen())? {
-                let Found::Key(key) = found? else { continue };
+                let FileEntry::Key(key) = found? else { continue };
                 restorer.add(key)?;
                 let Restored { written, kept, expired, too_large, .. } = restorer.restored();
                 if progress.note("restored", written + kept + expired + too_large, Some(total)).is_break() {
@@ -145,9 +148,12 @@ impl Restore {
             Ok(restorer.finish()?)
         };
         let (written, restored) = (write_all(), restorer.restored());
+        let too_large = restorer.take_too_large();
+        too_large.iter().for_each(|(limit, key)| missing.add_key(limit, key));
+        let too_large: HashSet<_> = too_large.into_iter().map(|(_, key)| key).collect();
         let absent = written.and_then(|()| {
             if may_evict {
-                absent_keys(source.keys(self.chosen())?, &mut client, &mut progress)
+                evicted_keys(source.keys(self.chosen())?, &too_large, &mut client, &mut progress, missing)
             } else {
                 Ok(0)
             }
@@ -167,8 +173,21 @@ impl Restore {
                 ))
             }
         })?;
-        Ok((restored, absent.saturating_sub(restored.too_large)))
+        Ok((restored, absent))
     }
+}
+
+/// The first line of the output.
+fn summary(restored: Restored, evicted: u64) -> String {
+    let others = [
+        (restored.kept, "exist and were kept"),
+        (restored.expired, "have expired"),
+        (restored.too_large, "exceed the limits of the cluster"),
+        (evicted, "are gone again, because the cluster evicts keys at its memory limit"),
+    ];
+    let others = others.into_iter().filter(|(count, _)| *count > 0);
+    let others: String = others.map(|(count, why)| format!(", {count} {why}")).collect();
+    format!("{} keys restored{others}", restored.written.saturating_sub(evicted))
 }
 
 /// Refuses nodes that have only strings, and a cluster that still has such nodes.
@@ -185,7 +204,7 @@ fn check_collections(target: &Target) -> Result<(), CliError> {
 }
 
 /// A field of a section of INFO; `None` if the node does not tell it, or not to this user.
-fn info_field(target: &Target, section: &str, name: &str) -> Option<String> {
+pub(super) fn info_field(target: &Target, section: &str, name: &str) -> Option<String> {
     let CommandReply::Bulk(text) = target.commands().ok()?.call(&[b"INFO", section.as_bytes()]).ok()? else {
         return None;
     };
@@ -195,30 +214,38 @@ fn info_field(target: &Target, section: &str, name: &str) -> Option<String> {
         .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.into()))
 }
 
-/// Counts the keys of a source that the cluster lacks. A cache accepts every write, and evicts earlier ones for it.
-fn absent_keys(
+/// Counts the written keys that the cluster lacks, and adds them to `missing`. A cache accepts every write, and evicts
+/// earlier ones for it.
+fn evicted_keys(
     entries: Entries<'_>,
+    unwritten: &HashSet<Vec<u8>>,
     client: &mut ClusterClient,
     progress: &mut Progress,
+    missing: &mut Omissions,
 ) -> Result<u64, Box<dyn Error>> {
     let (mut entries, mut absent, mut checked) = (entries.peekable(), 0, 0);
     while entries.peek().is_some() {
         let (mut keys, mut expiring) = (Vec::new(), Vec::new());
         for found in entries.by_ref().take(KEYS_AT_ONCE) {
-            if let Found::Key(saved) = found?
+            if let FileEntry::Key(saved) = found?
+                && !unwritten.contains(&saved.key)
                 && saved.expires_at.is_none_or(|at| at > wall_time())
             {
                 keys.push(saved.key);
-                expiring.extend(saved.expires_at);
+                expiring.push(saved.expires_at);
             }
         }
-        let found_absent = match count_absent(client, &keys) {
+        let found_absent = match find_absent(client, &keys) {
             // A user that may only write cannot find out.
             Err(client::Error::Refused { reason: Refusal::NotPermitted, .. }) => return Ok(absent),
             counted => counted?,
         };
-        let expired_meanwhile = expiring.into_iter().filter(|at| *at <= wall_time()).count();
-        absent += found_absent.saturating_sub(expired_meanwhile as u64);
+        for index in
+            found_absent.into_iter().filter(|index| expiring[*index].is_none_or(|at| at > wall_time()))
+        {
+            missing.add_key("evicted again", &keys[index]);
+            absent += 1;
+        }
         checked += keys.len() as u64;
         if progress.note("read back", checked, None).is_break() {
             return Err("it was interrupted".into());

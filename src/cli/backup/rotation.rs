@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use bytesize::ByteSize;
 
 use super::source::KeySource;
-use crate::backup::{BACKUP_PREFIX, Found, directory_of, remove_backup};
+use crate::backup::{BACKUP_PREFIX, FileEntry, directory_of, remove_backup};
 use crate::cli::clock::wall_time;
 use crate::cli::output::CliError;
 
@@ -36,7 +36,7 @@ impl Worth {
     fn add(&mut self, path: &Path) -> Result<(), CliError> {
         let now = wall_time();
         for found in KeySource::of_file(path)?.keys(None)? {
-            if let Found::Key(saved) = found?
+            if let FileEntry::Key(saved) = found?
                 && saved.expires_at.is_none_or(|at| at > now)
             {
                 self.keys += 1;

@@ -12,12 +12,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use super::omissions::Omissions;
 use super::progress::Progress;
 use super::rotation::backups_in;
 use super::survivors::{self, share};
 use crate::backup::{
-    BEGINNING_BYTES, BackupDescription, FileDraft, Found, KeyFile, KeyFileError, LeftOut, RdbError, SavedKey,
-    SavedUsers, check_beginning, directory_of, is_incremental, open_incremental,
+    BEGINNING_BYTES, BackupDescription, FileDraft, FileEntry, KeyFile, KeyFileError, LeftOut, RdbError,
+    SavedKey, SavedUsers, check_beginning, directory_of, is_incremental, open_incremental,
 };
 use crate::cli::clock::wall_time;
 use crate::cli::output::CliError;
@@ -45,19 +46,20 @@ pub(crate) struct Chosen {
 }
 
 impl Chosen {
-    fn apply(self, found: Found) -> Found {
-        let Found::Key(saved) = found else { return found };
-        match Space::of(&saved.key) {
-            (database, name) if u64::from(database.number()) == self.from => {
-                SavedKey { key: name.to_vec(), ..saved }.placed_in(self.into)
-            }
-            (database, _) => Found::LeftOut(LeftOut::Database(database.number().into())),
+    fn apply(self, found: FileEntry) -> FileEntry {
+        let FileEntry::Key(saved) = found else { return found };
+        let (database, name) = Space::of(&saved.key);
+        let (database, name) = (database.number().into(), name.to_vec());
+        if database == self.from {
+            SavedKey { key: name, ..saved }.moved(database, self.into)
+        } else {
+            FileEntry::LeftOut { why: LeftOut::Database(database), database, name }
         }
     }
 }
 
 /// The entries of a source, until its end or an error.
-pub(crate) type Entries<'s> = Box<dyn Iterator<Item = Result<Found, CliError>> + 's>;
+pub(crate) type Entries<'s> = Box<dyn Iterator<Item = Result<FileEntry, CliError>> + 's>;
 
 /// A file that cannot be read.
 pub(super) fn unreadable(path: &Path, error: &dyn fmt::Display) -> CliError {
@@ -187,7 +189,7 @@ impl KeySource {
         let (path, opened) = match self {
             Self::Directories { keys, .. } => {
                 return Ok((
-                    Box::new(keys.iter().cloned().map(Found::Key).map(choose(chosen)).map(Ok)),
+                    Box::new(keys.iter().cloned().map(FileEntry::Key).map(choose(chosen)).map(Ok)),
                     None,
                 ));
             }
@@ -209,7 +211,10 @@ impl KeySource {
         let choose = choose(chosen.map(|it| if is_rdb { Chosen { from: 0, ..it } } else { it }));
         let description = file.description().cloned();
         Ok((
-            Box::new(file.map(move |found| found.map(choose).map_err(|error| unreadable(path, &error)))),
+            Box::new(
+                std::iter::from_fn(move || file.next_entry())
+                    .map(move |found| found.map(choose).map_err(|error| unreadable(path, &error))),
+            ),
             description,
         ))
     }
@@ -226,13 +231,20 @@ impl KeySource {
         let mut left_out = BTreeMap::<LeftOut, u64>::new();
         for found in entries {
             match found? {
-                Found::Key(key) => {
+                FileEntry::Key(key) => {
                     contents.keys += 1;
                     contents.types.count(key.value_type);
                     *contents.databases.entry(Space::of(&key.key).0.number()).or_default() += 1;
                     contents.keys_expiring += u64::from(key.expires_at.is_some());
                 }
-                Found::LeftOut(why) => *left_out.entry(why).or_default() += 1,
+                FileEntry::LeftOut { why, database, name } => {
+                    *left_out.entry(why).or_default() += 1;
+                    // Whoever has chosen a database needs no list of the others.
+                    if chosen.is_none_or(|chosen| chosen.from == database) {
+                        contents.named.add(why, &name, Some(database));
+                    }
+                }
+                FileEntry::PassedOver(what, name) => contents.passed_over.add(what, &name, None),
             }
             let _ = progress.note("checked", contents.keys, None);
         }
@@ -271,6 +283,10 @@ pub(crate) struct FileContents {
     databases: BTreeMap<u8, u64>,
     /// The types of the keys that cannot be restored, and how many have each.
     pub(crate) left_out: BTreeMap<String, u64>,
+    /// Their names.
+    pub(super) named: Omissions,
+    /// What it has besides keys.
+    pub(super) passed_over: Omissions,
     pub(super) description: Option<BackupDescription>,
 }
 
@@ -278,6 +294,11 @@ impl FileContents {
     /// Whether it has keys outside database 0.
     pub(super) fn has_databases(&self) -> bool {
         self.databases.keys().any(|number| *number > 0)
+    }
+
+    /// Whether it has anything that cannot be restored.
+    pub(crate) fn has_omissions(&self) -> bool {
+        !self.left_out.is_empty() || !self.passed_over.is_empty()
     }
 
     /// The types and databases of the keys, those that are left out, and their origin, in lines after a first one.
@@ -292,6 +313,7 @@ impl FileContents {
         if !left_out.is_empty() {
             text += &format!("\nleft out: {}", left_out.join(", "));
         }
+        text += &(self.named.lines("left out") + &self.passed_over.lines("passed over"));
         if self.left_out.contains_key(&LeftOut::ExpiringFields.to_string()) {
             text += "\nfields cannot expire here: with --drop-field-expiry such hashes are taken, and keep \
                      their fields";
@@ -322,6 +344,8 @@ impl FileContents {
             "databases": self.databases,
             "types": self.types,
             "left_out": self.left_out,
+            "left_out_keys": self.named.json(),
+            "passed_over": self.passed_over.json(),
             "made_at": description.map(|it| &it.made_at),
             "cluster": description.map(|it| &it.cluster),
             "nodes": description.map(|it| &it.nodes),

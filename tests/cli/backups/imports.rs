@@ -148,3 +148,37 @@ fn restore_takes_the_payloads_of_valkey() {
     assert_eq!(restore(hash), Reply::ok());
     assert_eq!(said(&mut client, "HGETALL key"), "b 2 a one");
 }
+
+#[test]
+fn an_import_names_what_it_leaves_out() {
+    let (scratch, node) = (Scratch::new(), Process::start(&["--value-max", "1MiB"]));
+    let long = [&[0x80][..], &(2_u32 << 20).to_be_bytes(), &vec![b'x'; 2 << 20]].concat();
+    let parts: [&[u8]; 8] = [
+        b"\xF5",
+        &string(b"#!lua name=billing\nreturn"),
+        // The id of the module ReJSON-RL.
+        b"\xF7\x81\x45\xE2\x52\x38\xDF\x91\x2C\x03\0",
+        b"\0\x04kept\x01v\x07\x08document\x01\0",
+        b"\xFE\x02\0\x06report",
+        &long,
+        b"\xFE\x14\0\x03far\x01v",
+        b"\xFA\x03lua\x08return 1",
+    ];
+    let path = scratch.file("dump.rdb", file(&parts.concat()));
+    let output = at(&node, &["import", &path]);
+    for line in [
+        "1 keys restored, 1 exceed",
+        "missing, string above --value-max: \"report\" of database 2\n",
+        "left out, value of a module: \"document\"\n",
+        "left out, database 20: \"far\" of database 20\n",
+        "passed over, library of functions: \"billing\"\n",
+        "passed over, data of a module: \"ReJSON-RL\"\n",
+        "passed over, loaded script: 1\n",
+    ] {
+        assert_says(&output, 5, line);
+    }
+    assert_says(&at(&node, &["import", &path, "--json"]), 5, "\"report\"");
+    assert_says(&at(&node, &["import", FILE]), 5, "left out, hash with expiring fields: \"session\"");
+    Client::connect(node.address).call(&["SCRIPT", "LOAD", "return 1"]);
+    assert_says(&at(&node, &["backup", &scratch.path("backup")]), 0, "loaded scripts are left out");
+}

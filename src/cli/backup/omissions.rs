@@ -1,0 +1,91 @@
+//! Names what a restoration leaves out, by reason.
+//!
+//! Invariant: everything is counted, and the names that are kept are bounded in number and length.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display, Write};
+
+use serde_json::{Value, json};
+
+use crate::space::Space;
+
+/// Maximum number of names for one reason: in the text, and in JSON.
+const PRINTED_MAX: usize = 100;
+const KEPT_MAX: usize = 100_000;
+
+/// Longer names are cut.
+const NAME_BYTES_MAX: usize = 256;
+
+/// The things that one reason concerns.
+#[derive(Clone, Default, Debug)]
+struct Group {
+    count: u64,
+    /// The first names, each with its database if it is that of a key.
+    names: Vec<(String, Option<u64>)>,
+}
+
+/// What is left out, by reason.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Omissions(BTreeMap<String, Group>);
+
+impl Omissions {
+    /// Adds something. Only a key may have an empty name.
+    pub(super) fn add(&mut self, why: impl Display, name: &[u8], database: Option<u64>) {
+        let group = self.0.entry(why.to_string()).or_default();
+        group.count += 1;
+        if group.names.len() < KEPT_MAX && (database.is_some() || !name.is_empty()) {
+            let cut = &name[..name.len().min(NAME_BYTES_MAX)];
+            let text = str::from_utf8(cut).map_or_else(|_| cut.escape_ascii().to_string(), str::to_owned);
+            group.names.push((if cut.len() < name.len() { text + "…" } else { text }, database));
+        }
+    }
+
+    /// Adds a stored key.
+    pub(super) fn add_key(&mut self, why: impl Display, key: &[u8]) {
+        let (database, name) = Space::of(key);
+        self.add(why, name, Some(database.number().into()));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// A line for each reason that begins with `what`, after a first line.
+    pub(super) fn lines(&self, what: &str) -> String {
+        let mut text = String::new();
+        for (why, group) in &self.0 {
+            // Writing to a string cannot fail.
+            let _ = write!(text, "\n{what}, {why}: {group}");
+        }
+        text
+    }
+
+    /// The same for programs.
+    pub(super) fn json(&self) -> Value {
+        let name = |(name, database): &(String, Option<u64>)| json!({ "name": name, "database": database });
+        let group = |(why, Group { count, names }): (&String, &Group)| {
+            let names: Value = names.iter().map(name).collect();
+            json!({ "reason": why, "count": count, "names": names })
+        };
+        self.0.iter().map(group).collect()
+    }
+}
+
+impl Display for Group {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.names.is_empty() {
+            return write!(out, "{}", self.count);
+        }
+        let printed = &self.names[..self.names.len().min(PRINTED_MAX)];
+        for (place, (name, database)) in printed.iter().enumerate() {
+            write!(out, "{}{name:?}", if place == 0 { "" } else { ", " })?;
+            if let Some(database @ 1..) = database {
+                write!(out, " of database {database}")?;
+            }
+        }
+        match self.count - printed.len() as u64 {
+            0 => Ok(()),
+            more => write!(out, " and {more} more; --json names up to {KEPT_MAX}"),
+        }
+    }
+}
