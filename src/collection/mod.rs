@@ -108,6 +108,15 @@ impl<'a> Collection<'a> {
         Ok(Tree { view: self.view, root: self.head.root(sequence)? })
     }
 
+    /// A copy of its bytes without those that no entry uses.
+    pub fn compacted(self) -> Result<Vec<u8>, Damaged> {
+        if self.head.is_large {
+            large::compacted(self.view, self.head, self.view.len())
+        } else {
+            Ok(self.view.whole().into_owned())
+        }
+    }
+
     /// Whether it has the form of small collections.
     #[must_use]
     pub const fn is_packed(self) -> bool {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::cells::lock::{AttemptId, LOCK_BYTES, Lock};
+use crate::collection::Collection;
 use crate::message::peer::{Cell, Content, Kind};
 use crate::patch::{Draft, Edits};
 use crate::transaction::step::{Value, committed_values};
@@ -71,13 +72,16 @@ impl<'a> Records<'a> {
 fn without_traces(value: &[u8], expires_at: Option<WallTime>, value_type: ValueType) -> Option<Option<Held>> {
     let is_marked = expires_at.is_some_and(WallTime::marks_lock);
     let last = value.len().checked_sub(LOCK_BYTES);
-    let mut places = last.into_iter().flat_map(|last| (if is_marked { 0 } else { last }..=last).rev());
+    // A large collection without a lock consists of words of four bytes.
+    let may_have_grown = is_marked || value_type.is_collection() && !value.len().is_multiple_of(4);
+    let mut places = last.into_iter().flat_map(|last| (if may_have_grown { 0 } else { last }..=last).rev());
     let found = places.find_map(|at| Some((at, plausible_lock(&value[at..at + LOCK_BYTES])?)));
     let Some((at, lock)) = found else { return is_marked.then(|| Some((value.to_vec(), None, value_type))) };
     let expiry = if is_marked { lock.under.and_then(|(_, expiry)| expiry) } else { expires_at };
     // The parts of a collection that has grown behind the lock refer to each other by their places.
     if value_type.is_collection() && Some(at) != last {
-        return Some(Some((value.to_vec(), expiry, value_type)));
+        let compacted = Collection::new(value.into()).and_then(Collection::compacted);
+        return Some(Some((compacted.unwrap_or_else(|_| value.to_vec()), expiry, value_type)));
     }
     let rest = [&value[..at], &value[at + LOCK_BYTES..]].concat();
     let exists = !rest.is_empty() || expires_at == Some(WallTime::LOCKED);
@@ -130,4 +134,29 @@ fn what_a_standalone_node_has_written_over_a_lock_stays() {
     assert_eq!(settle(writer, &[long.as_bytes()], absent), holds(&long, None));
     assert_eq!(settle(writer, &[b"short"], locked), holds("short", None));
     assert_eq!(settle(writer, &[long.as_bytes()], None), None);
+}
+
+#[test]
+fn a_collection_that_has_grown_behind_its_lock_is_whole_again() {
+    use crate::collection::{Editor, Order, Sequence};
+    use crate::types::{Epoch, Stamp, Version};
+
+    let (fields, mut edits) = (Sequence { number: 0, order: Order::Any }, Edits::default());
+    let grow = |edits: &mut Edits, numbers: std::ops::Range<u32>| {
+        let mut editor = Editor::new(Draft::new(&[], edits)).expect("it is a collection");
+        numbers.for_each(|it| assert_eq!(editor.put(fields, &it.to_le_bytes(), b"value"), Ok(true)));
+    };
+    let deadline = WallTime(1_800_000_000_000);
+    let number = Version { stamp: Stamp::at(deadline), writer: WriterId(1024) };
+    grow(&mut edits, 0..2000);
+    let attempt = AttemptId { number, deadline, flushed: Epoch(0), durable: false };
+    let marker = Lock::put(attempt, Some(None), &mut Draft::new(&[], &mut edits));
+    grow(&mut edits, 2000..3000);
+    let grown = std::mem::take(Draft::new(&[], &mut edits).whole_mut());
+    for expires_at in [Some(marker), None] {
+        let (value, expiry, _) =
+            without_traces(&grown, expires_at, ValueType::Hash).flatten().expect("it exists");
+        let hash = Collection::new(value[..].into()).expect("it is a collection");
+        assert_eq!((hash.check([Order::Any, Order::Key]), hash.len(fields), expiry), (Ok(()), 3000, None));
+    }
 }
