@@ -18,6 +18,7 @@ mod departures;
 mod durability;
 mod faults;
 mod forged;
+mod full;
 mod guide;
 mod identity;
 mod large;

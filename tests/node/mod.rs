@@ -10,6 +10,7 @@ pub(crate) mod blocking;
 pub(crate) mod collections;
 pub(crate) mod commands;
 mod durability;
+pub(crate) mod full;
 mod garbage;
 mod http;
 pub(crate) mod large_commands;

@@ -6,6 +6,7 @@ use support::small_disk::SmallDisk;
 use crate::cluster::durability::damage::stop;
 use crate::cluster::moves::fill;
 use crate::cluster::nodes::{Cluster, name};
+use crate::node::full::{Nodes, assert_a_full_disk_is_drained};
 
 /// Restarts a node with its directory on a small disk.
 fn move_to(cluster: &mut Cluster, node: usize, disk: &SmallDisk) {
@@ -36,6 +37,16 @@ fn removals_a_restart_and_a_flush_work_on_full_disks_and_free_them() {
     wait_until("it is flushed", || cluster.resp(0).call(&["FLUSHALL"]) == Reply::ok());
     let saved = |node| ["commit_log_bytes", "snapshot_bytes"].map(|name| cluster.resp(node).info(name));
     wait_until("the space is free", || (0..3).flat_map(saved).sum::<u64>() < 1 << 20);
+}
+
+#[test]
+fn consumers_go_on_on_full_disks() {
+    let Some(disk) = SmallDisk::mount(400) else { return };
+    let mut cluster =
+        Cluster::start_with_options(3, &["--durability", "always", "--operation-timeout-ms", "8000"]);
+    (0..3).for_each(|node| move_to(&mut cluster, node, &disk));
+    cluster.serves_again(0);
+    assert_a_full_disk_is_drained(Nodes::new((0..3).map(|node| cluster.resp(node)).collect()), &disk);
 }
 
 #[test]
