@@ -472,8 +472,8 @@ impl Store {
         value: NewValue<'_>,
     ) -> Result<usize, OutOfMemory> {
         // A new expiry time is no new data.
-        let is_renewal = || matches!(value, NewValue::Unchanged);
-        self.journal().check_space().or_else(|full| match is_renewal() {
+        let keeps_value = || matches!(value, NewValue::Unchanged);
+        self.journal().check_space().or_else(|full| match keeps_value() {
             true => self.charge_reserve(0, Share::Whole, full),
             false => Err(full),
         })?;
@@ -498,7 +498,7 @@ impl Store {
         let bytes = cell_bytes(key.len(), kept_bytes + added.len(), expires_at.is_some());
         let growth = entry.growth_bytes();
         let exchange = Exchange::new(entry.cell(), bytes, false, growth);
-        if is_renewal() { self.charge_renewal(&exchange) } else { self.charge(&exchange) }?;
+        if keeps_value() { self.charge_kept_value(&exchange) } else { self.charge(&exchange) }?;
         let kept = entry.cell().map_or(&[][..], |cell| &cell.value()[..kept_bytes]);
         let make = || Cell::new(version, expires_at, key, kept, added);
         let length = kept.len() + added.len();

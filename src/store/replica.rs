@@ -454,14 +454,14 @@ impl Store {
     }
 
     /// Prepares the storing of a cell of this kind; returns whose memory limit applies to it. That is nobody's if the
-    /// cell `is_renewal`: a proposer has left the value as it is, so the cell may take the reserve.
+    /// cell `keeps_value`: a proposer has left the value as it is, so the cell may take the reserve.
     #[inline]
     fn admit<G: DerefMut<Target = Shard>>(
         &self,
         entry: &Entry<'_, G>,
         key: &[u8],
         (kind, from): (Kind, Source),
-        is_renewal: impl FnOnce(&Cell) -> bool,
+        keeps_value: impl FnOnce(&Cell) -> bool,
     ) -> Result<Option<Allowance>, OutOfMemory> {
         let is_unresolved = matches!(kind, Kind::Value { expires_at, .. } if is_unresolved(key, expires_at));
         // A transaction checks the memory before its commit. Afterwards nothing may keep it from ending.
@@ -472,7 +472,7 @@ impl Store {
             self.unresolved.note_stored(key);
         }
         if allowance == Some(Allowance::Client) && kind != Kind::Tombstone && !self.has_ample_room() {
-            if entry.cell().is_some_and(|present| !present.is_dead() && is_renewal(present)) {
+            if entry.cell().is_some_and(|present| !present.is_dead() && keeps_value(present)) {
                 allowance = None;
             } else {
                 self.journal().check_space()?;
@@ -487,7 +487,7 @@ impl Store {
     fn charge_admitted(&self, exchange: &Exchange, allowance: Option<Allowance>) -> Result<(), OutOfMemory> {
         match allowance {
             Some(allowance) => self.memory.exchange(exchange, allowance),
-            None => self.charge_renewal(exchange),
+            None => self.charge_kept_value(exchange),
         }
     }
 
@@ -502,9 +502,9 @@ impl Store {
         from: Source,
         sure: impl FnOnce(),
     ) -> Result<(), OutOfMemory> {
-        let is_renewal =
+        let keeps_value =
             |present: &Cell| patch.new_bytes() == present.value().len() && patch.ranges().next().is_none();
-        let allowance = self.admit(&entry, key, (Kind::string(expires_at), from), is_renewal)?;
+        let allowance = self.admit(&entry, key, (Kind::string(expires_at), from), keeps_value)?;
         let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
         let exchange = Exchange::new(entry.cell(), bytes, false, 0);
         self.charge_admitted(&exchange.reserving(entry.cell(), key.len(), expires_at.is_some()), allowance)?;
@@ -524,11 +524,11 @@ impl Store {
         now: WallTime,
         sure: impl FnOnce(),
     ) -> Result<bool, OutOfMemory> {
-        let is_renewal = |present: &Cell| {
+        let keeps_value = |present: &Cell| {
             cell.version.is_ballot()
                 && matches!(cell.content, Content::Value { value, .. } if value == present.value())
         };
-        let allowance = self.admit(&entry, key, (cell.content.kind(), from), is_renewal)?;
+        let allowance = self.admit(&entry, key, (cell.content.kind(), from), keeps_value)?;
         let existed = entry.cell().is_some_and(|present| is_live(present, now));
         let value_type = match cell.content {
             Content::Value { value_type, .. } => value_type,

@@ -66,7 +66,7 @@ impl Store {
     }
 
     /// Charges a change that leaves a value as it is, apart from its expiry time.
-    pub(super) fn charge_renewal(&self, exchange: &Exchange) -> Result<(), OutOfMemory> {
+    pub(super) fn charge_kept_value(&self, exchange: &Exchange) -> Result<(), OutOfMemory> {
         let bytes = exchange.values_bytes();
         let charged = self.journal().check_space().and_then(|()| self.memory.charge(bytes));
         charged.or_else(|error| self.charge_reserve(bytes, Share::Whole, error))?;

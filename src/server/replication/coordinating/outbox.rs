@@ -350,7 +350,7 @@ impl Effects for Outbox {
         } else {
             let action = decide(input, self.value_bytes_max, |value| self.turn.share(value), evaluated);
             evaluated.uses_reserve =
-                evaluated.uses_reserve && renews_from_reserve(input, self.evaluation.store());
+                evaluated.uses_reserve && expiry_takes_reserve(input, self.evaluation.store());
             action
         };
         let read_bytes = if evaluated.has_read_all { input.view().len() } else { 0 };
@@ -368,7 +368,7 @@ impl Effects for Outbox {
 
 /// Whether a new expiry time needs the reserve of the replicas, and gets it. The last eighth is left alone, so that the
 /// change is refused here, and not by only some of the replicas.
-fn renews_from_reserve(input: &ChangeInput<'_>, store: Option<&Store>) -> bool {
+fn expiry_takes_reserve(input: &ChangeInput<'_>, store: Option<&Store>) -> bool {
     let bytes = cell_bytes(input.key.len(), input.view().len(), true);
     input.known.room_bytes.is_some_and(|room| (room as usize) < bytes)
         && store.map(Store::reserve_in_use).is_some_and(|(spent, bytes)| spent < bytes - bytes / 8)
