@@ -192,9 +192,10 @@ pub(crate) fn assert_no_command_passes_the_limit(mut nodes: Nodes) {
         if path != Path::Alone && ONLY_ALONE.contains(&name_of(sample)) {
             continue;
         }
+        nodes.set_limit(4 * LIMIT);
+        nodes.must(&format!("RPUSH growing{}", " e".repeat(20)));
         let (what, limit) = (format!("{sample}, {path:?}"), nodes.used() + 5 * LONG_BYTES as u64);
         nodes.set_limit(limit);
-        nodes.must(&format!("RPUSH growing{}", " e".repeat(20)));
         // The limit is lower while the allocator holds much unused memory.
         wait_until(&format!("{what} is stored while it fits"), || {
             let stored = nodes.repeat_until_refused(&what, 20, |nodes, repetition| {
@@ -291,8 +292,7 @@ pub(crate) fn assert_a_cache_evicts_for_every_write(mut nodes: Nodes) {
     let everywhere = "for i = 1, 200 do redis.call('HSET', 'h' .. i, 'f', ARGV[1]) end return 1";
     assert_eq!(nodes.eval(everywhere, "0 $"), Reply::Integer(1));
     wait_until("the limit holds", || nodes.used() <= LIMIT);
-    let too_long = "return redis.call('RPUSH', KEYS[1], string.rep('v', 12000000))";
-    assert!(is_refused(&nodes.eval(too_long, "1 queue")));
+    assert!(is_refused(&nodes.call("SETRANGE more 12000000 v")), "no room is made for most of the limit");
 }
 
 /// The nodes have their files on `disk`.
