@@ -104,7 +104,7 @@ fn at_the_memory_limit_writes_of_every_kind_are_refused_and_change_nothing() {
         )
     };
     let before = state(&mut client);
-    let commands: [&[&str]; 12] = [
+    let commands: [&[&str]; 10] = [
         &["SET", "new", &value],
         &["SETEX", "new", "100", &value],
         &["GETSET", "new", &value],
@@ -113,8 +113,6 @@ fn at_the_memory_limit_writes_of_every_kind_are_refused_and_change_nothing() {
         &["SETRANGE", "new", "9999", "v"],
         &["SETBIT", "new", "80000", "1"],
         &["COPY", "long 0", "new"],
-        &["RENAME", "long 0", "new"],
-        &["RENAMENX", "long 0", "new"],
         &["BITOP", "NOT", "new", "long 0"],
         &["SET", "long 0", &longer, "GET", "EX", "1000"],
     ];
@@ -126,7 +124,7 @@ fn at_the_memory_limit_writes_of_every_kind_are_refused_and_change_nothing() {
         );
         assert_eq!(state(&mut client), before, "{command:?}");
     }
-    assert_eq!(client.call(&["DEL", "long 0"]), Reply::Integer(1));
+    assert_eq!(client.call(&["RENAMENX", "long 0", "newer"]), Reply::Integer(1), "it needs no memory");
     assert_eq!(client.call(&["RENAME", "long 1", "new"]), Reply::ok());
     assert_eq!(client.call(&["STRLEN", "new"]), Reply::Integer(10_000));
 }

@@ -185,6 +185,8 @@ fn every_command_that_writes_has_a_sample() {
 /// Each sample that adds data is repeated on each path, with little memory left, until it is refused.
 pub(crate) fn assert_no_command_passes_the_limit(mut nodes: Nodes) {
     nodes.add_ballast();
+    // The resident memory that a node tolerates beside its values grows with its limit.
+    (0..40).for_each(|number| _ = nodes.must(&format!("AT all SETRANGE more{number} 1000000 v")));
     nodes.prepare();
     // Replicas also hold locks and records, and catch up with each other.
     let excess = if nodes.clients.len() > 1 { RESERVE / 4 } else { 0 };
