@@ -13,6 +13,10 @@ pub const MEMORY_BYTES_MAX: usize = 128 << 20;
 /// Maximum length of the reply of one run.
 pub const REPLY_BYTES_MAX: usize = 128 << 20;
 
+/// No caller can allow a run more memory than this. With 3.75 GiB a table can overflow, and Lua would raise that error
+/// across Rust frames.
+pub const MEMORY_BYTES_CEILING: usize = 2 << 30;
+
 /// Maximum nesting of a reply, of JSON, of MessagePack, and of the choices within a pattern.
 pub const DEPTH_MAX: usize = 1000;
 

@@ -194,12 +194,12 @@ impl Writer<'_> {
     fn collection(&mut self, table: Slot, depth: usize) -> Result<(), Raise> {
         let stack = self.stack;
         if let Some(map) = stack.field_of_kind(table, "map", Kind::Table) {
-            reply::map_head(self.out, self.resp, stack.count_keys(map)?.0);
+            reply::map_head(self.out, self.resp, hold_entries(stack, map)?);
             return stack
                 .for_each(map, |key, value| self.value(key, depth).and_then(|()| self.value(value, depth)));
         }
         if let Some(set) = stack.field_of_kind(table, "set", Kind::Table) {
-            reply::set_head(self.out, self.resp, stack.count_keys(set)?.0);
+            reply::set_head(self.out, self.resp, hold_entries(stack, set)?);
             return stack.for_each(set, |key, _| self.value(key, depth));
         }
         let mut length = 0;
@@ -215,6 +215,20 @@ impl Writer<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the number of entries of `table`. If it may be weak, this pushes a table that holds its keys and values, so
+/// that the collector takes none of them between the head of a reply and its end.
+fn hold_entries(stack: &Stack<'_>, table: Slot) -> Result<usize, Raise> {
+    if let Some(metatable) = stack.push_metatable(table) {
+        stack.truncate(metatable - 1);
+        let held = stack.push_table(0, 0);
+        stack.for_each(table, |_, value| {
+            stack.push_copy(value);
+            stack.set(held)
+        })?;
+    }
+    Ok(stack.count_keys(table)?.0)
 }
 
 /// The part of `text` that a function in C sees.

@@ -9,9 +9,14 @@ use crate::script::sandbox::guard;
 use crate::script::state::Stack;
 
 pub(super) fn fill(stack: &Stack<'_>, table: Slot) {
-    // Lua makes these errors on the stack of the coroutine that it refuses to resume.
-    let texts = [("depth", "C stack overflow"), ("status", "cannot resume non-suspended coroutine")];
-    stack.set_texts(stack.push_table(0, 2), &texts);
+    // Lua makes the first two errors on the stack of a coroutine that it refuses to resume. It makes the third after a
+    // coroutine or a protected call has ended, where nothing or a Rust frame would receive a second error.
+    let texts = [
+        ("depth", "C stack overflow"),
+        ("status", "cannot resume non-suspended coroutine"),
+        ("handler", "error in error handling"),
+    ];
+    stack.set_texts(stack.push_table(0, texts.len()), &texts);
     stack.keep(Kept::Interned);
 
     guard(stack, table, &[("create", create), ("wrap", create), ("resume", resume)]);

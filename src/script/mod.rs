@@ -44,7 +44,7 @@ pub(crate) struct Call<'a> {
     pub(crate) resp: RespVersion,
     /// The seed of `math.random`.
     pub(crate) seed: u64,
-    /// Maximum memory of the run, beyond its arguments. Garbage counts until it is collected.
+    /// Maximum memory of the run, beyond its arguments, up to 2 GiB. Garbage counts until it is collected.
     pub(crate) memory_bytes_max: usize,
     /// Maximum length of the reply.
     pub(crate) reply_bytes_max: usize,
@@ -97,6 +97,8 @@ pub(crate) trait Host {
 pub(crate) struct Interpreter {
     state: Option<State>,
     cache: Cache,
+    #[cfg(test)]
+    strain: state::Strain,
 }
 
 /// What is known about the contents of a state.
@@ -153,6 +155,8 @@ impl Interpreter {
     ) -> Result<T, Stopped> {
         let state = self.state.get_or_insert_with(sandbox::open);
         let result = state.enter(host, |stack| {
+            #[cfg(test)]
+            stack.strain(self.strain);
             let result = act(stack, &mut self.cache);
             if stack.work(0).is_ok() {
                 self.cache.tidy(stack);
@@ -162,11 +166,13 @@ impl Interpreter {
         match result {
             Ok(_) => {}
             Err(Stopped::Host) => state.enter(None, |stack| {
+                #[cfg(test)]
+                stack.strain(state::Strain::default());
                 self.cache.tidy(stack);
                 Ok(())
             })?,
             // Closing the state is the quickest way to free what the script has made.
-            Err(_) => *self = Self::default(),
+            Err(_) => (self.state, self.cache) = Default::default(),
         }
         result
     }

@@ -18,7 +18,8 @@ use std::ptr::{self, NonNull};
 use mlua_sys::{self as ffi, lua_State};
 
 use crate::config::script::{
-    GARBAGE_BYTES_MAX, INSTRUCTIONS_PER_CHECK_MAX, SCANNED_BYTES_PER_CHECK, STACK_BYTES_MAX, WORK_PER_CHECK,
+    GARBAGE_BYTES_MAX, INSTRUCTIONS_PER_CHECK_MAX, MEMORY_BYTES_CEILING, SCANNED_BYTES_PER_CHECK,
+    STACK_BYTES_MAX, WORK_PER_CHECK,
 };
 use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot};
 use crate::script::run::Run;
@@ -29,6 +30,21 @@ const DELEGATED: c_int = -1;
 
 /// Instructions between two looks at the clock in a coroutine, whose hook the allocator cannot reach.
 const COROUTINE_INTERVAL: c_int = 4;
+
+/// The most slots that the frame of a Lua function has: `MAXSTACK` in Lua's source.
+const FRAME_SLOTS_MAX: c_int = 250;
+
+/// Switches with which tests make rare events frequent.
+#[cfg(test)]
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Strain {
+    /// Whether every call of the hook collects all garbage.
+    pub(super) collects: bool,
+    /// Instructions between two calls of the hook.
+    pub(super) interval: Option<c_int>,
+    /// After so many allocations, the run is stopped for this reason, and all further allocations fail.
+    pub(super) failure: Option<(usize, Stopped)>,
+}
 
 /// What the allocator, the hook and the native functions of one state share.
 #[derive(Default)]
@@ -50,6 +66,8 @@ struct Context {
     /// The address of the thread's stack at the start of [`State::enter`].
     stack_start: Cell<usize>,
     run: RefCell<Run>,
+    #[cfg(test)]
+    strain: Cell<Strain>,
 }
 
 impl Context {
@@ -76,6 +94,14 @@ impl Context {
         self.used_bytes.get() > self.crowded_bytes.get()
     }
 
+    fn needs_collection(&self) -> bool {
+        #[cfg(test)]
+        if self.strain.get().collects {
+            return true;
+        }
+        self.is_crowded()
+    }
+
     /// Plans the next full collection for when a quarter of the memory that is left has been used.
     fn plan_collection(&self) {
         let left = self.allowed_bytes.get().saturating_sub(self.used_bytes.get());
@@ -85,6 +111,10 @@ impl Context {
     fn interval(&self) -> c_int {
         if self.stopped.get().is_some() || self.is_crowded() {
             return 1;
+        }
+        #[cfg(test)]
+        if let Some(interval) = self.strain.get().interval {
+            return interval;
         }
         (SCANNED_BYTES_PER_CHECK / self.largest_bytes.get().max(1)).clamp(2, INSTRUCTIONS_PER_CHECK_MAX)
             as c_int
@@ -117,6 +147,13 @@ impl Context {
     /// Takes note that a block is about to grow from `old` to `new` bytes, and stops the run if that is too much.
     #[inline]
     fn grow(&self, old: usize, new: usize) {
+        #[cfg(test)]
+        if let strain @ Strain { failure: Some((left, reason)), .. } = self.strain.get() {
+            match left.checked_sub(1) {
+                Some(left) => self.strain.set(Strain { failure: Some((left, reason)), ..strain }),
+                None => self.stop(reason),
+            }
+        }
         if self.used_bytes.get().saturating_add(new - old) > self.allowed_bytes.get() {
             self.stop(Stopped::Memory { bytes_max: self.granted_bytes.get() });
         }
@@ -182,11 +219,19 @@ unsafe fn unwind_if_stopped(lua: *mut lua_State, context: &Context, units: usize
 }
 
 unsafe extern "C-unwind" fn hook(lua: *mut lua_State, _: *mut ffi::lua_Debug) {
-    // SAFETY: Lua calls a hook with a live thread that has free slots.
+    // SAFETY: Lua calls a hook with a live thread that has free slots. The collector sees the whole frame, unless the
+    // run is stopped, which abandons the frame.
     unsafe {
         let context = Context::of(lua);
+        let collects = context.needs_collection();
+        if collects {
+            // Lua ends the frame twenty slots above its top for a hook, and after a call with open results that top is
+            // far below the function's last register. The collector would shrink the stack to the shorter frame.
+            // This call fails only if the frame is longer than any function's, or if the run is stopped.
+            ffi::lua_checkstack(lua, FRAME_SLOTS_MAX);
+        }
         unwind_if_stopped(lua, context, WORK_PER_CHECK);
-        if context.is_crowded() {
+        if collects {
             ffi::lua_gc(lua, ffi::LUA_GCCOLLECT, 0);
             context.plan_collection();
         }
@@ -398,14 +443,20 @@ impl<'a> Stack<'a> {
         Ok(())
     }
 
+    #[cfg(test)]
+    pub(super) fn strain(&self, strain: Strain) {
+        self.context.strain.set(strain);
+    }
+
     pub(super) fn used_bytes(&self) -> usize {
         self.context.used_bytes.get()
     }
 
     /// Allows `bytes` of memory beyond what is in use now.
     pub(super) fn limit_memory(&self, bytes: usize) {
+        let bytes = bytes.min(MEMORY_BYTES_CEILING);
         self.context.granted_bytes.set(bytes);
-        self.context.allowed_bytes.set(self.used_bytes().saturating_add(bytes));
+        self.context.allowed_bytes.set(self.used_bytes() + bytes);
         self.context.plan_collection();
         self.context.arm();
     }
@@ -448,7 +499,7 @@ impl<'a> Stack<'a> {
     pub(super) fn reserve(&self, count: Slot) -> Result<(), Raise> {
         let needed = self.top() + count + 4;
         if needed > self.room.get() {
-            // SAFETY: growing the stack raises only if an allocation is refused.
+            // SAFETY: growing the stack raises nothing.
             if unsafe { ffi::lua_checkstack(self.lua, count + 4) } == 0 {
                 return Err(self.stop(Stopped::Depth));
             }

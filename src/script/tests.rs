@@ -1,6 +1,9 @@
 //! Tests of the interpreter with a fake host. Expected replies and texts are those of Valkey 9.1, except at limits.
 
+mod generated;
+
 use super::source::ScriptFlags;
+use super::state::Strain;
 use super::*;
 use crate::command::words::Words;
 use crate::config::script::{BRANCH_WORDS_MAX, SOURCE_BYTES_MAX};
@@ -52,29 +55,34 @@ struct Bench {
     resp: RespVersion,
     seed: u64,
     bytes_max: usize,
+    /// The one key, followed by `ARGV`.
+    words: Words,
 }
 
 impl Bench {
+    /// `KEYS` is `{"k"}`, and `ARGV` is `{"a", "b"}`. With `SCRIPTS_COLLECT` set, every hook collects all garbage.
     fn new() -> Self {
         let host = Fake { looks_left: 0, logged: Vec::new() };
+        let strain = Strain { collects: std::env::var_os("SCRIPTS_COLLECT").is_some(), ..Strain::default() };
+        let interpreter = Interpreter { strain, ..Interpreter::default() };
+        let mut words = Words::default();
+        for word in [b"k", b"a", b"b"] {
+            words.push(word);
+        }
         Self {
-            interpreter: Interpreter::default(),
+            interpreter,
             host,
             looks: 100_000,
             resp: RespVersion::Two,
             seed: 1,
             bytes_max: BYTES_MAX,
+            words,
         }
     }
 
-    /// Returns the reply with a space for each line break. `KEYS` is `{"k"}`, and `ARGV` is `{"a", "b"}`.
-    fn run(&mut self, source: &str) -> Result<String, Stopped> {
-        let mut words = Words::default();
-        for word in [b"k", b"a", b"b"] {
-            words.push(word);
-        }
+    fn run_raw(&mut self, source: &str) -> Result<Vec<u8>, Stopped> {
         let call = Call {
-            keys: words.arguments(),
+            keys: self.words.arguments(),
             key_count: 1,
             resp: self.resp,
             seed: self.seed,
@@ -87,7 +95,13 @@ impl Bench {
             self.interpreter.run(&Script::new(source.as_bytes()).unwrap(), &call, &mut self.host, &mut out);
         let reply = out.strip_prefix(b"before").unwrap();
         assert_eq!(ran.is_err(), reply.is_empty(), "{source}");
-        ran.map(|()| reply.escape_ascii().to_string().replace("\\r\\n", " ").trim_end().to_owned())
+        ran.map(|()| reply.to_vec())
+    }
+
+    /// Returns the reply with a space for each line break.
+    fn run(&mut self, source: &str) -> Result<String, Stopped> {
+        let reply = self.run_raw(source)?;
+        Ok(reply.escape_ascii().to_string().replace("\\r\\n", " ").trim_end().to_owned())
     }
 
     fn replies(&mut self, cases: &[(&str, &str)]) {
@@ -403,4 +417,47 @@ fn a_long_reply_and_the_host_stop_a_script() {
     );
     bench.stops(Stopped::Host, &["pcall(redis.pcall, 'stop') redis.log(0, 'still running')"]);
     assert_eq!(bench.host.logged, []);
+}
+
+#[test]
+fn a_collection_in_the_hook_keeps_the_whole_frame() {
+    let numbers = (1..=200).map(|number| number.to_string()).collect::<Vec<_>>().join(", ");
+    let body = format!(
+        "local t = {{}} for i = 1, 20 do table.insert(t, tostring(i)) t[i] = redis.call('count', {numbers}) end \
+         return t[20]"
+    );
+    let mut bench = Bench::new();
+    bench.interpreter.strain = Strain { collects: true, interval: Some(1), failure: None };
+    bench.replies(&[(&body, ":201"), (&format!("return coroutine.wrap(function() {body} end)()"), ":201")]);
+}
+
+#[test]
+fn the_texts_that_lua_makes_outside_protected_calls_exist() {
+    let mut state = sandbox::open();
+    let grown = state.enter(None, |stack| {
+        stack.collect_garbage();
+        let before = stack.used_bytes();
+        for text in ["C stack overflow", "cannot resume non-suspended coroutine", "error in error handling"] {
+            stack.push_bytes(text.as_bytes());
+        }
+        Ok(stack.used_bytes() - before)
+    });
+    assert_eq!(grown, Ok(0));
+}
+
+#[test]
+fn a_weak_table_keeps_its_entries_while_it_becomes_a_reply() {
+    for kind in ["map", "set"] {
+        let source = format!(
+            "local weak, held = setmetatable({{}}, {{__mode = 'k'}}), {{}} \
+             for i = 1, 2000 do held[i] = {{}} weak[held[i]] = {{}} end collectgarbage() return {{{kind} = weak}}"
+        );
+        // The length of the litter decides when the collector starts.
+        for litter in (0..1_000_000).step_by(100_000) {
+            let source = source.replace(" return", &format!(" local litter = ('a'):rep({litter}) return"));
+            let reply = Bench::new().run(&source).unwrap();
+            let (head, entries) = reply.split_once(' ').unwrap_or((&reply, ""));
+            assert_eq!(head, format!("*{}", entries.matches("*0").count()), "{source}");
+        }
+    }
 }
