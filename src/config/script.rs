@@ -3,10 +3,6 @@
 /// Maximum length of the source of a script, and of a chunk that a script loads.
 pub const SOURCE_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum number of the words `and`, `or`, `elseif` and `break` in one source. Lua's compiler cannot be interrupted,
-/// and its time grows with the square of their number: this many take about a tenth of a second.
-pub const BRANCH_WORDS_MAX: usize = 10_000;
-
 /// Maximum memory of one run, beyond its arguments. Garbage counts until it is collected.
 pub const MEMORY_BYTES_MAX: usize = 128 << 20;
 

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::script::{BRANCH_WORDS_MAX, SOURCE_BYTES_MAX};
+use crate::config::script::SOURCE_BYTES_MAX;
 
 /// The SHA-1 digest of a source, by which clients name a script.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -91,14 +91,6 @@ impl Script {
 pub(super) fn check_size(source: &[u8]) -> Result<(), String> {
     if source.len() > SOURCE_BYTES_MAX {
         return Err(format!("script is longer than {SOURCE_BYTES_MAX} bytes: pass data as arguments"));
-    }
-    let branches = source
-        .split(|byte| !byte.is_ascii_alphabetic())
-        .filter(|&word| matches!(word, b"and" | b"or" | b"elseif" | b"break"));
-    if source.len() > BRANCH_WORDS_MAX && branches.count() > BRANCH_WORDS_MAX {
-        return Err(format!(
-            "script has more than {BRANCH_WORDS_MAX} of the words and, or, elseif and break: use a table"
-        ));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use super::source::ScriptFlags;
 use super::state::Strain;
 use super::*;
 use crate::command::words::Words;
-use crate::config::script::{BRANCH_WORDS_MAX, SOURCE_BYTES_MAX};
+use crate::config::script::SOURCE_BYTES_MAX;
 
 const BYTES_MAX: usize = 128 << 20;
 
@@ -155,7 +155,6 @@ fn the_first_line_declares_flags() {
     assert_eq!(flags("#!js\n").unwrap_err(), "ERR Could not find scripting engine 'js'");
     assert_eq!(flags("#!lua flags=x\n").unwrap_err(), "ERR Unexpected flag in script shebang: x");
     assert!(flags(&" ".repeat(SOURCE_BYTES_MAX + 1)).unwrap_err().contains("longer than"));
-    assert!(flags(&"a or ".repeat(BRANCH_WORDS_MAX + 1)).unwrap_err().contains("use a table"));
     Bench::new().replies(&[("#!lua\nerror('a')", "-ERR user_script:2: a script: on @user_script:2.")]);
 }
 
@@ -460,4 +459,46 @@ fn a_weak_table_keeps_its_entries_while_it_becomes_a_reply() {
             assert_eq!(head, format!("*{}", entries.matches("*0").count()), "{source}");
         }
     }
+}
+
+/// Keys with one hash are visited in an order that depends only on when they were added.
+#[test]
+fn every_byte_of_a_string_counts_for_its_hash() {
+    let source = "local function order(length, place, first) \
+                    local t, visited = {}, {} \
+                    local before, after = ('x'):rep(place - 1), ('x'):rep(length - place) \
+                    for i = 1, 30 do t[before .. string.char(first + i) .. after] = i end \
+                    for _, i in pairs(t) do visited[#visited + 1] = i end \
+                    return table.concat(visited, ' ') \
+                  end \
+                  for _, length in ipairs({32, 39, 100}) do for place = 1, length do \
+                    if order(length, place, 0) == order(length, place, 101) then return {length, place} end \
+                  end end \
+                  return 0";
+    Bench::new().replies(&[(source, ":0")]);
+}
+
+#[test]
+fn short_strings_keep_their_order_in_a_table() {
+    let source = "local t, visited = {}, {} for i = 1, 12 do t[i .. 'xxx'] = i end \
+                  for _, i in pairs(t) do visited[#visited + 1] = i end return table.concat(visited, ',')";
+    Bench::new().replies(&[(source, "$26 6,7,8,9,12,10,11,1,2,3,4,5")]);
+}
+
+#[test]
+fn long_chains_of_conditions_compile() {
+    let chain =
+        |link: &str| (1..=20_000).map(|number| link.replace('#', &number.to_string())).collect::<String>();
+    Bench::new().replies(&[
+        (&format!("local a = 12345 return false{}", chain(" or a == # and #")), ":12345"),
+        (&format!("local a = 12345 return (true{}) or 7", chain(" and a ~= #")), ":7"),
+        (
+            &format!("local a, b = 12345 if b then {} end return b", chain("elseif a == # then b = # ")),
+            ":12345",
+        ),
+        (
+            &format!("local a = 0 while true do {} end return a", chain("a = # if a > 99 then break end ")),
+            ":100",
+        ),
+    ]);
 }
