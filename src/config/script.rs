@@ -19,6 +19,12 @@ pub const DEPTH_MAX: usize = 1000;
 /// Maximum use of the thread's stack by one run. A build that is not optimized reaches this before [`DEPTH_MAX`].
 pub const STACK_BYTES_MAX: usize = 1 << 20;
 
+/// Maximum memory for compiling one script.
+pub const COMPILER_BYTES_MAX: usize = 128 << 20;
+
+/// Maximum number of empty places that one call of `table.insert` or `table.remove` moves.
+pub const SHIFTED_HOLES_MAX: usize = 8 << 20;
+
 /// An interpreter forgets its compiled scripts when it has this many …
 pub const COMPILED_MAX: usize = 1024;
 /// … or when their sources are this long together.

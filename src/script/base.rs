@@ -14,6 +14,9 @@ use crate::script::{Stopped, source};
 /// The most values that Lua lets a C function return.
 const RESULTS_MAX: i64 = 8000;
 
+/// Shorter strings are converted to numbers in no time.
+const NUMERAL_BYTES_MAX: usize = 64;
+
 pub(super) fn fill(stack: &Stack<'_>, globals: Slot) {
     stack.set_functions(
         globals,
@@ -40,6 +43,7 @@ pub(super) fn fill(stack: &Stack<'_>, globals: Slot) {
 
 pub(super) fn fill_math(stack: &Stack<'_>, table: Slot) {
     stack.set_functions(table, &[("random", random), ("randomseed", randomseed)]);
+    guard(stack, table, &[("max", read_numbers), ("min", read_numbers)]);
 }
 
 pub(super) fn fill_os(stack: &Stack<'_>, table: Slot) {
@@ -49,6 +53,18 @@ pub(super) fn fill_os(stack: &Stack<'_>, table: Slot) {
 fn number(stack: &Stack<'_>, value: f64) -> Outcome {
     stack.push_number(value);
     Ok(1)
+}
+
+/// Guards a function that may convert each of thousands of long strings to a number, and cannot be interrupted. The
+/// guard converts them first, so the function takes no longer than the run has taken already.
+pub(super) fn read_numbers(stack: &Stack<'_>) -> Outcome {
+    for slot in (1..=stack.top()).filter(|&slot| stack.kind(slot) == Kind::String) {
+        if let Some(length @ NUMERAL_BYTES_MAX..) = stack.with_bytes(slot, <[u8]>::len) {
+            stack.work(length)?;
+            stack.number(slot);
+        }
+    }
+    stack.delegate()
 }
 
 fn reads_as_overflow(stack: &Stack<'_>, slot: Slot) -> bool {

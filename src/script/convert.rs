@@ -127,6 +127,7 @@ impl Writer<'_> {
     fn value(&mut self, slot: Slot, depth: usize) -> Result<(), Raise> {
         let stack = self.stack;
         self.make_room(0)?;
+        stack.work(16)?;
         match stack.kind(slot) {
             Kind::String => self.text(slot, reply::bulk)?,
             Kind::Number => reply::integer(self.out, stack.number(slot).map_or(0, number::truncate)),
@@ -205,9 +206,9 @@ impl Writer<'_> {
         let mut length = 0;
         while stack.kind(stack.push_element(table, length + 1)) != Kind::Nil {
             stack.pop();
+            stack.work(16)?;
             length += 1;
         }
-        stack.work(16 * length)?;
         reply::array_head(self.out, length);
         for index in 1..=length {
             stack.pop();

@@ -26,11 +26,11 @@ mod tests;
 use std::collections::HashMap;
 
 use crate::config::script::{
-    COMPILED_MAX, COMPILED_SOURCE_BYTES_MAX, DEPTH_MAX, GARBAGE_BYTES_MAX, MEMORY_BYTES_MAX,
+    COMPILED_MAX, COMPILED_SOURCE_BYTES_MAX, COMPILER_BYTES_MAX, DEPTH_MAX, GARBAGE_BYTES_MAX,
 };
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
-use native::{Kept, Raise, Slot};
+use native::{Kept, Raise};
 use state::{Stack, State};
 
 pub(crate) use source::{Script, Sha};
@@ -114,7 +114,16 @@ struct Cache {
 impl Interpreter {
     /// Compiles a script without running it. The error is the text of an error reply.
     pub(crate) fn compile(&mut self, script: &Script) -> Result<(), Vec<u8>> {
-        self.enter(None, |stack, cache| Ok(cache.push_function(stack, script)?.map(drop)))
+        self.place_of(script).map(drop)
+    }
+
+    /// The place of the function of `script`, which is compiled if necessary. The host cannot stop that: a long script
+    /// would never be compiled by an interpreter whose runs have little time.
+    fn place_of(&mut self, script: &Script) -> Result<usize, Vec<u8>> {
+        if let Some(&place) = self.cache.places.get(&script.sha()) {
+            return Ok(place);
+        }
+        self.enter(None, |stack, cache| cache.add(stack, script))
             .unwrap_or_else(|stopped| Err(stopped.to_string().into_bytes()))
     }
 
@@ -127,17 +136,16 @@ impl Interpreter {
         out: &mut Vec<u8>,
     ) -> Result<(), Stopped> {
         let start = out.len();
-        self.enter(Some(host), |stack, cache| {
+        let Ok(place) = self.place_of(script).map_err(|text| reply::error(out, text)) else { return Ok(()) };
+        #[cfg(test)]
+        let strain = self.strain;
+        self.enter(Some(host), |stack, _| {
+            #[cfg(test)]
+            stack.strain(strain);
             let handler = stack.push_kept(Kept::Handler);
             stack.run().begin(call.seed);
-            set_arguments(stack, call.key_count, &call.keys);
-            let function = match cache.push_function(stack, script)? {
-                Ok(function) => function,
-                Err(text) => {
-                    reply::error(out, text);
-                    return Ok(());
-                }
-            };
+            set_arguments(stack, call.key_count, &call.keys)?;
+            let function = stack.push_element(stack.push_kept(Kept::Compiled), place);
             stack.limit_memory(call.memory_bytes_max);
             match stack.call(function, false, Some(handler)) {
                 // The handler has turned an error into a table that is an error reply.
@@ -154,23 +162,12 @@ impl Interpreter {
         act: impl FnOnce(&Stack<'_>, &mut Cache) -> Result<T, Raise>,
     ) -> Result<T, Stopped> {
         let state = self.state.get_or_insert_with(sandbox::open);
-        let result = state.enter(host, |stack| {
-            #[cfg(test)]
-            stack.strain(self.strain);
-            let result = act(stack, &mut self.cache);
-            if stack.work(0).is_ok() {
-                self.cache.tidy(stack);
-            }
-            result
-        });
+        let result = state.enter(host, |stack| act(stack, &mut self.cache));
         match result {
-            Ok(_) => {}
-            Err(Stopped::Host) => state.enter(None, |stack| {
-                #[cfg(test)]
-                stack.strain(state::Strain::default());
-                self.cache.tidy(stack);
-                Ok(())
-            })?,
+            // A run that the host has stopped is often repeated, so the compiled scripts stay.
+            Ok(_) | Err(Stopped::Host | Stopped::Time) => {
+                state.enter(None, |stack| self.cache.tidy(stack))?
+            }
             // Closing the state is the quickest way to free what the script has made.
             Err(_) => (self.state, self.cache) = Default::default(),
         }
@@ -179,11 +176,8 @@ impl Interpreter {
 }
 
 impl Cache {
-    /// Pushes the function of `script`, or returns the text of its compile error.
-    fn push_function(&mut self, stack: &Stack<'_>, script: &Script) -> Result<Result<Slot, Vec<u8>>, Raise> {
-        if let Some(&place) = self.places.get(&script.sha()) {
-            return Ok(Ok(stack.push_element(stack.push_kept(Kept::Compiled), place)));
-        }
+    /// Compiles `script`, and returns the place of its function or the text of its error.
+    fn add(&mut self, stack: &Stack<'_>, script: &Script) -> Result<Result<usize, Vec<u8>>, Raise> {
         if self.places.len() >= COMPILED_MAX || self.source_bytes >= COMPILED_SOURCE_BYTES_MAX {
             self.places.clear();
             self.source_bytes = 0;
@@ -191,7 +185,7 @@ impl Cache {
             stack.keep(Kept::Compiled);
         }
         let compiled = stack.push_kept(Kept::Compiled);
-        stack.limit_memory(MEMORY_BYTES_MAX);
+        stack.limit_memory(COMPILER_BYTES_MAX);
         match stack.load(script.code(), c"@user_script") {
             Err(Raise::Thrown) => {
                 let text =
@@ -201,38 +195,39 @@ impl Cache {
             other => other?,
         }
         let place = self.places.len() + 1;
-        stack.push_copy(stack.top());
         stack.set_element(compiled, place);
         self.places.insert(script.sha(), place);
         self.source_bytes += script.source().len();
-        Ok(Ok(stack.top()))
+        Ok(Ok(place))
     }
 
     /// Frees what a large run has left behind. Lua collects the garbage of small runs by itself, in steps.
-    fn tidy(&mut self, stack: &Stack<'_>) {
+    fn tidy(&mut self, stack: &Stack<'_>) -> Result<(), Raise> {
         if stack.used_bytes() > self.settled_bytes + GARBAGE_BYTES_MAX {
-            stack.truncate(0);
-            set_arguments(stack, 0, &Arguments::new(&[], &[], &[]));
+            set_arguments(stack, 0, &Arguments::new(&[], &[], &[]))?;
             stack.push_nil();
             stack.keep(Kept::Numbered);
             stack.collect_garbage();
             stack.forget_sizes();
             self.settled_bytes = stack.used_bytes();
         }
+        Ok(())
     }
 }
 
 /// Sets `KEYS` and `ARGV`.
-fn set_arguments(stack: &Stack<'_>, key_count: usize, words: &Arguments<'_>) {
+fn set_arguments(stack: &Stack<'_>, key_count: usize, words: &Arguments<'_>) -> Result<(), Raise> {
     let globals = stack.push_kept(Kept::Globals);
     let key_count = key_count.min(words.len());
     for (name, places) in [("KEYS", 0..key_count), ("ARGV", key_count..words.len())] {
         stack.push_bytes(name.as_bytes());
         let table = stack.push_table(places.len(), 0);
         for (index, place) in places.enumerate() {
+            stack.work(16)?;
             stack.push_bytes(&words[place]);
             stack.set_element(table, index + 1);
         }
-        stack.set(globals).expect("a string is a valid key");
+        stack.set(globals)?;
     }
+    Ok(())
 }

@@ -121,6 +121,9 @@ impl Stack<'_> {
     }
 
     pub(super) fn number_argument(&self, slot: Slot) -> Result<f64, Raise> {
+        if self.kind(slot) == Kind::String {
+            self.work(self.with_bytes(slot, <[u8]>::len).unwrap_or(0))?;
+        }
         self.number(slot).ok_or_else(|| self.wrong_kind(slot, Kind::Number))
     }
 
@@ -241,7 +244,7 @@ impl<'a> Buffer<'a> {
     /// Pushes the string as one result.
     pub(super) fn finish(self) -> Outcome {
         self.stack.push_bytes(&self.bytes);
-        self.stack.work(self.bytes.len()).map(|()| 1)
+        self.stack.work(0).map(|()| 1)
     }
 }
 

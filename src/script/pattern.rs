@@ -47,7 +47,7 @@ impl<'a> Matcher<'a> {
             Some(&Capture::Position(place)) => return Ok(self.stack.push_number(place as f64 + 1.0)),
             Some(&Capture::Closed(start, end)) => &self.text[start..end],
         };
-        self.stack.work(16 + bytes.len())?;
+        self.stack.work(16)?;
         Ok(self.stack.push_bytes(bytes))
     }
 

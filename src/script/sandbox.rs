@@ -4,7 +4,7 @@
 //! the contents and refuses writes. The functions that bypass metatables are guarded here: those that read are given
 //! the contents, and those that write are refused.
 
-use crate::config::script::MEMORY_BYTES_MAX;
+use crate::config::script::SHIFTED_HOLES_MAX;
 use crate::script::native::{Kept, Kind, Native, Outcome, Raise, Slot};
 use crate::script::state::{Stack, State};
 use crate::script::{Stopped, base, bit, coroutine, json, message_pack, packing, server, strings};
@@ -193,7 +193,7 @@ fn shift(stack: &Stack<'_>, positioned: Slot) -> Outcome {
     {
         let position = i64::from(super::number::truncate(position) as i32);
         let moved = usize::try_from(i64::from(stack.length(1) as i32) - position).unwrap_or(0);
-        if moved > MEMORY_BYTES_MAX / 16 {
+        if moved > stack.used_bytes() / 16 + SHIFTED_HOLES_MAX {
             return Err(stack.stop(Stopped::Time));
         }
         stack.work(16 * moved)?;

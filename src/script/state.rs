@@ -345,6 +345,8 @@ impl State {
         visit.0.work.set(0);
         visit.0.stack_start.set((&raw const visit).addr());
         visit.0.stopped.set(None);
+        #[cfg(test)]
+        visit.0.strain.take();
         visit.0.plan_collection();
         let result = act(&stack);
         // Outside native functions, the only other failure is a full stack.
@@ -650,7 +652,9 @@ impl<'a> Stack<'a> {
         self.push(|lua| unsafe { ffi::lua_pushnumber(lua, value) })
     }
 
+    /// Counts the bytes as work, because Lua hashes and compares them even if it has the string already.
     pub(super) fn push_bytes(&self, value: &[u8]) -> Slot {
+        self.context.work(value.len());
         let start = if value.is_empty() { c"".as_ptr() } else { value.as_ptr().cast() };
         // SAFETY: there is room, and Lua copies the bytes.
         self.push(|lua| unsafe { ffi::lua_pushlstring_(lua, start, value.len()) })
@@ -815,7 +819,8 @@ impl<'a> Stack<'a> {
 
     fn protected(&self, act: impl FnOnce(*mut lua_State) -> c_int) -> Result<(), Raise> {
         self.check_recursion()?;
-        self.work(16)?;
+        // A function in C runs no instruction, and can read a whole string or table.
+        self.work(16 + self.context.largest_bytes.get() / (SCANNED_BYTES_PER_CHECK / WORK_PER_CHECK))?;
         self.context.may_refuse.set(true);
         let status = act(self.lua);
         self.context.may_refuse.set(false);

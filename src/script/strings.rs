@@ -2,9 +2,11 @@
 //!
 //! Invariant: results and errors are those of Lua 5.1.5, where a pattern ends at its first zero byte.
 
+use crate::script::base::read_numbers;
 use crate::script::convert::before_zero;
 use crate::script::native::{Buffer, Kind, Outcome, Raise, Slot};
 use crate::script::pattern::Matcher;
+use crate::script::sandbox::guard;
 use crate::script::state::Stack;
 
 /// The slot of the third argument of `gsub`.
@@ -22,6 +24,7 @@ pub(super) fn fill(stack: &Stack<'_>, table: Slot) {
             ("rep", rep),
         ],
     );
+    guard(stack, table, &[("char", read_numbers), ("format", read_numbers)]);
 }
 
 /// Returns whether a pattern is anchored, and the rest of it.

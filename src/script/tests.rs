@@ -502,3 +502,37 @@ fn long_chains_of_conditions_compile() {
         ),
     ]);
 }
+
+#[test]
+fn time_ends_a_loop_that_allocates_nothing() {
+    let mut bench = Bench::new();
+    bench.looks = 100;
+    let digits = "local t, s = {}, ('0'):rep(4e4) for i = 1, 200 do t[i] = s end";
+    bench.stops(
+        Stopped::Time,
+        &[
+            &format!("{digits} return math.max(unpack(t))"),
+            &format!("{digits} return math.min(unpack(t))"),
+            &format!("{digits} return string.char(unpack(t))"),
+            &format!("{digits} return ('%d'):rep(200):format(unpack(t))"),
+            &format!("{digits} return bit.bor(unpack(t))"),
+            &format!("{digits} return struct.pack(('b'):rep(200), unpack(t))"),
+            "local t = {('a'):rep(7000):byte(1, -1)} \
+             return ('a'):rep(3e4):gsub('.', setmetatable(t, {__index = table.maxn}))",
+        ],
+    );
+    for _ in 0..5000 {
+        bench.words.push(&[b'a'; 1000]);
+    }
+    assert_eq!(bench.run("return 1"), Err(Stopped::Time));
+}
+
+#[test]
+fn a_run_that_is_out_of_time_leaves_the_compiled_scripts() {
+    let long = format!("local t = {{{}}} while true do end", "{}, ".repeat(20_000));
+    let mut bench = Bench::new();
+    bench.replies(&[("return 1", ":1")]);
+    bench.looks = 1;
+    assert_eq!(bench.run(&long), Err(Stopped::Time));
+    assert_eq!(bench.interpreter.cache.places.len(), 2);
+}
