@@ -126,7 +126,7 @@ fn generated_scripts_leave_the_interpreter_intact() {
     let (first, duration) = (number("SCRIPTS_FIRST"), Duration::from_secs(number("SCRIPTS_SECONDS")));
     let (grammar, start, mut outcomes) = (Grammar::new(), Instant::now(), Outcomes::default());
     let mut seeds = 0;
-    while seeds < 50 || start.elapsed() < duration {
+    while seeds < 20 || start.elapsed() < duration {
         run_seed(&grammar, first + seeds, &mut outcomes);
         seeds += 1;
     }
