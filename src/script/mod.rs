@@ -166,7 +166,7 @@ impl Interpreter {
         match result {
             // A run that the host has stopped is often repeated, so the compiled scripts stay.
             Ok(_) | Err(Stopped::Host | Stopped::Time) => {
-                state.enter(None, |stack| self.cache.tidy(stack))?
+                state.enter(None, |stack| self.cache.tidy(stack))?;
             }
             // Closing the state is the quickest way to free what the script has made.
             Err(_) => (self.state, self.cache) = Default::default(),
