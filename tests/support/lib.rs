@@ -11,6 +11,7 @@ pub mod histories;
 pub mod needs;
 pub mod power;
 pub mod small_disk;
+pub mod workload;
 
 use annulus::message::consensus::MessageKind;
 

@@ -18,6 +18,7 @@ use annulus::types::Level;
 use support::harness::Reply as RespReply;
 
 use super::cluster::{Cluster, Verdict};
+use super::collections::{self, Collections};
 use super::connection::Connection;
 use super::invariants::{self, AGREED, CHAIN, CONTENDED, EXPIRING, KEYS, LIST, MIXED, Scan, WIDE};
 use super::queue::Queue;
@@ -42,6 +43,7 @@ pub(crate) struct Clients {
     pub(crate) scans: RefCell<Vec<Scan>>,
     pub(crate) transactions: Transactions,
     pub(crate) queue: Queue,
+    pub(crate) collections: Collections,
     last_value: Cell<u64>,
     stops: Cell<bool>,
     threads: RefCell<Vec<Handle>>,
@@ -50,7 +52,7 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Starts the clients, one more that scans the keys, those that send transactions, and those of the queue.
+    /// Starts the clients, one more that scans the keys, and those of transactions, the queue and collections.
     pub(crate) fn start(cluster: &Rc<Cluster>, are_durable: bool) -> Rc<Self> {
         let clients = Rc::new(Self {
             cluster: Rc::clone(cluster),
@@ -59,18 +61,21 @@ impl Clients {
             scans: RefCell::default(),
             transactions: Transactions::new(cluster, are_durable),
             queue: Queue::new(cluster, are_durable),
+            collections: Collections::new(cluster, are_durable),
             last_value: Cell::new(0),
             stops: Cell::new(false),
             threads: RefCell::default(),
             outcomes: Cell::default(),
         });
         const PRODUCER: u32 = CLIENTS + transactions::CLIENTS + 1;
-        for client in 0..=PRODUCER + CONSUMERS {
+        const LAST_CONSUMER: u32 = PRODUCER + CONSUMERS;
+        for client in 0..=LAST_CONSUMER + collections::CLIENTS {
             let own = Rc::clone(&clients);
             let work = move || match client {
                 ..CLIENTS => own.work(client),
                 CLIENTS => own.scan(),
                 PRODUCER => own.repeat(|open| own.queue.push(open)),
+                _ if client > LAST_CONSUMER => own.repeat(|open| own.collections.send_any(client, open)),
                 _ if client > PRODUCER => own.repeat(|open| own.queue.pop(open)),
                 _ => own.repeat(|open| own.transactions.send_any(ClientId(client), open)),
             };
@@ -99,7 +104,7 @@ impl Clients {
             self.cluster.wait_until("a healthy cluster serves every key", || matches!(read(), Ok(true)))?;
         }
         self.queue.judge()?;
-        let undecided = self.transactions.judge()?;
+        let undecided = self.transactions.judge()? + self.collections.judge()?;
         Ok(undecided + invariants::judge(&self.history.borrow(), &self.scans.borrow())?)
     }
 
@@ -109,7 +114,7 @@ impl Clients {
         let removals: Vec<_> = KEYS.map(|key| (Key(key), Invocation::remove())).collect();
         let command = if fastrand::bool() { "FLUSHALL" } else { "FLUSHDB" };
         let send = || {
-            let (began, reply) = (self.now(), open.call(&[command]));
+            let (began, reply) = (self.now(), self.collections.flush(|| open.call(&[command])));
             self.transactions.note_flush(began, reply.as_ref().ok());
             self.queue.note_flush(reply.as_ref().ok());
             Ok(self.outcomes_of(reply?, &removals))

@@ -35,6 +35,8 @@ pub(crate) struct Layout {
     /// The zone of each machine, and how many of the machines have a node from the beginning.
     pub(crate) zones: [u8; OUTSIDE],
     pub(crate) nodes: usize,
+    /// Whether there is one node, which belongs to no cluster.
+    pub(crate) is_standalone: bool,
     pub(crate) workers: usize,
     pub(crate) replicas: u8,
     /// Without anti-entropy, replicas keep what a scenario has made them miss.
@@ -50,6 +52,7 @@ impl Default for Layout {
         Self {
             zones: [0; OUTSIDE],
             nodes: 3,
+            is_standalone: false,
             workers: 1,
             replicas: 3,
             has_anti_entropy: true,
@@ -222,6 +225,9 @@ impl Cluster {
 
     /// Whether every node says that all are active, alive and linked, and that no keys move.
     pub(crate) fn is_healthy(&self) -> bool {
+        if self.layout.is_standalone {
+            return self.call(0, &["EXISTS", "probe"]) == Some(harness::Reply::Integer(0));
+        }
         let members = self.members();
         let is_healthy = |cluster: Description| {
             let is_well = |node: &&annulus::ClusterNode| {
@@ -325,14 +331,16 @@ impl Cluster {
                 ..CoordinatorConfig::default()
             },
         };
-        let shards = ShardCount::new(4).expect("it is a power of two");
+        let is_standalone = self.layout.is_standalone;
+        let shards = ShardCount::new(if is_standalone { 16 } else { 4 }).expect("it is a power of two");
         Config {
             listen: address_of(node, CLIENT_PORT),
             workers: WorkerCount::new(workers).expect("they are few"),
             store: StoreConfig { shards, hash_seed: 7, memory_bytes_max, dead_bytes_max, eviction },
             limits: Limits { anti_entropy_interval: Duration::from_secs(3), ..Limits::default() },
             durability,
-            cluster: Some(cluster),
+            data_dir: (is_standalone && durability != Durability::None).then(|| self.directory(node)),
+            cluster: (!is_standalone).then_some(cluster),
             ..Config::default()
         }
     }

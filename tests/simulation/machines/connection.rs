@@ -14,6 +14,7 @@ use annulus::protocol::preamble::{MAGIC, PREAMBLE_BYTES, PROTOCOL_VERSION};
 use annulus::server::simulated::{Handle, Kernel};
 use annulus::types::Level;
 use support::harness::{Reply, request};
+use support::workload::Wire;
 
 use super::cluster::CLIENT_PORT;
 use super::system::{MachineId, System, address_of};
@@ -36,6 +37,16 @@ impl Drop for Connection {
     }
 }
 
+impl Wire for Connection {
+    fn send(&mut self, commands: &[Vec<String>]) -> bool {
+        self.write(&commands.iter().flat_map(|command| request(command)).collect::<Vec<u8>>()).is_ok()
+    }
+
+    fn receive(&mut self) -> Option<Reply> {
+        self.reply().ok()
+    }
+}
+
 impl Connection {
     /// Connects for RESP.
     pub(crate) fn resp(system: &Rc<System>, node: MachineId) -> io::Result<Self> {
@@ -50,7 +61,7 @@ impl Connection {
     /// Connects for the native protocol.
     pub(crate) fn native(system: &Rc<System>, node: MachineId) -> io::Result<Self> {
         let mut connection = Self::resp(system, node)?;
-        connection.send(&[&MAGIC[..], &[PROTOCOL_VERSION, 0, 0, 0]].concat())?;
+        connection.write(&[&MAGIC[..], &[PROTOCOL_VERSION, 0, 0, 0]].concat())?;
         let greeting = connection.take(PREAMBLE_BYTES)?;
         if greeting.starts_with(&MAGIC) {
             Ok(connection)
@@ -71,7 +82,7 @@ impl Connection {
             &Envelope { id: RequestId(1), level: Some(level), durable: self.is_durable, request },
             &mut bytes,
         );
-        self.send(&bytes)?;
+        self.write(&bytes)?;
         loop {
             let split = split_frame(&self.received, &FrameLimits::default());
             if let Split::Frame(frame) = split.expect("a node sends valid frames") {
@@ -79,7 +90,7 @@ impl Connection {
                 self.received.clear();
                 return Ok(result);
             }
-            self.receive()?;
+            self.fill()?;
         }
     }
 
@@ -91,7 +102,7 @@ impl Connection {
 
     /// Sends RESP commands at once, and does not wait for their replies.
     pub(crate) fn post(&self, commands: &[&[&str]]) -> io::Result<()> {
-        self.send(&commands.iter().flat_map(|command| request(command)).collect::<Vec<u8>>())
+        self.write(&commands.iter().flat_map(|command| request(command)).collect::<Vec<u8>>())
     }
 
     /// Returns the next reply or published message.
@@ -99,7 +110,7 @@ impl Connection {
         let line = loop {
             match self.received.windows(2).position(|pair| pair == b"\r\n") {
                 Some(end) => break self.take(end + 2)?,
-                None => self.receive()?,
+                None => self.fill()?,
             }
         };
         let text = String::from_utf8_lossy(&line[1..line.len() - 2]).into_owned();
@@ -117,7 +128,7 @@ impl Connection {
         })
     }
 
-    fn send(&self, mut bytes: &[u8]) -> io::Result<()> {
+    fn write(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             bytes = &bytes[self.system.write(self.socket, &[IoSlice::new(bytes)])?..];
         }
@@ -126,12 +137,12 @@ impl Connection {
 
     fn take(&mut self, count: usize) -> io::Result<Vec<u8>> {
         while self.received.len() < count {
-            self.receive()?;
+            self.fill()?;
         }
         Ok(self.received.drain(..count).collect())
     }
 
-    fn receive(&mut self) -> io::Result<()> {
+    fn fill(&mut self) -> io::Result<()> {
         match self
             .system
             .read(self.socket, usize::MAX, &mut |bytes| self.received.extend_from_slice(bytes))?

@@ -1,17 +1,20 @@
 //! Whole nodes on simulated machines. The code under test is everything between a client's bytes and the disk: the
 //! start, the workers, the control thread and the saver.
 //!
-//! `system`, `cluster`, `connection`, `clients`, `transactions`, `queue`, `faults`, `traps` and `operator` are the
-//! machinery, and `invariants` judges a run. `scenarios` has the tests.
+//! `system`, `cluster`, `connection`, `clients`, `transactions`, `queue`, `collections`, `faults`, `traps` and
+//! `operator` are the machinery, and `invariants` judges a run. `scenarios` has the tests of clusters, and `standalone`
+//! those of one node.
 
 mod clients;
 mod cluster;
+mod collections;
 mod connection;
 mod faults;
 mod invariants;
 mod operator;
 mod queue;
 mod scenarios;
+mod standalone;
 mod system;
 mod transactions;
 mod traps;

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use annulus::config::{Durability, Eviction};
 use support::harness::Reply;
+use support::workload::{Mix, Tally};
 
 use crate::machines::clients::Clients;
 use crate::machines::cluster::{Cluster, Layout, Verdict};
@@ -27,6 +28,8 @@ struct Count {
     resolved: u64,
     /// Elements of the queue that were acknowledged and delivered, and pops of unknown outcome.
     queue: [u64; 3],
+    /// The commands of hashes, sets, sorted sets and streams.
+    collections: Tally,
     faults: [u64; Fault::ALL.len()],
     undecided: u64,
     /// Writes that a loss of power has undone, values that were evicted, and values that did not fit.
@@ -49,6 +52,7 @@ impl Total for Count {
         let pairs = pairs.chain(self.transactions.iter_mut().zip(other.transactions));
         let pairs = pairs.chain(self.queue.iter_mut().zip(other.queue));
         pairs.for_each(|(sum, more)| *sum += more);
+        self.collections.add(&other.collections);
         self.resolved += other.resolved;
         self.undecided += other.undecided;
         self.lost_writes += other.lost_writes;
@@ -180,6 +184,7 @@ fn suffer(cluster: &Rc<Cluster>) -> Verdict<Count> {
         outcomes: clients.outcomes.get(),
         transactions: clients.transactions.outcomes(),
         queue: clients.queue.counts(),
+        collections: clients.collections.tally.take(),
         scans: clients.scans.borrow().len() as u64,
         undecided,
         lost_writes: state.machines.iter().map(|machine| machine.disk.lost_writes).sum(),
@@ -205,6 +210,7 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
         transactions,
         resolved,
         queue,
+        ref collections,
         faults,
         undecided,
         lost_writes,
@@ -226,6 +232,10 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
     );
     println!("transactions done, refused and unknown: {transactions:?}; {resolved} attempts resolved");
     println!("elements pushed and delivered, and pops of unknown outcome: {queue:?}");
+    let of_collections = ["done", "refused", "unknown"].map(|what| collections.of(what));
+    println!(
+        "requests on hashes, sets, sorted sets and streams done, refused and unknown: {of_collections:?}"
+    );
     println!("faults: {:?}", Fault::ALL.iter().zip(faults).collect::<Vec<_>>());
     assert!(
         faults
@@ -245,6 +255,7 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
         "{count:?}"
     );
     assert!(queue[1] > queue[0] / 2 && queue[1] > 10 * queue[2], "{count:?}");
+    assert!(of_collections[0] > 50 * seeds && collections.lacks(Mix::Collections).is_empty(), "{count:?}");
 }
 
 #[test]

@@ -1,0 +1,148 @@
+//! A standalone node with four workers is one server: the history of [`Workload`] is strictly serializable as a whole.
+//!
+//! Invariant: the node's threads lose their cores in the middle of turns. A crash ends a history, whose last read goes
+//! to the next process, and loses nothing that a client was told.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use annulus::config::Durability;
+use annulus::server::simulated::Kernel;
+use fastrand::Rng;
+use support::workload::{Mix, Tally, Workload};
+
+use super::cluster::{Cluster, Layout, Verdict};
+use super::connection::Connection;
+use super::simulate;
+use super::system::OUTSIDE;
+use crate::seeds::{Total, fixed_and_fresh, hold, many, number_in_environment};
+
+const CLIENTS: usize = 6;
+const SUBSCRIBERS: usize = 2;
+
+/// The pipelines of each client in a history, and the histories of a run.
+const PIPELINES: usize = 12;
+const HISTORIES: usize = 3;
+
+impl Total for Tally {
+    fn add(&mut self, other: &Self) {
+        Self::add(self, other);
+    }
+}
+
+fn random_layout() -> Layout {
+    let durability = [Durability::None, Durability::None, Durability::Interval, Durability::Always];
+    let durability = durability[fastrand::usize(..durability.len())];
+    Layout { is_standalone: true, nodes: 1, workers: 4, durability, ..Layout::default() }
+}
+
+fn connect(cluster: &Cluster) -> Verdict<Connection> {
+    Connection::resp(&cluster.system, 0).map_err(|error| format!("the node does not accept: {error}"))
+}
+
+/// Ends the process in a way that its durability covers, and starts it again.
+fn crash(cluster: &Cluster) {
+    if cluster.layout.durability == Durability::Always && fastrand::bool() {
+        cluster.cut_power(0);
+    } else {
+        cluster.kill(0);
+    }
+    cluster.start(0);
+}
+
+/// Lets the clients work. If the node `crashes`, it does so when the first of them has a random part left.
+fn work(cluster: &Rc<Cluster>, workload: &Rc<Workload>, crashes: bool) -> Verdict {
+    let connections: Vec<Connection> = (0..CLIENTS).map(|_| connect(cluster)).collect::<Verdict<_>>()?;
+    let (connections, workload, own) = (RefCell::new(connections), Rc::clone(workload), Rc::clone(cluster));
+    let (crashes_at, crashing) = (fastrand::usize(1..PIPELINES), Rc::new(RefCell::new(None)));
+    let thread = Rc::clone(&crashing);
+    let are_served = cluster.at_once(CLIENTS, move |cluster, client| {
+        let mut open = connections.borrow_mut().pop().expect("each client has one");
+        let random = &mut Rng::with_seed(fastrand::u64(..));
+        (0..PIPELINES).all(|pipeline| {
+            if crashes && pipeline == crashes_at && thread.borrow().is_none() {
+                let own = Rc::clone(&own);
+                thread.replace(Some(cluster.system.start(OUTSIDE, move || {
+                    own.system.sleep(Duration::from_micros(fastrand::u64(..4_000)));
+                    crash(&own);
+                })));
+            }
+            workload.send_any(client as u32, &mut open, random)
+        })
+    });
+    match crashing.take() {
+        Some(thread) => cluster.system.join(thread),
+        None if are_served.contains(&false) => return Err("a healthy node has failed a request".into()),
+        None => {}
+    }
+    cluster.wait_until_healthy()
+}
+
+/// Records a history from an empty database on, and judges it.
+fn judge_a_history(cluster: &Rc<Cluster>) -> Verdict<Tally> {
+    let workload = Rc::new(Workload::new(if fastrand::bool() { Mix::Lasting } else { Mix::Expiring }));
+    let crashes = cluster.layout.durability != Durability::None && fastrand::u8(..3) > 0;
+    cluster.served(0, &["FLUSHALL"])?;
+    let (mut subscribers, complete) = (Vec::new(), Rc::new(RefCell::new(Vec::new())));
+    for _ in 0..SUBSCRIBERS {
+        let (mut open, workload, complete) = (connect(cluster)?, Rc::clone(&workload), Rc::clone(&complete));
+        if !Workload::subscribe(&mut open) {
+            return Err("a healthy node refuses a subscriber".into());
+        }
+        subscribers.push(cluster.system.start(OUTSIDE, move || {
+            let is_complete = workload.listen(&mut open);
+            complete.borrow_mut().push(is_complete);
+        }));
+    }
+    work(cluster, &workload, crashes)?;
+    let is_concluded = workload.conclude(&mut connect(cluster)?);
+    subscribers.into_iter().for_each(|thread| cluster.system.join(thread));
+    if !is_concluded || !crashes && complete.take().contains(&false) {
+        return Err("the last read has failed, or its message has not arrived".into());
+    }
+    workload.judge().map_err(|fault| fault.to_string())
+}
+
+fn run(seed: u64, is_shown: bool) -> Verdict<Tally> {
+    simulate(seed, is_shown, random_layout, |cluster| {
+        let mut total = Tally::default();
+        for _ in 0..HISTORIES {
+            cluster.machine(0, |machine| machine.preemption_odds = [2, 4, 16][fastrand::usize(..3)]);
+            total.add(&judge_a_history(cluster)?);
+        }
+        Ok(total)
+    })
+}
+
+fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
+    let (seeds, tally) = hold("STANDALONE", seeds, |seed| match run(seed, false) {
+        Ok(tally) => (tally, None),
+        Err(why) => (Tally::default(), Some(why)),
+    });
+    let [done, unknown, messages] = ["done", "unknown", "message"].map(|what| tally.of(what));
+    println!(
+        "{seeds} seeds of a standalone node: {done} requests done, {unknown} unknown, {messages} messages"
+    );
+    assert!(
+        done > 400 * seeds && unknown > 0 && tally.of("aborted") > 0 && tally.of("refused") == 0,
+        "{tally:?}"
+    );
+    assert_eq!(tally.lacks(Mix::Expiring), [""; 0]);
+}
+
+// The node does not pass yet.
+#[test]
+#[ignore = "fails: commands on several keys, scans, messages and time have no common order"]
+fn a_standalone_node_shows_one_order_to_all_its_clients() {
+    match number_in_environment("STANDALONE_SEED") {
+        Some(seed) => println!("{:?}", run(seed, true).unwrap_or_else(|why| panic!("{why}"))),
+        None => many("STANDALONE").map_or_else(|| run_and_tell(fixed_and_fresh(40)), run_and_tell),
+    }
+}
+
+#[test]
+fn a_seed_of_a_standalone_node_is_the_same_run_each_time() {
+    let runs = || (0..4).map(|seed| run(seed, false)).collect::<Vec<_>>();
+    assert_eq!(std::thread::spawn(runs).join().expect("it does not panic"), runs());
+}
