@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use support::needs::Need;
+
 use crate::differential::servers::{Connection, Reference, Server, bulks};
 use crate::differential::tree::Tree;
 use crate::differential::words;
@@ -45,8 +47,8 @@ fn group(connection: &mut Connection, name: &str) -> Option<String> {
 
 #[test]
 fn commands_are_described_as_by_valkey() {
-    if !Reference::installed().contains(&Reference::Valkey9) {
-        return println!("NOT RUN: this test needs valkey-server 9 on the PATH");
+    if !Need::Valkey.is_met() {
+        return;
     }
     let (server, annulus) = (Server::reference(Reference::Valkey9), Server::annulus());
     let (there, here) = (&mut Connection::open(&server, 3), &mut Connection::open(&annulus, 3));
@@ -71,8 +73,8 @@ fn commands_are_described_as_by_valkey() {
 
 #[test]
 fn rules_with_any_category_allow_what_they_do_in_valkey() {
-    if !Reference::installed().contains(&Reference::Valkey9) {
-        return println!("NOT RUN: this test needs valkey-server 9 on the PATH");
+    if !Need::Valkey.is_met() {
+        return;
     }
     let categories = |server: &Server| {
         let (connection, mut all) = (&mut Connection::open(server, 3), BTreeMap::<_, Vec<_>>::new());
