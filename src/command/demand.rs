@@ -17,7 +17,7 @@ pub(crate) enum Purpose {
 
 /// The part of the reserve that a write may take at the memory limit, or on a full disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Share {
+pub enum Portion {
     /// None: it only adds data.
     Nothing,
     /// Half: it consumes data and adds other data, as a script does that hands out a job.
@@ -26,7 +26,7 @@ pub enum Share {
     Whole,
 }
 
-impl Share {
+impl Portion {
     /// The bytes of a reserve that belong to it.
     pub(crate) const fn of(self, reserve_bytes: i64) -> i64 {
         match self {
@@ -51,11 +51,11 @@ impl Demand {
         self.consumes |= purpose == Purpose::Consumes;
     }
 
-    pub(crate) const fn share(self) -> Share {
+    pub(crate) const fn share(self) -> Portion {
         match (self.adds, self.consumes) {
-            (true, false) => Share::Nothing,
-            (true, true) => Share::Half,
-            (false, _) => Share::Whole,
+            (true, false) => Portion::Nothing,
+            (true, true) => Portion::Half,
+            (false, _) => Portion::Whole,
         }
     }
 }

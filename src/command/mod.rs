@@ -14,6 +14,7 @@ pub(crate) mod counted;
 pub(crate) mod decide;
 pub mod demand;
 pub(crate) mod dump;
+pub(crate) mod elements;
 mod encoding;
 pub(crate) mod error;
 mod evaluate;

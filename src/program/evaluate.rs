@@ -10,6 +10,7 @@ use crate::collection::{Compaction, Meter};
 use crate::command::channels::check_name;
 use crate::command::collections::{self, Blocked, Call, Keys, Replies};
 use crate::command::demand::Purpose;
+use crate::command::elements::check_elements;
 use crate::command::level::Leveled;
 use crate::command::parse::{Bounds, database, parse};
 use crate::command::program_error::ProgramError;
@@ -412,7 +413,7 @@ impl Run<'_> {
         let arguments = self.words.in_space(self.space, spec, arguments);
         spec.key_places(&arguments).try_for_each(|place| bounds.check_key(&arguments[place]))?;
         if self.cells.purpose == Purpose::Adds {
-            collections::check_elements(spec, &arguments, bounds.value_bytes_max)?;
+            check_elements(spec, &arguments, bounds.value_bytes_max)?;
         }
         let mut call = Call {
             arguments,

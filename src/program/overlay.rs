@@ -12,7 +12,7 @@ use crate::collection::{Compaction, Meter};
 use crate::command::CommandError;
 use crate::command::cells::{Cells, Held};
 use crate::command::collections::{Change, CollectionCells};
-use crate::command::demand::{Demand, Purpose, Share};
+use crate::command::demand::{Demand, Portion, Purpose};
 use crate::command::mutation::{Current, Edited, Mutation};
 use crate::command::program_error::ProgramError;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
@@ -110,7 +110,7 @@ pub(crate) struct Writes {
 
 impl Writes {
     /// Their share of the reserve of a full node.
-    pub(crate) const fn share(&self) -> Share {
+    pub(crate) const fn share(&self) -> Portion {
         self.demand.share()
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::cell_size::cell_bytes;
-use crate::command::demand::Share;
+use crate::command::demand::Portion;
 use crate::command::mutation::{Edited, Mutation};
 use crate::patch::{Difference, View};
 use crate::store::cell::Cell;
@@ -27,8 +27,9 @@ pub struct LockedShards<'s> {
 #[derive(Clone, Copy, Debug)]
 pub struct Entitlement {
     /// Their share of the reserve.
-    pub share: Share,
-    /// Whether [`Store::make_room`] has evicted keys for them. They are then stored even if others have taken that room.
+    pub share: Portion,
+    /// Whether [`Store::make_room`] has evicted keys for them. They are then stored even if others have taken
+    /// that room.
     pub has_made_room: bool,
 }
 

@@ -18,10 +18,12 @@ use crossbeam::utils::CachePadded;
 use crate::cell_size::cell_bytes;
 use crate::cells::Source;
 use crate::config::store::{DOMAINS, LUMP_BYTES, SPARE_LUMPS_MAX};
-use crate::config::{AMPLE_BYTES, DEAD_SHARE_DEFAULT, RESIDENT_BYTES_FREE, RESIDENT_PERCENT_MAX};
+use crate::config::{
+    AMPLE_BYTES, DEAD_SHARE_DEFAULT, RESERVE_BYTES_MAX, RESERVE_SHARE, RESIDENT_BYTES_FREE,
+    RESIDENT_PERCENT_MAX,
+};
 use crate::message::peer::Room;
 use crate::store::cell::Cell;
-use crate::store::reserve::reserve_bytes;
 
 /// Marks a limit of dead cells that follows the limit of values.
 const FOLLOWS: i64 = -1;
@@ -72,6 +74,11 @@ pub enum OutOfMemory {
     /// The disk of the commit log.
     #[error("the disk is full, or slower than the writes: look at that of --data-dir")]
     Disk,
+}
+
+/// The size of the reserve beside a memory limit.
+pub(super) fn reserve_bytes(limit_bytes: i64) -> i64 {
+    (limit_bytes / RESERVE_SHARE).min(RESERVE_BYTES_MAX)
 }
 
 /// Whose limits apply to a cell.

@@ -72,7 +72,7 @@ pub use table::RecentShards;
 
 use crate::cell_size::cell_bytes;
 use crate::cells::Source;
-use crate::command::demand::Share;
+use crate::command::demand::Portion;
 use crate::command::mutation::{Current, Mutation, NewValue};
 use crate::config::{Eviction, PROMISES_MAX, StoreConfig};
 use crate::hybrid_clock::HybridClock;
@@ -474,7 +474,7 @@ impl Store {
         // A new expiry time is no new data.
         let keeps_value = || matches!(value, NewValue::Unchanged);
         self.journal().check_space().or_else(|full| match keeps_value() {
-            true => self.charge_reserve(0, Share::Whole, full),
+            true => self.charge_reserve(0, Portion::Whole, full),
             false => Err(full),
         })?;
         let mut digits = itoa::Buffer::new();

@@ -4,15 +4,10 @@
 //! lowered below it, or at what was in use when the disk became full. So a store that is far above its limit has a
 //! reserve too, and never grows by more than that.
 
-use crate::command::demand::Share;
-use crate::config::{RESERVE_BYTES_MAX, RESERVE_ON_FULL_DISK_BYTES_MAX, RESERVE_SHARE};
+use crate::command::demand::Portion;
+use crate::config::RESERVE_ON_FULL_DISK_BYTES_MAX;
 use crate::store::Store;
-use crate::store::memory::{Exchange, OutOfMemory};
-
-/// The size of the reserve beside a memory limit.
-pub(super) fn reserve_bytes(limit_bytes: i64) -> i64 {
-    (limit_bytes / RESERVE_SHARE).min(RESERVE_BYTES_MAX)
-}
+use crate::store::memory::{Exchange, OutOfMemory, reserve_bytes};
 
 impl Store {
     /// Records whether the disk is full; returns whether it was.
@@ -54,11 +49,11 @@ impl Store {
     pub(super) fn charge_reserve(
         &self,
         bytes: i64,
-        share: Share,
+        share: Portion,
         error: OutOfMemory,
     ) -> Result<(), OutOfMemory> {
         // Records that wait for a slow disk take memory that no limit counts.
-        if share == Share::Nothing || self.journal().is_behind() {
+        if share == Portion::Nothing || self.journal().is_behind() {
             return Err(error);
         }
         let max = self.memory.reserve_start().saturating_add(share.of(self.present_reserve_bytes()));
@@ -69,7 +64,7 @@ impl Store {
     pub(super) fn charge_kept_value(&self, exchange: &Exchange) -> Result<(), OutOfMemory> {
         let bytes = exchange.values_bytes();
         let charged = self.journal().check_space().and_then(|()| self.memory.charge(bytes));
-        charged.or_else(|error| self.charge_reserve(bytes, Share::Whole, error))?;
+        charged.or_else(|error| self.charge_reserve(bytes, Portion::Whole, error))?;
         self.memory.exchange_dead(exchange);
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! need no memory. Others need free memory, or their share of the reserve.
 
 use crate::cell_size::HEADER_BYTES;
-use crate::command::demand::Share;
+use crate::command::demand::Portion;
 use crate::config::RESERVE_ON_FULL_DISK_BYTES_MAX;
 
 /// The reserve is reported in so many parts.
@@ -59,7 +59,7 @@ pub(super) struct Need {
     pub(super) growth: i64,
     /// One node may hold all keys, and the record too, which stays until they have their new values.
     pub(super) record_bytes: i64,
-    pub(super) share: Share,
+    pub(super) share: Portion,
 }
 
 impl Need {
@@ -73,7 +73,7 @@ impl Need {
             Room::Bytes(_) => (0, false),
             Room::Short { spent_parts, is_disk_full } => (spent_parts, is_disk_full),
         };
-        if is_disk_full && after > 0 && share == Share::Nothing {
+        if is_disk_full && after > 0 && share == Portion::Nothing {
             return false;
         }
         let reserve =
@@ -106,7 +106,7 @@ mod tests {
     fn each_share_of_the_reserve_ends_where_it_should() {
         let is_met = |growth: i64, spent, is_disk_full| {
             let (room, sizes) = (Room::short((spent, RESERVE), is_disk_full), (800, (800 + growth) as usize));
-            [Share::Nothing, Share::Half, Share::Whole]
+            [Portion::Nothing, Portion::Half, Portion::Whole]
                 .map(|share| Need { growth, record_bytes: 100, share }.is_met(room, sizes, RESERVE))
         };
         assert_eq!(is_met(8, 0, false), [false, true, true]);

@@ -16,7 +16,6 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use crate::command::error::CommandError;
-use crate::command::spec::Spec;
 use crate::protocol::resp::request::Arguments;
 use crate::space::Space;
 use crate::types::WallTime;
@@ -26,25 +25,6 @@ pub(crate) use replies::Replies;
 
 /// The function of a command. The arity and the lengths of its keys were checked.
 pub(crate) type Run = fn(&mut Call<'_>) -> Result<(), CommandError>;
-
-/// Options, numbers and ids are no longer than this, and pass whatever the limit of elements is.
-const OPTION_BYTES_MAX: usize = 64;
-
-/// Refuses a command that adds elements if one of its words, other than a key, is longer than a value may be.
-#[inline]
-pub(crate) fn check_elements(
-    spec: &Spec,
-    arguments: &Arguments<'_>,
-    value_bytes_max: usize,
-) -> Result<(), CommandError> {
-    let bytes_max = value_bytes_max.max(OPTION_BYTES_MAX);
-    if arguments.iter_from(1, 1).all(|word| word.len() <= bytes_max) {
-        return Ok(());
-    }
-    let mut keys = spec.key_places(arguments).peekable();
-    let is_too_long = |place: usize| keys.next_if_eq(&place).is_none() && arguments[place].len() > bytes_max;
-    if (1..arguments.len()).any(is_too_long) { Err(CommandError::ValueTooLarge) } else { Ok(()) }
-}
 
 /// One run of a command.
 pub(crate) struct Call<'a> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::keys::{Locking, Miss, View};
 use super::{Attempt, Member};
 use crate::cells::lock::AttemptId;
-use crate::command::demand::Share;
+use crate::command::demand::Portion;
 use crate::command::program_error::ProgramError;
 use crate::config::program::{
     ALLOWANCE_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, KEYS_MAX, PASSES_MAX, TIME_PER_KEY, TIME_PER_KIB,
@@ -199,7 +199,7 @@ impl Attempt {
         local: &dyn LocalCells,
     ) -> bool {
         let Self { members, keys, setback, share, .. } = self;
-        *share = Share::Whole;
+        *share = Portion::Whole;
         let (is_alone, mut written_bytes) = (members.len() == 1, 0);
         for (number, member) in members.iter_mut().enumerate() {
             let (program, mut outcome) = (&member.job.program, Outcome::default());

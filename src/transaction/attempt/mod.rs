@@ -9,7 +9,7 @@ mod keys;
 
 use crate::cells::lock::AttemptId;
 use crate::command::CommandError;
-use crate::command::demand::Share;
+use crate::command::demand::Portion;
 use crate::command::program_error::ProgramError;
 use crate::config::program::ORDERED_KEYS;
 use crate::message::failure::{Cause, Doubt, Failure};
@@ -66,7 +66,7 @@ pub(super) struct Attempt {
     /// Whether a helper has just made the last one.
     is_evaluated: bool,
     /// The least share of the reserve that any of its programs has had in the last one.
-    share: Share,
+    share: Portion,
     /// Why it cannot commit.
     setback: Option<Setback>,
     /// Whether a key may still have the lock after its release.
@@ -86,7 +86,7 @@ impl Attempt {
             phase: Phase::New,
             passes: 0,
             is_evaluated: false,
-            share: Share::Whole,
+            share: Portion::Whole,
             setback: None,
             leaves_locks: false,
         }
@@ -276,7 +276,7 @@ impl Attempt {
             self.set_back(Setback::NoRoom);
             return self.release(Phase::Unlocking);
         }
-        let grows = growth > 0 && self.share == Share::Nothing;
+        let grows = growth > 0 && self.share == Portion::Nothing;
         let step = Step::Commit { attempt, record: Blob(&record), grows };
         self.window.add(0, &record_key(&attempt), &step);
         Phase::Committing
