@@ -48,6 +48,15 @@ impl HybridClock {
         self.present = Stamp::at(now);
     }
 
+    /// Sets the wall time if it is later than the present one, and returns the later one.
+    #[inline]
+    pub fn catch_up(&mut self, now: WallTime) -> WallTime {
+        if now > self.wall {
+            self.observe(now);
+        }
+        self.wall
+    }
+
     /// The present wall time.
     #[inline]
     #[must_use]

@@ -13,6 +13,8 @@ use super::options::defaults::{defaults, examples};
 use super::options::given::{Given, Place, Problem};
 use super::options::{Options, input};
 
+use crate::config::settings::unaliased;
+
 /// Maximum number of syntax errors that are reported. A file with more is no configuration file.
 const ERRORS_MAX: usize = 50;
 
@@ -49,7 +51,7 @@ pub(super) fn read(path: &Path) -> (Vec<Given>, Vec<Problem>) {
     for (key, value) in table.get_ref() {
         let (name, offset) = (key.get_ref().to_string(), key.span().start);
         let renamed = FORMER_NAMES.iter().chain(&REDIS_NAMES).find(|(_, former)| *former == name);
-        let name = renamed.map_or(name, |(present, _)| (*present).to_owned());
+        let name = renamed.map_or(unaliased(&name), |(present, _)| present).to_owned();
         // What is read from a line that is no TOML means nothing.
         if problems.iter().any(|problem| problem.place == Some(place(offset))) {
             continue;

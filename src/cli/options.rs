@@ -23,7 +23,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use serde::Serialize;
 
 use super::values::{self, Microseconds, Named, Size, Whole};
-use crate::config::settings::NODE_ROWS;
+use crate::config::settings::{NODE_ROWS, PROGRAM_BYTES_LEAST, aliases_of};
 use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use crate::config::{
     BUFFERED_SHARE, ClusterConfig, Config, CoordinatorConfig, DEAD_BYTES_MAX_LEAST, Durability, Eviction,
@@ -236,6 +236,7 @@ fn flag(row: &'static SettingRow) -> Arg {
     let (help, default) = (row.help.trim().trim_end_matches('.'), values::in_words(row.default, row.unit));
     Arg::new(row.name)
         .long(row.name)
+        .aliases(aliases_of(row.name))
         .value_name(value_name.to_uppercase())
         .help(format!("{help} [default: {default}]"))
         .value_parser(|text: &str| values::number(text, row.unit, &row.bounds))
@@ -370,12 +371,13 @@ impl Options {
         let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let mut limits =
             self.value_max.map_or_else(Limits::default, |size| Limits::for_values_of(bytes(size.bytes())));
+        let allowed = memory::allowed_bytes().map_or(usize::MAX, |allowed| bytes(allowed / BUFFERED_SHARE));
+        limits.program_bytes_max = limits.program_bytes_max.min(allowed.max(PROGRAM_BYTES_LEAST));
         for it in NODE_ROWS {
             if let Some(number) = self.rows.get(it.row.name) {
                 (it.set_at_start)(&mut limits, *number);
             }
         }
-        let allowed = memory::allowed_bytes().map_or(usize::MAX, |allowed| bytes(allowed / BUFFERED_SHARE));
         let buffered = limits.buffered_bytes_max.min(allowed).max(limits.request_bytes_max);
         limits.buffered_bytes_max = self.buffered_max.map_or(buffered, |size| bytes(size.bytes()));
         limits

@@ -1,6 +1,6 @@
 //! Commands that do the same with each of several keys: DEL, UNLINK, EXISTS, TOUCH, MGET, MSET.
 //!
-//! Invariant: the keys are handled independently.
+//! Invariant: what happens to one key does not depend on the others.
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 

@@ -1,7 +1,7 @@
 //! Errors of transactions and scripts.
 
 use crate::command::error::DAMAGED;
-use crate::config::program::{COMMANDS_MAX, KEYS_MAX, LOADED_SCRIPTS_MAX, PASSES_MAX};
+use crate::config::program::{LOADED_SCRIPTS_MAX, PASSES_MAX, TIME_MAX_IN_CLUSTER};
 use crate::metrics::ErrorKind;
 
 /// Why a program, or a command in it, failed. The texts that Valkey has too are the same as there.
@@ -20,16 +20,23 @@ pub(crate) enum ProgramError {
     MultiRefused,
     #[error("ERR not carried out: it stands behind a MULTI, which was refused, and before EXEC or DISCARD")]
     BehindRefusedMulti,
-    #[error("ERR a transaction takes at most {COMMANDS_MAX} commands and {0} bytes: send fewer at once")]
-    TooLong(usize),
-    #[error("ERR at most {KEYS_MAX} keys with {0} bytes can be watched: send UNWATCH")]
-    TooManyWatched(usize),
+    /// The commands of a transaction would take more than so many bytes, which follow from this setting.
+    #[error("ERR a transaction takes at most {0} bytes: send fewer commands at once, or raise {1}")]
+    TooLong(usize, &'static str),
+    #[error("ERR the watched keys take at most {0} bytes: send UNWATCH, or raise {1}")]
+    TooManyWatched(usize, &'static str),
+    #[error(
+        "ERR nothing was changed: the transaction or script needs more than {0} bytes of memory: do less at once, or \
+         raise program-memory-max"
+    )]
+    TooMuchMemory(usize),
     #[error("ERR nothing was changed: a transaction or script writes at most {0} bytes: write less at once")]
     WritesTooMuch(usize),
     #[error(
-        "ERR nothing was changed: a transaction or script uses at most {KEYS_MAX} keys: use fewer at once"
+        "ERR nothing was changed: a transaction or script uses at most {0} keys: use fewer at once, or raise \
+         program-keys-max"
     )]
-    TooManyKeys,
+    TooManyKeys(usize),
     #[error(
         "ERR nothing was changed: a collection would have more than {0} bytes: remove elements, or raise \
          collection-max"
@@ -40,12 +47,16 @@ pub(crate) enum ProgramError {
     #[error("ERR nothing was changed: the reply is longer than the limit of {0} bytes: ask for less at once")]
     ReplyTooLong(usize),
     #[error(
-        "ERR nothing was changed: the transaction or script has run for more than {0} ms: do less at once"
+        "ERR nothing was changed: the transaction or script has run for more than {0} ms: do less at once, or raise \
+         program-time-max, which counts up to {limit} ms in a cluster",
+        limit = TIME_MAX_IN_CLUSTER.as_millis()
     )]
     TooSlow(u64),
+    #[error("ERR Script killed by user with SCRIPT KILL; nothing was changed")]
+    Killed,
     #[error(
-        "ERR nothing was changed: the script has found further keys or pages in each of {PASSES_MAX} passes: pass \
-         its keys in KEYS"
+        "ERR nothing was changed: the script has found further keys or pages in each of {PASSES_MAX} passes: name \
+         the keys that it reads in KEYS, or let it follow fewer keys at once"
     )]
     TooManyPasses,
     /// The interpreter has ended a script at a limit, with this text.
@@ -89,10 +100,11 @@ pub(crate) enum ProgramError {
 impl ProgramError {
     pub(crate) const fn kind(&self) -> ErrorKind {
         match self {
-            Self::TooLong(_)
-            | Self::TooManyWatched(_)
+            Self::TooLong(..)
+            | Self::TooManyWatched(..)
+            | Self::TooMuchMemory(_)
             | Self::WritesTooMuch(_)
-            | Self::TooManyKeys
+            | Self::TooManyKeys(_)
             | Self::CollectionTooLarge(_)
             | Self::ReplyTooLong(_)
             | Self::TooManyScripts => ErrorKind::TooLarge,

@@ -293,6 +293,17 @@ impl<'a> Update<'a> {
         matches!(self, Self::SetIf { .. } | Self::RemoveIf { .. })
     }
 
+    /// Whether it gives the key an expiry time.
+    pub(crate) const fn sets_expiry(&self) -> bool {
+        matches!(
+            self,
+            Self::Set { expiry: ExpiryChange::At(_), .. }
+                | Self::SetIf { expiry: ExpiryChange::At(_), .. }
+                | Self::Expire { expiry: ExpiryChange::At(_), .. }
+                | Self::GetAndExpire { expiry: ExpiryChange::At(_) }
+        )
+    }
+
     /// Whether its reply in RESP is the new version.
     pub(crate) const fn tells_version(&self) -> bool {
         matches!(self, Self::Set { reply: SetReply::Version, .. })

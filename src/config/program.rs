@@ -2,30 +2,53 @@
 
 use std::time::Duration;
 
-/// Maximum number of commands between MULTI and EXEC.
-pub const COMMANDS_MAX: usize = 1 << 20;
-
-/// Maximum number of keys that a program writes, that a connection watches, or that a program uses in a cluster.
-pub const KEYS_MAX: usize = 128 << 10;
-
-/// Maximum number of bytes that a program writes and publishes, whatever the limit of requests is. The record of a
-/// transaction is one value, and must fit into a message between nodes.
+/// Maximum number of bytes that a program writes and publishes in a cluster, whatever the limit of requests is. The
+/// record of a transaction is one value, and must fit into a message between nodes.
 pub const WRITTEN_BYTES_BOUND: usize = 500 << 20;
 
-/// How long a program may run on a standalone node. Other clients of its worker and of its keys wait meanwhile.
-pub const TIME_MAX_STANDALONE: Duration = Duration::from_secs(1);
+/// How long a program may run on a helper in a cluster, whatever the setting is. Its proposer and its locks wait no
+/// longer for an evaluation.
+pub const TIME_MAX_IN_CLUSTER: Duration = Duration::from_secs(4);
+const _: () = assert!(TIME_MAX_IN_CLUSTER.as_millis() < ALLOWANCE_MAX.as_millis());
 
-/// The same in a cluster, in tenths of the operation timeout. It is below the time after which a proposer counts as
-/// hanging.
+/// How long a program may run on a worker in a cluster, in tenths of the operation timeout. It is below the time after
+/// which a proposer counts as hanging.
 pub const TIME_MAX_TENTHS: u32 = 2;
 const _: () = assert!(TIME_MAX_TENTHS < super::link::UNANSWERED_TENTHS);
 
 /// Additional time for each command of a transaction.
 pub const TIME_PER_COMMAND: Duration = Duration::from_micros(20);
 
-/// The work on collections that a program may do on its worker, in steps of about a nanosecond. A program that needs
-/// more is *large*: it is evaluated again on a helper thread.
+/// The work that a program may do on its worker, in steps of about a nanosecond. A program that needs more
+/// is *large*: it is evaluated again on a helper thread.
 pub const STEPS_ON_WORKER_MAX: u32 = 1_000_000;
+
+/// A node has so many more helpers than workers, so that a few long scripts do not hold up all large commands.
+pub const SPARE_HELPERS: usize = 4;
+
+/// A program that names more keys than this is large, and only so many of its keys have a place in the queues of holds.
+pub const HELD_KEYS_MAX: usize = 8 << 10;
+
+/// How often a program lets others pass before it goes ahead of them.
+pub const SETBACKS_MAX: u32 = 2;
+
+/// The commit of a large program that has used more keys than this locks all shards.
+pub const KEYS_BEFORE_ALL_SHARDS: usize = 64;
+
+/// Number of parts of a claim's set of keys.
+pub const CLAIM_PARTS: usize = 64;
+
+/// Memory that each key of a claim takes, in bytes.
+pub const CLAIMED_KEY_BYTES: usize = 16;
+
+/// Maximum number of patterns in a claim. A further scan claims its whole database.
+pub const CLAIMED_PATTERNS_MAX: usize = 16;
+
+/// Maximum work to compare a key with such a pattern, in steps.
+pub const CLAIMED_PATTERN_STEPS_MAX: u64 = 10_000;
+
+/// Each page that a program lists for a loop over SCAN has so many times the keys of the one before.
+pub const PAGE_GROWTH: usize = 4;
 
 /// How often a standalone node evaluates a large program on a helper. If other commands have replaced its keys each
 /// time, the worker evaluates it under the locks of their shards, so that it ends.
@@ -37,7 +60,7 @@ pub const ASSEMBLED_BYTES_MIN: usize = 512 << 10;
 /// See [`ASSEMBLED_BYTES_MIN`].
 pub const ASSEMBLED_SHARE: usize = 32;
 
-/// How often a program may ask for keys or listings that earlier passes of its evaluation did not know of.
+/// How often a program in a cluster may ask for keys or listings that earlier passes of its evaluation did not know of.
 pub const PASSES_MAX: usize = 256;
 
 /// After so many passes a standalone node locks all shards.

@@ -139,6 +139,22 @@ node_settings! {
         default: super::VALUE_BYTES_MAX_BOUND as i64, flag_before: Some("buffered-max"),
         redis: Some(("collection-max", Nodes::All)),
     }
+    /// Milliseconds after which a transaction or script is ended, and has changed nothing; 0 means no limit. In a
+    /// cluster the limit is at most 4 seconds.
+    program_time_max: Duration {
+        name: "program-time-max", unit: MILLISECONDS, bounds: 0..=U32_MAX, default: 30_000,
+        flag_before: Some("buffered-max"), redis: Some(("program-time-max", Nodes::All)),
+    }
+    /// Maximum memory of a script, and of the commands and the writes of a transaction or script.
+    program_bytes_max: usize {
+        name: "program-memory-max", unit: Unit::Bytes, bounds: 1 << 20..=2 << 30, default: 1 << 30,
+        flag_before: Some("buffered-max"), redis: Some(("program-memory-max", Nodes::All)),
+    }
+    /// Maximum number of keys that a transaction or script uses in a cluster. Give all nodes the same.
+    program_keys_max: usize {
+        name: "program-keys-max", unit: Unit::Count, bounds: 1..=4 << 20, default: 256 << 10,
+        flag_before: Some("buffered-max"), redis: Some(("program-keys-max", Nodes::InCluster)),
+    }
     /// Seconds between two comparisons of the replicas of a cluster, which repair cells and drop tombstones.
     anti_entropy_interval: Duration {
         name: "anti-entropy-interval", unit: SECONDS, bounds: 1..=24 * 60 * 60, default: 60,
@@ -172,14 +188,35 @@ node_settings! {
     }
 }
 
+/// Further names of rows: those that Redis has for the nearest setting. They work as flags, in files and in CONFIG.
+pub(crate) const ALIASES: [(&str, &str); 3] = [
+    ("program-time-max", "busy-reply-threshold"),
+    ("program-time-max", "lua-time-limit"),
+    ("program-memory-max", "client-query-buffer-limit"),
+];
+
+/// The other names of the row with this name.
+pub(crate) fn aliases_of(name: &str) -> impl Iterator<Item = &'static str> {
+    ALIASES.iter().filter(move |(own, _)| *own == name).map(|(_, alias)| *alias)
+}
+
+/// The name of a row, for any of its names.
+pub(crate) fn unaliased(name: &str) -> &str {
+    ALIASES.iter().find(|(_, alias)| *alias == name).map_or(name, |(own, _)| own)
+}
+
 /// Maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 64 << 10;
 
 /// Default maximum number of bytes in the buffers of all connections.
 const BUFFERED_BYTES_MAX_DEFAULT: usize = 1 << 30;
 
-/// That default is at most this fraction (1/8) of the memory that the process may use.
+/// That default, and that of the memory of programs, is at most this fraction (1/8) of the memory that the process may
+/// use.
 pub const BUFFERED_SHARE: u64 = 8;
+
+/// The default memory of programs is at least this, however little the process may use.
+pub(crate) const PROGRAM_BYTES_LEAST: usize = 128 << 20;
 
 /// Default maximum number of bytes in the buffers of all links with other nodes.
 const PEER_BUFFERED_BYTES_MAX_DEFAULT: usize = 256 << 20;

@@ -25,7 +25,13 @@ pub const STEPS_PER_KEY: usize = 100;
 /// Cost of sending a reply to a connection that has waited, in steps.
 pub const STEPS_PER_REPLY: usize = 10_000;
 
-/// Cost of each word of a command of a collection, in steps.
+/// Cost of a call of a command from a script, beside that command, in steps.
+pub const STEPS_PER_CALL: usize = 100;
+
+/// Cost of the instructions that a script runs between two looks at its limits, in steps.
+pub const STEPS_PER_LOOK: usize = 3000;
+
+/// Cost of each word of a command in a program, in steps.
 pub const STEPS_PER_WORD: usize = 50;
 
 /// Cost of a byte of a value for DUMP, in steps.
@@ -38,11 +44,15 @@ pub const STEPS_PER_RESTORED_BYTE: usize = 8;
 /// may only have finished sending, as `nc -N` does.
 pub const AFTER_CLOSE: Duration = Duration::from_secs(1);
 
-/// Maximum number of keys of one command that are looked up in one turn. A command with more takes several turns.
-pub const KEYS_AT_ONCE_MAX: usize = 1024;
+/// On a standalone node, MSET, MGET, DEL, EXISTS and KEYS are atomic up to this number of keys, which other clients
+/// wait for some tens of milliseconds. A command with more takes several turns …
+pub const KEYS_AT_ONCE_MAX: usize = 128 << 10;
 
-/// Maximum number of bytes of a multi-key command that is executed in one turn. A longer one takes several turns.
-pub const BYTES_AT_ONCE_MAX: usize = 1 << 20;
+/// … in steps of this many keys.
+pub const KEYS_PER_STEP: usize = 1024;
+
+/// Maximum size of the keys that KEYS copies at one moment.
+pub const LISTED_AT_ONCE_BYTES_MAX: usize = 16 << 20;
 
 /// Maximum number of keys of an atomic command. Their shards are locked together, and other workers wait.
 pub const KEYS_LOCKED_MAX: usize = 16 << 10;

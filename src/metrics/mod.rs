@@ -111,10 +111,10 @@ pub(crate) struct Operation {
 /// Requests of one operation whose replies wait for the disk together.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HeldRequests {
-    operation: u16,
-    count: u32,
+    pub(crate) operation: u16,
+    pub(crate) count: u32,
     /// Those of them at level `one`.
-    at_one: u32,
+    pub(crate) at_one: u32,
 }
 
 impl Operation {

@@ -19,11 +19,13 @@ use crate::command::users::error::{Forbidden, UserError};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Scan, write_resp};
 use crate::config::program::SERIES_TIME_MAX;
-use crate::config::work::STEPS_PER_WORD;
+use crate::config::work::{STEPS_PER_KEY, STEPS_PER_WORD};
 use crate::message::peer::Subscription;
 use crate::message::topology::{Denial, ProtocolVersions};
-use crate::program::overlay::{Overlay, Source, Writes};
+use crate::program::listings::Walk;
+use crate::program::overlay::{Overlay, WriteLimit, Writes};
 use crate::program::rights::{Caller, Origin, Refused, add_refusal};
+use crate::program::source::Source;
 use crate::program::{Effect, Outcome, Program, Setting};
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
@@ -38,11 +40,13 @@ pub(crate) struct ProgramLimits {
     pub(crate) value_bytes_max: usize,
     /// `None` while some node of the cluster lacks collections.
     pub(crate) collection_bytes_max: Option<usize>,
-    pub(crate) written_bytes_max: usize,
+    pub(crate) writes: WriteLimit,
+    /// Maximum memory of a script, and of a list of keys.
+    pub(crate) memory_bytes_max: usize,
     pub(crate) reply_bytes_max: usize,
     pub(crate) hash_seed: u64,
     pub(crate) compaction: Compaction,
-    /// The work on collections after which the evaluation is abandoned, if any.
+    /// The work after which the evaluation is abandoned, if any.
     pub(crate) steps_max: Option<u32>,
 }
 
@@ -53,6 +57,9 @@ pub(crate) trait Environment {
 
     /// The time limit in milliseconds, if the evaluation has exceeded it.
     fn exceeded_ms(&mut self) -> Option<u64>;
+
+    /// Whether SCRIPT KILL has ended the script that asks.
+    fn is_killed(&mut self) -> bool;
 
     /// How long the evaluation had taken when [`exceeded_ms`](Self::exceeded_ms) was last asked.
     fn elapsed(&self) -> Duration;
@@ -126,7 +133,7 @@ impl Evaluator {
         let Self { interpreter, writes, words } = self;
         writes.clear();
         let (setting, limits) = (&program.setting, environment.begin(program.commands.len()));
-        let ProgramLimits { hash_seed, written_bytes_max: bytes_max, .. } = limits;
+        let ProgramLimits { hash_seed, writes: limit, .. } = limits;
         let (now, collection_bytes_max) = (setting.now, limits.collection_bytes_max.unwrap_or(0));
         let meter = &Meter::new(limits.steps_max);
         let cells = Overlay {
@@ -136,7 +143,7 @@ impl Evaluator {
             writes,
             hash_seed,
             now,
-            bytes_max,
+            limit,
             collection_bytes_max,
             meter,
             exceeded: None,
@@ -161,6 +168,8 @@ impl Evaluator {
             unfinished: None,
             random: fastrand::Rng::with_seed(setting.seed),
             blocked: None,
+            walk: None,
+            time: None,
         };
         if setting.is_block {
             reply::array_head(out, program.commands.len());
@@ -176,7 +185,7 @@ impl Evaluator {
             }
             // The clock is not read for the few commands of most transactions.
             if number % 8 == 7 {
-                run.check_time();
+                run.check_limits();
             }
             if run.has_ended() {
                 break;
@@ -186,7 +195,7 @@ impl Evaluator {
             return Err(Unfinished::Large);
         }
         *blocked = run.blocked.take().filter(|_| !setting.is_block && run.scripts == 0).map(Box::new);
-        if blocked.is_some() && program.blocking.is_some_and(|blocking| blocking.is_repeated) {
+        if blocked.is_some() && program.is_woken_try() {
             run.cells.writes.clear();
         }
         *selected = Some(run.space).filter(|selected| *selected != space);
@@ -223,9 +232,12 @@ pub(super) struct Run<'a> {
     /// Number of scripts that have begun.
     pub(super) scripts: u64,
     pub(super) unfinished: Option<Unfinished>,
-    random: fastrand::Rng,
+    pub(super) random: fastrand::Rng,
     /// How the last command would go on, if it is a blocking one that has found nothing.
     blocked: Option<Blocked>,
+    pub(super) walk: Option<Box<Walk>>,
+    /// What the source has said of the time, once it was asked.
+    time: Option<(WallTime, u16)>,
 }
 
 impl Run<'_> {
@@ -254,7 +266,9 @@ impl Run<'_> {
         }
     }
 
-    pub(super) fn check_time(&mut self) {
+    /// Ends the program if it has exceeded its time or its memory.
+    pub(super) fn check_limits(&mut self) {
+        self.cells.check_limit(self.cells.source.held_bytes());
         if let Some(limit_ms) = self.environment.exceeded_ms() {
             self.end(ProgramError::TooSlow(limit_ms));
         }
@@ -262,7 +276,7 @@ impl Run<'_> {
 
     /// Whether a script may be followed by a further command that was sent apart from it. If not, the program ends.
     fn has_time_for_series(&mut self) -> bool {
-        self.check_time();
+        self.check_limits();
         if self.environment.elapsed() > SERIES_TIME_MAX {
             self.end(ProgramError::TooSlow(SERIES_TIME_MAX.as_millis() as u64));
         }
@@ -384,6 +398,7 @@ impl Run<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
         self.cells.purpose = spec.purpose(arguments);
+        self.cells.meter.charge(STEPS_PER_KEY + arguments.len() * STEPS_PER_WORD)?;
         let parser = match spec.subject {
             Subject::Keys(parser) => parser,
             Subject::Collection(run) => return self.command_of_collection(run, spec, arguments, (resp, out)),
@@ -392,9 +407,15 @@ impl Run<'_> {
         };
         let bounds = self.bounds(self.space);
         match parse(parser, &self.words.in_space(self.space, spec, arguments), &bounds)? {
-            Command::Scan(scan) => self.scan(spec, scan, arguments, (resp, out)),
+            Command::Scan(scan) => self.scan(*scan, resp, out),
             command if command.tells_version() => Err(ProgramError::NoVersion.into()),
-            command => command.evaluate(&mut self.cells, &bounds).map(|said| write_resp(&said, resp, out)),
+            command => {
+                let start = out.len();
+                write_resp(&command.evaluate(&mut self.cells, &bounds)?, resp, out);
+                // A spent meter ends the program after this command.
+                let _ = self.cells.meter.charge_copy(0, out.len() - start);
+                Ok(())
+            }
         }
     }
 
@@ -409,7 +430,6 @@ impl Run<'_> {
             return Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V16)));
         }
         let (bounds, start, meter) = (self.bounds(self.space), out.len(), self.cells.meter);
-        meter.charge(arguments.len() * STEPS_PER_WORD)?;
         let arguments = self.words.in_space(self.space, spec, arguments);
         spec.key_places(&arguments).try_for_each(|place| bounds.check_key(&arguments[place]))?;
         if self.cells.purpose == Purpose::Adds {
@@ -449,7 +469,10 @@ impl Run<'_> {
             (NodeCommand::Ping | NodeCommand::Echo, 2) => reply::bulk(out, &arguments[1]),
             (NodeCommand::Ping, _) => return Err(CommandError::Arity),
             (NodeCommand::Time, _) => {
-                let Setting { is_block, now: WallTime(ms), micros, .. } = self.program.setting;
+                let Setting { is_block, now, micros, .. } = self.program.setting;
+                let source = &mut self.cells.source;
+                let (WallTime(ms), micros) =
+                    *self.time.get_or_insert_with(|| source.time().unwrap_or((now, micros)));
                 // Scripts that were sent apart get different times.
                 let earlier = if is_block { 0 } else { self.scripts.saturating_sub(1) };
                 let micros = (u64::from(micros) + earlier).min(999);

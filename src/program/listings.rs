@@ -1,24 +1,28 @@
 //! Commands about all keys inside a program: KEYS, SCAN, DBSIZE, RANDOMKEY and the flushes.
 //!
-//! Invariant: the keys are listed by an ordinary scan before the program commits, and the program's own writes are
-//! worked into that listing. The listing is therefore not part of the atomic step: it may miss a key that another
-//! client creates meanwhile. A flush removes the listed keys one by one, within the limits of a program.
+//! Invariant: the program's own writes are worked into what it lists, and a flush removes the listed keys one by one.
+//! A standalone node lists the keys as a part of the atomic step. In a cluster an ordinary scan lists them before the
+//! program commits, and may miss a key that another client creates meanwhile. Each such *listing* costs a pass, so a
+//! loop over SCAN is served from pages that grow.
 
+use crate::command::budget::Budget;
 use crate::command::cells::Cells;
-use crate::command::mutation::{Edited, Mutation};
-use crate::command::parse::parse;
+use crate::command::glob::Pattern;
+use crate::command::keyspace::scan::{KeyFilter, Listing, Needs};
+use crate::command::mutation::Mutation;
+use crate::command::parse::integer;
 use crate::command::program_error::ProgramError;
-use crate::command::spec::{Spec, Subject, entry, named};
-use crate::command::words::Words;
-use crate::command::{Command, CommandError, Scan, glob};
+use crate::command::{CommandError, Dialect, Scan};
+use crate::config::program::PAGE_GROWTH;
+use crate::config::work::{self, DRAWN_FROM};
+use crate::config::{KEY_BYTES_MAX, turn};
 use crate::program::evaluate::{Run, Unfinished};
-use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
 use crate::seeded_bug::seeded_bug;
-use crate::space::{DATABASES, Space};
-use crate::types::ValueType;
+use crate::space::{Space, Spaces};
+use crate::types::{CURSOR_SHIFT, KeyHash};
 
-/// The replies to the scans that a program has asked for, in RESP2.
+/// The replies to the scans that a program has asked for in a cluster, in RESP2.
 #[derive(Default, Debug)]
 pub(crate) struct Listings(Vec<(Vec<u8>, Vec<u8>)>);
 
@@ -52,115 +56,254 @@ fn strings(mut reply: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-impl<'a> Run<'a> {
-    /// The reply to a scan. If it is not at hand, the program ends and asks for it.
-    fn listing(&mut self, space: Space, scan: Box<Scan>, arguments: &Arguments<'_>) -> Option<&'a [u8]> {
+/// Why a command has no keys.
+enum Unlisted {
+    /// The program has ended, perhaps to ask for a listing.
+    Ended,
+    /// The command fails with this reply of the cluster.
+    Refused(Vec<u8>),
+    Failed(CommandError),
+}
+
+impl From<CommandError> for Unlisted {
+    fn from(error: CommandError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// Stored keys that a program has listed, each with its position on the ring, in their order.
+#[derive(Default)]
+struct Page {
+    keys: Vec<(u64, Vec<u8>)>,
+    /// The cursor behind them; 0 at the end of the ring.
+    next: u64,
+}
+
+/// The loop over SCAN that a program is in.
+pub(super) struct Walk {
+    space: Space,
+    filter: KeyFilter,
+    /// The COUNT for which the page was listed.
+    count: usize,
+    page: Page,
+    /// The number of its keys that were returned, and the cursor that was returned with the last ones.
+    returned: usize,
+    cursor: u64,
+}
+
+impl Run<'_> {
+    /// Evaluates a command about all keys.
+    pub(super) fn scan(
+        &mut self,
+        scan: Scan,
+        resp: RespVersion,
+        out: &mut Vec<u8>,
+    ) -> Result<(), CommandError> {
+        let result = match scan {
+            Scan::Page { space, filter, count, cursor } => {
+                self.next_page(space, filter, (cursor, count), out)
+            }
+            Scan::Keys(space, filter) => {
+                self.list(space, &filter, None).map(|page| write_names(&page.keys, out))
+            }
+            Scan::Count(space) => self.count(space).map(|count| reply::integer(out, count)),
+            Scan::Random(space) => self.draw(space).map(|key| match key {
+                Some(key) => reply::bulk(out, Space::of(&key).1),
+                None => reply::null(out, resp),
+            }),
+            Scan::Flush(spaces) => self.flush(spaces).map(|()| reply::ok(out)),
+        };
+        match result {
+            Ok(()) | Err(Unlisted::Ended) => {}
+            Err(Unlisted::Refused(reply)) => out.extend_from_slice(&reply),
+            Err(Unlisted::Failed(error)) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// The reply of the cluster to a scan. If it is not at hand, the program ends and asks for it.
+    fn listing(&mut self, scan: Scan) -> Result<Vec<u8>, Unlisted> {
         // A listing stands for one moment, so commands that were sent apart cannot share it. They then run one by one.
         let is_shared = !self.program.setting.is_block && self.program.commands.len() > 1;
         seeded_bug!(ScriptsShareScan => let is_shared = false);
         if is_shared {
             self.end(ProgramError::TooManyPasses);
-            return None;
+            return Err(Unlisted::Ended);
         }
-        let mut name = vec![space.number()];
-        arguments.iter_from(0, 1).for_each(|word| reply::bulk(&mut name, word));
-        let found = self.program.listings.0.iter().find(|(known, _)| *known == name);
-        if found.is_none() {
-            self.unfinished = Some(Unfinished::Listing(name, scan));
+        let name = scan.name();
+        match self.program.listings.0.iter().find(|(known, _)| *known == name) {
+            Some((_, reply)) if reply.starts_with(b"-") => Err(Unlisted::Refused(reply.clone())),
+            Some((_, reply)) => Ok(reply.clone()),
+            None => {
+                self.unfinished = Some(Unfinished::Listing(name, Box::new(scan)));
+                Err(Unlisted::Ended)
+            }
         }
-        found.map(|(_, reply)| &reply[..])
     }
 
-    /// The names of the selected database's keys that the program has written and that exist with one of these types.
-    fn written_names(&self, types: [bool; ValueType::ALL.len()]) -> impl Iterator<Item = &[u8]> {
-        let is_wanted = move |new: &Edited| types[new.value_type as usize];
-        let stored =
-            self.cells.writes.as_slice().iter().filter(move |it| it.new_value().is_some_and(is_wanted));
-        stored
-            .map(|written| Space::of(&written.key))
-            .filter(|(space, _)| *space == self.space)
-            .map(|(_, name)| name)
-    }
-
-    /// Appends the array of the `listed` names that the program has not written, and of the `written` ones.
-    fn write_names<'n>(
-        &'n self,
-        listed: impl Iterator<Item = &'n [u8]>,
-        written: impl Iterator<Item = &'n [u8]>,
-        out: &mut Vec<u8>,
-    ) {
-        let others = listed.filter(|name| !self.cells.has_written(&self.space.key(name)));
-        let names: Vec<_> = others.chain(written).collect();
-        reply::array_head(out, names.len());
-        names.into_iter().for_each(|name| reply::bulk(out, name));
-    }
-
-    /// Evaluates a command about all keys.
-    pub(super) fn scan(
+    /// The reply to KEYS, or with a cursor and a count to SCAN, in RESP2 and without the program's writes.
+    fn list_below(
         &mut self,
-        spec: &Spec,
-        scan: Box<Scan>,
-        arguments: &Arguments<'_>,
-        (resp, out): (RespVersion, &mut Vec<u8>),
-    ) -> Result<(), CommandError> {
-        match spec.name {
-            "flushall" => return self.flush((0..DATABASES.into()).filter_map(Space::database), out),
-            "flushdb" => return self.flush([self.space].into_iter(), out),
-            _ => {}
+        space: Space,
+        filter: &KeyFilter,
+        page: Option<(u64, usize)>,
+    ) -> Result<Vec<u8>, Unlisted> {
+        let (dialect, pattern, filter) = (Dialect::Resp(RespVersion::Two), filter.pattern(), filter.unused());
+        if self.cells.source.keyspace(space, pattern).is_none() {
+            return self.listing(match page {
+                Some((cursor, count)) => Scan::Page { space, filter, count, cursor },
+                None => Scan::Keys(space, filter),
+            });
         }
-        let (pattern, types) = (scan.pattern().to_vec(), ValueType::ALL.map(|it| scan.wants(it)));
-        let Some(listed) = self.listing(self.space, scan, arguments) else { return Ok(()) };
-        let matches =
-            |name: &&[u8]| pattern.is_empty() && spec.name != "keys" || glob::matches(&pattern, name);
-        let (mut names, written) = (strings(listed), self.written_names(types).filter(matches));
-        match (spec.name, listed) {
-            (_, [b'-', ..]) => out.extend_from_slice(listed),
-            ("keys", _) => self.write_names(names, written, out),
-            ("scan", _) => {
-                reply::array_head(out, 2);
-                reply::bulk(out, names.next().unwrap_or(b"0"));
-                // The first page has all that the program has written.
-                self.write_names(names, written.filter(|_| &arguments[1] == b"0"), out);
-            }
-            (_, [b':', digits @ ..]) => {
-                let count = crate::command::parse::integer(digits.trim_ascii_end())?;
-                let here =
-                    self.cells.writes.as_slice().iter().filter(|it| Space::of(&it.key).0 == self.space);
-                let change = here.map(|it| i64::from(it.new_value().is_some()) - i64::from(it.existed));
-                reply::integer(out, (count + change.sum::<i64>()).max(0));
-            }
-            _ => match names
-                .filter(|name| !self.cells.has_written(&self.space.key(name)))
-                .chain(written)
-                .next()
+        let mut listing = match page {
+            Some((cursor, count)) => Listing::of_page(dialect, filter, cursor, count),
+            None => Listing::of_all(dialect, filter, self.limits.memory_bytes_max),
+        };
+        loop {
+            let mut budget = Budget::new(work::STEPS);
+            let needs = listing.resume(&mut budget)?;
+            let mut steps = (work::STEPS - budget.steps_left()) as usize;
+            if let (Needs::Keys(cursor), Some(keyspace)) = (needs, self.cells.source.keyspace(space, pattern))
             {
-                Some(name) => reply::bulk(out, name),
-                None => reply::null(out, resp),
-            },
+                let count = listing.missing().unwrap_or(usize::MAX);
+                let visited = keyspace.scan(space, (cursor, count), &mut |key, kind| listing.add(key, kind));
+                listing.end_page(visited.next, visited.keys);
+                steps +=
+                    visited.keys * work::STEPS_PER_KEY + visited.passed_over * work::STEPS_PER_PASSED_OVER;
+            }
+            self.spend(steps)?;
+            if needs == Needs::Nothing {
+                return Ok(<[_; 2]>::from(listing.into_answer()).concat());
+            }
         }
+    }
+
+    /// Charges work, and checks the limits of the program.
+    fn spend(&mut self, steps: usize) -> Result<(), Unlisted> {
+        if self.cells.meter.charge(steps).is_ok() {
+            self.check_limits();
+        }
+        if self.has_ended() { Err(Unlisted::Ended) } else { Ok(()) }
+    }
+
+    /// The matching keys of a space as the program sees them: all, or about so many from a cursor on.
+    fn list(
+        &mut self,
+        space: Space,
+        filter: &KeyFilter,
+        page: Option<(u64, usize)>,
+    ) -> Result<Page, Unlisted> {
+        let reply = self.list_below(space, filter, page)?;
+        let mut names = strings(&reply);
+        let next = page.and_then(|_| str::from_utf8(names.next()?).ok()?.parse().ok()).unwrap_or(0);
+        let position = |hash: KeyHash| hash.token().0 >> CURSOR_SHIFT;
+        let listed = names.map(|name| space.key(name)).filter(|key| self.cells.written(key).is_none());
+        let mut keys: Vec<_> =
+            listed.map(|key| (position(KeyHash::of(&key, self.limits.hash_seed)), key)).collect();
+        let range = page.map_or(0, |(cursor, _)| cursor)..if next == 0 { u64::MAX } else { next };
+        let pattern = filter.pattern().map(|pattern| Pattern::new(pattern, KEY_BYTES_MAX));
+        for index in 0..self.cells.writes.as_slice().len() {
+            let written = &self.cells.writes.as_slice()[index];
+            let ((of, name), at) = (Space::of(&written.key), position(written.hash()));
+            let is_wanted = written.new_value().is_some_and(|new| filter.wants(new.value_type));
+            if of == space && is_wanted && range.contains(&at) {
+                let (name_bytes, is_match) = (name.len(), pattern.as_ref().is_none_or(|it| it.matches(name)));
+                keys.extend(is_match.then(|| (at, written.key.clone())));
+                self.spend(work::STEPS_PER_FOUND + name_bytes)?;
+            }
+        }
+        self.spend(self.cells.writes.as_slice().len() + keys.len() * work::STEPS_PER_KEY)?;
+        keys.sort_unstable();
+        Ok(Page { keys, next })
+    }
+
+    /// SCAN
+    fn next_page(
+        &mut self,
+        space: Space,
+        filter: KeyFilter,
+        (cursor, count): (u64, usize),
+        out: &mut Vec<u8>,
+    ) -> Result<(), Unlisted> {
+        let goes_on = |walk: &Walk| {
+            cursor != 0 && (walk.space, walk.cursor) == (space, cursor) && walk.filter.is_like(&filter)
+        };
+        let mut walk = match self.walk.take().filter(|walk| goes_on(walk)) {
+            Some(walk) if walk.returned < walk.page.keys.len() => walk,
+            earlier => {
+                let grown = earlier.map_or(0, |walk| (walk.count * PAGE_GROWTH).min(turn::PAGE_KEYS_MAX));
+                let count = count.max(grown);
+                let page = self.list(space, &filter, Some((cursor, count)))?;
+                Box::new(Walk { space, filter, count, page, returned: 0, cursor })
+            }
+        };
+        let left = &walk.page.keys[walk.returned..];
+        // Keys with the same position are never separated, because a cursor cannot point between them.
+        let taken =
+            left.get(count - 1).map_or(left.len(), |last| left.partition_point(|key| key.0 <= last.0));
+        let is_wanted = |key: &&(u64, Vec<u8>)| match self.cells.written(&key.1) {
+            Some(written) => written.new_value().is_some_and(|new| walk.filter.wants(new.value_type)),
+            None => true,
+        };
+        let cursor = left.get(taken).map_or(walk.page.next, |(position, _)| *position);
+        reply::array_head(out, 2);
+        reply::bulk(out, itoa::Buffer::new().format(cursor).as_bytes());
+        write_names(left[..taken].iter().filter(is_wanted).collect::<Vec<_>>(), out);
+        (walk.returned, walk.cursor) = (walk.returned + taken, cursor);
+        self.walk = Some(walk);
         Ok(())
     }
 
-    fn flush(&mut self, spaces: impl Iterator<Item = Space>, out: &mut Vec<u8>) -> Result<(), CommandError> {
-        let Subject::Keys(parser) = entry(named("keys")).subject else { return Err(CommandError::Unknown) };
-        let mut words = Words::default();
-        [&b"keys"[..], b"*"].into_iter().for_each(|word| words.push(word));
+    /// DBSIZE
+    fn count(&mut self, space: Space) -> Result<i64, Unlisted> {
+        let below = match self.cells.source.keyspace(space, None) {
+            Some(keyspace) => keyspace.count(space) as i64,
+            None => integer(self.listing(Scan::Count(space))?[1..].trim_ascii_end())?,
+        };
+        self.spend(self.cells.writes.as_slice().len())?;
+        let here = self.cells.writes.as_slice().iter().filter(|it| Space::of(&it.key).0 == space);
+        let change = here.map(|it| i64::from(it.new_value().is_some()) - i64::from(it.existed));
+        Ok((below + change.sum::<i64>()).max(0))
+    }
+
+    /// RANDOMKEY: one of several keys behind a random position, or before it if there are too few.
+    fn draw(&mut self, space: Space) -> Result<Option<Vec<u8>>, Unlisted> {
+        // In a cluster, all draws of a program share the listings from the beginning of the ring.
+        let is_here = self.cells.source.keyspace(space, None).is_some();
+        let start = if is_here { self.random.u64(..) >> CURSOR_SHIFT } else { 0 };
         let mut keys = Vec::new();
-        for space in spaces {
-            let Command::Scan(scan) = parse(parser, &words.arguments(), &self.bounds(space))? else {
-                continue;
-            };
-            let Some(listed) = self.listing(space, scan, &words.arguments()) else { return Ok(()) };
-            if listed.starts_with(b"-") {
-                out.extend_from_slice(listed);
-                return Ok(());
+        for (mut cursor, end) in [(start, u64::MAX), (0, start)] {
+            let mut count = if is_here { DRAWN_FROM } else { work::PAGE_KEYS };
+            while keys.len() < DRAWN_FROM && cursor < end {
+                let page = self.list(space, &KeyFilter::default(), Some((cursor, count)))?;
+                keys.extend(page.keys.into_iter().filter(|(position, _)| *position < end));
+                cursor = if page.next == 0 { u64::MAX } else { page.next };
+                count = (count * PAGE_GROWTH).min(turn::PAGE_KEYS_MAX);
             }
-            keys.extend(strings(listed).map(|name| space.key(name)));
-            let written = self.cells.writes.as_slice().iter().map(|written| &written.key);
-            keys.extend(written.filter(|key| Space::of(key).0 == space).cloned());
         }
-        keys.iter().try_for_each(|key| self.cells.put(key, Mutation::Remove))?;
-        reply::ok(out);
+        Ok((!keys.is_empty()).then(|| keys.swap_remove(self.random.usize(..keys.len())).1))
+    }
+
+    /// FLUSHDB and FLUSHALL
+    fn flush(&mut self, spaces: Spaces) -> Result<(), Unlisted> {
+        let mut keys = Vec::new();
+        for space in spaces.iter() {
+            keys.append(&mut self.list(space, &KeyFilter::default(), None)?.keys);
+        }
+        for some in keys.chunks(work::KEYS_PER_STEP) {
+            some.iter().try_for_each(|(_, key)| self.cells.put(key, Mutation::Remove))?;
+            self.spend(0)?;
+        }
         Ok(())
     }
+}
+
+/// Appends the array of the names of these keys.
+fn write_names<'k>(
+    keys: impl IntoIterator<Item = &'k (u64, Vec<u8>), IntoIter: ExactSizeIterator>,
+    out: &mut Vec<u8>,
+) {
+    let keys = keys.into_iter();
+    reply::array_head(out, keys.len());
+    keys.for_each(|(_, key)| reply::bulk(out, Space::of(key).1));
 }

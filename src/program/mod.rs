@@ -11,6 +11,7 @@ mod listings;
 pub(crate) mod overlay;
 pub(crate) mod rights;
 pub(crate) mod scripts;
+pub(crate) mod source;
 pub(crate) mod wait;
 pub(crate) mod waiter;
 pub(crate) mod watch;
@@ -84,6 +85,12 @@ impl Program {
     pub(crate) fn clear(&mut self) {
         self.commands.clear();
         (self.setting, self.user, self.watches, self.listings, self.blocking) = Default::default();
+    }
+
+    /// Whether it is a try of a blocking command whose client has waited.
+    #[inline]
+    pub(crate) fn is_woken_try(&self) -> bool {
+        self.blocking.is_some_and(|blocking| blocking.is_repeated)
     }
 
     /// Passes the stored keys that its commands name to `visit`. Scripts may use others.

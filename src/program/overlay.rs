@@ -16,57 +16,13 @@ use crate::command::demand::{Demand, Portion, Purpose};
 use crate::command::mutation::{Current, Edited, Mutation};
 use crate::command::program_error::ProgramError;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::config::program::{
-    ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, KEPT_BYTES_MAX, KEYS_MAX, WRITTEN_BYTES_BOUND,
-};
+use crate::config::program::{ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, KEPT_BYTES_MAX, WRITTEN_BYTES_BOUND};
 use crate::patch::{Draft, Edits, View};
-use crate::types::{KeyHash, Stamp, ValueType, Version, WallTime};
+use crate::program::source::{Found, Source};
+use crate::types::{KeyHash, ValueType, Version, WallTime};
 
 /// Number of entries whose buffers are kept.
 const KEPT_KEYS_MAX: usize = 64;
-
-/// A live key.
-#[derive(Clone, Copy)]
-pub(crate) struct Found<'a> {
-    /// Its cell. If there are `edits`, the value in it is only their base.
-    pub(crate) cell: Current<'a>,
-    pub(crate) edits: Option<&'a Edits>,
-}
-
-impl<'a> Found<'a> {
-    /// A key that was written at the time `now`, with edits of `base`.
-    pub(crate) fn written(new: &'a Edited, base: &'a [u8], now: WallTime) -> Self {
-        // No client can know this version: no writer has its number.
-        let (version, &Edited { ref edits, expires_at, value_type }) =
-            (Version::last_of(Stamp::at(now)), new);
-        Self { cell: Current { version, expires_at, value: base, value_type }, edits: Some(edits) }
-    }
-
-    const fn view(self) -> View<'a> {
-        View::new(self.cell.value, self.edits)
-    }
-}
-
-impl<'a> From<Current<'a>> for Found<'a> {
-    fn from(cell: Current<'a>) -> Self {
-        Self { cell, edits: None }
-    }
-}
-
-/// The cells under an overlay.
-pub(crate) trait Source {
-    /// A key, if it is live. If it is not at hand, the source notes that and may answer anything: its owner then drops
-    /// the result of the evaluation, fetches the key, and evaluates again.
-    fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
-
-    /// The same answer for a key that was asked for before.
-    fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
-
-    /// The bytes of the largest collection that a program compacts. Whoever stores a larger one does that.
-    fn compacted_bytes_max(&self) -> usize {
-        usize::MAX
-    }
-}
 
 /// A key that a program has written.
 #[derive(Default)]
@@ -173,13 +129,39 @@ impl Writes {
     }
 }
 
+/// What limits the writes and messages of a program.
+#[derive(Clone, Copy)]
+pub(crate) enum WriteLimit {
+    /// On a standalone node: the bytes of memory that they take.
+    Memory(usize),
+    /// In a cluster: what the record of a transaction can hold.
+    Record { bytes_max: usize, keys_max: usize },
+}
+
+impl WriteLimit {
+    /// The error of so many bytes in so many keys, if they exceed it.
+    #[inline]
+    pub(crate) const fn exceeded_by(self, bytes: usize, keys: usize) -> Option<ProgramError> {
+        match self {
+            Self::Memory(bytes_max) if bytes + keys * size_of::<Written>() > bytes_max => {
+                Some(ProgramError::TooMuchMemory(bytes_max))
+            }
+            Self::Record { bytes_max, .. } if bytes > bytes_max => {
+                Some(ProgramError::WritesTooMuch(bytes_max))
+            }
+            Self::Record { keys_max, .. } if keys > keys_max => Some(ProgramError::TooManyKeys(keys_max)),
+            Self::Memory(_) | Self::Record { .. } => None,
+        }
+    }
+}
+
 /// The cells of a running program.
 pub(crate) struct Overlay<'a> {
     pub(super) source: &'a mut dyn Source,
     pub(super) writes: &'a mut Writes,
     pub(super) hash_seed: u64,
     pub(super) now: WallTime,
-    pub(super) bytes_max: usize,
+    pub(super) limit: WriteLimit,
     pub(super) collection_bytes_max: usize,
     pub(super) meter: &'a Meter,
     pub(super) compaction: Compaction,
@@ -193,8 +175,14 @@ impl Overlay<'_> {
     /// Counts bytes that the program holds beside its writes.
     pub(super) fn charge(&mut self, bytes: usize) {
         self.writes.bytes += bytes;
-        if self.writes.bytes > self.bytes_max {
-            self.exceeded = Some(ProgramError::WritesTooMuch(self.bytes_max));
+        self.check_limit(0);
+    }
+
+    /// Ends the program if its writes exceed their limit, together with so many bytes that its source holds.
+    #[inline]
+    pub(super) fn check_limit(&mut self, held_bytes: usize) {
+        if let Some(error) = self.limit.exceeded_by(self.writes.bytes + held_bytes, self.writes.count) {
+            self.exceeded = Some(error);
         }
     }
 
@@ -203,9 +191,9 @@ impl Overlay<'_> {
         self.writes.demand.note(Purpose::Consumes);
     }
 
-    /// Whether the program has written this key.
-    pub(super) fn has_written(&self, key: &[u8]) -> bool {
-        self.writes.place(KeyHash::of(key, self.hash_seed), key).is_some()
+    /// What the program has written to this key, if anything.
+    pub(super) fn written(&self, key: &[u8]) -> Option<&Written> {
+        self.writes.place(KeyHash::of(key, self.hash_seed), key).map(|place| &self.writes.entries[place])
     }
 
     #[inline]
@@ -250,15 +238,17 @@ impl Overlay<'_> {
             writes.count += 1;
         }
         // A collection may be far longer than any request.
-        if writes.entries[place].new.value_type.is_collection() {
-            self.bytes_max = WRITTEN_BYTES_BOUND;
+        if let WriteLimit::Record { bytes_max, .. } = &mut self.limit
+            && writes.entries[place].new.value_type.is_collection()
+        {
+            *bytes_max = WRITTEN_BYTES_BOUND;
         }
-        let (bytes, has_too_many) = (writes.counted_bytes(place), writes.count > KEYS_MAX);
+        if !writes.entries[place].exists {
+            self.source.forget(hash, key);
+        }
+        let bytes = writes.counted_bytes(place);
         writes.bytes = writes.bytes.saturating_sub(counted_bytes);
         self.charge(bytes);
-        if has_too_many {
-            self.exceeded = Some(ProgramError::TooManyKeys);
-        }
         self.exceeded.clone().map_or(Ok(()), |error| Err(error.into()))
     }
 }

@@ -14,7 +14,7 @@ use crate::command::program_error::ProgramError;
 use crate::command::spec::{entry, find};
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::config::program::LOADED_SCRIPTS_MAX;
-use crate::config::script::{MEMORY_BYTES_MAX, REPLY_BYTES_MAX};
+use crate::config::work::{STEPS_PER_CALL, STEPS_PER_LOOK};
 use crate::program::evaluate::Run;
 use crate::protocol::resp::request::Arguments;
 use crate::protocol::resp::{RespVersion, reply};
@@ -113,12 +113,13 @@ impl Run<'_> {
             key_count,
             resp: setting.resp,
             seed,
-            memory_bytes_max: MEMORY_BYTES_MAX,
-            reply_bytes_max: REPLY_BYTES_MAX,
+            memory_bytes_max: self.limits.memory_bytes_max,
+            reply_bytes_max: self.limits.reply_bytes_max,
         };
         let host = &mut ScriptHost { run: self, read_only: read_only || flags.no_writes };
         match interpreter.run(&script, &call, host, out) {
             Ok(()) | Err(Stopped::Host) => {}
+            Err(Stopped::Memory { bytes_max }) => self.end(ProgramError::TooMuchMemory(bytes_max)),
             Err(stopped) => self.end(ProgramError::Stopped(stopped.to_string())),
         }
         // SELECT in a script holds only for that script.
@@ -194,7 +195,9 @@ impl Host for ScriptHost<'_, '_> {
         resp: RespVersion,
         out: &mut Vec<u8>,
     ) -> Result<(), HostStop> {
-        self.run.command_of_script(command, (resp, self.read_only), out);
+        if self.run.cells.meter.charge(STEPS_PER_CALL).is_ok() {
+            self.run.command_of_script(command, (resp, self.read_only), out);
+        }
         if self.run.has_ended() { Err(HostStop) } else { Ok(()) }
     }
 
@@ -208,7 +211,12 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn is_overdue(&mut self) -> bool {
-        self.run.check_time();
+        if self.run.cells.meter.charge(STEPS_PER_LOOK).is_ok() {
+            self.run.check_limits();
+        }
+        if self.run.environment.is_killed() {
+            self.run.end(ProgramError::Killed);
+        }
         self.run.has_ended()
     }
 }

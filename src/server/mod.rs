@@ -154,6 +154,7 @@ impl RunningNode {
             identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
             channels: shared::channels::Channels::new(count),
             waiters: shared::waiters::Waiters::default(),
+            time: Default::default(),
             traces: shared::traces::Traces::default(),
             tracking: shared::tracking::SharedTracking::new(count),
             monitors: shared::monitors::Monitors::default(),

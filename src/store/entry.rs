@@ -30,7 +30,9 @@ pub(super) struct Entry<'t, G = RwLockWriteGuard<'t, Shard>> {
 impl<'t, G: DerefMut<Target = Shard>> Entry<'t, G> {
     #[inline]
     pub(super) fn find(table: &'t Table, shard: G, index: usize, hash: KeyHash, key: &[u8]) -> Self {
-        table.journal.note_seen(hash);
+        if table.journal.minds_reads() {
+            table.note_access(hash, key);
+        }
         let bucket = shard.find(hash.0, |(cell, _)| cell.has_key(key));
         Self { table, shard, index, hash, bucket }
     }

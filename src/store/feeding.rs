@@ -1,4 +1,5 @@
-//! Adds the changes of the table to the feed while that is followed, and hands the feed to the workers.
+//! Adds the changes of the table to the feed while that is followed, and hands the feed to the workers. The
+//! [claims](super::claims) learn of each change at the same place.
 
 use std::cell::Cell as ThreadCell;
 
@@ -17,6 +18,7 @@ impl Table {
     /// Feeds a cell that is stored. An expiry mark has the version of its value, so it is fed without one.
     #[inline]
     pub(super) fn feed_stored(&self, cell: &Cell) {
+        self.tell_claims_of_change(cell.key());
         if self.journal.is_followed() {
             let has_expired = cell.dead_kind().is_some_and(|kind| kind != DeadCellKind::Tombstone);
             self.feed.add(cell.key(), (!has_expired).then(|| cell.version()), AUTHOR.get());
@@ -26,6 +28,7 @@ impl Table {
     /// Feeds a cell that is removed.
     #[inline]
     pub(super) fn feed_removed(&self, cell: &Cell) {
+        self.tell_claims_of_change(cell.key());
         if self.journal.is_followed() {
             self.feed.add(cell.key(), None, AUTHOR.get());
         }
@@ -34,6 +37,7 @@ impl Table {
     /// Feeds a cell that has expired or is evicted, which no client has asked for.
     #[inline]
     pub(super) fn feed_lost(&self, cell: &Cell) {
+        self.tell_claims_of_change(cell.key());
         if self.journal.is_followed() {
             self.feed.add(cell.key(), None, None);
         }
@@ -41,6 +45,7 @@ impl Table {
 
     /// Feeds a flush of these spaces.
     pub(super) fn feed_flush(&self, spaces: Spaces) {
+        self.tell_claims_of_flush();
         if self.journal.is_followed() && !spaces.intersection(Spaces::DATABASES).is_empty() {
             self.feed.fill(Changes::push_everything);
         }

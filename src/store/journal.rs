@@ -144,15 +144,18 @@ struct Domain {
     records: Records,
 }
 
-/// The commit log, the feed of changes for clients that cache, and the counts of uses in cache mode.
+/// The commit log, the feed of changes for clients that cache, the counts of uses in cache mode, and the claims of
+/// large programs.
 const LOG: u8 = 1;
 const FEED: u8 = 2;
 const USES: u8 = 4;
+const CLAIMS: u8 = 8;
 
 /// The journal of a store.
 #[derive(Default)]
 pub struct Journal {
-    /// Who is told of changes: any of [`LOG`], [`FEED`] and [`USES`]. One test tells a write that nobody is.
+    /// Who is told of changes: any of [`LOG`], [`FEED`], [`USES`] and [`CLAIMS`]. One test tells a write that nobody
+    /// is.
     listeners: AtomicU8,
     /// The files lack what was stored before it began to record.
     is_partial: AtomicBool,
@@ -247,10 +250,23 @@ impl Journal {
         self.listeners.load(Ordering::Relaxed) & USES != 0
     }
 
-    /// Whether a read must be counted, or may have to wait until a change is saved.
+    /// Whether a read must be counted or told to claims, or may have to wait until a change is saved.
     #[inline]
     pub(super) fn minds_reads(&self) -> bool {
-        self.listeners.load(Ordering::Relaxed) & (LOG | USES) != 0
+        self.listeners.load(Ordering::Relaxed) & (LOG | USES | CLAIMS) != 0
+    }
+
+    /// Whether any program has a claim.
+    #[inline]
+    pub(super) fn has_claims(&self) -> bool {
+        self.listeners.load(Ordering::Relaxed) & CLAIMS != 0
+    }
+
+    pub(super) fn set_has_claims(&self, has_claims: bool) {
+        match has_claims {
+            true => self.listeners.fetch_or(CLAIMS, Ordering::SeqCst),
+            false => self.listeners.fetch_and(!CLAIMS, Ordering::SeqCst),
+        };
     }
 
     pub(super) fn set_counts_uses(&self, counts_uses: bool) {
@@ -260,7 +276,7 @@ impl Journal {
         };
     }
 
-    /// Whether changes are recorded, followed or counted.
+    /// Whether changes are recorded, followed, counted or claimed.
     #[inline]
     pub(super) fn has_listeners(&self) -> bool {
         self.listeners.load(Ordering::Relaxed) != 0
@@ -375,7 +391,7 @@ impl Journal {
 
     /// The same for an operation that has seen many keys.
     #[inline]
-    pub(super) fn note_all_seen(&self) {
+    pub fn note_all_seen(&self) {
         if self.is_on() {
             self.wait_for(self.last());
         }
@@ -430,6 +446,12 @@ impl Journal {
         }
         let awaited = AWAITED.replace(0);
         (awaited > self.saved()).then_some(awaited)
+    }
+
+    /// The same, which the next answer of this thread still waits for.
+    #[must_use]
+    pub fn awaited(&self) -> Option<u64> {
+        Some(AWAITED.get()).filter(|awaited| self.is_on() && *awaited > self.saved())
     }
 
     /// The last group with any change so far.

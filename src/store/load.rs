@@ -164,11 +164,11 @@ impl<'s> Loader<'s> {
         self.latest = self.latest.max(until);
         self.unpatched.retain(|key, version| version.stamp > until || !spaces.contains(Space::of(key).0));
         for shard in (self.part.0..self.store.table.shards()).step_by(self.part.1) {
-            if self.store.table.lacks(shard, spaces) {
+            if self.store.table.lacks(shard, None, spaces) {
                 continue;
             }
             let mut keys: Vec<Box<[u8]>> = Vec::new();
-            self.store.table.for_each_in(shard, spaces, |cells| {
+            self.store.table.for_each_in(shard, None, spaces, |cells| {
                 let old = cells.filter(|(_, cell)| cell.version().stamp <= until);
                 keys.extend(old.map(|(_, cell)| cell.key().into()));
             });

@@ -14,13 +14,13 @@ use crate::patch::{Difference, View};
 use crate::store::cell::Cell;
 use crate::store::memory::Exchange;
 use crate::store::table::Locked;
-use crate::store::{HybridClock, LiveCell, OutOfMemory, Store, Updated, is_long, live};
+use crate::store::{HybridClock, LiveCell, OutOfMemory, Scanner, Store, Updated, is_long, live};
 use crate::types::{KeyHash, WallTime};
 
 /// The locked shards of several keys.
 pub struct LockedShards<'s> {
     store: &'s Store,
-    locked: Locked<'s>,
+    pub(super) locked: Locked<'s>,
 }
 
 /// What writes may take beyond the memory that is free.
@@ -46,7 +46,7 @@ impl Store {
 
     /// Locks all shards.
     pub fn lock_all_shards(&self) -> LockedShards<'_> {
-        self.lock_shards((0..self.table.shards()).map(|shard| self.table.first_token(shard).hash()))
+        self.lock_shards(self.table.every_shard())
     }
 }
 
@@ -76,6 +76,12 @@ impl LockedShards<'_> {
     #[must_use]
     pub fn covers(&self, hash: KeyHash) -> bool {
         self.locked.covers(hash)
+    }
+
+    /// A scanner of these shards, if they are all.
+    #[must_use]
+    pub fn scanner(&self) -> Option<Scanner<'_>> {
+        self.locked.covers_all().then_some(Scanner { store: self.store, held: Some(&self.locked) })
     }
 
     /// The key's live cell.
@@ -171,7 +177,7 @@ impl LockedShards<'_> {
 
     /// Charges the growth of writes that store something. A cache makes room in the other shards.
     #[inline]
-    fn charge(&self, bytes: i64, entitlement: Entitlement) -> Result<(), OutOfMemory> {
+    pub(super) fn charge(&self, bytes: i64, entitlement: Entitlement) -> Result<(), OutOfMemory> {
         let charged = self.store.journal().check_space().and_then(|()| self.store.memory.charge(bytes));
         charged.or_else(|error| self.charge_when_full(bytes, entitlement, error))
     }
@@ -193,6 +199,11 @@ impl LockedShards<'_> {
         let charged = evictor.make_room(table, memory, &Exchange::of_values(bytes), error);
         table.journal.begin_together();
         charged.or_else(|error| self.store.charge_reserve(bytes, entitlement.share, error))
+    }
+
+    /// Passes the changes to the journal before the shards are unlocked, so that their group is known.
+    pub fn end_changes(&mut self) {
+        self.store.table.journal.end_together();
     }
 
     /// Changes a key as [`Store::update`] does.

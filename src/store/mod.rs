@@ -4,6 +4,7 @@
 //! all shards of its keys, in order), and decides by a pure function (`command`) while it holds the lock. No
 //! operation raises the charged memory above the limit. `get` and `update` never see an expired value; `inspect`, for
 //! replicas, does. The store opens no socket, starts no thread and reads no clock: `now` is an argument.
+//! `get` and `update` take the store's own [time](Store::time) instead if that is later.
 //!
 //! The requests of a turn (one iteration of a worker's event loop) run in three steps, so that their cache misses
 //! overlap: [`Store::prefetch_slot`] for each key, then [`Store::prefetch_cell`] for each, then the operations in
@@ -14,6 +15,7 @@ mod allocator;
 mod arcs;
 mod cell;
 mod changes;
+mod claims;
 mod compare;
 mod entry;
 mod evict;
@@ -29,6 +31,8 @@ mod patching;
 mod peer_cell;
 mod pressure;
 mod promises;
+mod put_all;
+mod read_shards;
 mod replica;
 mod reserve;
 mod scan;
@@ -49,14 +53,17 @@ mod watch;
 
 use std::ops::DerefMut;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use crossbeam::utils::CachePadded;
 
 pub use crate::protocol::record::Generation;
 pub use absences::Absence;
 pub use allocator::Allocator;
 pub use cell::SharedCell;
 pub use changes::{Changes, KeyChange};
+pub use claims::{Claim, ClaimId};
 pub use evict::{Evictor, Pressure, Victim};
 #[cfg(feature = "simulation")]
 pub use journal::swap_thread_state;
@@ -64,7 +71,8 @@ pub use journal::{Journal, Records};
 pub use load::Loader;
 pub use locked_shards::{Entitlement, LockedShards};
 pub use memory::OutOfMemory;
-pub use scan::{Around, ScannedPage};
+pub use read_shards::ReadShards;
+pub use scan::{Around, ScannedPage, Scanner};
 pub use sharing::{Shareable, is_long};
 pub use space_counts::CellCounts;
 pub use sweep::{Garbage, Sweeper};
@@ -98,6 +106,7 @@ pub struct Store {
     seed: u64,
     evictor: Evictor,
     unresolved: Unresolved,
+    time_ms: CachePadded<AtomicU64>,
 }
 
 /// A live cell, borrowed under its shard's lock.
@@ -194,6 +203,7 @@ impl Store {
             seed: config.hash_seed,
             evictor: Evictor::default(),
             unresolved: Unresolved::default(),
+            time_ms: CachePadded::default(),
         };
         store.set_eviction(config.eviction);
         store
@@ -209,6 +219,19 @@ impl Store {
     /// ballots before it restarted, and has forgotten them.
     pub fn raise_fence(&self, fence: Stamp) {
         self.promises.raise_fence(fence);
+    }
+
+    /// The latest time that any thread has used. Whoever reads it under the lock of a key finds the key expired if an
+    /// earlier command has. It stays 0 in a replica, whose keys expire by agreement.
+    #[inline]
+    #[must_use]
+    pub fn time(&self) -> WallTime {
+        WallTime(self.time_ms.load(Ordering::Acquire))
+    }
+
+    /// Advances that time to `now` unless it is later, and returns it.
+    pub fn advance_time(&self, now: WallTime) -> WallTime {
+        WallTime(self.time_ms.fetch_max(now.0, Ordering::AcqRel)).max(now)
     }
 
     /// The hash of `key` in this store.
@@ -276,7 +299,12 @@ impl Store {
             hash,
             key,
             #[inline(always)]
-            |cell| read(live(cell, now)),
+            |cell| {
+                read(
+                    cell.filter(|cell| cell.never_expires() || is_live(cell, self.time().max(now)))
+                        .map(LiveCell),
+                )
+            },
         )
     }
 
@@ -293,7 +321,9 @@ impl Store {
         clock: &mut HybridClock,
         decide: impl FnOnce(Option<LiveCell<'_>>) -> (Mutation<'v>, R),
     ) -> Result<Updated<R>, OutOfMemory> {
-        self.update_entry(self.table.entry(hash, key), key, clock, decide)
+        let entry = self.table.entry(hash, key);
+        clock.catch_up(self.time());
+        self.update_entry(entry, key, clock, decide)
     }
 
     #[inline]

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a key that exists from the first page to the last is returned at least once. The cursor is a position on
 //! the ring, so it stays valid when tables change, and on other nodes. A page reads one shard after another, and locks
-//! each only while its keys are copied.
+//! each only while its keys are copied. A caller that holds all shards sees one moment instead.
 
 use crate::config::store::SHARDS_PER_PAGE;
 use crate::config::work::PASSED_OVER_MAX;
@@ -10,6 +10,7 @@ use crate::message::peer::Cell as PeerCell;
 use crate::space::Spaces;
 use crate::store::cell::Cell;
 use crate::store::peer_cell::describe;
+use crate::store::table::HeldShards;
 use crate::store::{LiveCell, Store, is_live};
 use crate::types::{CURSOR_SHIFT, Token, WallTime};
 
@@ -51,7 +52,20 @@ impl Around {
     }
 }
 
+/// A way to scan a store: shard by shard, or under the locks of all shards.
+#[derive(Clone, Copy)]
+pub struct Scanner<'s> {
+    pub(super) store: &'s Store,
+    pub(super) held: Option<&'s dyn HeldShards>,
+}
+
 impl Store {
+    /// A scanner that locks one shard after another.
+    #[must_use]
+    pub fn scanner(&self) -> Scanner<'_> {
+        Scanner { store: self, held: None }
+    }
+
     /// Scans all databases; see [`scan_in`](Self::scan_in).
     pub fn scan(
         &self,
@@ -63,17 +77,27 @@ impl Store {
         self.scan_in(Spaces::DATABASES, cursor, count, now, visit)
     }
 
-    /// Visits about `count` live cells of these spaces from `cursor` on; 0 begins. `visit` returns whether to continue.
-    /// Shards without such cells are skipped, however many others they have.
+    /// See [`Scanner::scan_in`].
     pub fn scan_in(
         &self,
         spaces: Spaces,
         cursor: u64,
         count: usize,
         now: WallTime,
-        mut visit: impl FnMut(LiveCell<'_>) -> bool,
+        visit: impl FnMut(LiveCell<'_>) -> bool,
     ) -> ScannedPage {
-        self.walk(spaces, cursor, count, |_, cell| is_live(cell, now), |cell| visit(LiveCell(cell)))
+        self.scanner().scan_in(spaces, cursor, count, now, visit)
+    }
+
+    /// See [`Scanner::scan_around`].
+    pub fn scan_around(
+        &self,
+        around: &mut Around,
+        wanted: usize,
+        now: WallTime,
+        visit: impl FnMut(LiveCell<'_>),
+    ) -> ScannedPage {
+        self.scanner().scan_around(around, wanted, now, visit)
     }
 
     /// Visits about `count` cells of these spaces from `cursor` on whose tokens are wanted, including dead ones.
@@ -85,7 +109,23 @@ impl Store {
         wants: impl Fn(Token) -> bool,
         mut visit: impl FnMut(&[u8], PeerCell<'_>) -> bool,
     ) -> ScannedPage {
-        self.walk(spaces, cursor, count, |token, _| wants(token), |cell| visit(cell.key(), describe(cell)))
+        let visit = |cell: &Cell| visit(cell.key(), describe(cell));
+        self.scanner().walk(spaces, cursor, count, |token, _| wants(token), visit)
+    }
+}
+
+impl Scanner<'_> {
+    /// Visits about `count` live cells of these spaces from `cursor` on; 0 begins. `visit` returns whether to continue.
+    /// Shards without such cells are skipped, however many others they have.
+    pub fn scan_in(
+        &self,
+        spaces: Spaces,
+        cursor: u64,
+        count: usize,
+        now: WallTime,
+        mut visit: impl FnMut(LiveCell<'_>) -> bool,
+    ) -> ScannedPage {
+        self.walk(spaces, cursor, count, |_, cell| is_live(cell, now), |cell| visit(LiveCell(cell)))
     }
 
     /// Visits about `count` of the cells from `cursor` on for which `wants` returns `true`.
@@ -122,7 +162,7 @@ impl Store {
             }
         }
         // What was skipped counts too: its removal may not be saved yet.
-        self.journal().note_all_seen();
+        self.store.journal().note_all_seen();
         if page.next == CURSOR_END { ScannedPage { next: 0, ..page } } else { page }
     }
 
@@ -137,7 +177,7 @@ impl Store {
     ) -> ScannedPage {
         let end = if around.turned { around.start } else { CURSOR_END };
         let page = self.scan_in(around.spaces, around.cursor, wanted, now, |view| {
-            if self.hash(view.key()).token().0 >> CURSOR_SHIFT < end {
+            if self.store.hash(view.key()).token().0 >> CURSOR_SHIFT < end {
                 visit(view);
             }
             true
@@ -153,22 +193,22 @@ impl Store {
     /// Skips shards without cells of these spaces: returns `cursor`, or the start of the next shard that may have some.
     fn skip_vacant(&self, spaces: Spaces, cursor: u64) -> u64 {
         let mut cursor = cursor;
-        while cursor < CURSOR_END && self.table.lacks(self.shard_at(cursor), spaces) {
+        while cursor < CURSOR_END && self.store.table.lacks(self.shard_at(cursor), self.held, spaces) {
             cursor = self.shard_end(self.shard_at(cursor));
         }
         cursor
     }
 
     fn shard_at(&self, cursor: u64) -> usize {
-        self.table.shard_of(Token(cursor << CURSOR_SHIFT))
+        self.store.table.shard_of(Token(cursor << CURSOR_SHIFT))
     }
 
     /// The cursor after a shard's arc.
     fn shard_end(&self, shard: usize) -> u64 {
-        if shard + 1 == self.table.shards() {
+        if shard + 1 == self.store.table.shards() {
             return CURSOR_END;
         }
-        self.table.first_token(shard + 1).0 >> CURSOR_SHIFT
+        self.store.table.first_token(shard + 1).0 >> CURSOR_SHIFT
     }
 
     /// Visits the next `wanted` cells of the cursor's shard, including all that share the last position. Also returns
@@ -184,7 +224,7 @@ impl Store {
         let shard = self.shard_at(cursor);
         let (mut visited, mut more) = (0, true);
         let mut next = self.shard_end(shard);
-        let cells_seen = self.table.for_each_in(shard, spaces, |cells| {
+        let cells_seen = self.store.table.for_each_in(shard, self.held, spaces, |cells| {
             let mut places: Vec<_> = cells
                 .filter(|&(token, cell)| token.0 >> CURSOR_SHIFT >= cursor && wants(token, cell))
                 .map(|(token, cell)| (token.0 >> CURSOR_SHIFT, cell))

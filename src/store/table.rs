@@ -10,11 +10,12 @@ mod sampling;
 pub(super) mod spaces;
 
 use std::hash::{BuildHasherDefault, Hasher};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crossbeam::utils::CachePadded;
-use dashmap::{DashMap, RwLock, RwLockWriteGuard, SharedValue};
+use dashmap::{DashMap, RwLock, RwLockReadGuard, RwLockWriteGuard, SharedValue};
 use hashbrown::raw::RawTable;
 
 pub use self::locks::RecentShards;
@@ -27,6 +28,7 @@ use crate::store::absences::Absences;
 use crate::store::arcs::Arcs;
 use crate::store::cell::Cell;
 use crate::store::changes::Feed;
+use crate::store::claims::Claims;
 use crate::store::entry::Entry;
 use crate::store::journal::Journal;
 use crate::store::leases::Leases;
@@ -66,6 +68,7 @@ pub(super) struct Table {
     pub(super) notes: ShardNotes,
     pub(super) journal: Journal,
     pub(super) feed: Feed,
+    pub(super) claims: Claims,
     pub(super) uses: CachePadded<Uses>,
     pub(super) absences: Arc<Absences>,
     /// An upper bound of all stamps issued for cells. It is up to a millisecond ahead, so that it is rarely written.
@@ -87,6 +90,7 @@ impl Table {
             notes: ShardNotes::new(shards),
             journal: Journal::default(),
             feed: Feed::default(),
+            claims: Claims::default(),
             uses: CachePadded::default(),
             absences: Arc::default(),
             issued: CachePadded::default(),
@@ -185,10 +189,17 @@ impl Table {
             if self.journal.counts_uses() {
                 shard = self.count_read(shard, hash, key);
             }
-            self.journal.note_seen(hash);
+            self.note_access(hash, key);
         }
         seeded_bug!(UnsavedCellTold => self.journal.take_awaited());
         read(shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell))
+    }
+
+    /// Tells the journal and the claims that a command looks at a key, under the lock of its shard.
+    #[inline(never)]
+    pub(super) fn note_access(&self, hash: KeyHash, key: &[u8]) {
+        self.journal.note_seen(hash);
+        self.tell_claims_of_read(hash, key, None);
     }
 
     /// The slot of the key. The shard is locked exclusively until the entry is dropped.
@@ -199,11 +210,30 @@ impl Table {
         Entry::find(self, self.write(index), index, hash, key)
     }
 
-    /// Locks the shards of `hashes` exclusively, in ascending order to avoid deadlocks. This is the only way to hold
-    /// more than one.
+    /// Locks the shards of `hashes` exclusively.
     pub(super) fn lock_all(&self, hashes: impl Iterator<Item = KeyHash>) -> Locked<'_> {
+        self.lock_each(hashes, |index| self.write(index))
+    }
+
+    /// Locks the shards of `hashes` for reading.
+    pub(super) fn read_all(&self, hashes: impl Iterator<Item = KeyHash>) -> LockedForReading<'_> {
+        self.let_others_run();
+        self.lock_each(hashes, |index| self.lock(index).read())
+    }
+
+    /// A hash of each shard.
+    pub(super) fn every_shard(&self) -> impl Iterator<Item = KeyHash> + Clone {
+        (0..self.shards()).map(|shard| self.first_token(shard).hash())
+    }
+
+    /// Locks shards in ascending order, to avoid deadlocks. This is the only way to hold more than one.
+    fn lock_each<G>(
+        &self,
+        hashes: impl Iterator<Item = KeyHash>,
+        lock: impl Fn(usize) -> G,
+    ) -> Locked<'_, G> {
         let mut indexes = hashes.map(|hash| self.shard_of(hash.token()));
-        let lock = |index: usize| (index, self.write(index));
+        let lock = |index: usize| (index, lock(index));
         // Most programs have one key, and allocate nothing here.
         let Some(first) = indexes.next() else {
             return Locked { table: self, only: None, several: Vec::new() };
@@ -307,7 +337,7 @@ impl Table {
             for bucket in shard.iter() {
                 let cell = &bucket.as_ref().0;
                 let Some(at) = cell.expires_at() else { continue };
-                if at > by {
+                if at > by || self.is_claimed(cell.key()) {
                     soonest = soonest.min(at);
                 } else {
                     gone(cell);
@@ -474,22 +504,45 @@ pub(super) struct Replaced {
 }
 
 /// Several locked shards.
-pub(super) struct Locked<'t> {
+pub(super) struct Locked<'t, G = RwLockWriteGuard<'t, Shard>> {
     table: &'t Table,
     /// The shard and its index, if there is exactly one. Otherwise they are in `several`, by ascending indexes.
-    only: Option<(usize, RwLockWriteGuard<'t, Shard>)>,
-    several: Vec<(usize, RwLockWriteGuard<'t, Shard>)>,
+    only: Option<(usize, G)>,
+    several: Vec<(usize, G)>,
 }
 
-impl<'t> Locked<'t> {
+pub(super) type LockedForReading<'t> = Locked<'t, RwLockReadGuard<'t, Shard>>;
+
+/// The shards that a thread has locked.
+pub(super) trait HeldShards {
+    /// The shard with this index, which must be locked.
+    fn shard(&self, index: usize) -> &Shard;
+}
+
+impl<G: Deref<Target = Shard>> HeldShards for Locked<'_, G> {
     #[inline]
-    fn shards(&self) -> &[(usize, RwLockWriteGuard<'t, Shard>)] {
+    fn shard(&self, index: usize) -> &Shard {
+        &self.shards()[self.place_of(index).expect("locked by the caller")].1
+    }
+}
+
+impl<G: Deref<Target = Shard>> Locked<'_, G> {
+    #[inline]
+    fn shards(&self) -> &[(usize, G)] {
         self.only.as_ref().map_or(&self.several, std::slice::from_ref)
     }
 
     #[inline]
+    fn place_of(&self, index: usize) -> Option<usize> {
+        if self.covers_all() {
+            return Some(index);
+        }
+        self.shards().binary_search_by_key(&index, |(index, _)| *index).ok()
+    }
+
+    #[inline]
     fn place(&self, hash: KeyHash) -> Option<usize> {
-        self.shards().binary_search_by_key(&self.table.shard_of(hash.token()), |(index, _)| *index).ok()
+        self.place_of(self.table.shard_of(hash.token()))
     }
 
     /// Whether the shard of this hash is locked.
@@ -497,13 +550,21 @@ impl<'t> Locked<'t> {
         self.place(hash).is_some()
     }
 
+    /// Whether every shard is locked.
+    #[inline]
+    pub(super) fn covers_all(&self) -> bool {
+        self.several.len() == self.table.shards()
+    }
+
     /// The cell of the key, whose shard must be locked.
     pub(super) fn cell(&self, hash: KeyHash, key: &[u8]) -> Option<&Cell> {
         self.table.journal.note_seen(hash);
-        let (_, shard) = &self.shards()[self.place(hash).expect("locked by the caller")];
+        let shard = self.shard(self.table.shard_of(hash.token()));
         shard.get(hash.0, |(cell, _)| cell.has_key(key)).map(|(cell, _)| cell)
     }
+}
 
+impl Locked<'_> {
     /// Counts a use of the key with this hash, whose shard must be locked.
     pub(super) fn count_use(&mut self, hash: KeyHash) {
         let (table, place) = (self.table, self.place(hash).expect("locked by the caller"));

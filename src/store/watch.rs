@@ -13,7 +13,8 @@ impl Store {
     /// The key is absent, and its absence is watched from now on.
     pub fn watch(&self, hash: KeyHash, key: &[u8], clock: &mut HybridClock) -> Result<Version, Absence> {
         let entry = self.table.entry(hash, key);
-        if let Some(cell) = entry.cell().filter(|cell| is_live(cell, clock.wall())) {
+        let now = clock.catch_up(self.time());
+        if let Some(cell) = entry.cell().filter(|cell| is_live(cell, now)) {
             return Ok(cell.version());
         }
         let absence = self.table.absences.watch(hash);

@@ -33,9 +33,19 @@ pub(crate) enum Scan {
 }
 
 impl Scan {
-    /// Whether it asks for keys of this type.
-    pub(crate) fn wants(&self, value_type: ValueType) -> bool {
-        !matches!(self, Self::Page { filter, .. } if !filter.wants(value_type))
+    /// Bytes that differ between scans that ask for different things.
+    pub(crate) fn name(&self) -> Vec<u8> {
+        let filtered = |kind: String, filter: &KeyFilter| {
+            let head = format!("{kind} {:?} {} ", filter.only, filter.pattern.is_some());
+            [head.as_bytes(), self.pattern()].concat()
+        };
+        match self {
+            Self::Page { space, filter, count, cursor } => {
+                filtered(format!("{space:?} {cursor} {count}"), filter)
+            }
+            Self::Keys(space, filter) => filtered(format!("{space:?}"), filter),
+            Self::Count(_) | Self::Random(_) | Self::Flush(_) => format!("{self:?}").into_bytes(),
+        }
     }
 
     /// The pattern of the requested keys; empty for all keys.
@@ -196,7 +206,21 @@ impl KeyFilter {
         Ok(())
     }
 
-    fn wants(&self, value_type: ValueType) -> bool {
+    pub(crate) fn pattern(&self) -> Option<&[u8]> {
+        self.pattern.as_deref()
+    }
+
+    /// A filter for the same keys that has matched none yet.
+    pub(crate) fn unused(&self) -> Self {
+        Self { pattern: self.pattern.clone(), only: self.only, ..Self::default() }
+    }
+
+    /// Whether another one accepts the same keys.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        (&self.pattern, self.only) == (&other.pattern, other.only)
+    }
+
+    pub(crate) fn wants(&self, value_type: ValueType) -> bool {
         self.only.is_none_or(|only| only == Some(value_type))
     }
 

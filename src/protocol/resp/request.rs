@@ -157,7 +157,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// Every `step`th argument from `first`.
-    pub fn iter_from(&self, first: usize, step: usize) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub fn iter_from(&self, first: usize, step: usize) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
         let whole = *self;
         (first..whole.len()).step_by(step).filter_map(move |index| whole.get(index))
     }

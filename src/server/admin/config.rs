@@ -13,7 +13,7 @@ use crate::command::glob::Pattern;
 use crate::command::string;
 use crate::command::subcommand::Subcommands;
 use crate::config::process::other_descriptors;
-use crate::config::settings::{NODE_ROWS, NodeRow, Nodes};
+use crate::config::settings::{NODE_ROWS, NodeRow, Nodes, aliases_of, unaliased};
 use crate::config::{
     DEAD_BYTES_MAX_LEAST, Durability, Eviction, LogLevel, MEMORY_BYTES_MAX_LEAST, parse_duration, parse_size,
 };
@@ -131,7 +131,7 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
         if !known.iter().any(|(known, _)| known == name) {
             return Err(CommandError::word(WrongWord::Setting, &arguments[2 + 2 * place]));
         }
-        let change = match names[..place].contains(name) {
+        let change = match names[..place].iter().any(|earlier| unaliased(earlier) == unaliased(name)) {
             true => Err(SettingError::Duplicate),
             false => {
                 let value = &arguments[3 + 2 * place];
@@ -255,7 +255,9 @@ impl Change {
         if let Some(it) = CLUSTER_ROWS.iter().find(|it| it.redis_name == name) {
             return number(value, it.row.unit, &it.row.bounds).map(it.set).map(Self::Cluster);
         }
-        if let Some(it) = NODE_ROWS.iter().find(|it| it.redis.is_some_and(|(known, _)| known == name)) {
+        if let Some(it) =
+            NODE_ROWS.iter().find(|it| it.redis.is_some_and(|(known, _)| known == unaliased(name)))
+        {
             // Redis accepts less than the flag does.
             let bounds = if name == "timeout" { &(0..=i32::MAX.into()) } else { &it.row.bounds };
             let number = number(value, it.row.unit, bounds)?;
@@ -300,9 +302,11 @@ fn settings(engine: &Engine) -> Vec<(&'static str, String)> {
         ("unixsocketperm", format!("{:o}", shared.unix.map_or(0, |unix| unix.permissions))),
     ];
     let of_node = |wanted: Nodes| {
-        NODE_ROWS.iter().filter_map(move |it| {
-            let (name, _) = it.redis.filter(|(_, nodes)| *nodes == wanted)?;
-            Some((name, it.row.unit.text((it.get)(&shared.settings))))
+        let rows =
+            NODE_ROWS.iter().filter_map(move |it| Some((it.redis.filter(|(_, of)| *of == wanted)?.0, it)));
+        rows.flat_map(|(name, it)| {
+            let value = it.row.unit.text((it.get)(&shared.settings));
+            aliases_of(name).chain([name]).map(move |name| (name, value.clone()))
         })
     };
     settings.extend(of_node(Nodes::All));

@@ -43,9 +43,14 @@ const SLOWLOG_HELP: &[&str] = &[
 ];
 
 pub(super) fn time(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let wall = context.engine.clock.wall();
-    // Wall time has a resolution of a millisecond.
-    let parts = [wall.0 / 1000, wall.0 % 1000 * 1000];
+    let engine = &mut *context.engine;
+    if engine.standalone {
+        engine.read_clock();
+    }
+    // The time of a cluster has a resolution of a millisecond.
+    let wall = engine.clock.wall();
+    let micros = if engine.standalone { engine.shared.time.next_micros(wall) } else { 0 };
+    let parts = [wall.0 / 1000, wall.0 % 1000 * 1000 + u64::from(micros)];
     context.reply(&Reply::array(parts.map(|part| Reply::text(part.to_string()))));
     Ok(())
 }

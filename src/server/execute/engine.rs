@@ -24,6 +24,7 @@ use crate::server::execute::publishing::Publishing;
 use crate::server::execute::tracking::Tracker;
 use crate::server::execute::workbench::Workbench;
 use crate::server::machine::clock::Clock;
+use crate::server::session::transaction::QueueLimit;
 use crate::server::shared::Shared;
 use crate::server::shared::collection::Forget;
 use crate::server::shared::key_samples::KeySamples;
@@ -107,9 +108,22 @@ impl Engine {
         self.now = self.time.now();
         self.client_waits.end_turn(elapsed_ns, self.now, &self.shared);
         self.budget = Budget::new(work::STEPS);
-        self.clock.observe(self.time.wall());
+        self.read_clock();
         self.recorder.totals.turns += 1;
         self.times_all = (0..TIMES_ALL_BELOW_US).contains(&self.shared.settings.slow_threshold_us());
+    }
+
+    /// Reads the wall clock. In a cluster, the worker then replaces that time by the cluster's.
+    #[inline]
+    pub(crate) fn read_clock(&mut self) {
+        let Shared { time, store, .. } = &*self.shared;
+        self.clock.observe(if self.standalone { time.advance(store, self.time) } else { self.time.wall() });
+    }
+
+    /// Adopts the time that other workers of a standalone node have reached, and returns the present time.
+    #[inline]
+    pub(crate) fn catch_up(&mut self) -> WallTime {
+        self.clock.catch_up(self.shared.store.time())
     }
 
     /// Whether a command of this duration belongs into the slow log.
@@ -141,6 +155,16 @@ impl Engine {
     pub(crate) fn check_durable(&self) -> Result<(), CommandError> {
         let saves = self.shared.saving.wanted() != Durability::None && self.shared.store.journal().is_whole();
         if saves { Ok(()) } else { Err(CommandError::NotDurable) }
+    }
+
+    /// The limit of what a connection queues for its transaction. In a cluster, that travels as one request.
+    pub(crate) fn queue_limit(&self) -> QueueLimit {
+        match self.shared.settings.program_bytes_max() {
+            bytes_max if self.standalone || bytes_max <= self.limits.request_bytes_max => {
+                QueueLimit { bytes_max, setting: "program-memory-max" }
+            }
+            _ => QueueLimit { bytes_max: self.limits.request_bytes_max, setting: "value-max" },
+        }
     }
 
     /// The bytes that arguments of the running request may be a part of.
@@ -186,13 +210,6 @@ impl Engine {
             return Err(CommandError::ValueTooLarge);
         }
         Ok(())
-    }
-
-    /// Wakes the blocked clients of a key that was changed outside a program.
-    pub(crate) fn wake_waiters(&mut self, key: &[u8]) {
-        let Shared { store, waiters, .. } = &*self.shared;
-        waiters.look((store.hash(key), key), &[], (store, self.now, self.clock.wall()), &mut self.notices);
-        self.publishing.set_due(self.publishing.is_due() || !self.notices.is_empty());
     }
 
     /// Resets the counters or the slow log.

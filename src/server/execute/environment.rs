@@ -18,10 +18,12 @@ use crate::config::program::{TIME_PER_COMMAND, WRITTEN_BYTES_BOUND};
 use crate::config::work::STEPS_OF_PERMISSION;
 use crate::program::Program;
 use crate::program::evaluate::{Asked, Environment, ProgramLimits};
+use crate::program::overlay::WriteLimit;
 use crate::program::rights::{Caller, Refused};
 use crate::script::{Script, Sha};
 use crate::server::machine::clock::{Clock, thread_time};
 use crate::server::shared::Shared;
+use crate::server::shared::programs::RunningScript;
 use crate::server::shared::users::Users;
 use crate::server::shared::waiters::notices::Notices;
 use crate::space::Space;
@@ -38,7 +40,8 @@ const LOGGED_BYTES_MAX: usize = 1024;
 pub(crate) struct Node<'a> {
     shared: &'a Shared,
     clock: Clock,
-    request_bytes_max: usize,
+    /// In a cluster, the limit of requests, which is that of what a program writes too.
+    request_bytes_max: Option<usize>,
     /// The time limit of a program, and that of the present one with its commands.
     time_max: Duration,
     allowed: Duration,
@@ -47,22 +50,29 @@ pub(crate) struct Node<'a> {
     elapsed: Duration,
     /// The time of the thread when the program became slow. Reading that clock is a system call.
     thread_started: Option<Duration>,
+    /// Its script, once that has become slow.
+    running: Option<RunningScript>,
     users: Option<Arc<Users>>,
     /// In a cluster, the present epoch and that of the last flush.
     pub(crate) epochs: (Epoch, Epoch),
     /// Whether all nodes have collections and patches.
     pub(crate) has_collections: bool,
-    /// The work on collections after which a program counts as large; `None` on a helper.
+    /// The work after which a program counts as large; `None` on a helper.
     pub(crate) steps_max: Option<u32>,
     /// The wake-ups that its steps have caused.
     pub(crate) notices: Notices,
 }
 
 impl<'a> Node<'a> {
+    /// A standalone node.
+    pub(crate) fn standalone(shared: &'a Shared, clock: Clock) -> Self {
+        Self::new(shared, clock, None, shared.settings.program_time_max())
+    }
+
     pub(crate) fn new(
         shared: &'a Shared,
         clock: Clock,
-        request_bytes_max: usize,
+        request_bytes_max: Option<usize>,
         time_max: Duration,
     ) -> Self {
         Self {
@@ -74,6 +84,7 @@ impl<'a> Node<'a> {
             started: None,
             elapsed: Duration::ZERO,
             thread_started: None,
+            running: None,
             users: None,
             epochs: (Epoch(0), Epoch(0)),
             has_collections: true,
@@ -86,7 +97,7 @@ impl<'a> Node<'a> {
 impl Environment for Node<'_> {
     fn begin(&mut self, commands: usize) -> ProgramLimits {
         (self.started, self.thread_started, self.elapsed) = (None, None, Duration::ZERO);
-        self.allowed = self.time_max + TIME_PER_COMMAND * commands as u32;
+        self.allowed = self.time_max.saturating_add(TIME_PER_COMMAND * commands as u32);
         let Shared { limits, settings, store, .. } = self.shared;
         // The longest message between nodes must hold the collection with a lock.
         let collection_bytes_max = settings.collection_bytes_max().min(VALUE_BYTES_MAX_BOUND - LOCK_BYTES);
@@ -94,7 +105,14 @@ impl Environment for Node<'_> {
             key_bytes_max: limits.key_bytes_max,
             value_bytes_max: settings.value_bytes_max(),
             collection_bytes_max: self.has_collections.then_some(collection_bytes_max),
-            written_bytes_max: self.request_bytes_max.min(WRITTEN_BYTES_BOUND),
+            writes: match self.request_bytes_max {
+                None => WriteLimit::Memory(settings.program_bytes_max()),
+                Some(bytes_max) => WriteLimit::Record {
+                    bytes_max: bytes_max.min(WRITTEN_BYTES_BOUND),
+                    keys_max: settings.program_keys_max(),
+                },
+            },
+            memory_bytes_max: settings.program_bytes_max(),
             reply_bytes_max: settings.output_bytes_max().min(WRITTEN_BYTES_BOUND),
             hash_seed: store.seed(),
             compaction: Compaction::at_fullness(store.eighths_in_use()),
@@ -111,6 +129,11 @@ impl Environment for Node<'_> {
         let since = *self.thread_started.get_or_insert_with(thread_time);
         let is_over = self.elapsed > self.allowed && thread_time() - since > self.allowed / 4;
         is_over.then_some(self.allowed.as_millis() as u64)
+    }
+
+    fn is_killed(&mut self) -> bool {
+        let programs = &self.shared.programs;
+        self.is_slow() && self.running.get_or_insert_with(|| programs.begin_script()).is_killed()
     }
 
     fn elapsed(&self) -> Duration {

@@ -6,10 +6,12 @@
 pub(crate) mod blocking;
 pub(crate) mod client_line;
 pub(crate) mod client_waits;
+mod commit;
 pub(crate) mod context;
 pub(crate) mod deferred;
 pub(crate) mod engine;
 pub(crate) mod environment;
+mod hindrance;
 pub(crate) mod login;
 pub(crate) mod long_running;
 pub(crate) mod multi_key;

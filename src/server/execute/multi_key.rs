@@ -25,6 +25,8 @@ use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::LongCommand;
 use crate::server::net::output::Output;
+use crate::server::shared::waiters::Waiters;
+use crate::server::shared::waiters::notices::Notices;
 use crate::space::Space;
 use crate::store::{self, LiveCell, Shareable, Store, is_long};
 use crate::types::{KeyHash, Version};
@@ -33,6 +35,8 @@ use crate::types::{KeyHash, Version};
 struct Locked<'e> {
     places: store::LockedShards<'e>,
     store: &'e Store,
+    waiters: &'e Waiters,
+    notices: &'e mut Notices,
     clock: &'e mut HybridClock,
     /// Number of lookups, and of copied bytes.
     looks: usize,
@@ -72,8 +76,11 @@ impl Cells for Locked<'_> {
     }
 
     fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), CommandError> {
-        let updated = self.places.update(self.store.hash(key), key, self.clock, |_| (mutation, ()));
-        self.copied_bytes += updated.map_err(CommandError::from)?.copied_bytes;
+        let hash = self.store.hash(key);
+        self.copied_bytes += self.places.update(hash, key, self.clock, |_| (mutation, ()))?.copied_bytes;
+        let value_type =
+            if let Mutation::Store { value_type, .. } = mutation { Some(value_type) } else { None };
+        self.waiters.note_change((hash, key), value_type, None, self.notices);
         Ok(())
     }
 }
@@ -85,18 +92,22 @@ fn with_locked<R>(
     act: impl FnOnce(&mut Locked<'_>) -> R,
 ) -> R {
     let (result, looks, copied_bytes) = {
-        let Engine { shared, clock, .. } = engine;
+        let Engine { shared, clock, notices, .. } = engine;
         let (store, collection_bytes_max) = (&shared.store, shared.settings.collection_bytes_max());
         let mut cells = Locked {
             places: store.lock_shards(hashes),
             store,
+            waiters: &shared.waiters,
+            notices,
             clock,
             looks: 0,
             copied_bytes: 0,
             collection_bytes_max,
         };
+        cells.clock.catch_up(store.time());
         (act(&mut cells), cells.looks, cells.copied_bytes)
     };
+    engine.publishing.set_due(engine.publishing.is_due() || !engine.notices.is_empty());
     // Memory that was not in use costs as much again.
     let copied_bytes = if copied_bytes > INLINE_VALUE_BYTES_MAX { 2 * copied_bytes } else { 0 };
     engine.charge_bytes(looks * work::STEPS_PER_KEY * work::BYTES_PER_STEP + copied_bytes);
@@ -153,7 +164,6 @@ pub(super) fn run(
             );
             let hashes = hashes_of(local.engine, multi_key, arguments);
             let reply = with_locked(local.engine, hashes, |cells| command.evaluate(cells, &bounds))?;
-            multi_key.keys(arguments).iter().for_each(|key| local.engine.wake_waiters(key));
             local.engine.charge_bytes(arguments.len() * work::STEPS_PER_FOUND * work::BYTES_PER_STEP);
             command::write(local.dialect, &reply, Version::default(), local.out.bytes());
             Ok(())

@@ -1,14 +1,16 @@
 //! Commands that do the same with each of several keys, on a standalone node.
 //!
-//! Invariant: keys are handled in the order of the arguments, separately; cells are prefetched in groups. A command
-//! with few keys runs at once, a long one in several turns. If it fails half way, the error says how many keys were
-//! done.
+//! Invariant: such a command is one step, under the locks of all its shards, and its changes are in one group of the
+//! commit log. Only one with more than [`work::KEYS_AT_ONCE_MAX`] keys takes many steps, over several turns. If that
+//! fails half way, the error says how many keys were done.
+
+use std::mem;
+use std::ops::Range;
 
 use crate::command::budget::Progress;
 use crate::command::mutation::Mutation;
 use crate::command::owned::OwnedCommand;
 use crate::command::{CommandError, Dialect, PerKey, Read};
-use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::turn::KEYS_AHEAD;
 use crate::config::work;
 use crate::protocol::resp::reply;
@@ -16,9 +18,9 @@ use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::LongCommand;
-use crate::server::execute::reads::read_one;
-use crate::server::execute::updates::{put, put_held};
+use crate::server::execute::reads;
 use crate::server::net::output::Output;
+use crate::store::{LiveCell, Shareable};
 use crate::types::KeyHash;
 
 /// The operation and its progress.
@@ -30,39 +32,60 @@ struct Act {
 }
 
 impl Act {
-    #[inline]
-    fn act<'a>(
+    /// Handles the keys with these numbers at one moment. After an error none of them was changed.
+    fn step(
         &mut self,
         engine: &mut Engine,
-        hash: KeyHash,
-        key: &'a [u8],
-        value: impl FnOnce() -> &'a [u8],
+        words: &Arguments<'_>,
+        numbers: Range<usize>,
         out: &mut Output,
     ) -> Result<(), CommandError> {
-        match self.each {
-            PerKey::Remove => {
-                let updated = engine.shared.store.update(hash, key, &mut engine.clock, |view| match view {
-                    Some(_) => (Mutation::Remove, 1),
-                    None => (Mutation::Keep, 0),
-                });
-                self.count += updated.map_err(CommandError::from)?.answer;
+        let (each, store, mut hashes) =
+            (self.each, &engine.shared.store, mem::take(&mut engine.workbench.hashes));
+        let keys = || words.iter_from(each.place(numbers.start), each.step()).take(numbers.len());
+        hashes.clear();
+        hashes.extend(keys().map(|key| store.hash(key)));
+        let mut ahead = keys();
+        for group in hashes.chunks(KEYS_AHEAD) {
+            group.iter().for_each(|hash| store.prefetch_slot(*hash));
+            for (hash, key) in group.iter().zip(&mut ahead) {
+                if each.changes() { store.prefetch_cell(*hash) } else { store.prepare_read(*hash, key) }
             }
-            PerKey::Count => {
-                let now = engine.clock.wall();
-                let found = engine.shared.store.get(hash, key, now, |view| view.is_some());
-                engine.recorder.found(found);
-                self.count += i64::from(found);
-            }
+        }
+        let (keys, before) = (hashes.iter().copied().zip(keys()), out.waiting_bytes());
+        let values = words.iter_from(each.place(numbers.start) + 1, 2);
+        let result = match each {
+            PerKey::Get | PerKey::Count => self.read(engine, keys, out),
+            PerKey::Remove => self.remove(engine, keys),
             PerKey::Put => {
-                let value = value();
-                match engine.shareable().slice(value) {
-                    None => put(engine, hash, key, value)?,
-                    Some(held) => put_held(engine, hash, key, &held)?,
-                }
+                let (pairs, shareable) = (keys.zip(values), Shareable(engine.long_input.as_ref()));
+                let pairs = pairs.map(|((hash, key), value)| (hash, key, value));
+                store.put_all(pairs, shareable, &mut engine.clock).map_err(CommandError::from)
             }
-            PerKey::Get => {
-                read_one(engine, hash, key, Read::ValueOrNil, self.dialect, out);
-                let bytes_max = engine.shared.settings.output_bytes_max();
+        };
+        let bytes = numbers.len() * words.parts().0.len() / words.len() + out.waiting_bytes() - before;
+        engine.budget.charge(numbers.len() * work::STEPS_PER_KEY + bytes / work::BYTES_PER_STEP);
+        hashes.clear();
+        hashes.shrink_to(work::KEYS_PER_STEP);
+        engine.workbench.hashes = hashes;
+        result
+    }
+
+    fn read<'k>(
+        &mut self,
+        engine: &mut Engine,
+        keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
+        out: &mut Output,
+    ) -> Result<(), CommandError> {
+        let bytes_max = engine.shared.settings.output_bytes_max();
+        let shards = engine.shared.store.read_shards(keys.clone().map(|(hash, _)| hash));
+        for (hash, key) in keys {
+            let cell = shards.cell(hash, key);
+            engine.recorder.found(cell.is_some());
+            self.count += i64::from(cell.is_some());
+            if self.each == PerKey::Get {
+                let reply = Read::ValueOrNil.evaluate(cell.map(LiveCell::current), shards.now());
+                reads::answer(out, self.dialect, &reply, cell);
                 if out.waiting_bytes() > bytes_max {
                     return Err(CommandError::AnswerTooLarge(bytes_max));
                 }
@@ -71,13 +94,21 @@ impl Act {
         Ok(())
     }
 
-    /// The error if `done` keys were done before one failed.
-    fn failed(&self, done: usize, all: usize, error: CommandError) -> CommandError {
-        if done > 0 && self.each.changes() {
-            CommandError::DoneInPart { done, all, reason: Box::new(error) }
-        } else {
-            error
+    fn remove<'k>(
+        &mut self,
+        Engine { shared, clock, .. }: &mut Engine,
+        keys: impl Iterator<Item = (KeyHash, &'k [u8])> + Clone,
+    ) -> Result<(), CommandError> {
+        let mut shards = shared.store.lock_shards(keys.clone().map(|(hash, _)| hash));
+        clock.catch_up(shared.store.time());
+        for (hash, key) in keys {
+            let updated = shards.update(hash, key, clock, |cell| match cell {
+                Some(_) => (Mutation::Remove, 1),
+                None => (Mutation::Keep, 0),
+            });
+            self.count += updated?.answer;
         }
+        Ok(())
     }
 
     fn answer(&self, out: &mut Output) {
@@ -87,78 +118,37 @@ impl Act {
             PerKey::Get => {}
         }
     }
-
-    /// Handles the keys of `words` from `next` on, until all are done or, if it `pauses`, the budget is spent.
-    fn resume(
-        &mut self,
-        engine: &mut Engine,
-        words: &Arguments<'_>,
-        next: &mut usize,
-        pauses: bool,
-        out: &mut Output,
-    ) -> Result<Progress, (usize, CommandError)> {
-        let step = self.each.step();
-        let mut hashes = [KeyHash(0); KEYS_AHEAD];
-        while *next < words.len() {
-            if pauses && engine.budget.is_spent() {
-                return Ok(Progress::Unfinished);
-            }
-            let keys = (*next..words.len()).step_by(step).take(KEYS_AHEAD);
-            let store = &engine.shared.store;
-            let mut bytes = 0;
-            for (hash, index) in hashes.iter_mut().zip(keys.clone()) {
-                let key = &words[index];
-                *hash = store.hash(key);
-                bytes += key.len();
-                store.prefetch_slot(*hash);
-            }
-            for (hash, _) in hashes.iter().zip(keys.clone()) {
-                store.prefetch_cell(*hash);
-            }
-            let (mut count, before) = (0, out.waiting_bytes());
-            for (hash, index) in hashes.into_iter().zip(keys) {
-                let value = || {
-                    let value = &words[index + 1];
-                    bytes += value.len();
-                    value
-                };
-                self.act(engine, hash, &words[index], value, out).map_err(|error| (index, error))?;
-                count += 1;
-                if pauses && bytes >= LONG_VALUE_BYTES_MIN {
-                    break;
-                }
-            }
-            *next += count * step;
-            let bytes = bytes + out.waiting_bytes() - before;
-            if pauses {
-                out.set_aside();
-            }
-            engine.budget.charge(count * work::STEPS_PER_KEY + bytes / work::BYTES_PER_STEP);
-        }
-        Ok(Progress::Done)
-    }
 }
 
-/// A command with so many keys or bytes that it may take several turns.
+/// A command with so many keys that it takes several turns.
 struct Many {
     act: Act,
     words: OwnedCommand,
-    /// Index of the next key.
-    next: usize,
+    /// The numbers of the keys that are left.
+    left: Range<usize>,
     out: Output,
 }
 
 impl LongCommand for Many {
     fn resume(&mut self, engine: &mut Engine) -> Result<Progress, CommandError> {
-        let Self { act, words, next, out } = self;
-        let words = words.arguments();
-        let result = act.resume(engine, &words, next, true, out);
-        let (step, keys) = (act.each.step(), words.len() - 1);
-        result.map_err(|(index, error)| act.failed((index - 1) / step, keys / step, error))
+        let Self { act, words, left, out } = self;
+        while left.start < left.end {
+            if engine.budget.is_spent() {
+                return Ok(Progress::Unfinished);
+            }
+            let (done, all) = (left.start, left.end);
+            left.start = all.min(done + work::KEYS_PER_STEP);
+            act.step(engine, &words.arguments(), done..left.start, out).map_err(|error| match done {
+                1.. if act.each.changes() => CommandError::DoneInPart { done, all, reason: Box::new(error) },
+                _ => error,
+            })?;
+            out.set_aside();
+        }
+        Ok(Progress::Done)
     }
 
     fn answer(&mut self, out: &mut Output) {
-        out.append(std::mem::take(&mut self.out));
+        out.append(mem::take(&mut self.out));
         self.act.answer(out);
     }
 
@@ -175,27 +165,20 @@ pub(super) fn run(
     arguments: &Arguments<'_>,
 ) -> Result<(), CommandError> {
     let mut act = Act { each, dialect: local.dialect, count: 0 };
-    let (step, mut next) = (each.step(), 1);
-    let bytes = arguments.parts().0.len();
-    let pauses = keys > work::KEYS_AT_ONCE_MAX || bytes > work::BYTES_AT_ONCE_MAX;
-    let mut own = Output::default();
-    let out = if pauses { &mut own } else { &mut *local.out };
-    if each == PerKey::Get {
-        reply::array_head(out.bytes(), keys);
+    let begin = |out: &mut Output| {
+        if each == PerKey::Get {
+            reply::array_head(out.bytes(), keys);
+        }
+    };
+    if keys > work::KEYS_AT_ONCE_MAX {
+        let mut many =
+            Many { act, words: local.engine.own(arguments), left: 0..keys, out: Output::default() };
+        begin(&mut many.out);
+        return local.run_long(many);
     }
-    let result = act.resume(local.engine, arguments, &mut next, pauses, out);
-    let progress = result.map_err(|(index, error)| act.failed((index - 1) / step, keys, error))?;
-    if !pauses {
-        act.answer(out);
-        local.engine.ends_turn |= local.engine.budget.is_spent();
-        return Ok(());
-    }
-    if progress == Progress::Done {
-        local.out.append(own);
-        act.answer(local.out);
-        local.engine.ends_turn = true;
-        return Ok(());
-    }
-    let words = local.engine.own(arguments);
-    local.run_long(Many { act, words, next, out: own })
+    begin(local.out);
+    act.step(local.engine, arguments, 0..keys, local.out)?;
+    act.answer(local.out);
+    local.engine.ends_turn |= local.engine.budget.is_spent();
+    Ok(())
 }

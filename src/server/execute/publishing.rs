@@ -2,9 +2,11 @@
 //!
 //! Invariant: a message is only queued here, for workers of this node and for links to other nodes. Each worker handles
 //! its queues at the end of a turn, so a message never lands inside a reply, not even that of its own publisher.
+//! On a standalone node a message waits for the commit log as the reply to its publisher does, and the messages of a
+//! program are queued together, before its shards are unlocked.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,12 +15,16 @@ use bytes::Bytes;
 
 use crate::cluster::link::{Backlog, StreamSender};
 use crate::command::CommandError;
+use crate::command::budget::Budget;
 use crate::command::channels::check_name;
 use crate::command::users::error::Forbidden;
+use crate::config::work::BYTES_PER_STEP;
 use crate::message::peer::{Publication, Subscription};
 use crate::message::topology::{Denial, ProtocolVersions};
+use crate::program::Effect;
 use crate::server::execute::engine::Engine;
 use crate::server::session::tracking::Tracking;
+use crate::server::shared::Shared;
 use crate::server::shared::channels::Route;
 use crate::server::shared::messages::ToWorker;
 use crate::server::shared::tracking::Search;
@@ -34,6 +40,8 @@ pub(crate) enum ChannelQuery {
     Reset,
     /// A message was queued, and its publisher waits until there is room for another one on its route.
     Published(Route),
+    /// A program has queued messages and got its reply. Its next request waits until there is room on this route.
+    Room(Route),
     /// The client's user may not use a channel.
     Forbidden(Forbidden),
     /// The client begins to track keys. If it names a recipient, the worker adds the search for that.
@@ -53,6 +61,10 @@ pub(crate) struct Publishing {
     is_due: Cell<bool>,
     /// Whether the cluster was seen to have the protocol for messages, which it never loses.
     is_offered: Cell<bool>,
+    /// The workers that have got messages, and were not woken yet.
+    unwoken: Vec<u16>,
+    /// The workers that the messages of the last program have gone to.
+    reached: BTreeSet<u16>,
 }
 
 impl Publishing {
@@ -65,6 +77,41 @@ impl Publishing {
     #[inline]
     pub(crate) const fn is_due(&self) -> bool {
         self.is_due.get()
+    }
+
+    /// Queues a message for the workers and nodes of its route. The caller holds the order of the node's messages.
+    fn post(&mut self, shared: &Shared, route: &Route, publication: &Publication) {
+        for node in &route.nodes {
+            if !self.streams.get_mut(node).is_some_and(|stream| stream.backlog.push(publication)) {
+                shared.channels.note_dropped(1);
+            }
+        }
+        let awaited = shared.store.journal().awaited().filter(|_| shared.cluster.is_none());
+        self.unwoken.extend(shared.channels.post(&route.workers, publication, awaited));
+        self.set_due(true);
+    }
+
+    /// Queues the messages among the effects of a program, and removes them there. The caller then
+    /// [wakes their receivers](Engine::wake_receivers).
+    pub(crate) fn post_effects(
+        &mut self,
+        shared: &Shared,
+        budget: &mut Budget,
+        effects: &mut Vec<(usize, Effect)>,
+    ) {
+        let mut order = None;
+        effects.retain(|(_, effect)| {
+            let Effect::Publish { channel, message, sharded } = effect else { return true };
+            shared.channels.counts.published.fetch_add(1, Ordering::Relaxed);
+            let route = shared.channels.route(channel, *sharded, budget);
+            if route.has_receivers() {
+                order.get_or_insert_with(|| shared.channels.in_order());
+                self.post(shared, &route, &Publication::new(channel, message, *sharded));
+                budget.charge(message.len() / BYTES_PER_STEP);
+                self.reached.extend(&route.workers);
+            }
+            false
+        });
     }
 }
 
@@ -105,20 +152,35 @@ impl Engine {
     pub(crate) fn publish_along(&mut self, route: &Route, channel: &[u8], message: &[u8], sharded: bool) {
         let channels = &self.shared.channels;
         channels.counts.published.fetch_add(1, Ordering::Relaxed);
-        if route.workers.is_empty() && route.nodes.is_empty() {
+        if !route.has_receivers() {
             // The comparisons with patterns may have spent the budget.
             return self.charge_bytes(0);
         }
         let publication = Publication::new(channel, message, sharded);
-        for node in &route.nodes {
-            let stream = self.publishing.streams.get_mut(node);
-            if !stream.is_some_and(|stream| stream.backlog.push(&publication)) {
-                channels.note_dropped(1);
-            }
-        }
-        self.wake_for_messages(channels.post(&route.workers, &publication));
-        self.publishing.set_due(true);
+        let order = channels.in_order();
+        self.publishing.post(&self.shared, route, &publication);
+        drop(order);
+        self.wake_receivers();
         self.charge_bytes(publication.bytes.len());
+    }
+
+    /// Wakes the workers that have got messages.
+    #[inline]
+    pub(crate) fn wake_receivers(&mut self) {
+        while let Some(worker) = self.publishing.unwoken.pop() {
+            self.wake_for_messages([worker]);
+        }
+    }
+
+    /// The query with which the client of the last program waits for room, if its messages have filled an inbox.
+    #[inline]
+    pub(crate) fn room_after_program(&mut self) -> Option<ChannelQuery> {
+        if self.publishing.reached.is_empty() {
+            return None;
+        }
+        let workers = std::mem::take(&mut self.publishing.reached).into_iter().collect();
+        let route = Route { workers, ..Route::default() };
+        self.any_backlog(&route, Backlog::is_congested).then_some(ChannelQuery::Room(route))
     }
 
     /// Whether the backlog of some worker or link on a route has this property.

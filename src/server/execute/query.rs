@@ -53,6 +53,15 @@ pub(crate) enum Query {
 }
 
 impl Query {
+    /// The operation of the request, if this is its rest.
+    pub(crate) const fn unfinished_operation(&self) -> Option<u16> {
+        match self {
+            Self::Rest(rest) => Some(rest.operation),
+            Self::Deferred(request) => Some(request.operation),
+            _ => None,
+        }
+    }
+
     /// Whether it must be carried out even if the client wants no reply.
     pub(crate) const fn has_effect(&self) -> bool {
         match self {

@@ -74,13 +74,15 @@ pub(crate) fn read_one(
     if matches!(read, Read::Versioned) {
         return read_versioned(engine, hash, key, dialect.into(), out);
     }
-    let now = engine.clock.wall();
-    let (found, bytes) = engine.shared.store.get_prefetched(
+    let (now, store) = (engine.clock.wall(), &engine.shared.store);
+    let (found, bytes) = store.get_prefetched(
         hash,
         key,
         now,
         #[inline(always)]
         |view| {
+            // The time that is left of a key never rises from one worker's reply to another's.
+            let now = if matches!(read, Read::Value) { now } else { now.max(store.time()) };
             let dialect = dialect.into();
             let copied = answer(out, dialect, &read.evaluate(view.map(LiveCell::current), now), view);
             let examined = if read.looks_at_all() { view.map_or(0, |view| view.value().len()) } else { 0 };

@@ -1,60 +1,180 @@
 //! Evaluates a large program of a standalone node without locks, on values that it shares with the store.
 //!
-//! Invariant: the evaluation changes nothing, and reads each key once. Its result counts only if all keys that it has
-//! read are unchanged under the locks of their shards: it is then the result of an evaluation under those locks.
+//! Invariant: the evaluation changes nothing, and claims each key before it reads it. Its result counts only if no
+//! claimed key has changed. The program then takes effect at its commit, unless it has depended on an earlier time:
+//! it has asked for that, or a key has expired since. In that case it takes effect at that earlier time, which is
+//! possible only if its claim was exclusive and complete then, and no other command has read its keys since.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use hashbrown::HashTable;
 
+use crate::cell_size::INLINE_VALUE_BYTES_MAX;
 use crate::command::cells::Held;
 use crate::command::mutation::Current;
 use crate::command::program_error::ProgramError;
-use crate::config::program::KEYS_MAX;
+use crate::config::program::{CLAIMED_KEY_BYTES, KEYS_BEFORE_ALL_SHARDS};
 use crate::program::evaluate::{Evaluator, Unfinished};
-use crate::program::overlay::{Found, Source, Writes};
-use crate::program::{Outcome, Program};
+use crate::program::overlay::Writes;
+use crate::program::source::{Found, Keyspace, Source, Visited};
+use crate::program::{Effect, Outcome, Program};
 use crate::server::execute::environment::Node;
-use crate::store::{LiveCell, LockedShards, Store};
-use crate::types::{KeyHash, Version, WallTime};
+use crate::server::machine::clock::Clock;
+use crate::server::shared::Shared;
+use crate::space::Space;
+use crate::store::Claim;
+use crate::types::{KeyHash, ValueType, WallTime};
 
-/// The keys that a program has read so far.
+/// The claim of a program, which ends when this is dropped.
+pub(super) struct Claiming {
+    shared: Arc<Shared>,
+    claim: Arc<Claim>,
+}
+
+impl Drop for Claiming {
+    fn drop(&mut self) {
+        self.shared.store.end_claim(&self.claim);
+    }
+}
+
+/// How an evaluation has depended on the time.
+#[derive(Clone, Copy)]
+struct Timing {
+    /// The soonest expiry time of the keys that it has found.
+    lasts_until: WallTime,
+    has_told_time: bool,
+    /// The time at which its claim became exclusive. `None` again if the claim has grown since.
+    fixed_at: Option<WallTime>,
+}
+
+/// A live key that was read. Later reads must find the same bytes, because they are the base of the program's edits.
+struct Read {
+    hash: KeyHash,
+    key: Box<[u8]>,
+    held: Held,
+}
+
+impl Read {
+    /// The bytes that it does not share with the store.
+    fn own_bytes(&self) -> usize {
+        let value_bytes = Some(self.held.value.len()).filter(|bytes| *bytes <= INLINE_VALUE_BYTES_MAX);
+        size_of::<Self>() + self.key.len() + value_bytes.unwrap_or(0)
+    }
+}
+
+/// The store as an evaluation without locks sees it.
 struct Snapshot<'a> {
-    store: &'a Store,
+    shared: &'a Shared,
+    clock: Clock,
+    claim: &'a Claim,
     now: WallTime,
-    keys: BTreeMap<Box<[u8]>, (KeyHash, Option<Held>)>,
+    live: HashTable<Read>,
+    held_bytes: usize,
+    /// The hashes of the keys that it has read; `None` if it has scanned, or if they are many.
+    hashes: Option<Vec<KeyHash>>,
+    timing: Timing,
+}
+
+impl Snapshot<'_> {
+    fn find(&self, hash: KeyHash, key: &[u8]) -> Option<&Read> {
+        self.live.find(hash.0, |read| *read.key == *key)
+    }
+
+    /// Makes the claim exclusive, and returns a time that no earlier reader of its keys has passed.
+    fn fix_time(&mut self) -> WallTime {
+        self.shared.store.exclude_readers(self.claim);
+        *self.timing.fixed_at.insert(self.shared.time.advance(&self.shared.store, self.clock))
+    }
 }
 
 impl Source for Snapshot<'_> {
     fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
-        if self.keys.len() <= KEYS_MAX && !self.keys.contains_key(key) {
-            let held = self.store.get(hash, key, self.now, |cell| {
+        if self.find(hash, key).is_none() {
+            self.hashes.iter_mut().filter(|known| !known.contains(&hash)).for_each(|known| known.push(hash));
+            self.hashes.take_if(|known| known.len() > KEYS_BEFORE_ALL_SHARDS);
+            if self.claim.add(hash) {
+                self.held_bytes += CLAIMED_KEY_BYTES;
+                self.timing.fixed_at.take_if(|_| !self.claim.has_scanned(key));
+            }
+            let held = self.shared.store.get_claimed(self.claim, (hash, key), self.now, |cell| {
                 let (Current { version, expires_at, value_type, .. }, value) =
                     (cell?.current(), cell?.share_whole());
                 Some(Held { version, expires_at, value, value_type })
-            });
-            self.keys.insert(key.into(), (hash, held));
+            })?;
+            self.timing.lasts_until =
+                self.timing.lasts_until.min(held.expires_at.unwrap_or(WallTime(u64::MAX)));
+            let read = Read { hash, key: key.into(), held };
+            self.held_bytes += read.own_bytes();
+            self.live.insert_unique(hash.0, read, |read| read.hash.0);
         }
         self.get_again(hash, key)
     }
 
-    fn get_again(&self, _: KeyHash, key: &[u8]) -> Option<Found<'_>> {
-        let &Held { version, expires_at, ref value, value_type } = self.keys.get(key)?.1.as_ref()?;
+    fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
+        let &Held { version, expires_at, ref value, value_type } = &self.find(hash, key)?.held;
         Some(Current { version, expires_at, value, value_type }.into())
+    }
+
+    fn forget(&mut self, hash: KeyHash, key: &[u8]) {
+        if let Ok(entry) = self.live.find_entry(hash.0, |read| *read.key == *key) {
+            self.held_bytes -= entry.remove().0.own_bytes();
+        }
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    fn time(&mut self) -> Option<(WallTime, u16)> {
+        self.timing.has_told_time = true;
+        let time = self.timing.fixed_at.unwrap_or_else(|| self.fix_time());
+        Some((time, self.shared.time.next_micros(time)))
+    }
+
+    fn keyspace(&mut self, space: Space, pattern: Option<&[u8]>) -> Option<&mut dyn Keyspace> {
+        self.hashes = None;
+        if self.claim.add_scan(space, pattern) {
+            self.timing.fixed_at = None;
+            // A scan passes an empty shard without its lock, so writers that have not seen the pattern must end first.
+            drop(self.shared.store.read_all_shards());
+        }
+        Some(self)
     }
 }
 
-/// A key that was read, with its version if it was live.
-struct Read {
-    hash: KeyHash,
-    key: Box<[u8]>,
-    version: Option<Version>,
+impl Keyspace for Snapshot<'_> {
+    fn count(&mut self, space: Space) -> usize {
+        let store = &self.shared.store;
+        store.note_scan(Some(self.claim));
+        store.counts(space).cells
+    }
+
+    fn scan(
+        &mut self,
+        space: Space,
+        (cursor, count): (u64, usize),
+        visit: &mut dyn FnMut(&[u8], ValueType) -> bool,
+    ) -> Visited {
+        let (store, lasts_until) = (&self.shared.store, &mut self.timing.lasts_until);
+        let page = store.scan_in(space.into(), cursor, count, self.now, |cell| {
+            let sooner =
+                cell.expires_at().filter(|at| at < lasts_until && self.claim.has_scanned(cell.key()));
+            *lasts_until = sooner.unwrap_or(*lasts_until);
+            visit(cell.key(), cell.value_type())
+        });
+        store.note_scan(Some(self.claim));
+        Visited { next: page.next, keys: page.visited, passed_over: page.passed_over }
+    }
 }
 
 /// The result of such an evaluation. It shares no value with the store any more.
 pub(super) struct Evaluated {
-    reads: Vec<Read>,
-    /// Whether it has only read one key, and so took effect with that read.
+    pub(super) claiming: Claiming,
+    timing: Timing,
+    /// The hashes of the keys that it has used; `None` if its commit needs the locks of all shards.
+    pub(super) hashes: Option<Vec<KeyHash>>,
+    /// Whether nothing that has happened since can outdate it: it has only read one key, or it was stopped.
     is_final: bool,
     /// The limit that it has exceeded, if any.
     pub(super) failure: Option<ProgramError>,
@@ -64,13 +184,38 @@ pub(super) struct Evaluated {
 }
 
 impl Evaluated {
-    /// Evaluates a program. Returns `None` if that needs a scan, or more keys than a snapshot may have.
-    pub(super) fn of(program: &Program, store: &Store, node: &mut Node<'_>) -> Option<(Self, Outcome)> {
-        let mut source = Snapshot { store, now: program.setting.now, keys: BTreeMap::new() };
+    /// Evaluates a program at the present time. With the claim of an `earlier` evaluation, readers of its keys wait.
+    pub(super) fn of(
+        program: &mut Program,
+        earlier: Option<Claiming>,
+        shared: &Arc<Shared>,
+        clock: Clock,
+    ) -> (Self, Outcome) {
+        let (store, is_repeated) = (&shared.store, earlier.is_some());
+        let claiming =
+            earlier.unwrap_or_else(|| Claiming { shared: Arc::clone(shared), claim: store.begin_claim() });
+        let claim = &*claiming.claim;
+        claim.renew();
+        program.for_each_declared(&mut Vec::new(), |key| _ = claim.add(store.hash(key)));
+        let timing = Timing { lasts_until: WallTime(u64::MAX), has_told_time: false, fixed_at: None };
+        let mut source = Snapshot {
+            shared,
+            clock,
+            claim,
+            now: shared.time.advance(store, clock),
+            live: HashTable::new(),
+            held_bytes: 0,
+            hashes: Some(Vec::new()),
+            timing,
+        };
+        if is_repeated {
+            source.now = source.fix_time();
+        }
+        program.setting.now = source.now;
         let (mut evaluator, mut outcome) = (Evaluator::default(), Outcome::default());
-        let failure = match evaluator.evaluate(program, &mut source, node, &mut outcome) {
-            _ if source.keys.len() > KEYS_MAX => return None,
-            Err(Unfinished::Listing(..) | Unfinished::Large) => return None,
+        let mut node = Node::standalone(shared, clock);
+        let failure = match evaluator.evaluate(program, &mut source, &mut node, &mut outcome) {
+            Err(Unfinished::Listing(..) | Unfinished::Large) => unreachable!("it has all keys, and no meter"),
             Err(Unfinished::Failed(error)) => Some(error),
             Ok(()) => None,
         };
@@ -78,26 +223,20 @@ impl Evaluated {
         let assembled = writes.assemble(&source);
         // The connection is charged for the length of its reply.
         outcome.reply.shrink_to_fit();
-        let read = |(key, (hash, held)): (_, (_, Option<Held>))| Read {
-            hash,
-            key,
-            version: held.map(|it| it.version),
-        };
-        let reads: Vec<Read> = source.keys.into_iter().map(read).collect();
-        let is_final = reads.len() <= 1 && writes.as_slice().is_empty() && outcome.blocked.is_none();
-        Some((Self { reads, is_final, failure, writes, assembled }, outcome))
+        let Snapshot { timing, hashes, .. } = source;
+        let publishes = outcome.effects.iter().any(|(_, effect)| matches!(effect, Effect::Publish { .. }));
+        let only_reads = writes.as_slice().is_empty() && outcome.blocked.is_none() && !publishes;
+        let is_stopped = matches!(failure, Some(ProgramError::TooSlow(_) | ProgramError::Killed));
+        let is_final = is_stopped
+            || only_reads && hashes.as_ref().is_some_and(|it| it.len() <= 1) && !timing.has_told_time;
+        (Self { claiming, timing, hashes, is_final, failure, writes, assembled }, outcome)
     }
 
-    /// The hashes of the keys that it has used.
-    pub(super) fn hashes(&self) -> impl Iterator<Item = KeyHash> {
-        self.reads.iter().map(|read| read.hash)
-    }
-
-    /// Whether it counts at the time `now`. The keys are looked at in any case, because a reply then waits until the
-    /// commit log has what it has seen.
-    pub(super) fn is_valid(&self, shards: &LockedShards<'_>, now: WallTime) -> bool {
-        let lasts =
-            |read: &Read| shards.cell(read.hash, &read.key, now).map(LiveCell::version) == read.version;
-        self.reads.iter().all(lasts) || self.is_final
+    /// Whether it counts at the time `now`. The caller has locked the shards of the keys that it has used.
+    pub(super) fn is_valid(&self, now: WallTime) -> bool {
+        let (Timing { lasts_until, has_told_time, fixed_at }, claim) = (self.timing, &self.claiming.claim);
+        let holds_now = !has_told_time && now < lasts_until;
+        let held_then = fixed_at.is_some_and(|then| then < lasts_until) && !claim.is_seen();
+        self.is_final || !claim.is_changed() && (holds_now || held_then)
     }
 }

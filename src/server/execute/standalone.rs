@@ -14,7 +14,7 @@ impl Standalone<'_> {
                 reads::read_one(self.engine, self.hash, key, read, self.dialect, self.out);
                 Ok(())
             }
-            Command::Update { key, update } => updates::run(self, key, &update),
+            Command::Update { key, update } => updates::run(self, key, &update, None).map(drop),
             Command::PerKey { each, keys, arguments } => per_key::run(self, each, keys, &arguments),
             Command::Scan(scan) => walk::run(self, *scan),
             Command::MultiKey { multi_key, arguments } => multi_key::run(self, &arguments, multi_key),

@@ -14,7 +14,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::execute::reads;
 use crate::server::net::output::Output;
 use crate::store::{LiveCell, OutOfMemory, Shareable, Updated};
-use crate::types::{KeyHash, Stamp};
+use crate::types::{KeyHash, Stamp, WallTime};
 
 impl From<OutOfMemory> for CommandError {
     fn from(full: OutOfMemory) -> Self {
@@ -24,22 +24,10 @@ impl From<OutOfMemory> for CommandError {
 
 /// Stores a value unconditionally.
 #[inline]
-pub(super) fn put(engine: &mut Engine, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), CommandError> {
+fn put(engine: &mut Engine, hash: KeyHash, key: &[u8], value: &[u8]) -> Result<(), CommandError> {
     let mutation = Mutation::string(NewValue::Bytes(value), None);
     let done = engine.shared.store.update(hash, key, &mut engine.clock, |_| (mutation, ()));
     done.map(|_| ()).map_err(CommandError::from)
-}
-
-/// Stores shared bytes unconditionally.
-#[cold]
-pub(super) fn put_held(
-    engine: &mut Engine,
-    hash: KeyHash,
-    key: &[u8],
-    held: &Bytes,
-) -> Result<(), CommandError> {
-    let mutation = Mutation::string(NewValue::Held(held), None);
-    Ok(engine.shared.store.update(hash, key, &mut engine.clock, |_| (mutation, ())).map(drop)?)
 }
 
 /// Returns the mutation with its value in `held` if that is a part of `shareable`, so that the store does not copy it.
@@ -50,13 +38,33 @@ fn shared<'v>(mutation: Mutation<'v>, shareable: Shareable<'_>, held: &'v mut Op
     held.as_ref().map_or(mutation, |held| Mutation::string(NewValue::Held(held), expires_at))
 }
 
-/// Runs a command that changes one key. A reply with the previous value is written while the shard is locked.
-pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -> Result<(), CommandError> {
+/// What has become of a command that changes one key.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Change {
+    Made,
+    /// The time has advanced since its expiry time was computed. Nothing was done, and it must be parsed again.
+    Outdated,
+}
+
+/// Runs a command that changes one key. A reply with the previous value is written while the shard is locked. With
+/// `parsed_at`, its expiry time counts from the moment at which it takes effect.
+pub(crate) fn run(
+    local: &mut Standalone<'_>,
+    key: &[u8],
+    update: &Update<'_>,
+    parsed_at: Option<WallTime>,
+) -> Result<Change, CommandError> {
     let Standalone { engine, out, dialect, hash, .. } = local;
     let (now, value_bytes_max) = (engine.clock.wall(), engine.shared.settings.value_bytes_max());
     let (dialect, mut computed) = (*dialect, Computed::default());
     let (shareable, mut held, mut found_bytes) = (Shareable(engine.long_input.as_ref()), None, None);
-    let updated = engine.shared.store.update(*hash, key, &mut engine.clock, |view| {
+    let (store, mut change) = (&engine.shared.store, Change::Made);
+    let updated = store.update(*hash, key, &mut engine.clock, |view| {
+        let now = now.max(store.time());
+        if parsed_at.is_some_and(|at| at < now) && update.sets_expiry() {
+            change = Change::Outdated;
+            return (Mutation::Keep, Ok(None));
+        }
         let current = view.map(LiveCell::current);
         found_bytes = current.map(|current| current.value.len());
         match update.evaluate(current, now, value_bytes_max, &mut computed) {
@@ -71,6 +79,9 @@ pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -
         }
     });
     let Updated { answer, version, copied_bytes } = updated.map_err(CommandError::from)?;
+    if change == Change::Outdated {
+        return Ok(change);
+    }
     engine.charge_value(if held.is_some() { 0 } else { copied_bytes });
     if update.profile().reads {
         engine.recorder.found(found_bytes.is_some());
@@ -96,7 +107,7 @@ pub(super) fn run(local: &mut Standalone<'_>, key: &[u8], update: &Update<'_>) -
             command::write(dialect, &reply, version, out.bytes());
         }
     }
-    Ok(())
+    Ok(change)
 }
 
 /// SET without options, of a value that is not long.

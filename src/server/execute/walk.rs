@@ -1,7 +1,8 @@
 //! Commands about all keys, on a standalone node.
 //!
 //! Invariant: a page of keys is copied from the store and matched without a lock; this continues in another turn if the
-//! budget is spent. A page of SCAN visits about as many keys as requested.
+//! budget is spent. A page of SCAN visits about as many keys as requested. DBSIZE sees one moment, and so do KEYS and
+//! RANDOMKEY unless the database is large.
 
 use crate::command::budget::Progress;
 use crate::command::keyspace::scan::{Listing, Needs};
@@ -16,8 +17,8 @@ use crate::server::execute::long_running::LongCommand;
 use crate::server::execute::query::Query;
 use crate::server::net::output::Output;
 use crate::space::{Space, Spaces};
-use crate::store::{Around, ScannedPage};
-use crate::types::Version;
+use crate::store::{Around, ReadShards, ScannedPage, Scanner};
+use crate::types::{Version, WallTime};
 
 /// The cost of a page in steps, with the bytes of the keys that were copied.
 fn steps_of(page: &ScannedPage, key_bytes: usize) -> usize {
@@ -39,11 +40,12 @@ impl LongCommand for FromStore {
                 Needs::Keys(_) | Needs::Turn => return Ok(Progress::Unfinished),
             };
             let (count, mut bytes) = (listing.missing().unwrap_or(usize::MAX), 0);
-            let page =
-                engine.shared.store.scan_in(self.1.into(), cursor, count, engine.clock.wall(), |view| {
-                    bytes += view.key().len();
-                    listing.add(view.key(), view.value_type())
-                });
+            let now = engine.catch_up();
+            let page = engine.shared.store.scan_in(self.1.into(), cursor, count, now, |view| {
+                bytes += view.key().len();
+                listing.add(view.key(), view.value_type())
+            });
+            engine.shared.store.note_scan(None);
             engine.budget.charge(steps_of(&page, bytes));
             listing.end_page(page.next, page.visited);
         }
@@ -55,6 +57,28 @@ impl LongCommand for FromStore {
 
     fn held_bytes(&self) -> usize {
         self.0.as_ref().map_or(0, Listing::held_bytes)
+    }
+}
+
+/// Adds the keys that a database has at one moment to a listing, unless they are too many. They are matched later.
+fn copy_at_once(engine: &mut Engine, space: Space, listing: &mut Listing) {
+    let store = &engine.shared.store;
+    if store.counts(space).cells > work::KEYS_AT_ONCE_MAX {
+        return;
+    }
+    let (shards, mut cursor, mut bytes) = (store.read_all_shards(), 0, 0);
+    loop {
+        let page = shards.scanner().scan_in(space.into(), cursor, usize::MAX, shards.now(), |view| {
+            bytes += view.key().len();
+            listing.add(view.key(), view.value_type());
+            bytes < work::LISTED_AT_ONCE_BYTES_MAX
+        });
+        store.note_scan(None);
+        engine.budget.charge(steps_of(&page, 0));
+        cursor = page.next;
+        if cursor == 0 || bytes >= work::LISTED_AT_ONCE_BYTES_MAX {
+            return listing.end_page(cursor, page.visited);
+        }
     }
 }
 
@@ -74,12 +98,14 @@ pub(super) fn run(local: &mut Standalone<'_>, scan: Scan) -> Result<(), CommandE
         }
         Scan::Keys(space, filter) => {
             let bytes_max = local.engine.shared.settings.output_bytes_max();
-            local.run_long(FromStore(Some(Listing::of_all(dialect, filter, bytes_max)), space))
+            let mut listing = Listing::of_all(dialect, filter, bytes_max);
+            copy_at_once(local.engine, space, &mut listing);
+            local.run_long(FromStore(Some(listing), space))
         }
         Scan::Count(space) => count(local, space),
         Scan::Random(space) => {
             let around = Around::from(fastrand::u64(..)).of(space.into());
-            local.run_long(Drawing { dialect, around, seen: 0, drawn: Vec::new() })
+            local.run_long(Drawing { dialect, space, around, seen: 0, drawn: Vec::new() })
         }
         Scan::Flush(spaces) => flush(local, spaces),
     }
@@ -90,27 +116,40 @@ pub(super) fn run(local: &mut Standalone<'_>, scan: Scan) -> Result<(), CommandE
 /// store draws from all keys.
 struct Drawing {
     dialect: Dialect,
+    space: Space,
     around: Around,
     seen: usize,
     drawn: Vec<u8>,
 }
 
+impl Drawing {
+    /// Draws from the next keys. Returns the cost, and whether every key was visited.
+    fn draw(&mut self, scanner: Scanner<'_>, now: WallTime) -> (usize, bool) {
+        let page = scanner.scan_around(&mut self.around, DRAWN_FROM - self.seen, now, |view| {
+            self.seen += 1;
+            if fastrand::usize(..self.seen) == 0 {
+                self.drawn.clear();
+                self.drawn.extend_from_slice(Space::of(view.key()).1);
+            }
+        });
+        (steps_of(&page, 0), page.next == 0)
+    }
+}
+
 impl LongCommand for Drawing {
     fn resume(&mut self, engine: &mut Engine) -> Result<Progress, CommandError> {
+        let (now, store) = (engine.catch_up(), &engine.shared.store);
+        // A scan shard by shard could miss all of a few keys while they are renamed.
+        let shards = (store.counts(self.space).cells < DRAWN_FROM).then(|| store.read_all_shards());
         while self.seen < DRAWN_FROM {
-            if engine.budget.is_spent() {
+            if shards.is_none() && engine.budget.is_spent() {
                 return Ok(Progress::Unfinished);
             }
-            let (wanted, now) = (DRAWN_FROM - self.seen, engine.clock.wall());
-            let page = engine.shared.store.scan_around(&mut self.around, wanted, now, |view| {
-                self.seen += 1;
-                if fastrand::usize(..self.seen) == 0 {
-                    self.drawn.clear();
-                    self.drawn.extend_from_slice(Space::of(view.key()).1);
-                }
-            });
-            engine.budget.charge(steps_of(&page, 0));
-            if page.next == 0 {
+            let (steps, is_done) =
+                self.draw(shards.as_ref().map_or(store.scanner(), ReadShards::scanner), now);
+            store.note_scan(None);
+            engine.budget.charge(steps);
+            if is_done {
                 break;
             }
         }
@@ -128,7 +167,11 @@ impl LongCommand for Drawing {
 }
 
 fn count(local: &mut Standalone<'_>, space: Space) -> Result<(), CommandError> {
-    let count = local.engine.shared.store.counts(space).cells;
+    let shared = &local.engine.shared;
+    // Another worker may be in the middle of a command that changes several keys.
+    let shards = (shared.mailboxes.len() > 1).then(|| shared.store.read_all_shards());
+    let count = shared.store.counts_told(space).cells;
+    drop(shards);
     reply::integer(local.out.bytes(), count as i64);
     Ok(())
 }

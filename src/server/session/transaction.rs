@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use crate::command::program_error::ProgramError;
 use crate::command::words::Commands;
-use crate::config::program::{COMMANDS_MAX, KEYS_MAX};
 use crate::program::watch::{Seen, Watch};
 use crate::program::{Outcome, Program, selected};
 use crate::protocol::resp::request::Arguments;
@@ -26,6 +25,14 @@ pub(crate) enum Watched {
     Absent(Absence),
     /// In a cluster.
     Seen(Seen),
+}
+
+/// The bytes that the commands of a transaction may take, and as many its watches.
+#[derive(Clone, Copy)]
+pub(crate) struct QueueLimit {
+    pub(crate) bytes_max: usize,
+    /// The name of the setting from which that follows.
+    pub(crate) setting: &'static str,
 }
 
 /// The keys that a connection watches.
@@ -61,6 +68,8 @@ pub(crate) struct Transaction {
     pub(crate) own_commands: Commands,
     /// The database of the last valid SELECT that was queued.
     pub(super) selected: Option<Space>,
+    /// Whether one of them subscribes or unsubscribes.
+    pub(crate) changes_subscriptions: bool,
     /// Whether a command was refused since MULTI.
     pub(crate) is_broken: bool,
     pub(crate) watched: Watches,
@@ -83,12 +92,12 @@ impl Transaction {
     /// Queues a command, as a part of the program if it `is_evaluated`.
     ///
     /// # Errors
-    /// The transaction would take more than `bytes_max` bytes, or too many commands.
+    /// The transaction would take more than `bytes_max` bytes.
     pub(crate) fn queue(
         &mut self,
         arguments: &Arguments<'_>,
         is_evaluated: bool,
-        bytes_max: usize,
+        QueueLimit { bytes_max, setting }: QueueLimit,
     ) -> Result<(), ProgramError> {
         self.selected = selected(arguments).or(self.selected);
         // It will not run, so it need not be kept.
@@ -97,9 +106,9 @@ impl Transaction {
         }
         let words = || arguments.iter_from(0, 1);
         let bytes = self.program.commands.bytes() + self.own_commands.bytes() + Commands::bytes_of(words());
-        if self.program.commands.len() == COMMANDS_MAX || bytes > bytes_max {
+        if bytes > bytes_max {
             self.forget_commands();
-            return Err(ProgramError::TooLong(bytes_max));
+            return Err(ProgramError::TooLong(bytes_max, setting));
         }
         if is_evaluated {
             self.program.commands.push(words());
@@ -113,20 +122,14 @@ impl Transaction {
     /// Checks that these keys can be watched too.
     ///
     /// # Errors
-    /// They are too many, or would take more than `bytes_max` bytes.
+    /// They would take more than `bytes_max` bytes.
     pub(crate) fn check_watches<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
-        bytes_max: usize,
+        QueueLimit { bytes_max, setting }: QueueLimit,
     ) -> Result<(), ProgramError> {
-        let (count, bytes) = keys.fold((self.watched.len(), self.watched_bytes), |(count, bytes), key| {
-            (count + 1, bytes + key.len() + WATCH_BYTES)
-        });
-        if count > KEYS_MAX || bytes > bytes_max {
-            Err(ProgramError::TooManyWatched(bytes_max))
-        } else {
-            Ok(())
-        }
+        let bytes = self.watched_bytes + keys.map(|key| key.len() + WATCH_BYTES).sum::<usize>();
+        if bytes > bytes_max { Err(ProgramError::TooManyWatched(bytes_max, setting)) } else { Ok(()) }
     }
 
     /// Watches a key, unless it is watched already.
@@ -156,6 +159,7 @@ impl Transaction {
     fn forget_commands(&mut self) {
         self.program.clear();
         self.own_commands.clear();
+        self.changes_subscriptions = false;
     }
 
     /// Forgets commands and watches. Small buffers are kept for the next transaction.

@@ -1,18 +1,19 @@
 //! Helpers: the threads that evaluate large programs, while the workers go on with their other clients.
 //!
-//! Invariant: jobs begin in their order, on at most as many threads as there are workers, and a thread ends when no job
-//! waits. Each job belongs to a request that waits for it, which bounds their number. A job only computes: its worker
+//! Invariant: jobs begin in their order, on at most a few more threads than there are workers, and a thread ends when
+//! no job waits. Each job belongs to a request that waits for it, which bounds their number. A job only computes: its worker
 //! takes the result, and stores or sends it.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::config::program::SPARE_HELPERS;
 use crate::server::machine::threads;
 use crate::server::shared::Shared;
 use crate::server::shared::messages::ToWorker;
 
-type Job = Box<dyn FnOnce(&Shared) + Send>;
+type Job = Box<dyn FnOnce(&Arc<Shared>) + Send>;
 
 #[derive(Default)]
 struct Jobs {
@@ -25,11 +26,17 @@ pub(crate) struct Helpers {
     jobs: Mutex<Jobs>,
     /// For each worker, whether it has yet to look at what it has put aside.
     is_due: Box<[AtomicBool]>,
+    /// For each worker of a standalone node, the number of its programs that wait.
+    pub(crate) waiting: Box<[AtomicUsize]>,
 }
 
 impl Helpers {
     pub(crate) fn new(workers: usize) -> Self {
-        Self { jobs: Mutex::default(), is_due: (0..workers).map(|_| AtomicBool::new(false)).collect() }
+        Self {
+            jobs: Mutex::default(),
+            is_due: (0..workers).map(|_| AtomicBool::new(false)).collect(),
+            waiting: (0..workers).map(|_| AtomicUsize::new(0)).collect(),
+        }
     }
 
     /// Whether a worker was [reminded](Shared::remind) since it has last asked.
@@ -56,7 +63,7 @@ impl Shared {
     pub(crate) fn run_aside<T: Send + 'static>(
         self: &Arc<Self>,
         worker: usize,
-        job: impl FnOnce(&Self) -> T + Send + 'static,
+        job: impl FnOnce(&Arc<Self>) -> T + Send + 'static,
     ) -> Aside<T> {
         let result = Arc::new(Mutex::new(None));
         let (aside, mut jobs) = (Aside(Arc::clone(&result)), lock(&self.helpers.jobs));
@@ -65,7 +72,7 @@ impl Shared {
             *lock(&result) = Some(ended);
             shared.remind(worker);
         }));
-        if jobs.threads < self.mailboxes.len() {
+        if jobs.threads < self.mailboxes.len() + SPARE_HELPERS {
             jobs.threads += 1;
             drop(jobs);
             let shared = Arc::clone(self);
@@ -78,7 +85,7 @@ impl Shared {
     }
 
     /// Runs jobs until none waits.
-    fn help(&self) {
+    fn help(self: &Arc<Self>) {
         loop {
             let mut jobs = lock(&self.helpers.jobs);
             let Some(job) = jobs.waiting.pop_front() else {
@@ -88,6 +95,12 @@ impl Shared {
             drop(jobs);
             job(self);
         }
+    }
+
+    /// Reminds the workers that have programs which wait, because some keys have become free.
+    pub(crate) fn remind_waiting(&self) {
+        let waits = |worker: &usize| self.helpers.waiting[*worker].load(Ordering::SeqCst) > 0;
+        (0..self.mailboxes.len()).filter(waits).for_each(|worker| self.remind(worker));
     }
 
     /// Has a worker look at the programs that it has put aside.

@@ -1,10 +1,10 @@
 //! What a node knows of the subscribers in its cluster, and the messages that wait for its workers.
 //!
 //! Invariant: each worker of each node reports its own subscribers, and only the latest stream of a worker counts. A
-//! message is put into the inboxes of the workers that have subscribers, in the order of its publisher. No worker is
-//! woken while a lock is held.
+//! message is put into the inboxes of the workers that have subscribers, in the order of its publisher. The messages
+//! of this node's clients have the same order in all inboxes. No worker is woken while a lock is held.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -41,6 +41,12 @@ pub(crate) struct Route {
     /// The workers of this node, and the other nodes, that have such subscriptions.
     pub(crate) workers: Vec<u16>,
     pub(crate) nodes: Vec<NodeNumber>,
+}
+
+impl Route {
+    pub(crate) const fn has_receivers(&self) -> bool {
+        !self.workers.is_empty() || !self.nodes.is_empty()
+    }
 }
 
 #[derive(Default)]
@@ -93,6 +99,16 @@ pub(crate) struct Inbox {
     pub(crate) backlog: Backlog,
     /// The number of messages that were ever added.
     pub(crate) added: u64,
+    /// The numbers of the messages that wait for a later group of the commit log than those before, with these groups.
+    unsaved: VecDeque<(u64, u64)>,
+}
+
+impl Inbox {
+    /// Whether the message with this number must wait, when all groups up to `saved` are saved.
+    pub(crate) fn holds_back(&mut self, number: u64, saved: u64) -> bool {
+        while self.unsaved.pop_front_if(|(_, group)| *group <= saved).is_some() {}
+        self.unsaved.front().is_some_and(|(first, _)| *first <= number)
+    }
 }
 
 /// Gauges and counters of a node.
@@ -108,13 +124,14 @@ pub(crate) struct ChannelCounts {
 pub(crate) struct Channels {
     known: RwLock<Known>,
     inboxes: Box<[Mutex<Inbox>]>,
+    order: Mutex<()>,
     pub(crate) counts: ChannelCounts,
 }
 
 impl Channels {
     pub(crate) fn new(workers: usize) -> Self {
         let inboxes = (0..workers).map(|_| Mutex::default()).collect();
-        Self { known: RwLock::default(), inboxes, counts: ChannelCounts::default() }
+        Self { known: RwLock::default(), inboxes, order: Mutex::default(), counts: ChannelCounts::default() }
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Known> {
@@ -148,12 +165,21 @@ impl Channels {
         }
     }
 
-    /// Adds a message to the inboxes of these workers; returns those that must be woken.
-    pub(crate) fn post(&self, workers: &[u16], publication: &Publication) -> Vec<u16> {
+    /// Keeps the other workers from posting their clients' messages meanwhile.
+    pub(crate) fn in_order(&self) -> MutexGuard<'_, ()> {
+        self.order.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a message to the inboxes of these workers, where it stays until the group `awaited` is saved. Returns the
+    /// workers that must be woken.
+    pub(crate) fn post(&self, workers: &[u16], publication: &Publication, awaited: Option<u64>) -> Vec<u16> {
         let was_idle = |worker: &u16| {
             let mut inbox = self.inbox(usize::from(*worker));
             let was_empty = inbox.backlog.is_empty();
             if inbox.backlog.push(publication) {
+                let is_later = |group: &u64| inbox.unsaved.back().is_none_or(|(_, last)| group > last);
+                let wait = awaited.filter(is_later).map(|group| (inbox.added, group));
+                inbox.unsaved.extend(wait);
                 inbox.added += 1;
             } else {
                 self.note_dropped(1);
@@ -257,7 +283,7 @@ impl Channels {
     ) -> Option<Vec<u16>> {
         let known = self.read();
         let workers = known.route(publication.channel(), publication.sharded, budget).workers;
-        known.is_latest(node, stream).then(|| self.post(&workers, publication))
+        known.is_latest(node, stream).then(|| self.post(&workers, publication, None))
     }
 
     /// The number of subscribers in the cluster that have named this channel.

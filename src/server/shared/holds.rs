@@ -2,7 +2,7 @@
 //!
 //! Invariant: a large program takes its keys when no earlier ticket names any of them. Any other program waits only
 //! while a key is held. Tickets have one order, so no programs wait in a circle, and none waits for ever. Holds serve
-//! only speed: they keep programs from copying a value that a helper shares, and from outdating its result.
+//! only speed: they keep commands from copying a value that a helper shares, and from outdating its result.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,6 +32,17 @@ pub(crate) struct Ticket {
     holds: bool,
 }
 
+impl Ticket {
+    pub(crate) fn hashes(&self) -> impl Iterator<Item = KeyHash> {
+        self.hashes.iter().copied().map(KeyHash)
+    }
+
+    /// Whether it has taken its keys.
+    pub(crate) const fn holds(&self) -> bool {
+        self.holds
+    }
+}
+
 /// The holds of a node.
 #[derive(Default)]
 pub(crate) struct Holds {
@@ -46,10 +57,16 @@ impl Holds {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether any ticket holds its keys.
+    #[inline]
+    pub(crate) fn are_present(&self) -> bool {
+        self.holders.load(Ordering::Relaxed) > 0
+    }
+
     /// Whether any of these keys is held.
     #[inline]
     pub(crate) fn has_any(&self, hashes: impl Iterator<Item = KeyHash>) -> bool {
-        self.holders.load(Ordering::Relaxed) > 0 && self.find_any(hashes)
+        self.are_present() && self.find_any(hashes)
     }
 
     #[cold]
@@ -60,7 +77,7 @@ impl Holds {
 
     /// Whether a key of the ticket is held.
     pub(crate) fn hinder(&self, ticket: &Ticket) -> bool {
-        self.has_any(ticket.hashes.iter().copied().map(KeyHash))
+        self.has_any(ticket.hashes())
     }
 
     /// Adds keys to a ticket, which lets go of those that it holds and keeps its place. Returns whether it has let go.
@@ -79,8 +96,11 @@ impl Holds {
         held
     }
 
-    /// Takes the keys of a ticket if it is its turn at all of them, and returns whether it has.
+    /// Takes the keys of a ticket if it is its turn at all of them, and returns whether it has them.
     pub(crate) fn take(&self, ticket: &mut Ticket) -> bool {
+        if ticket.holds {
+            return true;
+        }
         let mut queues = self.queues();
         let is_next = |queue: &Queue| !queue.is_held && queue.tickets.first() == Some(&ticket.number);
         let is_next = ticket.hashes.iter().all(|hash| queues.by_hash.get(hash).is_some_and(is_next));

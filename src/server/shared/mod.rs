@@ -18,6 +18,7 @@ pub(crate) mod programs;
 pub(crate) mod published_view;
 pub(crate) mod saving;
 pub(crate) mod slow_log;
+pub(crate) mod time;
 pub(crate) mod traces;
 pub(crate) mod tracking;
 pub(crate) mod until_saved;
@@ -70,6 +71,7 @@ pub(crate) struct Shared {
     /// The memory account of clients' buffers.
     pub(crate) client_buffers: LinkBuffers,
     pub(crate) channels: Channels,
+    pub(crate) time: time::NodeTime,
     pub(crate) traces: traces::Traces,
     pub(crate) tracking: tracking::SharedTracking,
     pub(crate) monitors: monitors::Monitors,

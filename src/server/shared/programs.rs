@@ -1,5 +1,6 @@
-//! What the workers of a node share of programs: the scripts at hand, and figures of the local replica.
+//! What the workers of a node share of programs: the scripts at hand and those that run, and figures of the local replica.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::program::library::Library;
@@ -7,6 +8,18 @@ use crate::types::Timestamp;
 
 /// Maximum number of lines that scripts log in a second.
 const LINES_PER_SECOND_MAX: u64 = 100;
+
+/// A script that SCRIPT KILL can end, until this is dropped.
+pub(crate) struct RunningScript {
+    kills: Arc<AtomicU64>,
+    kills_before: u64,
+}
+
+impl RunningScript {
+    pub(crate) fn is_killed(&self) -> bool {
+        self.kills.load(Ordering::SeqCst) != self.kills_before
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct Programs {
@@ -16,6 +29,8 @@ pub(crate) struct Programs {
     pub(crate) records: AtomicU64,
     /// How long the oldest of them has been there after its deadline.
     pub(crate) overdue_ms: AtomicU64,
+    /// Each script that runs for more than a moment has a reference to this count of SCRIPT KILLs.
+    kills: Arc<AtomicU64>,
     /// The second in which scripts have last logged, and how many lines.
     logged: [AtomicU64; 2],
 }
@@ -29,6 +44,17 @@ impl Programs {
             ("transaction_overdue_ms", &self.overdue_ms),
         ]
         .map(|(name, gauge)| (name, gauge.load(Ordering::Relaxed)))
+    }
+
+    pub(crate) fn begin_script(&self) -> RunningScript {
+        RunningScript { kills_before: self.kills.load(Ordering::SeqCst), kills: Arc::clone(&self.kills) }
+    }
+
+    /// Has all running scripts end; returns whether there are any.
+    pub(crate) fn kill_scripts(&self) -> bool {
+        let has_any = Arc::strong_count(&self.kills) > 1;
+        self.kills.fetch_add(has_any.into(), Ordering::SeqCst);
+        has_any
     }
 
     /// Whether a script may log another line.

@@ -12,7 +12,7 @@ use crate::program::Outcome;
 use crate::server::execute::context::fail;
 use crate::server::execute::deferred::{Deferred, DeferredRequest, Pending};
 use crate::server::execute::engine::Engine;
-use crate::server::execute::programs::{publish, reply_with};
+use crate::server::execute::programs::reply_with;
 use crate::server::execute::refusals::log_refusals;
 use crate::server::session::transaction::Stage;
 use crate::server::worker::connections::Connections;
@@ -76,7 +76,7 @@ impl Connections {
 
     fn conclude(&mut self, engine: &mut Engine, pending: Pending, result: Result<Outcome, CommandError>) {
         let Pending { slot, session, deferred, request } = pending;
-        let spent_us = deferred.spent_ns / 1000;
+        let (spent_us, arrived) = (deferred.spent_ns / 1000, deferred.arrived);
         drop(deferred);
         // Each reply costs a write to a socket.
         engine.budget.charge(work::STEPS_PER_REPLY);
@@ -91,9 +91,8 @@ impl Connections {
         let Some((operation, excerpt)) = request else {
             return self.conclude_try(engine, None, session, result);
         };
-        let Some(mut output) = self.resume(slot, session) else {
-            return result.iter().for_each(|outcome| publish(engine, &outcome.effects));
-        };
+        self.record_late(engine, (slot, session), operation, arrived);
+        let Some(mut output) = self.resume(slot, session) else { return };
         let connection = &mut self.slab[slot];
         (connection.working_bytes, connection.active_at, engine.peer) = (0, engine.now, connection.peer);
         let session = &mut connection.session;

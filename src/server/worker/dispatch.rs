@@ -22,6 +22,7 @@ use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::multi_key::copies_much;
 use crate::server::execute::query::Query;
+use crate::server::execute::updates::Change;
 use crate::server::execute::{blocking, native, programs, reads, updates};
 use crate::server::net::output::Output;
 use crate::server::session::Session;
@@ -43,7 +44,9 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
         Err(CommandError::Arity)
     } else if context.engine.times_all {
         run_timed(context, arguments)
-    } else if context.session.database() != Space::DEFAULT && !spec.may_take_long() {
+    } else if (context.session.database() != Space::DEFAULT || context.engine.shared.holds.are_present())
+        && !spec.may_take_long()
+    {
         run(context, arguments)
     } else if id == GET {
         let Context { engine, session, out, hash, .. } = context;
@@ -87,6 +90,7 @@ pub(super) fn execute_short(
 
 fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let spec = entry(context.id);
+    context.engine.catch_up();
     match spec.subject {
         Subject::Node(command) => admin::run(context, arguments, command),
         Subject::Program(command) => programs::run(context, arguments, command),
@@ -101,6 +105,11 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
             if space != Space::DEFAULT {
                 context.hash = context.engine.first_hash(spec, stored);
             }
+            if context.engine.shared.hinders(spec, stored)
+                && !parse(parser, stored, &context.engine.bounds(space))?.tells_version()
+            {
+                return programs::run_alone(context, arguments);
+            }
             let command = parse(parser, stored, &context.engine.bounds(space))?;
             if let Command::MultiKey { multi_key: MultiKey::Dump(dump), .. } = command
                 && copies_much(context.engine, dump, stored)
@@ -113,7 +122,12 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
             {
                 return run_renaming(context, arguments, (command, &stored[1]));
             }
-            context.standalone().run(command)
+            let Command::Update { key, update } = command else { return context.standalone().run(command) };
+            let parsed_at = Some(context.engine.clock.wall());
+            match updates::run(&mut context.standalone(), key, &update, parsed_at)? {
+                Change::Made => Ok(()),
+                Change::Outdated => run(context, arguments),
+            }
         }
     }
 }

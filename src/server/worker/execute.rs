@@ -95,7 +95,7 @@ impl Ran<'_> {
             _ => native::key(&self.input[request.start..], &self.batch.frame_limits),
         };
         let is_long = |view: Option<LiveCell<'_>>| view.is_some_and(|view| is_long(view.value()));
-        key.is_some_and(|key| engine.shared.store.get(hash, key, engine.clock.wall(), is_long))
+        key.is_some_and(|key| engine.shared.store.peek(hash, key, engine.clock.wall(), is_long))
     }
 
     /// Runs the requests. Returns the offset of the first one that did not run, if any, and the query that a request
@@ -150,6 +150,7 @@ impl Ran<'_> {
             let query = if request.is_short
                 && is_plain
                 && !engine.times_all
+                && !engine.shared.holds.are_present()
                 && let (Kind::Command(id), Some(hash)) = (request.kind, request.hash)
             {
                 let list = &self.batch.arguments[request.first_argument..request.end_argument];

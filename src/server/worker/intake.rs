@@ -231,6 +231,8 @@ impl Intake {
             }
         }
         if let Some(query) = query {
+            // Such a request is counted when it ends, with its whole time.
+            query.unfinished_operation().into_iter().for_each(|operation| engine.recorder.uncount(operation));
             connection.session.waiting = true;
             let (session, peer) = (connection.session.id, connection.peer);
             self.asked.push(Asked { connection: slot, session, peer, query: *query });

@@ -191,7 +191,7 @@ impl Queries {
             Query::Channels(query) => connections.channels.ask(engine, connection, session, query),
             Query::Blocked(wait) => connections.park(engine, connection, wait),
             Query::Deferred(request) => connections.defer_request(engine, connection, session, request),
-            Query::Rest(rest) => unfinished.add(connection, session, rest),
+            Query::Rest(rest) => unfinished.add(connection, session, rest, engine.now),
             Query::ChangeTopology(command) => {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, false);
             }
@@ -462,6 +462,10 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
     match (&pending.query, &known.counters) {
         (Query::Info { sections }, Some(merged)) => {
             reply::verbatim(out, version, &info::info(engine, merged, sections));
+            // Other forms of INFO must be answered while the disk hangs.
+            if engine.standalone && sections.iter().any(|section| section == "keyspace") {
+                engine.shared.store.journal().note_all_seen();
+            }
         }
         (Query::Stats { id }, Some(merged)) => info::answer_stats(engine, merged, *id, out),
         (Query::Latencies { operations }, Some(merged)) => {

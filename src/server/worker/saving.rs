@@ -131,6 +131,28 @@ impl Connections {
         }
     }
 
+    /// Records the latency of a request that has ended in a later turn than the one in which it `arrived`. If its reply
+    /// waits for the disk, the latency ends with that wait.
+    pub(super) fn record_late(
+        &mut self,
+        engine: &mut Engine,
+        (slot, session): (usize, u64),
+        operation: u16,
+        arrived: Timestamp,
+    ) {
+        let (now, HeldReplies { queue, counted, .. }) = (engine.time.now(), &mut self.held);
+        let unsaved = self.slab.get(slot).filter(|it| it.session.id == session).map_or(0, |it| it.unsaved);
+        if unsaved == 0 {
+            let replicas_ns = now.nanos_since(arrived);
+            let timing = Timing { queue_ns: 0, local_ns: replicas_ns, replicas_ns, disk_ns: 0, flush_ns: 0 };
+            return engine.recorder.record_many(operation, None, &timing, 1);
+        }
+        counted.push_back(HeldRequests { operation, count: 1, at_one: 0 });
+        let requests =
+            Some(Waiting { read_at: arrived, held_at: now, counted: 1, logged: 0..0, about: None });
+        queue.push(unsaved, Held { slot, session, requests });
+    }
+
     /// Sends the replies that need not wait any more.
     #[inline]
     pub(super) fn release_saved(&mut self, engine: &mut Engine) {

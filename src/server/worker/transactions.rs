@@ -4,6 +4,7 @@
 //! at their places in that of EXEC. One of them may wait for a query, so EXEC stays in the input, and runs again until
 //! its reply is complete.
 
+use crate::command::channels::ChannelUse;
 use crate::command::level::Leveled;
 use crate::command::program_error::ProgramError;
 use crate::command::spec::{CommandId, NodeCommand, ProgramCommand, Subject, entry, find};
@@ -63,19 +64,19 @@ pub(super) fn queue(
     id: CommandId,
     arguments: &Arguments<'_>,
 ) {
-    let (transaction, mut id) = (session.transaction.get_or_insert_default(), id);
+    let (transaction, mut id, mut is_apart) = (session.transaction.get_or_insert_default(), id, false);
     let queued = behind_level(id, arguments).and_then(|(inner, arguments, durable)| {
         id = inner;
         transaction.program.setting.durable |= durable;
         check(inner, &arguments)?;
-        Ok(transaction.queue(
-            &arguments,
-            is_evaluated(entry(id), &arguments),
-            engine.limits.request_bytes_max,
-        )?)
+        is_apart =
+            !is_evaluated(entry(id), &arguments) && !(engine.standalone && shares_moment(id, transaction));
+        transaction.changes_subscriptions |=
+            ChannelUse::of(id).is_some_and(|it| !matches!(it, ChannelUse::Publish { .. }));
+        Ok(transaction.queue(&arguments, !is_apart, engine.queue_limit())?)
     });
     // The commands that the connection runs itself are counted then.
-    if queued.is_err() || !matches!(entry(id).subject, Subject::Node(_)) {
+    if queued.is_err() || !is_apart {
         engine.recorder.count(id.0.into());
     }
     match queued {
@@ -85,6 +86,14 @@ pub(super) fn queue(
             fail(engine, out, Dialect::Resp(session.resp), id.0.into(), &error);
         }
     }
+}
+
+/// Whether a standalone node evaluates a command about the node at the moment of its transaction. A message must not
+/// pass a change of the client's own subscriptions, though.
+fn shares_moment(id: CommandId, transaction: &Transaction) -> bool {
+    let publishes = matches!(ChannelUse::of(id), Some(ChannelUse::Publish { .. }));
+    matches!(entry(id).subject, Subject::Node(NodeCommand::Time))
+        || publishes && !transaction.changes_subscriptions
 }
 
 /// What can be said against a command before it runs.

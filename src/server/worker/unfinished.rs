@@ -22,6 +22,8 @@ struct Pending {
     connection: usize,
     session: u64,
     unfinished: Box<Unfinished>,
+    /// The start of the turn in which its request was read.
+    arrived: Timestamp,
     /// When the client was first seen to have closed its sending side.
     closed_since: Option<Timestamp>,
 }
@@ -50,8 +52,14 @@ impl UnfinishedCommands {
     }
 
     /// Adds the rest of a command, whose connection already waits.
-    pub(super) fn add(&mut self, connection: usize, session: u64, unfinished: Box<Unfinished>) {
-        self.0.push_back(Pending { connection, session, unfinished, closed_since: None });
+    pub(super) fn add(
+        &mut self,
+        connection: usize,
+        session: u64,
+        unfinished: Box<Unfinished>,
+        arrived: Timestamp,
+    ) {
+        self.0.push_back(Pending { connection, session, unfinished, arrived, closed_since: None });
     }
 
     /// Continues the commands, one part of each, until the turn's budget is spent.
@@ -69,7 +77,12 @@ impl UnfinishedCommands {
                 break;
             }
             let Some(pending) = self.0.pop_front() else { break };
-            self.0.extend(resume_one(pending, engine, connections));
+            let (client, operation, arrived) =
+                ((pending.connection, pending.session), pending.unfinished.operation, pending.arrived);
+            match resume_one(pending, engine, connections) {
+                Some(pending) => self.0.push_back(pending),
+                None => connections.record_late(engine, client, operation, arrived),
+            }
         }
         // Otherwise requests about long values would wait as long as any command is unfinished.
         engine.budget = Budget::new(work::STEPS);

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use dashmap::SharedValue;
 
-use super::{Shard, Table, cells_of, extract, signed, table_bytes};
+use super::{HeldShards, Shard, Table, cells_of, extract, signed, table_bytes};
 use crate::space::{Space, Spaces};
 use crate::store::cell::Cell;
 use crate::store::memory::hollow_bytes;
@@ -28,15 +28,36 @@ impl Table {
         CellCounts { cells: shard.len(), expiring, dead } - self.notes.spaces.of(index, spaces.others())
     }
 
+    /// Passes a shard to `read`: under its shared lock, unless it is `held` already.
+    fn with_shard<R>(
+        &self,
+        index: usize,
+        held: Option<&dyn HeldShards>,
+        read: impl FnOnce(&Shard) -> R,
+    ) -> R {
+        match held {
+            Some(held) => read(held.shard(index)),
+            None => {
+                self.let_others_run();
+                read(&self.lock(index).read())
+            }
+        }
+    }
+
     /// Whether a shard surely has no cell of these spaces. Cells that were stored before this call are taken into
     /// account.
-    pub(crate) fn lacks(&self, index: usize, spaces: Spaces) -> bool {
+    pub(in crate::store) fn lacks(
+        &self,
+        index: usize,
+        held: Option<&dyn HeldShards>,
+        spaces: Spaces,
+    ) -> bool {
         if !spaces.contains(Space::DEFAULT) {
             return self.notes.spaces.of(index, spaces).cells == 0;
         }
         self.is_vacant(index)
             || self.notes.spaces.of(index, spaces.others()).cells > 0
-                && self.counts_in(index, &self.lock(index).read(), spaces).cells == 0
+                && self.with_shard(index, held, |shard| self.counts_in(index, shard, spaces).cells == 0)
     }
 
     /// Returns the test whether a cell of a locked shard belongs to these spaces.
@@ -51,18 +72,19 @@ impl Table {
 
     /// Passes each cell of these spaces in a shard, with its token, to `visit` under the shared lock. Returns the
     /// number of all cells of the shard.
-    pub(crate) fn for_each_in(
+    pub(in crate::store) fn for_each_in(
         &self,
         index: usize,
+        held: Option<&dyn HeldShards>,
         spaces: Spaces,
         visit: impl FnOnce(&mut dyn Iterator<Item = (Token, &Cell)>),
     ) -> usize {
-        self.let_others_run();
-        let shard = self.lock(index).read();
-        let is_wanted = self.selector(index, spaces);
-        let cells = cells_of(&shard).filter(|cell| is_wanted(cell));
-        visit(&mut cells.map(|cell| (KeyHash::of(cell.key(), self.seed).token(), cell)));
-        shard.len()
+        self.with_shard(index, held, |shard| {
+            let is_wanted = self.selector(index, spaces);
+            let cells = cells_of(shard).filter(|cell| is_wanted(cell));
+            visit(&mut cells.map(|cell| (KeyHash::of(cell.key(), self.seed).token(), cell)));
+            shard.len()
+        })
     }
 
     /// Detaches all cells of these spaces atomically; the caller drops them after the locks are released. Only shards

@@ -13,10 +13,11 @@ use crate::cells::lock::AttemptId;
 use crate::command::demand::Portion;
 use crate::command::program_error::ProgramError;
 use crate::config::program::{
-    ALLOWANCE_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, KEYS_MAX, PASSES_MAX, TIME_PER_KEY, TIME_PER_KIB,
+    ALLOWANCE_MAX, DEADLINE_TENTHS, DOUBLINGS_MAX, PASSES_MAX, TIME_PER_KEY, TIME_PER_KIB,
 };
 use crate::program::Outcome;
 use crate::program::evaluate::{Environment, Evaluator, Unfinished};
+use crate::program::overlay::WriteLimit;
 use crate::transaction::interface::{LocalCells, Surroundings};
 use crate::transaction::job::Setback;
 use crate::transaction::sink::Sink;
@@ -200,7 +201,9 @@ impl Attempt {
     ) -> bool {
         let Self { members, keys, setback, share, .. } = self;
         *share = Portion::Whole;
-        let (is_alone, mut written_bytes) = (members.len() == 1, 0);
+        let (is_alone, mut written_bytes, limit) = (members.len() == 1, 0, environment.begin(0).writes);
+        let keys_max =
+            if let WriteLimit::Record { keys_max, .. } = limit { keys_max } else { usize::MAX / 2 };
         for (number, member) in members.iter_mut().enumerate() {
             let (program, mut outcome) = (&member.job.program, Outcome::default());
             member.used.clear();
@@ -212,7 +215,7 @@ impl Attempt {
                 member.result = Ok(Outcome::aborted(program.setting.resp));
                 continue;
             }
-            let view = &mut View { keys, local, now: program.setting.now, used: &mut member.used };
+            let view = &mut View { keys, local, now: program.setting.now, used: &mut member.used, keys_max };
             let result = evaluator.evaluate(program, view, environment, &mut outcome);
             for written in evaluator.writes.as_slice().iter().filter(|_| result.is_ok()) {
                 let place = keys.place(written.hash(), &written.key);
@@ -223,7 +226,7 @@ impl Attempt {
             *share = evaluator.writes.share().min(*share);
             evaluator.writes.clear();
             let is_slow = environment.is_slow();
-            let is_large = written_bytes > environment.begin(0).written_bytes_max;
+            let is_large = limit.exceeded_by(written_bytes, 0).is_some();
             if !is_alone && (result.is_err() || is_slow || is_large) {
                 *setback = Some(Setback::Crowded);
                 return true;
@@ -233,8 +236,8 @@ impl Attempt {
             }
             member.result = result.map(|()| outcome);
         }
-        if self.keys.all.len() > KEYS_MAX {
-            self.fail(ProgramError::TooManyKeys);
+        if self.keys.all.len() > keys_max {
+            self.fail(ProgramError::TooManyKeys(keys_max));
         } else if let [Member { result: Err(Unfinished::Listing(..)), .. }] = self.members[..] {
             self.setback = Some(Setback::Crowded);
         }

@@ -11,9 +11,8 @@ use crate::cell_size::cell_bytes;
 use crate::cells::lock::AttemptId;
 use crate::command::mutation::{Current, Edited};
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::config::program::KEYS_MAX;
 use crate::patch;
-use crate::program::overlay::{Found, Source};
+use crate::program::source::{Found, Source};
 use crate::program::watch::Seen;
 use crate::seeded_bug::seeded_bug;
 use crate::transaction::interface::{LocalCells, LocalValue};
@@ -222,13 +221,14 @@ pub(super) struct View<'a> {
     pub(super) now: WallTime,
     /// The indexes of the keys that the program has used; one may be there several times.
     pub(super) used: &'a mut Vec<usize>,
+    pub(super) keys_max: usize,
 }
 
 impl Source for View<'_> {
     fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
         let known = self.keys.all.len();
         // The attempt ends anyway.
-        if known > KEYS_MAX {
+        if known > self.keys_max {
             return self.get_again(hash, key);
         }
         let place = self.keys.place(hash, key);
@@ -236,7 +236,7 @@ impl Source for View<'_> {
             // A guess cannot miss.
             _ = self.keys.all[place].borrow(self.local, None, self.now);
         }
-        if self.used.len() > 2 * KEYS_MAX {
+        if self.used.len() > 2 * self.keys_max {
             self.used.sort_unstable();
             self.used.dedup();
         }

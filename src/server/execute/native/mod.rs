@@ -68,7 +68,10 @@ pub(crate) fn execute(
         {
             None
         }
-        Ok(envelope) => run(engine, out, limits, &envelope, hash, engine.clock.wall()),
+        Ok(envelope) => {
+            let asked_at = engine.catch_up();
+            run(engine, out, limits, &envelope, hash, asked_at)
+        }
         Err(error) => {
             refuse_frame(engine, out, &error);
             None

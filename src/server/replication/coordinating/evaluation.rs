@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::cells::change::{ChangeInput, EvaluatedAside};
 use crate::cluster::view::RoutingView;
-use crate::config::program::{STEPS_ON_WORKER_MAX, TIME_MAX_TENTHS};
+use crate::config::program::{STEPS_ON_WORKER_MAX, TIME_MAX_IN_CLUSTER, TIME_MAX_TENTHS};
 use crate::message::peer::OperationId;
 use crate::message::topology::ProtocolVersions;
 use crate::program::evaluate::Evaluator;
@@ -73,7 +73,7 @@ impl Evaluation {
     /// The evaluator, and the node for it.
     pub(crate) fn parts(&mut self) -> (&mut Evaluator, Node<'_>) {
         let (shared, clock) = self.node.as_ref().expect("the worker has started");
-        let mut node = Node::new(shared, *clock, self.request_bytes_max, self.time_max);
+        let mut node = Node::new(shared, *clock, Some(self.request_bytes_max), self.time_max);
         (node.epochs, node.has_collections) = (self.epochs, self.protocol >= ProtocolVersions::V16);
         node.steps_max = Some(STEPS_ON_WORKER_MAX);
         (&mut self.evaluator, node)
@@ -83,10 +83,11 @@ impl Evaluation {
         &mut self,
         job: impl FnOnce(&mut Evaluator, &mut Node<'_>, &Store) -> Returned + Send + 'static,
     ) {
-        let &mut Self { request_bytes_max, time_max, epochs, protocol, worker, .. } = self;
+        let &mut Self { request_bytes_max, epochs, protocol, worker, .. } = self;
         let &(ref shared, clock) = self.node.as_ref().expect("the worker has started");
         self.aside.push(shared.run_aside(worker, move |shared| {
-            let mut node = Node::new(shared, clock, request_bytes_max, time_max);
+            let time_max = shared.settings.program_time_max().min(TIME_MAX_IN_CLUSTER);
+            let mut node = Node::new(shared, clock, Some(request_bytes_max), time_max);
             (node.epochs, node.has_collections) = (epochs, protocol >= ProtocolVersions::V16);
             job(&mut Evaluator::default(), &mut node, &shared.store)
         }));

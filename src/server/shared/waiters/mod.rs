@@ -6,13 +6,14 @@
 
 pub(crate) mod notices;
 mod queue;
+mod reservations;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::cells::change::CellAction;
-use crate::command::blocking::{Shape, only_consumes};
+use crate::command::blocking::{Form, Shape, only_consumes};
 use crate::command::spec::{entry, find};
 use crate::config::blocking::BUCKETS;
 use crate::message::peer::Kind;
@@ -24,6 +25,7 @@ use crate::store::{LiveCell, Store};
 use crate::types::{KeyHash, Timestamp, ValueType, Version, WallTime};
 use notices::Notices;
 use queue::{Queue, Waking};
+use reservations::{Reservation, Reservations};
 
 /// A stored key and its hash.
 pub(crate) type Key<'a> = (KeyHash, &'a [u8]);
@@ -40,6 +42,7 @@ struct Bucket {
 pub(crate) struct Waiters {
     buckets: Box<[Bucket]>,
     last_since: AtomicU64,
+    pub(crate) reservations: Arc<Reservations>,
     pub(crate) blocked_clients: AtomicU64,
     /// The number of keys for which they wait.
     pub(crate) waited_keys: AtomicUsize,
@@ -50,6 +53,7 @@ impl Default for Waiters {
         Self {
             buckets: (0..BUCKETS).map(|_| Bucket::default()).collect(),
             last_since: AtomicU64::new(0),
+            reservations: Arc::default(),
             blocked_clients: AtomicU64::new(0),
             waited_keys: AtomicUsize::new(0),
         }
@@ -109,10 +113,14 @@ impl Waiters {
         }
         let Some(blocking) = program.blocking.filter(|_| is_blocked) else { return };
         let shape = program.commands.get(0).and_then(|words| Shape::of(entry(find(&words[0])?), &words));
-        let mut waited = shape.map(|shape| shape.keys).unwrap_or_default();
-        program.for_each_declared(&mut Vec::new(), |key| {
-            waited.next().into_iter().for_each(|_| self.add((store.hash(key), key), blocking.waiter, now));
-        });
+        let Some(shape) = shape else { return };
+        let mut keys = Vec::new();
+        program.for_each_declared(&mut Vec::new(), |key| keys.push((store.hash(key), key.to_vec())));
+        let destination = keys.get(1).filter(|_| shape.form == Form::Move).map(|(hash, _)| *hash);
+        for (hash, key) in keys.iter().take(shape.keys.len()) {
+            let reservation = Reservation::new(&self.reservations, *hash, destination);
+            self.add((*hash, key), blocking.waiter, now, Some(reservation));
+        }
     }
 
     /// Handles a step that the proposer of a key has evaluated. If it `ran` a program, that is given, and whether it is
@@ -127,9 +135,9 @@ impl Waiters {
     ) {
         match ran.and_then(|(program, is_blocked)| Some((program.blocking?, is_blocked))) {
             Some((blocking, is_blocked)) if is_blocked || blocking.only_looks => {
-                self.add(key, blocking.waiter, clock.now());
+                self.add(key, blocking.waiter, clock.now(), None);
             }
-            Some((blocking, _)) => _ = self.remove(key, blocking.waiter, notices),
+            Some((blocking, _)) => drop(self.remove(key, blocking.waiter, notices)),
             None => {}
         }
         if let CellAction::Store(kind) = action {
@@ -139,19 +147,37 @@ impl Waiters {
     }
 
     /// Adds a waiter whose try has found nothing at a key.
-    fn add(&self, key: Key<'_>, waiter: Waiter, now: Timestamp) {
-        self.with(key, true, &mut |queue| queue.keep(waiter, Version::default(), now));
+    fn add(&self, key: Key<'_>, waiter: Waiter, now: Timestamp, mut reservation: Option<Reservation>) {
+        self.with(key, true, &mut |queue| *queue.keep(waiter, Version::default(), now) = reservation.take());
     }
 
-    /// Removes a waiter from a key; returns whether others are left.
-    pub(crate) fn remove(&self, key: Key<'_>, waiter: Waiter, notices: &mut Notices) -> bool {
-        self.with(key, false, &mut |queue| queue.remove(waiter, &mut Waking { key: key.1, notices }))
+    /// Removes a waiter from a key; returns whether others are left, and its reservation.
+    fn remove(&self, key: Key<'_>, waiter: Waiter, notices: &mut Notices) -> (bool, Option<Reservation>) {
+        let mut reservation = None;
+        let remove =
+            &mut |queue: &mut Queue| reservation = queue.remove(waiter, &mut Waking { key: key.1, notices });
+        (self.with(key, false, remove), reservation)
+    }
+
+    /// Removes a waiter that is gone, and wakes the next one if the store has something for that.
+    pub(crate) fn leave(
+        &self,
+        key: Key<'_>,
+        waiter: Waiter,
+        store: (&Store, Timestamp, WallTime),
+        notices: &mut Notices,
+    ) {
+        // The reservation lasts until that of the next waiter has begun.
+        let (has_others, _reservation) = self.remove(key, waiter, notices);
+        if has_others {
+            self.look(key, &[], store, notices);
+        }
     }
 
     /// Wakes waiters of a key that now has a value of this type, or none. The `program` that has changed it is given if
     /// it is known.
     #[inline]
-    fn note_change(
+    pub(crate) fn note_change(
         &self,
         key: Key<'_>,
         value_type: Option<ValueType>,
@@ -181,16 +207,19 @@ impl Waiters {
         if renewed.is_empty() && self.bucket(key.0).len.load(Ordering::Relaxed) == 0 {
             return;
         }
-        let (stored, is_locked) = store.get(key.0, key.1, wall, |cell| {
+        let (stored, is_locked) = store.peek(key.0, key.1, wall, |cell| {
             let current = cell.map(LiveCell::current);
             let is_locked = current.is_some_and(|it| it.expires_at.is_some_and(WallTime::marks_lock));
             (current.map(|it| (it.value_type, it.version)), is_locked)
         });
         self.with(key, !renewed.is_empty(), &mut |queue| {
-            renewed.iter().for_each(|(waiter, seen)| queue.keep(*waiter, *seen, now));
+            renewed.iter().for_each(|(waiter, seen)| _ = queue.keep(*waiter, *seen, now));
             // The end of a lock is a change.
             if !is_locked {
                 queue.note_stored(stored, &mut Waking { key: key.1, notices });
+            }
+            if !renewed.is_empty() && self.reservations.has_any() {
+                queue.wake_reserving(&mut Waking { key: key.1, notices });
             }
         });
     }

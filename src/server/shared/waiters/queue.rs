@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use super::notices::{Notice, Notices};
+use super::reservations::Reservation;
 use crate::command::blocking::Lane;
 use crate::config::blocking::LEASE;
 use crate::program::waiter::Waiter;
@@ -27,6 +28,19 @@ struct Entry {
     seen: Version,
     /// The end of its lease.
     until: Timestamp,
+    /// On a standalone node: it begins when the waiter is woken, and ends with its next try.
+    reservation: Option<Reservation>,
+}
+
+impl Entry {
+    fn wake(&mut self, version: Version, waking: &mut Waking<'_>) {
+        let waiter = self.waiter;
+        self.reservation.iter_mut().for_each(Reservation::begin);
+        waking
+            .notices
+            .add((waiter.node, waiter.worker), &Notice::Wake { key: Blob(waking.key), waiter, version });
+        self.state = State::Woken;
+    }
 }
 
 /// The key of a queue, and where its wake-ups go.
@@ -44,26 +58,40 @@ impl Queue {
         self.0.is_empty()
     }
 
-    /// Adds a waiter or renews its lease. It is asleep afterwards.
-    pub(super) fn keep(&mut self, waiter: Waiter, seen: Version, now: Timestamp) {
-        let entry = Entry { waiter, state: State::Asleep, seen, until: now.after(LEASE) };
-        match self.0.binary_search_by_key(&waiter, |entry| entry.waiter) {
-            Ok(place) => self.0[place] = entry,
-            Err(place) => self.0.insert(place, entry),
+    /// Adds a waiter or renews its lease. It is asleep afterwards. Returns the place of its reservation.
+    pub(super) fn keep(&mut self, waiter: Waiter, seen: Version, now: Timestamp) -> &mut Option<Reservation> {
+        let mut entry =
+            Entry { waiter, state: State::Asleep, seen, until: now.after(LEASE), reservation: None };
+        let place = self.0.binary_search_by_key(&waiter, |entry| entry.waiter);
+        if let Ok(place) = place {
+            entry.reservation = self.0[place].reservation.take();
+            self.0[place] = entry;
+            return &mut self.0[place].reservation;
         }
+        &mut self.0.insert_mut(place.unwrap_or_else(|place| place), entry).reservation
     }
 
-    /// Removes a waiter. Unless a change of the key will tell what it has left, its wake-up is passed on.
-    pub(super) fn remove(&mut self, waiter: Waiter, waking: &mut Waking<'_>) {
-        let place = self.0.binary_search_by_key(&waiter, |entry| entry.waiter);
-        let passes_on = match (place.ok().and_then(|place| self.0.remove(place)), waiter.lane) {
-            (None, _) | (_, Lane::Stream) => false,
-            (Some(entry), Lane::Group(_)) => entry.state != State::Asleep,
-            (Some(entry), Lane::List | Lane::SortedSet) => entry.state == State::WokenAgain,
+    /// Wakes the waiters again whose reservations have begun, because a lost wake-up would make these last for ever.
+    pub(super) fn wake_reserving(&mut self, waking: &mut Waking<'_>) {
+        let is_due = |it: &&mut Entry| {
+            it.state == State::Asleep && it.reservation.as_ref().is_some_and(Reservation::has_begun)
+        };
+        self.0.iter_mut().filter(is_due).for_each(|entry| entry.wake(Version::default(), waking));
+    }
+
+    /// Removes a waiter, and returns its reservation. Unless a change of the key will tell what it has left, its wake-up
+    /// is passed on.
+    pub(super) fn remove(&mut self, waiter: Waiter, waking: &mut Waking<'_>) -> Option<Reservation> {
+        let entry = self.0.remove(self.0.binary_search_by_key(&waiter, |entry| entry.waiter).ok()?)?;
+        let passes_on = match waiter.lane {
+            Lane::Stream => false,
+            Lane::Group(_) => entry.state != State::Asleep,
+            Lane::List | Lane::SortedSet => entry.state == State::WokenAgain,
         };
         if passes_on {
             self.wake(Version::default(), waking, |entry| entry.waiter.lane == waiter.lane);
         }
+        entry.reservation
     }
 
     /// Wakes those for whom a change may have brought something. It has left a value of this type, and `adds` says
@@ -102,9 +130,7 @@ impl Queue {
         while let Some(entry) = self.0.get_mut(place) {
             let waiter = entry.waiter;
             if is_due(entry) && entry.state == State::Asleep {
-                let notice = Notice::Wake { key: Blob(waking.key), waiter, version };
-                waking.notices.add((waiter.node, waiter.worker), &notice);
-                entry.state = State::Woken;
+                entry.wake(version, waking);
             } else if is_due(entry) {
                 entry.state = State::WokenAgain;
             }
@@ -142,7 +168,7 @@ mod tests {
         }
         assert_eq!(woken(|waking| queue.note_change(list, true, waking)), [2]);
         assert_eq!(woken(|waking| queue.note_change(list, true, waking)), [0; 0]);
-        assert_eq!(woken(|waking| queue.remove(waiter(Lane::List, 2), waking)), [3]);
+        assert_eq!(woken(|waking| drop(queue.remove(waiter(Lane::List, 2), waking))), [3]);
         assert_eq!(woken(|waking| queue.expire(Timestamp(3).after(LEASE), waking)), [4]);
         let version = Version { stamp: Stamp(7), ..Version::default() };
         for (seen, expected) in [(version, &[][..]), (Version::default(), &[4])] {
@@ -157,9 +183,9 @@ mod tests {
         let lanes = [Lane::Stream, Lane::Stream, Lane::Group(1), Lane::Group(1), Lane::Group(2)];
         (1..)
             .zip(lanes)
-            .for_each(|(since, lane)| queue.keep(waiter(lane, since), Version::default(), Timestamp(0)));
+            .for_each(|(since, lane)| _ = queue.keep(waiter(lane, since), Version::default(), Timestamp(0)));
         assert_eq!(woken(|waking| queue.note_change(stream, false, waking)), [0; 0]);
         assert_eq!(woken(|waking| queue.note_change(stream, true, waking)), [1, 2, 3, 5]);
-        assert_eq!(woken(|waking| queue.remove(waiter(Lane::Group(1), 3), waking)), [4]);
+        assert_eq!(woken(|waking| drop(queue.remove(waiter(Lane::Group(1), 3), waking))), [4]);
     }
 }

@@ -46,6 +46,9 @@ impl Connections {
                 }
             }
         }
+        if engine.shared.waiters.reservations.take_ended() {
+            engine.shared.remind_waiting();
+        }
     }
 
     fn receive_notice(
@@ -70,10 +73,7 @@ impl Connections {
                 self.blocked.stir(engine, waiter.session);
             }
             Notice::Leave { key: Blob(key), waiter } => {
-                let key = (shared.store.hash(key), key);
-                if shared.waiters.remove(key, waiter, &mut engine.notices) {
-                    shared.waiters.look(key, &[], store, &mut engine.notices);
-                }
+                shared.waiters.leave((shared.store.hash(key), key), waiter, store, &mut engine.notices);
             }
             Notice::Renew { key: Blob(key), ref waiters } => {
                 shared.waiters.look((shared.store.hash(key), key), waiters, store, &mut engine.notices);

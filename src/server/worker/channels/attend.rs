@@ -48,14 +48,15 @@ impl Connections {
         self.send_invalidations(engine);
         self.send_messages(engine);
         let has_lines = self.send_monitor_lines(engine);
-        let WorkerChannels { subscribers, deliveries, delayed, .. } = &self.channels;
+        let WorkerChannels { subscribers, deliveries, delayed, awaits_saving, .. } = &self.channels;
         let has_relayed = replication.is_some_and(|replication| replication.has_relayed());
         let has_more = is_unfinished || subscribers.has_untold() || has_relayed;
         if has_more {
             // If the mailbox is full, the worker does not sleep either.
             let _ = engine.shared.mailboxes[self.index].send(ToWorker::Channels);
         }
-        let is_waiting = has_paused || has_lines || deliveries.holds_any() || !delayed.is_empty();
+        let is_waiting =
+            has_paused || has_lines || *awaits_saving || deliveries.holds_any() || !delayed.is_empty();
         engine.publishing.set_due(has_more || is_waiting || engine.shared.store.is_followed());
     }
 
@@ -70,6 +71,12 @@ impl Connections {
                 continue;
             }
             let mut inbox = engine.shared.channels.inbox(self.index);
+            self.channels.awaits_saving =
+                inbox.holds_back(self.channels.taken, engine.shared.store.journal().saved());
+            if self.channels.awaits_saving {
+                engine.shared.saving.ask(self.index);
+                break;
+            }
             let was_congested = inbox.backlog.is_congested();
             let Some(publication) = inbox.backlog.pop() else { break };
             has_made_room |= was_congested && !inbox.backlog.is_congested();
@@ -172,6 +179,7 @@ impl Connections {
                 reply::integer(replies.bytes, route.receivers as i64);
                 return Ok(Awaited::Room(route));
             }
+            ChannelQuery::Room(route) => return Ok(Awaited::Room(route)),
             ChannelQuery::Forbidden(forbidden) => {
                 connection.note_refusal(engine, connection.session.user_name(), refused(&forbidden));
                 return Err(CommandError::User(UserError::Forbidden(forbidden)));

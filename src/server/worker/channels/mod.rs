@@ -84,6 +84,8 @@ pub(super) struct WorkerChannels {
     asked: VecDeque<Asked>,
     /// The number of messages that have left the inbox.
     taken: u64,
+    /// Whether the next one waits for the commit log.
+    awaits_saving: bool,
     delayed: Vec<Delayed>,
     tracking: WorkerTracking,
     monitors: WorkerMonitors,

@@ -1,0 +1,90 @@
+//! What lies under the overlay of a program: the cells that are at hand, and on a standalone node all keys and the time.
+
+use crate::command::mutation::{Current, Edited};
+use crate::patch::{Edits, View};
+use crate::space::Space;
+use crate::types::{KeyHash, Stamp, ValueType, Version, WallTime};
+
+/// A live key.
+#[derive(Clone, Copy)]
+pub(crate) struct Found<'a> {
+    /// Its cell. If there are `edits`, the value in it is only their base.
+    pub(crate) cell: Current<'a>,
+    pub(crate) edits: Option<&'a Edits>,
+}
+
+impl<'a> Found<'a> {
+    /// A key that was written at the time `now`, with edits of `base`.
+    pub(crate) fn written(new: &'a Edited, base: &'a [u8], now: WallTime) -> Self {
+        // No client can know this version: no writer has its number.
+        let (version, &Edited { ref edits, expires_at, value_type }) =
+            (Version::last_of(Stamp::at(now)), new);
+        Self { cell: Current { version, expires_at, value: base, value_type }, edits: Some(edits) }
+    }
+
+    pub(super) const fn view(self) -> View<'a> {
+        View::new(self.cell.value, self.edits)
+    }
+}
+
+impl<'a> From<Current<'a>> for Found<'a> {
+    fn from(cell: Current<'a>) -> Self {
+        Self { cell, edits: None }
+    }
+}
+
+/// The cells under an overlay.
+pub(crate) trait Source {
+    /// A key, if it is live. If it is not at hand, the source notes that and may answer anything: its owner then drops
+    /// the result of the evaluation, fetches the key, and evaluates again.
+    fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
+
+    /// The same answer for a key that was asked for before.
+    fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
+
+    /// Notes that the program has removed a key, and so will not ask for it again.
+    fn forget(&mut self, _hash: KeyHash, _key: &[u8]) {}
+
+    /// The bytes of memory that it holds for the keys that were asked for.
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
+    /// The result of TIME with its microseconds, if that is not in the setting of the program. It is asked once.
+    fn time(&mut self) -> Option<(WallTime, u16)> {
+        None
+    }
+
+    /// All keys, if they are at hand. The program will use those of this space that match the pattern.
+    fn keyspace(&mut self, _space: Space, _pattern: Option<&[u8]>) -> Option<&mut dyn Keyspace> {
+        None
+    }
+
+    /// The bytes of the largest collection that a program compacts. Whoever stores a larger one does that.
+    fn compacted_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+}
+
+/// All keys of a standalone node, at the moment of a program.
+pub(crate) trait Keyspace {
+    /// The number of keys in a space.
+    fn count(&mut self, space: Space) -> usize;
+
+    /// Passes about so many live keys from a cursor on to `visit`, while that returns `true`.
+    fn scan(
+        &mut self,
+        space: Space,
+        cursor_and_count: (u64, usize),
+        visit: &mut dyn FnMut(&[u8], ValueType) -> bool,
+    ) -> Visited;
+}
+
+/// The result of [`Keyspace::scan`].
+pub(crate) struct Visited {
+    /// The next cursor; 0 at the end.
+    pub(crate) next: u64,
+    pub(crate) keys: usize,
+    /// Number of cells and shards that were skipped.
+    pub(crate) passed_over: usize,
+}

@@ -1,0 +1,307 @@
+//! Carries out a program on a standalone node: evaluates it, stores its writes, and queues its messages.
+//!
+//! Invariant: all that happens while the shards of its keys are locked, and its time is read under these locks. If it
+//! uses a key in another shard, or scans the keys, its result is dropped, and it runs again with more locks. One that is
+//! large or [hindered](super::hindrance) is left undone.
+
+use crate::command::CommandError;
+use crate::config::program::{HELD_KEYS_MAX, KEPT_BYTES_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX};
+use crate::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
+use crate::program::evaluate::{Environment, Unfinished};
+use crate::program::overlay::{Writes, Written};
+use crate::program::source::{Found, Keyspace, Source, Visited};
+use crate::program::{Outcome, Program};
+use crate::server::execute::engine::Engine;
+use crate::server::execute::environment::Node;
+use crate::server::execute::hindrance::Hindrance;
+use crate::server::execute::snapshot::Evaluated;
+use crate::server::execute::workbench::Workbench;
+use crate::server::session::transaction::{Watched, Watches};
+use crate::server::shared::Shared;
+use crate::space::Space;
+use crate::store::{Entitlement, LiveCell, LockedShards, OutOfMemory, Store};
+use crate::types::{KeyHash, ValueType, WallTime};
+
+/// How a program gets its result.
+#[derive(Clone, Copy)]
+pub(super) enum Manner<'e> {
+    /// It is evaluated, unless it turns out to be large or hindered.
+    Small,
+    /// The same, but only a reservation hinders it.
+    Ahead,
+    /// It is evaluated, however large it is, and whatever hinders it.
+    Whole { locks_all: bool },
+    /// A helper has evaluated it, and the outcome is there already.
+    Evaluated(&'e Evaluated),
+}
+
+impl Manner<'_> {
+    /// What hinders a program of this manner at a key.
+    #[cold]
+    fn hindrance(self, shared: &Shared, (hash, key): (KeyHash, &[u8]), writes: bool) -> Option<Hindrance> {
+        match self {
+            Self::Small => shared.hindrance(hash, key, writes),
+            Self::Ahead | Self::Evaluated(_) => {
+                shared.waiters.reservations.has(hash).then_some(Hindrance::Reserved)
+            }
+            Self::Whole { .. } => None,
+        }
+    }
+}
+
+/// What keeps a pass from being the last one.
+#[derive(Clone, Copy)]
+enum Again {
+    MoreShards,
+    AllShards,
+    /// Keys must be evicted for so many bytes, and the shards that are not locked have too few.
+    Room(usize),
+    Hindered(Hindrance),
+}
+
+/// The cells of the locked shards.
+struct Locked<'a> {
+    shared: &'a Shared,
+    shards: &'a LockedShards<'a>,
+    now: WallTime,
+    /// The manner of the program, if anything may hinder it.
+    heeds: Option<Manner<'a>>,
+    /// The keys whose shards are to be locked; those that are missing are added.
+    hashes: &'a mut Vec<KeyHash>,
+    looks: usize,
+    lacks: bool,
+    hindered: Option<(Hindrance, KeyHash)>,
+}
+
+impl Source for Locked<'_> {
+    fn get(&mut self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
+        self.looks += 1;
+        if self.shards.covers(hash) {
+            if let (Some(manner), None) = (self.heeds, self.hindered) {
+                self.hindered = manner.hindrance(self.shared, (hash, key), false).map(|it| (it, hash));
+            }
+            if self.hindered.is_none() {
+                self.shared.store.note_read(hash, key);
+            }
+            return self.shards.cell(hash, key, self.now).map(|cell| cell.current().into());
+        }
+        if self.hashes.last() != Some(&hash) && self.hashes.len() < 2 * HELD_KEYS_MAX {
+            self.hashes.push(hash);
+        }
+        self.lacks = true;
+        None
+    }
+
+    fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
+        let cell = self.shards.covers(hash).then(|| self.shards.cell(hash, key, self.now));
+        cell.flatten().map(|cell| cell.current().into())
+    }
+
+    fn time(&mut self) -> Option<(WallTime, u16)> {
+        Some((self.now, self.shared.time.next_micros(self.now)))
+    }
+
+    fn keyspace(&mut self, _: Space, _: Option<&[u8]>) -> Option<&mut dyn Keyspace> {
+        self.shards.scanner()?;
+        self.shared.store.note_scan(None);
+        Some(self)
+    }
+}
+
+impl Keyspace for Locked<'_> {
+    fn count(&mut self, space: Space) -> usize {
+        self.shared.store.counts_told(space).cells
+    }
+
+    fn scan(
+        &mut self,
+        space: Space,
+        (cursor, count): (u64, usize),
+        visit: &mut dyn FnMut(&[u8], ValueType) -> bool,
+    ) -> Visited {
+        let scanner = self.shards.scanner().expect("there is no keyspace without it");
+        let page =
+            scanner.scan_in(space.into(), cursor, count, self.now, |it| visit(it.key(), it.value_type()));
+        Visited { next: page.next, keys: page.visited, passed_over: page.passed_over }
+    }
+}
+
+/// One try to carry out a program.
+struct Pass<'a> {
+    program: &'a mut Program,
+    watches: Option<&'a Watches>,
+    manner: Manner<'a>,
+    locks_all: bool,
+    has_made_room: bool,
+}
+
+/// Evaluates a program and stores what it writes, unless a key that the transaction watches has changed. After a
+/// hindrance nothing was done, and the workbench has the hashes of the keys that the program is known to use.
+pub(super) fn carry_out(
+    engine: &mut Engine,
+    program: &mut Program,
+    watches: Option<&Watches>,
+    manner: Manner<'_>,
+    outcome: &mut Outcome,
+) -> Result<Option<Hindrance>, CommandError> {
+    let (store, Workbench { hashes, key, .. }) = (&engine.shared.store, &mut *engine.workbench);
+    hashes.clear();
+    hashes.shrink_to(KEPT_BYTES_MAX);
+    let mut add = |key: &[u8]| {
+        hashes.push(store.hash(key));
+        hashes.last().into_iter().for_each(|hash| store.prefetch_slot(*hash));
+    };
+    watches.iter().flat_map(|watches| watches.keys()).for_each(|key| add(key));
+    let locks_all = matches!(
+        manner,
+        Manner::Whole { locks_all: true } | Manner::Evaluated(Evaluated { hashes: None, .. })
+    );
+    if !locks_all {
+        program.for_each_declared(key, &mut add);
+    }
+    if let Manner::Evaluated(evaluated) = manner {
+        hashes.extend(evaluated.hashes.iter().flatten());
+    }
+    if hashes.len() > HELD_KEYS_MAX && matches!(manner, Manner::Small | Manner::Ahead) {
+        return Ok(Some(Hindrance::Large));
+    }
+    let (mut pass, mut misses) = (Pass { program, watches, manner, locks_all, has_made_room: false }, 0);
+    loop {
+        let passed = pass.run(engine, outcome);
+        engine.workbench.evaluator.writes.clear();
+        engine.wake_receivers();
+        match passed? {
+            None => return Ok(None),
+            Some(Again::Hindered(hindrance)) => return Ok(Some(hindrance)),
+            Some(Again::MoreShards) => {
+                misses += 1;
+                pass.locks_all = misses >= PASSES_BEFORE_ALL_SHARDS;
+            }
+            Some(Again::AllShards) => pass.locks_all = true,
+            Some(Again::Room(bytes)) => {
+                pass.has_made_room = true;
+                engine.shared.store.make_room(bytes, || true)?;
+            }
+        }
+        if !matches!(manner, Manner::Evaluated(_)) {
+            outcome.reply.clear();
+            outcome.effects.clear();
+        }
+    }
+}
+
+impl Pass<'_> {
+    /// Evaluates the program once, under the locks of the shards that it is known to need.
+    fn run(&mut self, engine: &mut Engine, outcome: &mut Outcome) -> Result<Option<Again>, CommandError> {
+        let turn_at = engine.now;
+        let Engine { shared, clock, time, budget, ends_turn, workbench, notices, publishing, .. } = engine;
+        let (Workbench { evaluator, hashes, key: buffer, .. }, store) = (&mut **workbench, &shared.store);
+        let mut shards =
+            if self.locks_all { store.lock_all_shards() } else { store.lock_shards(hashes.iter().copied()) };
+        let now = clock.catch_up(store.time());
+        self.program.setting.now = now;
+        let program = &*self.program;
+        if self.watches.is_some_and(|watches| !are_unchanged(watches, store, &shards, now)) {
+            *outcome = Outcome::aborted(program.setting.resp);
+            return Ok(None);
+        }
+        let heeds = (shared.may_hinder() && !program.is_woken_try()).then_some(self.manner);
+        let (writes, assembled) = if let Manner::Evaluated(evaluated) = self.manner {
+            budget.charge(evaluated.writes.as_slice().len() * STEPS_PER_KEY);
+            if !evaluated.is_valid(now) {
+                return Ok(Some(Again::Hindered(Hindrance::Large)));
+            }
+            // It may have read any change so far.
+            store.journal().note_all_seen();
+            evaluated.failure.clone().map_or(Ok(()), Err)?;
+            (&evaluated.writes, &evaluated.assembled[..])
+        } else {
+            let mut node = Node::standalone(shared, *time);
+            node.steps_max = (!matches!(self.manner, Manner::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
+            let mut source = Locked {
+                shared,
+                shards: &shards,
+                now,
+                heeds,
+                hashes,
+                looks: 0,
+                lacks: false,
+                hindered: None,
+            };
+            let result = evaluator.evaluate(program, &mut source, &mut node, outcome);
+            let bytes = outcome.reply.len() + evaluator.writes.bytes();
+            budget.charge(source.looks * STEPS_PER_KEY + bytes / BYTES_PER_STEP);
+            if matches!(result, Err(Unfinished::Large)) {
+                budget.charge(STEPS_ON_WORKER_MAX as usize);
+            }
+            *ends_turn |= node.is_slow() || budget.is_spent();
+            if let Some(again) = source.again(result)? {
+                return Ok(Some(again));
+            }
+            (&evaluator.writes, &[][..])
+        };
+        if let Some((hindrance, hash)) = heeds.and_then(|manner| hindrance_of_writes(shared, manner, writes))
+        {
+            hashes.push(hash);
+            return Ok(Some(Again::Hindered(hindrance)));
+        }
+        let new = writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
+        let entitlement = Entitlement { share: writes.share(), has_made_room: self.has_made_room };
+        let written = shards.write_all((new, entitlement), assembled, clock, buffer);
+        buffer.clear();
+        buffer.shrink_to(4 * KEPT_BYTES_MAX);
+        match written {
+            Ok(()) => {}
+            Err((OutOfMemory::Values, bytes)) if store.evictor().evicts() => {
+                return Ok(Some(Again::Room(bytes)));
+            }
+            Err((full, _)) => return Err(full.into()),
+        }
+        shared.waiters.note_program((program, outcome.blocked.is_some()), writes, (store, turn_at), notices);
+        publishing.set_due(publishing.is_due() || !notices.is_empty());
+        if !outcome.effects.is_empty() {
+            shards.end_changes();
+            if program.setting.durable {
+                store.journal().note_all_relied_on();
+            }
+            publishing.post_effects(shared, budget, &mut outcome.effects);
+        }
+        Ok(None)
+    }
+}
+
+impl Locked<'_> {
+    /// Why an evaluation with this result cannot be stored, if it cannot.
+    #[inline]
+    fn again(self, result: Result<(), Unfinished>) -> Result<Option<Again>, CommandError> {
+        Ok(Some(match (result, self.hindered) {
+            (Err(Unfinished::Large), _) => Again::Hindered(Hindrance::Large),
+            (_, Some((hindrance, hash))) => {
+                self.hashes.push(hash);
+                Again::Hindered(hindrance)
+            }
+            (Err(Unfinished::Listing(..)), None) => Again::AllShards,
+            _ if self.lacks => Again::MoreShards,
+            (Err(Unfinished::Failed(error)), None) => return Err(error.into()),
+            (Ok(()), None) => return Ok(None),
+        }))
+    }
+}
+
+/// What hinders these writes, and at which key.
+#[cold]
+fn hindrance_of_writes(shared: &Shared, manner: Manner<'_>, writes: &Writes) -> Option<(Hindrance, KeyHash)> {
+    let at = |it: &Written| Some((manner.hindrance(shared, (it.hash(), &it.key), true)?, it.hash()));
+    writes.as_slice().iter().find_map(at)
+}
+
+/// Whether the watched keys are as they were.
+fn are_unchanged(watches: &Watches, store: &Store, shards: &LockedShards<'_>, now: WallTime) -> bool {
+    watches.iter().all(|(key, watched)| match watched {
+        Watched::Version(version) => {
+            shards.cell(store.hash(key), key, now).map(LiveCell::version) == Some(*version)
+        }
+        Watched::Absent(absence) => absence.lasts(),
+        Watched::Seen(_) => false,
+    })
+}

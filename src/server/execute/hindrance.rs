@@ -1,0 +1,50 @@
+//! What keeps a command of a standalone node from running now: a large program, or a blocked client that was woken.
+//!
+//! Invariant: a command that is hindered runs as a [deferred](super::deferred) program. One that passes a hold or a
+//! claim unnoticed is still correct, and only makes the large program begin again.
+
+use crate::command::spec::Spec;
+use crate::protocol::resp::request::Arguments;
+use crate::server::shared::Shared;
+use crate::store::ClaimId;
+use crate::types::KeyHash;
+
+/// Why a program was left undone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Hindrance {
+    /// It writes a key that a large program holds.
+    Held,
+    /// It would outdate the evaluation of a large program.
+    Claimed(ClaimId),
+    /// It uses a key that is reserved for a blocked client.
+    Reserved,
+    /// It is large, and has no valid result yet.
+    Large,
+}
+
+impl Shared {
+    /// Whether any command may be hindered. Usually none is.
+    #[inline]
+    pub(crate) fn may_hinder(&self) -> bool {
+        self.holds.are_present() || self.waiters.reservations.has_any()
+    }
+
+    /// What hinders a command that reads a key, or `writes` it.
+    #[cold]
+    pub(super) fn hindrance(&self, hash: KeyHash, key: &[u8], writes: bool) -> Option<Hindrance> {
+        if self.waiters.reservations.has(hash) {
+            return Some(Hindrance::Reserved);
+        }
+        if writes && self.holds.has_any([hash].into_iter()) {
+            return Some(Hindrance::Held);
+        }
+        self.store.claim_against(hash, key, writes).map(Hindrance::Claimed)
+    }
+
+    /// Whether a command with these stored keys is hindered.
+    #[inline]
+    pub(crate) fn hinders(&self, spec: &Spec, stored: &Arguments<'_>) -> bool {
+        let is_hindered = |key| self.hindrance(self.store.hash(key), key, spec.writes()).is_some();
+        self.may_hinder() && spec.key_places(stored).filter_map(|place| stored.get(place)).any(is_hindered)
+    }
+}

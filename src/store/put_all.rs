@@ -1,0 +1,64 @@
+//! MSET on a standalone node.
+//!
+//! Invariant: all strings are stored at one moment and in one group of the commit log, or none is.
+
+use crate::cell_size::cell_bytes;
+use crate::command::demand::Portion;
+use crate::hybrid_clock::HybridClock;
+use crate::store::cell::Cell;
+use crate::store::memory::Exchange;
+use crate::store::{Entitlement, OutOfMemory, Shareable, Store, is_long};
+use crate::types::{KeyHash, ValueType};
+
+impl Store {
+    /// Stores these keys and values without an expiry time. The last value of a key that is listed twice wins.
+    ///
+    /// # Errors
+    /// Together they need more memory than is free, or the disk is full.
+    pub fn put_all<'p>(
+        &self,
+        pairs: impl Iterator<Item = (KeyHash, &'p [u8], &'p [u8])> + Clone,
+        shareable: Shareable<'_>,
+        clock: &mut HybridClock,
+    ) -> Result<(), OutOfMemory> {
+        let mut entitlement = Entitlement { share: Portion::Nothing, has_made_room: false };
+        let (mut shards, mut prepaid) = loop {
+            let shards = self.lock_shards(pairs.clone().map(|(hash, ..)| hash));
+            // What a key gives up does not count, because it may be listed several times.
+            let growth = |(hash, key, value): (KeyHash, &[u8], &[u8])| {
+                let before = shards.locked.cell(hash, key).map_or(0, Cell::charged_bytes);
+                cell_bytes(key.len(), value.len(), false).saturating_sub(before)
+            };
+            let bytes: usize = pairs.clone().map(growth).sum();
+            match shards.charge(bytes as i64, entitlement) {
+                Ok(()) => break (shards, bytes as i64),
+                Err(OutOfMemory::Values) if self.evictor.evicts() => drop(shards),
+                Err(full) => return Err(full),
+            }
+            self.make_room(bytes, || true)?;
+            entitlement.has_made_room = true;
+        };
+        for (hash, key, value) in pairs {
+            let mut entry = shards.locked.entry(hash, key);
+            let version = clock.issue_above(entry.last_stamp());
+            self.table.note_issued(version.stamp);
+            if entry
+                .cell_mut()
+                .is_some_and(|it| it.change_in_place(version, (None, ValueType::String), 0, value))
+            {
+                entry.record_change();
+                continue;
+            }
+            let (bytes, grows) = (cell_bytes(key.len(), value.len(), false), entry.growth_bytes());
+            prepaid -= Exchange::new(entry.cell(), bytes, false, grows).values_bytes();
+            let cell = match is_long(value) {
+                true => Cell::holding(version, None, key, shareable.share(value)),
+                false => Cell::new(version, None, key, &[], value),
+            };
+            self.put_cell(entry, cell, grows);
+        }
+        // Tables may have grown, and values may have shrunk.
+        self.memory.charge_anyway(-prepaid);
+        Ok(())
+    }
+}
