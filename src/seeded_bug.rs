@@ -393,4 +393,18 @@ pub enum SeededBug {
     UnknownTryRepeated,
     /// A blocked client is not renewed at the replicas of its keys.
     WaitersNotRenewed,
+    /// A standalone node handles the keys of MSET, MGET, DEL or EXISTS one after another.
+    KeysHandledOneByOne,
+    /// A standalone node lists its keys shard by shard.
+    KeysListedShardByShard,
+    /// The messages of a program are queued after its shards were unlocked.
+    MessagesQueuedAfterUnlock,
+    /// A message is sent before the changes that its publisher has made are saved.
+    MessageSentBeforeSaved,
+    /// A read judges an expiry time by the time at which its worker's turn began.
+    ExpiryByTimeOfTurn,
+    /// The result of a large program is stored although a key that it has read has changed.
+    ClaimedChangeIgnored,
+    /// A key is not reserved for the blocked client that a push has woken.
+    WokenWaiterOvertaken,
 }

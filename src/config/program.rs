@@ -11,8 +11,8 @@ pub const WRITTEN_BYTES_BOUND: usize = 500 << 20;
 pub const TIME_MAX_IN_CLUSTER: Duration = Duration::from_secs(4);
 const _: () = assert!(TIME_MAX_IN_CLUSTER.as_millis() < ALLOWANCE_MAX.as_millis());
 
-/// How long a program may run on a worker in a cluster, in tenths of the operation timeout. It is below the time after
-/// which a proposer counts as hanging.
+/// How long a program may run on a worker in a cluster before it counts as large, in tenths of the operation timeout.
+/// It is below the time after which a proposer counts as hanging.
 pub const TIME_MAX_TENTHS: u32 = 2;
 const _: () = assert!(TIME_MAX_TENTHS < super::link::UNANSWERED_TENTHS);
 

@@ -1,13 +1,7 @@
-//! The limits of scripts. They are fixed, so that a script behaves the same on every node.
+//! The fixed limits of scripts. Those of their time, memory and replies are [settings](super::settings).
 
 /// Maximum length of the source of a script, and of a chunk that a script loads.
 pub const SOURCE_BYTES_MAX: usize = 1 << 20;
-
-/// Maximum memory of one run, beyond its arguments. Garbage counts until it is collected.
-pub const MEMORY_BYTES_MAX: usize = 128 << 20;
-
-/// Maximum length of the reply of one run.
-pub const REPLY_BYTES_MAX: usize = 128 << 20;
 
 /// No caller can allow a run more memory than this. With 3.75 GiB a table can overflow, and Lua would raise that error
 /// across Rust frames.

@@ -266,11 +266,13 @@ impl Run<'_> {
         }
     }
 
-    /// Ends the program if it has exceeded its time or its memory.
+    /// Ends the program if it has exceeded its time or its memory. One that is too slow for a worker is large.
     pub(super) fn check_limits(&mut self) {
         self.cells.check_limit(self.cells.source.held_bytes());
-        if let Some(limit_ms) = self.environment.exceeded_ms() {
-            self.end(ProgramError::TooSlow(limit_ms));
+        match self.environment.exceeded_ms().filter(|_| !self.has_ended()) {
+            Some(_) if self.limits.steps_max.is_some() => self.unfinished = Some(Unfinished::Large),
+            Some(limit_ms) => self.end(ProgramError::TooSlow(limit_ms)),
+            None => {}
         }
     }
 

@@ -217,6 +217,13 @@ impl Store {
         self.journal().has_claims().then(|| self.table.find_claim((hash, key), !writes, |_| true)).flatten()
     }
 
+    /// A claim whose evaluation would be in vain if a command listed or counted keys.
+    #[must_use]
+    pub fn claim_against_scans(&self) -> Option<ClaimId> {
+        let all = read(&self.table.claims.all);
+        all.iter().find(|claim| claim.is_exclusive.load(Ordering::SeqCst)).map(|claim| claim.id)
+    }
+
     /// Notes that a command has read a key of a shard that it holds.
     #[inline]
     pub fn note_read(&self, hash: KeyHash, key: &[u8]) {

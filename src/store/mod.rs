@@ -85,6 +85,7 @@ use crate::command::mutation::{Current, Mutation, NewValue};
 use crate::config::{Eviction, PROMISES_MAX, StoreConfig};
 use crate::hybrid_clock::HybridClock;
 use crate::patch::PATCHED_BYTES_ABOVE;
+use crate::seeded_bug::seeded_bug;
 use crate::space::Spaces;
 use crate::types::{KeyHash, Stamp, ValueType, Version, WallTime};
 use cell::Cell;
@@ -300,12 +301,16 @@ impl Store {
             key,
             #[inline(always)]
             |cell| {
-                read(
-                    cell.filter(|cell| cell.never_expires() || is_live(cell, self.time().max(now)))
-                        .map(LiveCell),
-                )
+                read(cell.filter(|cell| cell.never_expires() || self.is_live_now(cell, now)).map(LiveCell))
             },
         )
+    }
+
+    /// Whether a cell is live at `now`, and at the store's time.
+    #[inline]
+    fn is_live_now(&self, cell: &Cell, now: WallTime) -> bool {
+        seeded_bug!(ExpiryByTimeOfTurn => return is_live(cell, now));
+        is_live(cell, self.time().max(now))
     }
 
     /// Passes the key's live cell to `decide`, and carries out the effect that it returns, all under one exclusive

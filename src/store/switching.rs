@@ -5,6 +5,10 @@
 //! `simulation`.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Whether any thread of this process was ever simulated. To ask this takes fewer instructions than to ask the thread.
+static IS_USED: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     static SWITCH: Cell<Option<fn()>> = const { Cell::new(None) };
@@ -12,11 +16,16 @@ thread_local! {
 
 /// Has this thread call `switch` at each such point of any store.
 pub(crate) fn set_switch(switch: Option<fn()>) {
+    IS_USED.store(true, Ordering::Relaxed);
     SWITCH.set(switch);
 }
 
-/// What this thread calls at such a point.
 #[inline(always)]
+pub(super) fn is_used() -> bool {
+    IS_USED.load(Ordering::Relaxed)
+}
+
+/// What this thread calls at such a point.
 pub(super) fn switch() -> Option<fn()> {
     SWITCH.get()
 }

@@ -36,6 +36,10 @@ pub(super) fn ask(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
     if needs(&sections) == Needs::Node {
         let text = info(context.engine, &context.engine.recorder, &sections);
         reply::verbatim(context.out.bytes(), context.session.resp, &text);
+        // It waits for the commit log as DBSIZE does. Other forms of INFO must be answered while the disk hangs.
+        if context.engine.standalone && sections == ["keyspace"] {
+            context.engine.shared.store.journal().note_all_seen();
+        }
         context.engine.budget.charge(work::STEPS_PER_ANSWER);
         context.engine.ends_turn |= context.engine.budget.is_spent();
     } else {

@@ -91,7 +91,7 @@ pub(crate) fn try_here(
     wait: &mut Wait,
 ) -> Result<Tried, CommandError> {
     let (mut program, mut outcome) = (next_try(engine, session, wait), Outcome::default());
-    Ok(match carry_out(engine, &mut program, None, Manner::Small, &mut outcome)? {
+    Ok(match carry_out(engine, &mut program, None, Manner::First, &mut outcome)? {
         None => Tried::Ended(outcome),
         Some(hindrance) => Tried::Deferred(Deferred::new(engine, program, Watches::new(), hindrance)),
     })

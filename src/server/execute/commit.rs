@@ -11,6 +11,7 @@ use crate::program::evaluate::{Environment, Unfinished};
 use crate::program::overlay::{Writes, Written};
 use crate::program::source::{Found, Keyspace, Source, Visited};
 use crate::program::{Outcome, Program};
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::environment::Node;
 use crate::server::execute::hindrance::Hindrance;
@@ -25,7 +26,9 @@ use crate::types::{KeyHash, ValueType, WallTime};
 /// How a program gets its result.
 #[derive(Clone, Copy)]
 pub(super) enum Manner<'e> {
-    /// It is evaluated, unless it turns out to be large or hindered.
+    /// It is evaluated, unless it turns out to be large or hindered. A scan is hindered by every reservation.
+    First,
+    /// The same, but a scan has waited already: busy queues would otherwise hold it up for ever.
     Small,
     /// The same, but only a reservation hinders it.
     Ahead,
@@ -40,7 +43,7 @@ impl Manner<'_> {
     #[cold]
     fn hindrance(self, shared: &Shared, (hash, key): (KeyHash, &[u8]), writes: bool) -> Option<Hindrance> {
         match self {
-            Self::Small => shared.hindrance(hash, key, writes),
+            Self::First | Self::Small => shared.hindrance(hash, key, writes),
             Self::Ahead | Self::Evaluated(_) => {
                 shared.waiters.reservations.has(hash).then_some(Hindrance::Reserved)
             }
@@ -70,7 +73,8 @@ struct Locked<'a> {
     hashes: &'a mut Vec<KeyHash>,
     looks: usize,
     lacks: bool,
-    hindered: Option<(Hindrance, KeyHash)>,
+    /// What hinders the program, and at which key.
+    hindered: Option<(Hindrance, Option<KeyHash>)>,
 }
 
 impl Source for Locked<'_> {
@@ -78,7 +82,7 @@ impl Source for Locked<'_> {
         self.looks += 1;
         if self.shards.covers(hash) {
             if let (Some(manner), None) = (self.heeds, self.hindered) {
-                self.hindered = manner.hindrance(self.shared, (hash, key), false).map(|it| (it, hash));
+                self.hindered = manner.hindrance(self.shared, (hash, key), false).map(|it| (it, Some(hash)));
             }
             if self.hindered.is_none() {
                 self.shared.store.note_read(hash, key);
@@ -103,7 +107,17 @@ impl Source for Locked<'_> {
 
     fn keyspace(&mut self, _: Space, _: Option<&[u8]>) -> Option<&mut dyn Keyspace> {
         self.shards.scanner()?;
-        self.shared.store.note_scan(None);
+        if let (Some(Manner::First), None) = (self.heeds, self.hindered) {
+            let reserved = self.shared.waiters.reservations.all();
+            self.hindered = reserved.last().map(|hash| (Hindrance::Reserved, Some(*hash)));
+            self.hashes.extend(reserved);
+        }
+        if let (Some(Manner::First | Manner::Small), None) = (self.heeds, self.hindered) {
+            self.hindered = self.shared.store.claim_against_scans().map(|it| (Hindrance::Claimed(it), None));
+        }
+        if self.hindered.is_none() {
+            self.shared.store.note_scan(None);
+        }
         Some(self)
     }
 }
@@ -162,7 +176,7 @@ pub(super) fn carry_out(
     if let Manner::Evaluated(evaluated) = manner {
         hashes.extend(evaluated.hashes.iter().flatten());
     }
-    if hashes.len() > HELD_KEYS_MAX && matches!(manner, Manner::Small | Manner::Ahead) {
+    if hashes.len() > HELD_KEYS_MAX && matches!(manner, Manner::First | Manner::Small | Manner::Ahead) {
         return Ok(Some(Hindrance::Large));
     }
     let (mut pass, mut misses) = (Pass { program, watches, manner, locks_all, has_made_room: false }, 0);
@@ -218,16 +232,7 @@ impl Pass<'_> {
         } else {
             let mut node = Node::standalone(shared, *time);
             node.steps_max = (!matches!(self.manner, Manner::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
-            let mut source = Locked {
-                shared,
-                shards: &shards,
-                now,
-                heeds,
-                hashes,
-                looks: 0,
-                lacks: false,
-                hindered: None,
-            };
+            let mut source = Locked::new(shared, &shards, now, heeds, hashes);
             let result = evaluator.evaluate(program, &mut source, &mut node, outcome);
             let bytes = outcome.reply.len() + evaluator.writes.bytes();
             budget.charge(source.looks * STEPS_PER_KEY + bytes / BYTES_PER_STEP);
@@ -260,24 +265,46 @@ impl Pass<'_> {
         shared.waiters.note_program((program, outcome.blocked.is_some()), writes, (store, turn_at), notices);
         publishing.set_due(publishing.is_due() || !notices.is_empty());
         if !outcome.effects.is_empty() {
-            shards.end_changes();
-            if program.setting.durable {
-                store.journal().note_all_relied_on();
-            }
-            publishing.post_effects(shared, budget, &mut outcome.effects);
+            post_and_unlock(shared, shards, program, || {
+                publishing.post_effects(shared, budget, &mut outcome.effects);
+            });
         }
         Ok(None)
     }
 }
 
-impl Locked<'_> {
+/// Has `post` queue the messages of a program, which then wait for its group of the commit log.
+fn post_and_unlock(shared: &Shared, mut shards: LockedShards<'_>, program: &Program, post: impl FnOnce()) {
+    shards.end_changes();
+    if program.setting.durable {
+        shared.store.journal().note_all_relied_on();
+    }
+    seeded_bug!(MessagesQueuedAfterUnlock => {
+        drop(shards);
+        drop(shared.store.read_all_shards());
+    });
+    post();
+}
+
+impl<'a> Locked<'a> {
+    #[inline]
+    fn new(
+        shared: &'a Shared,
+        shards: &'a LockedShards<'a>,
+        now: WallTime,
+        heeds: Option<Manner<'a>>,
+        hashes: &'a mut Vec<KeyHash>,
+    ) -> Self {
+        Self { shared, shards, now, heeds, hashes, looks: 0, lacks: false, hindered: None }
+    }
+
     /// Why an evaluation with this result cannot be stored, if it cannot.
     #[inline]
     fn again(self, result: Result<(), Unfinished>) -> Result<Option<Again>, CommandError> {
         Ok(Some(match (result, self.hindered) {
             (Err(Unfinished::Large), _) => Again::Hindered(Hindrance::Large),
             (_, Some((hindrance, hash))) => {
-                self.hashes.push(hash);
+                self.hashes.extend(hash);
                 Again::Hindered(hindrance)
             }
             (Err(Unfinished::Listing(..)), None) => Again::AllShards,

@@ -4,8 +4,11 @@
 //! claim unnoticed is still correct, and only makes the large program begin again.
 
 use crate::command::spec::Spec;
+use crate::command::{Command, Scan};
+use crate::config::work::KEYS_AT_ONCE_MAX;
 use crate::protocol::resp::request::Arguments;
 use crate::server::shared::Shared;
+use crate::space::Spaces;
 use crate::store::ClaimId;
 use crate::types::KeyHash;
 
@@ -41,10 +44,20 @@ impl Shared {
         self.store.claim_against(hash, key, writes).map(Hindrance::Claimed)
     }
 
-    /// Whether a command with these stored keys is hindered.
-    #[inline]
-    pub(crate) fn hinders(&self, spec: &Spec, stored: &Arguments<'_>) -> bool {
+    /// Whether a command with these stored keys is hindered. A reply with a version cannot come from a program.
+    #[cold]
+    pub(crate) fn hinders(&self, spec: &Spec, stored: &Arguments<'_>, command: &Command<'_>) -> bool {
         let is_hindered = |key| self.hindrance(self.store.hash(key), key, spec.writes()).is_some();
-        self.may_hinder() && spec.key_places(stored).filter_map(|place| stored.get(place)).any(is_hindered)
+        let is_small = |spaces: Spaces| self.store.counts(spaces).cells <= KEYS_AT_ONCE_MAX;
+        let scans_wait = || self.waiters.reservations.has_any() || self.store.claim_against_scans().is_some();
+        match command {
+            Command::Scan(scan) if scans_wait() => match **scan {
+                Scan::Keys(space, _) => is_small(space.into()),
+                Scan::Flush(spaces) => is_small(spaces),
+                Scan::Page { .. } | Scan::Count(_) | Scan::Random(_) => true,
+            },
+            _ if command.tells_version() => false,
+            _ => spec.key_places(stored).filter_map(|place| stored.get(place)).any(is_hindered),
+        }
     }
 }

@@ -15,6 +15,7 @@ use crate::config::turn::KEYS_AHEAD;
 use crate::config::work;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::LongCommand;
@@ -177,6 +178,11 @@ pub(super) fn run(
         return local.run_long(many);
     }
     begin(local.out);
+    seeded_bug!(KeysHandledOneByOne => {
+        (0..keys).try_for_each(|key| act.step(local.engine, arguments, key..key + 1, local.out))?;
+        act.answer(local.out);
+        return Ok(());
+    });
     act.step(local.engine, arguments, 0..keys, local.out)?;
     act.answer(local.out);
     local.engine.ends_turn |= local.engine.budget.is_spent();

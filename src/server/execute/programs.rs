@@ -128,7 +128,7 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
             return context.standalone().run(Command::Scan(Box::new(Scan::Flush(Space::SCRIPTS.into()))));
         }
         ScriptCommand::Kill if context.engine.shared.programs.kill_scripts() => {
-            reply::ok(context.out.bytes())
+            reply::ok(context.out.bytes());
         }
         ScriptCommand::Kill => return Err(ProgramError::NotBusy.into()),
         ScriptCommand::Debug if arguments[2].eq_ignore_ascii_case(b"no") => reply::ok(context.out.bytes()),
@@ -144,7 +144,7 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     let (mut program, mut outcome) = (mem::take(&mut engine.workbench.program), take_outcome(engine));
     program.commands.push(arguments.iter_from(0, 1));
     prepare(&mut program, engine, session, false);
-    let result = carry_out(engine, &mut program, None, Manner::Small, &mut outcome);
+    let result = carry_out(engine, &mut program, None, Manner::First, &mut outcome);
     if let Ok(Some(hindrance)) = result {
         defer(context, arguments, (program, Watches::new()), hindrance);
         return Ok(());
@@ -186,7 +186,7 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
     let durable = program.setting.durable;
     let result = if durable { engine.check_durable() } else { Ok(()) };
     let result = result.and_then(|()| {
-        carry_out(engine, &mut program, Some(&transaction.watched), Manner::Small, &mut outcome)
+        carry_out(engine, &mut program, Some(&transaction.watched), Manner::First, &mut outcome)
     });
     session.awaits_sync |= durable && result.is_ok();
     if let Ok(Some(hindrance)) = result {

@@ -22,6 +22,7 @@ use crate::config::work::BYTES_PER_STEP;
 use crate::message::peer::{Publication, Subscription};
 use crate::message::topology::{Denial, ProtocolVersions};
 use crate::program::Effect;
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::session::tracking::Tracking;
 use crate::server::shared::Shared;
@@ -87,6 +88,7 @@ impl Publishing {
             }
         }
         let awaited = shared.store.journal().awaited().filter(|_| shared.cluster.is_none());
+        seeded_bug!(MessageSentBeforeSaved => let awaited = None);
         self.unwoken.extend(shared.channels.post(&route.workers, publication, awaited));
         self.set_due(true);
     }

@@ -19,6 +19,7 @@ use crate::program::evaluate::{Evaluator, Unfinished};
 use crate::program::overlay::Writes;
 use crate::program::source::{Found, Keyspace, Source, Visited};
 use crate::program::{Effect, Outcome, Program};
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::environment::Node;
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
@@ -237,6 +238,7 @@ impl Evaluated {
         let (Timing { lasts_until, has_told_time, fixed_at }, claim) = (self.timing, &self.claiming.claim);
         let holds_now = !has_told_time && now < lasts_until;
         let held_then = fixed_at.is_some_and(|then| then < lasts_until) && !claim.is_seen();
+        seeded_bug!(ClaimedChangeIgnored => return holds_now || held_then);
         self.is_final || !claim.is_changed() && (holds_now || held_then)
     }
 }

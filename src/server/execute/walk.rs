@@ -11,6 +11,7 @@ use crate::config::work::{self, DRAWN_FROM};
 use crate::message::failure::{Cause, Failure};
 use crate::message::topology::{ProtocolVersions, TopologyChange};
 use crate::protocol::resp::reply;
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::LongCommand;
@@ -63,6 +64,7 @@ impl LongCommand for FromStore {
 /// Adds the keys that a database has at one moment to a listing, unless they are too many. They are matched later.
 fn copy_at_once(engine: &mut Engine, space: Space, listing: &mut Listing) {
     let store = &engine.shared.store;
+    seeded_bug!(KeysListedShardByShard => return);
     if store.counts(space).cells > work::KEYS_AT_ONCE_MAX {
         return;
     }

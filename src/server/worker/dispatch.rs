@@ -42,20 +42,19 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
     let mark = context.out.mark();
     let result = if !spec.fits(arguments.len()) {
         Err(CommandError::Arity)
-    } else if context.engine.times_all {
+    } else if context.engine.times_all || spec.may_take_long() {
         run_timed(context, arguments)
-    } else if (context.session.database() != Space::DEFAULT || context.engine.shared.holds.are_present())
-        && !spec.may_take_long()
+    } else if id != GET && id != SET
+        || context.session.database() != Space::DEFAULT
+        || context.engine.shared.may_hinder()
     {
         run(context, arguments)
     } else if id == GET {
         let Context { engine, session, out, hash, .. } = context;
         reads::get(engine, *hash, &arguments[1], session.resp, out)
-    } else if id == SET && arguments.len() == 3 && context.engine.long_input.is_none() {
+    } else if arguments.len() == 3 && context.engine.long_input.is_none() {
         let Context { engine, out, hash, .. } = context;
         updates::set(engine, *hash, &arguments[1], &arguments[2], out)
-    } else if spec.may_take_long() {
-        run_timed(context, arguments)
     } else {
         run(context, arguments)
     };
@@ -105,12 +104,11 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
             if space != Space::DEFAULT {
                 context.hash = context.engine.first_hash(spec, stored);
             }
-            if context.engine.shared.hinders(spec, stored)
-                && !parse(parser, stored, &context.engine.bounds(space))?.tells_version()
-            {
+            let (command, shared) =
+                (parse(parser, stored, &context.engine.bounds(space))?, &context.engine.shared);
+            if shared.may_hinder() && shared.hinders(spec, stored, &command) {
                 return programs::run_alone(context, arguments);
             }
-            let command = parse(parser, stored, &context.engine.bounds(space))?;
             if let Command::MultiKey { multi_key: MultiKey::Dump(dump), .. } = command
                 && copies_much(context.engine, dump, stored)
             {

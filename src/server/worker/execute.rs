@@ -135,6 +135,9 @@ impl Ran<'_> {
     ) -> (Option<usize>, Option<Box<Query>>) {
         let requests = &self.batch.requests;
         let here = looks_here(engine, &connection.session);
+        // A short request changes neither, and what another worker does after the requests have arrived is concurrent.
+        let allows_short = |engine: &Engine| !engine.times_all && !engine.shared.may_hinder();
+        let mut runs_short = allows_short(engine);
         for index in first..self.requests.end {
             let request = &requests[index];
             if connection.session.closing || output.waiting_bytes() >= output_bytes_high {
@@ -149,8 +152,7 @@ impl Ran<'_> {
             let is_plain = connection.session.is_plain();
             let query = if request.is_short
                 && is_plain
-                && !engine.times_all
-                && !engine.shared.holds.are_present()
+                && runs_short
                 && let (Kind::Command(id), Some(hash)) = (request.kind, request.hash)
             {
                 let list = &self.batch.arguments[request.first_argument..request.end_argument];
@@ -159,8 +161,11 @@ impl Ran<'_> {
                 dispatch::execute_short(engine, &connection.session, output, (id, hash), &arguments);
                 None
             } else if is_plain {
-                self.run_one(engine, connection, output, request)
+                let query = self.run_one(engine, connection, output, request);
+                runs_short = allows_short(engine);
+                query
             } else {
+                runs_short = false;
                 match self.run_guarded(engine, replication.as_deref_mut(), connection, output, request) {
                     Ok(query) => query,
                     Err(Later) => {

@@ -231,11 +231,7 @@ impl Intake {
             }
         }
         if let Some(query) = query {
-            // Such a request is counted when it ends, with its whole time.
-            query.unfinished_operation().into_iter().for_each(|operation| engine.recorder.uncount(operation));
-            connection.session.waiting = true;
-            let (session, peer) = (connection.session.id, connection.peer);
-            self.asked.push(Asked { connection: slot, session, peer, query: *query });
+            self.asked.push(begin_query(engine, slot, connection, *query));
         }
         connections.hold_requests(engine, &ran, stopped_at);
         let connection = &mut connections.slab[slot];
@@ -253,6 +249,14 @@ impl Intake {
         connections.send_unless_held(engine, slot, output);
         connections.settle(engine, slot);
     }
+}
+
+/// Has a connection wait for the query that its request has asked.
+fn begin_query(engine: &mut Engine, slot: usize, connection: &mut Connection, query: Query) -> Asked {
+    // A request that goes on is counted when it ends, with its whole time.
+    query.unfinished_operation().into_iter().for_each(|operation| engine.recorder.uncount(operation));
+    connection.session.waiting = true;
+    Asked { connection: slot, session: connection.session.id, peer: connection.peer, query }
 }
 
 /// Lets the requests that run next share the long values in `input`.

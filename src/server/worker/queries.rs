@@ -462,10 +462,6 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
     match (&pending.query, &known.counters) {
         (Query::Info { sections }, Some(merged)) => {
             reply::verbatim(out, version, &info::info(engine, merged, sections));
-            // Other forms of INFO must be answered while the disk hangs.
-            if engine.standalone && sections.iter().any(|section| section == "keyspace") {
-                engine.shared.store.journal().note_all_seen();
-            }
         }
         (Query::Stats { id }, Some(merged)) => info::answer_stats(engine, merged, *id, out),
         (Query::Latencies { operations }, Some(merged)) => {

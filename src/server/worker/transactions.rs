@@ -70,7 +70,7 @@ pub(super) fn queue(
         transaction.program.setting.durable |= durable;
         check(inner, &arguments)?;
         is_apart =
-            !is_evaluated(entry(id), &arguments) && !(engine.standalone && shares_moment(id, transaction));
+            !(is_evaluated(entry(id), &arguments) || engine.standalone && shares_moment(id, transaction));
         transaction.changes_subscriptions |=
             ChannelUse::of(id).is_some_and(|it| !matches!(it, ChannelUse::Publish { .. }));
         Ok(transaction.queue(&arguments, !is_apart, engine.queue_limit())?)

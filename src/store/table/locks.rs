@@ -113,16 +113,19 @@ impl Table {
     #[inline(always)]
     pub(super) fn let_others_run(&self) {
         #[cfg(feature = "simulation")]
-        if let Some(switch) = crate::store::switching::switch() {
-            self.switch_if_unlocked(switch);
+        if crate::store::switching::is_used() {
+            self.switch_if_unlocked();
         }
     }
 
     /// Other threads have stopped without locks, so any lock but that of a lease is the caller's.
     #[cfg(feature = "simulation")]
     #[cold]
-    fn switch_if_unlocked(&self, switch: fn()) {
-        if (0..self.shards()).all(|index| !self.lock(index).is_locked() || self.leases.has(index)) {
+    #[inline(never)]
+    fn switch_if_unlocked(&self) {
+        if let Some(switch) = crate::store::switching::switch()
+            && (0..self.shards()).all(|index| !self.lock(index).is_locked() || self.leases.has(index))
+        {
             switch();
         }
     }

@@ -2,6 +2,7 @@
 //! about keys is evaluated against the same cells, also after it was sent.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use super::*;
 use crate::command::multi_key::transfer;
@@ -11,6 +12,8 @@ use crate::protocol::resp::RespVersion;
 use crate::types::{WallTime, WriterId};
 
 const NOW: WallTime = WallTime(1);
+
+static NO_WAITERS: LazyLock<Waiters> = LazyLock::new(Waiters::default);
 
 type Pair = (Vec<u8>, Vec<u8>);
 
@@ -22,7 +25,8 @@ fn clock() -> HybridClock {
 
 fn locked<'e>(store: &'e Store, clock: &'e mut HybridClock, keys: &[&[u8]]) -> Locked<'e> {
     let places = store.lock_shards(keys.iter().map(|key| store.hash(key)));
-    Locked { places, store, clock, looks: 0, copied_bytes: 0, collection_bytes_max: 0 }
+    let (waiters, notices) = (&*NO_WAITERS, Box::leak(Box::default()));
+    Locked { places, store, waiters, notices, clock, looks: 0, copied_bytes: 0, collection_bytes_max: 0 }
 }
 
 fn msetnx(

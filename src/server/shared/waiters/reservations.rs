@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::config::blocking::BUCKETS;
+use crate::seeded_bug::seeded_bug;
 use crate::types::KeyHash;
 
 /// The reservations of a node.
@@ -41,6 +42,11 @@ impl Reservations {
         self.has_any() && self.bucket(hash).contains(&hash)
     }
 
+    /// The hashes of all reserved keys.
+    pub(crate) fn all(&self) -> Vec<KeyHash> {
+        (0..BUCKETS as u64).flat_map(|bucket| self.bucket(KeyHash(bucket)).clone()).collect()
+    }
+
     /// Whether a reservation has ended since the last call. The caller then reminds those who wait.
     pub(crate) fn take_ended(&self) -> bool {
         self.has_ended_one.load(Ordering::SeqCst) && self.has_ended_one.swap(false, Ordering::SeqCst)
@@ -65,6 +71,7 @@ impl Reservation {
     }
 
     pub(super) fn begin(&mut self) {
+        seeded_bug!(WokenWaiterOvertaken => return);
         if !std::mem::replace(&mut self.has_begun, true) {
             self.reservations.count.fetch_add(1, Ordering::SeqCst);
             self.hashes.into_iter().flatten().for_each(|hash| self.reservations.bucket(hash).push(hash));
