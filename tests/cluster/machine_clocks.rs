@@ -10,7 +10,7 @@ use annulus::protocol::metadata::{decode_metadata, encode_metadata};
 use annulus::protocol::peer::encode_replica_request;
 use annulus::types::{Epoch, Stamp, Version, WallTime, WriterId};
 use rustix::process::Signal;
-use support::harness::{Reply, wait_until};
+use support::harness::{Client, Process, Reply, wait_until};
 use support::needs::{Need, faketime};
 
 use crate::cluster::durability::damage::stop;
@@ -67,6 +67,23 @@ fn ahead_s(cluster: &Cluster, node: usize) -> i64 {
     let Reply::Bulk(seconds) = &time[0] else { panic!("{time:?}") };
     let seconds: i64 = str::from_utf8(seconds).expect("digits").parse().expect("seconds");
     seconds - (now().0 / 1000) as i64
+}
+
+#[test]
+fn the_time_of_a_standalone_node_goes_on_when_its_clock_is_set_back() {
+    let Some(clocks) = MachineClocks::new("standalone") else { return };
+    let process = Process::spawn(Process::command(&["--workers", "2"]).envs(clocks.environment(0)));
+    let mut client = Client::connect(process.address);
+    assert_eq!(client.call(&["SET", "early", "v", "EX", "60"]), Reply::ok());
+    clocks.set(0, HOUR_S);
+    let (before, found) = (client.call(&["TIME"]), client.call(&["GET", "early"]));
+    assert_eq!(found, Reply::Null);
+    clocks.set(0, 0);
+    let seconds = |time: Reply| format!("{time:?}").split('"').nth(1).and_then(|it| it.parse::<u64>().ok());
+    assert!(seconds(client.call(&["TIME"])) >= seconds(before));
+    assert_eq!(client.call(&["GET", "early"]), Reply::Null);
+    assert_eq!(client.call(&["SET", "late", "v", "PX", "100"]), Reply::ok());
+    wait_until("a key expires after its time", || client.call(&["GET", "late"]) == Reply::Null);
 }
 
 /// Writes through every node, for so long; none may be refused.

@@ -4,6 +4,7 @@ use rustix::process::Signal;
 use support::harness::{Reply, kill, request, wait_until};
 
 use crate::cluster::nodes::Cluster;
+use crate::node::long_programs::{a_loop_over_scan_ends, a_queue_is_emptied};
 use crate::node::programs::{
     SCRIPTS, TRANSACTIONS, a_full_store_can_be_emptied, converse, messages_follow_the_commit,
     rules_hold_inside, transaction, transfers_add_up, watches_notice_every_write,
@@ -110,6 +111,24 @@ fn a_program_sees_the_pipelined_writes_before_it_and_none_after_it() {
         let [_, _, read] = [(); 3].map(|()| client.reply());
         assert_eq!(read, Reply::List(vec![Reply::bulk(number.to_string()); 2]));
     }
+}
+
+#[test]
+fn scripts_clean_up_behind_a_backlog() {
+    let cluster = Cluster::start_with_options(3, &PATIENT);
+    a_queue_is_emptied(&mut cluster.resp(0), 10_000);
+    a_loop_over_scan_ends(&mut cluster.resp(1));
+    wait_until_nothing_is_left(&cluster, 0..3);
+}
+
+#[test]
+fn the_advice_of_the_limit_of_keys_can_be_followed() {
+    let cluster = Cluster::start_with_options(3, &[&PATIENT[..], &["--program-keys-max", "100"]].concat());
+    let script = "EVAL|for i = 1, 101 do redis.call('set', i, i) end return 1|0";
+    let refusal = "-ERR nothing was changed: a transaction or script uses at most 100 keys";
+    converse(&mut cluster.resp(0), &[(script, refusal), ("EXISTS 1", ":0")]);
+    (0..3).for_each(|node| converse(&mut cluster.resp(node), &[("CONFIG SET program-keys-max 200", "+OK")]));
+    converse(&mut cluster.resp(0), &[(script, ":1"), ("EXISTS 1 101", ":2")]);
 }
 
 #[test]

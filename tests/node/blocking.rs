@@ -155,6 +155,34 @@ fn waiters_are_served_in_their_order() {
 }
 
 #[test]
+fn a_waiter_gets_its_element_before_any_later_command_sees_it() {
+    let node = node(|_| {});
+    let site = Site(&|_| Client::connect(node.address()));
+    for (later, told) in [
+        ("LPOP k", "$-1"),
+        ("BLPOP k 0.001", "*-1"),
+        ("LLEN k", ":0"),
+        ("GET k", "$-1"),
+        ("SET k v;DEL k", "+OK :1"),
+        ("DEL k", ":0"),
+        ("EXISTS k other", ":0"),
+        ("TYPE k", "+none"),
+        ("MULTI;RPOP k;EXEC", "+OK +QUEUED *1 $-1"),
+        ("EVAL \"return redis.call('LPOP', 'k')\" 0", "$-1"),
+        ("DBSIZE", ":0"),
+        ("KEYS *", "*0"),
+        ("FLUSHALL", "+OK"),
+    ] {
+        let mut waiter = site.blocked(0, "BLPOP k 0");
+        says(&mut site.0(0), &format!("RPUSH k x;{later}"), &format!(":1 {told}"));
+        says(&mut waiter, "", "*2 $1 k $1 x");
+    }
+    let mut mover = site.blocked(0, "BLMOVE k target LEFT LEFT 0");
+    says(&mut site.0(0), "RPUSH k x;LLEN target;LLEN k", ":1 :1 :0");
+    says(&mut mover, "", "$1 x");
+}
+
+#[test]
 fn a_wait_ends_with_its_timeout_its_connection_or_client_unblock() {
     standalone(assert_a_wait_ends);
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use annulus::config::work::KEYS_AT_ONCE_MAX;
 use rustix::process::Signal;
 use support::harness::{Client, Process, Reply, node, request, wait_until};
 
@@ -93,7 +94,7 @@ fn a_client_that_only_closed_its_sending_end_is_answered() {
 
 #[test]
 fn commands_on_many_keys_do_the_same_over_several_turns_as_at_once() {
-    const KEYS: usize = 50_000;
+    const KEYS: usize = KEYS_AT_ONCE_MAX + 1;
     let node = node(|_| {});
     let mut client = Client::connect(node.address());
     let names: Vec<String> = (0..KEYS).map(|number| format!("many:{number}")).collect();
@@ -212,8 +213,18 @@ fn patterns_and_names_beyond_their_bounds_are_refused() {
 }
 
 #[test]
-fn an_mset_that_runs_out_of_memory_in_the_middle_says_how_much_it_has_set() {
-    for keys in [100, 5_000] {
+fn an_mset_that_does_not_fit_sets_nothing() {
+    let node = node(|config| config.store.memory_bytes_max = Some(10 << 20));
+    let (mut client, value) = (Client::connect(node.address()), "v".repeat(3_000));
+    let pairs = (0..5_000).flat_map(|number| [format!("key:{number}"), value.clone()]);
+    let error = client.call(&["MSET".to_owned()].into_iter().chain(pairs).collect::<Vec<_>>()).error();
+    assert!(error.starts_with("OOM "), "{error}");
+    assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(0));
+}
+
+#[test]
+fn an_mset_in_steps_that_runs_out_of_memory_in_the_middle_says_how_much_it_has_set() {
+    for keys in [KEYS_AT_ONCE_MAX + 1, 2 * KEYS_AT_ONCE_MAX] {
         let node = node(|config| config.store.memory_bytes_max = Some(10 << 20));
         let mut client = Client::connect(node.address());
         let value = "v".repeat((16 << 20) / keys);

@@ -16,6 +16,7 @@ mod http;
 pub(crate) mod large_commands;
 mod limits;
 mod long_commands;
+pub(crate) mod long_programs;
 pub(crate) mod messages;
 pub(crate) mod monitor;
 mod password;

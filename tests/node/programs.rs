@@ -89,7 +89,9 @@ pub(crate) const SCRIPTS: &[(&str, &str)] = &[
     ("EVAL|redis.call('set', 'kept', 'x') redis.call('incr', 'kept')|0", "-ERR value is not an integer"),
     ("GET kept", "\"x\""),
     // A limit does.
+    ("CONFIG SET program-time-max 500", "+OK"),
     ("EVAL|redis.call('set', KEYS[1], 'lost') while true do end|1|kept", "-ERR nothing was changed"),
+    ("CONFIG SET program-time-max 30000", "+OK"),
     ("EVAL|redis.call('mset', 'kept', 1, 'n', 9) return #string.rep('x', 2^30)|0", "-ERR"),
     ("MGET kept n", r#"["x", "1"]"#),
     ("EVAL_RO|return redis.call('del', 'kept')|0", "-ERR Write commands are not allowed from read-only"),
@@ -346,7 +348,7 @@ fn a_full_node_can_be_emptied_by_a_transaction() {
 
 #[test]
 fn a_transaction_beyond_its_limit_is_refused_and_not_kept() {
-    let process = Process::start(&["--value-max", "1KiB"]);
+    let process = Process::start(&["--program-memory-max", "1MiB"]);
     let (mut client, set) = (Client::connect(process.address), ["SET", "k", &"v".repeat(1000)]);
     converse(&mut client, &[("MULTI", "+OK")]);
     let refused = (0..100_000).map(|_| client.call(&set)).find(|reply| matches!(reply, Reply::Error(_)));
@@ -355,7 +357,7 @@ fn a_transaction_beyond_its_limit_is_refused_and_not_kept() {
     let script = "EVAL|for i = 1, 100000 do redis.call('set', i, string.rep('v', 1000)) end|0";
     converse(
         &mut client,
-        &[(script, "-ERR nothing was changed: a transaction or script writes"), ("DBSIZE", ":0")],
+        &[(script, "-ERR nothing was changed: the transaction or script needs more"), ("DBSIZE", ":0")],
     );
 }
 

@@ -57,16 +57,12 @@ fn shows_one_order(options: &[&str]) {
     assert_eq!(tally.lacks(Mix::Expiring), [""; 0]);
 }
 
-// The node does not pass yet.
 #[test]
-#[ignore = "fails: commands on several keys, scans, messages and time have no common order"]
 fn four_workers_show_one_order_to_all_clients() {
     shows_one_order(&[]);
 }
 
-// The node does not pass yet.
 #[test]
-#[ignore = "fails: commands on several keys, scans, messages and time have no common order"]
 fn four_workers_that_save_their_values_show_one_order_to_all_clients() {
     let directory = Directory::new("one-order");
     shows_one_order(&["--durability", "interval", "--data-dir", directory.path().to_str().unwrap()]);

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use annulus::config::Durability;
+use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::server::simulated::Kernel;
 use fastrand::Rng;
 use support::workload::{Mix, Tally, Workload};
@@ -24,6 +25,9 @@ const SUBSCRIBERS: usize = 2;
 /// The pipelines of each client in a history, and the histories of a run.
 const PIPELINES: usize = 12;
 const HISTORIES: usize = 3;
+
+/// The most seeds that it may take to find a seeded bug.
+const SEEDS_FOR_A_BUG: u64 = 300;
 
 impl Total for Tally {
     fn add(&mut self, other: &Self) {
@@ -131,14 +135,38 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
     assert_eq!(tally.lacks(Mix::Expiring), [""; 0]);
 }
 
-// The node does not pass yet.
 #[test]
-#[ignore = "fails: commands on several keys, scans, messages and time have no common order"]
 fn a_standalone_node_shows_one_order_to_all_its_clients() {
     match number_in_environment("STANDALONE_SEED") {
         Some(seed) => println!("{:?}", run(seed, true).unwrap_or_else(|why| panic!("{why}"))),
         None => many("STANDALONE").map_or_else(|| run_and_tell(fixed_and_fresh(40)), run_and_tell),
     }
+}
+
+/// Asserts that some seed fails with a bug, and holds without it.
+fn histories_find(bug: SeededBug) {
+    let seed = with_bug(bug, || (0..SEEDS_FOR_A_BUG).find(|seed| run(*seed, false).is_err()));
+    let seed = seed.unwrap_or_else(|| panic!("{bug:?} is not found"));
+    println!("seed {seed} finds {bug:?}");
+    run(seed, false).unwrap_or_else(|why| panic!("{why}\nSTANDALONE_SEED={seed} shows what happened"));
+}
+
+#[test]
+fn histories_show_a_command_that_has_seen_several_moments() {
+    histories_find(SeededBug::KeysHandledOneByOne);
+    histories_find(SeededBug::KeysListedShardByShard);
+    histories_find(SeededBug::ClaimedChangeIgnored);
+}
+
+#[test]
+fn histories_show_a_message_that_is_out_of_order() {
+    histories_find(SeededBug::MessagesQueuedAfterUnlock);
+    histories_find(SeededBug::MessageSentBeforeSaved);
+}
+
+#[test]
+fn histories_show_a_key_that_is_found_after_it_has_expired() {
+    histories_find(SeededBug::ExpiryByTimeOfTurn);
 }
 
 #[test]

@@ -229,14 +229,7 @@ impl Planner<'_> {
         for _ in 0..self.random.u8(1..=3) {
             commands.extend(self.draw(&self.workload.mix.tables(INSIDE_PROGRAMS)));
         }
-        // A large script has the time of its beginning, and takes effect when it ends.
-        let is_timed = commands.iter().flatten().any(|word| word == "TIME");
-        match form {
-            Form::Script { declares, .. } if is_timed => {
-                Request { form: Form::Script { declares, is_large: false }, commands }
-            }
-            _ => Request { form, commands },
-        }
+        Request { form, commands }
     }
 
     fn draw(&mut self, tables: &[&[Row]]) -> Vec<Vec<String>> {

@@ -43,6 +43,21 @@ fn is_accounted_for(cluster: &Cluster, key: &str, pushed: i64, reply: &Reply) ->
     ensure(holds, &format!("{LOST}: {left:?} of {pushed} are left after {reply:?}"))
 }
 
+/// On a standalone node, a pop is pipelined behind the push that wakes a waiter.
+fn pop_behind_a_push(cluster: &Rc<Cluster>) -> Verdict {
+    let mut waiter = block(cluster, 0, &["BLPOP", "k", "1"])?;
+    let other = Connection::resp(&cluster.system, 0).map_err(|error| error.to_string())?;
+    other.post(&[&["RPUSH", "k", "a"], &["LPOP", "k"]]).map_err(|error| error.to_string())?;
+    ensure(matches!(waiter.reply(), Ok(Reply::List(_))), "the waiter was overtaken")
+}
+
+#[test]
+fn a_standalone_node_serves_a_waiter_before_a_later_pop() {
+    Scenario(Layout { is_standalone: true, nodes: 1, workers: 4, ..Layout::default() }, pop_behind_a_push)
+        .holds()
+        .finds(SeededBug::WokenWaiterOvertaken, "overtaken");
+}
+
 /// The try after a wake-up is still on its way when the time of the client is over.
 fn try_past_the_timeout(cluster: &Rc<Cluster>) -> Verdict {
     let key = key_at(cluster, 2)?;
