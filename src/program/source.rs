@@ -1,4 +1,4 @@
-//! What lies under the overlay of a program: the cells that are at hand, and on a standalone node all keys and the time.
+//! What lies under the overlay of a program: the cells at hand, and on a standalone node all keys and the time.
 
 use crate::command::mutation::{Current, Edited};
 use crate::patch::{Edits, View};

@@ -14,13 +14,11 @@ use crate::command::glob::{Pattern, Search};
 use crate::config::KEY_BYTES_MAX;
 use crate::config::program::{CLAIM_PARTS, CLAIMED_PATTERN_STEPS_MAX, CLAIMED_PATTERNS_MAX};
 use crate::space::{Space, Spaces};
-use crate::store::table::Table;
-use crate::store::{LiveCell, Store, live};
-use crate::types::{KeyHash, WallTime};
+use crate::types::KeyHash;
 
 /// Names a claim, also after it has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ClaimId(u64);
+pub struct ClaimId(pub(super) u64);
 
 /// The keys that scans have asked for.
 #[derive(Default)]
@@ -31,16 +29,27 @@ struct Scanned {
 
 /// The keys on which one program depends.
 pub struct Claim {
-    id: ClaimId,
+    pub(super) id: ClaimId,
     /// In parts, so that no writer waits long while one of them grows.
     hashes: [Mutex<HashTable<u64>>; CLAIM_PARTS],
     scanned: RwLock<Scanned>,
-    is_exclusive: AtomicBool,
-    is_changed: AtomicBool,
-    is_seen: AtomicBool,
+    pub(super) is_exclusive: AtomicBool,
+    pub(super) is_changed: AtomicBool,
+    pub(super) is_seen: AtomicBool,
 }
 
 impl Claim {
+    pub(super) fn new(id: ClaimId) -> Self {
+        Self {
+            id,
+            hashes: std::array::from_fn(|_| Mutex::default()),
+            scanned: RwLock::default(),
+            is_exclusive: AtomicBool::new(false),
+            is_changed: AtomicBool::new(false),
+            is_seen: AtomicBool::new(false),
+        }
+    }
+
     fn part(&self, hash: KeyHash) -> MutexGuard<'_, HashTable<u64>> {
         self.hashes[(hash.0 >> 32) as usize % CLAIM_PARTS].lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -83,7 +92,7 @@ impl Claim {
             || scanned.patterns.iter().any(|(of, _, pattern)| *of == space && matches(pattern) != Some(false))
     }
 
-    fn covers(&self, hash: KeyHash, key: &[u8]) -> bool {
+    pub(super) fn covers(&self, hash: KeyHash, key: &[u8]) -> bool {
         let is_added = self.part(hash).find(hash.0, |known| *known == hash.0).is_some();
         is_added || self.has_scanned(key)
     }
@@ -110,166 +119,15 @@ impl Claim {
 /// The claims of a store.
 #[derive(Default)]
 pub(super) struct Claims {
-    all: RwLock<Vec<Arc<Claim>>>,
-    exclusive: AtomicUsize,
-    last_id: AtomicU64,
+    pub(super) all: RwLock<Vec<Arc<Claim>>>,
+    pub(super) exclusive: AtomicUsize,
+    pub(super) last_id: AtomicU64,
 }
 
-impl Table {
-    /// Passes the claims that cover a key to `visit` until that returns `true`: all, or `only_exclusive` ones.
-    #[cold]
-    fn find_claim(
-        &self,
-        (hash, key): (KeyHash, &[u8]),
-        only_exclusive: bool,
-        mut visit: impl FnMut(&Claim) -> bool,
-    ) -> Option<ClaimId> {
-        if only_exclusive && self.claims.exclusive.load(Ordering::SeqCst) == 0 {
-            return None;
-        }
-        let counts = |claim: &Claim| !only_exclusive || claim.is_exclusive.load(Ordering::SeqCst);
-        let all = read(&self.claims.all);
-        all.iter()
-            .find(|claim| counts(claim) && claim.covers(hash, key) && visit(claim))
-            .map(|claim| claim.id)
-    }
-
-    /// Whether any claim covers a key.
-    #[inline]
-    pub(super) fn is_claimed(&self, key: &[u8]) -> bool {
-        self.journal.has_claims()
-            && self.find_claim((KeyHash::of(key, self.seed), key), false, |_| true).is_some()
-    }
-
-    /// Tells the claims of a change, under the lock of the key's shard.
-    #[inline]
-    pub(super) fn tell_claims_of_change(&self, key: &[u8]) {
-        if self.journal.has_claims() {
-            self.find_claim((KeyHash::of(key, self.seed), key), false, |claim| {
-                claim.is_changed.store(true, Ordering::SeqCst);
-                false
-            });
-        }
-    }
-
-    /// Tells the claims of a flush.
-    pub(super) fn tell_claims_of_flush(&self) {
-        read(&self.claims.all).iter().for_each(|claim| claim.is_changed.store(true, Ordering::SeqCst));
-    }
-
-    /// Tells the claims of a read, apart from the reader's `own` one.
-    #[inline]
-    pub(super) fn tell_claims_of_read(&self, hash: KeyHash, key: &[u8], own: Option<ClaimId>) {
-        if self.journal.has_claims() {
-            self.find_claim((hash, key), true, |claim| {
-                claim.is_seen.fetch_or(Some(claim.id) != own, Ordering::SeqCst);
-                false
-            });
-        }
-    }
-}
-
-impl Store {
-    /// Begins a claim without keys, which lasts until [`end_claim`](Self::end_claim).
-    #[must_use]
-    pub fn begin_claim(&self) -> Arc<Claim> {
-        let claim = Arc::new(Claim {
-            id: ClaimId(self.table.claims.last_id.fetch_add(1, Ordering::Relaxed)),
-            hashes: std::array::from_fn(|_| Mutex::default()),
-            scanned: RwLock::default(),
-            is_exclusive: AtomicBool::new(false),
-            is_changed: AtomicBool::new(false),
-            is_seen: AtomicBool::new(false),
-        });
-        let mut all = write(&self.table.claims.all);
-        all.push(Arc::clone(&claim));
-        self.journal().set_has_claims(true);
-        claim
-    }
-
-    /// Makes a claim exclusive.
-    pub fn exclude_readers(&self, claim: &Claim) {
-        if !claim.is_exclusive.swap(true, Ordering::SeqCst) {
-            self.table.claims.exclusive.fetch_add(1, Ordering::SeqCst);
-        }
-    }
-
-    /// Ends a claim.
-    pub fn end_claim(&self, claim: &Claim) {
-        let mut all = write(&self.table.claims.all);
-        all.retain(|other| other.id != claim.id);
-        self.journal().set_has_claims(!all.is_empty());
-        if claim.is_exclusive.swap(false, Ordering::SeqCst) {
-            self.table.claims.exclusive.fetch_sub(1, Ordering::SeqCst);
-        }
-    }
-
-    /// Whether a claim has not ended.
-    #[must_use]
-    pub fn claim_lasts(&self, id: ClaimId) -> bool {
-        read(&self.table.claims.all).iter().any(|claim| claim.id == id)
-    }
-
-    /// A claim whose evaluation would be in vain if a command read this key, or if it `writes` it.
-    #[inline]
-    #[must_use]
-    pub fn claim_against(&self, hash: KeyHash, key: &[u8], writes: bool) -> Option<ClaimId> {
-        self.journal().has_claims().then(|| self.table.find_claim((hash, key), !writes, |_| true)).flatten()
-    }
-
-    /// A claim whose evaluation would be in vain if a command listed or counted keys.
-    #[must_use]
-    pub fn claim_against_scans(&self) -> Option<ClaimId> {
-        let all = read(&self.table.claims.all);
-        all.iter().find(|claim| claim.is_exclusive.load(Ordering::SeqCst)).map(|claim| claim.id)
-    }
-
-    /// Notes that a command has read a key of a shard that it holds.
-    #[inline]
-    pub fn note_read(&self, hash: KeyHash, key: &[u8]) {
-        self.table.tell_claims_of_read(hash, key, None);
-    }
-
-    /// Notes that a command has listed or counted keys, apart from its `own` claim.
-    pub fn note_scan(&self, own: Option<&Claim>) {
-        if self.table.claims.exclusive.load(Ordering::SeqCst) > 0 {
-            for claim in read(&self.table.claims.all).iter().filter(|it| Some(it.id) != own.map(|own| own.id))
-            {
-                claim.is_seen.fetch_or(claim.is_exclusive.load(Ordering::SeqCst), Ordering::SeqCst);
-            }
-        }
-    }
-
-    /// Passes the live cell of a key that a `claim` covers to `read`.
-    pub fn get_claimed<R>(
-        &self,
-        claim: &Claim,
-        (hash, key): (KeyHash, &[u8]),
-        now: WallTime,
-        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
-    ) -> R {
-        self.table.read(hash, key, |cell| {
-            self.table.tell_claims_of_read(hash, key, Some(claim.id));
-            read(live(cell, now))
-        })
-    }
-
-    /// Passes the live cell of a key to `read`, for a look of which no client learns.
-    pub fn peek<R>(
-        &self,
-        hash: KeyHash,
-        key: &[u8],
-        now: WallTime,
-        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
-    ) -> R {
-        self.table.read(hash, key, |cell| read(live(cell, now)))
-    }
-}
-
-fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
+pub(super) fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
     lock.read().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
+pub(super) fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
     lock.write().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,8 +1,8 @@
 //! Carries out a program on a standalone node: evaluates it, stores its writes, and queues its messages.
 //!
 //! Invariant: all that happens while the shards of its keys are locked, and its time is read under these locks. If it
-//! uses a key in another shard, or scans the keys, its result is dropped, and it runs again with more locks. One that is
-//! large or [hindered](super::hindrance) is left undone.
+//! uses a key in another shard, or scans the keys, its result is dropped, and it runs again with more locks. One that
+//! is large or [hindered](super::hindrance) is left undone.
 
 use crate::command::CommandError;
 use crate::config::program::{HELD_KEYS_MAX, KEPT_BYTES_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX};

@@ -18,7 +18,8 @@ use crate::server::execute::long_running::LongCommand;
 use crate::server::execute::query::Query;
 use crate::server::net::output::Output;
 use crate::space::{Space, Spaces};
-use crate::store::{Around, ReadShards, ScannedPage, Scanner};
+use crate::store::read_shards::ReadShards;
+use crate::store::{Around, ScannedPage, Scanner};
 use crate::types::{Version, WallTime};
 
 /// The cost of a page in steps, with the bytes of the keys that were copied.

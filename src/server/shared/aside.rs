@@ -1,8 +1,8 @@
 //! Helpers: the threads that evaluate large programs, while the workers go on with their other clients.
 //!
 //! Invariant: jobs begin in their order, on at most a few more threads than there are workers, and a thread ends when
-//! no job waits. Each job belongs to a request that waits for it, which bounds their number. A job only computes: its worker
-//! takes the result, and stores or sends it.
+//! no job waits. Each job belongs to a request that waits for it, which bounds their number. A job only computes: its
+//! worker takes the result, and stores or sends it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

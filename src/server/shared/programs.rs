@@ -1,4 +1,4 @@
-//! What the workers of a node share of programs: the scripts at hand and those that run, and figures of the local replica.
+//! What the workers of a node share of programs: stored and running scripts, and figures of the local replica.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

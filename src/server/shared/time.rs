@@ -1,7 +1,7 @@
 //! The time of a standalone node.
 //!
-//! Invariant: all workers have one time, which the store keeps and which never falls. It is that of the machine's clock,
-//! unless that clock was set back: the time then goes on a little slower, until the clock has caught up with it.
+//! Invariant: all workers have one time, which the store keeps and which never falls. It is that of the machine's
+//! clock, unless that clock was set back: the time then goes on a little slower, until the clock has caught up with it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};

@@ -46,12 +46,7 @@ impl Table {
 
     /// Whether a shard surely has no cell of these spaces. Cells that were stored before this call are taken into
     /// account.
-    pub(in crate::store) fn lacks(
-        &self,
-        index: usize,
-        held: Option<&dyn HeldShards>,
-        spaces: Spaces,
-    ) -> bool {
+    pub(crate) fn lacks(&self, index: usize, held: Option<&dyn HeldShards>, spaces: Spaces) -> bool {
         if !spaces.contains(Space::DEFAULT) {
             return self.notes.spaces.of(index, spaces).cells == 0;
         }
@@ -72,7 +67,7 @@ impl Table {
 
     /// Passes each cell of these spaces in a shard, with its token, to `visit` under the shared lock. Returns the
     /// number of all cells of the shard.
-    pub(in crate::store) fn for_each_in(
+    pub(crate) fn for_each_in(
         &self,
         index: usize,
         held: Option<&dyn HeldShards>,

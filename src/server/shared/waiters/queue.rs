@@ -79,8 +79,8 @@ impl Queue {
         self.0.iter_mut().filter(is_due).for_each(|entry| entry.wake(Version::default(), waking));
     }
 
-    /// Removes a waiter, and returns its reservation. Unless a change of the key will tell what it has left, its wake-up
-    /// is passed on.
+    /// Removes a waiter, and returns its reservation. Unless a change of the key will tell what it has left, its
+    /// wake-up is passed on.
     pub(super) fn remove(&mut self, waiter: Waiter, waking: &mut Waking<'_>) -> Option<Reservation> {
         let entry = self.0.remove(self.0.binary_search_by_key(&waiter, |entry| entry.waiter).ok()?)?;
         let passes_on = match waiter.lane {
