@@ -225,7 +225,7 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     /// Counts a lookup as a hit or a miss.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn found(&mut self, found: bool) {
         self.totals.hits += u64::from(found);
         self.totals.misses += u64::from(!found);

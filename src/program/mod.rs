@@ -84,7 +84,10 @@ impl Program {
     /// Makes it empty. Small buffers are kept.
     pub(crate) fn clear(&mut self) {
         self.commands.clear();
-        (self.setting, self.user, self.watches, self.listings, self.blocking) = Default::default();
+        (self.setting, self.user, self.blocking) = Default::default();
+        if self.watches.capacity() > 0 || self.listings.len() > 0 {
+            (self.watches, self.listings) = Default::default();
+        }
     }
 
     /// Whether it is a try of a blocking command whose client has waited.

@@ -337,7 +337,7 @@ impl Cell {
         unsafe { self.base().add(HEADER_BYTES).cast().as_ref() }
     }
 
-    #[inline]
+    #[inline(always)]
     fn shape(&self) -> Shape {
         let header = self.header();
         let expires = header.flags & EXPIRES != 0;
@@ -392,7 +392,7 @@ impl Cell {
         own == key
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn value(&self) -> &[u8] {
         let shape = self.shape();
         if shape.held {

@@ -173,7 +173,7 @@ impl<'a> LiveCell<'a> {
     }
 
     /// The cell as an argument for a command.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn current(self) -> Current<'a> {
         let (version, value_type) = (self.version(), self.value_type());

@@ -105,7 +105,7 @@ impl Table {
     }
 
     /// The shard of a token. DashMap itself would choose another one, and is never asked.
-    #[inline]
+    #[inline(always)]
     pub(super) fn shard_of(&self, token: Token) -> usize {
         let shard = self.arcs.shard_of(token);
         // SAFETY: there are as many arcs as shards and hints. This saves each request four checks of bounds.
@@ -520,7 +520,7 @@ pub(super) trait HeldShards {
 }
 
 impl<G: Deref<Target = Shard>> HeldShards for Locked<'_, G> {
-    #[inline]
+    #[inline(always)]
     fn shard(&self, index: usize) -> &Shard {
         &self.shards()[self.place_of(index).expect("locked by the caller")].1
     }
@@ -532,12 +532,13 @@ impl<G: Deref<Target = Shard>> Locked<'_, G> {
         self.only.as_ref().map_or(&self.several, std::slice::from_ref)
     }
 
-    #[inline]
+    #[inline(always)]
     fn place_of(&self, index: usize) -> Option<usize> {
-        if self.covers_all() {
-            return Some(index);
+        match self.only {
+            Some((only, _)) => (only == index).then_some(0),
+            None if self.covers_all() => Some(index),
+            None => self.several.binary_search_by_key(&index, |(index, _)| *index).ok(),
         }
-        self.shards().binary_search_by_key(&index, |(index, _)| *index).ok()
     }
 
     #[inline]

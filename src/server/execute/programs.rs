@@ -20,6 +20,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::execute::hindrance::Hindrance;
 use crate::server::execute::query::Query;
 use crate::server::execute::refusals::log_refusals;
+use crate::server::execute::workbench::Buffers;
 use crate::server::net::output::Output;
 use crate::server::session::Session;
 use crate::server::session::transaction::{Stage, Transaction, Watched, Watches};
@@ -141,18 +142,21 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
 /// Runs one command as a program, on a standalone node.
 pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let Context { engine, session, out, .. } = context;
-    let (mut program, mut outcome) = (mem::take(&mut engine.workbench.program), take_outcome(engine));
+    let mut buffers = engine.workbench.take_buffers();
+    let Buffers { program, outcome } = &mut *buffers;
     program.commands.push(arguments.iter_from(0, 1));
-    prepare(&mut program, engine, session, false);
-    let result = carry_out(engine, &mut program, None, Manner::First, &mut outcome);
+    prepare(program, engine, session, false);
+    let result = carry_out(engine, program, None, Manner::First, outcome);
     if let Ok(Some(hindrance)) = result {
-        defer(context, arguments, (program, Watches::new()), hindrance);
+        defer(context, arguments, (mem::take(program), Watches::new()), hindrance);
         return Ok(());
     }
-    program.clear();
-    engine.workbench.program = program;
     log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
-    result.map(|_| reply_with(engine, outcome, out))?;
+    if result.is_ok() {
+        reply_with(outcome, out);
+    }
+    engine.workbench.keep_buffers(buffers);
+    result?;
     wait_for_room(context);
     Ok(())
 }
@@ -181,16 +185,16 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
         return Ok(());
     }
     let mut transaction = session.transaction.take().unwrap_or_default();
-    let (mut program, mut outcome) = (mem::take(&mut transaction.program), take_outcome(engine));
-    prepare(&mut program, engine, session, true);
+    let mut buffers = engine.workbench.take_buffers();
+    let (program, outcome) = (&mut transaction.program, &mut buffers.outcome);
+    prepare(program, engine, session, true);
     let durable = program.setting.durable;
     let result = if durable { engine.check_durable() } else { Ok(()) };
-    let result = result.and_then(|()| {
-        carry_out(engine, &mut program, Some(&transaction.watched), Manner::First, &mut outcome)
-    });
+    let result =
+        result.and_then(|()| carry_out(engine, program, Some(&transaction.watched), Manner::First, outcome));
     session.awaits_sync |= durable && result.is_ok();
     if let Ok(Some(hindrance)) = result {
-        let watches = mem::take(&mut transaction.watched);
+        let (program, watches) = (mem::take(program), mem::take(&mut transaction.watched));
         session.transaction = Some(transaction);
         // The reply is written when EXEC runs again.
         session.set_stage(Stage::Replying);
@@ -198,17 +202,17 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
         return Ok(());
     }
     log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
-    transaction.program = program;
     let transaction = session.transaction.insert(transaction);
     let selected = outcome.selected.filter(|_| result.is_ok());
     if result.is_ok() && !transaction.own_commands.is_empty() {
-        transaction.unsent.outcome = outcome;
+        transaction.unsent.outcome = mem::take(outcome);
         session.set_stage(Stage::Replying);
     } else {
         session.end_transaction();
         result?;
-        reply_with(engine, outcome, out);
+        reply_with(outcome, out);
     }
+    engine.workbench.keep_buffers(buffers);
     selected.into_iter().for_each(|selected| session.select(selected));
     wait_for_room(context);
     Ok(())
@@ -222,18 +226,12 @@ fn wait_for_room(context: &mut Context<'_>) {
     }
 }
 
-fn take_outcome(engine: &mut Engine) -> Outcome {
-    mem::take(&mut engine.workbench.outcome)
-}
-
 /// Writes the reply.
-pub(crate) fn reply_with(engine: &mut Engine, mut outcome: Outcome, out: &mut Output) {
+pub(crate) fn reply_with(outcome: &mut Outcome, out: &mut Output) {
     if outcome.reply.capacity() > KEPT_BYTES_MAX {
-        return out.give(outcome.reply);
+        return out.give(mem::take(&mut outcome.reply));
     }
     out.bytes().extend_from_slice(&outcome.reply);
-    outcome.reply.clear();
-    engine.workbench.outcome.reply = outcome.reply;
 }
 
 /// Sends the messages among these effects, in a cluster.

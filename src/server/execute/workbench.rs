@@ -1,5 +1,6 @@
 //! What a worker keeps from one program to the next, so that a program allocates little.
 
+use crate::config::program::KEPT_BYTES_MAX;
 use crate::program::evaluate::Evaluator;
 use crate::program::{Microseconds, Outcome, Program};
 use crate::types::KeyHash;
@@ -8,9 +9,36 @@ use crate::types::KeyHash;
 #[derive(Default)]
 pub(crate) struct Workbench {
     pub(super) evaluator: Evaluator,
-    pub(super) program: Program,
-    pub(super) outcome: Outcome,
+    /// In a box, because every command of a collection takes them out and puts them back.
+    buffers: Option<Box<Buffers>>,
     pub(super) hashes: Vec<KeyHash>,
     pub(super) key: Vec<u8>,
     pub(super) microseconds: Microseconds,
+}
+
+/// An empty program, and an outcome for it.
+#[derive(Default)]
+pub(super) struct Buffers {
+    pub(super) program: Program,
+    pub(super) outcome: Outcome,
+}
+
+impl Workbench {
+    #[inline]
+    pub(super) fn take_buffers(&mut self) -> Box<Buffers> {
+        self.buffers.take().unwrap_or_default()
+    }
+
+    /// Empties buffers that were used, and keeps them for the next program.
+    #[inline]
+    pub(super) fn keep_buffers(&mut self, mut buffers: Box<Buffers>) {
+        let Buffers { program, outcome } = &mut *buffers;
+        program.clear();
+        outcome.reply.clear();
+        let holds_more = outcome.effects.capacity() > 0 || outcome.is_local();
+        if holds_more || outcome.reply.capacity() > KEPT_BYTES_MAX {
+            *outcome = Outcome::default();
+        }
+        self.buffers = Some(buffers);
+    }
 }

@@ -6,6 +6,7 @@
 use std::mem;
 
 use crate::command::budget::Budget;
+use crate::command::counted::operation_name;
 use crate::command::{CommandError, Dialect};
 use crate::config::work;
 use crate::program::Outcome;
@@ -71,6 +72,10 @@ impl Connections {
         Store::set_author(connection.and_then(|it| it.session.tracking()).map(|_| pending.session));
         let result = pending.deferred.resume(engine);
         Store::set_author(None);
+        if let Some(tracer) = &mut self.tracer {
+            let command = pending.request.as_ref().map(|(operation, _)| operation_name((*operation).into()));
+            tracer.lap(engine.time.now(), command);
+        }
         result
     }
 
@@ -105,7 +110,7 @@ impl Connections {
                 }
                 prepare_reply(session, result);
             }
-            Ok(outcome) => reply_with(engine, outcome, &mut output),
+            Ok(mut outcome) => reply_with(&mut outcome, &mut output),
             Err(error) => fail(engine, &mut output, Dialect::Resp(session.resp), operation, &error),
         }
         self.deliver(engine, slot, output);

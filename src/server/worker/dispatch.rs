@@ -99,9 +99,12 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
         },
         Subject::AtLevel => run_at_level(context, arguments),
         Subject::Keys(parser) => {
-            let (space, mut words) = (context.session.database(), Words::default());
-            let stored = &words.in_space(space, spec, arguments);
+            let (space, mut stored) = (context.session.database(), arguments);
+            let (mut words, prefixed);
             if space != Space::DEFAULT {
+                words = Words::default();
+                prefixed = words.in_space(space, spec, arguments);
+                stored = &prefixed;
                 context.hash = context.engine.first_hash(spec, stored);
             }
             let (command, shared) =

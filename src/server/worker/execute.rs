@@ -162,7 +162,9 @@ impl Ran<'_> {
                 None
             } else if is_plain {
                 let query = self.run_one(engine, connection, output, request);
-                runs_short = allows_short(engine);
+                if !matches!(request.kind, Kind::Frame) {
+                    runs_short = allows_short(engine);
+                }
                 query
             } else {
                 runs_short = false;

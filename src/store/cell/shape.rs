@@ -46,7 +46,7 @@ impl Shape {
     }
 
     /// The size of its size class.
-    #[inline]
+    #[inline(always)]
     pub(super) fn allocated_bytes(self) -> usize {
         size_class_bytes(if self.held {
             self.handle_offset() + size_of::<Bytes>()

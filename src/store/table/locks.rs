@@ -73,7 +73,7 @@ impl Table {
     }
 
     /// Begins to read a shard for a client.
-    #[inline]
+    #[inline(always)]
     pub(super) fn reading(&self, index: usize) -> Reading<'_> {
         self.let_others_run();
         let lock = self.lock(index);

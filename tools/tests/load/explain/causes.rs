@@ -16,7 +16,8 @@ use support::power::strace;
 use super::assert_adds_up;
 use crate::load::processes::wait_until;
 
-const SCRIPT: &str = "local n = 0 for i = 1, 10000000 do n = n + i end return 1";
+/// A helper evaluates it, but its worker stores the writes.
+const SCRIPT: &str = "for i = 1, 400000 do redis.call('SET', i, 'v') end return 1";
 
 /// How a cause is put in.
 #[derive(Clone, Copy)]
