@@ -85,9 +85,25 @@ pub(super) fn reserve_bytes(limit_bytes: i64) -> i64 {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Allowance {
     Client,
+    /// A cell whose ballot this replica has promised. Other writes may have taken the room that it reported then, and
+    /// a change that only some replicas accept ends with an unknown outcome. So it may pass the limits by a margin.
+    Promised,
     Repair,
     /// A lock, what replaces one, or a record. It has the room of repairs, also above a lowered limit.
     Transaction,
+}
+
+impl Allowance {
+    /// Whether no other replica is known to hold the cell, and no transaction depends on it.
+    #[inline]
+    pub(super) const fn is_new_data(self) -> bool {
+        matches!(self, Self::Client | Self::Promised)
+    }
+}
+
+/// A limit with the margin of [`Allowance::Promised`].
+fn with_margin(limit_bytes: i64) -> i64 {
+    limit_bytes.saturating_add(reserve_bytes(limit_bytes) / 4)
 }
 
 impl From<Source> for Allowance {
@@ -268,6 +284,9 @@ impl Memory {
         }
         match allowance {
             Allowance::Client => self.charge(exchange.values)?,
+            Allowance::Promised => {
+                self.charge_within(exchange.values, with_margin(self.max.load(Ordering::Relaxed)))?;
+            }
             _ => self.charge_within(exchange.values, self.max_of_repairs(allowance))?,
         }
         self.exchange_dead(exchange);
@@ -300,7 +319,8 @@ impl Memory {
     #[cold]
     fn admit_key(&self, exchange: &Exchange, allowance: Allowance) -> Result<(), OutOfMemory> {
         let dead_max = self.dead_max();
-        let allowed = if allowance == Allowance::Client {
+        let allowed = if allowance.is_new_data() {
+            let dead_max = if allowance == Allowance::Promised { with_margin(dead_max) } else { dead_max };
             self.dead_or_reserved().saturating_add(exchange.leaves) <= dead_max
         } else {
             let sum = self.in_use().saturating_add(self.dead.load(Ordering::Relaxed));
@@ -337,7 +357,7 @@ impl Memory {
             Allowance::Transaction => {
                 (self.ceiling(), 2 * reserve_bytes(self.max_set.load(Ordering::Relaxed)))
             }
-            Allowance::Client | Allowance::Repair => (self.max.load(Ordering::Relaxed), 0),
+            _ => (self.max.load(Ordering::Relaxed), 0),
         }
     }
 

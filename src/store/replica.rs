@@ -115,7 +115,7 @@ impl Cells for Store {
         edits.reset(base.len());
         Draft::new(base, &mut edits).write(offset, splice.part);
         let patch = edits.patch(base, &mut bytes);
-        self.put_patch(entry, key, (splice.version, splice.expires_at), patch, Source::Client, || ())?;
+        self.put_patch(entry, key, (splice.version, splice.expires_at), patch, Allowance::Promised, || ())?;
         Ok(Accepted::Stored { promises_next: false })
     }
 
@@ -129,8 +129,9 @@ impl Cells for Store {
         let hash = self.hash(key);
         let entry = self.table.entry(hash, key);
         // A replica that holds the base holds nothing above it. So its promise would count, and need not come first.
-        let settled =
-            self.accepted(&entry, hash, cell.version, next).filter(|it| *it != Accepted::NotPromised);
+        let settled = self.accepted(&entry, hash, cell.version, next);
+        let allowance = if settled.is_none() { Allowance::Promised } else { Allowance::Client };
+        let settled = settled.filter(|it| *it != Accepted::NotPromised);
         seeded_bug!(PatchPassesPromise => let settled = settled.filter(|it| !matches!(it, Accepted::Superseded(_))));
         if let Some(settled) = settled {
             return Ok(settled);
@@ -146,7 +147,7 @@ impl Cells for Store {
         // Near a limit the next ballot is not promised, so that the next change asks for memory first.
         let next = next.filter(|_| self.has_ample_room());
         let promise = || self.promises.promise(hash, next.unwrap_or(cell.version));
-        self.put_patch(entry, key, (cell.version, expiry_of(cell)), patch, Source::Client, promise)?;
+        self.put_patch(entry, key, (cell.version, expiry_of(cell)), patch, allowance, promise)?;
         Ok(Accepted::Stored { promises_next: next.is_some() })
     }
 
@@ -225,7 +226,11 @@ impl Store {
         };
         // A removal is always accepted, like a repair: the replicas that it was decided from hold the key.
         let is_value = matches!(cell.content, Content::Value { .. });
-        let from = if is_value { Source::Client } else { Source::Repair };
+        let from = match over {
+            _ if !is_value => Allowance::Repair,
+            Over::Promise => Allowance::Promised,
+            Over::Base(_) => Allowance::Client,
+        };
         self.put(entry, key, (cell, shareable), from, now, promise)?;
         Ok(Accepted::Stored { promises_next: next.is_some() })
     }
@@ -250,10 +255,10 @@ impl Store {
         match base.map(|base| fitting_patch(entry.cell(), base, cell, &mut buffer)) {
             Some(Err(other)) => return Ok(other),
             Some(Ok(patch)) => {
-                self.put_patch(entry, key, (cell.version, expiry_of(cell)), patch, Source::Repair, || ())?;
+                self.put_patch(entry, key, (cell.version, expiry_of(cell)), patch, Allowance::Repair, || ())?;
             }
             None => {
-                _ = self.put(entry, key, (cell, shareable), Source::Repair, WallTime::default(), || ())?;
+                _ = self.put(entry, key, (cell, shareable), Allowance::Repair, WallTime::default(), || ())?;
             }
         }
         Ok(Accepted::Holds(Some(cell.summary())))
@@ -385,7 +390,7 @@ impl Store {
         if from == Source::Client && is_locked(entry.cell()) {
             return Ok(Merged::Bound(Superseded { by: present.version, what: Supersession::Promise }));
         }
-        let existed = self.put(entry, key, (cell, shareable), from, now, || ())?;
+        let existed = self.put(entry, key, (cell, shareable), from.into(), now, || ())?;
         Ok(Merged::Stored { existed })
     }
 
@@ -437,7 +442,7 @@ impl Store {
         seeded_bug!(PromisesBindStreams => return self.merge(hash, key, cell, Source::Repair, now).map(drop));
         let entry = self.table.entry(hash, key);
         if entry.cell().is_none_or(|present| rank(present) < cell.rank()) {
-            self.put(entry, key, (cell, page), Source::Repair, now, || ())?;
+            self.put(entry, key, (cell, page), Allowance::Repair, now, || ())?;
         }
         Ok(())
     }
@@ -449,7 +454,7 @@ impl Store {
         entry.cell().is_none_or(|present| rank(present) < cell.rank())
             && self.too_old(hash, &cell, Source::Repair).is_none()
             && self
-                .put(entry, key, (cell, Shareable(None)), Source::Repair, WallTime::default(), || ())
+                .put(entry, key, (cell, Shareable(None)), Allowance::Repair, WallTime::default(), || ())
                 .is_ok()
     }
 
@@ -460,18 +465,19 @@ impl Store {
         &self,
         entry: &Entry<'_, G>,
         key: &[u8],
-        (kind, from): (Kind, Source),
+        (kind, from): (Kind, Allowance),
         keeps_value: impl FnOnce(&Cell) -> bool,
     ) -> Result<Option<Allowance>, OutOfMemory> {
         let is_unresolved = matches!(kind, Kind::Value { expires_at, .. } if is_unresolved(key, expires_at));
         // A transaction checks the memory before its commit. Afterwards nothing may keep it from ending.
         let uses_reserve = is_unresolved || is_locked(entry.cell());
         seeded_bug!(TransactionsWithoutReserve => let uses_reserve = false);
-        let mut allowance = Some(if uses_reserve { Allowance::Transaction } else { from.into() });
+        let mut allowance = Some(if uses_reserve { Allowance::Transaction } else { from });
         if is_unresolved {
             self.unresolved.note_stored(key);
         }
-        if allowance == Some(Allowance::Client) && kind != Kind::Tombstone && !self.has_ample_room() {
+        if allowance.is_some_and(Allowance::is_new_data) && kind != Kind::Tombstone && !self.has_ample_room()
+        {
             if entry.cell().is_some_and(|present| !present.is_dead() && keeps_value(present)) {
                 allowance = None;
             } else {
@@ -499,7 +505,7 @@ impl Store {
         key: &[u8],
         (version, expires_at): (Version, Option<WallTime>),
         patch: Patch<'_>,
-        from: Source,
+        from: Allowance,
         sure: impl FnOnce(),
     ) -> Result<(), OutOfMemory> {
         let keeps_value =
@@ -520,7 +526,7 @@ impl Store {
         mut entry: Entry<'_, G>,
         key: &[u8],
         (cell, shareable): Given<'_>,
-        from: Source,
+        from: Allowance,
         now: WallTime,
         sure: impl FnOnce(),
     ) -> Result<bool, OutOfMemory> {
