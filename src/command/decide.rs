@@ -11,6 +11,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use crate::cell_size::cell_bytes;
 use crate::cells::change::{CellAction, ChangeInput, Evaluated};
 use crate::command::codec::{ChangeReply, encode, encode_reply, replies, updates};
 use crate::command::mutation::{Current, Mutation, NewValue, Rejection};
@@ -96,6 +97,9 @@ pub fn decide(
         return CellAction::Keep;
     }
     overlay.evaluated.reply = replies;
+    // A cell that takes the reserve gets a round of its own, so it does that only if the replicas have no other room.
+    let lacks_room = |room: u32| (room as usize) < cell_bytes(input.key.len(), input.view().len(), true);
+    overlay.evaluated.uses_reserve &= input.known.room_bytes.is_some_and(lacks_room);
     overlay.action
 }
 

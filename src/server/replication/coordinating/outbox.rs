@@ -6,7 +6,6 @@
 use bytes::Bytes;
 use slab::Slab;
 
-use crate::cell_size::cell_bytes;
 use crate::cluster::coordinator::{CellAction, ChangeInput, ClientTag, Effect, Effects, Evaluated};
 use crate::cluster::link::Long;
 use crate::command::codec::{ChangeReply, Unknown, replies};
@@ -349,8 +348,7 @@ impl Effects for Outbox {
             CellAction::Wait { locks: false }
         } else {
             let action = decide(input, self.value_bytes_max, |value| self.turn.share(value), evaluated);
-            evaluated.uses_reserve =
-                evaluated.uses_reserve && expiry_takes_reserve(input, self.evaluation.store());
+            evaluated.uses_reserve = evaluated.uses_reserve && has_reserve(self.evaluation.store());
             action
         };
         let read_bytes = if evaluated.has_read_all { input.view().len() } else { 0 };
@@ -366,12 +364,10 @@ impl Effects for Outbox {
     }
 }
 
-/// Whether a new expiry time needs the reserve of the replicas, and gets it. The last eighth is left alone, so that the
-/// change is refused here, and not by only some of the replicas.
-fn expiry_takes_reserve(input: &ChangeInput<'_>, store: Option<&Store>) -> bool {
-    let bytes = cell_bytes(input.key.len(), input.view().len(), true);
-    input.known.room_bytes.is_some_and(|room| (room as usize) < bytes)
-        && store.map(Store::reserve_in_use).is_some_and(|(spent, bytes)| spent < bytes - bytes / 8)
+/// Whether a new expiry time may take the reserve of the replicas. The last eighth is left alone, so that the change is
+/// refused here, and not by only some of the replicas.
+fn has_reserve(store: Option<&Store>) -> bool {
+    store.map(Store::reserve_in_use).is_some_and(|(spent, bytes)| spent < bytes - bytes / 8)
 }
 
 /// Whether the reply to a change says that it has removed its key.
