@@ -112,8 +112,8 @@ pub enum SeededBug {
     CombinedWriteDropped,
     /// Pipelined scripts that have shared a program run again one by one, although it has taken effect.
     SharedProgramRepeated,
-    /// Pipelined scripts that share a program get the same reply to a scan.
-    ScriptsShareScan,
+    /// A scan of a program lists keys that the program has removed.
+    RemovedKeysListed,
     /// A pipelined script runs at the time at which it was read, however long it has waited.
     ScriptKeepsEarlyTime,
     /// A replica that refused because of its epoch counts as one that applied the write.

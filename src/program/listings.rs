@@ -11,7 +11,6 @@ use crate::command::glob::Pattern;
 use crate::command::keyspace::scan::{KeyFilter, Listing, Needs};
 use crate::command::mutation::Mutation;
 use crate::command::parse::integer;
-use crate::command::program_error::ProgramError;
 use crate::command::{CommandError, Dialect, Scan};
 use crate::config::program::PAGE_GROWTH;
 use crate::config::work::{self, DRAWN_FROM};
@@ -123,13 +122,6 @@ impl Run<'_> {
 
     /// The reply of the cluster to a scan. If it is not at hand, the program ends and asks for it.
     fn listing(&mut self, scan: Scan) -> Result<Vec<u8>, Unlisted> {
-        // A listing stands for one moment, so commands that were sent apart cannot share it. They then run one by one.
-        let is_shared = !self.program.setting.is_block && self.program.commands.len() > 1;
-        seeded_bug!(ScriptsShareScan => let is_shared = false);
-        if is_shared {
-            self.end(ProgramError::TooManyPasses);
-            return Err(Unlisted::Ended);
-        }
         let name = scan.name();
         match self.program.listings.0.iter().find(|(known, _)| *known == name) {
             Some((_, reply)) if reply.starts_with(b"-") => Err(Unlisted::Refused(reply.clone())),
@@ -197,7 +189,11 @@ impl Run<'_> {
         let mut names = strings(&reply);
         let next = page.and_then(|_| str::from_utf8(names.next()?).ok()?.parse().ok()).unwrap_or(0);
         let position = |hash: KeyHash| hash.token().0 >> CURSOR_SHIFT;
-        let listed = names.map(|name| space.key(name)).filter(|key| self.cells.written(key).is_none());
+        let is_unchanged = |key: &Vec<u8>| {
+            seeded_bug!(RemovedKeysListed => return true);
+            self.cells.written(key).is_none()
+        };
+        let listed = names.map(|name| space.key(name)).filter(is_unchanged);
         let mut keys: Vec<_> =
             listed.map(|key| (position(KeyHash::of(&key, self.limits.hash_seed)), key)).collect();
         let range = page.map_or(0, |(cursor, _)| cursor)..if next == 0 { u64::MAX } else { next };
@@ -256,8 +252,13 @@ impl Run<'_> {
 
     /// DBSIZE
     fn count(&mut self, space: Space) -> Result<i64, Unlisted> {
+        let created =
+            self.cells.writes.as_slice().iter().filter(|it| !it.existed && Space::of(&it.key).0 == space);
         let below = match self.cells.source.keyspace(space, None) {
-            Some(keyspace) => keyspace.count(space) as i64,
+            Some(keyspace) => {
+                let replaced_expired = created.filter(|it| keyspace.is_counted(it.hash(), &it.key)).count();
+                keyspace.count(space) as i64 - replaced_expired as i64
+            }
             None => integer(self.listing(Scan::Count(space))?[1..].trim_ascii_end())?,
         };
         self.spend(self.cells.writes.as_slice().len())?;

@@ -68,8 +68,11 @@ pub(crate) trait Source {
 
 /// All keys of a standalone node, at the moment of a program.
 pub(crate) trait Keyspace {
-    /// The number of keys in a space.
+    /// The number of keys in a space. As in Redis, it includes those that have expired and were not removed yet.
     fn count(&mut self, space: Space) -> usize;
+
+    /// Whether that number includes a key that the program has asked for.
+    fn is_counted(&self, hash: KeyHash, key: &[u8]) -> bool;
 
     /// Passes about so many live keys from a cursor on to `visit`, while that returns `true`.
     fn scan(

@@ -127,6 +127,10 @@ impl Keyspace for Locked<'_> {
         self.shared.store.counts_told(space).cells
     }
 
+    fn is_counted(&self, hash: KeyHash, key: &[u8]) -> bool {
+        self.shards.cell(hash, key, WallTime(0)).is_some()
+    }
+
     fn scan(
         &mut self,
         space: Space,

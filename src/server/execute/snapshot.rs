@@ -151,6 +151,10 @@ impl Keyspace for Snapshot<'_> {
         store.counts(space).cells
     }
 
+    fn is_counted(&self, hash: KeyHash, key: &[u8]) -> bool {
+        self.shared.store.peek(hash, key, WallTime(0), |cell| cell.is_some())
+    }
+
     fn scan(
         &mut self,
         space: Space,

@@ -297,7 +297,7 @@ fn pipeline_scans_and_a_lock(cluster: &Rc<Cluster>) -> Verdict {
     (0..5).try_for_each(|number| cluster.served(0, &["SET", &format!("key:{number}"), "v"]).map(drop))?;
     let remove_any = ["EVAL", "return redis.call('del', redis.call('randomkey'))", "0"];
     let got = replies(post(cluster, 0, &[&remove_any[..]; 5])?, 5)?;
-    ensure(got == vec![Reply::Integer(1); 5], &format!("scripts have shared a scan: {got:?}"))?;
+    ensure(got == vec![Reply::Integer(1); 5], &format!("a script has drawn a removed key: {got:?}"))?;
     let slow = key_at(cluster, 2)?;
     let trap = Trap::set(cluster, |sent| held_if((sent.from, sent.to) == (0, 2)));
     let lock = ["EVAL", "return redis.call('set', KEYS[1], 'x', 'PX', 100)", "1", "lock"];
@@ -312,6 +312,6 @@ fn pipeline_scans_and_a_lock(cluster: &Rc<Cluster>) -> Verdict {
 fn a_pipelined_script_gets_its_own_scans_and_the_time_at_which_it_begins() {
     Scenario(Layout::default(), pipeline_scans_and_a_lock)
         .holds()
-        .finds(SeededBug::ScriptsShareScan, "scripts have shared a scan")
+        .finds(SeededBug::RemovedKeysListed, "a script has drawn a removed key")
         .finds(SeededBug::ScriptKeepsEarlyTime, "a lock has expired before it was taken");
 }
