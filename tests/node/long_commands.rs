@@ -225,8 +225,8 @@ fn an_mset_that_does_not_fit_sets_nothing() {
 #[test]
 fn an_mset_in_steps_that_runs_out_of_memory_in_the_middle_says_how_much_it_has_set() {
     for keys in [KEYS_AT_ONCE_MAX + 1, 2 * KEYS_AT_ONCE_MAX] {
-        let node = node(|config| config.store.memory_bytes_max = Some(10 << 20));
-        let mut client = Client::connect(node.address());
+        let nodes = [(); 2].map(|()| node(|config| config.store.memory_bytes_max = Some(10 << 20)));
+        let mut client = Client::connect(nodes[0].address());
         let value = "v".repeat((16 << 20) / keys);
         let names: Vec<String> = (0..keys).map(|number| format!("key:{number}")).collect();
         let pairs: Vec<&str> = names.iter().flat_map(|name| [name.as_str(), &value]).collect();
@@ -235,8 +235,8 @@ fn an_mset_in_steps_that_runs_out_of_memory_in_the_middle_says_how_much_it_has_s
         let expected = format!("TIMEOUT {told} of {keys} keys done, the others unchanged: OOM ");
         assert!(error.starts_with(&expected), "{error}");
         assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(told.parse().unwrap()));
-        // Nothing of it was done: refused.
-        assert_eq!(client.call(&["FLUSHALL"]), Reply::ok());
+        // Nothing of it was done: refused. After a flush, memory would still come free while the node is filled.
+        let mut client = Client::connect(nodes[1].address());
         for size in (6..20).rev().map(|shift| 1 << shift) {
             let filler = "f".repeat(size);
             let mut fillers = 0..;

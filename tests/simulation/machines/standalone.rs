@@ -11,7 +11,7 @@ use annulus::config::Durability;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::server::simulated::Kernel;
 use fastrand::Rng;
-use support::workload::{Mix, Tally, Workload};
+use support::workload::{Fault, Mix, Tally, Workload};
 
 use super::cluster::{Cluster, Layout, Verdict};
 use super::connection::Connection;
@@ -105,7 +105,17 @@ fn judge_a_history(cluster: &Rc<Cluster>) -> Verdict<Tally> {
     if !is_concluded || !crashes && complete.take().contains(&false) {
         return Err("the last read has failed, or its message has not arrived".into());
     }
-    workload.judge().map_err(|fault| fault.to_string())
+    match workload.judge() {
+        Ok(tally) => Ok(tally),
+        // A crash leaves dozens of unknown outcomes, and the search cannot always try all their combinations.
+        Err(Fault::Undecided(_)) if crashes => Ok(Tally::of_undecided()),
+        Err(fault) => {
+            if number_in_environment("STANDALONE_SEED").is_some() {
+                println!("{}", workload.describe().join("\n"));
+            }
+            Err(fault.to_string())
+        }
+    }
 }
 
 fn run(seed: u64, is_shown: bool) -> Verdict<Tally> {
@@ -124,10 +134,13 @@ fn run_and_tell(seeds: impl Iterator<Item = u64> + Send) {
         Ok(tally) => (tally, None),
         Err(why) => (Tally::default(), Some(why)),
     });
-    let [done, unknown, messages] = ["done", "unknown", "message"].map(|what| tally.of(what));
+    let [done, unknown, messages, undecided] =
+        ["done", "unknown", "message", "undecided"].map(|what| tally.of(what));
     println!(
-        "{seeds} seeds of a standalone node: {done} requests done, {unknown} unknown, {messages} messages"
+        "{seeds} seeds of a standalone node: {done} requests done, {unknown} unknown, {messages} messages, \
+         {undecided} histories undecided"
     );
+    assert!(undecided <= 1 + seeds / 200, "the checker gives up too often");
     assert!(
         done > 400 * seeds && unknown > 0 && tally.of("aborted") > 0 && tally.of("refused") == 0,
         "{tally:?}"

@@ -89,6 +89,17 @@ impl<'m> Meaning<'m> {
                 if self.were_absent(&names, reply)? { self.write(words) } else { Some(()) }
             }
             ["RENAME" | "RENAMENX" | "COPY", from, to, ..] if from.starts_with("own") => {
+                // Another client may have flushed the key since it was set.
+                self.is_conditional = true;
+                let is_gone = if words[0] == "COPY" {
+                    Reply::Integer(0)
+                } else {
+                    Reply::Error("ERR no such key".into())
+                };
+                if reply == Some(&is_gone) {
+                    return self.count(whole(&[from]), 0);
+                }
+                self.count(whole(&[from]), 1)?;
                 if words[0] == "RENAMENX" && !self.were_absent(&[to], reply)? {
                     return Some(());
                 }

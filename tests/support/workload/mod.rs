@@ -118,6 +118,15 @@ impl Workload {
         self.exchange(0, wire, plan::conclusion(self.mix))
     }
 
+    /// A line for each request: its client, when it was sent and answered, and its replies.
+    pub fn describe(&self) -> Vec<String> {
+        let lines = |Pipeline { client, began, exchanges }: &Pipeline| {
+            let line = |it: &Exchange| format!("client {client}, {began} to {:?}: {it}", it.ended);
+            exchanges.iter().map(line).collect::<Vec<_>>()
+        };
+        self.record().pipelines.iter().flat_map(lines).collect()
+    }
+
     /// Judges the history.
     pub fn judge(&self) -> Result<Tally, Fault> {
         verdict::judge(&self.record(), self.mix)

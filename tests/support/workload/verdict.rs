@@ -48,6 +48,11 @@ impl Tally {
         self.0.get(what).copied().unwrap_or(0)
     }
 
+    /// The tally of a history on which the checker has given up: `undecided`, and nothing else.
+    pub fn of_undecided() -> Self {
+        Self(BTreeMap::from([("undecided".into(), 1)]))
+    }
+
     /// The commands and events of a mix that have never happened.
     pub fn lacks(&self, mix: Mix) -> Vec<&'static str> {
         let events: &[&str] = if mix == Mix::Collections { &["large"] } else { &["large", "message"] };
@@ -74,13 +79,19 @@ struct History<'r> {
     times: BTreeMap<u64, Vec<usize>>,
     /// The transactions that have written a token with an expiry time.
     expiring: Vec<(usize, u64)>,
+    /// The tokens in all replies.
+    seen: BTreeSet<u64>,
+    /// The conditional commands of programs without a reply that have left no trace, and when each was sent. Such a
+    /// command may have changed nothing although the rest of its program took effect.
+    untraced: Vec<(u64, Vec<KeyStep>)>,
     tally: Tally,
 }
 
 pub(super) fn judge(record: &Record, mix: Mix) -> Result<Tally, Fault> {
     let clients = record.pipelines.iter().map(|pipeline| pipeline.client + 1).max().unwrap_or(0);
     let names: Vec<String> = keys::shared().map(String::from).chain((0..clients).map(keys::own)).collect();
-    let mut history = History::default();
+    let replies = record.pipelines.iter().flat_map(|pipeline| &pipeline.exchanges).flat_map(|it| &it.replies);
+    let mut history = History { seen: replies.flat_map(tokens_anywhere).collect(), ..History::default() };
     for pipeline in &record.pipelines {
         (0..pipeline.exchanges.len())
             .try_for_each(|place| history.add_request(pipeline, place, mix, &names))?;
@@ -89,6 +100,9 @@ pub(super) fn judge(record: &Record, mix: Mix) -> Result<Tally, Fault> {
     history.order_pipelines(&record.pipelines);
     history.order_times();
     history.add_expiries();
+    for (began, steps) in std::mem::take(&mut history.untraced) {
+        history.add(began, Ending::Unknown, steps);
+    }
     for &(began, ending) in &record.flushes {
         for name in keys::shared() {
             history.add(began, ending, parts(name).into_iter().map(KeyStep::Remove).collect());
@@ -98,6 +112,14 @@ pub(super) fn judge(record: &Record, mix: Mix) -> Result<Tally, Fault> {
         SerialVerdict::Holds => Ok(history.tally),
         SerialVerdict::Violation(anomaly) => Err(Fault::Violation(history.explain(&anomaly))),
         SerialVerdict::Undecided(anomaly) => Err(Fault::Undecided(history.explain(&anomaly))),
+    }
+}
+
+/// The tokens in a reply that may also have numbers, statuses and names.
+fn tokens_anywhere(reply: &Reply) -> Vec<u64> {
+    match reply {
+        Reply::List(items) => items.iter().flat_map(tokens_anywhere).collect(),
+        reply => tokens_in(reply).unwrap_or_default(),
     }
 }
 
@@ -152,6 +174,16 @@ impl<'r> History<'r> {
         for &(words, reply) in &calls {
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
             let call = Call { words: &words, reply, word_before: before.map(String::as_str), reply_after };
+            if calls.len() > 1 && exchange.ending() == Ending::Unknown && words[0].ends_with("SETNX") {
+                let mut apart = Meaning::new(mix, names, 0);
+                apart.add(&call).ok_or_else(impossible)?;
+                let is_seen =
+                    |step: &KeyStep| matches!(step, KeyStep::Replace(_, it) if self.seen.contains(it));
+                if !apart.steps.iter().any(is_seen) {
+                    self.untraced.push((pipeline.began, apart.steps));
+                    continue;
+                }
+            }
             meaning.add(&call).ok_or_else(impossible)?;
             reply.into_iter().for_each(|_| self.tally.count(words[0]));
         }
