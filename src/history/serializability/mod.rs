@@ -56,11 +56,23 @@ pub fn check(history: &[ObservedTransaction]) -> SerialVerdict {
 /// As [`check`] does.
 #[must_use]
 pub fn check_with_counts(history: &[ObservedTransaction], counts: &[ObservedCount]) -> SerialVerdict {
+    check_within(history, counts, STEPS_MIN + STEPS_EACH * history.len() as u64)
+}
+
+/// The same with another limit for the steps of a search.
+///
+/// # Panics
+/// As [`check`] does.
+#[must_use]
+pub fn check_within(
+    history: &[ObservedTransaction],
+    counts: &[ObservedCount],
+    steps_max: u64,
+) -> SerialVerdict {
     let mut derived = match accesses::derive(history, counts) {
         Ok(derived) => derived,
         Err(finding) => return SerialVerdict::Violation(finding.into_anomaly(history)),
     };
-    let steps_max = STEPS_MIN + STEPS_EACH * history.len() as u64;
     let suspicion = match Search::new(&derived).run(steps_max) {
         Found::Order => return SerialVerdict::Holds,
         Found::NoOrder(finding) => return SerialVerdict::Violation(finding.into_anomaly(history)),

@@ -11,6 +11,7 @@ use annulus::config::Durability;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::server::simulated::Kernel;
 use fastrand::Rng;
+use support::harness::Reply;
 use support::workload::{Fault, Mix, Tally, Workload};
 
 use super::cluster::{Cluster, Layout, Verdict};
@@ -158,7 +159,8 @@ fn a_standalone_node_shows_one_order_to_all_its_clients() {
 
 /// Asserts that some seed fails with a bug, and holds without it.
 fn histories_find(bug: SeededBug) {
-    let seed = with_bug(bug, || (0..SEEDS_FOR_A_BUG).find(|seed| run(*seed, false).is_err()));
+    let is_violated = |seed: &u64| run(*seed, false).is_err_and(|why| !why.contains("has given up"));
+    let seed = with_bug(bug, || (0..SEEDS_FOR_A_BUG).find(is_violated));
     let seed = seed.unwrap_or_else(|| panic!("{bug:?} is not found"));
     println!("seed {seed} finds {bug:?}");
     run(seed, false).unwrap_or_else(|why| panic!("{why}\nSTANDALONE_SEED={seed} shows what happened"));
@@ -177,9 +179,46 @@ fn histories_show_a_message_that_is_out_of_order() {
     histories_find(SeededBug::MessageSentBeforeSaved);
 }
 
+/// One client lets numbered values expire, and then stores each number. The others read that number, and then the key.
+fn read_behind_expiries(cluster: &Rc<Cluster>) -> Verdict {
+    const VALUES: u32 = 40;
+    cluster.machine(0, |machine| machine.preemption_odds = 2);
+    let number = |reply: Reply| {
+        if let Reply::Bulk(it) = reply { str::from_utf8(&it).ok()?.parse().ok() } else { None }
+    };
+    let are_ordered = cluster.at_once(CLIENTS, move |cluster, client| -> std::io::Result<bool> {
+        let mut open = Connection::resp(&cluster.system, 0)?;
+        for value in (1..=VALUES).map(|value| value.to_string()).filter(|_| client == 0) {
+            open.call(&["SET", "expiring", &value, "PX", "1"])?;
+            while open.call(&["GET", "expiring"])? != Reply::Null {}
+            open.call(&["SET", "expired", &value])?;
+        }
+        let mut expired: Option<u32> = None;
+        while expired != Some(VALUES) {
+            open.post(&[&["GET", "expired"][..], &["GET", "expiring"]].repeat(8))?;
+            for _ in 0..8 {
+                expired = number(open.reply()?);
+                if number(open.reply()?).is_some_and(|found| Some(found) <= expired) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    });
+    match are_ordered.into_iter().collect::<Result<Vec<bool>, _>>().map_err(|error| error.to_string())? {
+        all if all.contains(&false) => Err("a value was found after it had expired".into()),
+        _ => Ok(()),
+    }
+}
+
 #[test]
-fn histories_show_a_key_that_is_found_after_it_has_expired() {
-    histories_find(SeededBug::ExpiryByTimeOfTurn);
+fn a_key_that_was_found_expired_stays_so() {
+    let layout = || Layout { durability: Durability::None, ..random_layout() };
+    let run = |seed| simulate(seed, false, layout, read_behind_expiries);
+    (0..8).for_each(|seed| run(seed).unwrap());
+    let why =
+        with_bug(SeededBug::ExpiryByTimeOfTurn, || (0..SEEDS_FOR_A_BUG).find_map(|seed| run(seed).err()));
+    assert_eq!(why.as_deref(), Some("a value was found after it had expired"));
 }
 
 #[test]

@@ -119,6 +119,12 @@ impl Mix {
         }
     }
 
+    /// The steps after which the checker gives up. Pipelines keep dozens of requests concurrent, so a few of their
+    /// histories need a long search.
+    pub(super) const fn search_steps_max(self) -> u64 {
+        if matches!(self, Self::Collections) { 100_000 } else { 10_000_000 }
+    }
+
     /// The names of its commands.
     pub(super) fn commands(self) -> impl Iterator<Item = &'static str> {
         let rows = [OUTSIDE_PROGRAMS, INSIDE_PROGRAMS].map(|special| self.tables(special)).concat().concat();

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use annulus::history::serializability::{
-    Anomaly, Ending, KeyStep, ObservedCount, ObservedTransaction, SerialVerdict, check_with_counts,
+    Anomaly, Ending, KeyStep, ObservedCount, ObservedTransaction, SerialVerdict, check_within,
 };
 use annulus::history::{ClientId, Key};
 
@@ -108,7 +108,7 @@ pub(super) fn judge(record: &Record, mix: Mix) -> Result<Tally, Fault> {
             history.add(began, ending, parts(name).into_iter().map(KeyStep::Remove).collect());
         }
     }
-    match check_with_counts(&history.transactions, &history.counts) {
+    match check_within(&history.transactions, &history.counts, mix.search_steps_max()) {
         SerialVerdict::Holds => Ok(history.tally),
         SerialVerdict::Violation(anomaly) => Err(Fault::Violation(history.explain(&anomaly))),
         SerialVerdict::Undecided(anomaly) => Err(Fault::Undecided(history.explain(&anomaly))),
