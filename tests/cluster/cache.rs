@@ -47,6 +47,7 @@ fn a_full_cluster_evicts_its_oldest_keys_and_takes_values_of_all_sizes() {
     wait_until("each key is there or was counted as evicted", || {
         let evicted: u64 = (0..3).map(|node| cluster.resp(node).info("evicted_keys")).sum();
         let Reply::Integer(left) = client.call(&["DBSIZE"]) else { return false };
+        println!("{evicted} were evicted, and {left} are left");
         // The outcome of an eviction can be unknown. Unused memory of the allocator may take half of so low a limit,
         // and six workers evict at the same time.
         (50_000..=60_000).contains(&(evicted + left.unsigned_abs())) && left > 1000

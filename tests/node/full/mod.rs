@@ -140,6 +140,8 @@ impl Nodes {
         for repetition in 0..most {
             match act(self, repetition) {
                 reply if is_refused(&reply) => return repetition,
+                // A write that was sent twice to a late replica ends as unknown, even if both copies are refused.
+                Reply::Error(text) if text.starts_with("TIMEOUT too few replicas confirmed the write") => {}
                 Reply::Error(text) => panic!("{what}: {text}"),
                 _ => {}
             }
