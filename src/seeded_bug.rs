@@ -399,6 +399,8 @@ pub enum SeededBug {
     KeysListedShardByShard,
     /// The messages of a program are queued after its shards were unlocked.
     MessagesQueuedAfterUnlock,
+    /// The messages of a program are queued behind those of a later time.
+    MessageOfEarlierMomentQueued,
     /// A message is sent before the changes that its publisher has made are saved.
     MessageSentBeforeSaved,
     /// A read judges an expiry time by the time at which its worker's turn began.

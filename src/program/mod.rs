@@ -157,6 +157,12 @@ impl Outcome {
         !self.refusals.is_empty() || !self.databases.is_empty()
     }
 
+    /// Whether it has a message for subscribers.
+    #[inline]
+    pub(crate) fn publishes(&self) -> bool {
+        self.effects.iter().any(|(_, effect)| matches!(effect, Effect::Publish { .. }))
+    }
+
     /// The outcome of a transaction that has not run, because a watched key has changed.
     pub(crate) fn aborted(resp: RespVersion) -> Self {
         let nil: &[u8] = if resp == RespVersion::Two { b"*-1\r\n" } else { b"_\r\n" };

@@ -4,6 +4,8 @@
 //! uses a key in another shard, or scans the keys, its result is dropped, and it runs again with more locks. One that
 //! is large or [hindered](super::hindrance) is left undone.
 
+use std::sync::MutexGuard;
+
 use crate::command::CommandError;
 use crate::config::program::{HELD_KEYS_MAX, KEPT_BYTES_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX};
 use crate::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
@@ -19,6 +21,7 @@ use crate::server::execute::snapshot::Evaluated;
 use crate::server::execute::workbench::Workbench;
 use crate::server::session::transaction::{Watched, Watches};
 use crate::server::shared::Shared;
+use crate::server::shared::time::Moment;
 use crate::space::Space;
 use crate::store::{Entitlement, LiveCell, LockedShards, OutOfMemory, Store};
 use crate::types::{KeyHash, ValueType, WallTime};
@@ -57,6 +60,8 @@ impl Manner<'_> {
 enum Again {
     MoreShards,
     AllShards,
+    /// It publishes, and a message of a later moment was queued meanwhile.
+    InOrder,
     /// Keys must be evicted for so many bytes, and the shards that are not locked have too few.
     Room(usize),
     Hindered(Hindrance),
@@ -73,6 +78,8 @@ struct Locked<'a> {
     hashes: &'a mut Vec<KeyHash>,
     looks: usize,
     lacks: bool,
+    /// The microseconds that TIME has told.
+    told: Option<u16>,
     /// What hinders the program, and at which key.
     hindered: Option<(Hindrance, Option<KeyHash>)>,
 }
@@ -102,7 +109,7 @@ impl Source for Locked<'_> {
     }
 
     fn time(&mut self) -> Option<(WallTime, u16)> {
-        Some((self.now, self.shared.time.next_micros(self.now)))
+        Some((self.now, *self.told.insert(self.shared.time.next_micros(self.now))))
     }
 
     fn keyspace(&mut self, _: Space, _: Option<&[u8]>) -> Option<&mut dyn Keyspace> {
@@ -151,6 +158,8 @@ struct Pass<'a> {
     manner: Manner<'a>,
     locks_all: bool,
     has_made_room: bool,
+    /// Whether it keeps others from publishing before it reads the time.
+    is_in_order: bool,
 }
 
 /// Evaluates a program and stores what it writes, unless a key that the transaction watches has changed. After a
@@ -183,7 +192,8 @@ pub(super) fn carry_out(
     if hashes.len() > HELD_KEYS_MAX && matches!(manner, Manner::First | Manner::Small | Manner::Ahead) {
         return Ok(Some(Hindrance::Large));
     }
-    let (mut pass, mut misses) = (Pass { program, watches, manner, locks_all, has_made_room: false }, 0);
+    let (mut pass, mut misses) =
+        (Pass { program, watches, manner, locks_all, has_made_room: false, is_in_order: false }, 0);
     loop {
         let passed = pass.run(engine, outcome);
         engine.workbench.evaluator.writes.clear();
@@ -196,6 +206,7 @@ pub(super) fn carry_out(
                 pass.locks_all = misses >= PASSES_BEFORE_ALL_SHARDS;
             }
             Some(Again::AllShards) => pass.locks_all = true,
+            Some(Again::InOrder) => pass.is_in_order = true,
             Some(Again::Room(bytes)) => {
                 pass.has_made_room = true;
                 engine.shared.store.make_room(bytes, || true)?;
@@ -216,6 +227,7 @@ impl Pass<'_> {
         let (Workbench { evaluator, hashes, key: buffer, .. }, store) = (&mut **workbench, &shared.store);
         let mut shards =
             if self.locks_all { store.lock_all_shards() } else { store.lock_shards(hashes.iter().copied()) };
+        let mut order = self.is_in_order.then(|| shared.channels.in_order());
         let now = clock.catch_up(store.time());
         self.program.setting.now = now;
         let program = &*self.program;
@@ -224,15 +236,16 @@ impl Pass<'_> {
             return Ok(None);
         }
         let heeds = (shared.may_hinder() && !program.is_woken_try()).then_some(self.manner);
-        let (writes, assembled) = if let Manner::Evaluated(evaluated) = self.manner {
+        let (writes, assembled, moment) = if let Manner::Evaluated(evaluated) = self.manner {
             budget.charge(evaluated.writes.as_slice().len() * STEPS_PER_KEY);
-            if !evaluated.is_valid(now) {
+            let is_passed = |moment: &Moment| order.as_ref().is_some_and(|latest| **latest > *moment);
+            let Some(moment) = evaluated.moment(now).filter(|moment| !is_passed(moment)) else {
                 return Ok(Some(Again::Hindered(Hindrance::Large)));
-            }
+            };
             // It may have read any change so far.
             store.journal().note_all_seen();
             evaluated.failure.clone().map_or(Ok(()), Err)?;
-            (&evaluated.writes, &evaluated.assembled[..])
+            (&evaluated.writes, &evaluated.assembled[..], moment)
         } else {
             let mut node = Node::standalone(shared, *time);
             node.steps_max = (!matches!(self.manner, Manner::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
@@ -244,32 +257,32 @@ impl Pass<'_> {
                 budget.charge(STEPS_ON_WORKER_MAX as usize);
             }
             *ends_turn |= node.is_slow() || budget.is_spent();
+            let moment = Moment::of(now, source.told);
             if let Some(again) = source.again(result)? {
                 return Ok(Some(again));
             }
-            (&evaluator.writes, &[][..])
+            (&evaluator.writes, &[][..], moment)
         };
         if let Some((hindrance, hash)) = heeds.and_then(|manner| hindrance_of_writes(shared, manner, writes))
         {
             hashes.push(hash);
             return Ok(Some(Again::Hindered(hindrance)));
         }
+        if outcome.publishes() && !take_place_in_order(shared, &mut order, moment) {
+            return Ok(Some(Again::InOrder));
+        }
         let new = writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
         let entitlement = Entitlement { share: writes.share(), has_made_room: self.has_made_room };
         let written = shards.write_all((new, entitlement), assembled, clock, buffer);
         buffer.clear();
         buffer.shrink_to(4 * KEPT_BYTES_MAX);
-        match written {
-            Ok(()) => {}
-            Err((OutOfMemory::Values, bytes)) if store.evictor().evicts() => {
-                return Ok(Some(Again::Room(bytes)));
-            }
-            Err((full, _)) => return Err(full.into()),
+        if let Err(lack) = written {
+            return again_with_room(store, lack);
         }
         shared.waiters.note_program((program, outcome.blocked.is_some()), writes, (store, turn_at), notices);
         publishing.set_due(publishing.is_due() || !notices.is_empty());
         if !outcome.effects.is_empty() {
-            post_and_unlock(shared, shards, program, || {
+            post_and_unlock(shared, (shards, order), program, || {
                 publishing.post_effects(shared, budget, &mut outcome.effects);
             });
         }
@@ -277,17 +290,48 @@ impl Pass<'_> {
     }
 }
 
+/// Keeps others from publishing, unless the caller has the `order` already. Returns whether messages of this moment
+/// may still be queued.
+fn take_place_in_order<'s>(
+    shared: &'s Shared,
+    order: &mut Option<MutexGuard<'s, Moment>>,
+    moment: Moment,
+) -> bool {
+    let was_held = order.is_some();
+    let latest = order.get_or_insert_with(|| shared.channels.in_order());
+    seeded_bug!(MessageOfEarlierMomentQueued => return true);
+    let is_in_time = was_held || **latest <= moment;
+    **latest = shared.time.latest(&shared.store).min(moment).max(**latest);
+    is_in_time
+}
+
+/// How a program goes on that lacks so many bytes.
+#[cold]
+fn again_with_room(store: &Store, lack: (OutOfMemory, usize)) -> Result<Option<Again>, CommandError> {
+    match lack {
+        (OutOfMemory::Values, bytes) if store.evictor().evicts() => Ok(Some(Again::Room(bytes))),
+        (full, _) => Err(full.into()),
+    }
+}
+
 /// Has `post` queue the messages of a program, which then wait for its group of the commit log.
-fn post_and_unlock(shared: &Shared, mut shards: LockedShards<'_>, program: &Program, post: impl FnOnce()) {
+fn post_and_unlock(
+    shared: &Shared,
+    (mut shards, order): (LockedShards<'_>, Option<MutexGuard<'_, Moment>>),
+    program: &Program,
+    post: impl FnOnce(),
+) {
     shards.end_changes();
     if program.setting.durable {
         shared.store.journal().note_all_relied_on();
     }
     seeded_bug!(MessagesQueuedAfterUnlock => {
-        drop(shards);
+        drop((shards, order));
         drop(shared.store.read_all_shards());
+        return post();
     });
     post();
+    drop(order);
 }
 
 impl<'a> Locked<'a> {
@@ -299,7 +343,7 @@ impl<'a> Locked<'a> {
         heeds: Option<Manner<'a>>,
         hashes: &'a mut Vec<KeyHash>,
     ) -> Self {
-        Self { shared, shards, now, heeds, hashes, looks: 0, lacks: false, hindered: None }
+        Self { shared, shards, now, heeds, hashes, looks: 0, lacks: false, told: None, hindered: None }
     }
 
     /// Why an evaluation with this result cannot be stored, if it cannot.

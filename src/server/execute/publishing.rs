@@ -3,7 +3,7 @@
 //! Invariant: a message is only queued here, for workers of this node and for links to other nodes. Each worker handles
 //! its queues at the end of a turn, so a message never lands inside a reply, not even that of its own publisher.
 //! On a standalone node a message waits for the commit log as the reply to its publisher does, and the messages of a
-//! program are queued together, before its shards are unlocked.
+//! program are queued together, before its shards are unlocked, and before those of any later moment.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,21 +93,19 @@ impl Publishing {
         self.set_due(true);
     }
 
-    /// Queues the messages among the effects of a program, and removes them there. The caller then
-    /// [wakes their receivers](Engine::wake_receivers).
+    /// Queues the messages among the effects of a program, and removes them there. The caller holds the order of the
+    /// node's messages, and then [wakes their receivers](Engine::wake_receivers).
     pub(crate) fn post_effects(
         &mut self,
         shared: &Shared,
         budget: &mut Budget,
         effects: &mut Vec<(usize, Effect)>,
     ) {
-        let mut order = None;
         effects.retain(|(_, effect)| {
             let Effect::Publish { channel, message, sharded } = effect else { return true };
             shared.channels.counts.published.fetch_add(1, Ordering::Relaxed);
             let route = shared.channels.route(channel, *sharded, budget);
             if route.has_receivers() {
-                order.get_or_insert_with(|| shared.channels.in_order());
                 self.post(shared, &route, &Publication::new(channel, message, *sharded));
                 budget.charge(message.len() / BYTES_PER_STEP);
                 self.reached.extend(&route.workers);
@@ -159,7 +157,8 @@ impl Engine {
             return self.charge_bytes(0);
         }
         let publication = Publication::new(channel, message, sharded);
-        let order = channels.in_order();
+        let mut order = channels.in_order();
+        *order = self.shared.time.latest(&self.shared.store);
         self.publishing.post(&self.shared, route, &publication);
         drop(order);
         self.wake_receivers();

@@ -18,11 +18,12 @@ use crate::config::program::{CLAIMED_KEY_BYTES, KEYS_BEFORE_ALL_SHARDS};
 use crate::program::evaluate::{Evaluator, Unfinished};
 use crate::program::overlay::Writes;
 use crate::program::source::{Found, Keyspace, Source, Visited};
-use crate::program::{Effect, Outcome, Program};
+use crate::program::{Outcome, Program};
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::environment::Node;
 use crate::server::machine::clock::Clock;
 use crate::server::shared::Shared;
+use crate::server::shared::time::Moment;
 use crate::space::Space;
 use crate::store::Claim;
 use crate::types::{KeyHash, ValueType, WallTime};
@@ -44,7 +45,8 @@ impl Drop for Claiming {
 struct Timing {
     /// The soonest expiry time of the keys that it has found.
     lasts_until: WallTime,
-    has_told_time: bool,
+    /// The microseconds that TIME has told, if it was called.
+    told: Option<u16>,
     /// The time at which its claim became exclusive. `None` again if the claim has grown since.
     fixed_at: Option<WallTime>,
 }
@@ -128,9 +130,8 @@ impl Source for Snapshot<'_> {
     }
 
     fn time(&mut self) -> Option<(WallTime, u16)> {
-        self.timing.has_told_time = true;
         let time = self.timing.fixed_at.unwrap_or_else(|| self.fix_time());
-        Some((time, self.shared.time.next_micros(time)))
+        Some((time, *self.timing.told.insert(self.shared.time.next_micros(time))))
     }
 
     fn keyspace(&mut self, space: Space, pattern: Option<&[u8]>) -> Option<&mut dyn Keyspace> {
@@ -202,7 +203,7 @@ impl Evaluated {
         let claim = &*claiming.claim;
         claim.renew();
         program.for_each_declared(&mut Vec::new(), |key| _ = claim.add(store.hash(key)));
-        let timing = Timing { lasts_until: WallTime(u64::MAX), has_told_time: false, fixed_at: None };
+        let timing = Timing { lasts_until: WallTime(u64::MAX), told: None, fixed_at: None };
         let mut source = Snapshot {
             shared,
             clock,
@@ -229,20 +230,25 @@ impl Evaluated {
         // The connection is charged for the length of its reply.
         outcome.reply.shrink_to_fit();
         let Snapshot { timing, hashes, .. } = source;
-        let publishes = outcome.effects.iter().any(|(_, effect)| matches!(effect, Effect::Publish { .. }));
-        let only_reads = writes.as_slice().is_empty() && outcome.blocked.is_none() && !publishes;
+        let only_reads = writes.as_slice().is_empty() && outcome.blocked.is_none() && !outcome.publishes();
         let is_stopped = matches!(failure, Some(ProgramError::TooSlow(_) | ProgramError::Killed));
         let is_final = is_stopped
-            || only_reads && hashes.as_ref().is_some_and(|it| it.len() <= 1) && !timing.has_told_time;
+            || only_reads && hashes.as_ref().is_some_and(|it| it.len() <= 1) && timing.told.is_none();
         (Self { claiming, timing, hashes, is_final, failure, writes, assembled }, outcome)
     }
 
-    /// Whether it counts at the time `now`. The caller has locked the shards of the keys that it has used.
-    pub(super) fn is_valid(&self, now: WallTime) -> bool {
-        let (Timing { lasts_until, has_told_time, fixed_at }, claim) = (self.timing, &self.claiming.claim);
-        let holds_now = !has_told_time && now < lasts_until;
-        let held_then = fixed_at.is_some_and(|then| then < lasts_until) && !claim.is_seen();
-        seeded_bug!(ClaimedChangeIgnored => return holds_now || held_then);
-        self.is_final || !claim.is_changed() && (holds_now || held_then)
+    /// The moment at which it takes effect if it is stored at the time `now`; `None` if it is outdated. The caller has
+    /// locked the shards of the keys that it has used.
+    pub(super) fn moment(&self, now: WallTime) -> Option<Moment> {
+        let (Timing { lasts_until, told, fixed_at }, claim) = (self.timing, &self.claiming.claim);
+        let is_changed = claim.is_changed();
+        seeded_bug!(ClaimedChangeIgnored => let is_changed = false);
+        let time = match fixed_at {
+            _ if self.is_final => now,
+            _ if is_changed => return None,
+            _ if told.is_none() && now < lasts_until => now,
+            then => then.filter(|then| *then < lasts_until && !claim.is_seen())?,
+        };
+        Some(Moment::of(time, told))
     }
 }

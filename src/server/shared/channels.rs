@@ -17,6 +17,7 @@ use crate::command::channels::{ChannelError, check_name, subscription_bytes};
 use crate::config::channels::{NODE_BYTES_MAX, PATTERNS_MAX};
 use crate::message::peer::{Publication, StreamId, Subscription};
 use crate::server::shared::Shared;
+use crate::server::shared::time::Moment;
 use crate::types::NodeNumber;
 
 /// A worker that has subscribers.
@@ -124,7 +125,7 @@ pub(crate) struct ChannelCounts {
 pub(crate) struct Channels {
     known: RwLock<Known>,
     inboxes: Box<[Mutex<Inbox>]>,
-    order: Mutex<()>,
+    order: Mutex<Moment>,
     pub(crate) counts: ChannelCounts,
 }
 
@@ -165,8 +166,9 @@ impl Channels {
         }
     }
 
-    /// Keeps the other workers from posting their clients' messages meanwhile.
-    pub(crate) fn in_order(&self) -> MutexGuard<'_, ()> {
+    /// Keeps the other workers from posting their clients' messages meanwhile. On a standalone node it has the latest
+    /// moment at which a message was published.
+    pub(crate) fn in_order(&self) -> MutexGuard<'_, Moment> {
         self.order.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

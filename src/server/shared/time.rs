@@ -15,6 +15,17 @@ use crate::types::{Timestamp, WallTime};
 /// A clock that is set back by more than this is logged.
 const LOGGED_STEP_MS: u64 = 1000;
 
+/// A time of the node in microseconds, as TIME tells it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Moment(u64);
+
+impl Moment {
+    /// The latest one at which a program can take effect at the time `now`, if TIME has `told` it these microseconds.
+    pub(crate) fn of(now: WallTime, told: Option<u16>) -> Self {
+        Self(now.0.saturating_mul(1000).saturating_add(told.unwrap_or(999).into()))
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct NodeTime {
     /// The time of the store when the clock was found behind it, and the monotonic time of that moment.
@@ -54,6 +65,11 @@ impl NodeTime {
             );
         }
         time
+    }
+
+    /// The latest moment of which any client may know.
+    pub(crate) fn latest(&self, store: &Store) -> Moment {
+        Moment::of(store.time(), Some(0)).max(Moment(self.told_us.load(Ordering::Acquire)))
     }
 
     /// The microseconds within the millisecond `now` for a result of TIME. Scripts make names of such results, so each

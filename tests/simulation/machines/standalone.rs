@@ -211,14 +211,53 @@ fn read_behind_expiries(cluster: &Rc<Cluster>) -> Verdict {
     }
 }
 
+/// Asserts that a scenario ends well, and with a seeded bug fails for this reason.
+fn holds_and_finds(scenario: fn(&Rc<Cluster>) -> Verdict, bug: SeededBug, reason: &str) {
+    let run =
+        |seed| simulate(seed, false, || Layout { durability: Durability::None, ..random_layout() }, scenario);
+    (0..8).for_each(|seed| run(seed).unwrap());
+    let why = with_bug(bug, || (0..SEEDS_FOR_A_BUG).find_map(|seed| run(seed).err()));
+    assert_eq!(why.as_deref(), Some(reason));
+}
+
 #[test]
 fn a_key_that_was_found_expired_stays_so() {
-    let layout = || Layout { durability: Durability::None, ..random_layout() };
-    let run = |seed| simulate(seed, false, layout, read_behind_expiries);
-    (0..8).for_each(|seed| run(seed).unwrap());
-    let why =
-        with_bug(SeededBug::ExpiryByTimeOfTurn, || (0..SEEDS_FOR_A_BUG).find_map(|seed| run(seed).err()));
-    assert_eq!(why.as_deref(), Some("a value was found after it had expired"));
+    holds_and_finds(
+        read_behind_expiries,
+        SeededBug::ExpiryByTimeOfTurn,
+        "a value was found after it had expired",
+    );
+}
+
+/// Scripts publish the time that they were told. Those of one client are large.
+fn publish_times(cluster: &Rc<Cluster>) -> Verdict {
+    const MESSAGES: usize = 8;
+    const SCRIPT: &str = "local time = redis.call('TIME') \
+        if ARGV[1] == '0' then redis.pcall('RESTORE', KEYS[1], 0, string.rep('payload!', 16000)) end \
+        return redis.call('PUBLISH', 'times', string.format('%d%06d', time[1], time[2]))";
+    cluster.machine(0, |machine| machine.preemption_odds = 2);
+    let mut subscriber = connect(cluster)?;
+    subscriber.call(&["SUBSCRIBE", "times"]).map_err(|error| error.to_string())?;
+    let published = cluster.at_once(CLIENTS, |cluster, client| {
+        let client = client.to_string();
+        (0..MESSAGES).try_for_each(|_| cluster.served(0, &["EVAL", SCRIPT, "1", &client, &client]).map(drop))
+    });
+    published.into_iter().collect::<Verdict>()?;
+    let time = |_| match subscriber.reply() {
+        Ok(Reply::List(ref message)) if let [.., Reply::Bulk(time)] = &message[..] => Ok(time.clone()),
+        other => Err(format!("{other:?} is no message")),
+    };
+    let times: Vec<Vec<u8>> = (0..CLIENTS * MESSAGES).map(time).collect::<Verdict<_>>()?;
+    if times.is_sorted() { Ok(()) } else { Err("a message has passed one of an earlier time".into()) }
+}
+
+#[test]
+fn messages_arrive_in_the_order_of_their_times() {
+    holds_and_finds(
+        publish_times,
+        SeededBug::MessageOfEarlierMomentQueued,
+        "a message has passed one of an earlier time",
+    );
 }
 
 #[test]
