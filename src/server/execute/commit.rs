@@ -174,10 +174,7 @@ pub(super) fn carry_out(
     let (store, Workbench { hashes, key, .. }) = (&engine.shared.store, &mut *engine.workbench);
     hashes.clear();
     hashes.shrink_to(KEPT_BYTES_MAX);
-    let mut add = |key: &[u8]| {
-        hashes.push(store.hash(key));
-        hashes.last().into_iter().for_each(|hash| store.prefetch_slot(*hash));
-    };
+    let mut add = |key: &[u8]| hashes.push(store.hash(key));
     watches.iter().flat_map(|watches| watches.keys()).for_each(|key| add(key));
     let locks_all = matches!(
         manner,
@@ -191,6 +188,9 @@ pub(super) fn carry_out(
     }
     if hashes.len() > HELD_KEYS_MAX && matches!(manner, Manner::First | Manner::Small | Manner::Ahead) {
         return Ok(Some(Hindrance::Large));
+    }
+    if (2..=HELD_KEYS_MAX).contains(&hashes.len()) {
+        hashes.iter().for_each(|hash| store.prefetch_slot(*hash));
     }
     let (mut pass, mut misses) =
         (Pass { program, watches, manner, locks_all, has_made_room: false, is_in_order: false }, 0);
