@@ -203,6 +203,11 @@ fn the_files_of_release_0_5_0_open() {
 }
 
 #[test]
+fn the_files_of_release_0_5_1_open() {
+    opens("0.5.1", 17, Stores::Collections);
+}
+
+#[test]
 fn every_version_that_this_program_speaks_has_a_sample() {
     let version =
         |sample: fs::DirEntry| metadata(&sample.path(), 1).persistent_state.latest_topology().protocol;
