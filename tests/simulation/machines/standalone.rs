@@ -215,7 +215,7 @@ fn read_behind_expiries(cluster: &Rc<Cluster>) -> Verdict {
 fn holds_and_finds(scenario: fn(&Rc<Cluster>) -> Verdict, bug: SeededBug, reason: &str) {
     let run =
         |seed| simulate(seed, false, || Layout { durability: Durability::None, ..random_layout() }, scenario);
-    (0..8).for_each(|seed| run(seed).unwrap());
+    (0..8).for_each(|seed| assert_eq!(run(seed), Ok(()), "seed {seed}"));
     let why = with_bug(bug, || (0..SEEDS_FOR_A_BUG).find_map(|seed| run(seed).err()));
     assert_eq!(why.as_deref(), Some(reason));
 }
