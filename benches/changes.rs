@@ -9,7 +9,8 @@ use annulus::cluster::coordinator::{ChangeInput, Evaluated};
 use annulus::cluster::replica::{Accepted, Cells};
 use annulus::config::StoreConfig;
 use annulus::hybrid_clock::HybridClock;
-use annulus::message::peer::{Cell, Content, Splice};
+use annulus::message::peer::{Cell, Content, Series};
+use annulus::patch::{Draft, Edits};
 use annulus::protocol::resp::reply;
 use annulus::store::{Shareable, Store};
 use annulus::types::{Version, WallTime, WriterId};
@@ -63,10 +64,10 @@ fn evaluate(criterion: &mut Criterion) {
     group.finish();
 }
 
-fn splice(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("splice");
+fn patch(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("patch");
     group.throughput(Throughput::Elements(1));
-    for value_bytes in [64, 16 * KIB, 1024 * KIB] {
+    for value_bytes in [16 * KIB, 1024 * KIB] {
         group.bench_function(format!("a byte of {value_bytes}, promised and accepted"), |bencher| {
             let (store, mut clock) = (Store::new(&StoreConfig::default()), HybridClock::new(WriterId(1)));
             clock.observe(NOW);
@@ -75,11 +76,17 @@ fn splice(criterion: &mut Criterion) {
             let cell = Cell { version: base, content: Content::string(&value, None) };
             store.prepare(b"k", base, |promised| assert!(promised.is_ok()));
             assert!(matches!(store.accept(b"k", cell, None, NOW), Ok(Accepted::Stored { .. })));
+            let mut edits = Edits::default();
+            edits.reset(value_bytes);
+            Draft::new(&value, &mut edits).write(9, b"x");
+            let series = Series::encode(edits.patch(&value, &mut Vec::new()));
             bencher.iter(|| {
                 let version = clock.issue_ballot_above(base.stamp);
-                store.prepare(b"k", version, |promised| assert!(promised.is_ok()));
-                let splice = Splice { base, version, expires_at: None, offset: 9, part: b"x" };
-                assert_eq!(store.splice(b"k", &splice, NOW), Ok(Accepted::Stored { promises_next: false }));
+                let cell = Cell { version, content: Content::string(&series, None) };
+                assert_eq!(
+                    store.accept_patch(b"k", base, cell, None),
+                    Ok(Accepted::Stored { promises_next: false })
+                );
                 base = version;
             });
         });
@@ -93,7 +100,7 @@ criterion_group! {
         .sample_size(20)
         .warm_up_time(Duration::from_millis(300))
         .measurement_time(Duration::from_secs(1));
-    targets = evaluate, splice
+    targets = evaluate, patch
 }
 criterion_main!(benches);
 

@@ -66,7 +66,7 @@ impl Effects for Replicas {
                     ReplicaTask::ReadVersion => Asked::Version,
                     ReplicaTask::Write(_) | ReplicaTask::Repair(_) => Asked::Write,
                     ReplicaTask::Prepare { .. } | ReplicaTask::Offer { .. } => Asked::Promise,
-                    ReplicaTask::Accept { .. } | ReplicaTask::AcceptOver { .. } | ReplicaTask::Splice(_) => {
+                    ReplicaTask::Accept { .. } | ReplicaTask::AcceptOver { .. } | ReplicaTask::Splice => {
                         Asked::Acceptance
                     }
                     ReplicaTask::Patch { .. } | ReplicaTask::CatchUp { .. } => {
@@ -164,7 +164,7 @@ fn operations(criterion: &mut Criterion) {
     for (name, action) in [
         ("get at quorum", Action::Get),
         ("put at quorum", Action::Put { value: &VALUE, expires_at: None }),
-        ("change by agreement of an undisturbed key", Action::Change { change: &VALUE, holds: None }),
+        ("change by agreement of an undisturbed key", Action::Change { change: &VALUE }),
     ] {
         group.bench_function(format!("{name}, three replicas"), |bencher| {
             let (mut coordinator, mut replicas, mut now) = (coordinator(), Replicas::default(), 0);

@@ -153,10 +153,8 @@ pub enum SeededBug {
     AcceptedAlone,
     /// All changes of one round are evaluated on the value before the round.
     ChangesOfOneBase,
-    /// A replica applies a splice to any value that it holds.
-    OtherBaseSpliced,
-    /// A late replica that cannot apply a splice never gets the whole value.
-    RefusedSpliceForgotten,
+    /// A late replica that refuses an acceptance never gets the cell.
+    LateRefusalForgotten,
     /// A replica applies a patch to another version than its base.
     OtherBasePatched,
     /// A replica that accepts a patch without having promised its ballot ignores a higher promise.

@@ -5,7 +5,7 @@
 pub mod change;
 pub mod lock;
 
-use crate::message::peer::{Cell, CollectionFloor, Rank, Room, SliceDigest, Splice, Summary, Supersession};
+use crate::message::peer::{Cell, CollectionFloor, Rank, Room, SliceDigest, Summary, Supersession};
 use crate::types::{Stamp, Token, TokenSpan, Version, WallTime};
 
 /// The cells of a replica.
@@ -68,12 +68,6 @@ pub trait Cells {
         next: Option<Version>,
         now: WallTime,
     ) -> Result<Accepted, Full>;
-
-    /// Applies `splice` to the present cell, and stores the result like [`accept`](Self::accept).
-    ///
-    /// # Errors
-    /// [`Full`] if there is not enough memory; then nothing was changed.
-    fn splice(&self, key: &[u8], splice: &Splice<'_>, now: WallTime) -> Result<Accepted, Full>;
 
     /// Promises the version of `cell` like [`prepare`](Self::prepare). If the present cell is a value of version
     /// `base`, applies the series of patches that `cell` has for a value, and stores the result like
@@ -158,7 +152,7 @@ pub enum Accepted {
     Superseded(Superseded),
     /// The version is not promised, or a higher one has replaced the promise.
     NotPromised,
-    /// The base of the splice is not present, or a patch does not fit the value of its base's version.
+    /// A patch does not fit the value of its base's version.
     OtherBase,
     /// This cell is present: another one than the base of a patch, or the one after catching up.
     Holds(Option<Summary>),

@@ -25,7 +25,6 @@ use crate::cluster::ring::Ring;
 use crate::cluster::view::RoutingView;
 use crate::config::streaming::TURNS_PER_TIMEOUT;
 use crate::message::peer::{Fetch, OperationId};
-use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Timestamp, Token, WallTime};
 
@@ -148,13 +147,11 @@ impl Recovery {
                 source.next.filter(|_| now >= source.due_at(self.page_timeout)).map(|from| (from, node)),
             );
         }
-        if view.protocol >= ProtocolVersions::V13 {
-            due.sort_unstable();
-        }
+        due.sort_unstable();
         for (from, node) in due {
             let Some(source) = self.sources.get_mut(&node).filter(|_| now >= self.turn_at) else { break };
             // The others do not wait for a source that has left a request unanswered.
-            if view.protocol >= ProtocolVersions::V13 && source.asked.is_none() {
+            if source.asked.is_none() {
                 self.turn_at = now.after(self.page_timeout / TURNS_PER_TIMEOUT);
             }
             // A repeated request keeps its number, or a page with a value that takes longer than the timeout would
@@ -343,6 +340,11 @@ mod tests {
         asked
     }
 
+    /// The requests to all sources, which take turns from `now` on.
+    fn ask_all(recovery: &mut Recovery, now: u64, view: &RoutingView) -> Vec<(u16, Fetch)> {
+        (0..3).flat_map(|turn| ask(recovery, now + 25 * turn, view)).collect()
+    }
+
     fn page(recovery: &mut Recovery, now: u64, from: u16, operation: OperationId, next: Option<Token>) {
         let received = MergedPage { operation, next, latest: WallTime(now) };
         recovery.page(Timestamp(now + 5), NodeNumber(from), &received);
@@ -352,7 +354,7 @@ mod tests {
     fn both_others_of_three_hand_over_everything() {
         let view = view(3, &[1]);
         let mut recovery = Recovery::new(Duration::from_nanos(100));
-        let asked = ask(&mut recovery, 0, &view);
+        let asked = ask_all(&mut recovery, 0, &view);
         assert_eq!(asked.iter().map(|(node, _)| *node).collect::<Vec<_>>(), [2, 3]);
         assert!(asked.iter().all(|(_, fetch)| fetch.from == Token(0) && fetch.epoch == Epoch(4)));
         assert!(ask(&mut recovery, 50, &view).is_empty(), "one page at a time");
@@ -376,8 +378,7 @@ mod tests {
 
     #[test]
     fn sources_take_turns_and_a_silent_one_delays_the_others_once() {
-        let (mut view, mut recovery) = (view(3, &[1]), Recovery::new(Duration::from_nanos(100)));
-        view.protocol = ProtocolVersions::V13;
+        let (view, mut recovery) = (view(3, &[1]), Recovery::new(Duration::from_nanos(100)));
         let mut asked_at = |now, next: Option<u64>| {
             let asked = ask(&mut recovery, now, &view);
             if let (Some((node, fetch)), Some(next)) = (asked.last(), next) {
@@ -437,8 +438,8 @@ mod tests {
     fn other_rings_have_every_source_begin_again_after_the_report() {
         let before = view(3, &[1]);
         let mut recovery = Recovery::new(Duration::from_nanos(100));
-        for (node, fetch) in ask(&mut recovery, 0, &before) {
-            page(&mut recovery, 10, node, fetch.operation, None);
+        for (node, fetch) in ask_all(&mut recovery, 0, &before) {
+            page(&mut recovery, 60, node, fetch.operation, None);
         }
         recovery.report(recovery.is_recovered(&before), |_| false);
         assert!(recovery.is_open(), "the report was not taken");
@@ -449,7 +450,7 @@ mod tests {
         assert!(ask(&mut recovery, 300, &same).is_empty(), "others hold what they held");
         let mut after = view(4, &[1]);
         after.epoch = Epoch(6);
-        let asked = ask(&mut recovery, 400, &after);
+        let asked = ask_all(&mut recovery, 400, &after);
         assert_eq!(asked.iter().map(|(node, _)| *node).collect::<Vec<_>>(), [2, 3, 4]);
         assert!(asked.iter().all(|(_, fetch)| fetch.from == Token(0)) && recovery.is_open());
     }
@@ -458,14 +459,14 @@ mod tests {
     fn after_a_loss_of_power_a_node_waits_for_what_each_replica_has_saved() {
         let mut recovery = Recovery::new(Duration::from_nanos(100)).salvaging(true);
         let all = view(3, &[1, 2, 3]);
-        for (node, fetch) in ask(&mut recovery, 0, &all) {
+        for (node, fetch) in ask_all(&mut recovery, 0, &all) {
             assert!(!recovery.is_recovered(&all));
-            page(&mut recovery, 10, node, fetch.operation, None);
+            page(&mut recovery, 60, node, fetch.operation, None);
         }
         assert!(recovery.is_recovered(&all) && !recovery.is_complete(&all));
         let mut later = view(3, &[1]);
         later.epoch = Epoch(5);
-        assert_eq!(ask(&mut recovery, 20, &later).len(), 2, "both have more now");
+        assert_eq!(ask_all(&mut recovery, 100, &later).len(), 2, "both have more now");
         assert!(!recovery.is_recovered(&later));
     }
 

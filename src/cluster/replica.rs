@@ -173,9 +173,7 @@ impl Replica {
                 let promised = |room| ReplicaResult::Promised(Promise { summary, value: None, room });
                 room.map_or(ReplicaResult::Summary(summary), promised)
             }),
-            ReplicaTask::Splice(splice) => {
-                answer(cells.splice(request.key, &splice, now), splice.version, None)
-            }
+            ReplicaTask::Splice => ReplicaResult::Refused(ReplicaRefusal::NeedsWhole),
             ReplicaTask::Patch { base, cell, next } => {
                 answer(cells.accept_patch(request.key, base, cell, next), cell.version, next)
             }
@@ -253,7 +251,7 @@ impl Replica {
 mod tests {
     use super::*;
     use crate::cluster::invariant::violated;
-    use crate::message::peer::{Content, OperationId, Rank, Splice};
+    use crate::message::peer::{Content, OperationId, Rank};
     use crate::types::{Stamp, WriterId};
 
     fn bounded_at(clock_bound: WallTime) -> Replica {
@@ -331,10 +329,6 @@ mod tests {
             now: WallTime,
         ) -> Result<Accepted, Full> {
             self.accept(key, cell, next, now)
-        }
-
-        fn splice(&self, _: &[u8], _: &Splice<'_>, _: WallTime) -> Result<Accepted, Full> {
-            Ok(Accepted::Stored { promises_next: true })
         }
 
         fn accept_patch(

@@ -9,7 +9,6 @@ use crate::cluster::anti_entropy::answer::ComparedCells;
 use crate::cluster::replica::Cells;
 use crate::cluster::ring::{Ring, lacks, pairs};
 use crate::message::peer::ReplicaRequest;
-use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Token, Version, WallTime};
 
@@ -26,8 +25,6 @@ pub struct RoutingView {
     pub next_ring: Option<Arc<Ring>>,
     /// The rebalance in which the local node has yet to receive keys.
     pub receiving: Option<Epoch>,
-    /// The version of the protocol that all nodes use.
-    pub protocol: u8,
     /// The local node.
     pub own: NodeNumber,
     /// One bit per node number: whether the node is reachable.
@@ -68,7 +65,6 @@ impl RoutingView {
             epoch,
             ring,
             flushed: Epoch(0),
-            protocol: ProtocolVersions::OWN.oldest,
             next_ring: None,
             receiving: None,
             own,
@@ -169,8 +165,7 @@ impl RoutingView {
     #[must_use]
     pub fn sends(&self, source: NodeNumber, receiver: NodeNumber, token: Token) -> bool {
         let (old, new) = (self.ring.preference_list(token), self.next_list(token));
-        let is_kept = self.protocol < ProtocolVersions::V13 && old.contains(&receiver);
-        old.contains(&source) && (is_kept || self.lacks(receiver, old, new))
+        old.contains(&source) && self.lacks(receiver, old, new)
     }
 
     /// Whether `node` has lost the keys with these present and future owners, or they move to it.
@@ -277,7 +272,8 @@ mod tests {
             let mut view = RoutingView::new(Epoch(2), ring(1), own, []);
             view.next_ring = Some(ring(3));
             for requester in (1..=3).map(NodeNumber) {
-                assert_eq!(view.sends(own, requester, token), own == owner, "{own:?} to {requester:?}");
+                let sends = own == owner && requester != owner;
+                assert_eq!(view.sends(own, requester, token), sends, "{own:?} to {requester:?}");
             }
         }
     }

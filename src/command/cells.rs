@@ -46,10 +46,8 @@ pub(crate) trait Cells {
         self.read(key, |current| read(current.map(|current| (current, current.value.into()))))
     }
 
-    /// Maximum length of a collection; `None` if they take none, as while some node of the cluster lacks collections.
-    fn collection_bytes_max(&self) -> Option<usize> {
-        None
-    }
+    /// Maximum length of a collection.
+    fn collection_bytes_max(&self) -> usize;
 
     /// Announces work of so many steps.
     ///

@@ -196,14 +196,6 @@ mod tests {
     }
 
     #[test]
-    fn updates_that_an_earlier_release_lacks_need_the_new_protocol() {
-        for update in updates() {
-            let is_new = encode(&update, false)[1] > 10;
-            assert_eq!(update.needs_protocol(), if is_new { 15 } else { 0 }, "{update:?}");
-        }
-    }
-
-    #[test]
     fn every_update_and_every_reply_is_decoded_as_it_was_encoded() {
         for (update, returns_version) in updates().into_iter().zip([true, false].into_iter().cycle()) {
             let bytes = encode(&update, returns_version);

@@ -85,9 +85,6 @@ pub(crate) enum CommandError {
     /// An error of a command about collections, with this text.
     #[error("{0}")]
     Collection(std::borrow::Cow<'static, str>),
-    /// The code is the one with which release 0.4.0 refuses these commands in a cluster.
-    #[error("UNAVAILABLE {0}")]
-    NotAtomicYet(Denial),
     #[error("ERR no such key")]
     NoSuchKey,
     #[error("ERR nothing was stored: the values changed while they were combined; try again")]
@@ -440,7 +437,7 @@ impl CommandError {
             Self::DoneInPart { .. } | Self::DoneAtReplicas { .. } | Self::Replicas(Failure::Unknown(_)) => {
                 ErrorKind::Unknown
             }
-            Self::NotDurable | Self::NotAtomicYet(_) | Self::ScanEnded(_) => ErrorKind::Unavailable,
+            Self::NotDurable | Self::ScanEnded(_) => ErrorKind::Unavailable,
             Self::Replicas(Failure::Refused(cause)) => match cause.refusal() {
                 Refusal::OutOfMemory | Refusal::DeadCells => ErrorKind::OutOfMemory,
                 Refusal::Overloaded => ErrorKind::Overloaded,

@@ -14,7 +14,6 @@ use crate::command::mutation::{Current, Mutation, Rejection};
 use crate::command::reply::Reply;
 use crate::command::string::comparison::Comparison;
 use crate::command::string::{self, bits};
-use crate::message::topology::ProtocolVersions;
 use crate::message::{Condition, ExpiryChange};
 use crate::types::WallTime;
 
@@ -276,16 +275,6 @@ impl<'a> Update<'a> {
             Self::RemoveIf { comparison } => (None, comparison.carried_bytes(), false, true),
         };
         Profile { added_bytes, carried_bytes, reads, is_short: !reads && !compares }
-    }
-
-    /// The version of the protocol between nodes that a proposer needs for it.
-    pub(crate) const fn needs_protocol(&self) -> u8 {
-        match self {
-            Self::SetIf { .. } | Self::RemoveIf { .. } => ProtocolVersions::V15,
-            Self::Set { .. } | Self::Append { .. } | Self::SetRange { .. } | Self::SetBit { .. } => 0,
-            Self::Add { .. } | Self::AddFloat { .. } | Self::Expire { .. } | Self::GetAndExpire { .. } => 0,
-            Self::GetAndRemove | Self::Remove { .. } | Self::RemoveIfEqual { .. } => 0,
-        }
     }
 
     /// Whether it may read every byte of the present value, however short the command is.

@@ -57,7 +57,7 @@ pub enum ControlMessage {
     },
     /// The live nodes that the sender does not reach; repeated while there are any.
     Unreached(Vec<NodeNumber>),
-    /// A request for the latest slow commands, for an operator. Since version 13.
+    /// A request for the latest slow commands, for an operator.
     FindSlow {
         /// Identifies the answer.
         id: u32,
@@ -69,9 +69,9 @@ pub enum ControlMessage {
         /// The commands, the latest first.
         entries: Vec<SlowEntry>,
     },
-    /// The position of the sender's commit log, or the last one that it knows of the receiver's. Since version 13.
+    /// The position of the sender's commit log, or the last one that it knows of the receiver's.
     Synced(LogPosition),
-    /// A request for the node's state at this moment, for an operator. Since version 14.
+    /// A request for the node's state at this moment, for an operator.
     FindReport {
         /// Identifies the answer.
         id: u32,
@@ -83,7 +83,7 @@ pub enum ControlMessage {
         /// The state.
         report: Box<NodeReport>,
     },
-    /// A [`Request`](Self::Request) whose client gives up at some time. Since version 14.
+    /// A [`Request`](Self::Request) whose client gives up at some time.
     TimedRequest {
         /// Identifies the answer.
         id: u32,
@@ -93,7 +93,7 @@ pub enum ControlMessage {
         /// a message for minutes, and then delivers it.
         until: WallTime,
     },
-    /// What the sender needs of the others; repeated while there is anything. Since version 14.
+    /// What the sender needs of the others; repeated while there is anything.
     Needs(Needs),
 }
 

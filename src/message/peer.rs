@@ -8,7 +8,6 @@
 mod anti_entropy;
 mod relay;
 mod series;
-mod splice;
 
 use crate::message::Refusal;
 use crate::space::Space;
@@ -17,7 +16,6 @@ use crate::types::{Epoch, NodeNumber, Stamp, Token, ValueType, Version, WallTime
 pub use anti_entropy::{CollectionFloor, RangeRequest, RangeStep, SliceDigest};
 pub use relay::{Publication, Receipt, Relayed, StreamId, Subscription};
 pub use series::Series;
-pub use splice::Splice;
 
 /// Identifies a request to other nodes. The worker that sends it chooses the id, and the answer repeats it. `slot` is
 /// the index of an operation, and `round` distinguishes its rounds, and earlier operations in the same slot.
@@ -105,7 +103,7 @@ pub struct ReplicaRequest<'a> {
 pub enum ReplicaTask<'a> {
     /// Return the cell, but of a collection only what `ReadVersion` returns.
     Read,
-    /// Return the cell, also of a collection. Since version 16.
+    /// Return the cell, also of a collection.
     ReadWhole,
     /// Return the cell without its value.
     ReadVersion,
@@ -128,7 +126,7 @@ pub enum ReplicaTask<'a> {
         next: Option<Version>,
     },
     /// Promise the version of a cell, and accept the cell unless the present one ranks above its base. Otherwise return
-    /// the present one without its value. Since version 17.
+    /// the present one without its value.
     AcceptOver {
         /// The rank of the cell that the decision was based on, if the key had one.
         base: Option<Rank>,
@@ -138,15 +136,16 @@ pub enum ReplicaTask<'a> {
         next: Option<Version>,
     },
     /// Promise a ballot unless a proposer is at work on the key, and return the present cell without its value. A
-    /// coordinator asks its own replica for this, to make a [`Report`]. Since version 17.
+    /// coordinator asks its own replica for this, to make a [`Report`].
     Offer {
         /// The ballot.
         ballot: Version,
     },
-    /// Accept a cell that differs from the present one in a small part.
-    Splice(Splice<'a>),
+    /// Only nodes of release 0.5 send this, for a short value that gets a new version. It is refused with
+    /// [`NeedsWhole`](ReplicaRefusal::NeedsWhole), and they send the cell then.
+    Splice,
     /// Promise the version of a cell, and accept the cell if the present one is its base. Otherwise return the present
-    /// one without its value. Since version 16.
+    /// one without its value.
     Patch {
         /// The version of the base.
         base: Version,
@@ -156,7 +155,7 @@ pub enum ReplicaTask<'a> {
         next: Option<Version>,
     },
     /// Store a cell that a majority holds, whatever was promised, and return the one that is present afterwards without
-    /// its value. Since version 16.
+    /// its value.
     CatchUp {
         /// If there is one, the cell has a [`Series`] of patches of this version in the place of its value.
         base: Option<Version>,
@@ -176,9 +175,7 @@ pub struct Proposal<'a> {
     pub remaining_ms: u16,
     /// The key.
     pub key: &'a [u8],
-    /// The version that the sender's replica holds, if it is known and a change is proposed.
-    pub holds: Option<Version>,
-    /// What the sender's replica has answered about the key of a change. Since version 17, in the place of `holds`.
+    /// What the sender's replica has answered about the key of a change.
     pub report: Option<Report>,
     /// What is proposed.
     pub proposed: Proposed<'a>,
@@ -257,7 +254,7 @@ impl<'a> ReplicaTask<'a> {
             Self::Patch { cell, .. } | Self::CatchUp { cell, .. } | Self::AcceptOver { cell, .. } => {
                 cell.value()
             }
-            Self::Splice(splice) => splice.part,
+            Self::Splice => &[],
             Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } | Self::Offer { .. } => {
                 &[]
             }
@@ -279,7 +276,7 @@ impl<'a> ReplicaTask<'a> {
                 ReplicaTask::AcceptOver { base, cell: cell.summary().with(value), next }
             }
             Self::Offer { ballot } => ReplicaTask::Offer { ballot },
-            Self::Splice(splice) => ReplicaTask::Splice(Splice { part: value, ..splice }),
+            Self::Splice => ReplicaTask::Splice,
             Self::Patch { base, cell, next } => {
                 ReplicaTask::Patch { base, cell: cell.summary().with(value), next }
             }
@@ -293,7 +290,7 @@ impl<'a> ReplicaTask<'a> {
         match self {
             Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Prepare { .. } => true,
             Self::Patch { .. } | Self::CatchUp { .. } | Self::AcceptOver { .. } | Self::Offer { .. } => true,
-            Self::Write(_) | Self::Repair(_) | Self::Accept { .. } | Self::Splice(_) => false,
+            Self::Write(_) | Self::Repair(_) | Self::Accept { .. } | Self::Splice => false,
         }
     }
 
@@ -302,15 +299,13 @@ impl<'a> ReplicaTask<'a> {
     #[must_use]
     pub fn version(&self) -> Option<Version> {
         match *self {
-            Self::Read | Self::ReadWhole | Self::ReadVersion => None,
+            Self::Read | Self::ReadWhole | Self::ReadVersion | Self::Splice => None,
             Self::Write(cell) | Self::Repair(cell) | Self::CatchUp { cell, .. } => Some(cell.version),
             // The next ballot of a faulty sender may be the lower one.
             Self::Accept { cell, next }
             | Self::AcceptOver { cell, next, .. }
             | Self::Patch { cell, next, .. } => next.max(Some(cell.version)),
-            Self::Prepare { ballot: version, .. }
-            | Self::Offer { ballot: version }
-            | Self::Splice(Splice { version, .. }) => Some(version),
+            Self::Prepare { ballot: version, .. } | Self::Offer { ballot: version } => Some(version),
         }
     }
 }
@@ -509,7 +504,7 @@ pub struct List {
     pub operation: OperationId,
     /// The sender's epoch.
     pub epoch: Epoch,
-    /// The database whose keys are listed; before version 15 always 0.
+    /// The database whose keys are listed.
     pub space: Space,
     /// The cursor at which the list begins.
     pub cursor: u64,
@@ -768,7 +763,6 @@ impl<'a> Proposal<'a> {
             epoch: Epoch(1),
             remaining_ms: 1000,
             key: b"k",
-            holds: None,
             report: None,
             proposed,
             durable: false,

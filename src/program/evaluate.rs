@@ -21,7 +21,6 @@ use crate::command::{Command, CommandError, Scan, write_resp};
 use crate::config::program::SERIES_TIME_MAX;
 use crate::config::work::{STEPS_PER_KEY, STEPS_PER_WORD};
 use crate::message::peer::Subscription;
-use crate::message::topology::{Denial, ProtocolVersions};
 use crate::program::listings::Walk;
 use crate::program::overlay::{Overlay, WriteLimit, Writes};
 use crate::program::rights::{Caller, Origin, Refused, add_refusal};
@@ -38,8 +37,7 @@ use crate::types::{Level, WallTime};
 pub(crate) struct ProgramLimits {
     pub(crate) key_bytes_max: usize,
     pub(crate) value_bytes_max: usize,
-    /// `None` while some node of the cluster lacks collections.
-    pub(crate) collection_bytes_max: Option<usize>,
+    pub(crate) collection_bytes_max: usize,
     pub(crate) writes: WriteLimit,
     /// Maximum memory of a script, and of a list of keys.
     pub(crate) memory_bytes_max: usize,
@@ -134,7 +132,7 @@ impl Evaluator {
         writes.clear();
         let (setting, limits) = (&program.setting, environment.begin(program.commands.len()));
         let ProgramLimits { hash_seed, writes: limit, .. } = limits;
-        let (now, collection_bytes_max) = (setting.now, limits.collection_bytes_max.unwrap_or(0));
+        let (now, collection_bytes_max) = (setting.now, limits.collection_bytes_max);
         let meter = &Meter::new(limits.steps_max);
         let cells = Overlay {
             compaction: limits.compaction.up_to(source.compacted_bytes_max()),
@@ -428,9 +426,6 @@ impl Run<'_> {
         arguments: &Arguments<'_>,
         (version, out): (RespVersion, &mut Vec<u8>),
     ) -> Result<(), CommandError> {
-        if self.limits.collection_bytes_max.is_none() {
-            return Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V16)));
-        }
         let (bounds, start, meter) = (self.bounds(self.space), out.len(), self.cells.meter);
         let arguments = self.words.in_space(self.space, spec, arguments);
         spec.key_places(&arguments).try_for_each(|place| bounds.check_key(&arguments[place]))?;

@@ -292,8 +292,8 @@ impl Cells for Overlay<'_> {
         read(self.found(key).map(|found| (found.cell, found.view())))
     }
 
-    fn collection_bytes_max(&self) -> Option<usize> {
-        Some(self.collection_bytes_max).filter(|bytes| *bytes > 0)
+    fn collection_bytes_max(&self) -> usize {
+        self.collection_bytes_max
     }
 
     fn spend(&mut self, steps: usize) -> Result<(), CommandError> {

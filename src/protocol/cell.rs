@@ -16,7 +16,7 @@ pub(super) mod content {
     pub(crate) const EXPIRED: u8 = 3;
     pub(crate) const TOMBSTONE: u8 = 4;
     pub(crate) const HOLLOW: u8 = 5;
-    /// From here on each type of collection has two numbers, without and with an expiry time. Since version 16.
+    /// From here on each type of collection has two numbers, without and with an expiry time.
     pub(crate) const COLLECTIONS: u8 = 6;
 }
 

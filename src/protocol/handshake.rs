@@ -49,8 +49,8 @@ pub enum Purpose {
 pub enum LinkRefusal {
     /// The nodes support no common version of the protocol.
     #[error(
-        "the nodes have no version of the protocol between nodes in common: run releases of annulus that follow each \
-         other"
+        "the nodes have no version of the protocol between nodes in common: upgrade nodes that are older than 0.5.0 \
+         to 0.5 first, or stop all nodes and start them with one release"
     )]
     Version,
     /// The nodes belong to different clusters.
@@ -103,7 +103,9 @@ pub fn encode_handshake(handshake: &Handshake) -> [u8; HANDSHAKE_BYTES] {
     bytes[6..8].copy_from_slice(&handshake.node.0.to_le_bytes());
     bytes[8..16].copy_from_slice(&handshake.cluster.0.to_le_bytes());
     bytes[16..24].copy_from_slice(&handshake.process_id.0.get().to_le_bytes());
-    bytes[24] = ProtocolVersions::OWN.oldest;
+    // A node that is too old can read only a refusal that seems to be of its own version.
+    let is_for_any = handshake.purpose == Purpose::Refused(LinkRefusal::Version);
+    bytes[24] = if is_for_any { 0 } else { ProtocolVersions::OLDEST_ON_LINKS };
     bytes
 }
 
@@ -133,7 +135,8 @@ pub fn decode_handshake(bytes: &[u8; HANDSHAKE_BYTES]) -> Result<Handshake, Prot
     if bytes[..4] != PEER_MAGIC {
         return broken(Field::Magic, Fault::Undefined);
     }
-    if bytes[4] < ProtocolVersions::OWN.oldest || bytes[24] > ProtocolVersions::OWN.newest {
+    let is_foreign = bytes[4] < ProtocolVersions::OLDEST_ON_LINKS || bytes[24] > ProtocolVersions::OWN.newest;
+    if is_foreign && bytes[5] != purpose::VERSION {
         return broken(Field::ProtocolVersion, Fault::Undefined);
     }
     let purpose = match bytes[5] {
@@ -184,13 +187,21 @@ mod tests {
             assert_eq!(decode_handshake(&bytes), Ok(handshake));
             for (at, byte, field) in [
                 (0, 0, Field::Magic),
-                (4, ProtocolVersions::OWN.oldest - 1, Field::ProtocolVersion),
+                (4, ProtocolVersions::OLDEST_ON_LINKS - 1, Field::ProtocolVersion),
                 (24, ProtocolVersions::OWN.newest + 1, Field::ProtocolVersion),
                 (5, 99, Field::Opcode),
             ] {
                 let mut wrong = bytes;
                 wrong[at] = byte;
-                assert_eq!(decode_handshake(&wrong).unwrap_err().field, field);
+                if field == Field::ProtocolVersion && purpose == Purpose::Refused(LinkRefusal::Version) {
+                    assert_eq!(
+                        (decode_handshake(&wrong), bytes[24]),
+                        (Ok(handshake), 0),
+                        "any release reads it"
+                    );
+                } else {
+                    assert_eq!(decode_handshake(&wrong).unwrap_err().field, field);
+                }
             }
         }
     }

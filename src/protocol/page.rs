@@ -96,7 +96,7 @@ impl<'a> HeldSpans<'a> {
     }
 }
 
-/// Appends a frame with `fetch` to `out`. Before version 13 of the protocol, `held` must be empty.
+/// Appends a frame with `fetch` to `out`.
 pub fn encode_fetch(fetch: &Fetch, held: impl IntoIterator<Item = HeldSpan>, out: &mut Vec<u8>) {
     let start = begin_frame(out);
     put_head(FETCH, 0, 0, fetch.operation, out);

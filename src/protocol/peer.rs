@@ -19,9 +19,9 @@ use crate::message::Refusal;
 use crate::message::peer::{
     Cell, Content, Fetch, LastAcceptance, List, OperationId, Promise, Proposal, ProposalOutcome,
     RangeRequest, Relayed, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
-    Series, Splice, Supersession,
+    Series, Supersession,
 };
-use crate::types::{Epoch, Version};
+use crate::types::{Epoch, VERSION_BYTES, Version};
 
 use crate::protocol::peer_head::{NO_OPERATION, kind, put_head};
 pub use relay::encode_relayed;
@@ -88,9 +88,7 @@ pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
         ReplicaTask::Offer { .. } => (kind::OFFER, None),
         ReplicaTask::Patch { cell, .. } => (kind::PATCH, Some(cell)),
         ReplicaTask::CatchUp { cell, .. } => (kind::CATCH_UP, Some(cell)),
-        ReplicaTask::Splice(Splice { version, expires_at, part: value, .. }) => {
-            (kind::SPLICE, Some(Cell { version, content: Content::string(value, expires_at) }))
-        }
+        ReplicaTask::Splice => (kind::SPLICE, None),
     };
     let detail = match request.task {
         ReplicaTask::Prepare { whole, .. } => u8::from(whole),
@@ -114,10 +112,7 @@ pub fn encode_replica_request(request: &ReplicaRequest<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(&version_bytes(base));
         }
         ReplicaTask::CatchUp { base, .. } => out.extend_from_slice(&version_bytes(base.unwrap_or_default())),
-        ReplicaTask::Splice(splice) => {
-            out.extend_from_slice(&version_bytes(splice.base));
-            out.extend_from_slice(&splice.offset.to_le_bytes());
-        }
+        ReplicaTask::Splice => out.extend_from_slice(&[0; VERSION_BYTES + size_of::<u32>()]),
         ReplicaTask::Read | ReplicaTask::ReadWhole | ReplicaTask::ReadVersion => {}
         ReplicaTask::Write(_) | ReplicaTask::Repair(_) => {}
     }
@@ -150,15 +145,6 @@ pub fn decode_peer<'a>(frame: Frame<'a>, limits: &FrameLimits) -> Result<PeerMes
         id: None,
         ends_connection: true,
     })
-}
-
-/// Checks that a splice does not produce a value that is too long.
-fn splice<'a>(splice: Splice<'a>, limits: &FrameLimits) -> Result<ReplicaTask<'a>, Malformed> {
-    let end = u32::try_from(splice.part.len()).ok().and_then(|bytes| splice.offset.checked_add(bytes));
-    match end {
-        Some(end) if end <= limits.value_bytes_max => Ok(ReplicaTask::Splice(splice)),
-        _ => Err(Malformed::new(Field::Value, Fault::TooLarge)),
-    }
 }
 
 /// Checks that a cell has a series of patches in the place of its value, and that none makes a value that is too long.
@@ -195,9 +181,9 @@ fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, M
         kind::PROPOSE => {
             let epoch = Epoch(reader.u64(Field::Operands)?);
             let key_bytes = key_bytes(&mut reader, limits)?;
-            let (holds, report) = proposal::decode_holding(detail, &mut reader)?;
+            let report = proposal::decode_report(detail, &mut reader)?;
             let (key, proposed) = proposal::decode(detail, key_bytes, reader, limits)?;
-            let proposal = Proposal { operation, epoch, remaining_ms, key, holds, report, proposed, durable };
+            let proposal = Proposal { operation, epoch, remaining_ms, key, report, proposed, durable };
             Ok(PeerMessage::Proposal(proposal))
         }
         kind if page::KINDS.contains(&kind) => page::decode(kind, detail, operation, reader, limits),
@@ -247,7 +233,9 @@ fn task<'a>(
     let optional = || (ballot != Version::default()).then_some(ballot);
     let base = if kind == kind::PATCH { reader.version(Field::Version)? } else { Version::default() };
     let over = if kind == kind::ACCEPT_OVER { rank(&mut reader)? } else { None };
-    let offset = if kind == kind::SPLICE { reader.u32(Field::Operands)? } else { 0 };
+    if kind == kind::SPLICE {
+        reader.u32(Field::Operands)?;
+    }
     let summary = if kind == kind::PREPARE { None } else { summary(detail, &mut reader)? };
     let key = reader.bytes(key_bytes, Field::Key)?;
     let cell = cell(summary, reader, limits)?;
@@ -263,9 +251,7 @@ fn task<'a>(
         (kind::CATCH_UP, Some(cell)) => {
             ReplicaTask::CatchUp { base: optional(), cell: patched(cell, limits)? }
         }
-        (kind::SPLICE, Some(Cell { version, content: Content::Value { value: part, expires_at, .. } })) => {
-            splice(Splice { base: ballot, version, expires_at, offset, part }, limits)?
-        }
+        (kind::SPLICE, _) => ReplicaTask::Splice,
         (kind::READ, None) => ReplicaTask::Read,
         (kind::READ_WHOLE, None) => ReplicaTask::ReadWhole,
         (kind::READ_VERSION, None) => ReplicaTask::ReadVersion,
@@ -551,16 +537,6 @@ mod tests {
             tasks.push(ReplicaTask::CatchUp { base: None, cell });
             tasks.push(ReplicaTask::AcceptOver { base: None, cell, next: None });
             tasks.push(ReplicaTask::AcceptOver { base: Some(cell.rank()), cell, next: Some(VERSION) });
-            if let Content::Value { value: part, expires_at, .. } = cell.content {
-                let base = Version { writer: WriterId(8), ..VERSION };
-                tasks.push(ReplicaTask::Splice(Splice {
-                    base,
-                    version: VERSION,
-                    expires_at,
-                    offset: 0x0708,
-                    part,
-                }));
-            }
             for next in [None, Some(VERSION)] {
                 let (round, reply) = (OperationId::Proposal { slot: 8, round: 9 }, &b"a reply"[..]);
                 let acceptance = LastAcceptance { round, epoch: Epoch(3), cell, next, reply };
@@ -582,11 +558,10 @@ mod tests {
         let heartbeats = [Heartbeat::Call, Heartbeat::Response].map(PeerMessage::Heartbeat);
         let example =
             |proposed| Proposal { operation: OPERATION, key: b"the key", ..Proposal::example(0, proposed) };
-        let over = Proposal { holds: Some(VERSION), ..example(Proposed::Change(b"a change")) };
+        let over = example(Proposed::Change(b"a change"));
         let ballot = Version { writer: VERSION.writer.of_ballots(), ..VERSION };
         let reported = [(None, None), (Some(cells()[0].rank()), Some((ballot, Room::Bytes(7))))].map(
             |(rank, promise)| Proposal {
-                holds: None,
                 report: Some(Report { node: NodeNumber(3), rank, promise }),
                 ..over
             },

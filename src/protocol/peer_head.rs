@@ -16,14 +16,12 @@ pub(super) mod kind {
     pub(crate) const ACCEPT: u8 = 7;
     pub(crate) const PROPOSE: u8 = 8;
     pub(crate) const SPLICE: u8 = 11;
-    /// Since version 16.
     pub(crate) const READ_WHOLE: u8 = 49;
     pub(crate) const PATCH: u8 = 15;
     pub(crate) const CATCH_UP: u8 = 33;
-    /// Since version 17.
     pub(crate) const ACCEPT_OVER: u8 = 50;
     pub(crate) const OFFER: u8 = 51;
-    /// Added to the kind of a durable request about one key. Since version 13.
+    /// Added to the kind of a durable request about one key.
     pub(crate) const DURABLE: u8 = 128;
     pub(crate) const CELL: u8 = 16;
     pub(crate) const SUMMARY: u8 = 17;
@@ -35,7 +33,7 @@ pub(super) mod kind {
     pub(crate) const TOLD: u8 = 23;
     pub(crate) const PROMISED: u8 = 26;
     pub(crate) const LAST_ACCEPTANCE: u8 = 27;
-    /// In both directions. Since version 15.
+    /// In both directions.
     pub(crate) const RELAYED: u8 = 48;
 }
 

@@ -1,7 +1,7 @@
 //! Encodes and decodes proposals to the proposer of a key, and the proposer's last accept request.
 //!
 //! Invariant: after the header follow the epoch and the length of the key; for a write, the stamp that its ballot must
-//! exceed, and the expiry if there is one; for a change, the version on the sender's replica or its report, if
+//! exceed, and the expiry if there is one; for a change, the report of the sender's replica, if
 //! there is one; then the key, and the change or the value. A last accept request contains the round, the epoch, the
 //! next ballot, the cell without its value, the length of the reply, the reply and the value. How errors end the link
 //! is defined in [`super::peer`].
@@ -18,8 +18,6 @@ use crate::types::{Epoch, NodeNumber, Stamp, Version};
 mod proposed {
     pub(super) const SETTLE: u8 = 0;
     pub(super) const CHANGE: u8 = 1;
-    pub(super) const CHANGE_OVER: u8 = 2;
-    /// Since version 17.
     pub(super) const CHANGE_REPORTED: u8 = 3;
     pub(super) const CHANGE_PROMISED: u8 = 4;
     pub(super) const WRITE: u8 = 16;
@@ -30,11 +28,10 @@ pub fn encode_proposal(proposal: &Proposal<'_>, out: &mut Vec<u8>) {
     let start = begin_frame(out);
     let (detail, tail) = match proposal.proposed {
         Proposed::Confirm => (proposed::SETTLE, &[][..]),
-        Proposed::Change(change) => match (proposal.report, proposal.holds) {
-            (Some(Report { promise: Some(_), .. }), _) => (proposed::CHANGE_PROMISED, change),
-            (Some(_), _) => (proposed::CHANGE_REPORTED, change),
-            (None, Some(_)) => (proposed::CHANGE_OVER, change),
-            (None, None) => (proposed::CHANGE, change),
+        Proposed::Change(change) => match proposal.report {
+            Some(Report { promise: Some(_), .. }) => (proposed::CHANGE_PROMISED, change),
+            Some(_) => (proposed::CHANGE_REPORTED, change),
+            None => (proposed::CHANGE, change),
         },
         Proposed::Write { content, .. } => (proposed::WRITE + content_of(&content.kind()), content.value()),
     };
@@ -48,43 +45,33 @@ pub fn encode_proposal(proposal: &Proposal<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(&at.0.to_le_bytes());
         }
     }
-    match (proposal.proposed, proposal.report, proposal.holds) {
-        (Proposed::Change(_), Some(Report { node, rank, promise }), _) => {
-            out.extend_from_slice(&node.0.to_le_bytes());
-            put_rank(rank, out);
-            if let Some((ballot, room)) = promise {
-                out.extend_from_slice(&version_bytes(ballot));
-                put_room(room, out);
-            }
+    if let (Proposed::Change(_), Some(Report { node, rank, promise })) = (proposal.proposed, proposal.report)
+    {
+        out.extend_from_slice(&node.0.to_le_bytes());
+        put_rank(rank, out);
+        if let Some((ballot, room)) = promise {
+            out.extend_from_slice(&version_bytes(ballot));
+            put_room(room, out);
         }
-        (Proposed::Change(_), None, Some(holds)) => out.extend_from_slice(&version_bytes(holds)),
-        _ => {}
     }
     out.extend_from_slice(proposal.key);
     out.extend_from_slice(tail);
     finish_frame(start, 0, out);
 }
 
-/// Decodes the version on the sender's replica, or its report.
+/// Decodes the report of the sender's replica, if the proposal has one.
 #[inline]
-pub(super) fn decode_holding(
-    detail: u8,
-    reader: &mut Reader<'_>,
-) -> Result<(Option<Version>, Option<Report>), Malformed> {
-    match detail {
-        proposed::CHANGE_OVER => Ok((Some(reader.version(Field::Version)?), None)),
-        proposed::CHANGE_REPORTED | proposed::CHANGE_PROMISED => {
-            let (node, rank) = (NodeNumber(reader.u16(Field::Operands)?), rank(reader)?);
-            let is_promised = detail == proposed::CHANGE_PROMISED;
-            let promise =
-                is_promised.then(|| Ok((reader.version(Field::Version)?, room(reader)?))).transpose()?;
-            if promise.is_some_and(|(ballot, _): (Version, _)| !ballot.is_ballot()) {
-                return Err(Malformed::new(Field::Version, Fault::Undefined));
-            }
-            Ok((None, Some(Report { node, rank, promise })))
-        }
-        _ => Ok((None, None)),
+pub(super) fn decode_report(detail: u8, reader: &mut Reader<'_>) -> Result<Option<Report>, Malformed> {
+    if !matches!(detail, proposed::CHANGE_REPORTED | proposed::CHANGE_PROMISED) {
+        return Ok(None);
     }
+    let (node, rank) = (NodeNumber(reader.u16(Field::Operands)?), rank(reader)?);
+    let is_promised = detail == proposed::CHANGE_PROMISED;
+    let promise = is_promised.then(|| Ok((reader.version(Field::Version)?, room(reader)?))).transpose()?;
+    if promise.is_some_and(|(ballot, _): (Version, _)| !ballot.is_ballot()) {
+        return Err(Malformed::new(Field::Version, Fault::Undefined));
+    }
+    Ok(Some(Report { node, rank, promise }))
 }
 
 /// Decodes what follows that: the key and the proposal.
@@ -109,12 +96,14 @@ pub(super) fn decode<'a>(
     }
     let key = reader.bytes(key_bytes, Field::Key)?;
     let change = reader.rest();
+    let is_change =
+        matches!(detail, proposed::CHANGE | proposed::CHANGE_REPORTED | proposed::CHANGE_PROMISED);
     match detail {
         proposed::SETTLE if change.is_empty() => Ok((key, Proposed::Confirm)),
-        proposed::CHANGE..=proposed::CHANGE_PROMISED if change.len() <= limits.frame_bytes_max as usize => {
+        _ if is_change && change.len() <= limits.frame_bytes_max as usize => {
             Ok((key, Proposed::Change(change)))
         }
-        proposed::SETTLE..=proposed::CHANGE_PROMISED => Err(Malformed::new(Field::Value, Fault::TooLarge)),
+        _ if is_change || detail == proposed::SETTLE => Err(Malformed::new(Field::Value, Fault::TooLarge)),
         _ => Err(Malformed::new(Field::Header, Fault::Undefined)),
     }
 }

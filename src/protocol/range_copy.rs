@@ -1,7 +1,6 @@
 //! Encodes and decodes the messages with which an anti-entropy round copies many cells to a replica that lacks them.
 //!
-//! Invariant: a message is validated as a whole before it is used. The cells have the format of a page. These messages
-//! exist since version 14.
+//! Invariant: a message is validated as a whole before it is used. The cells have the format of a page.
 
 use super::codec::{Malformed, Reader};
 use super::page::{self, EncodedCells, PageWriter};

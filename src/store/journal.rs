@@ -161,8 +161,6 @@ pub struct Journal {
     is_partial: AtomicBool,
     /// Meanwhile, the keys that were recorded whole in the place of a patch, so that their next patches have a base.
     based: Mutex<HashSet<KeyHash>>,
-    /// Some node of the cluster runs a release that could not read patches, and this one may be rolled back to that.
-    withholds_patches: AtomicBool,
     /// The disk is full: values of clients are refused.
     is_full: AtomicBool,
     /// The disk is slower than the writes, which would take ever more memory: values of clients are refused until what
@@ -208,16 +206,10 @@ impl Journal {
         *self.based.lock().unwrap_or_else(PoisonError::into_inner) = HashSet::new();
     }
 
-    /// Sets whether changes may be recorded as patches.
-    pub fn allow_patches(&self, allows: bool) {
-        self.withholds_patches.store(!allows, Ordering::Relaxed);
-    }
-
     /// Whether a change of this key may be recorded as a patch. If not, the caller must record its whole cell.
     pub(super) fn takes_patch(&self, hash: KeyHash) -> bool {
         let is_first = || self.based.lock().unwrap_or_else(PoisonError::into_inner).insert(hash);
-        let lacks_base = || self.is_partial.load(Ordering::SeqCst) && is_first();
-        !(self.withholds_patches.load(Ordering::Relaxed) || lacks_base())
+        !(self.is_partial.load(Ordering::SeqCst) && is_first())
     }
 
     /// Records a [patch](Record::Patched), under the lock of the key's shard.

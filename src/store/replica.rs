@@ -12,11 +12,9 @@ use crate::cell_size::cell_bytes;
 use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
 use crate::config::PROMISE_HOLDS_OFF_MS;
 use crate::config::coordinator::BUSY_KEY_TIME;
-use crate::message::peer::{
-    Cell as PeerCell, Content, Kind, Rank, Room, Series, Splice, Summary, Supersession,
-};
+use crate::message::peer::{Cell as PeerCell, Content, Kind, Rank, Room, Series, Summary, Supersession};
 use crate::patch::Difference;
-use crate::patch::{Draft, Edits, Patch};
+use crate::patch::Patch;
 use crate::seeded_bug::seeded_bug;
 use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::entry::Entry;
@@ -97,26 +95,6 @@ impl Cells for Store {
             self.room(cell, entry.growth_bytes(), key.len())
         });
         read(cell.map(describe), room)
-    }
-
-    fn splice(&self, key: &[u8], splice: &Splice<'_>, _: WallTime) -> Result<Accepted, Full> {
-        let hash = self.hash(key);
-        let entry = self.table.entry(hash, key);
-        if let Some(settled) = self.accepted(&entry, hash, splice.version, None) {
-            return Ok(settled);
-        }
-        seeded_bug!(OtherBaseSpliced => let splice =
-            &Splice { base: entry.cell().map_or(splice.base, Cell::version), ..*splice });
-        let (offset, mut edits, mut bytes) = (splice.offset as usize, Edits::default(), Vec::new());
-        let base = entry.cell().filter(|cell| cell.version() == splice.base && !cell.is_dead());
-        let Some(base) = base.map(Cell::value).filter(|base| offset <= base.len()) else {
-            return Ok(Accepted::OtherBase);
-        };
-        edits.reset(base.len());
-        Draft::new(base, &mut edits).write(offset, splice.part);
-        let patch = edits.patch(base, &mut bytes);
-        self.put_patch(entry, key, (splice.version, splice.expires_at), patch, Allowance::Promised, || ())?;
-        Ok(Accepted::Stored { promises_next: false })
     }
 
     fn accept_patch(

@@ -8,7 +8,7 @@ use std::cell::OnceCell;
 use bytes::Bytes;
 
 use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
-use crate::message::peer::{Cell as PeerCell, Rank, Room, Splice};
+use crate::message::peer::{Cell as PeerCell, Rank, Room};
 use crate::store::cell::Cell;
 use crate::store::peer_cell::describe;
 use crate::store::replica::Over;
@@ -92,10 +92,6 @@ impl Cells for SharingCells<'_> {
         read: impl FnOnce(Option<PeerCell<'_>>, Option<Room>) -> R,
     ) -> R {
         self.store.offer(key, ballot, read)
-    }
-
-    fn splice(&self, key: &[u8], splice: &Splice<'_>, now: WallTime) -> Result<Accepted, Full> {
-        self.store.splice(key, splice, now)
     }
 
     fn accept_patch(

@@ -93,7 +93,7 @@ pub(crate) fn decide<N: Proposing>(
         (Step::Run(shipped), None) => deciding.run(&shipped, None, evaluator, aside),
         (Step::Try(blocking, shipped), None) => deciding.run(&shipped, Some(blocking), evaluator, aside),
         (Step::Read { wants_value, .. }, None) => {
-            let bytes_max = deciding.sent_bytes_max();
+            let bytes_max = SENT_VALUE_BYTES_MAX;
             deciding.read(wants_value.then_some(bytes_max))
         }
         (Step::Lock { attempt, watched, .. }, None) => deciding.lock(attempt, watched),
@@ -157,11 +157,6 @@ impl<N: Proposing> Deciding<'_, N> {
         self.present.map(|found| found.cell.value_type).unwrap_or_default()
     }
 
-    /// The length of the longest value that an answer contains unasked.
-    fn sent_bytes_max(&mut self) -> usize {
-        self.node.begin(0).collection_bytes_max.map_or(usize::MAX, |_| SENT_VALUE_BYTES_MAX)
-    }
-
     /// Encodes an answer with the present value, which is withheld if it has more than `bytes_max` bytes.
     fn answer_with(&mut self, bytes_max: usize, answer: impl FnOnce(Value<'_>) -> Answer<'_>) {
         let view = self.input.view();
@@ -200,7 +195,7 @@ impl<N: Proposing> Deciding<'_, N> {
     }
 
     fn lock(&mut self, attempt: AttemptId, watched: Option<Seen>) -> CellAction {
-        let (seen, bytes_max) = (self.seen(), self.sent_bytes_max());
+        let (seen, bytes_max) = (self.seen(), SENT_VALUE_BYTES_MAX);
         if watched.is_some_and(|watched| !watched.lasts_until(&seen)) {
             return self.read(Some(bytes_max));
         }

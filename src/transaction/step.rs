@@ -32,7 +32,7 @@ impl Serialize for Blob<'_> {
     }
 }
 
-/// What a key holds, with its expiry time. All but the first two variants need version 16 of the protocol.
+/// What a key holds, with its expiry time.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Value<'a> {
     Absent,

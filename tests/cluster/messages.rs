@@ -1,11 +1,9 @@
 //! Publishing and subscribing through any node of a cluster.
 
-use annulus::message::topology::ProtocolVersions;
-use annulus::protocol::metadata::{decode_metadata, encode_metadata};
 use rustix::process::Signal;
 use support::harness::{Client, Reply, request, wait_until};
 
-use crate::cluster::nodes::{Cluster, metadata_path};
+use crate::cluster::nodes::Cluster;
 use crate::node::messages::{assert_burst_arrives, says};
 
 /// Three nodes of two workers, each with links to both other nodes.
@@ -79,34 +77,5 @@ fn pushes_arrive_between_the_replies_of_a_pipeline() {
     let replies: Vec<Reply> = (0..2 * ROUNDS).map(|_| client.reply()).collect();
     for expected in [vec![Reply::Null; 50], ["message", "c", "m"].map(Reply::bulk).into()].map(Reply::List) {
         assert_eq!(replies.iter().filter(|reply| **reply == expected).count(), ROUNDS);
-    }
-}
-
-#[test]
-fn channels_and_rules_about_databases_are_refused_until_the_cluster_is_upgraded() {
-    let mut cluster = linked();
-    for node in &mut cluster.nodes {
-        node.signal(Signal::TERM);
-        node.exit();
-    }
-    // Without the other nodes, this one stays at the version that it finds.
-    let path = metadata_path(&cluster, 0);
-    let (mut metadata, sequence) = decode_metadata(&std::fs::read(&path).unwrap()).unwrap();
-    metadata.persistent_state.snapshot.topology.protocol = ProtocolVersions::V14;
-    for path in [path.with_extension("copy"), path] {
-        std::fs::write(path, encode_metadata(&metadata, sequence)).unwrap();
-    }
-    cluster.restart(0);
-    let mut client = cluster.resp(0);
-    for line in [
-        "SUBSCRIBE c",
-        "PUBLISH c m",
-        "PUBSUB NUMPAT",
-        "ACL SETUSER a db=1",
-        "ACL SETUSER a (resetdbs)",
-        "ACL SETUSER a +GETV",
-    ] {
-        let error = client.call(&line.split(' ').collect::<Vec<_>>()).error();
-        assert!(error.contains("version 15"), "{line}: {error}");
     }
 }

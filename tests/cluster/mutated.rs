@@ -82,7 +82,6 @@ fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
                 12 => Proposed::Change(&value),
                 _ => Proposed::Write { content, above: next.stamp },
             };
-            let holds = random.bool().then_some(version);
             let promise = random.bool().then_some((next, Room::Bytes(random.u32(..))));
             let rank = random.bool().then(|| cell.rank());
             let report = random.bool().then_some(Report { node: NodeNumber(random.u16(..5)), rank, promise });
@@ -91,7 +90,6 @@ fn request(random: &mut Rng, known: &Topology, out: &mut Vec<u8>) {
                 epoch,
                 remaining_ms,
                 key: key.as_bytes(),
-                holds,
                 report,
                 proposed,
                 durable: false,

@@ -258,7 +258,6 @@ fn a_write_proposed_above_every_clock_leaves_the_clocks_where_they_are() {
                     epoch: known.epoch,
                     remaining_ms: 60_000,
                     key: key.as_bytes(),
-                    holds: None,
                     report: None,
                     proposed: Proposed::Write { content, above },
                     durable: false,

@@ -1,11 +1,9 @@
 //! Client-side caching through any node of a cluster.
 
-use annulus::message::topology::ProtocolVersions;
-use annulus::protocol::metadata::{decode_metadata, encode_metadata};
 use rustix::process::Signal;
 use support::harness::{Client, Reply, wait_until};
 
-use crate::cluster::nodes::{Cluster, metadata_path};
+use crate::cluster::nodes::Cluster;
 use crate::node::messages::says;
 use crate::node::tracking::{
     EVERYTHING, assert_caches_follow, assert_collections_are_tracked, invalidates, tracking,
@@ -83,7 +81,7 @@ fn caches_follow_concurrent_writes_also_on_nodes_without_a_replica() {
 }
 
 #[test]
-fn only_optin_is_accepted_until_the_cluster_is_upgraded() {
+fn a_node_that_loses_its_links_invalidates_everything() {
     let mut cluster = linked(3);
     let reader = &mut tracking(cluster.resp(0), "");
     for node in cluster.nodes.iter_mut().rev() {
@@ -91,17 +89,4 @@ fn only_optin_is_accepted_until_the_cluster_is_upgraded() {
         node.exit();
     }
     says(reader, "", EVERYTHING);
-    // Without the other nodes, this one stays at the version that it finds.
-    let path = metadata_path(&cluster, 0);
-    let (mut metadata, sequence) = decode_metadata(&std::fs::read(&path).unwrap()).unwrap();
-    metadata.persistent_state.snapshot.topology.protocol = ProtocolVersions::V15;
-    for path in [path.with_extension("copy"), path] {
-        std::fs::write(path, encode_metadata(&metadata, sequence)).unwrap();
-    }
-    cluster.restart(0);
-    assert!(cluster.resp(0).call(&["CLIENT", "TRACKING", "ON"]).error().contains("version 16"));
-    let client = &mut tracking(cluster.resp(0), "OPTIN");
-    says(client, "CLIENT CACHING YES", "+OK");
-    client.call(&["GET", "k"]);
-    says(client, "", &invalidates("k"));
 }

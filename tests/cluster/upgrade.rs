@@ -4,24 +4,11 @@
 
 use annulus::message::topology::ProtocolVersions;
 use rustix::process::Signal;
-use support::harness::{Reply, wait_until};
+use support::harness::wait_until;
 use support::needs::{Need, former_release};
 
 use crate::cluster::nodes::Cluster;
 use crate::cluster::rolling::restart_each;
-
-/// The version of the protocol between nodes that `NEW_COMMANDS` need.
-const NEW_COMMANDS_PROTOCOL: u64 = 15;
-
-/// Commands that are refused while a node lacks that version.
-const NEW_COMMANDS: [&[&str]; 6] = [
-    &["EVAL", "return redis.call('incr', KEYS[1])", "1", "new"],
-    &["SCRIPT", "LOAD", "return 1"],
-    &["WATCH", "new"],
-    &["MSETNX", "new:1", "1", "new:2", "2"],
-    &["MOVE", "new", "1"],
-    &["PUBLISH", "news", "message"],
-];
 
 #[test]
 fn nodes_are_upgraded_one_by_one_and_go_back_until_all_use_a_newer_protocol() {
@@ -39,12 +26,6 @@ fn nodes_are_upgraded_one_by_one_and_go_back_until_all_use_a_newer_protocol() {
         cluster.nodes[2].exit();
         cluster.restart_at(2, address);
         wait_until("it is whole", || (0..3).all(|node| cluster.described(node, 2).get("state") == "active"));
-        for line in
-            NEW_COMMANDS.iter().filter(|_| cluster.program.is_none() && protocol < NEW_COMMANDS_PROTOCOL)
-        {
-            let error = cluster.resp(2).call(line).error();
-            assert!(error.contains("upgrade all nodes"), "{line:?}: {error}");
-        }
     }
     cluster.program = None;
     restart_each(&mut cluster);
@@ -52,10 +33,6 @@ fn nodes_are_upgraded_one_by_one_and_go_back_until_all_use_a_newer_protocol() {
     wait_until("all use the newest protocol", || {
         (0..3).all(|node| cluster.resp(node).info("protocol") == newest)
     });
-    for line in NEW_COMMANDS {
-        let reply = cluster.resp(1).call(line);
-        assert!(!matches!(reply, Reply::Error(_)), "{line:?}: {reply:?}");
-    }
     cluster.program = Some(former.to_owned());
     if newest == protocol {
         return restart_each(&mut cluster);

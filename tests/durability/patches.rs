@@ -133,10 +133,6 @@ fn a_small_change_of_a_long_value_is_short_in_the_log_once_that_has_the_value() 
     saving.put(NewValue::Unchanged, Some(WallTime(99)));
     assert!(saving.save() < 51 * 70);
     assert_eq!(content_of(&loaded(&saving.disk).0), content_of(&saving.store));
-
-    saving.store.journal().allow_patches(false);
-    saving.put(NewValue::Appended(b"last"), None);
-    assert!(saving.save() > 1 << 20);
 }
 
 #[test]

@@ -17,13 +17,12 @@ use super::{describe, find};
 use crate::cli::output::{CliError, print};
 use crate::cli::target::Target;
 use crate::cli::values::Size;
-use crate::cluster::survey::room::{NodeRoom, refusal};
+use crate::cluster::survey::room::NodeRoom;
 use crate::config::local::SILENCE_MAX;
 use crate::message::description::survey::Survey;
 use crate::message::description::{Cluster, RingPlan};
 use crate::message::settings::row::Unit;
 use crate::message::settings::{CLUSTER_ROWS, ClusterRow};
-use crate::message::topology::ProtocolVersions;
 use crate::types::Durability;
 
 /// Number of addresses that a new node is given to join through.
@@ -49,11 +48,7 @@ pub(super) fn start(
 ) -> Result<ExitCode, CliError> {
     let mut operator = waiting.operator()?;
     let before = operator.describe()?;
-    let nodes_check_room = before.protocol >= ProtocolVersions::V14;
-    if !nodes_check_room && !force {
-        check_room(&mut operator, change)?;
-    }
-    let last: &[&str] = if *force && nodes_check_room { &["FORCE"] } else { &[] };
+    let last: &[&str] = if *force { &["FORCE"] } else { &[] };
     operator.change(&[&["CLUSTER"], change, last].concat())?;
     if !waiting.wait {
         return print(waiting.target.json, &json!({ "started": true }), || {
@@ -78,16 +73,6 @@ pub(super) fn start(
 
 fn cancelled() -> CliError {
     CliError::NotDone("the change was cancelled: keys stay where they were".into())
-}
-
-/// Does what the nodes of an earlier release do not do themselves.
-fn check_room(operator: &mut Operator, change: &[&str]) -> Result<(), CliError> {
-    let survey = operator.survey()?;
-    if survey.cluster.rebalance.is_some() {
-        return Ok(());
-    }
-    let plan = operator.read(&[&["CLUSTER", "PLAN"], change].concat())?;
-    survey.lack_of_room(&plan).map_or(Ok(()), |lack| Err(CliError::NotDone(refusal(&lack))))
 }
 
 /// Waits until `pending` finds nothing to wait for, and all nodes are in one epoch.
@@ -139,10 +124,7 @@ pub(super) fn setting(
         return Err(CliError::Usage(format!("unknown setting {setting}: expected one of {known}")));
     };
     let mut operator = waiting.operator()?;
-    let before = operator.describe()?;
-    if setting == "replication-factor" && before.protocol < ProtocolVersions::V14 && !force {
-        check_room(&mut operator, &["REPLICAS", value])?;
-    }
+    operator.describe()?;
     let words = ["CONFIG", "SET", redis_name, value, "FORCE"];
     operator.change(if force { &words } else { &words[..4] })?;
     let durability = Durability::named(value.as_bytes()).filter(|_| setting == "durability");

@@ -15,7 +15,6 @@ use crate::config::anti_entropy::{
     DIGEST_BITS, DIGEST_BITS_MAX, DIGEST_BITS_MORE, JOINED_CELLS_MIN, LISTED_CELLS_MAX, LISTED_IF_ONE_IN,
 };
 use crate::message::peer::{Cell, Kind, RangeStep, SliceDigest, Summary};
-use crate::message::topology::ProtocolVersions;
 use crate::protocol::page::{EncodedCells, RangeDigests, RangeInventory};
 use crate::protocol::range_copy::CopyStep;
 use crate::seeded_bug::seeded_bug;
@@ -178,7 +177,7 @@ fn compare_cells(
         }
     }
     // What still differs after a copy is repaired key by key, which tells why it fails.
-    let may_copy = view.protocol >= ProtocolVersions::V14 && work.tries == 0;
+    let may_copy = work.tries == 0;
     let (before, mut copies) = (work.keys.len(), BTreeMap::<Route, Vec<_>>::new());
     for (key, cells) in keys.into_iter().filter(|(_, cells)| differs(cells, &lowest, until)) {
         let ranks = || cells.iter().map(|cell| cell.map(|cell| cell.rank));

@@ -54,16 +54,14 @@ impl Coordinator {
         proposal: &Proposal<'_>,
         out: &mut impl Effects,
     ) {
-        let Proposal { key, holds, proposed, durable, .. } = *proposal;
+        let Proposal { key, proposed, durable, .. } = *proposal;
         if !is_of_a_clock(proposed.above(), self.common.clock.wall(), self.common.config.drift_max) {
             return out.emit(Effect::Reply { client, outcome: Err(Failure::Refused(Cause::AheadOfClock)) });
         }
         let report = proposal.report.filter(|report| self.takes_report(report, proposal.epoch));
-        let holds = holds.or(report.and_then(|report| Some(report.rank?.version)));
         let deadline = self.common.now.after(Duration::from_millis(u64::from(proposal.remaining_ms)));
         let (traces, context) = (Traces::default(), RequestContext { level: Level::Linearizable, durable });
-        let wanted =
-            Wanted { client, requester, key, hash, holds, report, proposed, traces, deadline, context };
+        let wanted = Wanted { client, requester, key, hash, report, proposed, traces, deadline, context };
         self.with_proposers(out, |proposers, env| proposers.propose(&wanted, env));
     }
 

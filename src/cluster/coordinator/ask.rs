@@ -1,7 +1,7 @@
 //! Requests to a coordinator.
 
 use crate::message::peer::Rank;
-use crate::types::{KeyHash, NodeNumber, RequestContext, Version, WallTime};
+use crate::types::{KeyHash, NodeNumber, RequestContext, WallTime};
 
 /// Where a reply goes, chosen by the caller.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -49,8 +49,6 @@ pub enum Action<'a> {
     Change {
         /// The change, encoded for [`Effects::decide`](super::Effects::decide).
         change: &'a [u8],
-        /// The version that the local replica holds, if known.
-        holds: Option<Version>,
     },
     /// Confirm the present value by consensus, and return it.
     Confirm,

@@ -91,9 +91,7 @@ mod tests {
     #[test]
     fn an_answer_with_a_stamp_that_no_clock_shows_does_not_move_the_clock() {
         let most = WALL.after(CoordinatorConfig::default().drift_max * DRIFTS_MAX);
-        for action in
-            [Action::Put { value: b"v", expires_at: None }, Action::Change { change: b"c", holds: None }]
-        {
+        for action in [Action::Put { value: b"v", expires_at: None }, Action::Change { change: b"c" }] {
             for wall in [WallTime(most.0 + 1), WallTime(1 << 47), Stamp(u64::MAX).wall()] {
                 let mut coordinator = coordinator();
                 superseded(

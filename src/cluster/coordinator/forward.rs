@@ -17,7 +17,6 @@ use crate::message::peer::{
     Cell, Kind, LastAcceptance, OperationId, Promise, Proposal, ProposalOutcome, Proposed, ReplicaRequest,
     ReplicaResponse, ReplicaResult, ReplicaTask, Report, Summary,
 };
-use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, Level, NodeNumber, Stamp, Version};
 
@@ -29,8 +28,6 @@ pub(super) struct Forward {
     asked: Option<NodeNumber>,
     /// How often that node has extended the deadline.
     extensions: u8,
-    /// The version that the local replica holds, until it has been sent.
-    holds: Option<Version>,
     /// The ballot that the local replica was asked to promise before the change was sent.
     offered: Option<Version>,
     /// The proposer's round and epoch, once it has left the last acceptance to the local replica. From then on the
@@ -63,7 +60,7 @@ impl Forward {
             Proposed::Change(_) => ProposedKind::Change,
             Proposed::Write { content, above } => ProposedKind::Write { kind: content.kind(), above },
         };
-        Self { proposed_kind, traces: wanted.traces, holds: wanted.holds, ..Self::default() }
+        Self { proposed_kind, traces: wanted.traces, ..Self::default() }
     }
 
     /// Returns the state of a read that goes on after its value is confirmed.
@@ -131,10 +128,9 @@ impl Forward {
         }
         self.asked = Some(to);
         context.announce_shareable(env);
-        // The local replica may hold another version by the time that another node is asked.
-        let (holds, (proposed, _)) = (self.holds.take(), self.proposed(context.value()));
+        let (proposed, _) = self.proposed(context.value());
         let proposal =
-            Proposal { operation, epoch, remaining_ms, key: context.key(), holds, report, proposed, durable };
+            Proposal { operation, epoch, remaining_ms, key: context.key(), report, proposed, durable };
         env.out.emit(Effect::Propose { to, proposal });
         Step::Wait
     }
@@ -150,7 +146,6 @@ impl Forward {
         let is_wanted = self.proposed_kind == ProposedKind::Change
             && self.offered.is_none()
             && !context.request.durable
-            && env.view.protocol >= ProtocolVersions::V17
             && to != env.view.own
             && context.replicas.pair(to, env.view).is_some();
         is_wanted

@@ -139,6 +139,12 @@ impl Coordinator {
         std::mem::replace(&mut self.common.awaits_clock_bound, false)
     }
 
+    /// Has every round until this time begin with the promises of all replicas, as after a refusal for memory.
+    #[cfg(feature = "simulation")]
+    pub const fn prepare_until(&mut self, until: Timestamp) {
+        self.common.prepares_until = until;
+    }
+
     /// Sets the persisted clock bound: no version beyond it is issued.
     #[inline]
     pub const fn set_clock_bound(&mut self, clock_bound: WallTime) {
@@ -228,20 +234,9 @@ impl Coordinator {
         if let Some(proposed) = self.to_propose(ask) {
             let Ask { client, key, hash, context, .. } = *ask;
             let deadline = now.after(self.common.config.timeout_for(proposed.value().len()));
-            let holds = if let Action::Change { holds, .. } = ask.action { holds } else { None };
             let (requester, traces) = (None, Traces::default());
-            let wanted = Wanted {
-                client,
-                requester,
-                key,
-                hash,
-                holds,
-                report: None,
-                proposed,
-                traces,
-                deadline,
-                context,
-            };
+            let wanted =
+                Wanted { client, requester, key, hash, report: None, proposed, traces, deadline, context };
             return self.agree(&wanted, out);
         }
         if ask.action != Action::Get {
@@ -485,13 +480,12 @@ impl Coordinator {
                 let (deadline, context) = (operation.deadline, operation.request());
                 self.common.counts.reads_confirmed += u64::from(ended == Ended::NeedsConsensus);
                 operation.announce_shareable(out);
-                let (requester, holds) = (None, None);
+                let requester = None;
                 let wanted = Wanted {
                     client,
                     requester,
                     key,
                     hash,
-                    holds,
                     report: None,
                     proposed,
                     traces,

@@ -101,7 +101,7 @@ impl Operation {
     ) -> Self {
         let Wanted { client, key, hash, deadline, context, ref proposed, .. } = *wanted;
         // The bytes of any proposal are stored like those of a change.
-        let action = Action::Change { change: proposed.value(), holds: None };
+        let action = Action::Change { change: proposed.value() };
         let level = if wanted.is_write_at_all() { Level::All } else { Level::Linearizable };
         let ask = Ask { client, key, hash, context: context.with(Some(level), false), action };
         let mut operation = Self::new(&ask, replicas, buffer, deadline, None, out);
@@ -408,19 +408,9 @@ mod tests {
         let told = |traces, asks: bool, above| {
             let proposed = Proposed::Write { content: Kind::Tombstone.with(b""), above: Stamp(above) };
             let (client, hash, deadline) = (ClientTag(0), KeyHash(0), Timestamp(1));
-            let (requester, holds, key, context) = (None, None, &[][..], RequestContext::default());
-            let wanted = Wanted {
-                client,
-                requester,
-                key,
-                hash,
-                holds,
-                report: None,
-                proposed,
-                traces,
-                deadline,
-                context,
-            };
+            let (requester, key, context) = (None, &[][..], RequestContext::default());
+            let wanted =
+                Wanted { client, requester, key, hash, report: None, proposed, traces, deadline, context };
             let mut operation = under_way(State::Forward(Forward::new(&wanted)));
             operation.context.pending = if asks { Set::first(1) } else { Set::default() };
             operation.first_violation(3).unwrap_or("nothing")

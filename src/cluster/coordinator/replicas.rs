@@ -5,7 +5,6 @@
 use crate::cluster::view::RoutingView;
 use crate::config::REPLICAS_MAX;
 use crate::config::coordinator::PLACES_MAX;
-use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Level, NodeNumber, Token, Version};
 
@@ -202,17 +201,14 @@ impl Replicas {
         if view.is_connected() && self.next.is_empty() {
             return able.next();
         }
-        able.min_by_key(|&node| (view.obstacles(node, owners), self.hands_over(node, view)))
+        able.min_by_key(|&node| (view.obstacles(node, owners), self.hands_over(node)))
     }
 
     /// Whether an owner gives up the key with the present rebalance. It should propose nothing by then: if it leaves
     /// the cluster, the others close their links to it, and never learn the outcome of its last changes.
-    fn hands_over(&self, owner: NodeNumber, view: &RoutingView) -> bool {
+    fn hands_over(&self, owner: NodeNumber) -> bool {
         seeded_bug!(LeavingNodeProposes => return false);
-        // Nodes of earlier versions would choose otherwise, and two proposers cost each other rounds.
-        view.protocol >= ProtocolVersions::V17
-            && !self.next.is_empty()
-            && self.place_of(owner).is_some_and(|place| !self.next.contains(place))
+        !self.next.is_empty() && self.place_of(owner).is_some_and(|place| !self.next.contains(place))
     }
 
     /// The replicas among `holders` whose cell of this version counts toward a quorum: they accepted it themselves, it

@@ -112,12 +112,13 @@ fn a_change_forwarded_to_a_node_that_stands_still_has_no_known_outcome() {
     let coordinator = &mut world.coordinators[0];
     let mut hashes = (0..1_000).map(|number| KeyHash(number << 54));
     let hash = hashes.find(|hash| coordinator.proposer_of(*hash) == Some(NodeNumber(1)));
-    let change = Action::Change { change: &[1], holds: None };
+    let change = Action::Change { change: &[1] };
     let ask = Ask {
         client: ClientTag(1),
         key: b"k",
         hash: hash.expect("it proposes for some"),
-        context: RequestContext::at(Level::Linearizable),
+        // A durable change is forwarded without a report of the local replica.
+        context: RequestContext::at(Level::Linearizable).with(None, true),
         action: change,
     };
     let mut keep = |effect: Effect<'_>| match effect {

@@ -106,7 +106,7 @@ pub struct StreamSender {
 }
 
 impl StreamSender {
-    /// A stream that sends nothing until it has something to tell, so that a node of an earlier release never sees it.
+    /// A stream that sends nothing until it has something to tell.
     #[must_use]
     pub fn new(id: StreamId) -> Self {
         Self {

@@ -12,7 +12,6 @@ use crate::command::parse::{Bounds, integer, moment, word};
 use crate::command::{CommandError, Reply};
 use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::config::work::STEPS_PER_RESTORED_BYTE;
-use crate::message::topology::{Denial, ProtocolVersions};
 use crate::protocol::resp::request::Arguments;
 use crate::types::{ValueType, WallTime};
 
@@ -115,9 +114,7 @@ impl<'a> Restoring<'a> {
         let (value_type, value) = payload::open(payload, bounds)?;
         let bytes_max = match value_type {
             ValueType::String => bounds.value_bytes_max,
-            _ => cells
-                .collection_bytes_max()
-                .ok_or(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V16)))?,
+            _ => cells.collection_bytes_max(),
         };
         if value.len() > bytes_max {
             return Err(refusal(TOO_LARGE));

@@ -91,9 +91,3 @@ impl NeededDatabases {
         Self::Some { selected: uses_keys.then_some(selected), named: named.and_then(|it| database(it).ok()) }
     }
 }
-
-/// Whether a word of ACL SETUSER has a rule that limits databases, which nodes of earlier releases would not enforce.
-pub(crate) fn limits_databases(word: &str) -> bool {
-    let limits = |rule: &str| rule.starts_with("db=") || rule.trim_end_matches(')') == "resetdbs";
-    !word.starts_with(['>', '<']) && word.to_ascii_lowercase().trim_start_matches('(').split(' ').any(limits)
-}

@@ -17,7 +17,7 @@ pub struct Survey {
     pub cluster: Cluster,
     /// The reports of the nodes that answered, by their names.
     pub reports: BTreeMap<String, NodeReport>,
-    /// Whether every node was asked. Nodes ask each other from version 14 of their protocol on.
+    /// Whether every node was asked.
     pub asked_all: bool,
 }
 

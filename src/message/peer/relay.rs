@@ -91,11 +91,11 @@ pub enum Relayed<'a> {
         /// The next of these bytes.
         part: &'a [u8],
     },
-    /// A batch of notices about blocked clients. Since version 16.
+    /// A batch of notices about blocked clients.
     Notices(&'a [u8]),
     /// The answer of the receiver.
     Receipt(Receipt),
-    /// Whether the worker wants to be told of the changes of keys with a prefix. Since version 16, as are the next two.
+    /// Whether the worker wants to be told of the changes of keys with a prefix.
     Follow {
         /// The first bytes of the keys' names.
         prefix: &'a [u8],

@@ -1,7 +1,8 @@
 //! Versions of the protocol between nodes.
 //!
-//! Invariant: two releases that follow each other have a version in common. Whatever one version has that the one
-//! before lacks is sent, and written to disk, only while the topology says that all nodes use it.
+//! Invariant: nodes speak only version 17 to each other. Stored metadata may have an earlier version, and keeps its
+//! layout until every member has started with a program that knows a later one, or was removed. Until then the
+//! metadata log refuses the changes that the earlier layout cannot hold.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,25 +16,22 @@ pub struct ProtocolVersions {
 }
 
 impl ProtocolVersions {
-    /// Those of this program: every version from that of the last release to its own.
+    /// The oldest version in which this program speaks to other nodes.
+    pub const OLDEST_ON_LINKS: u8 = Self::V17;
+
+    /// The versions of the metadata that this program can go on with.
     pub const OWN: Self = Self { oldest: 12, newest: Self::V17 };
 
-    /// The version that adds flushes, changes of zones, pages without what their receiver holds, the slow log of
-    /// other nodes, durable requests, the durability of a cluster, and the positions of commit logs.
+    /// The version that adds flushes, changes of zones and the durability of a cluster to the metadata.
     pub const V13: u8 = 13;
 
-    /// The version that adds the lineages of nodes, requests with a deadline, the revocation of live replicas, and
-    /// reports on the health of nodes.
+    /// The version that adds the lineages of nodes, and the revocation of live replicas.
     pub const V14: u8 = 14;
 
-    /// The version that adds databases, programs, transactions, and messages for subscribers.
+    /// The version that adds flushes of single databases.
     pub const V15: u8 = 15;
 
-    /// The version that adds collections, patches, blocking commands and client-side caching.
-    pub const V16: u8 = 16;
-
-    /// The version in which a change carries the report of its sender's replica, and replicas promise and accept a
-    /// whole cell in one step.
+    /// The version of release 0.5.0.
     pub const V17: u8 = 17;
 
     /// Marks a process that metadata of versions 4 to 7 names. That process has ended, and its values are gone with it.

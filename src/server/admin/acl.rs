@@ -14,7 +14,6 @@ use crate::command::string;
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::command::users::actions::Action;
 use crate::command::users::categories::{Categories, has_subcommands};
-use crate::command::users::databases::limits_databases;
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::users::selector::Selector;
 use crate::command::users::{DEFAULT_USER, User};
@@ -116,9 +115,6 @@ pub(super) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
             let name = rules.remove(0);
             if name.contains(|c: char| c.is_ascii_whitespace() || c == '\0') {
                 return Err(CommandError::User(UserError::Name));
-            }
-            if rules.iter().any(|rule| limits_databases(rule) || names_versioned_command(rule)) {
-                context.engine.check_channels()?;
             }
             // ACL LIST shows this rule, here as in Redis, and it changes nothing.
             if name == DEFAULT_USER && !context.engine.shared.password.is_set() {
@@ -293,14 +289,4 @@ fn log(engine: &Engine, argument: Option<&[u8]>) -> Result<Reply<'static>, Comma
         ])
     };
     Ok(Reply::array(users.refusals().iter().take(count).map(describe)))
-}
-
-/// Whether a word of ACL SETUSER names a command for versions. A node of an earlier release could not read that user.
-fn names_versioned_command(word: &str) -> bool {
-    let is_named = |rule: &str| {
-        let name =
-            rule.trim_matches(['(', ')']).strip_prefix(['+', '-']).and_then(|name| name.split('|').next());
-        name.is_some_and(|name| ["getv", "setv", "delv"].iter().any(|own| name.eq_ignore_ascii_case(own)))
-    };
-    !word.starts_with(['>', '<']) && word.split(' ').any(is_named)
 }

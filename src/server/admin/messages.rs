@@ -22,7 +22,6 @@ use crate::server::execute::publishing::ChannelQuery;
 use crate::server::execute::query::Query;
 
 pub(super) fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    context.engine.check_channels()?;
     let Some(channel_use) = ChannelUse::of(context.id) else { return describe(context, arguments) };
     // The requests of a user that lacks nothing but channels run without a check, so that its GET costs no more.
     let Context { session, id, .. } = context;

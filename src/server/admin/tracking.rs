@@ -10,7 +10,6 @@ use crate::command::string::parse_integer;
 use crate::command::tracking_error::TrackingError;
 use crate::command::{CommandError, Reply};
 use crate::config::tracking::{CONNECTION_PREFIXES_MAX, PREFIX_BYTES_MAX};
-use crate::message::topology::{Denial, ProtocolVersions};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
@@ -120,12 +119,6 @@ pub(super) fn track(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
         Some(..=0) => return Err(TrackingError::NoRecipient.into()),
         id => id.unwrap_or(0).cast_unsigned(),
     };
-    // Some libraries choose OPTIN whenever they connect, so it must work during an upgrade. Until that has ended, the
-    // worker invalidates each key right after it was read.
-    let protocol = context.engine.shared.cluster.as_ref().map(|cluster| cluster.snapshot().topology.protocol);
-    if mode != Mode::OptIn && protocol.is_some_and(|protocol| protocol < ProtocolVersions::V16) {
-        return Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V16)));
-    }
     let (exception, skips_own) = (Exception::None, options.skips_own);
     let tracking = Tracking { mode, exception, skips_own, redirection, is_broken: false, prefixes };
     context.ask(Query::Channels(ChannelQuery::Track(Box::new(tracking), None)));

@@ -13,7 +13,7 @@ use crate::cluster::topology::ChangeStatus;
 use crate::command::error::{CommandError, NotAsked};
 use crate::config::control::{ASK_PAUSE, LAST_REQUEST_BEFORE, ORDER_TIMEOUT, REQUESTERS_MAX, WANTED_MAX};
 use crate::message::control::ControlMessage;
-use crate::message::topology::{Denial, ProtocolVersions, TopologyChange};
+use crate::message::topology::{Denial, TopologyChange};
 use crate::seeded_bug::seeded_bug;
 use crate::server::control::core::Core;
 use crate::server::shared::Shared;
@@ -38,7 +38,7 @@ impl Pending {
     /// The message for the leader, who may receive it within the time that is `left`.
     fn request(&self, core: &Core, left: Option<Duration>) -> ControlMessage {
         let (id, command) = (self.id, Box::new(self.command.clone()));
-        match left.filter(|_| core.log.topology().protocol >= ProtocolVersions::V14) {
+        match left {
             Some(left) => ControlMessage::TimedRequest { id, command, until: core.wall.after(left) },
             None => ControlMessage::Request { id, command },
         }

@@ -12,7 +12,7 @@ use crate::config::anti_entropy::{
     FULL_WITHIN_SECONDS, GROWTH_WINDOW, NEEDS_HOLD_FOR, NEEDS_INTERVAL, PATIENCE,
 };
 use crate::message::control::{ControlMessage, Needs};
-use crate::message::topology::{NodeState, ProtocolVersions};
+use crate::message::topology::NodeState;
 use crate::server::control::asking::Wanted;
 use crate::server::control::core::Core;
 use crate::server::control::transfers::Transfers;
@@ -82,7 +82,7 @@ impl Collecting {
             .keys()
             .filter(|node| is_unreached(node))
             .for_each(|node| _ = self.unreached.entry(*node).or_insert(now));
-        if needs != Needs::default() && topology.protocol >= ProtocolVersions::V14 {
+        if needs != Needs::default() {
             // In a rebalance, nodes that are no partners yet depend on each other.
             let all = || topology.nodes.keys().copied().filter(|node| *node != own).collect();
             for node in if topology.rebalance.is_some() { all() } else { topology.partners(own) } {

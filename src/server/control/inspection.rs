@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use crate::config::control::CLOCK_CHECK_INTERVAL;
 use crate::config::metrics::KEYS_SHOWN;
 use crate::message::control::ControlMessage;
-use crate::message::topology::{NodeState, ProtocolVersions};
+use crate::message::topology::NodeState;
 use crate::server::control::core::Core;
 use crate::server::control::lines::Source;
 use crate::server::shared::collection::{ClusterSearch, Collection, Sought, Wanted, copy_of};
@@ -44,7 +44,6 @@ impl Inspection {
         self.searches.insert(self.last_id, Arc::downgrade(search));
         let question = match &search.sought {
             Sought::Key(key) => ControlMessage::FindKey { id: self.last_id, key: key.clone() },
-            Sought::SlowLog if core.log.topology().protocol < ProtocolVersions::V13 => return,
             Sought::SlowLog => ControlMessage::FindSlow { id: self.last_id },
             Sought::Reports => ControlMessage::FindReport { id: self.last_id },
         };

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 
 use crate::config::Durability;
 use crate::message::control::{ControlMessage, LogPosition};
-use crate::message::topology::ProtocolVersions;
 use crate::server::control::core::Core;
 use crate::server::control::lines::Source;
 use crate::types::NodeNumber;
@@ -22,13 +21,12 @@ impl Positions {
     /// The message with this node's position, if it has one.
     pub(super) fn own(core: &Core) -> Option<ControlMessage> {
         let (saving, own) = (&core.shared.saving, &core.cluster.own);
-        let is_known = core.admitted && core.log.topology().protocol >= ProtocolVersions::V13;
         let group = if saving.durability() == Durability::None {
             0
         } else {
             saving.synced_group.load(Ordering::Relaxed)
         };
-        (is_known && group > 0).then_some(ControlMessage::Synced(LogPosition {
+        (core.admitted && group > 0).then_some(ControlMessage::Synced(LogPosition {
             node: own.node,
             process_id: own.process_id,
             group,

@@ -93,7 +93,6 @@ impl Publisher {
             ring,
             next_ring,
             receiving: topology.receiving(own),
-            protocol: topology.protocol,
             paused: topology.paused,
             incarnation: node.map(|node| node.incarnation),
             role: match state {

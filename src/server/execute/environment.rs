@@ -55,8 +55,6 @@ pub(crate) struct Node<'a> {
     users: Option<Arc<Users>>,
     /// In a cluster, the present epoch and that of the last flush.
     pub(crate) epochs: (Epoch, Epoch),
-    /// Whether all nodes have collections and patches.
-    pub(crate) has_collections: bool,
     /// The work after which a program counts as large; `None` on a helper.
     pub(crate) steps_max: Option<u32>,
     /// The wake-ups that its steps have caused.
@@ -87,7 +85,6 @@ impl<'a> Node<'a> {
             running: None,
             users: None,
             epochs: (Epoch(0), Epoch(0)),
-            has_collections: true,
             steps_max: None,
             notices: Notices::default(),
         }
@@ -104,7 +101,7 @@ impl Environment for Node<'_> {
         ProgramLimits {
             key_bytes_max: limits.key_bytes_max,
             value_bytes_max: settings.value_bytes_max(),
-            collection_bytes_max: self.has_collections.then_some(collection_bytes_max),
+            collection_bytes_max,
             writes: match self.request_bytes_max {
                 None => WriteLimit::Memory(settings.program_bytes_max()),
                 Some(bytes_max) => WriteLimit::Record {

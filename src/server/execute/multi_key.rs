@@ -71,8 +71,8 @@ impl Cells for Locked<'_> {
         })
     }
 
-    fn collection_bytes_max(&self) -> Option<usize> {
-        Some(self.collection_bytes_max)
+    fn collection_bytes_max(&self) -> usize {
+        self.collection_bytes_max
     }
 
     fn put(&mut self, key: &[u8], mutation: Mutation<'_>) -> Result<(), CommandError> {

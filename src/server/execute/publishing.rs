@@ -20,7 +20,6 @@ use crate::command::channels::check_name;
 use crate::command::users::error::Forbidden;
 use crate::config::work::BYTES_PER_STEP;
 use crate::message::peer::{Publication, Subscription};
-use crate::message::topology::{Denial, ProtocolVersions};
 use crate::program::Effect;
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
@@ -60,8 +59,6 @@ pub(crate) struct Publishing {
     pub(crate) streams: BTreeMap<NodeNumber, StreamSender>,
     /// Whether the worker must attend to channels at the end of this turn.
     is_due: Cell<bool>,
-    /// Whether the cluster was seen to have the protocol for messages, which it never loses.
-    is_offered: Cell<bool>,
     /// The workers that have got messages, and were not woken yet.
     unwoken: Vec<u16>,
     /// The workers that the messages of the last program have gone to.
@@ -116,24 +113,11 @@ impl Publishing {
 }
 
 impl Engine {
-    /// Checks that all nodes have the protocol for messages and databases.
-    pub(crate) fn check_channels(&self) -> Result<(), CommandError> {
-        let Some(cluster) = self.shared.cluster.as_ref().filter(|_| !self.publishing.is_offered.get()) else {
-            return Ok(());
-        };
-        if cluster.snapshot().topology.protocol < ProtocolVersions::V15 {
-            return Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V15)));
-        }
-        self.publishing.is_offered.set(true);
-        Ok(())
-    }
-
     /// Checks that a message may be published.
     ///
     /// # Errors
-    /// The message or its channel's name is too long, or the cluster is not upgraded yet.
+    /// The message or its channel's name is too long.
     pub(crate) fn check_message(&self, channel: &[u8], message: &[u8]) -> Result<(), CommandError> {
-        self.check_channels()?;
         check_name(Subscription::Channel, channel)?;
         if message.len() > self.shared.settings.value_bytes_max() {
             return Err(CommandError::ValueTooLarge);

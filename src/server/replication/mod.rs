@@ -493,13 +493,13 @@ impl Replication {
         wall: WallTime,
         registry: &Registry,
         store: &Store,
-        budget: &mut Budget,
+        _budget: &mut Budget,
     ) {
         self.inbound_links.accept(now, registry, &self.cluster.identity);
         let Self { cluster, replica, grace, operations: Operations { view, limits, .. }, .. } = self;
         let old = floor_at(grace, replica, now, wall);
         let host = Host { cluster, replica, view, store, now, wall, limits, old };
-        self.inbound_links.attend(now, &host, registry, &mut self.received, budget);
+        self.inbound_links.attend(now, &host, registry, &mut self.received);
         // A node that can connect to this one can probably be reached too.
         for node in self.received.newcomers.drain(..) {
             self.links.get_mut(node).into_iter().for_each(Link::try_now);

@@ -23,8 +23,6 @@ pub(crate) struct PublishedView {
     pub(crate) next_ring: Option<Arc<Ring>>,
     /// The rebalance for which this node lacks data.
     pub(crate) receiving: Option<Epoch>,
-    /// The version of the protocol that all nodes use.
-    pub(crate) protocol: u8,
     /// Whether rebalances are paused.
     pub(crate) paused: bool,
     /// This process's incarnation, when the log has it.
@@ -65,7 +63,7 @@ impl PublishedView {
         view.set_recovering(self.recovering.iter().copied());
         view.set_revoked(self.revoked.iter().copied());
         view.set_streamed(self.streamed.iter().copied());
-        (view.flushed, view.protocol) = (self.flushed, self.protocol);
+        view.flushed = self.flushed;
         (view.next_ring, view.receiving) = (self.next_ring.clone(), self.receiving);
         view
     }

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use crate::command::counted::{is_write, operation_name};
-use crate::message::topology::ProtocolVersions;
 use crate::metrics::{Recorder, Timing};
 use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::{Event, Registry};
@@ -66,7 +65,6 @@ impl Peers {
     pub(super) fn adopt(&mut self, engine: &mut Engine, cluster_view: &PublishedView) {
         engine.shared.settings.set_value_bytes_max(cluster_view.value_bytes_max);
         engine.limits = engine.shared.limits.with_values_of(cluster_view.value_bytes_max);
-        engine.shared.store.journal().allow_patches(cluster_view.protocol >= ProtocolVersions::V16);
         if let Some(replication) = &mut self.0 {
             replication.set_doubt(engine.shared.saving.doubt());
             replication.adopt(engine.now, cluster_view, &engine.shared.store);

@@ -65,7 +65,7 @@ impl Attempt {
             if has_values && !self.evaluate(evaluator, *environment, *local) {
                 return Gathered::Large;
             }
-            self.settle(*environment);
+            self.settle();
             if !has_values {
                 return Gathered::Some;
             }
@@ -103,9 +103,8 @@ impl Attempt {
     }
 
     /// Ends an evaluation, and returns the values that were borrowed for it.
-    fn settle(&mut self, environment: &mut dyn Environment) {
-        let may_patch = environment.begin(0).collection_bytes_max.is_some();
-        self.keys.all.iter_mut().for_each(|key| key.settle(may_patch));
+    fn settle(&mut self) {
+        self.keys.all.iter_mut().for_each(super::keys::Key::settle);
     }
 
     /// Makes the evaluation that was too large, in an `environment` without that limit.
@@ -116,7 +115,7 @@ impl Attempt {
         local: &dyn LocalCells,
     ) {
         self.is_evaluated = self.evaluate(evaluator, environment, local);
-        self.settle(environment);
+        self.settle();
     }
 
     /// Gives later locks and attempts time for evaluations that take so long.

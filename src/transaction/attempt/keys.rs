@@ -146,15 +146,14 @@ impl Key {
         Ok(())
     }
 
-    /// Ends an evaluation: turns the edits into a whole value, or into a patch if it `may_patch`, and returns what was
-    /// borrowed.
-    pub(super) fn settle(&mut self, may_patch: bool) {
+    /// Ends an evaluation: turns the edits into a patch or a whole value, and returns what was borrowed.
+    pub(super) fn settle(&mut self) {
         self.patch = None;
         if let Some(Some(new)) = &mut self.new {
             let base = self.value.as_ref().filter(|value| value.value_type == new.value_type);
             let base = base.and_then(|value| value.bytes.as_deref()).unwrap_or_default();
             let mut bytes = Vec::new();
-            if may_patch && patch::View::new(base, Some(&new.edits)).as_patch(&mut bytes).is_some() {
+            if patch::View::new(base, Some(&new.edits)).as_patch(&mut bytes).is_some() {
                 self.patch = Some(bytes);
             } else {
                 patch::Draft::new(base, &mut new.edits).whole_mut();

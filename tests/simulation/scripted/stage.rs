@@ -29,8 +29,10 @@ use annulus::protocol::peer::{
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::{Store, Sweeper};
 use annulus::types::{
-    Epoch, Level, NodeNumber, RequestContext, Stamp, Timestamp, Token, Version, WallTime, WriterId, Zone,
+    Epoch, KeyHash, Level, NodeNumber, RequestContext, Stamp, Timestamp, Token, Version, WallTime, WriterId,
+    Zone,
 };
+use bytes::Bytes;
 
 pub(crate) const WALL: WallTime = WallTime(1_700_000_000_000);
 
@@ -58,6 +60,9 @@ pub(crate) struct Sink {
     answers: Vec<Vec<u8>>,
     /// Whether long messages are being transferred.
     pub(crate) moving: bool,
+    /// The coordinator's node, and the cell that it had of the key of the last request that was delivered.
+    own: Option<NodeNumber>,
+    local: Option<(Version, Bytes)>,
 }
 
 impl Sink {
@@ -76,6 +81,10 @@ impl Sink {
 impl Effects for Sink {
     fn is_in_transfer(&self, _: NodeNumber, _: OperationId) -> bool {
         self.moving
+    }
+
+    fn local_value(&mut self, _: KeyHash, _: &[u8], version: Version) -> Option<Bytes> {
+        self.local.clone().filter(|(held, _)| *held == version).map(|(_, value)| value)
     }
 
     fn emit(&mut self, effect: Effect<'_>) {
@@ -163,6 +172,12 @@ pub(crate) fn cell(milliseconds_ago: u64, value: &[u8]) -> Cell<'_> {
     Cell { version: version(milliseconds_ago), content: Content::string(value, None) }
 }
 
+/// A cell that a change has stored. Its next change has the replicas promise a further ballot with their acceptance.
+pub(crate) fn changed_cell(milliseconds_ago: u64, value: &[u8]) -> Cell<'_> {
+    let plain = cell(milliseconds_ago, value);
+    Cell { version: Version { writer: plain.version.writer.of_ballots(), ..plain.version }, ..plain }
+}
+
 pub(crate) fn store() -> Store {
     let shards = ShardCount::new(2).expect("a power of two");
     Store::new(&StoreConfig { shards, hash_seed: 7, ..StoreConfig::default() })
@@ -224,12 +239,22 @@ impl Stage {
                     continue;
                 }
                 let answer = self.serve(node, &bytes);
+                sink.local = sink.own.and_then(|own| self.value_at(own, &bytes));
                 let before = std::mem::take(&mut sink.sent);
                 rest.extend(before);
                 coordinator.answer(node, &decode_answer(&answer), sink);
             }
             sink.sent.splice(0..0, rest);
         }
+    }
+
+    /// The value that a node has of the key of a request, with its version.
+    fn value_at(&self, node: NodeNumber, request: &[u8]) -> Option<(Version, Bytes)> {
+        let (PeerMessage::ReplicaRequest(request), _) = next_message(request)? else { return None };
+        Cells::inspect(self.stores.get(usize::from(node.0))?, request.key, |cell| {
+            let Cell { version, content: Content::Value { value, .. } } = cell? else { return None };
+            Some((version, Bytes::copy_from_slice(value)))
+        })
     }
 
     /// Delivers a request to a node. Returns the encoded response.
@@ -335,12 +360,21 @@ pub(crate) fn decode_answer(bytes: &[u8]) -> ReplicaResponse<'_> {
     answer
 }
 
+/// A coordinator whose rounds have both phases, so that a scenario can come between them.
 pub(crate) fn coordinator(view: RoutingView, writer: u32, ahead_ms: u64) -> (Coordinator, Sink) {
+    let (mut coordinator, sink) = quick_coordinator(view, writer, ahead_ms);
+    coordinator.prepare_until(Timestamp(u64::MAX));
+    (coordinator, sink)
+}
+
+/// A coordinator that opens a round with its own replica alone where it can.
+pub(crate) fn quick_coordinator(view: RoutingView, writer: u32, ahead_ms: u64) -> (Coordinator, Sink) {
+    let sink = Sink { own: Some(view.own), ..Sink::default() };
     let clock = HybridClock::new(WriterId::new(writer, 0).expect("few"));
     let mut coordinator = Coordinator::new(Arc::new(view), clock, CoordinatorConfig::default(), 1);
     coordinator.set_clock_bound(WallTime(u64::MAX));
     coordinator.observe(Timestamp(1), WallTime(WALL.0 + ahead_ms));
-    (coordinator, Sink::default())
+    (coordinator, sink)
 }
 
 pub(crate) fn increment(coordinator: &mut Coordinator, sink: &mut Sink, store: &Store, key: &[u8]) {
@@ -360,7 +394,6 @@ pub(crate) fn change(
         epoch: Epoch(1),
         remaining_ms: 1000,
         key,
-        holds: None,
         report: None,
         proposed,
         durable: false,

@@ -23,7 +23,7 @@ use crate::config::coordinator::HISTORY_BYTES_MAX;
 use crate::config::link::EXTENSION_MAX;
 use crate::message::failure::{Cause, Failure};
 use crate::message::peer::{Proposed, ReplicaResponse, Report};
-use crate::types::{KeyHash, NodeNumber, RequestContext, Timestamp, Version};
+use crate::types::{KeyHash, NodeNumber, RequestContext, Timestamp};
 
 use promised_ballots::{ByHash, PromisedBallots};
 use round::Proposer;
@@ -35,9 +35,7 @@ pub(super) struct Wanted<'a> {
     pub(super) requester: Option<NodeNumber>,
     pub(super) key: &'a [u8],
     pub(super) hash: KeyHash,
-    /// The version that the replica of the forwarding node holds, if known.
-    pub(super) holds: Option<Version>,
-    /// What that replica has answered in the present epoch.
+    /// What the replica of the forwarding node has answered in the present epoch.
     pub(super) report: Option<Report>,
     pub(super) proposed: Proposed<'a>,
     pub(super) traces: Traces,
@@ -59,7 +57,6 @@ struct Change {
     client: ClientTag,
     /// See [`Wanted`].
     requester: Option<NodeNumber>,
-    holds: Option<Version>,
     report: Option<Report>,
     /// What is proposed, without its change or value, and these bytes.
     proposed: Proposed<'static>,
@@ -159,7 +156,6 @@ impl Proposers {
         let change = Change {
             client: wanted.client,
             requester: wanted.requester,
-            holds: wanted.holds,
             report: wanted.report,
             proposed: wanted.proposed.with_value(&[]),
             bytes: wanted.proposed.value().into(),
@@ -307,7 +303,7 @@ impl Proposers {
             let Some(idle) = idle.filter(|one| one.is_unused() && one.busy() == busy) else { continue };
             self.places.remove(&idle.hash());
             self.history_bytes -= idle.shorten_history(0);
-            if let Some(promised_ballot) = idle.promised_ballot().filter(|_| !idle.has_pairs(env.view)) {
+            if let Some(promised_ballot) = idle.promised_ballot().filter(|_| !idle.has_pairs()) {
                 self.promised_ballots.keep(idle.hash(), promised_ballot, env.config.promised_ballots_max);
             }
             return Some(slot);

@@ -13,7 +13,7 @@ use crate::cluster::coordinator::*;
 use crate::cluster::replica::{Accepted, Cells, Full, Merged, Replica, ReplicaRole, Source, Superseded};
 use crate::cluster::ring::{Member, Ring};
 use crate::message::peer::{
-    Cell, Content, OperationId, Rank, ReplicaRequest, ReplicaTask, Room, Splice, Supersession,
+    Cell, Content, OperationId, Rank, ReplicaRequest, ReplicaTask, Room, Supersession,
 };
 use crate::types::{Epoch, KeyHash, RequestContext, Version, WriterId, Zone};
 
@@ -91,10 +91,6 @@ impl Cells for Map {
         _: Option<Version>,
         _: WallTime,
     ) -> Result<Accepted, Full> {
-        unreachable!("nothing is agreed on here")
-    }
-
-    fn splice(&self, _key: &[u8], _splice: &Splice<'_>, _now: WallTime) -> Result<Accepted, Full> {
         unreachable!("nothing is agreed on here")
     }
 

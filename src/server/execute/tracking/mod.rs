@@ -62,8 +62,6 @@ pub(crate) struct Tracker {
     /// The slots for which invalidations were held, and an upper bound of the memory of those.
     pub(crate) due: BTreeSet<usize>,
     pub(crate) held_bytes: usize,
-    /// Whether other nodes cannot report their changes yet.
-    pub(crate) is_blind: bool,
     /// The store's mark when its changes were last collected.
     mark: u64,
 }
@@ -141,9 +139,6 @@ impl Tracker {
     /// Records that a client reads a key. The reply to its request with the number `sequence` may tell the version.
     pub(crate) fn note_read(&mut self, slot: usize, name: &[u8], sequence: Option<u64>) {
         let Some(id) = self.clients.get(&slot).map(|client| client.id) else { return };
-        if self.is_blind {
-            return self.hold(id, Some(&Bytes::copy_from_slice(name)));
-        }
         self.enter(id, name, sequence, false);
     }
 

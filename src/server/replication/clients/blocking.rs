@@ -5,7 +5,6 @@
 
 use crate::command::{CommandError, Dialect};
 use crate::message::failure::{Cause, Failure};
-use crate::message::topology::{Denial, ProtocolVersions};
 use crate::program::Program;
 use crate::program::waiter::Waiter;
 use crate::server::execute::engine::Engine;
@@ -28,9 +27,6 @@ impl Replication {
         let Self { operations, programs, .. } = self;
         if programs.last_number.is_none() || operations.view.ring.replicas() == 0 {
             return Err(Failure::Refused(Cause::NotOpen).into());
-        }
-        if operations.view.protocol < ProtocolVersions::V16 {
-            return Err(CommandError::Denied(Denial::NeedsUpgrade(ProtocolVersions::V16)));
         }
         let reply_to = ReplyTo {
             connection: 0,

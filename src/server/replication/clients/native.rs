@@ -8,7 +8,6 @@ use std::collections::HashMap;
 
 use crate::command::counted::operation_of;
 use crate::command::{Command, CommandError, Dialect, Reply};
-use crate::message::topology::ProtocolVersions;
 use crate::message::{Envelope, Request, RequestBatch, RequestId};
 use crate::metrics::ErrorKind;
 use crate::protocol::FrameLimits;
@@ -20,7 +19,6 @@ use crate::server::replication::clients::multi_key::{BatchParts, Parts, Rest};
 use crate::server::replication::clients::pending_replies::{Combine, PartReply};
 use crate::server::replication::clients::reply_to::KeptReply;
 use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
-use crate::space::Space;
 use crate::types::{KeyHash, Version};
 
 /// Starts the frame at the beginning of `input` at the replicas of its keys, if it concerns keys.
@@ -35,7 +33,7 @@ pub(crate) fn begin(
     let (operation, dialect) = (operation_of(&envelope.request), Dialect::Native(envelope.id));
     let context = dispatcher.client.session.context.with(envelope.level, envelope.durable);
     let given = Given { operation, dialect, hash, context, explicit: true };
-    if let Err(error) = dispatcher.check(context).and_then(|()| check_space(dispatcher, &envelope.request)) {
+    if let Err(error) = dispatcher.check(context) {
         return dispatcher.refuse(given, &error);
     }
     if let Request::Batch(batch) = envelope.request {
@@ -45,19 +43,6 @@ pub(crate) fn begin(
         return dispatcher.begin_other();
     };
     dispatcher.run(command, &given).unwrap_or_else(|error| dispatcher.refuse(given, &error))
-}
-
-/// Refuses a key outside database 0 until all nodes know databases.
-#[inline]
-fn check_space(dispatcher: &Dispatcher<'_, '_>, request: &Request<'_>) -> Result<(), CommandError> {
-    match request.key() {
-        Some(key) if is_prefixed(key) => dispatcher.check_protocol(ProtocolVersions::V15),
-        _ => Ok(()),
-    }
-}
-
-fn is_prefixed(key: &[u8]) -> bool {
-    Space::of(key).0 != Space::DEFAULT
 }
 
 /// Starts a batch.
@@ -70,7 +55,7 @@ fn begin_batch(
     if dispatcher.waits_for_all() {
         return Dispatch::Deferred;
     }
-    let (owner, lacks_spaces) = (dispatcher.owner(), dispatcher.check_protocol(ProtocolVersions::V15).err());
+    let owner = dispatcher.owner();
     let Dispatcher { engine, operations, client, .. } = dispatcher;
     engine.recorder.count(operation_of(&envelope.request));
     if batch.count() == 0 {
@@ -80,7 +65,7 @@ fn begin_batch(
     let pending_replies = client.pending_replies.get_or_insert_default();
     let combine = Combine::Batch { id: envelope.id, bytes_max: limits.frame_bytes_max };
     let sequence = pending_replies.add(&[], combine, batch.count(), false);
-    let known = known_outcomes(engine, batch, limits, lacks_spaces.as_ref());
+    let known = known_outcomes(engine, batch, limits);
     let mut parts = BatchParts {
         known: known.iter().map(|(number, ..)| *number).collect(),
         number: 0,
@@ -104,13 +89,11 @@ fn begin_batch(
     Dispatch::Started
 }
 
-/// The outcomes of requests that need no replicas, by index. `lacks_spaces` is the error for keys outside database 0,
-/// if the cluster cannot have them yet.
+/// The outcomes of requests that need no replicas, by index.
 fn known_outcomes(
     engine: &mut Engine,
     batch: RequestBatch<'_>,
     limits: &FrameLimits,
-    lacks_spaces: Option<&CommandError>,
 ) -> Vec<(u32, RequestId, KeptReply)> {
     // Whether each key is changed. Two keys with the same hash count as one; the second request is then refused.
     let mut asked: HashMap<KeyHash, bool> = HashMap::new();
@@ -125,9 +108,8 @@ fn known_outcomes(
                 continue;
             }
         };
-        let outcome = match (request.key(), lacks_spaces) {
-            (Some(key), Some(error)) if is_prefixed(key) => refused(engine, &request, error.clone()),
-            (Some(key), _) => {
+        let outcome = match request.key() {
+            Some(key) => {
                 let changes = !matches!(request, Request::Get { .. } | Request::GetRange { .. });
                 let hash = engine.shared.store.hash(key);
                 if !asked.get(&hash).is_some_and(|changed| *changed || changes) {
@@ -136,10 +118,10 @@ fn known_outcomes(
                 }
                 refused(engine, &request, CommandError::TwiceInBatch)
             }
-            (None, _) if request == Request::Ping => {
+            None if request == Request::Ping => {
                 KeptReply::Plain { reply: Reply::Status("PONG"), version: Version::default() }
             }
-            (None, _) => refused(engine, &request, CommandError::NotInBatch),
+            None => refused(engine, &request, CommandError::NotInBatch),
         };
         known.push((number, id, outcome));
     }

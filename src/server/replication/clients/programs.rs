@@ -20,7 +20,6 @@ use crate::config::program::{
     SERIES_BYTES_MAX,
 };
 use crate::message::failure::{Cause, Failure};
-use crate::message::topology::ProtocolVersions;
 use crate::message::{Condition, ExpiryChange};
 use crate::program::evaluate::Environment;
 use crate::program::scripts::{compile, concerns_cells, key_of};
@@ -172,7 +171,6 @@ impl Dispatcher<'_, '_> {
         program.setting.durable |= given.context.durable;
         prepare(&mut program, self.engine, self.client.session, form == Form::Block);
         program.setting.level = given.context.level;
-        self.check_protocol(ProtocolVersions::V15)?;
         self.check(given.context.with(None, program.setting.durable))?;
         if self.programs.last_number.is_none() || self.operations.view.ring.replicas() == 0 {
             return Err(Failure::Refused(Cause::NotOpen).into());
@@ -292,7 +290,7 @@ fn propose(
     if adds {
         operations.begin_or_postpone(store, waiting, (key, hash), context, &change);
     } else {
-        operations.begin(Some(store), waiting, key, hash, context, &change);
+        operations.begin(waiting, key, hash, context, &change);
     }
 }
 

@@ -11,7 +11,6 @@ use crate::command::spec::{CommandId, Spec, Subject, entry};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Dialect, PerKey, Read, Scan, ScanEnd};
 use crate::config::coordinator::KEYS_BESIDE_OTHERS_MAX;
-use crate::message::topology::{Denial, ProtocolVersions};
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
@@ -94,18 +93,7 @@ impl Dispatcher<'_, '_> {
         if !context.durable || self.operations.view.ring.replicas() == 0 {
             return Ok(());
         }
-        self.check_protocol(ProtocolVersions::V13).and_then(|()| self.engine.check_durable())
-    }
-
-    /// Checks that all nodes have this version of the protocol.
-    pub(crate) fn check_protocol(&self, version: u8) -> Result<(), CommandError> {
-        let view = &self.operations.view;
-        // A node that has no ring yet does not know the protocol either, and its coordinator refuses everything.
-        if view.protocol >= version || view.ring.replicas() == 0 {
-            Ok(())
-        } else {
-            Err(CommandError::Denied(Denial::NeedsUpgrade(version)))
-        }
+        self.engine.check_durable()
     }
 
     fn begin_command(&mut self, spec: &Spec, arguments: &Arguments<'_>, mut given: Given) -> Dispatch {
@@ -124,37 +112,25 @@ impl Dispatcher<'_, '_> {
             Subject::Keys(parser) => {
                 let arguments = words.in_space(space, spec, arguments);
                 given.hash = self.engine.first_hash(spec, &arguments);
-                self.check_protocol(ProtocolVersions::V15)
-                    .and_then(|()| parse(parser, &arguments, &self.engine.bounds(space)))
+                parse(parser, &arguments, &self.engine.bounds(space))
             }
             Subject::Node(_) | Subject::AtLevel => return self.begin_other(),
         };
         let started = parsed.and_then(|command| match command {
-            Command::MultiKey { .. } => match self.check_protocol(ProtocolVersions::V15) {
-                Err(CommandError::Denied(denial)) => Err(CommandError::NotAtomicYet(denial)),
-                _ => Ok(self.begin_in_series(arguments, given)),
-            },
-            Command::Read { read, .. }
-                if read.looks_into_collections()
-                    && self.operations.view.protocol >= ProtocolVersions::V16 =>
-            {
+            Command::MultiKey { .. } => Ok(self.begin_in_series(arguments, given)),
+            Command::Read { read, .. } if read.looks_into_collections() => {
                 Ok(self.begin_in_series(arguments, given))
             }
-            Command::PerKey { .. } if self.is_atomic(spec, arguments, &given) => {
+            Command::PerKey { .. }
+                if given.explicit
+                    && given.context.level == Level::Linearizable
+                    && spec.is_atomic_if_linearizable(arguments) =>
+            {
                 Ok(self.begin_alone(arguments, given))
             }
             command => self.run(command, &given),
         });
         started.unwrap_or_else(|error| self.refuse(given, &error))
-    }
-
-    /// Whether a command that does the same with each of its keys is to be atomic. Before all nodes have transactions,
-    /// it is linearizable key by key.
-    fn is_atomic(&self, spec: &Spec, arguments: &Arguments<'_>, given: &Given) -> bool {
-        given.explicit
-            && given.context.level == Level::Linearizable
-            && self.operations.view.protocol >= ProtocolVersions::V15
-            && spec.is_atomic_if_linearizable(arguments)
     }
 
     /// Replies with an error, after all earlier requests are answered.
@@ -249,7 +225,7 @@ impl Dispatcher<'_, '_> {
         if self.operations.coordinator.draw_repair_for_next_read(|random| store.shows_read(hash, key, random))
         {
             let (context, read) = (given.context, KeyOperation::Read(read));
-            self.operations.begin(None, Waiting::Comparison, key, hash, context, &read);
+            self.operations.begin(Waiting::Comparison, key, hash, context, &read);
         }
         true
     }
@@ -375,9 +351,6 @@ impl Dispatcher<'_, '_> {
                 Dispatch::Started
             }
             Command::Read { .. } | Command::Update { .. } => {
-                if let Command::Update { update, .. } = &command {
-                    self.check_protocol(update.needs_protocol())?;
-                }
                 let (key, key_operation) =
                     KeyOperation::of(&command, given.context.level, given.dialect).expect("it has one key");
                 let bytes_max = self.engine.shared.settings.value_bytes_max() + OVERHEAD_BYTES_MAX;

@@ -15,7 +15,6 @@ use crate::command::{CommandError, Reply, Scan, ScanEnd};
 use crate::config::link::TICK_INTERVAL;
 use crate::config::work;
 use crate::message::peer::{List, OperationId};
-use crate::message::topology::ProtocolVersions;
 use crate::protocol::page::{self, encode_list};
 use crate::protocol::peer::PeerMessage;
 use crate::server::replication::clients::reply_to::{KeptReply, ReplyTo};
@@ -210,13 +209,7 @@ impl ClusterScans {
         task.since = if again { task.since } else { now };
         (task.page_in_progress, task.round, task.asked, task.next) =
             (PageInProgress::begin(&operations.view, cursor), round, now, None);
-        let (view, space) = (&operations.view, task.space);
-        if space != Space::DEFAULT && view.protocol < ProtocolVersions::V15 && view.ring.replicas() > 0 {
-            // Such keys cannot exist yet, and nodes of the former release would not understand the request.
-            let page =
-                ClusterPage { next: 0, keys: Vec::new(), types: Vec::new(), total: 0, locked: Vec::new() };
-            return self.take_page(operations, shared, slot, &page, now);
-        }
+        let space = task.space;
         let operation = OperationId::Keys { slot: slot as u32, round };
         let (epoch, count) = (operations.view.epoch, task.purpose.page_keys().max(task.cells_min) as u32);
         let asks = List { operation, epoch, space, cursor, count };

@@ -10,7 +10,6 @@ use crate::cells::change::{ChangeInput, EvaluatedAside};
 use crate::cluster::view::RoutingView;
 use crate::config::program::{STEPS_ON_WORKER_MAX, TIME_MAX_IN_CLUSTER, TIME_MAX_TENTHS};
 use crate::message::peer::OperationId;
-use crate::message::topology::ProtocolVersions;
 use crate::program::evaluate::Evaluator;
 use crate::server::execute::environment::Node;
 use crate::server::machine::clock::Clock;
@@ -39,7 +38,6 @@ pub(crate) struct Evaluation {
     time_max: Duration,
     /// The present epoch, and that of the last flush.
     epochs: (Epoch, Epoch),
-    protocol: u8,
     /// Wake-ups for blocked clients, until the worker sends them.
     pub(crate) notices: Notices,
     worker: usize,
@@ -57,7 +55,6 @@ impl Evaluation {
     /// Adopts a view of the cluster, and its operation timeout.
     pub(crate) fn adopt(&mut self, view: &RoutingView, timeout: Duration) {
         (self.epochs, self.time_max) = ((view.epoch, view.flushed), timeout * TIME_MAX_TENTHS / 10);
-        self.protocol = view.protocol;
     }
 
     /// The store of the node.
@@ -74,7 +71,7 @@ impl Evaluation {
     pub(crate) fn parts(&mut self) -> (&mut Evaluator, Node<'_>) {
         let (shared, clock) = self.node.as_ref().expect("the worker has started");
         let mut node = Node::new(shared, *clock, Some(self.request_bytes_max), self.time_max);
-        (node.epochs, node.has_collections) = (self.epochs, self.protocol >= ProtocolVersions::V16);
+        node.epochs = self.epochs;
         node.steps_max = Some(STEPS_ON_WORKER_MAX);
         (&mut self.evaluator, node)
     }
@@ -83,12 +80,12 @@ impl Evaluation {
         &mut self,
         job: impl FnOnce(&mut Evaluator, &mut Node<'_>, &Store) -> Returned + Send + 'static,
     ) {
-        let &mut Self { request_bytes_max, epochs, protocol, worker, .. } = self;
+        let &mut Self { request_bytes_max, epochs, worker, .. } = self;
         let &(ref shared, clock) = self.node.as_ref().expect("the worker has started");
         self.aside.push(shared.run_aside(worker, move |shared| {
             let time_max = shared.settings.program_time_max().min(TIME_MAX_IN_CLUSTER);
             let mut node = Node::new(shared, clock, Some(request_bytes_max), time_max);
-            (node.epochs, node.has_collections) = (epochs, protocol >= ProtocolVersions::V16);
+            node.epochs = epochs;
             job(&mut Evaluator::default(), &mut node, &shared.store)
         }));
     }

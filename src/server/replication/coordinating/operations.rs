@@ -22,7 +22,6 @@ use crate::message::Refusal;
 use crate::message::peer::{
     OperationId, Proposal, ProposalOutcome, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
 };
-use crate::message::topology::ProtocolVersions;
 use crate::protocol::FrameLimits;
 use crate::protocol::peer::PeerMessage;
 use crate::protocol::resp::request::Arguments;
@@ -222,7 +221,7 @@ impl Operations {
         if !self.cache.is_on()
             || !self.cache.postpones(waiting, (key, hash), context, write(), &mut self.outbox)
         {
-            self.begin(Some(store), waiting, key, hash, context, key_operation);
+            self.begin(waiting, key, hash, context, key_operation);
         }
     }
 
@@ -246,14 +245,13 @@ impl Operations {
             }
             let (waiting, hash, context) = (next.waiting.begun_at(self.turn_at), next.hash, next.context);
             let (key, key_operation) = next.operation();
-            self.begin(Some(store), waiting, key, hash, context, &key_operation);
+            self.begin(waiting, key, hash, context, &key_operation);
         }
     }
 
     /// Starts an operation on a key.
     pub(crate) fn begin(
         &mut self,
-        store: Option<&Store>,
         waiting: Waiting,
         key: &[u8],
         hash: KeyHash,
@@ -267,23 +265,11 @@ impl Operations {
                 let operation = OperationId::Operation { slot: 0, round: 0 };
                 let remaining_ms = self.coordinator.timeout_ms();
                 let (epoch, proposed, durable) = (self.view.epoch, Proposed::Change(change), context.durable);
-                let proposal = Proposal {
-                    operation,
-                    epoch,
-                    remaining_ms,
-                    key,
-                    holds: None,
-                    report: None,
-                    proposed,
-                    durable,
-                };
+                let proposal =
+                    Proposal { operation, epoch, remaining_ms, key, report: None, proposed, durable };
                 return self.propose_here(waiting, hash, &proposal);
             }
-            KeyOperation::Change { change, .. } => {
-                let version = |store: &Store| store.inspect(hash, key, |cell| cell.map(|cell| cell.version));
-                let holds = store.filter(|_| self.view.protocol < ProtocolVersions::V17).and_then(version);
-                Action::Change { change, holds }
-            }
+            KeyOperation::Change { change, .. } => Action::Change { change },
         };
         let begun = match &waiting {
             Waiting::Client(reply_to) => reply_to.begun,

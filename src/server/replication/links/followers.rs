@@ -80,9 +80,9 @@ impl Replication {
         mem::take(&mut self.relay.reported)
     }
 
-    /// The epoch and the version of the protocol that this worker has adopted.
-    pub(crate) const fn epoch_and_protocol(&self) -> (Epoch, u8) {
-        (self.replica.epoch, self.operations.view.protocol)
+    /// The epoch that this worker has adopted.
+    pub(crate) const fn epoch(&self) -> Epoch {
+        self.replica.epoch
     }
 }
 

@@ -11,11 +11,9 @@ use bytes::Bytes;
 use crate::cluster::anti_entropy::{answer, answer_copy};
 use crate::cluster::forwarding::OwnedProposal;
 use crate::cluster::link::{Long, Outgoing, PostponedReads, ReceivedMessage};
-use crate::cluster::replica::{Cells, Replica};
+use crate::cluster::replica::Replica;
 use crate::cluster::view::RoutingView;
-use crate::command::budget::Budget;
 use crate::config::link::{BULKY_VALUE_BYTES_MIN, HANDSHAKE_TIMEOUT, LONG_VALUE_BYTES_MIN};
-use crate::config::work;
 use crate::message::peer::{
     CollectionFloor, Fetch, HeldSpan, OperationId, ReplicaRefusal, ReplicaRequest, ReplicaResponse,
     ReplicaResult, ReplicaTask,
@@ -219,7 +217,6 @@ impl InboundLink {
         host: &Host<'_>,
         said: &mut Said,
         replica_requests: &mut ReplicaRequests,
-        budget: &mut Budget,
     ) -> Result<Welcome, LinkError> {
         let Host { cluster, store, limits, .. } = *host;
         let ended = self.wire.receive();
@@ -251,14 +248,9 @@ impl InboundLink {
                 ahead.add(decode_peer(message.frame, limits)?, store);
             }
             for message in ahead.messages(store) {
-                let before = spliced_value(message, store);
                 serve(message, Shareable(None), host, said, &mut answers, output)?;
                 served += 1;
-                let after = spliced_value(message, store);
-                // If the value has moved, it was copied.
-                let copied_bytes = after.filter(|_| before != after).map_or(0, |(_, bytes)| bytes);
-                budget.charge(copied_bytes / work::BYTES_PER_STEP);
-                if output.is_full() || copied_bytes > 0 && budget.is_spent() {
+                if output.is_full() {
                     break;
                 }
             }
@@ -377,16 +369,6 @@ impl Answers<'_> {
             None => output.short().extend_from_slice(&frame),
         }
     }
-}
-
-/// For a splice, the address and length of the present value; `None` for other messages.
-#[inline]
-fn spliced_value(message: &PeerMessage<'_>, store: &Store) -> Option<(usize, usize)> {
-    let PeerMessage::ReplicaRequest(ReplicaRequest { key, task: ReplicaTask::Splice(_), .. }) = message
-    else {
-        return None;
-    };
-    Cells::inspect(store, key, |cell| cell.map(|cell| (cell.value().as_ptr().addr(), cell.value().len())))
 }
 
 /// Serves a message, and appends the answer to `output`.

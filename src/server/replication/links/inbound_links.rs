@@ -13,7 +13,6 @@ use slab::Slab;
 
 use crate::cluster::forwarding::OwnedProposal;
 use crate::cluster::link::Long;
-use crate::command::budget::Budget;
 use crate::config::link::INBOUND_MAX;
 use crate::message::peer::ReplicaResponse;
 use crate::protocol::handshake::LinkRefusal;
@@ -169,14 +168,13 @@ impl InboundLinks {
         host: &Host<'_>,
         registry: &Registry,
         received: &mut InboundMessages,
-        budget: &mut Budget,
     ) {
         let mut queued = std::mem::take(&mut self.queued);
         for slot in queued.drain(..) {
             let Some(inbound_link) = self.inbound_links.get_mut(slot) else { continue };
             inbound_link.queued = false;
             let (before, serial, mut said) = (inbound_link.node(), inbound_link.serial, Said::default());
-            let attended = inbound_link.attend(host, &mut said, &mut self.replica_requests, budget);
+            let attended = inbound_link.attend(host, &mut said, &mut self.replica_requests);
             received.newcomers.extend(inbound_link.node().filter(|_| before.is_none()));
             if inbound_link.has_unsaved() && !self.unsaved.contains(&slot) {
                 self.unsaved.push(slot);

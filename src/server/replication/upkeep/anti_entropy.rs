@@ -228,7 +228,7 @@ fn carry_out(
         RoundOrder::Repair(number, key) => {
             let waiting = Waiting::Own { operation: OwnOperation::Repair { round: number }, begun: now };
             let repair = KeyOperation::Write(Action::Repair);
-            operations.begin(None, waiting, &key, store.hash(&key), RequestContext::at(Level::All), &repair);
+            operations.begin(waiting, &key, store.hash(&key), RequestContext::at(Level::All), &repair);
         }
     }
     own_answer

@@ -12,7 +12,6 @@ use crate::cluster::replica::ReplicaRole;
 use crate::config::CLOCK_AHEAD_MAX;
 use crate::config::control::WAIT_LOG_INTERVAL;
 use crate::config::recovery::{LEFTOVER_SHARDS, PAGE_TIMEOUT};
-use crate::message::topology::ProtocolVersions;
 use crate::protocol::page::{Page, encode_fetch};
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
@@ -300,8 +299,7 @@ impl Recoveries {
         }
         let Operations { outbox, view, .. } = operations;
         recovering.machine.resume(now, view, |node, fetch| {
-            let held = || store.held_spans(fetch.from, |token| view.sends(node, view.own, token));
-            let held = (view.protocol >= ProtocolVersions::V13).then(held).unwrap_or_default();
+            let held = store.held_spans(fetch.from, |token| view.sends(node, view.own, token));
             cluster.events.add(ClusterEvent::ByteMoved, size_of_val(held.as_slice()));
             encode_fetch(&fetch, held, outbox.messages.staged[usize::from(node.0)].urgent());
         });

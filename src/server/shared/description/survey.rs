@@ -11,7 +11,6 @@ use crate::config::Durability;
 use crate::config::metrics::COLLECTION_TIMEOUT;
 use crate::message::control::ControlMessage;
 use crate::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
-use crate::message::topology::ProtocolVersions;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::collection::{ClusterSearch, Sought};
@@ -21,7 +20,7 @@ use crate::types::{NodeNumber, Timestamp};
 /// A survey that waits for the answers of the other nodes.
 pub(crate) struct Surveying {
     cluster: Arc<ClusterHandle>,
-    /// `None` if the cluster's protocol has no reports.
+    /// `None` if the other nodes could not be asked.
     search: Option<Arc<ClusterSearch>>,
     until: Timestamp,
 }
@@ -35,11 +34,8 @@ impl Surveying {
         requester: Option<usize>,
     ) -> Option<Self> {
         let topology = &cluster.snapshot().topology;
-        let mut search = None;
-        if topology.protocol >= ProtocolVersions::V14 {
-            let others = topology.nodes.keys().copied().filter(|node| *node != cluster.own.node).collect();
-            search = Some(ClusterSearch::begin(cluster, Sought::Reports, others, requester)?);
-        }
+        let others = topology.nodes.keys().copied().filter(|node| *node != cluster.own.node).collect();
+        let search = Some(ClusterSearch::begin(cluster, Sought::Reports, others, requester)?);
         Some(Self { cluster: Arc::clone(cluster), search, until: now.after(COLLECTION_TIMEOUT) })
     }
 

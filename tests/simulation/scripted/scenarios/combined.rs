@@ -7,7 +7,7 @@ use annulus::message::peer::Cell;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Timestamp, WallTime};
 
-use crate::scripted::stage::{KEY, Stage, WALL, cell, change, coordinator, replicas, view};
+use crate::scripted::stage::{KEY, Stage, WALL, cell, change, changed_cell, coordinator, replicas, view};
 
 /// Changes arrive while the first of them waits for promises. Returns the results after one more round trip, and the
 /// number of accept requests to each replica.
@@ -84,7 +84,7 @@ fn changes_whose_round_is_lost_are_all_unknown_to_their_clients() {
 fn a_change_whose_key_is_collected(bug: SeededBug) -> Vec<String> {
     let mut stage = Stage::new(3);
     let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
+    stage.put(&[n0, n1, n2], KEY, changed_cell(400, b"0"));
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     change(&mut proposer, &mut told, stage.store(n0), KEY, b"+");
     stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1]);

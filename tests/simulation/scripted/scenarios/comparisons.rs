@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use annulus::cluster::anti_entropy::{AntiEntropy, ComparedCells, RoundOrder, answer};
+use annulus::cluster::anti_entropy::{AntiEntropy, ComparedCells, RoundOrder, answer, answer_copy};
 use annulus::cluster::replica::{Cells, Merged, Source};
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, CollectionFloor, Content, RangeStep, SliceDigest};
@@ -133,7 +133,16 @@ fn named_beside_a_full_replica() -> Vec<u16> {
         rounds.resume(Timestamp(step * 10 * MS), &view, floor, Duration::from_secs(1), &mut orders);
         for order in orders {
             match order {
-                RoundOrder::Copy(..) => unreachable!("the oldest protocol has no copies"),
+                RoundOrder::Copy(to, frame) => {
+                    // The cells go to a store of their own, so the replica still lacks them.
+                    let Some((PeerMessage::RangeCopy(copy), _)) = next_message(&frame) else {
+                        panic!("no copy")
+                    };
+                    let (held, mut bytes) =
+                        (if to == nodes[2] { store() } else { store_with(OLD) }, Vec::new());
+                    answer_copy(&copy, &active_replica(view.epoch), floor, &held, &mut bytes);
+                    rounds.handle(to, &next_message(&bytes).expect("it answers").0, &held);
+                }
                 RoundOrder::Repair(number, _) => rounds.repaired(number, false),
                 RoundOrder::Ask(to, request) => {
                     let (store, mut bytes) = (&stores[usize::from(to.0) - 1], Vec::new());

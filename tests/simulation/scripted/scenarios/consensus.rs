@@ -84,8 +84,8 @@ fn a_replica_that_holds_a_version_below_a_promise_has_not_refused_it() {
 fn a_condition_that_held_for_one_replica() -> Vec<String> {
     let stage = Stage::new(3);
     let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1], KEY, cell(400, b"5"));
-    stage.put(&[n2], KEY, Cell { version: version(300), content: Content::Tombstone });
+    stage.put(&[n0, n1], KEY, cell(4_000, b"5"));
+    stage.put(&[n2], KEY, Cell { version: version(3_000), content: Content::Tombstone });
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
     change(&mut proposer, &mut told, stage.store(n0), KEY, b"!");
     stage.deliver(&mut proposer, &mut told, &[n0, n2]);
@@ -167,8 +167,11 @@ fn look_twice(stage: &Stage, views: [RoutingView; 2]) -> Vec<String> {
         println!("a look at {reached:?}");
         let (mut looker, mut told) = coordinator(view, writer, 10 * u64::from(writer));
         change(&mut looker, &mut told, stage.store(reached[0]), KEY, b"?");
-        for _ in 0..3 {
-            stage.deliver(&mut looker, &mut told, &reached);
+        // The looker ends as soon as it has answered.
+        for node in reached.repeat(3) {
+            if told.told.is_empty() {
+                stage.deliver(&mut looker, &mut told, &[node]);
+            }
         }
         all.extend(told.told);
     }

@@ -119,16 +119,8 @@ impl Table {
         let operation = OperationId::Operation { slot: 0, round: 0 };
         let proposed = Proposed::Change(b"+");
         let (epoch, key, remaining_ms) = (Epoch(1), &b"key"[..], 60_000);
-        let proposal = Proposal {
-            operation,
-            epoch,
-            remaining_ms,
-            key,
-            holds: None,
-            report: None,
-            proposed,
-            durable: false,
-        };
+        let proposal =
+            Proposal { operation, epoch, remaining_ms, key, report: None, proposed, durable: false };
         let (wall, hash) = (self.wall(), self.stores[0].hash(key));
         let (coordinator, sink) = &mut self.proposers[proposer];
         coordinator.observe(Timestamp(self.now_ns), wall);

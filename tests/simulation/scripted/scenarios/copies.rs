@@ -9,7 +9,6 @@ use annulus::cluster::replica::{Cells, Source};
 use annulus::cluster::ring::{Member, Ring};
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, CollectionFloor, Content};
-use annulus::message::topology::ProtocolVersions;
 use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
@@ -51,7 +50,6 @@ fn compare(stores: &[Store; 3], change: impl FnOnce(&mut RoutingView)) -> (usize
     let member = |node| Member { node, token_owner: node, zone: Zone(0), virtual_nodes: 4 };
     let ring = Ring::new(&NODES.map(member), NonZeroUsize::new(3).expect("not zero"), 7);
     let mut view = RoutingView::new(Epoch(1), Arc::new(ring), NODES[0], NODES);
-    view.protocol = ProtocolVersions::V14;
     change(&mut view);
     let (mut rounds, replica, mut singles) = (AntiEntropy::new(PART_BITS), active_replica(view.epoch), 0);
     for step in 1.. {
@@ -121,11 +119,6 @@ fn a_cell_that_was_streamed_makes_no_majority_for_a_copy() {
     let is_copied = || is_copied(&[0, 1], |view| view.set_streamed([(NODES[1], WallTime(850))]));
     assert!(!is_copied());
     assert!(with_bug(SeededBug::StreamedCounted, is_copied));
-}
-
-#[test]
-fn nodes_of_an_earlier_protocol_are_sent_no_copy() {
-    assert!(!is_copied(&[0, 1], |view| view.protocol = ProtocolVersions::V13));
 }
 
 #[test]

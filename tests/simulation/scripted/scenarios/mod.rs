@@ -9,6 +9,7 @@ mod expiry;
 mod guards;
 mod late_flush;
 mod leaves;
+mod long_values;
 mod openings;
 mod pairs;
 mod patches;
@@ -16,7 +17,7 @@ mod quorums;
 mod reads;
 mod rejoining;
 mod repeats;
-mod splices;
+
 mod streamed;
 mod transfers;
 mod votes;

@@ -3,23 +3,15 @@
 
 use annulus::cluster::coordinator::{Action, Coordinator};
 use annulus::cluster::replica::Cells;
-use annulus::cluster::view::RoutingView;
 use annulus::message::peer::{Cell, ReplicaTask};
-use annulus::message::topology::ProtocolVersions;
 use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::SeededBug;
 use annulus::types::{Level, NodeNumber, Stamp, Timestamp, Version};
 
 use crate::scripted::stage::{
-    KEY, Sink, Stage, WALL, begin, cell, coordinator, differs, increment, next_message, replicas, version,
-    view,
+    KEY, Sink, Stage, WALL, begin, cell, differs, increment, next_message, quick_coordinator, replicas,
+    version, view,
 };
-
-fn newest_view(own: NodeNumber) -> RoutingView {
-    let mut view = view(own, &replicas());
-    view.protocol = ProtocolVersions::V17;
-    view
-}
 
 /// The proposer's replica has 0, and the others have 5.
 fn behind() -> Stage {
@@ -48,7 +40,7 @@ fn finish(stage: &Stage, proposer: &mut Coordinator, sink: &mut Sink) -> usize {
 /// A client of the proposer's node increments the key. Also returns the number of requests for promises.
 fn increment_at_the_proposer(stage: &Stage) -> (Vec<String>, usize) {
     let [n0, ..] = replicas();
-    let (mut proposer, mut sink) = coordinator(newest_view(n0), 2, 0);
+    let (mut proposer, mut sink) = quick_coordinator(view(n0, &replicas()), 2, 0);
     increment(&mut proposer, &mut sink, stage.store(n0), KEY);
     let prepares = finish(stage, &mut proposer, &mut sink);
     (sink.told, prepares)
@@ -58,8 +50,8 @@ fn increment_at_the_proposer(stage: &Stage) -> (Vec<String>, usize) {
 fn forward(stage: &Stage, change: &[u8]) -> (Vec<String>, usize) {
     let [n0, n1, _] = replicas();
     let ((mut proposer, mut sink), (mut other, mut told)) =
-        (coordinator(newest_view(n0), 2, 0), coordinator(newest_view(n1), 3, 0));
-    begin((&mut other, &mut told), KEY, Level::Linearizable, Action::Change { change, holds: None });
+        (quick_coordinator(view(n0, &replicas()), 2, 0), quick_coordinator(view(n1, &replicas()), 3, 0));
+    begin((&mut other, &mut told), KEY, Level::Linearizable, Action::Change { change });
     stage.deliver(&mut other, &mut told, &[n1]);
     stage.hand_on((&mut other, &mut told), n0, (&mut proposer, &mut sink));
     let prepares = finish(stage, &mut proposer, &mut sink);
@@ -124,7 +116,7 @@ fn a_report_counts_only_for_the_cell_that_it_names() {
 /// The refusals of the other replicas arrive after the increment has timed out. Returns its result and that of a read.
 fn refusals_after_the_deadline() -> Vec<String> {
     let (stage, [n0, n1, n2]) = (behind(), replicas());
-    let (mut proposer, mut sink) = coordinator(newest_view(n0), 2, 0);
+    let (mut proposer, mut sink) = quick_coordinator(view(n0, &replicas()), 2, 0);
     increment(&mut proposer, &mut sink, stage.store(n0), KEY);
     stage.deliver(&mut proposer, &mut sink, &[n0, n0]);
     proposer.handle_timeout(Timestamp(2_000_000_000), &mut sink);
@@ -142,11 +134,11 @@ fn a_cell_that_no_majority_has_backed_is_sent_to_nobody_as_a_repair() {
 fn a_replica_whose_promise_is_not_used_gets_the_cell_under_a_higher_ballot() {
     let (stage, [n0, n1, _]) = (Stage::new(3), replicas());
     let ((mut proposer, mut sink), (mut other, mut told)) =
-        (coordinator(newest_view(n0), 2, 0), coordinator(newest_view(n1), 3, 20));
+        (quick_coordinator(view(n0, &replicas()), 2, 0), quick_coordinator(view(n1, &replicas()), 3, 20));
     increment(&mut proposer, &mut sink, stage.store(n0), KEY);
     stage.deliver(&mut proposer, &mut sink, &[n0]);
     increment(&mut proposer, &mut sink, stage.store(n0), KEY);
-    begin((&mut other, &mut told), KEY, Level::Linearizable, Action::Change { change: b"+", holds: None });
+    begin((&mut other, &mut told), KEY, Level::Linearizable, Action::Change { change: b"+" });
     stage.deliver(&mut other, &mut told, &[n1]);
     stage.hand_on((&mut other, &mut told), n0, (&mut proposer, &mut sink));
     finish(&stage, &mut proposer, &mut sink);
@@ -157,7 +149,7 @@ fn a_replica_whose_promise_is_not_used_gets_the_cell_under_a_higher_ballot() {
 /// After one lost race, an increment of another key is repeated, and a plain write overtakes it.
 fn races_of_two_keys() -> Vec<String> {
     let (stage, [n0, n1, n2]) = (behind(), replicas());
-    let (mut proposer, mut sink) = coordinator(newest_view(n0), 2, 0);
+    let (mut proposer, mut sink) = quick_coordinator(view(n0, &replicas()), 2, 0);
     increment(&mut proposer, &mut sink, stage.store(n0), KEY);
     finish(&stage, &mut proposer, &mut sink);
     increment(&mut proposer, &mut sink, stage.store(n0), b"other");
@@ -179,7 +171,7 @@ fn promises_come_first_while_plain_writes_race_with_changes() {
 fn promise_before_the_copy(action: Action<'_>, second: usize) -> Vec<String> {
     let (stage, [n0, n1, n2]) = (Stage::new(3), replicas());
     stage.put(&[n0, n1], KEY, cell(1, b"5"));
-    let (mut proposer, mut sink) = coordinator(newest_view(n0), 2, 0);
+    let (mut proposer, mut sink) = quick_coordinator(view(n0, &replicas()), 2, 0);
     begin((&mut proposer, &mut sink), KEY, Level::Linearizable, action);
     stage.deliver(&mut proposer, &mut sink, &[n0, n0, n0, replicas()[second], n0, n1, n2]);
     finish(&stage, &mut proposer, &mut sink);
@@ -196,7 +188,7 @@ fn promise_before_the_copy(action: Action<'_>, second: usize) -> Vec<String> {
 #[test]
 fn a_write_that_a_promise_has_overtaken_arrives_in_its_own_version() {
     let (bug, same, anew) = (SeededBug::OvertakenWriteStoredAnew, "the write", "a new version");
-    let watch = |second| promise_before_the_copy(Action::Change { change: b"?", holds: None }, second);
+    let watch = |second| promise_before_the_copy(Action::Change { change: b"?" }, second);
     differs(|| watch(1), &["told 5", same, same, same], bug, &["told 5", same, same, "nothing"]);
     differs(|| watch(2), &["told 5", same, same, same], bug, &["told 5", anew, anew, anew]);
     let read = || promise_before_the_copy(Action::Confirm, 1);

@@ -10,7 +10,6 @@ use annulus::message::peer::{
     Cell, Content, OperationId, Proposal, Proposed, ReplicaRefusal, ReplicaResponse, ReplicaResult,
     ReplicaTask,
 };
-use annulus::message::topology::ProtocolVersions;
 use annulus::protocol::peer::PeerMessage;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::store::Store;
@@ -19,7 +18,8 @@ use annulus::{decide, encode_update, resp_reply};
 use bytes::Bytes;
 
 use crate::scripted::stage::{
-    KEY, Sink, Stage, WALL, cell, coordinator, decode_answer, differs, next_message, replicas, version, view,
+    KEY, Sink, Stage, WALL, cell, changed_cell, coordinator, decode_answer, differs, next_message, replicas,
+    version, view,
 };
 
 const LARGE: usize = 100_000;
@@ -60,8 +60,7 @@ struct Proposer<'s> {
 impl<'s> Proposer<'s> {
     /// The proposer on the first of the nodes that it reaches. A higher `writer` has higher ballots.
     fn new(stage: &'s Stage, reached: &[NodeNumber], writer: u32) -> Self {
-        let mut view = view(reached[0], reached);
-        view.protocol = ProtocolVersions::V16;
+        let view = view(reached[0], reached);
         let (coordinator, sink) = coordinator(view, writer, writer.into());
         Self { stage, coordinator, node: Node { store: stage.store(reached[0]), sink }, wholes: 0 }
     }
@@ -70,17 +69,9 @@ impl<'s> Proposer<'s> {
         let change =
             encode_update(format!("{command}\r\n").as_bytes(), WALL, LARGE).expect("it is an update");
         let (operation, proposed) = (OperationId::Operation { slot: 0, round: 0 }, Proposed::Change(&change));
-        let (epoch, remaining_ms, holds) = (Epoch(1), 1000, None);
-        let proposal = Proposal {
-            operation,
-            epoch,
-            remaining_ms,
-            key: KEY,
-            holds,
-            report: None,
-            proposed,
-            durable: false,
-        };
+        let (epoch, remaining_ms) = (Epoch(1), 1000);
+        let proposal =
+            Proposal { operation, epoch, remaining_ms, key: KEY, report: None, proposed, durable: false };
         self.coordinator.propose(ClientTag(0), None, self.node.store.hash(KEY), &proposal, &mut self.node);
     }
 
@@ -125,7 +116,7 @@ impl<'s> Proposer<'s> {
 /// Three replicas with a large value of dashes.
 fn stage() -> Stage {
     let stage = Stage::new(3);
-    stage.put(&replicas(), KEY, cell(400, &vec![b'-'; LARGE]));
+    stage.put(&replicas(), KEY, changed_cell(400, &vec![b'-'; LARGE]));
     stage
 }
 

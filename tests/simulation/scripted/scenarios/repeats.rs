@@ -40,7 +40,7 @@ fn a_change_is_not_forwarded_again_when_the_link_to_its_proposer_breaks() {
     let [n0, n1, n2] = replicas();
     let lose_the_answer = || {
         let (stage, (mut node, mut told)) = (Stage::new(3), coordinator(view(FAR, &replicas()), 2, 0));
-        begin((&mut node, &mut told), KEY, Level::Linearizable, Action::Change { change: b"+", holds: None });
+        begin((&mut node, &mut told), KEY, Level::Linearizable, Action::Change { change: b"+" });
         for writer in 3..5 {
             let (mut proposer, mut sink) = coordinator(view(n0, &replicas()), writer, (10 * writer).into());
             stage.hand_on((&mut node, &mut told), n0, (&mut proposer, &mut sink));

@@ -7,7 +7,7 @@ use annulus::cluster::recovery::{MergedPage, Recovery};
 use annulus::cluster::replica::Cells;
 use annulus::cluster::view::RoutingView;
 use annulus::message::peer::Cell;
-use annulus::message::topology::{ProtocolVersions, TopologyChange};
+use annulus::message::topology::TopologyChange;
 use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, NodeNumber, Stamp, Timestamp, Version, WallTime, WriterId};
 
@@ -26,8 +26,7 @@ fn receive_a_key() -> Vec<String> {
     let ballot = Version { stamp: Stamp::at(WallTime(WALL.0 - 200)), writer: WriterId(9) };
     assert!(Cells::prepare(stage.store(comes), key, ballot, |found| found.is_ok()));
     let mut view = RoutingView::new(Epoch(1), ring(3, 3), comes, sources);
-    (view.next_ring, view.receiving, view.protocol) =
-        (Some(Arc::clone(&new)), Some(Epoch(1)), ProtocolVersions::V14);
+    (view.next_ring, view.receiving) = (Some(Arc::clone(&new)), Some(Epoch(1)));
     let (mut recovery, own) = (Recovery::new(Duration::from_secs(1)), stage.store(comes));
     for now in (1..100).map(|step| Timestamp(step * MS)) {
         if recovery.is_recovered(&view) {

@@ -173,7 +173,10 @@ fn a_page_that_comes_after_it_was_reported_up_to_when_cells_were_streamed() {
     world.epoch = Epoch(2);
     let mut recovery = Recovery::new(Duration::from_millis(500));
     let mut asked = Vec::new();
-    recovery.resume(Timestamp(1), &view(2, d, &all, for_ever), |node, fetch| asked.push((node, fetch)));
+    // The sources take turns.
+    for now in [1, 150_000_000, 300_000_000].map(Timestamp) {
+        recovery.resume(now, &view(2, d, &all, for_ever), |node, fetch| asked.push((node, fetch)));
+    }
     let page_of = |node| asked.iter().find(|(asked, _)| *asked == node).expect("it was asked").1.operation;
     for node in [a, b] {
         world.hand_over(node, d);

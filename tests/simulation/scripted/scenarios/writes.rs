@@ -10,7 +10,7 @@ use annulus::seeded_bug::{SeededBug, with_bug};
 use annulus::types::{Epoch, Level, Stamp, Timestamp, Version, WallTime, WriterId};
 
 use crate::scripted::stage::{
-    FAR, KEY, Stage, WALL, begin, cell, coordinator, increment, put, replicas, ring, view,
+    FAR, KEY, Stage, WALL, begin, cell, changed_cell, coordinator, increment, put, replicas, ring, view,
 };
 
 /// A proposer's clock is behind that of a writer, whose write meets its promise and is forwarded to it. A late copy of
@@ -18,7 +18,7 @@ use crate::scripted::stage::{
 fn a_late_copy_of_a_write_that_was_handed_over() -> Vec<String> {
     let stage = Stage::new(3);
     let [n0, n1, n2] = replicas();
-    stage.put(&[n0, n1, n2], KEY, cell(400, b"0"));
+    stage.put(&[n0, n1, n2], KEY, changed_cell(400, b"0"));
     println!("an increment: accepted at n0 and n1, which promise the next ballot");
     let (mut proposer, mut told) = coordinator(view(n0, &[n0, n1]), 2, 0);
     increment(&mut proposer, &mut told, stage.store(n0), KEY);
@@ -32,17 +32,21 @@ fn a_late_copy_of_a_write_that_was_handed_over() -> Vec<String> {
     stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1]);
     stage.hand_on((&mut writer, &mut written), n0, (&mut proposer, &mut told));
     assert_eq!(written.told, ["written"]);
-    println!("another increment, then the late copy");
-    increment(&mut proposer, &mut told, stage.store(n0), KEY);
+    println!("a put of 200, of a clock between the two; then the late copy");
+    let (mut other, mut done) = coordinator(view(FAR, &[n0, n1]), 4, 10);
+    begin((&mut other, &mut done), KEY, Level::Quorum, put(b"200"));
+    stage.deliver(&mut other, &mut done, &[n0, n1]);
+    stage.hand_on((&mut other, &mut done), n0, (&mut proposer, &mut told));
     stage.deliver(&mut proposer, &mut told, &[n0, n1, n0, n1]);
-    assert_eq!(told.told, ["told 1", "told 101"]);
+    stage.hand_on((&mut other, &mut done), n0, (&mut proposer, &mut told));
+    assert_eq!(done.told, ["written"]);
     stage.serve(n2, &late);
     stage.read(view(n2, &[n1]), KEY, 60)
 }
 
 #[test]
 fn a_write_that_is_proposed_below_its_own_copies() {
-    assert_eq!(a_late_copy_of_a_write_that_was_handed_over(), ["reads 101"]);
+    assert_eq!(a_late_copy_of_a_write_that_was_handed_over(), ["reads 200"]);
     let lost = ["reads 100"];
     assert_eq!(
         with_bug(SeededBug::BallotBelowTheCopies, a_late_copy_of_a_write_that_was_handed_over),

@@ -2,11 +2,7 @@
 //!
 //! Invariant: a majority has promised the ballot before a replica accepts, counting that replica's own promise. A
 //! replica that has not promised yet does so when it is asked, and accepts only if it holds nothing above the base; a
-//! patch needs exactly that base. Before version 17 of the protocol a whole cell goes only to replicas that have
-//! promised. Before version 16 a splice takes the place of a patch; it needs a promise, and does not carry the next
-//! one.
-
-use std::ops::Range;
+//! patch needs exactly that base.
 
 use bytes::Bytes;
 
@@ -18,11 +14,9 @@ use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::view::RoutingView;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::peer::{
-    Kind, LastAcceptance, OperationId, Proposed, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Splice,
-    Supersession,
+    LastAcceptance, OperationId, Proposed, Rank, ReplicaRefusal, ReplicaResult, ReplicaTask, Supersession,
 };
 use crate::seeded_bug::seeded_bug;
-use crate::types::ValueType;
 
 /// The state of the last acceptance.
 #[derive(Default)]
@@ -45,12 +39,8 @@ pub(super) struct Acceptances {
     pub(super) tells: Option<usize>,
     /// The rank of the cell on which the decision was based.
     pub(super) decided_on: Option<Rank>,
-    /// The range of the value that differs from that cell, if known.
-    pub(super) changed: Option<Range<usize>>,
     /// Replicas that lack that cell.
     pub(super) lacking: Set,
-    /// Whether replicas that have not promised are asked to accept a whole cell too.
-    pub(super) is_open: bool,
     /// Whether the round sends a patch, and until the round ends the series with that patch.
     pub(super) is_patched: bool,
     pub(super) patch: Bytes,
@@ -77,8 +67,7 @@ fn names_plain_write(refusal: &ReplicaResult<'_>) -> bool {
 impl Proposer {
     /// The replicas that may be asked to accept. One that alone has promised must wait for another.
     pub(super) fn askable(&self, view: &RoutingView) -> Set {
-        let (&Acceptances { is_open, is_patched, .. }, promised) = (&self.acceptances, self.promises.given);
-        let others = if is_open || is_patched { self.replicas.reachable(view) } else { Set::default() };
+        let (promised, others) = (self.promises.given, self.replicas.reachable(view));
         let has_majority = self.quorum.is_met(promised);
         seeded_bug!(AcceptedAlone => let has_majority = true);
         if has_majority { promised.union(others) } else { others.without(promised) }
@@ -114,7 +103,8 @@ impl Proposer {
             (self.replicas.place_of(env.view.own)?, self.replicas.place_of(front.requester?)?);
         let both = Set::default().with(own).with(teller);
         let over = self.acceptances.decided_on.filter(|over| !over.expired).map(|over| over.version);
-        let is_fresh = stale.is_none() || over.is_some() && front.holds == over;
+        let reported = front.report.and_then(|report| Some(report.rank?.version));
+        let is_fresh = stale.is_none() || over.is_some() && reported == over;
         let bytes = self.value.bytes().len().max(attempt.replies.first.len());
         let is_one = attempt.replies.count() == 1 && matches!(front.proposed, Proposed::Change(_));
         let suffice = own != teller && both.is_within(self.promises.given) && self.quorum.is_met(both);
@@ -171,34 +161,13 @@ impl Proposer {
         let value = std::mem::take(&mut self.value);
         value.announce_shareable(env.out);
         let (cell, next) = (base.with(value.bytes()), self.next.ballot);
-        let task = match self.splice(place, value.bytes(), env) {
-            _ if !self.promises.given.contains(place) => {
-                ReplicaTask::AcceptOver { base: self.acceptances.decided_on, cell, next }
-            }
-            Some(splice) => ReplicaTask::Splice(splice),
-            None => ReplicaTask::Accept { cell, next },
+        let task = if self.promises.given.contains(place) {
+            ReplicaTask::Accept { cell, next }
+        } else {
+            ReplicaTask::AcceptOver { base: self.acceptances.decided_on, cell, next }
         };
         self.send(place, task, env);
         self.value = value;
-    }
-
-    /// The splice to send to the replica at `place` instead of the whole cell, if that saves enough.
-    pub(super) fn splice<'v, O>(
-        &self,
-        place: usize,
-        value: &'v [u8],
-        env: &Env<'_, O>,
-    ) -> Option<Splice<'v>> {
-        let changed = self.acceptances.changed.clone().filter(|changed| changed.len() <= value.len() / 2)?;
-        let (cell, base) = (self.base?, self.acceptances.decided_on?);
-        let Kind::Value { expires_at, value_type: ValueType::String } = cell.kind else { return None };
-        // The local node shares the whole value in memory.
-        let whole = self.next.ballot.is_some() || self.acceptances.lacking.contains(place);
-        if whole || self.replicas.node(place) == env.view.own {
-            return None;
-        }
-        let (offset, part) = (u32::try_from(changed.start).ok()?, &value[changed]);
-        Some(Splice { base: base.version, version: cell.rank.version, expires_at, offset, part })
     }
 
     pub(super) fn handle_acceptance<O: Effects>(
@@ -257,17 +226,6 @@ impl Proposer {
             {
                 self.acceptances.lacking.remove(place);
                 self.round.parked.insert(place);
-            }
-            // A second refusal means that it answers a repeated message, or is faulty: the whole value was already
-            // sent.
-            ReplicaResult::Refused(ReplicaRefusal::NeedsWhole)
-                if self.acceptances.lacking.contains(place) =>
-            {
-                return self.round.pending.insert(place);
-            }
-            ReplicaResult::Refused(ReplicaRefusal::NeedsWhole) => {
-                self.acceptances.lacking.insert(place);
-                return self.send_accept(place, env);
             }
             ReplicaResult::Refused(refusal) if refusal.passes() => self.round.parked.insert(place),
             ReplicaResult::Refused(ReplicaRefusal::NotPromised) => self.acceptances.lagging.insert(place),

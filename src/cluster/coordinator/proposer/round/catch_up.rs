@@ -9,7 +9,6 @@ use bytes::Bytes;
 
 use super::Proposer;
 use super::lag::{Lag, Transfer};
-use super::values::has_patches;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
@@ -67,8 +66,7 @@ impl Proposer {
     pub(super) fn is_fresh<O>(&self, cell: Summary, env: &Env<'_, O>) -> bool {
         seeded_bug!(OvertakenWriteStoredAnew => return false);
         let (version, wall) = (cell.rank.version, env.clock.wall());
-        has_patches(env.view)
-            && (cell.kind.is_live(wall) || cell.kind == Kind::Tombstone)
+        (cell.kind.is_live(wall) || cell.kind == Kind::Tombstone)
             && (!version.is_ballot() || self.history.bytes() == 0)
             && wall < version.stamp.wall().after(env.config.timeout)
     }

@@ -24,7 +24,6 @@ use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{Content, Kind, OperationId, Proposed, Rank, Room, Summary};
-use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::types::Version;
 
@@ -350,8 +349,7 @@ impl Proposer {
         seeded_bug!(AcceptedAlone => let stale = stale.filter(|_| !self.is_alone()));
         self.new_round(env);
         self.phase = Phase::Accepting;
-        let is_open = env.view.protocol >= ProtocolVersions::V17;
-        self.acceptances = Acceptances { decided_on, is_open, ..Acceptances::default() };
+        self.acceptances = Acceptances { decided_on, ..Acceptances::default() };
         let bytes = match sent {
             Sent::Patch(patch, value_bytes) => {
                 env.counts.rounds_patched += 1;
@@ -360,16 +358,15 @@ impl Proposer {
                 (self.acceptances.is_patched, self.acceptances.patch) = (true, patch);
                 self.acceptances.patch.len()
             }
-            Sent::Whole(changed) => {
+            Sent::Whole => {
                 self.forget_patches();
-                self.acceptances.changed = changed;
                 self.value.bytes().len()
             }
         };
         let next = env.clock.issue_ballot_above(self.round.ballot.stamp);
         self.extend(bytes, env);
         let small = self.acceptances.is_patched || bytes <= env.config.spare_bytes_max;
-        let is_wanted = self.expects_change(decided_on, env.view);
+        let is_wanted = self.expects_change(decided_on);
         let ballot = (small && is_wanted && next.stamp.wall() <= env.clock_bound).then_some(next);
         self.next = Next { ballot, ..Next::default() };
         self.ask_to_accept(stale, env);
@@ -378,12 +375,12 @@ impl Proposer {
 
     /// Whether the next ballot is worth promising with the round that replaces the cell of rank `over`. A promise sends
     /// plain writes to the proposer, so it would keep a key that is mostly written plainly there for good.
-    fn expects_change(&mut self, over: Option<Rank>, view: &RoutingView) -> bool {
+    fn expects_change(&mut self, over: Option<Rank>) -> bool {
         let is_write =
             self.queue.front().is_some_and(|front| matches!(front.proposed, Proposed::Write { .. }));
         let was_written = std::mem::replace(&mut self.follows_write, is_write)
             || over.is_some_and(|over| !over.version.is_ballot());
-        let opens_slowly = view.protocol < ProtocolVersions::V17 || !is_write && !self.has_pairs(view);
+        let opens_slowly = !is_write && !self.has_pairs();
         opens_slowly || self.waiting() > self.under_way() || !is_write && !was_written
     }
 

@@ -21,17 +21,12 @@ impl Proposer {
     /// Returns the first invariant that is violated.
     fn first_violation(&self) -> Option<&'static str> {
         let (promised, Round { pending, parked, ballot, .. }) = (self.promises.given, self.round);
-        let Acceptances { given: accepted, asked, never, is_patched, is_open, supplied, .. } =
-            self.acceptances;
+        let Acceptances { given: accepted, asked, never, supplied, .. } = self.acceptances;
         let base = self.base.map(|base| base.rank.version);
         let accepting = self.phase == Phase::Accepting;
         first_violation!([
             (Set::are_disjoint([pending, parked]), "a replica that will be asked again is not awaited"),
             (promised.union(pending).is_within(self.replicas.all()), "only replicas of the key are asked"),
-            (
-                asked.is_within(promised) || is_patched || is_open,
-                "only replicas that promised are asked to accept"
-            ),
             (accepted.is_within(promised), "only replicas that promised have accepted"),
             (supplied.is_within(promised), "only replicas that promised are sent what they lack"),
             (
@@ -64,7 +59,6 @@ impl Proposer {
             Change {
                 client,
                 requester: None,
-                holds: None,
                 report: None,
                 proposed,
                 bytes: Box::default(),
@@ -111,7 +105,6 @@ mod tests {
         let told = [
             told(|proposer| proposer.round.parked.insert(1)),
             told(|proposer| proposer.round.pending.insert(3)),
-            told(|proposer| proposer.promises.given = Set::first(1)),
             told(|proposer| proposer.acceptances.given.insert(3)),
             told(|proposer| proposer.acceptances.supplied.insert(3)),
             told(|proposer| proposer.acceptances.given.insert(2)),
@@ -130,7 +123,6 @@ mod tests {
             [
                 "a replica that will be asked again is not awaited",
                 "only replicas of the key are asked",
-                "only replicas that promised are asked to accept",
                 "only replicas that promised have accepted",
                 "only replicas that promised are sent what they lack",
                 "only replicas that were asked have accepted or refused",

@@ -26,10 +26,7 @@ impl Proposer {
         let Some(base) = self.base.filter(|base| is_backed && self.hold(*base, env)) else { return };
         let value = std::mem::take(&mut self.value);
         value.announce_shareable(env.out);
-        // The request for the promise precedes this message on the link.
-        let splice = self.splice(place, value.bytes(), env);
-        let task = splice.map_or_else(|| ReplicaTask::Repair(base.with(value.bytes())), ReplicaTask::Splice);
-        self.send(place, task, env);
+        self.send(place, ReplicaTask::Repair(base.with(value.bytes())), env);
         self.value = value;
     }
 
@@ -72,12 +69,9 @@ impl Proposer {
             // The replica refuses the acceptance but may accept a repair: that needs no promise, has its own memory
             // limit, and may be further ahead of the clock.
             ReplicaResult::Refused(
-                ReplicaRefusal::NeedsWhole
-                | ReplicaRefusal::NotPromised
-                | ReplicaRefusal::OutOfMemory
-                | ReplicaRefusal::Drift,
+                ReplicaRefusal::NotPromised | ReplicaRefusal::OutOfMemory | ReplicaRefusal::Drift,
             ) if self.phase == Phase::Idle && !self.acceptances.lacking.contains(place) => {
-                seeded_bug!(RefusedSpliceForgotten => return);
+                seeded_bug!(LateRefusalForgotten => return);
                 self.acceptances.lacking.insert(place);
                 self.repair(place, env);
                 false

@@ -11,7 +11,6 @@
 use super::super::Change;
 use super::super::promised_ballots::PromisedBallot;
 use super::promises::is_ample;
-use super::values::has_patches;
 use super::{Next, Opening, Others, Proposer};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
@@ -19,14 +18,13 @@ use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::view::RoutingView;
 use crate::config::coordinator::PROMISED_BALLOT_AGE_MAX;
 use crate::message::peer::{Proposed, Room, Summary};
-use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Timestamp, Version};
 
 impl Proposer {
-    /// Whether any two replicas are a majority, and all can promise and accept in one step.
-    pub(in crate::cluster::coordinator::proposer) const fn has_pairs(&self, view: &RoutingView) -> bool {
-        view.protocol >= ProtocolVersions::V17 && self.quorum.is_met_by_pairs()
+    /// Whether any two replicas are a majority.
+    pub(in crate::cluster::coordinator::proposer) const fn has_pairs(&self) -> bool {
+        self.quorum.is_met_by_pairs()
     }
 
     fn own_place(&self, view: &RoutingView) -> Option<usize> {
@@ -37,7 +35,7 @@ impl Proposer {
         env.counts.rounds_fast_path += 1;
         self.begin_preparing(env);
         (self.round.ballot, self.round.opening) = (ballot, Some(opening));
-        self.send_prepare(opening.own, !has_patches(env.view), env);
+        self.send_prepare(opening.own, false, env);
     }
 
     /// Continues with a ballot that a majority has promised earlier.
@@ -84,7 +82,7 @@ impl Proposer {
         let is_promising = self.queue.front().is_some_and(|front| {
             matches!(front.proposed, Proposed::Change(_)) && (front.report.is_some() || env.mostly_stores())
         });
-        let has_partner = self.has_pairs(env.view) && self.replicas.reachable(env.view).len() > 1;
+        let has_partner = self.has_pairs() && self.replicas.reachable(env.view).len() > 1;
         let is_cheap = self.durable == 0 && env.now >= *env.prepares_until;
         let own = self.own_place(env.view).filter(|_| is_promising && has_partner && is_cheap);
         let Some(own) = own else { return self.prepare(env) };

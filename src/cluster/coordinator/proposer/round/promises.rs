@@ -4,7 +4,6 @@
 //! newest cell that a majority reports is at least as new as any that a majority held.
 
 use super::acceptances::Acceptances;
-use super::values::has_patches;
 use super::{Phase, Proposer};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
@@ -58,8 +57,7 @@ impl Proposer {
         let reachable = self.replicas.reachable(env.view);
         let own = self.replicas.place_of(env.view.own).filter(|&own| reachable.contains(own));
         // The value of the local replica is borrowed when it is needed, if it is the newest one.
-        let first =
-            own.map_or_else(|| reachable.iter().next(), |own| (!has_patches(env.view)).then_some(own));
+        let first = reachable.iter().next().filter(|_| own.is_none());
         for place in reachable.iter() {
             self.send_prepare(place, Some(place) == first, env);
         }

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use super::acceptances::Acceptances;
-use super::values::has_patches;
 use super::{Change, HEDGES_MAX, Phase, Proposer};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
@@ -51,7 +50,7 @@ impl Proposer {
                     self.promises.asked_whole = Set::default();
                 }
                 for place in self.replicas.reachable(env.view).without(self.promises.given).iter() {
-                    self.send_prepare(place, !has_patches(env.view), env);
+                    self.send_prepare(place, false, env);
                 }
                 // The replica that was asked for the value is silent: any other holder may return it.
                 self.promises.whole = Set::default();

@@ -1,45 +1,28 @@
 //! The value that a round is decided on, and the patch or the value that it sends.
 //!
-//! Invariant: where nodes exchange patches, the proposer borrows a large value from the local replica for one decision,
-//! and has returned it before that replica applies the patch. A replica that finds its value shared has to copy it.
-
-use std::ops::Range;
+//! Invariant: the proposer borrows a large value from the local replica for one decision, and has returned it before
+//! that replica applies the patch. A replica that finds its value shared has to copy it.
 
 use bytes::Bytes;
 
 use super::Proposer;
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
-use crate::cluster::view::RoutingView;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::peer::{Kind, Rank, Series, Summary};
-use crate::message::topology::ProtocolVersions;
-use crate::patch::{PATCHED_BYTES_ABOVE, Patch, View};
+use crate::patch::{PATCHED_BYTES_ABOVE, View};
 use crate::types::ValueType;
-
-/// Whether all nodes know patches.
-pub(super) const fn has_patches(view: &RoutingView) -> bool {
-    view.protocol >= ProtocolVersions::V16
-}
 
 /// How the new cell of a round is sent.
 pub(super) enum Sent {
     /// As this series of one patch, which makes a value of so many bytes.
     Patch(Bytes, usize),
-    /// As the present value. If it is known to differ from its base in one range only, that may be sent instead.
-    Whole(Option<Range<usize>>),
+    /// As the present value.
+    Whole,
 }
 
 const fn type_of(kind: Kind) -> Option<ValueType> {
     if let Kind::Value { value_type, .. } = kind { Some(value_type) } else { None }
-}
-
-/// The one range in which the result of a patch differs from its base; `None` if it is shorter than that.
-fn changed_range(patch: Patch<'_>, base_bytes: usize) -> Option<Range<usize>> {
-    let grown = (patch.new_bytes() > base_bytes).then(|| base_bytes..patch.new_bytes());
-    let ranges = patch.ranges().map(|(offset, part)| offset..offset + part.len()).chain(grown);
-    let changed = ranges.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end));
-    (patch.new_bytes() >= base_bytes).then(|| changed.unwrap_or(0..0))
 }
 
 impl Proposer {
@@ -50,7 +33,6 @@ impl Proposer {
 
     fn hold_value<O: Effects>(&mut self, rank: Rank, env: &mut Env<'_, O>) -> bool {
         if self.held != Some(rank)
-            && has_patches(env.view)
             && let Some(value) = env.out.local_value(self.hash, &self.key, rank.version)
         {
             match value.len() {
@@ -87,7 +69,7 @@ impl Proposer {
     /// Drops a large value, which the next round can borrow again, and its edits.
     #[inline]
     pub(super) fn release_value<O>(&mut self, env: &Env<'_, O>) {
-        if self.is_large() && has_patches(env.view) {
+        if self.is_large() {
             self.value.clear(env.config.spare_bytes_max);
             self.evaluated.drop_edits(env.config.spare_bytes_max);
             self.held = None;
@@ -100,7 +82,6 @@ impl Proposer {
         if !self.is_value_local
             && self.held.is_some()
             && self.is_large()
-            && has_patches(env.view)
             && let Some(own) = self.replicas.place_of(env.view.own)
         {
             self.fall_behind(own, None);
@@ -122,10 +103,10 @@ impl Proposer {
             Some(_) if self.evaluated.is_edited => {}
             Some(_) => {
                 self.value.take(&mut self.evaluated);
-                return Sent::Whole(None);
+                return Sent::Whole;
             }
             None if live.is_some() && self.is_large() => self.evaluated.edits.reset(self.value.bytes().len()),
-            None => return Sent::Whole(Some(0..0)),
+            None => return Sent::Whole,
         }
         let (base, edits, mut buffer) = (self.value.bytes(), &self.evaluated.edits, Vec::new());
         let keeps_type = new.or(live).and_then(type_of) == live.and_then(type_of);
@@ -135,12 +116,8 @@ impl Proposer {
         } else {
             None
         };
-        let sent = match patch {
-            Some(patch) if has_patches(env.view) => {
-                Sent::Patch(Series::encode(patch).into(), patch.new_bytes())
-            }
-            patch => Sent::Whole(patch.and_then(|patch| changed_range(patch, base.len()))),
-        };
+        let sent =
+            patch.map_or(Sent::Whole, |patch| Sent::Patch(Series::encode(patch).into(), patch.new_bytes()));
         // A read is answered with the string when the round has ended.
         let is_read = self.queue.front().is_some_and(|front| !front.changes())
             && !live.is_some_and(Kind::is_collection);
@@ -152,28 +129,5 @@ impl Proposer {
         }
         self.evaluated.drop_edits(env.config.spare_bytes_max);
         sent
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::patch::{Draft, Edits};
-
-    #[test]
-    fn the_changed_range_covers_all_that_differs() {
-        let range_after = |change: fn(&mut Draft<'_>)| {
-            let (base, mut edits) = ([1; 1000], Edits::default());
-            edits.reset(base.len());
-            change(&mut Draft::new(&base, &mut edits));
-            changed_range(edits.patch(&base, &mut Vec::new()), base.len())
-        };
-        assert_eq!(range_after(|_| ()), Some(0..0));
-        assert_eq!(
-            range_after(|draft| [700, 20].into_iter().for_each(|at| draft.write(at, b"ab"))),
-            Some(20..702)
-        );
-        assert_eq!(range_after(|draft| draft.write(2000, &[2, 0])), Some(1000..2002), "zeros fill the gap");
-        assert_eq!(range_after(|draft| draft.resize(999)), None);
     }
 }

@@ -70,7 +70,7 @@ impl Connections {
         if let Some(replication) = replication {
             follows |= replication.report_changes(&changes);
             engine.tracker.report(&replication.take_reported());
-            tracking.coverage.check(engine, replication.epoch_and_protocol());
+            tracking.coverage.check(engine, replication.epoch());
         }
         tracking.coverage.tell(engine);
         if mem::replace(&mut tracking.follows, follows) != follows {

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use crate::cluster::link::StreamMark;
-use crate::message::topology::ProtocolVersions;
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::types::{Epoch, NodeNumber};
@@ -41,12 +40,8 @@ impl Coverage {
     }
 
     /// Tells new streams all prefixes, and invalidates everything if a change may have gone unreported.
-    pub(super) fn check(&mut self, engine: &mut Engine, (epoch, protocol): (Epoch, u8)) {
+    pub(super) fn check(&mut self, engine: &mut Engine, epoch: Epoch) {
         let Engine { tracker, publishing, .. } = engine;
-        tracker.is_blind = protocol < ProtocolVersions::V16;
-        if tracker.is_blind {
-            return;
-        }
         let (streams, before) = (&mut publishing.streams, self.told.len());
         self.told.retain(|node, number| streams.get(node).is_some_and(|stream| stream.number() == *number));
         let has_lost = self.told.len() < before;
