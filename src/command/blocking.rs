@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::role::{Blocking, Role};
 use crate::command::spec::Spec;
 use crate::protocol::resp::request::Arguments;
 use crate::types::{KeyHash, ValueType};
@@ -62,17 +63,17 @@ impl Shape {
     /// The shape of a command whose arity was checked; `None` if it never blocks, or names no key.
     pub(crate) fn of(spec: &Spec, arguments: &Arguments<'_>) -> Option<Self> {
         let last = arguments.len() - 1;
-        let (lane, form, timeout_at) = match spec.name {
-            "blpop" | "brpop" => (Lane::List, Form::Pop, last),
-            "bzpopmax" | "bzpopmin" => (Lane::SortedSet, Form::Pop, last),
-            "blmpop" => (Lane::List, Form::CountedPop, 1),
-            "bzmpop" => (Lane::SortedSet, Form::CountedPop, 1),
-            "blmove" | "brpoplpush" => (Lane::List, Form::Move, last),
-            "xread" | "xreadgroup" => {
+        let Role::Blocks(blocking) = spec.role else { return None };
+        let (lane, form, timeout_at) = match blocking {
+            Blocking::ListPop => (Lane::List, Form::Pop, last),
+            Blocking::SortedSetPop => (Lane::SortedSet, Form::Pop, last),
+            Blocking::CountedListPop => (Lane::List, Form::CountedPop, 1),
+            Blocking::CountedSortedSetPop => (Lane::SortedSet, Form::CountedPop, 1),
+            Blocking::ListMove => (Lane::List, Form::Move, last),
+            Blocking::StreamRead => {
                 let (lane, timeout_at) = options_of_read(arguments)?;
                 (lane, Form::Read, timeout_at)
             }
-            _ => return None,
         };
         let mut places = spec.key_places(arguments);
         let first = places.next()?;

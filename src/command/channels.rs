@@ -5,38 +5,14 @@
 pub(crate) mod audience;
 pub(crate) mod error;
 
-use crate::command::spec::{CommandId, entry};
+use crate::command::role::ChannelUse;
+use crate::command::spec::{CommandId, NodeCommand, Subject, entry};
 use crate::command::users::actions::Action;
 use crate::command::users::categories::has_subcommands;
 use crate::config::channels::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, SUBSCRIPTION_BYTES};
 use crate::message::peer::Subscription;
 use crate::protocol::resp::request::Arguments;
 pub(crate) use error::ChannelError;
-
-/// What a command does with channels.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ChannelUse {
-    Subscribe(Subscription),
-    Unsubscribe(Subscription),
-    Publish { sharded: bool },
-}
-
-impl ChannelUse {
-    /// What this command does with the channels that it names; `None` for other commands, and for PUBSUB.
-    pub(crate) fn of(id: CommandId) -> Option<Self> {
-        Some(match entry(id).name {
-            "subscribe" => Self::Subscribe(Subscription::Channel),
-            "psubscribe" => Self::Subscribe(Subscription::Pattern),
-            "ssubscribe" => Self::Subscribe(Subscription::ShardChannel),
-            "unsubscribe" => Self::Unsubscribe(Subscription::Channel),
-            "punsubscribe" => Self::Unsubscribe(Subscription::Pattern),
-            "sunsubscribe" => Self::Unsubscribe(Subscription::ShardChannel),
-            "publish" => Self::Publish { sharded: false },
-            "spublish" => Self::Publish { sharded: true },
-            _ => return None,
-        })
-    }
-}
 
 /// Refuses a channel's name or a pattern that is too long.
 pub(crate) const fn check_name(kind: Subscription, name: &[u8]) -> Result<(), ChannelError> {
@@ -56,8 +32,9 @@ pub(crate) const fn subscription_bytes(name: &[u8]) -> usize {
 /// A malformed command fails with its own error instead.
 pub(crate) fn refusal_of_subscriber(id: CommandId, arguments: &Arguments<'_>) -> Option<ChannelError> {
     let spec = entry(id);
-    let is_allowed = matches!(spec.name, "ping" | "quit" | "reset")
-        || matches!(ChannelUse::of(id), Some(ChannelUse::Subscribe(_) | ChannelUse::Unsubscribe(_)));
+    let is_allowed =
+        matches!(spec.subject, Subject::Node(NodeCommand::Ping | NodeCommand::Quit | NodeCommand::Reset))
+            || matches!(spec.channel_use(), Some(ChannelUse::Subscribe(_) | ChannelUse::Unsubscribe(_)));
     if is_allowed || !spec.fits(arguments.len()) {
         return None;
     }

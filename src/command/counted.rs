@@ -1,7 +1,7 @@
 //! The operations of the metrics: the RESP commands, in the order of the table, then the requests of the native
 //! protocol.
 
-use crate::command::spec::{COMMANDS, Flags};
+use crate::command::spec::{COMMANDS, Flags, NodeCommand, Subject};
 use crate::message::Request;
 
 /// The requests of the native protocol, as named in metrics.
@@ -54,7 +54,11 @@ pub(crate) const fn operation_of(request: &Request<'_>) -> u16 {
 pub(crate) fn tells_secrets(operation: u16) -> bool {
     match COMMANDS.get(usize::from(operation)) {
         Some(command) => {
-            command.is_allowed_unauthenticated() || matches!(command.name, "acl" | "at" | "config")
+            command.is_allowed_unauthenticated()
+                || matches!(
+                    command.subject,
+                    Subject::AtLevel | Subject::Node(NodeCommand::Acl | NodeCommand::Config)
+                )
         }
         None => operation == operation_of(&Request::Authenticate { user: b"", password: b"" }),
     }

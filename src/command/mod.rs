@@ -36,6 +36,7 @@ mod read;
 mod render;
 mod reply;
 mod request;
+pub(crate) mod role;
 pub(crate) mod set;
 pub(crate) mod sorted_set;
 pub(crate) mod spec;

@@ -44,8 +44,8 @@ pub(crate) fn is_shown(id: CommandId, arguments: &Arguments<'_>) -> bool {
 /// Whether a monitor must not send this command, because it reads or writes keys or messages.
 pub(crate) fn is_refused_of_monitor(id: CommandId, arguments: &Arguments<'_>) -> bool {
     let spec = entry(id);
-    let uses_data = spec.flags.has(Flags::READONLY) || spec.writes() || spec.name.ends_with("publish");
-    spec.fits(arguments.len()) && (uses_data || spec.name.starts_with("eval"))
+    let uses_data = spec.flags.has(Flags::READONLY) || spec.writes() || spec.publishes();
+    spec.fits(arguments.len()) && (uses_data || spec.runs_script())
 }
 
 /// Appends the line of a RESP request whose command `id` stands at the index `name_at`, behind AT and its level.

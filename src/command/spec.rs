@@ -10,15 +10,17 @@ use crate::command::demand::Purpose;
 use crate::command::dump;
 use crate::command::keyspace::{parse as keyspace, scan};
 use crate::command::parse::Parser;
+use crate::command::role::{Blocking, ChannelUse, OtherDatabases, Role};
 use crate::command::string::{fields, parse as string, parse_integer};
 use crate::command::users::categories::Categories;
 use crate::command::{hash, list, set, sorted_set, stream};
 use crate::config::work;
+use crate::message::peer::Subscription;
 use crate::protocol::resp::request::Arguments;
 
 /// The index of a command in the table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct CommandId(pub(crate) u8);
+pub(crate) struct CommandId(pub(crate) u16);
 
 /// What a command concerns.
 #[derive(Clone, Copy)]
@@ -288,6 +290,7 @@ pub(crate) struct Spec {
     pub(crate) keys: Keys,
     accesses: Accesses,
     pub(crate) subject: Subject,
+    pub(crate) role: Role,
 }
 
 const fn command(
@@ -308,10 +311,14 @@ const fn command(
         _ if keys.count_at.is_some() || group.overlaps(BITMAP) => usize::MAX / 2,
         _ => work::OPTIONS_MAX,
     };
-    Spec { name, arity, further, flags, group, keys, accesses, subject }
+    Spec { name, arity, further, flags, group, keys, accesses, subject, role: Role::Ordinary }
 }
 
 impl Spec {
+    const fn with(self, role: Role) -> Self {
+        Self { role, ..self }
+    }
+
     /// Whether it accepts `given` arguments, including the name.
     #[inline(always)]
     pub(crate) const fn fits(&self, given: usize) -> bool {
@@ -334,8 +341,7 @@ impl Spec {
 
     /// Whether it handles several keys one by one, unless AT asks for it to be linearizable.
     pub(crate) fn is_atomic_if_linearizable(&self, arguments: &Arguments<'_>) -> bool {
-        matches!(self.name, "del" | "exists" | "mget" | "mset" | "touch" | "unlink")
-            && self.key_places(arguments).len() > 1
+        matches!(self.role, Role::KeyByKey) && self.key_places(arguments).len() > 1
     }
 
     /// Whether it may change keys.
@@ -346,14 +352,28 @@ impl Spec {
     /// What it is for, if it writes.
     #[inline]
     pub(crate) fn purpose(&self, arguments: &Arguments<'_>) -> Purpose {
-        let creates = |word: &[u8]| word.get(..6).is_some_and(|start| start.eq_ignore_ascii_case(b"create"));
+        let adds_data =
+            || matches!(self.role, Role::KeyedSubcommands { adds_data, .. } if adds_data(arguments));
         match self.subject {
             _ if self.flags.has(Flags::MOVES) => Purpose::Consumes,
             _ if self.flags.has(Flags::DENYOOM) => Purpose::Adds,
-            Subject::Collection(_) if self.name == "xgroup" && creates(&arguments[1]) => Purpose::Adds,
+            Subject::Collection(_) if adds_data() => Purpose::Adds,
             Subject::Collection(_) => Purpose::Consumes,
             _ => Purpose::Tidies,
         }
+    }
+
+    /// What it does with the channels that it names; `None` for other commands, and for PUBSUB.
+    pub(crate) const fn channel_use(&self) -> Option<ChannelUse> {
+        if let Role::Channels(channel_use) = self.role { Some(channel_use) } else { None }
+    }
+
+    pub(crate) const fn publishes(&self) -> bool {
+        matches!(self.role, Role::Channels(ChannelUse::Publish { .. }))
+    }
+
+    pub(crate) const fn runs_script(&self) -> bool {
+        matches!(self.subject, Subject::Program(ProgramCommand::Eval { .. }))
     }
 
     /// Whether it concerns keys.
@@ -376,10 +396,9 @@ impl Spec {
         &self,
         arguments: &Arguments<'a>,
     ) -> impl Iterator<Item = (KeyAccess, &'a [u8])> + Clone + use<'a> {
-        let [of_first, of_others] = match self.name {
-            "set" | "setv" if tells_value(arguments) => BOTH,
-            "delex" if arguments.len() > 2 => BOTH,
-            "bitfield" if fields::only_reads(arguments) => READS,
+        let [of_first, of_others] = match self.role {
+            Role::AlsoReadsIf(test) if test(arguments) => BOTH,
+            Role::OnlyReadsIf(test) if test(arguments) => READS,
             _ => self.accesses,
         };
         let (whole, access) = (*arguments, move |number| if number == 0 { of_first } else { of_others });
@@ -399,6 +418,11 @@ fn tells_value(set: &Arguments<'_>) -> bool {
     const OPTIONS: [&str; 6] = ["get", "ifeq", "ifne", "ifdeq", "ifdne", "ifv"];
     let tells = |option: &[u8]| OPTIONS.iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()));
     set.iter_from(3, 1).any(tells)
+}
+
+/// Whether XGROUP creates a group or a consumer.
+fn creates(xgroup: &Arguments<'_>) -> bool {
+    xgroup[1].get(..6).is_some_and(|start| start.eq_ignore_ascii_case(b"create"))
 }
 
 /// Properties of a command that do not depend on its arguments.
@@ -467,29 +491,41 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("at",          -3, CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::AtLevel),
     command("auth",        -2, PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Auth)),
     command("bitcount",    -2, READ_SLOW,  BITMAP,    ONE_KEY,         READS,  Subject::Keys(string::bitcount)),
-    command("bitfield",    -2, WRITE_SLOW, BITMAP,    ONE_KEY,         BOTH,   Subject::Keys(fields::bitfield)),
+    command("bitfield",    -2, WRITE_SLOW, BITMAP,    ONE_KEY,         BOTH,   Subject::Keys(fields::bitfield))
+        .with(Role::OnlyReadsIf(fields::only_reads)),
     command("bitfield_ro", -2, READ,       BITMAP,    ONE_KEY,         READS,  Subject::Keys(fields::bitfield_ro)),
     command("bitop",       -4, WRITE_SLOW, BITMAP,    FROM_SECOND,     STORES, Subject::Keys(string::bitop)),
     command("bitpos",      -3, READ_SLOW,  BITMAP,    ONE_KEY,         READS,  Subject::Keys(string::bitpos)),
-    command("blmove",      6,  MOVE_SLOW,  B_LIST,    TWO_KEYS,        MOVES,  run(list::blmove)),
-    command("blmpop",      -5, OOM_SLOW,   B_LIST,    COUNTED_LATER,   BOTH,   run(list::blmpop)),
-    command("blpop",       -3, OOM_SLOW,   B_LIST,    BUT_LAST,        BOTH,   run(list::blpop)),
-    command("brpop",       -3, OOM_SLOW,   B_LIST,    BUT_LAST,        BOTH,   run(list::brpop)),
-    command("brpoplpush",  4,  MOVE_SLOW,  B_LIST,    TWO_KEYS,        MOVES,  run(list::brpoplpush)),
-    command("bzmpop",      -5, OOM_SLOW,   B_ZSET,    COUNTED_LATER,   BOTH,   run(sorted_set::bzmpop)),
-    command("bzpopmax",    -3, OOM_OK,     B_ZSET,    BUT_LAST,        BOTH,   run(sorted_set::bzpopmax)),
-    command("bzpopmin",    -3, OOM_OK,     B_ZSET,    BUT_LAST,        BOTH,   run(sorted_set::bzpopmin)),
+    command("blmove",      6,  MOVE_SLOW,  B_LIST,    TWO_KEYS,        MOVES,  run(list::blmove))
+        .with(Role::Blocks(Blocking::ListMove)),
+    command("blmpop",      -5, OOM_SLOW,   B_LIST,    COUNTED_LATER,   BOTH,   run(list::blmpop))
+        .with(Role::Blocks(Blocking::CountedListPop)),
+    command("blpop",       -3, OOM_SLOW,   B_LIST,    BUT_LAST,        BOTH,   run(list::blpop))
+        .with(Role::Blocks(Blocking::ListPop)),
+    command("brpop",       -3, OOM_SLOW,   B_LIST,    BUT_LAST,        BOTH,   run(list::brpop))
+        .with(Role::Blocks(Blocking::ListPop)),
+    command("brpoplpush",  4,  MOVE_SLOW,  B_LIST,    TWO_KEYS,        MOVES,  run(list::brpoplpush))
+        .with(Role::Blocks(Blocking::ListMove)),
+    command("bzmpop",      -5, OOM_SLOW,   B_ZSET,    COUNTED_LATER,   BOTH,   run(sorted_set::bzmpop))
+        .with(Role::Blocks(Blocking::CountedSortedSetPop)),
+    command("bzpopmax",    -3, OOM_OK,     B_ZSET,    BUT_LAST,        BOTH,   run(sorted_set::bzpopmax))
+        .with(Role::Blocks(Blocking::SortedSetPop)),
+    command("bzpopmin",    -3, OOM_OK,     B_ZSET,    BUT_LAST,        BOTH,   run(sorted_set::bzpopmin))
+        .with(Role::Blocks(Blocking::SortedSetPop)),
     command("client",      -2, ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Client)),
     command("cluster",     -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Cluster)),
     command("command",     -1, ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Command)),
     command("config",      -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Config)),
     command("consistency", -1, CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Consistency)),
-    command("copy",        -3, WRITE_SLOW, KEYSPACE,  TWO_KEYS,        COPIES, Subject::Keys(keyspace::copy)),
+    command("copy",        -3, WRITE_SLOW, KEYSPACE,  TWO_KEYS,        COPIES, Subject::Keys(keyspace::copy))
+        .with(Role::OtherDatabases(OtherDatabases::AfterOption)),
     command("dbsize",      1,  READ,       KEYSPACE,  NO_KEYS,         NAMES,  Subject::Keys(scan::dbsize)),
     command("decr",        2,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::decr)),
     command("decrby",      3,  WRITE,      STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::decrby)),
-    command("del",         -2, OOM_SLOW,   KEYSPACE,  ALL_KEYS,        WRITES, Subject::Keys(keyspace::del)),
-    command("delex",       -2, OOM_OK,     STRING,    ONE_KEY,         WRITES, Subject::Keys(string::delex)),
+    command("del",         -2, OOM_SLOW,   KEYSPACE,  ALL_KEYS,        WRITES, Subject::Keys(keyspace::del))
+        .with(Role::KeyByKey),
+    command("delex",       -2, OOM_OK,     STRING,    ONE_KEY,         WRITES, Subject::Keys(string::delex))
+        .with(Role::AlsoReadsIf(|arguments| arguments.len() > 2)),
     command("delifeq",     3,  OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::delifeq)),
     command("delv",        3,  OOM_OK,     STRING,    ONE_KEY,         BOTH,   Subject::Keys(string::delv)),
     command("digest",      2,  READ,       STRING,    ONE_KEY,         READS,  Subject::Keys(string::digest)),
@@ -502,11 +538,13 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("evalsha",     -3, EVAL,       SCRIPTING, COUNTED_LATER,   BOTH,   eval(true, false)),
     command("evalsha_ro",  -3, EVAL_RO,    SCRIPTING, COUNTED_LATER,   READS,  eval(true, true)),
     command("exec",        1,  EXEC,       MULTI,     NO_KEYS,         NAMES,  program(ProgramCommand::Exec)),
-    command("exists",      -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists)),
+    command("exists",      -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists))
+        .with(Role::KeyByKey),
     command("expire",      -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::expire)),
     command("expireat",    -3, OOM_OK,     KEYSPACE,  ONE_KEY,         WRITES, Subject::Keys(keyspace::expireat)),
     command("expiretime",  2,  READ,       KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(keyspace::expiretime)),
-    command("flushall",    -1, OOM_SLOW,   SCANS,     NO_KEYS,         NAMES,  Subject::Keys(scan::flushall)),
+    command("flushall",    -1, OOM_SLOW,   SCANS,     NO_KEYS,         NAMES,  Subject::Keys(scan::flushall))
+        .with(Role::OtherDatabases(OtherDatabases::All)),
     command("flushdb",     -1, OOM_SLOW,   SCANS,     NO_KEYS,         NAMES,  Subject::Keys(scan::flushdb)),
     command("get",         2,  READ,       STRING,    ONE_KEY,         READS,  Subject::Keys(string::get)),
     command("getbit",      3,  READ,       BITMAP,    ONE_KEY,         READS,  Subject::Keys(string::getbit)),
@@ -554,10 +592,13 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("lset",        4,  WRITE_SLOW, LIST,      ONE_KEY,         WRITES, run(list::lset)),
     command("ltrim",       4,  OOM_SLOW,   LIST,      ONE_KEY,         WRITES, run(list::ltrim)),
     command("memory",      -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  NAMES,  Subject::Keys(keyspace::memory)),
-    command("mget",        -2, READ,       STRING,    ALL_KEYS,        READS,  Subject::Keys(string::mget)),
+    command("mget",        -2, READ,       STRING,    ALL_KEYS,        READS,  Subject::Keys(string::mget))
+        .with(Role::KeyByKey),
     command("monitor",     -1, SUBSCRIBES, OPERATOR,  NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Monitor)),
-    command("move",        3,  OOM_OK,     KEYSPACE,  ONE_KEY,         BOTH,   Subject::Keys(keyspace::relocate)),
-    command("mset",        -3, WRITE_SLOW, STRING,    KEY_VALUE_PAIRS, WRITES, Subject::Keys(string::mset)),
+    command("move",        3,  OOM_OK,     KEYSPACE,  ONE_KEY,         BOTH,   Subject::Keys(keyspace::relocate))
+        .with(Role::OtherDatabases(OtherDatabases::At(2))),
+    command("mset",        -3, WRITE_SLOW, STRING,    KEY_VALUE_PAIRS, WRITES, Subject::Keys(string::mset))
+        .with(Role::KeyByKey),
     command("msetex",      -4, WRITE_SLOW, STRING,    COUNTED_PAIRS,   WRITES, Subject::Keys(string::msetex)),
     command("msetnx",      -3, WRITE_SLOW, STRING,    KEY_VALUE_PAIRS, WRITES, Subject::Keys(string::msetnx)),
     command("multi",       1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  program(ProgramCommand::Multi)),
@@ -568,11 +609,14 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("pexpiretime", 2,  READ,       KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(keyspace::pexpiretime)),
     command("ping",        -1, CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Ping)),
     command("psetex",      4,  WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::psetex)),
-    command("psubscribe",  -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("psubscribe",  -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages))
+        .with(Role::Channels(ChannelUse::Subscribe(Subscription::Pattern))),
     command("pttl",        2,  READ,       KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(keyspace::pttl)),
-    command("publish",     3,  PUBLISHES,  PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("publish",     3,  PUBLISHES,  PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages))
+        .with(Role::Channels(ChannelUse::Publish { sharded: false })),
     command("pubsub",      -2, ADMIN,      SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
-    command("punsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("punsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages))
+        .with(Role::Channels(ChannelUse::Unsubscribe(Subscription::Pattern))),
     command("quit",        -1, PRE_AUTH,   SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Quit)),
     command("randomkey",   1,  READ_SLOW,  KEYSPACE,  NO_KEYS,         NAMES,  Subject::Keys(scan::randomkey)),
     command("readonly",    1,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Readonly)),
@@ -592,13 +636,16 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("script",      -2, EVAL,       SERVER,    NO_KEYS,         NAMES,  program(ProgramCommand::Script)),
     command("sdiff",       -2, READ_SLOW,  SETS,      ALL_KEYS,        READS,  run(set::sdiff)),
     command("sdiffstore",  -3, WRITE_SLOW, SETS,      ALL_KEYS,        STORES, run(set::sdiffstore)),
-    command("select",      2,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Select)),
-    command("set",         -3, WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::set)),
+    command("select",      2,  CONNECTION, SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Select))
+        .with(Role::OtherDatabases(OtherDatabases::At(1))),
+    command("set",         -3, WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::set))
+        .with(Role::AlsoReadsIf(tells_value)),
     command("setbit",      4,  WRITE_SLOW, BITMAP,    ONE_KEY,         BOTH,   Subject::Keys(string::setbit)),
     command("setex",       4,  WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setex)),
     command("setnx",       3,  WRITE,      STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setnx)),
     command("setrange",    4,  WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setrange)),
-    command("setv",        -3, WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setv)),
+    command("setv",        -3, WRITE_SLOW, STRING,    ONE_KEY,         WRITES, Subject::Keys(string::setv))
+        .with(Role::AlsoReadsIf(tells_value)),
     command("sinter",      -2, READ_SLOW,  SETS,      ALL_KEYS,        READS,  run(set::sinter)),
     command("sintercard",  -3, READ_SLOW,  SETS,      COUNTED,         READS,  run(set::sintercard)),
     command("sinterstore", -3, WRITE_SLOW, SETS,      ALL_KEYS,        STORES, run(set::sinterstore)),
@@ -608,23 +655,30 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("smismember",  -3, READ,       SETS,      ONE_KEY,         READS,  run(set::smismember)),
     command("smove",       4,  OOM_OK,     SETS,      TWO_KEYS,        MOVES,  run(set::smove)),
     command("spop",        -2, OOM_OK,     SETS,      ONE_KEY,         BOTH,   run(set::spop)),
-    command("spublish",    3,  PUBLISHES,  PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("spublish",    3,  PUBLISHES,  PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages))
+        .with(Role::Channels(ChannelUse::Publish { sharded: true })),
     command("srandmember", -2, READ_SLOW,  SETS,      ONE_KEY,         READS,  run(set::srandmember)),
     command("srem",        -3, OOM_OK,     SETS,      ONE_KEY,         WRITES, run(set::srem)),
     command("sscan",       -3, READ_SLOW,  SETS,      ONE_KEY,         READS,  run(set::sscan)),
-    command("ssubscribe",  -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("ssubscribe",  -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages))
+        .with(Role::Channels(ChannelUse::Subscribe(Subscription::ShardChannel))),
     command("strlen",      2,  READ,       STRING,    ONE_KEY,         NAMES,  Subject::Keys(string::strlen)),
-    command("subscribe",   -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("subscribe",   -2, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages))
+        .with(Role::Channels(ChannelUse::Subscribe(Subscription::Channel))),
     command("substr",      4,  READ_SLOW,  STRING,    ONE_KEY,         READS,  Subject::Keys(string::getrange)),
     command("sunion",      -2, READ_SLOW,  SETS,      ALL_KEYS,        READS,  run(set::sunion)),
     command("sunionstore", -3, WRITE_SLOW, SETS,      ALL_KEYS,        STORES, run(set::sunionstore)),
-    command("sunsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("sunsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages))
+        .with(Role::Channels(ChannelUse::Unsubscribe(Subscription::ShardChannel))),
     command("time",        1,  CONNECTION, SERVER,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Time)),
-    command("touch",       -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists)),
+    command("touch",       -2, READ,       KEYSPACE,  ALL_KEYS,        NAMES,  Subject::Keys(keyspace::exists))
+        .with(Role::KeyByKey),
     command("ttl",         2,  READ,       KEYSPACE,  ONE_KEY,         READS,  Subject::Keys(keyspace::ttl)),
     command("type",        2,  READ,       KEYSPACE,  ONE_KEY,         NAMES,  Subject::Keys(keyspace::kind)),
-    command("unlink",      -2, OOM_OK,     KEYSPACE,  ALL_KEYS,        WRITES, Subject::Keys(keyspace::del)),
-    command("unsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages)),
+    command("unlink",      -2, OOM_OK,     KEYSPACE,  ALL_KEYS,        WRITES, Subject::Keys(keyspace::del))
+        .with(Role::KeyByKey),
+    command("unsubscribe", -1, SUBSCRIBES, PUBSUB,    NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Messages))
+        .with(Role::Channels(ChannelUse::Unsubscribe(Subscription::Channel))),
     command("unwatch",     1,  CONNECTION, MULTI,     NO_KEYS,         NAMES,  program(ProgramCommand::Unwatch)),
     command("wait",        3,  ADMIN,      SESSION,   NO_KEYS,         NAMES,  Subject::Node(NodeCommand::Wait)),
     command("watch",       -2, CONNECTION, MULTI,     ALL_KEYS,        NAMES,  program(ProgramCommand::Watch)),
@@ -633,13 +687,17 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("xautoclaim",  -6, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xautoclaim)),
     command("xclaim",      -6, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xclaim)),
     command("xdel",        -3, OOM_OK,     STREAM,    ONE_KEY,         WRITES, run(stream::xdel)),
-    command("xgroup",      -2, OOM_SLOW,   SERVER,    SUBCOMMAND_KEY,  WRITES, run(stream::xgroup)),
-    command("xinfo",       -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  READS,  run(stream::xinfo)),
+    command("xgroup",      -2, OOM_SLOW,   SERVER,    SUBCOMMAND_KEY,  WRITES, run(stream::xgroup))
+        .with(Role::KeyedSubcommands { check: stream::check_xgroup, adds_data: creates }),
+    command("xinfo",       -2, READ_SLOW,  SERVER,    SUBCOMMAND_KEY,  READS,  run(stream::xinfo))
+        .with(Role::KeyedSubcommands { check: stream::check_xinfo, adds_data: |_| false }),
     command("xlen",        2,  READ,       STREAM,    ONE_KEY,         NAMES,  run(stream::xlen)),
     command("xpending",    -3, READ_SLOW,  STREAM,    ONE_KEY,         READS,  run(stream::xpending)),
     command("xrange",      -4, READ_SLOW,  STREAM,    ONE_KEY,         READS,  run(stream::xrange)),
-    command("xread",       -4, READ_SLOW,  B_STREAM,  STREAM_KEYS,     READS,  run(stream::xread)),
-    command("xreadgroup",  -7, OOM_SLOW,   B_STREAM,  STREAM_KEYS,     READS,  run(stream::xreadgroup)),
+    command("xread",       -4, READ_SLOW,  B_STREAM,  STREAM_KEYS,     READS,  run(stream::xread))
+        .with(Role::Blocks(Blocking::StreamRead)),
+    command("xreadgroup",  -7, OOM_SLOW,   B_STREAM,  STREAM_KEYS,     READS,  run(stream::xreadgroup))
+        .with(Role::Blocks(Blocking::StreamRead)),
     command("xrevrange",   -4, READ_SLOW,  STREAM,    ONE_KEY,         READS,  run(stream::xrevrange)),
     command("xsetid",      -3, WRITE,      STREAM,    ONE_KEY,         WRITES, run(stream::xsetid)),
     command("xtrim",       -4, OOM_SLOW,   STREAM,    ONE_KEY,         WRITES, run(stream::xtrim)),
@@ -676,17 +734,17 @@ pub(crate) static COMMANDS: &[Spec] = &[
     command("zunion",      -3, READ_SLOW,  ZSET,      COUNTED,         READS,  run(sorted_set::zunion)),
     command("zunionstore", -4, WRITE_SLOW, ZSET,      ONE_AND_COUNTED, STORES, run(sorted_set::zunionstore)),
 ];
-const _: () = assert!(COMMANDS.len() < NOWHERE as usize);
 
 /// Names of up to so many letters are packed into an integer and found by that; the others have [`LONG_INDEX`].
 const PACKED_BYTES_MAX: usize = 8;
-const INDEX_SLOTS: usize = 512;
-const NOWHERE: u8 = u8::MAX;
+/// At most half of the slots are used, so that a search ends soon.
+const INDEX_SLOTS: usize = (2 * COMMANDS.len()).next_power_of_two();
+const NOWHERE: u16 = u16::MAX;
 
 /// A hash table with open addressing from packed names to commands, computed at compile time.
-static INDEX: [(u64, u8); INDEX_SLOTS] = index();
+static INDEX: [(u64, u16); INDEX_SLOTS] = index();
 
-const fn index() -> [(u64, u8); INDEX_SLOTS] {
+const fn index() -> [(u64, u16); INDEX_SLOTS] {
     let mut slots = [(0, NOWHERE); INDEX_SLOTS];
     let mut number = 0;
     while number < COMMANDS.len() {
@@ -702,7 +760,7 @@ const fn index() -> [(u64, u8); INDEX_SLOTS] {
             while slots[slot].1 != NOWHERE {
                 slot = (slot + 1) % INDEX_SLOTS;
             }
-            slots[slot] = (packed, number as u8);
+            slots[slot] = (packed, number as u16);
         }
         number += 1;
     }
@@ -762,9 +820,9 @@ fn pack(name: &[u8]) -> Option<u64> {
 }
 
 /// The same kind of table for the names that are long or have an underscore. It has only the numbers of the commands.
-static LONG_INDEX: [u8; INDEX_SLOTS] = long_index();
+static LONG_INDEX: [u16; INDEX_SLOTS] = long_index();
 
-const fn long_index() -> [u8; INDEX_SLOTS] {
+const fn long_index() -> [u16; INDEX_SLOTS] {
     let (mut slots, mut number) = ([NOWHERE; INDEX_SLOTS], 0);
     while number < COMMANDS.len() {
         let name = COMMANDS[number].name.as_bytes();
@@ -773,7 +831,7 @@ const fn long_index() -> [u8; INDEX_SLOTS] {
             while slots[slot] != NOWHERE {
                 slot = (slot + 1) % INDEX_SLOTS;
             }
-            slots[slot] = number as u8;
+            slots[slot] = number as u16;
         }
         number += 1;
     }
@@ -809,7 +867,7 @@ pub(crate) const fn named(name: &str) -> CommandId {
             at += 1;
         }
         if at == found.len() && at == wanted.len() {
-            return CommandId(number as u8);
+            return CommandId(number as u16);
         }
         number += 1;
     }
@@ -828,7 +886,7 @@ mod tests {
     #[test]
     fn every_command_is_found_in_every_case_and_nothing_else_is() {
         for (number, entry) in COMMANDS.iter().enumerate() {
-            let id = Some(CommandId(number as u8));
+            let id = Some(CommandId(number as u16));
             assert_eq!(find(entry.name.as_bytes()), id);
             assert_eq!(find(entry.name.to_uppercase().as_bytes()), id);
             assert!(has_only_letters(entry.name.replace('_', "").as_bytes()), "{}", entry.name);

@@ -14,6 +14,7 @@ use crate::command::elements::check_elements;
 use crate::command::level::Leveled;
 use crate::command::parse::{Bounds, database, parse};
 use crate::command::program_error::ProgramError;
+use crate::command::role::ChannelUse;
 use crate::command::spec::{CommandId, NodeCommand, ProgramCommand, Spec, Subject, entry, find};
 use crate::command::users::error::{Forbidden, UserError};
 use crate::command::words::Words;
@@ -383,7 +384,7 @@ impl Run<'_> {
         if let Some(forbidden) = self.forbidden(id, &arguments, true) {
             return Err(ProgramError::ForbiddenInScript(forbidden.to_string()).into());
         }
-        if read_only && (spec.writes() || spec.name.ends_with("publish")) {
+        if read_only && (spec.writes() || spec.publishes()) {
             return Err(ProgramError::ReadOnly.into());
         }
         Ok((spec, arguments))
@@ -480,8 +481,8 @@ impl Run<'_> {
             }
             // No replica has the program's writes yet.
             (NodeCommand::Wait, _) => reply::integer(out, 0),
-            (NodeCommand::Messages, _) if spec.name.ends_with("publish") => {
-                let (channel, message, sharded) = (&arguments[1], &arguments[2], spec.name == "spublish");
+            (NodeCommand::Messages, _) if let Some(ChannelUse::Publish { sharded }) = spec.channel_use() => {
+                let (channel, message) = (&arguments[1], &arguments[2]);
                 check_name(Subscription::Channel, channel)?;
                 if message.len() > self.limits.value_bytes_max {
                     return Err(CommandError::ValueTooLarge);

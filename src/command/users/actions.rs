@@ -34,7 +34,7 @@ impl Action {
     }
 
     pub(crate) const fn of(command: CommandId) -> Self {
-        Self(command.0 as u16)
+        Self(command.0)
     }
 
     /// The subcommand of `command` with this name, in upper or lower case.

@@ -4,6 +4,7 @@
 //! earlier release has stored therefore keep their rights and their text.
 
 use crate::command::parse::database;
+use crate::command::role::{OtherDatabases, Role};
 use crate::command::spec::Spec;
 use crate::command::users::error::{Forbidden, RuleError};
 use crate::protocol::resp::request::Arguments;
@@ -76,18 +77,17 @@ impl NeededDatabases {
 
     /// Those of a command in the database `selected`. A wrong number needs no permission, because the command fails.
     pub(super) fn of(spec: &Spec, arguments: &Arguments<'_>, selected: Space) -> Self {
-        let named = match spec.name {
-            "flushall" => return Self::All,
-            "select" => arguments.get(1),
-            "move" => arguments.get(2),
-            // If COPY has the option several times, the last one counts.
-            "copy" => {
+        let named = match spec.role {
+            Role::OtherDatabases(OtherDatabases::All) => return Self::All,
+            Role::OtherDatabases(OtherDatabases::At(place)) => arguments.get(place),
+            // If the option is there several times, the last one counts.
+            Role::OtherDatabases(OtherDatabases::AfterOption) => {
                 let last = (3..arguments.len()).rfind(|place| arguments[*place].eq_ignore_ascii_case(b"db"));
                 last.and_then(|place| arguments.get(place + 1))
             }
             _ => None,
         };
-        let uses_keys = spec.is_about_keys() || spec.keys.first.is_some() || spec.name.starts_with("eval");
+        let uses_keys = spec.is_about_keys() || spec.keys.first.is_some() || spec.runs_script();
         Self::Some { selected: uses_keys.then_some(selected), named: named.and_then(|it| database(it).ok()) }
     }
 }

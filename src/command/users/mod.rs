@@ -13,9 +13,9 @@ pub(crate) mod password;
 pub(crate) mod selector;
 
 use crate::command::budget::Budget;
-use crate::command::channels::ChannelUse;
 use crate::command::error::{CommandError, WrongWord};
 use crate::command::level::Leveled;
+use crate::command::role::ChannelUse;
 use crate::command::spec::{CommandId, KeyAccess, Subject, entry, named};
 use crate::command::users::databases::NeededDatabases;
 use crate::command::users::error::{Forbidden, RuleError, UserError};
@@ -260,7 +260,7 @@ impl User {
         budget: &mut Budget,
     ) -> Result<(), Forbidden> {
         let spec = entry(command);
-        let channels = match ChannelUse::of(command) {
+        let channels = match entry(command).channel_use() {
             Some(ChannelUse::Subscribe(kind)) => Some((kind, *arguments, usize::MAX)),
             Some(ChannelUse::Publish { .. }) => Some((Subscription::Channel, *arguments, 1)),
             Some(ChannelUse::Unsubscribe(_)) | None => None,

@@ -8,8 +8,10 @@ use bytes::Bytes;
 use crate::cluster::link::Backlog;
 use crate::command::CommandError;
 use crate::command::budget::Budget;
-use crate::command::channels::{ChannelError, ChannelUse, check_name, subscription_bytes};
+use crate::command::channels::{ChannelError, check_name, subscription_bytes};
 use crate::command::glob::Pattern;
+use crate::command::role::ChannelUse;
+use crate::command::spec::entry;
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::command::users::forbidden_of_command;
 use crate::config::channels::{CONNECTION_BYTES_MAX, NAME_BYTES_MAX};
@@ -22,7 +24,7 @@ use crate::server::execute::publishing::ChannelQuery;
 use crate::server::execute::query::Query;
 
 pub(super) fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let Some(channel_use) = ChannelUse::of(context.id) else { return describe(context, arguments) };
+    let Some(channel_use) = entry(context.id).channel_use() else { return describe(context, arguments) };
     // The requests of a user that lacks nothing but channels run without a check, so that its GET costs no more.
     let Context { session, id, .. } = context;
     let forbidden = session.restricted_user().and_then(|user| {

@@ -65,7 +65,7 @@ pub(crate) fn begin(
             Tried::Deferred(_) => wait.take_back_try(),
         }
     }
-    engine.recorder.uncount(id.0.into());
+    engine.recorder.uncount(id.0);
     context.ask(Query::Blocked(Box::new(wait)));
     Ok(())
 }

@@ -29,7 +29,7 @@ impl Context<'_> {
     #[inline(always)]
     pub(crate) fn standalone(&mut self) -> Standalone<'_> {
         let Self { engine, session, out, id, hash, query } = self;
-        let (dialect, operation) = (Dialect::Resp(session.resp), u16::from(id.0));
+        let (dialect, operation) = (Dialect::Resp(session.resp), id.0);
         Standalone { engine, out, dialect, operation, hash: *hash, query }
     }
 

@@ -169,8 +169,7 @@ fn defer(
     (program, watches): (Program, Watches),
     hindrance: Hindrance,
 ) {
-    let (deferred, operation) =
-        (Deferred::new(context.engine, program, watches, hindrance), context.id.0.into());
+    let (deferred, operation) = (Deferred::new(context.engine, program, watches, hindrance), context.id.0);
     context.ask(Query::Deferred(DeferredRequest { deferred, operation, excerpt: excerpt(arguments) }));
 }
 

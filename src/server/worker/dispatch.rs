@@ -38,7 +38,7 @@ const WATCH: CommandId = named("watch");
 #[inline(always)]
 pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
     let (id, spec) = (context.id, entry(context.id));
-    context.engine.recorder.count(u16::from(id.0));
+    context.engine.recorder.count(id.0);
     let mark = context.out.mark();
     let result = if !spec.fits(arguments.len()) {
         Err(CommandError::Arity)
@@ -63,7 +63,7 @@ pub(super) fn execute(context: &mut Context<'_>, arguments: &Arguments<'_>) {
         // After AT this is another command.
         let Context { engine, session, out, id, .. } = context;
         let error = if *id == WATCH { refusal(session, *id, error) } else { error };
-        fail(engine, out, Dialect::Resp(session.resp), u16::from(id.0), &error);
+        fail(engine, out, Dialect::Resp(session.resp), id.0, &error);
     }
 }
 
@@ -76,14 +76,14 @@ pub(super) fn execute_short(
     (id, hash): (CommandId, KeyHash),
     arguments: &Arguments<'_>,
 ) {
-    engine.recorder.count(u16::from(id.0));
+    engine.recorder.count(id.0);
     let key = &arguments[1];
     let result = match arguments.get(2) {
         None => reads::get(engine, hash, key, session.resp, out),
         Some(value) => updates::set(engine, hash, key, value, out),
     };
     if let Err(error) = result {
-        fail(engine, out, Dialect::Resp(session.resp), u16::from(id.0), &error);
+        fail(engine, out, Dialect::Resp(session.resp), id.0, &error);
     }
 }
 
@@ -153,7 +153,7 @@ fn run_renaming(
 fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let leveled = Leveled::of(arguments).inspect_err(|_| note_transaction(context.session, arguments))?;
     let Leveled { id, spec, durable, level, ref arguments } = leveled;
-    context.engine.recorder.recount(u16::from(AT.0), u16::from(id.0));
+    context.engine.recorder.recount(AT.0, id.0);
     context.id = id;
     if !spec.fits(arguments.len()) {
         return Err(CommandError::Arity);
@@ -182,7 +182,7 @@ fn run_timed(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(),
     let started = context.engine.time.now();
     let result = run(context, arguments);
     let Context { engine, session, id, query, .. } = context;
-    note_time(engine, session, query, u16::from(id.0), started, || excerpt(arguments));
+    note_time(engine, session, query, id.0, started, || excerpt(arguments));
     result
 }
 

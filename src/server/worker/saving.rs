@@ -66,10 +66,10 @@ fn described<'b>(ran: &Ran<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
     let arguments = Arguments::new(input, &batch.scratch, list);
     if matches!(spec::entry(id).subject, Subject::AtLevel) {
         let leveled = Leveled::of(&arguments).ok()?;
-        return Some((leveled.id.0.into(), leveled.key().unwrap_or_default()));
+        return Some((leveled.id.0, leveled.key().unwrap_or_default()));
     }
     let key = spec::entry(id).keys.first.and_then(|first| arguments.get(first.get()));
-    Some((id.0.into(), key.unwrap_or_default()))
+    Some((id.0, key.unwrap_or_default()))
 }
 
 /// Has the replies of a connection wait for what this thread has changed or seen; returns the new entry, if any.

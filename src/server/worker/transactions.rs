@@ -4,11 +4,10 @@
 //! at their places in that of EXEC. One of them may wait for a query, so EXEC stays in the input, and runs again until
 //! its reply is complete.
 
-use crate::command::channels::ChannelUse;
 use crate::command::level::Leveled;
 use crate::command::program_error::ProgramError;
+use crate::command::role::Role;
 use crate::command::spec::{CommandId, NodeCommand, ProgramCommand, Subject, entry, find};
-use crate::command::stream::{check_xgroup, check_xinfo};
 use crate::command::users::actions::Action;
 use crate::command::users::categories::has_subcommands;
 use crate::command::users::error::UserError;
@@ -71,19 +70,18 @@ pub(super) fn queue(
         check(inner, &arguments)?;
         is_apart =
             !(is_evaluated(entry(id), &arguments) || engine.standalone && shares_moment(id, transaction));
-        transaction.changes_subscriptions |=
-            ChannelUse::of(id).is_some_and(|it| !matches!(it, ChannelUse::Publish { .. }));
+        transaction.changes_subscriptions |= entry(id).channel_use().is_some() && !entry(id).publishes();
         Ok(transaction.queue(&arguments, !is_apart, engine.queue_limit())?)
     });
     // The commands that the connection runs itself are counted then.
     if queued.is_err() || !is_apart {
-        engine.recorder.count(id.0.into());
+        engine.recorder.count(id.0);
     }
     match queued {
         Ok(()) => reply::simple(out.bytes(), "QUEUED"),
         Err(error) => {
             let error = refusal(session, id, error);
-            fail(engine, out, Dialect::Resp(session.resp), id.0.into(), &error);
+            fail(engine, out, Dialect::Resp(session.resp), id.0, &error);
         }
     }
 }
@@ -91,9 +89,8 @@ pub(super) fn queue(
 /// Whether a standalone node evaluates a command about the node at the moment of its transaction. A message must not
 /// pass a change of the client's own subscriptions, though.
 fn shares_moment(id: CommandId, transaction: &Transaction) -> bool {
-    let publishes = matches!(ChannelUse::of(id), Some(ChannelUse::Publish { .. }));
     matches!(entry(id).subject, Subject::Node(NodeCommand::Time))
-        || publishes && !transaction.changes_subscriptions
+        || entry(id).publishes() && !transaction.changes_subscriptions
 }
 
 /// What can be said against a command before it runs.
@@ -108,8 +105,7 @@ fn check(id: CommandId, arguments: &Arguments<'_>) -> Result<(), CommandError> {
         }
         // A command about one key has no subcommands, which is quicker to see.
         _ if spec.keys.first.is_some_and(|first| first.get() == 1) => Ok(()),
-        _ if spec.name == "xgroup" => check_xgroup(arguments),
-        _ if spec.name == "xinfo" => check_xinfo(arguments),
+        _ if let Role::KeyedSubcommands { check, .. } = spec.role => check(arguments),
         _ => match arguments.get(1).filter(|_| has_subcommands(spec.name)) {
             Some(name) if Action::subcommand(id, name).is_none() => {
                 Err(CommandError::name(WrongWord::Subcommand(spec.name), name))
@@ -184,7 +180,7 @@ fn run_effects(
             let (user, error) = (session.user_name().to_owned(), UserError::Forbidden(forbidden.clone()));
             let refused = Refused { user, origin: Origin::Transaction, forbidden, count: 1 };
             log_refusals(engine, Some((session, engine.peer)), &[refused]);
-            fail(engine, out, Dialect::Resp(session.resp), id.0.into(), &error.into());
+            fail(engine, out, Dialect::Resp(session.resp), id.0, &error.into());
             continue;
         }
         let hash = engine.first_hash(entry(id), &arguments);
@@ -216,7 +212,7 @@ pub(super) fn conclude(engine: &mut Engine, connections: &mut Connections, finis
     result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
     let mut session = connection.map(|connection| &mut connection.session);
     if let Some(session) = &mut session {
-        note_outcome(session, entry(CommandId(reply_to.operation as u8)).subject, &mut result);
+        note_outcome(session, entry(CommandId(reply_to.operation)).subject, &mut result);
     }
     finished.reply = Some(match (session.filter(|session| session.stage() == Stage::Running), result) {
         (Some(session), result) => {

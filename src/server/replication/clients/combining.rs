@@ -23,7 +23,7 @@ use crate::types::{KeyHash, Level, RequestContext, WallTime};
 /// Number of a connection's latest writes that are searched for one of the same key.
 const LOOKED_AT_MAX: usize = 64;
 
-const SETV: u16 = named("setv").0 as u16;
+const SETV: u16 = named("setv").0;
 
 enum Write {
     /// All updates, encoded.

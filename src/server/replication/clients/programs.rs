@@ -198,7 +198,7 @@ impl Dispatcher<'_, '_> {
             read: None,
         };
         let shared = &self.engine.shared;
-        let spec = entry(CommandId(given.operation as u8));
+        let spec = entry(CommandId(given.operation));
         let is_script = matches!(spec.subject, Subject::Program(ProgramCommand::Eval { .. }));
         if is_script || form == Form::Block {
             self.programs.offered.spread_scripts(&program, self.operations, shared);

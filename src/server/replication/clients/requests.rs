@@ -66,7 +66,7 @@ impl Dispatcher<'_, '_> {
     /// Starts a RESP command.
     pub(crate) fn begin(&mut self, id: CommandId, arguments: &Arguments<'_>, hash: KeyHash) -> Dispatch {
         let Session { context, resp, .. } = *self.client.session;
-        let (operation, dialect) = (u16::from(id.0), Dialect::Resp(resp));
+        let (operation, dialect) = (id.0, Dialect::Resp(resp));
         let spec = entry(id);
         let Subject::AtLevel = spec.subject else {
             let given = Given { operation, dialect, hash, context, explicit: false };
@@ -79,7 +79,7 @@ impl Dispatcher<'_, '_> {
         let Ok(leveled) = Leveled::of(arguments) else { return self.begin_other() };
         let Leveled { level, durable, id, spec, ref arguments } = leveled;
         let hash = self.engine.first_hash(spec, arguments);
-        let (operation, context) = (u16::from(id.0), context.with(Some(level), durable));
+        let (operation, context) = (id.0, context.with(Some(level), durable));
         let given = Given { operation, dialect, hash, context, explicit: true };
         match self.check(context) {
             Ok(()) => self.begin_command(spec, arguments, given),

@@ -17,8 +17,8 @@ use crate::store::is_long;
 use crate::types::{Version, WallTime};
 
 /// The commands that are carried out as native requests are, and differ from them only in their replies.
-const SETV: u16 = named("setv").0 as u16;
-const DELV: u16 = named("delv").0 as u16;
+const SETV: u16 = named("setv").0;
+const DELV: u16 = named("delv").0;
 
 /// The replies of a turn, and their short values.
 #[derive(Default)]

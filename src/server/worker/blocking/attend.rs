@@ -138,7 +138,7 @@ impl Connections {
         let (waiters, slot) = (&engine.shared.waiters, parked.slot);
         waiters.waited_keys.fetch_sub(parked.wait.key_count(), Ordering::Relaxed);
         waiters.blocked_clients.fetch_sub(parked.is_counted.into(), Ordering::Relaxed);
-        let operation = u16::from(parked.wait.id.0);
+        let operation = parked.wait.id.0;
         let level = (!engine.standalone).then_some(Level::Linearizable);
         let timing =
             Timing { queue_ns: 0, local_ns: 0, replicas_ns: parked.tried_ns, disk_ns: 0, flush_ns: 0 };
