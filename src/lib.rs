@@ -54,6 +54,8 @@ cfg_if::public! { if #[cfg(feature = "internals")] {
 mod cell_size;
 mod cfg_if;
 #[cfg(feature = "node")]
+mod invariant;
+#[cfg(feature = "node")]
 mod metrics;
 #[cfg(feature = "node")]
 mod program;

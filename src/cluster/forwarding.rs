@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use slab::Slab;
 
-use crate::cluster::invariant::{assert_invariants, first_violation};
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::peer::{OperationId, Proposal, ProposalOutcome, ReplicaResult};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Timestamp, WORKERS_MAX};

@@ -10,7 +10,6 @@ pub mod clock;
 pub mod coordinator;
 pub mod expiry;
 pub mod forwarding;
-mod invariant;
 pub mod kept_values;
 pub mod link;
 pub mod membership;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::invariant::{assert_invariants, first_violation};
+use crate::invariant::{assert_invariants, first_violation};
 use crate::types::Timestamp;
 
 /// The state of a token bucket.

@@ -20,10 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::ring::Ring;
 use crate::cluster::view::RoutingView;
 use crate::config::streaming::TURNS_PER_TIMEOUT;
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::peer::{Fetch, OperationId};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Timestamp, Token, WallTime};

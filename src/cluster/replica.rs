@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 pub use crate::cells::{Accepted, Cells, Full, Merged, Source, Superseded};
-use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::config::CLOCK_AHEAD_MAX;
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::peer::{
     Cell, Content, Promise, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult, ReplicaTask,
     Room, Supersession,
@@ -250,7 +250,7 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::invariant::violated;
+    use crate::invariant::violated;
     use crate::message::peer::{Content, OperationId, Rank};
     use crate::types::{Stamp, WriterId};
 

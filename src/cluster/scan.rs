@@ -11,9 +11,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::ring::Ring;
 use crate::cluster::view::RoutingView;
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::peer::{Kind, Rank};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{CURSOR_SHIFT, Epoch, NodeNumber, Token, Version, WallTime};

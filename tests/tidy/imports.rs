@@ -8,9 +8,10 @@ use crate::Violation;
 use crate::source::{Source, is_word, line_of, word_offsets};
 
 /// Who may import whom. A new module gets a row here, with as little in it as will do.
-const LAYERS: [(&str, &[&str]); 26] = [
+const LAYERS: [(&str, &[&str]); 27] = [
     (SEEDED_BUG, &[]),
     ("cfg_if", &[]),
+    ("invariant", &[]),
     ("types", &[]),
     (SPACE, &[]),
     ("tls", &[]),
@@ -25,7 +26,7 @@ const LAYERS: [(&str, &[&str]); 26] = [
     ("command", &["cell_size", "cells", "collection", "protocol", "message", "metrics", "types", "config"]),
     ("store", &["cell_size", "cells", "command", "message", "protocol", "hybrid_clock", "types", "config"]),
     ("script", &["command", "protocol", "config"]),
-    ("program", &["collection", "command", "script", "protocol", "message", "types", "config"]),
+    ("program", &["collection", "command", "invariant", "script", "protocol", "message", "types", "config"]),
     (
         "transaction",
         &[
@@ -33,6 +34,7 @@ const LAYERS: [(&str, &[&str]); 26] = [
             "cells",
             "collection",
             "command",
+            "invariant",
             "program",
             "script",
             "protocol",
@@ -62,7 +64,10 @@ const LAYERS: [(&str, &[&str]); 26] = [
     ),
     ("history", &["types"]),
     ("local", &["client", "message", "config"]),
-    ("cluster", &["cell_size", "cells", "message", "protocol", "hybrid_clock", "types", "config"]),
+    (
+        "cluster",
+        &["cell_size", "cells", "invariant", "message", "protocol", "hybrid_clock", "types", "config"],
+    ),
     ("tools", &["cli", "client", "history", "local", "protocol", "message", "types", "tls"]),
 ];
 
@@ -94,8 +99,9 @@ const PATCH: &str = "patch";
 const ASSEMBLERS: [&str; 4] = ["server", "cli", "main", "lib"];
 
 /// Modules that decide or compute, and so never see a socket or a clock.
-const DECIDERS: [&str; 19] = [
+const DECIDERS: [&str; 20] = [
     SEEDED_BUG,
+    "invariant",
     PATCH,
     "collection",
     "types",

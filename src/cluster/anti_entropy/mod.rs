@@ -25,9 +25,9 @@ mod status;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::view::RoutingView;
 use crate::config::anti_entropy::{SOON, STEP_TIMEOUT};
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::peer::{CollectionFloor, OperationId, RangeRequest};
 use crate::protocol::peer::PeerMessage;
 use crate::seeded_bug::seeded_bug;

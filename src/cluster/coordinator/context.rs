@@ -15,7 +15,7 @@ use crate::cluster::coordinator::replicas::{Quorum, Replicas, Set};
 use crate::cluster::coordinator::value::long;
 use crate::cluster::coordinator::write::Write;
 use crate::cluster::coordinator::write_back::WriteBack;
-use crate::cluster::invariant::first_violation;
+use crate::invariant::first_violation;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaTask};
 use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Version};

@@ -10,8 +10,8 @@ use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::proposer::{Traces, Wanted};
 use crate::cluster::coordinator::read;
 use crate::cluster::coordinator::read::{Confirmed, Read};
-use crate::cluster::invariant::first_violation;
 use crate::config::coordinator::EXTENSIONS_MAX;
+use crate::invariant::first_violation;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{
     Cell, Kind, LastAcceptance, OperationId, Promise, Proposal, ProposalOutcome, Proposed, ReplicaRequest,

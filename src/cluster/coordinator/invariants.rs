@@ -1,9 +1,9 @@
 //! Invariants of all operations of a worker, checked when one begins and when time passes.
 
 use super::{Common, Coordinator};
-use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::view::RoutingView;
 use crate::config::REPLICAS_MAX;
+use crate::invariant::{assert_invariants, first_violation};
 
 impl Coordinator {
     #[inline]
@@ -40,10 +40,10 @@ mod tests {
 
     use super::*;
     use crate::cluster::coordinator::{Action, Ask, ClientTag, Effect};
-    use crate::cluster::invariant::violated;
     use crate::cluster::ring::{Member, Ring};
     use crate::config::CoordinatorConfig;
     use crate::hybrid_clock::HybridClock;
+    use crate::invariant::violated;
     use crate::types::{
         Epoch, KeyHash, Level, NodeNumber, RequestContext, Timestamp, WallTime, WriterId, Zone,
     };

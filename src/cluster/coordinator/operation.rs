@@ -15,8 +15,8 @@ use crate::cluster::coordinator::read::Read;
 use crate::cluster::coordinator::replicas::{Replicas, Set};
 use crate::cluster::coordinator::value::long;
 use crate::cluster::coordinator::write::Write;
-use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::config::link::{EXTENSION_MAX, LONG_VALUE_BYTES_MIN};
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::peer::{Kind, LastAcceptance, OperationId, Proposed, ReplicaResult};
 use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
 

@@ -11,7 +11,7 @@ use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::read;
 use crate::cluster::coordinator::read::Read;
 use crate::cluster::coordinator::replicas::Set;
-use crate::cluster::invariant::{assert_invariants, first_violation};
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::failure::Cause;
 use crate::message::peer::{ReplicaRefusal, ReplicaResult, ReplicaTask, Summary};
 use crate::seeded_bug::seeded_bug;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::link::stall::Stall;
 use crate::config::link::{
     KEPT_BYTES_MAX, MESSAGE_BYTES_A_SECOND_MIN, MESSAGE_TIME_MIN, READ_BYTES, TOGETHER_MAX, TURN_BYTES,
 };
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::peer::OperationId;
 use crate::protocol::chunk::{Assembly, is_chunk};
 use crate::protocol::frame::{Frame, Split, split_frame};

@@ -9,13 +9,13 @@ use std::io::{self, ErrorKind, IoSlice, Write};
 
 use bytes::Bytes;
 
-use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::cluster::link::staged::Staged;
 use crate::cluster::link::stall::Stall;
 use crate::config::buffers::COMPACTED_BYTES_MIN;
 use crate::config::link::{
     ANSWERS_BYTES_HIGH, CHUNK_BYTES, KEPT_BYTES_MAX, LONG_ANSWERS_BYTES_HIGH, OUTPUT_STALLED_MAX, TURN_BYTES,
 };
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::peer::OperationId;
 use crate::protocol::chunk::{CHUNK_HEAD_BYTES, chunk_head};
 use crate::protocol::frame::LENGTH_BYTES;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::config::link::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN};
+use crate::invariant::{assert_invariants, first_violation};
 
 /// State of the retries of a link.
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 use foca::Codec;
 
 use super::{Liveness, Membership};
-use crate::cluster::invariant::{assert_invariants, first_violation};
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::gossip::Peer;
 
 impl<C> Membership<C>

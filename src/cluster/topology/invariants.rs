@@ -1,7 +1,7 @@
 //! Invariants of a node's topology log, checked after every call.
 
 use super::{Leadership, TopologyLog};
-use crate::cluster::invariant::{assert_invariants, first_violation};
+use crate::invariant::{assert_invariants, first_violation};
 use crate::types::Epoch;
 
 /// The state before the call.

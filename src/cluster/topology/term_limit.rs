@@ -14,9 +14,9 @@ use raft::{CAMPAIGN_TRANSFER, INVALID_ID, Raft, StateRole};
 use super::convert;
 use super::log::Log;
 use super::plausible::RejectReason;
-use crate::cluster::invariant::first_violation;
 use crate::cluster::rate_limit::RateLimit;
 use crate::config::topology::{TERM_RAISE_INTERVAL, TERM_RAISES_MAX, TRANSFER_INTERVAL};
+use crate::invariant::first_violation;
 use crate::message::consensus::{Message, MessageKind, Term};
 use crate::types::{NodeNumber, Timestamp};
 

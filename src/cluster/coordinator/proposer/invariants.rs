@@ -1,8 +1,8 @@
 //! Invariants of a worker's proposers, checked whenever one has acted.
 
 use super::Proposers;
-use crate::cluster::invariant::{assert_invariants, first_violation};
 use crate::config::CoordinatorConfig;
+use crate::invariant::{assert_invariants, first_violation};
 
 impl Proposers {
     #[inline]

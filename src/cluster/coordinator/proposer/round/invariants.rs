@@ -7,7 +7,7 @@ use super::{Phase, Proposer, Round};
 #[cfg(test)]
 use crate::cluster::coordinator::ask::ClientTag;
 use crate::cluster::coordinator::replicas::Set;
-use crate::cluster::invariant::{assert_invariants, first_violation};
+use crate::invariant::{assert_invariants, first_violation};
 #[cfg(test)]
 use crate::message::peer::Proposed;
 #[cfg(test)]

@@ -19,12 +19,12 @@ macro_rules! first_violation {
     };
 }
 
-pub(super) use first_violation;
+pub(crate) use first_violation;
 
 /// Panics if a rule is violated, unless a seeded bug is on: the simulator must find that by its effect on clients.
 #[inline]
 #[track_caller]
-pub(super) fn assert_invariants(broken: Option<&'static str>) {
+pub(crate) fn assert_invariants(broken: Option<&'static str>) {
     if let Some(rule) = broken {
         #[cfg(feature = "simulation")]
         if crate::seeded_bug::is_any_on() {
@@ -42,7 +42,7 @@ fn end(rule: &str) -> ! {
 
 /// Returns the rule for which `code` panics.
 #[cfg(test)]
-pub(super) fn violated(code: impl FnOnce()) -> String {
+pub(crate) fn violated(code: impl FnOnce()) -> String {
     let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(code)).expect_err("a rule is broken");
     let told = ended.downcast_ref::<String>().expect("it is told which");
     told.strip_prefix("invariant violated: ").expect("it is a rule").to_owned()
