@@ -13,6 +13,7 @@ use crate::command::program_error::ProgramError;
 use crate::command::spec::CommandId;
 use crate::command::words::Commands;
 use crate::config::blocking::{REFUSAL_PAUSE_MAX, REFUSAL_PAUSE_MIN, WAITED_KEY_BYTES};
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::Refusal;
 use crate::message::failure::Failure;
 use crate::program::waiter::{Try, Waiter};
@@ -177,6 +178,7 @@ impl Wait {
 
     /// Decides how it goes on. If its client `has_left`, it makes no further try.
     pub(crate) fn next(&mut self, now: Timestamp, has_left: bool) -> Next {
+        assert_invariants(self.first_violation());
         let deadline = self.deadline.filter(|_| self.is_blocked());
         let is_over = self.unblocking.is_some() || deadline.is_some_and(|deadline| now >= deadline);
         let awaits_try = self.under_way.is_some();
@@ -204,6 +206,20 @@ impl Wait {
         }
     }
 
+    /// Returns the first invariant that is violated.
+    fn first_violation(&self) -> Option<&'static str> {
+        let tried_key = if let Some(Scope::Key(number)) = self.under_way { Some(number) } else { None };
+        first_violation!([
+            (self.registered <= self.keys.len(), "a waiter is registered only at its keys"),
+            (
+                tried_key.is_none_or(|number| number <= self.registered),
+                "the first tries go in the order of the keys"
+            ),
+            (tried_key.is_none() || !self.is_local, "a try on a standalone node covers all keys"),
+            (self.under_way.is_none() || self.decided.is_none(), "no try follows the one that has decided"),
+        ])
+    }
+
     /// The try that is due, if any.
     fn scope(&self) -> Option<Scope> {
         if self.needs_whole {
@@ -215,6 +231,7 @@ impl Wait {
 
     /// Returns the program of the try that is due, without the circumstances of its client.
     pub(crate) fn begin_try(&mut self) -> Program {
+        assert_invariants(first_violation!([(self.under_way.is_none(), "one try is under way at a time")]));
         let (scope, arguments, mut program) =
             (self.scope().unwrap_or(Scope::Whole), self.arguments(), Program::default());
         let only_looks = self.only_looks(scope);

@@ -27,6 +27,8 @@ pub(crate) mod room;
 mod shipped;
 mod sink;
 pub(crate) mod step;
+#[cfg(test)]
+mod tests;
 mod window;
 
 use std::collections::BTreeMap;

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use crate::config::program::STEPS_MAX;
+use crate::invariant::{assert_invariants, first_violation};
 use crate::transaction::interface::{Output, Ticket};
 use crate::transaction::sink::Sink;
 use crate::transaction::step::Step;
@@ -24,6 +25,7 @@ impl Window {
     }
 
     pub(super) fn note_answer(&mut self) {
+        assert_invariants(first_violation!([(self.under_way > 0, "each step gets one answer")]));
         self.under_way -= 1;
     }
 

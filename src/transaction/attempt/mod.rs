@@ -12,6 +12,7 @@ use crate::command::CommandError;
 use crate::command::demand::Portion;
 use crate::command::program_error::ProgramError;
 use crate::config::program::ORDERED_KEYS;
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::program::Outcome;
 use crate::program::evaluate::Unfinished;
@@ -227,9 +228,32 @@ impl Attempt {
                 Phase::Validating => self.commit(surroundings, sink),
                 Phase::Committing => self.release(Phase::Applying),
             };
+            assert_invariants(self.first_violation());
         }
         self.end(surroundings, sink);
         Progress::Ended
+    }
+
+    /// Returns the first invariant that is violated when a phase begins. The work is linear in the keys, as is that of
+    /// the phase.
+    fn first_violation(&self) -> Option<&'static str> {
+        let all = |holds: fn(&Key) -> bool| self.keys.all.iter().all(holds);
+        let commits = matches!(self.phase, Phase::Committing | Phase::Applying);
+        let has_gathered = commits || self.phase == Phase::Validating;
+        first_violation!([
+            (!self.members.is_empty(), "an attempt has a program"),
+            (self.id.is_some() || all(|key| key.locking == Locking::No), "a lock names its attempt"),
+            (!commits || self.id.is_some(), "a record names its attempt"),
+            (!has_gathered || self.setback.is_none(), "an attempt that was set back does not go on"),
+            (
+                !has_gathered || all(|key| key.seen.is_some() && key.locking != Locking::Sent),
+                "every key has answered before the validation",
+            ),
+            (
+                !has_gathered || all(|key| key.new.is_none() || key.locking == Locking::Held),
+                "every key that is written is locked",
+            ),
+        ])
     }
 
     fn start(&mut self, surroundings: &Surroundings<'_>) -> Phase {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::command::CommandError;
 use crate::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_COMMANDS_MAX, SERIES_SCRIPTS_MAX};
+use crate::invariant::{assert_invariants, first_violation};
 use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::Rank;
 use crate::metrics::ErrorKind;
@@ -64,6 +65,10 @@ impl Series {
     /// Begins the next commands, and returns their program with the destination of the first reply. Its time is `now`,
     /// because they may have waited long.
     fn begin_next(&mut self, now: WallTime, microseconds: &mut Microseconds) -> Option<(Program, ReplyTo)> {
+        assert_invariants(first_violation!([(
+            self.running == 0,
+            "a connection has one program in progress"
+        )]));
         let Command { program: first, reply_to, key, .. } = self.commands.front()?;
         seeded_bug!(ScriptKeepsEarlyTime => let now = first.setting.now);
         // Those without exactly one key are transactions anyway.
@@ -105,6 +110,10 @@ impl Series {
     /// Passes the results of the commands in progress to `reply`, unless they must run again.
     fn end(&mut self, result: Ran, mut reply: impl FnMut(ReplyTo, Ran)) {
         let running = std::mem::take(&mut self.running);
+        assert_invariants(first_violation!([
+            (running > 0, "a result belongs to commands in progress"),
+            (running <= self.commands.len(), "a command stays in its series until it has its reply"),
+        ]));
         let mut reply_to_next = |result| self.commands.pop_front().map(|it| reply(it.reply_to, result));
         match result {
             _ if running == 1 => _ = reply_to_next(result),
