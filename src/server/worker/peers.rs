@@ -10,7 +10,7 @@ use crate::metrics::{Recorder, Timing};
 use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::{Event, Registry};
 use crate::server::net::link::LINKS;
-use crate::server::replication::{Finished, Owner, PartReply, Replication, ReplyTo};
+use crate::server::replication::{Finished, Owner, PartReply, Recipient, Replication, ReplyTo};
 use crate::server::shared::published_view::PublishedView;
 use crate::server::shared::slow_log::disk_note;
 use crate::server::worker::connections::Connections;
@@ -224,8 +224,11 @@ fn count(recorder: &mut Recorder, reply: &Finished) {
 fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8], bytes_max: usize) -> bool {
     let Some(reply) = finished.reply.take() else { return false };
     let reply_to = &finished.reply_to;
+    let ReplyTo { sequence, recipient: Recipient::Part(part), .. } = *reply_to else {
+        unreachable!("programs take their listings and tries first")
+    };
     // If the client is gone, the last part is unknown.
-    finished.answers = (reply_to.part == 0).then_some(reply.result());
+    finished.answers = (part == 0).then_some(reply.result());
     let Some(connection) = connections.slab.get_mut(reply_to.connection) else { return false };
     if connection.session.id != reply_to.session || connection.half_closed_since.is_some() {
         return false;
@@ -236,7 +239,6 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
         None => connections.spare_outputs.pop().unwrap_or_default(),
     };
     let before = output.waiting_bytes();
-    let ReplyTo { sequence, part, .. } = *reply_to;
     let told = PartReply { reply, short, dialect: reply_to.dialect };
     finished.answers = pending_replies.accept(sequence, part, told, bytes_max, &mut output);
     if let Some(result) = finished.answers.filter(|_| is_write(reply_to.operation)) {

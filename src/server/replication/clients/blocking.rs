@@ -9,8 +9,8 @@ use crate::program::Program;
 use crate::program::waiter::Waiter;
 use crate::server::execute::engine::Engine;
 use crate::server::replication::Replication;
-use crate::server::replication::clients::programs::{TRY, Tried};
-use crate::server::replication::clients::reply_to::{DiskWait, ReplyTo};
+use crate::server::replication::clients::programs::Tried;
+use crate::server::replication::clients::reply_to::{DiskWait, Recipient, ReplyTo};
 use crate::types::{KeyHash, NodeNumber};
 
 impl Replication {
@@ -32,7 +32,7 @@ impl Replication {
             connection: 0,
             session: waiter.session,
             sequence: waiter.since,
-            part: TRY,
+            recipient: Recipient::Try,
             operation: 0,
             level: None,
             received: engine.now,

@@ -35,7 +35,7 @@ use crate::server::net::output::Output;
 use crate::server::replication::clients::given::Given;
 use crate::server::replication::clients::key_operation::KeyOperation;
 use crate::server::replication::clients::pending_replies::{Combine, Until};
-use crate::server::replication::clients::reply_to::{DiskWait, Finished, KeptReply, ReplyTo};
+use crate::server::replication::clients::reply_to::{DiskWait, Finished, KeptReply, Recipient, ReplyTo};
 use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
 use crate::server::replication::clients::scans::ClusterScans;
 use crate::server::replication::clients::series::{AllSeries, Command};
@@ -47,12 +47,6 @@ use crate::space::{PREFIX_BYTES, Space};
 use crate::store::Store;
 use crate::transaction::{self, LocalCells, LocalValue, ProgramTag, Surroundings, Transactions};
 use crate::types::{KeyHash, Level, RequestContext, Timestamp, Version, WallTime, WriterId};
-
-/// The part of a request that stands for a scan inside a program.
-const LISTING: u32 = u32::MAX;
-
-/// The part that stands for a try of a blocking command.
-pub(super) const TRY: u32 = u32::MAX - 1;
 
 /// How long the transactions of a worker are advanced in one turn.
 const TURN_MAX: Duration = Duration::from_millis(2);
@@ -186,7 +180,7 @@ impl Dispatcher<'_, '_> {
             connection: slot,
             session,
             sequence,
-            part: 0,
+            recipient: Recipient::Part(0),
             operation: given.operation,
             level: Some(Level::Linearizable),
             received,
@@ -323,7 +317,8 @@ impl Programs {
     }
 
     fn has_listing(&self, operations: &Operations) -> bool {
-        self.listings > 0 && operations.outbox.replies.finished.iter().any(|it| it.reply_to.part == LISTING)
+        self.listings > 0
+            && operations.outbox.replies.finished.iter().any(|it| it.reply_to.recipient == Recipient::Listing)
     }
 
     fn with(
@@ -409,11 +404,19 @@ impl Programs {
                 }
                 transaction::Output::Scan { task, tag, scan } => {
                     let (sequence, dialect) = (task as u64, Dialect::Resp(RespVersion::Two));
-                    let reply_to = ReplyTo { sequence, part: LISTING, dialect, begun, ..self.clients[tag.0] };
+                    let reply_to = ReplyTo {
+                        sequence,
+                        recipient: Recipient::Listing,
+                        dialect,
+                        begun,
+                        ..self.clients[tag.0]
+                    };
                     self.listings += 1;
                     scans.begin(operations, shared, reply_to, *scan);
                 }
-                transaction::Output::Reply { tag, result } if self.clients[tag.0].part == TRY => {
+                transaction::Output::Reply { tag, result }
+                    if self.clients[tag.0].recipient == Recipient::Try =>
+                {
                     let ReplyTo { session, sequence, .. } = self.clients.remove(tag.0);
                     self.tried.push(((session, sequence), result));
                 }
@@ -434,7 +437,7 @@ impl Programs {
         }
         let replies = &mut operations.outbox.replies;
         for Finished { reply_to, reply, short, .. } in
-            replies.finished.extract_if(.., |it| it.reply_to.part == LISTING)
+            replies.finished.extract_if(.., |it| it.reply_to.recipient == Recipient::Listing)
         {
             let mut out = Output::default();
             let reply = match reply {

@@ -27,8 +27,7 @@ pub(crate) struct ReplyTo {
     pub(crate) session: u64,
     /// Sequence number of the request.
     pub(crate) sequence: u64,
-    /// Index of the part.
-    pub(crate) part: u32,
+    pub(crate) recipient: Recipient,
     /// The operation for the metrics.
     pub(crate) operation: u16,
     /// The consistency level; `None` for scans.
@@ -47,6 +46,17 @@ pub(crate) struct ReplyTo {
     pub(crate) dialect: Dialect,
     /// What to return of the value, for a read.
     pub(crate) read: Option<Read>,
+}
+
+/// What takes a reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Recipient {
+    /// The part of the client's request with this index.
+    Part(u32),
+    /// The program that has asked for a scan. The sequence number is that of its task.
+    Listing,
+    /// The blocking command that has made a try. The sequence number is that of its waiter.
+    Try,
 }
 
 /// How long answers of the local replica to one operation have waited for the disk. Times are in microseconds.

@@ -21,7 +21,7 @@ use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::multi_key::{KeyParts, Parts, Rest};
 use crate::server::replication::clients::pending_replies::{Combine, PendingReplies, Until};
 use crate::server::replication::clients::programs::Programs;
-use crate::server::replication::clients::reply_to::{DiskWait, ReplyTo};
+use crate::server::replication::clients::reply_to::{DiskWait, Recipient, ReplyTo};
 use crate::server::replication::clients::scans::ClusterScans;
 use crate::server::replication::coordinating::operations::{Operations, Owner};
 use crate::server::replication::coordinating::waiting::Waiting;
@@ -324,7 +324,7 @@ impl Dispatcher<'_, '_> {
             connection: slot,
             session,
             sequence,
-            part: 0,
+            recipient: Recipient::Part(0),
             operation: given.operation,
             level: None,
             received,

@@ -29,7 +29,7 @@ use crate::server::replication::clients::combining::CombinedWrites;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::multi_key::{BatchParts, KeyParts, Parts};
 use crate::server::replication::clients::pending_replies::PendingReplies;
-use crate::server::replication::clients::reply_to::{DiskWait, ReplyTo};
+use crate::server::replication::clients::reply_to::{DiskWait, Recipient, ReplyTo};
 use crate::server::replication::coordinating::outbox::Outbox;
 use crate::server::replication::coordinating::waiting::{Destination, OwnAnswer, ProposalRequester, Waiting};
 use crate::server::replication::links::inbound_links::InboundLinks;
@@ -298,7 +298,7 @@ impl Operations {
             connection: owner.slot,
             session: owner.session,
             sequence,
-            part: part.number,
+            recipient: Recipient::Part(part.number),
             operation: part.operation,
             level: Some(part.key_operation.level(part.context.level)),
             received: owner.received,
