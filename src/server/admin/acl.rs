@@ -24,7 +24,7 @@ use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
 use crate::server::execute::engine::Engine;
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::server::session::password::Account;
 use crate::server::shared::users::{RefusalEntry, UserCommand};
 
@@ -108,7 +108,7 @@ pub(super) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
         Asked::WhoAmI => reply::bulk(context.out.bytes(), context.session.user_name().as_bytes()),
         Asked::Delete => {
             let names = texts(arguments)?;
-            context.ask(Query::ChangeUsers(UserCommand::Delete { names }));
+            context.ask(Pause::ChangeUsers(UserCommand::Delete { names }));
         }
         Asked::Set => {
             let mut rules = texts(arguments)?;
@@ -120,7 +120,7 @@ pub(super) fn acl(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
             if name == DEFAULT_USER && !context.engine.shared.password.is_set() {
                 rules.retain(|rule| !rule.eq_ignore_ascii_case("nopass"));
             }
-            context.ask(Query::ChangeUsers(UserCommand::Set { name, rules }));
+            context.ask(Pause::ChangeUsers(UserCommand::Set { name, rules }));
         }
         Asked::Get => match context.engine.shared.users.current().get(&arguments[2]) {
             Some(account) => context.reply(&describe(context.engine, &account.user)),

@@ -16,6 +16,7 @@ use crate::server::admin::{info, tracking};
 use crate::server::execute::context::Context;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::login;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::publishing::ChannelQuery;
 use crate::server::execute::query::Query;
 use crate::server::session::client_filter::ClientFilter;
@@ -77,7 +78,7 @@ pub(super) fn reset(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Re
     context.session.reset();
     if context.session.is_subscriber() {
         context.session.set_subscriptions(SubscriptionCounts::default());
-        context.ask(Query::Channels(ChannelQuery::Reset));
+        context.ask(Pause::Channels(ChannelQuery::Reset));
     } else {
         reply::simple(context.out.bytes(), "RESET");
     }
@@ -107,7 +108,7 @@ pub(super) fn auth(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
 fn log_in(context: &mut Context<'_>, user: &[u8], password: &[u8], reply: LoginReply) {
     match login::log_in(context.engine, context.session, user, password, reply) {
         Ok(reply) => answer_login(context.engine, context.session, context.out.bytes(), reply),
-        Err(query) => context.ask(query),
+        Err(pause) => context.ask(*pause),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::admin::{cells, ring, slots};
 use crate::server::execute::context::Context;
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::types::NodeNumber;
 
 const HELP: &[&str] = &[
@@ -111,7 +111,7 @@ pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
             return Ok(());
         }
         Asked::Status if context.engine.shared.cluster.is_some() => {
-            context.ask(Query::Survey);
+            context.ask(Pause::Survey);
             return Ok(());
         }
         Asked::Cells => return cells::cells(context, arguments),
@@ -177,6 +177,6 @@ fn recover(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
         };
         nodes.insert(*number);
     }
-    context.ask(Query::ChangeTopology(TopologyChange::Revoke { nodes }));
+    context.ask(Pause::ChangeTopology(TopologyChange::Revoke { nodes }));
     Ok(())
 }

@@ -24,6 +24,7 @@ use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
 use crate::server::execute::engine::Engine;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::query::Query;
 use crate::server::machine::log_level::{log_level, set_log_level};
 use crate::server::machine::{memory, process};
@@ -146,7 +147,7 @@ fn set(context: &mut Context<'_>, arguments: &Arguments<'_>, force: bool) -> Res
     }
     if let [Change::Cluster(setting)] = changes[..] {
         let command = if force { TopologyChange::SetForced(setting) } else { TopologyChange::Set(setting) };
-        context.ask(Query::ChangeTopology(command));
+        context.ask(Pause::ChangeTopology(command));
         return Ok(());
     }
     if force || changes.iter().any(|change| matches!(change, Change::Cluster(_))) {

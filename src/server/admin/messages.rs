@@ -20,8 +20,8 @@ use crate::message::peer::Subscription;
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::publishing::ChannelQuery;
-use crate::server::execute::query::Query;
 
 pub(super) fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let Some(channel_use) = entry(context.id).channel_use() else { return describe(context, arguments) };
@@ -51,7 +51,7 @@ pub(super) fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resul
             ChannelQuery::Published(route)
         }
     };
-    context.ask(Query::Channels(query));
+    context.ask(Pause::Channels(query));
     Ok(())
 }
 

@@ -7,8 +7,8 @@ use crate::command::channels::ChannelError;
 use crate::command::string::parse_integer;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::publishing::ChannelQuery;
-use crate::server::execute::query::Query;
 use crate::server::session::transaction::Stage;
 
 pub(super) fn monitor(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
@@ -22,6 +22,6 @@ pub(super) fn monitor(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
     if context.session.stage() != Stage::None {
         return Err(ChannelError::MonitorInTransaction.into());
     }
-    context.ask(Query::Channels(ChannelQuery::Monitor(sample)));
+    context.ask(Pause::Channels(ChannelQuery::Monitor(sample)));
     Ok(())
 }

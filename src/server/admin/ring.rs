@@ -12,7 +12,7 @@ use crate::message::topology::{Topology, TopologyChange};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::types::NodeNumber;
 
 /// Parses a change from the words `first..end`.
@@ -55,7 +55,7 @@ pub(super) fn change(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
     let force = last.eq_ignore_ascii_case(b"force") && !is_name;
     let change = if force { parse(arguments, 1, arguments.len() - 1) } else { whole }?;
     let command = topology.command_for(&change, &dead).map_err(CommandError::Denied)?;
-    context.ask(if force { Query::ForceTopology(command) } else { Query::ChangeTopology(command) });
+    context.ask(if force { Pause::ForceTopology(command) } else { Pause::ChangeTopology(command) });
     Ok(())
 }
 
@@ -73,7 +73,7 @@ pub(super) fn plan(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
 /// CLUSTER PAUSE and RESUME.
 pub(super) fn pause(context: &mut Context<'_>, pauses: bool) -> Result<(), CommandError> {
     known(context)?;
-    context.ask(Query::ChangeTopology(TopologyChange::PauseRebalances(pauses)));
+    context.ask(Pause::ChangeTopology(TopologyChange::PauseRebalances(pauses)));
     Ok(())
 }
 
@@ -82,6 +82,6 @@ pub(super) fn pause(context: &mut Context<'_>, pauses: bool) -> Result<(), Comma
 pub(super) fn cancel(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (topology, _) = known(context)?;
     let command = topology.cancellation().ok_or(CommandError::NothingMoves)?;
-    context.ask(Query::ChangeTopology(command));
+    context.ask(Pause::ChangeTopology(command));
     Ok(())
 }

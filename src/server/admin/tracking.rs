@@ -13,8 +13,8 @@ use crate::config::tracking::{CONNECTION_PREFIXES_MAX, PREFIX_BYTES_MAX};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::publishing::ChannelQuery;
-use crate::server::execute::query::Query;
 use crate::server::session::tracking::{Exception, Mode, Tracking, redirection};
 use crate::server::session::transaction::Stage;
 
@@ -121,7 +121,7 @@ pub(super) fn track(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Res
     };
     let (exception, skips_own) = (Exception::None, options.skips_own);
     let tracking = Tracking { mode, exception, skips_own, redirection, is_broken: false, prefixes };
-    context.ask(Query::Channels(ChannelQuery::Track(Box::new(tracking), None)));
+    context.ask(Pause::Channels(ChannelQuery::Track(Box::new(tracking), None)));
     Ok(())
 }
 

@@ -19,8 +19,8 @@ use crate::server::execute::commit::{Manner, carry_out};
 use crate::server::execute::context::Context;
 use crate::server::execute::deferred::Deferred;
 use crate::server::execute::engine::Engine;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::programs::prepare;
-use crate::server::execute::query::Query;
 use crate::server::session::Session;
 use crate::server::session::transaction::Watches;
 use crate::server::shared::waiters::notices::Destination;
@@ -66,7 +66,7 @@ pub(crate) fn begin(
         }
     }
     engine.recorder.uncount(id.0);
-    context.ask(Query::Blocked(Box::new(wait)));
+    context.ask(Pause::Blocked(Box::new(wait)));
     Ok(())
 }
 

@@ -7,12 +7,12 @@ use crate::command::{CommandError, Dialect, Reply, refuse, write_resp};
 use crate::protocol::resp::reply;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::{LongCommand, Unfinished};
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::server::net::output::Output;
 use crate::server::session::Session;
 use crate::types::KeyHash;
 
-/// The state of one RESP command. It writes exactly one reply, or asks a query whose answer is the reply.
+/// The state of one RESP command. It writes exactly one reply, or begins a pause that ends with the reply.
 pub(crate) struct Context<'w> {
     pub(crate) engine: &'w mut Engine,
     pub(crate) session: &'w mut Session,
@@ -20,22 +20,22 @@ pub(crate) struct Context<'w> {
     pub(crate) id: CommandId,
     /// The hash of the first key, if the command has one.
     pub(crate) hash: KeyHash,
-    /// The query that must be answered before there is a reply.
-    pub(crate) query: Option<Box<Query>>,
+    /// The pause that must end before there is a reply.
+    pub(crate) pause: Option<Box<Pause>>,
 }
 
 impl Context<'_> {
     /// The same for a command about keys, which needs less.
     #[inline(always)]
     pub(crate) fn standalone(&mut self) -> Standalone<'_> {
-        let Self { engine, session, out, id, hash, query } = self;
+        let Self { engine, session, out, id, hash, pause } = self;
         let (dialect, operation) = (Dialect::Resp(session.resp), id.0);
-        Standalone { engine, out, dialect, operation, hash: *hash, query }
+        Standalone { engine, out, dialect, operation, hash: *hash, pause }
     }
 
-    /// Asks a query; the connection waits for the answer.
-    pub(crate) fn ask(&mut self, query: Query) {
-        self.query = Some(Box::new(query));
+    /// Has the connection pause until its worker has the answer.
+    pub(crate) fn ask(&mut self, pause: impl Into<Pause>) {
+        self.pause = Some(Box::new(pause.into()));
     }
 
     /// Writes the reply.
@@ -49,7 +49,7 @@ impl Context<'_> {
     }
 }
 
-/// The state of one command about keys. It writes exactly one reply, or asks a query whose answer is the reply.
+/// The state of one command about keys. It writes exactly one reply, or begins a pause that ends with the reply.
 pub(crate) struct Standalone<'w> {
     pub(crate) engine: &'w mut Engine,
     pub(crate) out: &'w mut Output,
@@ -59,8 +59,8 @@ pub(crate) struct Standalone<'w> {
     pub(crate) operation: u16,
     /// The hash of the first key, if there is one.
     pub(crate) hash: KeyHash,
-    /// The query that must be answered before there is a reply.
-    pub(crate) query: &'w mut Option<Box<Query>>,
+    /// The pause that must end before there is a reply.
+    pub(crate) pause: &'w mut Option<Box<Pause>>,
 }
 
 impl Standalone<'_> {
@@ -73,7 +73,7 @@ impl Standalone<'_> {
             return Ok(());
         }
         let rest = Unfinished::new(work, self.dialect, self.operation);
-        *self.query = Some(Box::new(Query::Rest(Box::new(rest))));
+        *self.pause = Some(Box::new(Pause::Rest(Box::new(rest))));
         Ok(())
     }
 }

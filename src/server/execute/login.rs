@@ -6,7 +6,7 @@ use crate::command::users::DEFAULT_USER;
 use crate::config::PASSWORD_BYTES_MAX;
 use crate::config::users::RULE_BYTES_MAX;
 use crate::server::execute::engine::Engine;
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::server::session::Session;
 use crate::server::shared::Shared;
 use crate::server::shared::users::{Login, LoginReply};
@@ -21,7 +21,7 @@ pub(crate) fn log_in(
     user: &[u8],
     guess: &[u8],
     reply: LoginReply,
-) -> Result<LoginReply, Query> {
+) -> Result<LoginReply, Box<Pause>> {
     // What is longer than any password is wrong, whatever follows.
     let guess = &guess[..guess.len().min(PASSWORD_BYTES_MAX + 1)];
     let Shared { password, wrong_passwords, users, .. } = &**shared;
@@ -44,7 +44,7 @@ pub(crate) fn log_in(
             let (user, password) = (user.into(), guess.into());
             let (asked_at, client) = (now, Weak::new());
             let login = Login { user, password, peer, asked_at, reply, client };
-            return Err(Query::Login(Box::new(login)));
+            return Err(Box::new(Pause::Login(Box::new(login))));
         }
     };
     match (checked, account) {
@@ -53,7 +53,7 @@ pub(crate) fn log_in(
             session.log_in(Arc::clone(account));
             Ok(reply)
         }
-        (Err(at), _) => Err(Query::Denied { at, user: user.into(), reply }),
+        (Err(at), _) => Err(Box::new(Pause::Denied { at, user: user.into(), reply })),
         (Ok(()), None) => unreachable!("no password of an unknown user is right"),
     }
 }

@@ -16,6 +16,7 @@ pub(crate) mod login;
 pub(crate) mod long_running;
 pub(crate) mod multi_key;
 pub(crate) mod native;
+pub(crate) mod pause;
 pub(crate) mod per_key;
 pub(crate) mod programs;
 pub(crate) mod publishing;

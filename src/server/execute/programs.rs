@@ -18,7 +18,7 @@ use crate::server::execute::context::Context;
 use crate::server::execute::deferred::{Deferred, DeferredRequest};
 use crate::server::execute::engine::Engine;
 use crate::server::execute::hindrance::Hindrance;
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::refusals::log_refusals;
 use crate::server::execute::workbench::Buffers;
 use crate::server::net::output::Output;
@@ -170,7 +170,7 @@ fn defer(
     hindrance: Hindrance,
 ) {
     let (deferred, operation) = (Deferred::new(context.engine, program, watches, hindrance), context.id.0);
-    context.ask(Query::Deferred(DeferredRequest { deferred, operation, excerpt: excerpt(arguments) }));
+    context.ask(Pause::Deferred(DeferredRequest { deferred, operation, excerpt: excerpt(arguments) }));
 }
 
 fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
@@ -221,7 +221,7 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
 #[inline]
 fn wait_for_room(context: &mut Context<'_>) {
     if let Some(query) = context.engine.room_after_program() {
-        context.ask(Query::Channels(query));
+        context.ask(Pause::Channels(query));
     }
 }
 

@@ -15,7 +15,7 @@ use crate::seeded_bug::seeded_bug;
 use crate::server::execute::context::Standalone;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::LongCommand;
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::server::net::output::Output;
 use crate::space::{Space, Spaces};
 use crate::store::read_shards::ReadShards;
@@ -192,7 +192,7 @@ fn flush(local: &mut Standalone<'_>, spaces: Spaces) -> Result<(), CommandError>
         } else {
             TopologyChange::FlushSpaces { node, incarnation, requested_at, spaces }
         };
-        *local.query = Some(Box::new(Query::ChangeTopology(change)));
+        *local.pause = Some(Box::new(Pause::ChangeTopology(change)));
         return Ok(());
     }
     shared.free(shared.store.flush(spaces));

@@ -1,6 +1,6 @@
 //! Runs single requests on this node.
 //!
-//! Invariant: a command gets one reply, or asks a query whose answer is the reply. It is counted as itself, also after
+//! Invariant: a command gets one reply, or begins a pause that ends with the reply. It is counted as itself, also after
 //! AT, and is logged if it took long.
 
 use std::sync::atomic::Ordering;
@@ -21,7 +21,7 @@ use crate::server::execute::context::Context;
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::multi_key::copies_much;
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::updates::Change;
 use crate::server::execute::{blocking, native, programs, reads, updates};
 use crate::server::net::output::Output;
@@ -169,7 +169,7 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
     // If every command is timed, this one already is.
     let is_timed = spec.may_take_long() && !context.engine.times_all;
     let result = if is_timed { run_timed(context, arguments) } else { run(context, arguments) };
-    if let Some(Query::Blocked(wait)) = context.query.as_deref_mut() {
+    if let Some(Pause::Blocked(wait)) = context.pause.as_deref_mut() {
         (wait.level, wait.durable) = (Some(level), durable);
         // In a cluster, the replicas sync.
         context.session.awaits_sync &= context.engine.standalone;
@@ -181,8 +181,8 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
 fn run_timed(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let started = context.engine.time.now();
     let result = run(context, arguments);
-    let Context { engine, session, id, query, .. } = context;
-    note_time(engine, session, query, id.0, started, || excerpt(arguments));
+    let Context { engine, session, id, pause, .. } = context;
+    note_time(engine, session, pause, id.0, started, || excerpt(arguments));
     result
 }
 
@@ -196,37 +196,37 @@ pub(super) fn execute_frame(
     input: &[u8],
     limits: &FrameLimits,
     hash: Option<KeyHash>,
-) -> Option<Box<Query>> {
+) -> Option<Box<Pause>> {
     if hash.is_some() && !engine.times_all {
         return native::execute(engine, session, out, input, limits, hash);
     }
     let started = engine.time.now();
-    let mut query = native::execute(engine, session, out, input, limits, hash);
+    let mut pause = native::execute(engine, session, out, input, limits, hash);
     if let Some((operation, key)) = native::described(input, limits) {
         let name = || Vec::from(operation_name(usize::from(operation)));
         let words = || [Some(name()), key.map(cut)].into_iter().flatten().collect();
-        note_time(engine, session, &mut query, operation, started, words);
+        note_time(engine, session, &mut pause, operation, started, words);
     }
-    query
+    pause
 }
 
 /// Logs a command that started at `started` if it took long: now, or when it is finished.
 fn note_time(
     engine: &mut Engine,
     session: &Session,
-    query: &mut Option<Box<Query>>,
+    pause: &mut Option<Box<Pause>>,
     operation: u16,
     started: Timestamp,
     excerpt: impl FnOnce() -> Vec<Vec<u8>>,
 ) {
     let spent_ns = engine.time.now().nanos_since(started);
-    match query.as_deref_mut() {
-        Some(Query::Rest(rest)) => {
+    match pause.as_deref_mut() {
+        Some(Pause::Rest(rest)) => {
             rest.spent_ns += spent_ns;
             rest.excerpt = excerpt();
         }
-        Some(Query::Deferred(request)) => request.deferred.spent_ns += spent_ns,
-        Some(Query::Blocked(_)) => {}
+        Some(Pause::Deferred(request)) => request.deferred.spent_ns += spent_ns,
+        Some(Pause::Blocked(_)) => {}
         _ => log_if_slow(engine, session, operation, spent_ns / 1000, excerpt),
     }
 }

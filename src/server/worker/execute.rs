@@ -22,7 +22,7 @@ use crate::server::admin::unknown;
 use crate::server::execute::context::Context;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::native;
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::server::net::output::Output;
 use crate::server::replication::{Client, Dispatch, Replication, begin_native};
 use crate::server::session::transaction::Stage;
@@ -98,7 +98,7 @@ impl Ran<'_> {
         key.is_some_and(|key| engine.shared.store.peek(hash, key, engine.clock.wall(), is_long))
     }
 
-    /// Runs the requests. Returns the offset of the first one that did not run, if any, and the query that a request
+    /// Runs the requests. Returns the offset of the first one that did not run, if any, and the pause that a request
     /// has asked.
     #[inline]
     pub(super) fn run(
@@ -108,21 +108,21 @@ impl Ran<'_> {
         connections: &mut Connections,
         output: &mut Output,
         output_bytes_high: usize,
-    ) -> (Option<usize>, Option<Box<Query>>) {
+    ) -> (Option<usize>, Option<Box<Pause>>) {
         let mut first = self.requests.start;
         loop {
             let (replication, connection) = (replication.as_deref_mut(), &mut connections.slab[self.slot]);
-            let (at, query) =
+            let (at, pause) =
                 self.run_from(first, engine, replication, connection, output, output_bytes_high);
-            let Some(query) = query else { return (at, None) };
-            let query = connections.subscribe_at_once(engine, self.slot, query, output);
-            let (Some(at), None) = (at, &query) else { return (at, query) };
+            let Some(pause) = pause else { return (at, None) };
+            let pause = connections.subscribe_at_once(engine, self.slot, pause, output);
+            let (Some(at), None) = (at, &pause) else { return (at, pause) };
             first +=
                 self.batch.requests[first..self.requests.end].partition_point(|request| request.start < at);
         }
     }
 
-    /// The same from the index `first` on, up to the first query.
+    /// The same from the index `first` on, up to the first pause.
     #[inline(always)]
     fn run_from(
         &self,
@@ -132,7 +132,7 @@ impl Ran<'_> {
         connection: &mut Connection,
         output: &mut Output,
         output_bytes_high: usize,
-    ) -> (Option<usize>, Option<Box<Query>>) {
+    ) -> (Option<usize>, Option<Box<Pause>>) {
         let requests = &self.batch.requests;
         let here = looks_here(engine, &connection.session);
         // A short request changes neither, and what another worker does after the requests have arrived is concurrent.
@@ -150,7 +150,7 @@ impl Ran<'_> {
                 prefetch_cell(engine, ahead, here);
             }
             let is_plain = connection.session.is_plain();
-            let query = if request.is_short
+            let pause = if request.is_short
                 && is_plain
                 && runs_short
                 && let (Kind::Command(id), Some(hash)) = (request.kind, request.hash)
@@ -161,15 +161,15 @@ impl Ran<'_> {
                 dispatch::execute_short(engine, &connection.session, output, (id, hash), &arguments);
                 None
             } else if is_plain {
-                let query = self.run_one(engine, connection, output, request);
+                let pause = self.run_one(engine, connection, output, request);
                 if !matches!(request.kind, Kind::Frame) {
                     runs_short = allows_short(engine);
                 }
-                query
+                pause
             } else {
                 runs_short = false;
                 match self.run_guarded(engine, replication.as_deref_mut(), connection, output, request) {
-                    Ok(query) => query,
+                    Ok(pause) => pause,
                     Err(Later) => {
                         engine.ends_turn = false;
                         connection.session.waiting = true;
@@ -177,12 +177,12 @@ impl Ran<'_> {
                     }
                 }
             };
-            if query.is_some() || mem::take(&mut engine.ends_turn) {
+            if pause.is_some() || mem::take(&mut engine.ends_turn) {
                 if connection.session.stage() == Stage::Replying {
-                    return (Some(request.start), query);
+                    return (Some(request.start), pause);
                 }
                 let next = (index + 1 < self.requests.end).then(|| requests[index + 1].start);
-                return (next, query);
+                return (next, pause);
             }
         }
         (None, None)
@@ -198,7 +198,7 @@ impl Ran<'_> {
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
-    ) -> Result<Option<Box<Query>>, Later> {
+    ) -> Result<Option<Box<Pause>>, Later> {
         match connection.session.tracking() {
             _ if connection.session.is_monitored() => {
                 self.run_monitored(engine, replication, connection, output, request)
@@ -217,7 +217,7 @@ impl Ran<'_> {
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
-    ) -> Result<Option<Box<Query>>, Later> {
+    ) -> Result<Option<Box<Pause>>, Later> {
         if connection.session.stage() == Stage::Replying {
             return Ok(transactions::reply_to_exec(engine, &mut connection.session, output));
         }
@@ -251,7 +251,7 @@ impl Ran<'_> {
         }
         connection.session.begin_command();
         let mark = output.mark();
-        let query = if begun == Dispatch::Started {
+        let pause = if begun == Dispatch::Started {
             connection.session.end_command();
             return Ok(None);
         } else if in_transaction && connection.session.is_authenticated() {
@@ -277,16 +277,16 @@ impl Ran<'_> {
             None
         };
         if connection.session.stage() == Stage::Replying {
-            return Ok(query.or_else(|| transactions::reply_to_exec(engine, &mut connection.session, output)));
+            return Ok(pause.or_else(|| transactions::reply_to_exec(engine, &mut connection.session, output)));
         }
         if connection.session.end_command() {
-            return Ok(query);
+            return Ok(pause);
         }
         output.rewind(mark);
-        // A query with an effect is carried out even if no reply is wanted.
-        let query = query.filter(|query| query.has_effect());
-        connection.session.drops_answer = query.is_some();
-        Ok(query)
+        // A pause with an effect is carried out even if no reply is wanted.
+        let pause = pause.filter(|pause| pause.has_effect());
+        connection.session.drops_answer = pause.is_some();
+        Ok(pause)
     }
 
     /// The command of a request, if it becomes a part of a transaction.
@@ -426,16 +426,16 @@ impl Ran<'_> {
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
-    ) -> Option<Box<Query>> {
+    ) -> Option<Box<Pause>> {
         let input = &self.input[request.start..];
         let session = &mut connection.session;
         let arguments = || self.arguments(request);
         match request.kind {
             Kind::Command(id) => {
                 let hash = request.hash.unwrap_or(KeyHash(0));
-                let mut context = Context { engine, session, out: output, id, hash, query: None };
+                let mut context = Context { engine, session, out: output, id, hash, pause: None };
                 dispatch::execute(&mut context, &arguments());
-                context.query
+                context.pause
             }
             // A web page can make a browser send this, with a body that looks like commands.
             Kind::UnknownCommand if unknown::is_http(&arguments()) => {

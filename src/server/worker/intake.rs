@@ -13,7 +13,7 @@ use crate::config::Limits;
 use crate::config::turn::{self, CELLS_AHEAD, SLOTS_AHEAD, SPARES_MAX};
 use crate::protocol::resp::request::ParseProgress;
 use crate::server::execute::engine::Engine;
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::server::net::input::Input;
 use crate::server::replication::Replication;
 use crate::server::session::Protocol;
@@ -31,12 +31,12 @@ enum Own {
     Held(Bytes),
 }
 
-/// A query for which a connection waits.
+/// The pause of a connection.
 pub(super) struct Asked {
     pub(super) connection: usize,
     pub(super) session: u64,
     pub(super) peer: Option<SocketAddr>,
-    pub(super) query: Query,
+    pub(super) pause: Pause,
 }
 
 /// The input of a turn.
@@ -201,7 +201,7 @@ impl Intake {
         if let Some(Own::Held(bytes)) = &own {
             share_input(engine, replication.as_deref_mut(), Some(bytes));
         }
-        let (stopped_at, query) = ran.run(engine, replication.as_deref_mut(), connections, &mut output, high);
+        let (stopped_at, pause) = ran.run(engine, replication.as_deref_mut(), connections, &mut output, high);
         let (stopped_at, connection) = (stopped_at.or(waits), &mut connections.slab[slot]);
         if let Some(Own::Held(_)) = own {
             share_input(engine, replication, None);
@@ -224,14 +224,14 @@ impl Intake {
                     connections.limited_log.log_client(engine.now, "closed", connection.peer, &why);
                 }
                 // A client that was authenticated in this turn may continue with a request that was too long before. An
-                // error after a query is found again, and reported, when the query is answered.
-                if query.is_none() && authenticated == connection.session.is_authenticated() {
+                // error after a pause is found again, and reported, when the pause has ended.
+                if pause.is_none() && authenticated == connection.session.is_authenticated() {
                     fail(engine, connection, &mut output, failure);
                 }
             }
         }
-        if let Some(query) = query {
-            self.asked.push(begin_query(engine, slot, connection, *query));
+        if let Some(pause) = pause {
+            self.asked.push(begin_pause(engine, slot, connection, *pause));
         }
         connections.hold_requests(engine, &ran, stopped_at);
         let connection = &mut connections.slab[slot];
@@ -251,12 +251,12 @@ impl Intake {
     }
 }
 
-/// Has a connection wait for the query that its request has asked.
-fn begin_query(engine: &mut Engine, slot: usize, connection: &mut Connection, query: Query) -> Asked {
+/// Begins the pause that a request has asked for.
+fn begin_pause(engine: &mut Engine, slot: usize, connection: &mut Connection, pause: Pause) -> Asked {
     // A request that goes on is counted when it ends, with its whole time.
-    query.unfinished_operation().into_iter().for_each(|operation| engine.recorder.uncount(operation));
+    pause.unfinished_operation().into_iter().for_each(|operation| engine.recorder.uncount(operation));
     connection.session.waiting = true;
-    Asked { connection: slot, session: connection.session.id, peer: connection.peer, query }
+    Asked { connection: slot, session: connection.session.id, peer: connection.peer, pause }
 }
 
 /// Lets the requests that run next share the long values in `input`.

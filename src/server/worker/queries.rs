@@ -21,6 +21,7 @@ use crate::protocol::resp::{RespVersion, reply};
 use crate::server::admin::{answer_login, info};
 use crate::server::execute::client_line;
 use crate::server::execute::engine::Engine;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::query::Query;
 use crate::server::replication::Replication;
 use crate::server::session::client_filter::ClientFilter;
@@ -81,16 +82,6 @@ impl PendingQuery {
                 wanted.unblocks.push((*id, *unblocking));
             }
             Query::Forget(what) => wanted.forgets.push(*what),
-            Query::Denied { .. }
-            | Query::Channels(_)
-            | Query::Login(_)
-            | Query::ChangeUsers(_)
-            | Query::ChangeTopology(_)
-            | Query::ForceTopology(_)
-            | Query::Survey
-            | Query::Blocked(_)
-            | Query::Deferred(_)
-            | Query::Rest(_) => {}
         }
         true
     }
@@ -152,7 +143,7 @@ impl Queries {
         self.merged.is_some()
     }
 
-    /// Adds a query, whose connection already waits.
+    /// Passes a pause, whose connection already waits, to the part of the worker that ends it.
     pub(super) fn ask(
         &mut self,
         asked: Asked,
@@ -160,15 +151,15 @@ impl Queries {
         connections: &mut Connections,
         unfinished: &mut UnfinishedCommands,
     ) {
-        let Asked { connection, session, peer, query } = asked;
+        let Asked { connection, session, peer, pause } = asked;
         let requester = Requester { worker: self.index, connection, session, count: None };
         let actor = |connections: &Connections| {
             let user = connections.slab.get(connection).map_or("", |it| it.session.user_name());
             Actor { user: user.to_owned(), peer }
         };
-        match query {
-            Query::Denied { at, user, reply } => self.deny(engine, connections, requester, at, &user, &reply),
-            Query::Login(mut login) => {
+        match pause {
+            Pause::Denied { at, user, reply } => self.deny(engine, connections, requester, at, &user, &reply),
+            Pause::Login(mut login) => {
                 let client = Arc::new(());
                 login.client = Arc::downgrade(&client);
                 if let Some(connection) = connections.slab.get_mut(connection) {
@@ -180,7 +171,7 @@ impl Queries {
                     engine.recorder.totals.wrong_passwords += 1;
                 }
             }
-            Query::ChangeUsers(change) => {
+            Pause::ChangeUsers(change) => {
                 let (actor, dialect) = (actor(connections), Dialect::Resp(RespVersion::Two));
                 let audited = Changes::of_users(&change, actor.clone());
                 let task = |to| UserTask::Change(change, to, actor);
@@ -188,18 +179,20 @@ impl Queries {
                     self.changes.expect(requester, audited);
                 }
             }
-            Query::Channels(query) => connections.channels.ask(engine, connection, session, query),
-            Query::Blocked(wait) => connections.park(engine, connection, wait),
-            Query::Deferred(request) => connections.defer_request(engine, connection, session, request),
-            Query::Rest(rest) => unfinished.add(connection, session, rest, engine.now),
-            Query::ChangeTopology(command) => {
+            Pause::Channels(query) => connections.channels.ask(engine, connection, session, query),
+            Pause::Blocked(wait) => connections.park(engine, connection, wait),
+            Pause::Deferred(request) => connections.defer_request(engine, connection, session, request),
+            Pause::Rest(rest) => unfinished.add(connection, session, rest, engine.now),
+            Pause::ChangeTopology(command) => {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, false);
             }
-            Query::ForceTopology(command) => {
+            Pause::ForceTopology(command) => {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, true);
             }
-            Query::Survey => self.changes.survey(engine, connections, requester, None),
-            query => self.waiting.push_back(PendingQuery { connection, session, query, place: 0 }),
+            Pause::Survey => self.changes.survey(engine, connections, requester, None),
+            Pause::Query(query) => {
+                self.waiting.push_back(PendingQuery { connection, session, query, place: 0 })
+            }
         }
     }
 
@@ -491,20 +484,7 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
             reply::integer(out, (known.unblocked.get(pending.place) == Some(&true)).into());
         }
         (Query::Kill { .. } | Query::Forget(_), _) => reply::ok(out),
-        (Query::Info { .. } | Query::Stats { .. } | Query::Latencies { .. }, None)
-        | (
-            Query::Denied { .. }
-            | Query::Login(_)
-            | Query::ChangeUsers(_)
-            | Query::ChangeTopology(_)
-            | Query::ForceTopology(_)
-            | Query::Survey
-            | Query::Channels(_)
-            | Query::Blocked(_)
-            | Query::Deferred(_)
-            | Query::Rest(_),
-            _,
-        ) => {}
+        (Query::Info { .. } | Query::Stats { .. } | Query::Latencies { .. }, None) => {}
     }
     connections.deliver(engine, slot, output);
 }

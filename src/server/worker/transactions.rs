@@ -1,7 +1,7 @@
 //! The requests of a connection between MULTI and the end of the reply to EXEC.
 //!
 //! Invariant: commands about the connection or the node run after the commit, in their order, and their replies stand
-//! at their places in that of EXEC. One of them may wait for a query, so EXEC stays in the input, and runs again until
+//! at their places in that of EXEC. One of them may pause, so EXEC stays in the input, and runs again until
 //! its reply is complete.
 
 use crate::command::level::Leveled;
@@ -19,8 +19,8 @@ use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::{Context, fail};
 use crate::server::execute::engine::Engine;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::programs::publish;
-use crate::server::execute::query::Query;
 use crate::server::execute::refusals::log_refusals;
 use crate::server::net::output::Output;
 use crate::server::replication::{Finished, KeptReply};
@@ -133,27 +133,27 @@ pub(super) fn refusal(session: &mut Session, id: CommandId, error: CommandError)
     error
 }
 
-/// Goes on with the reply to EXEC until it is complete, or until a command asks a query.
+/// Goes on with the reply to EXEC until it is complete, or until a command pauses.
 #[cold]
 pub(super) fn reply_to_exec(
     engine: &mut Engine,
     session: &mut Session,
     out: &mut Output,
-) -> Option<Box<Query>> {
+) -> Option<Box<Pause>> {
     let (mark, is_sent) = (out.mark(), session.replies() == Replies::All);
     let mut transaction = session.transaction.take().unwrap_or_default();
-    let query = run_effects(engine, session, out, &mut transaction, is_sent);
+    let pause = run_effects(engine, session, out, &mut transaction, is_sent);
     session.transaction = Some(transaction);
     if !is_sent {
         out.rewind(mark);
-        session.drops_answer = query.is_some();
+        session.drops_answer = pause.is_some();
     }
-    if query.is_none() {
+    if pause.is_none() {
         session.end_transaction();
         session.begin_command();
         session.end_command();
     }
-    query
+    pause
 }
 
 fn run_effects(
@@ -162,7 +162,7 @@ fn run_effects(
     out: &mut Output,
     Transaction { unsent, own_commands, .. }: &mut Transaction,
     is_sent: bool,
-) -> Option<Box<Query>> {
+) -> Option<Box<Pause>> {
     let Outcome { reply, effects, databases, .. } = &unsent.outcome;
     while let Some(entire @ (at, effect)) = effects.get(unsent.effects) {
         out.bytes().extend_from_slice(reply.get(unsent.bytes..*at).unwrap_or_default());
@@ -184,10 +184,10 @@ fn run_effects(
             continue;
         }
         let hash = engine.first_hash(entry(id), &arguments);
-        let mut context = Context { engine, session, out, id, hash, query: None };
+        let mut context = Context { engine, session, out, id, hash, pause: None };
         dispatch::execute(&mut context, &arguments);
-        if let Some(query) = context.query.filter(|query| is_sent || query.has_effect()) {
-            return Some(query);
+        if let Some(pause) = context.pause.filter(|pause| is_sent || pause.has_effect()) {
+            return Some(pause);
         }
     }
     databases.last().into_iter().for_each(|database| session.select(*database));

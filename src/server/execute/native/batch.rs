@@ -19,7 +19,7 @@ use crate::protocol::client::BatchWriter;
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::{LongCommand, Unfinished};
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::server::net::output::{Mark, Output};
 use crate::types::WallTime;
 
@@ -87,9 +87,9 @@ impl Answer {
 
     fn add(&mut self, engine: &mut Engine, out: &mut Output, envelope: &Envelope<'_>) {
         let (mark, before) = (out.mark(), out.shared_bytes());
-        match run(engine, out, &self.limits, envelope, None, self.asked_at).map(|query| *query) {
+        match run(engine, out, &self.limits, envelope, None, self.asked_at).map(|pause| *pause) {
             None => {}
-            Some(Query::Rest(rest)) => {
+            Some(Pause::Rest(rest)) => {
                 self.unfinished = Some(rest);
                 return;
             }
@@ -127,7 +127,7 @@ pub(super) fn run_batch(
     limits: &FrameLimits,
     id: RequestId,
     batch: RequestBatch<'_>,
-) -> Option<Box<Query>> {
+) -> Option<Box<Pause>> {
     let mark = out.mark();
     let writer = BatchWriter::begin(id, batch.count(), out.bytes());
     let asked_at = engine.clock.wall();
@@ -143,7 +143,7 @@ pub(super) fn run_batch(
     answer.writer = answer.writer.at_beginning();
     let rest = Rest { answer, frames, count: rest.count(), out: out.split_off(mark) };
     let operation = operation_of(&Request::Batch(batch));
-    Some(Box::new(Query::Rest(Box::new(Unfinished::new(rest, Dialect::Native(id), operation)))))
+    Some(Box::new(Pause::Rest(Box::new(Unfinished::new(rest, Dialect::Native(id), operation)))))
 }
 
 /// The rest of a batch.

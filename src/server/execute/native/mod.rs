@@ -19,6 +19,7 @@ use crate::protocol::{Field, FrameLimits, ProtocolError};
 use crate::server::execute::context::{Standalone, fail};
 use crate::server::execute::engine::Engine;
 use crate::server::execute::login::log_in;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::query::Query;
 use crate::server::execute::reads::read_one;
 use crate::server::net::output::Output;
@@ -54,7 +55,7 @@ pub(crate) fn execute(
     input: &[u8],
     limits: &FrameLimits,
     hash: Option<KeyHash>,
-) -> Option<Box<Query>> {
+) -> Option<Box<Pause>> {
     let Ok(Split::Frame(frame)) = split_frame(input, limits) else { return None };
     match decode_request(frame, limits) {
         Ok(Envelope { id, request: Request::Get { key }, durable: false, .. }) => {
@@ -105,7 +106,7 @@ fn authenticate(
     out: &mut Output,
     id: RequestId,
     (user, password): (&[u8], &[u8]),
-) -> Option<Box<Query>> {
+) -> Option<Box<Pause>> {
     let operation = operation_of(&Request::Authenticate { user, password });
     engine.recorder.count(operation);
     let user = if user.is_empty() { DEFAULT_USER.as_bytes() } else { user };
@@ -114,7 +115,7 @@ fn authenticate(
             encode_response(id, &Outcome::Done(Reply::Authenticated), out.bytes());
             None
         }
-        Err(query) => Some(Box::new(query)),
+        Err(pause) => Some(pause),
     }
 }
 
@@ -165,7 +166,7 @@ fn get(
     id: RequestId,
     key: &[u8],
     hash: Option<KeyHash>,
-) -> Option<Box<Query>> {
+) -> Option<Box<Pause>> {
     engine.recorder.count(operation_of(&Request::Get { key }));
     let hash = hash.unwrap_or_else(|| engine.shared.store.hash(key));
     read_one(engine, hash, key, Read::Value, id, out);
@@ -181,7 +182,7 @@ fn run(
     envelope: &Envelope<'_>,
     hash: Option<KeyHash>,
     asked_at: WallTime,
-) -> Option<Box<Query>> {
+) -> Option<Box<Pause>> {
     let Envelope { id, request, .. } = *envelope;
     if let Request::Get { key } = request {
         return get(engine, out, id, key, hash);
@@ -196,13 +197,13 @@ fn run(
     let Some(command) = Command::of(&request, asked_at) else {
         return run_other(engine, out, limits, envelope);
     };
-    let (dialect, mark, mut query) = (Dialect::Native(id), out.mark(), None);
-    let result = Standalone { engine, out, dialect, operation, hash, query: &mut query }.run(command);
+    let (dialect, mark, mut pause) = (Dialect::Native(id), out.mark(), None);
+    let result = Standalone { engine, out, dialect, operation, hash, pause: &mut pause }.run(command);
     if let Err(error) = result {
         out.rewind(mark);
         fail(engine, out, dialect, operation, &error);
     }
-    query
+    pause
 }
 
 /// Runs a request that concerns no key, or a batch.
@@ -212,11 +213,11 @@ fn run_other(
     out: &mut Output,
     limits: &FrameLimits,
     envelope: &Envelope<'_>,
-) -> Option<Box<Query>> {
+) -> Option<Box<Pause>> {
     let Envelope { id, request, .. } = *envelope;
     let json;
     let reply = match request {
-        Request::Stats => return Some(Box::new(Query::Stats { id })),
+        Request::Stats => return Some(Box::new(Query::Stats { id }.into())),
         Request::Batch(batch) => return batch::run_batch(engine, out, limits, id, batch),
         Request::Cluster => match engine.shared.described(engine.now) {
             Some(cluster) => {

@@ -10,8 +10,8 @@ use crate::config::work;
 use crate::metrics::ErrorKind;
 use crate::protocol::resp::reply;
 use crate::server::execute::engine::Engine;
+use crate::server::execute::pause::Pause;
 use crate::server::execute::publishing::ChannelQuery;
-use crate::server::execute::query::Query;
 use crate::server::net::output::Output;
 use crate::server::replication::Replication;
 use crate::server::session::{Presence, Session};
@@ -117,13 +117,13 @@ impl Connections {
         &mut self,
         engine: &mut Engine,
         slot: usize,
-        query: Box<Query>,
+        query: Box<Pause>,
         output: &mut Output,
-    ) -> Option<Box<Query>> {
+    ) -> Option<Box<Pause>> {
         let (connection, WorkerChannels { asked, taken, .. }) = (&self.slab[slot], &self.channels);
         let Session { id, holds_messages, drops_answer, .. } = connection.session;
         let is_next =
-            matches!(*query, Query::Channels(ChannelQuery::Subscribe(..) | ChannelQuery::Unsubscribe(..)))
+            matches!(*query, Pause::Channels(ChannelQuery::Subscribe(..) | ChannelQuery::Unsubscribe(..)))
                 && engine.standalone
                 && !(holds_messages
                     || drops_answer
@@ -134,7 +134,7 @@ impl Connections {
         if !is_next {
             return Some(query);
         }
-        let Query::Channels(query) = *query else { unreachable!("it changes subscriptions") };
+        let Pause::Channels(query) = *query else { unreachable!("it changes subscriptions") };
         let mut budget = std::mem::replace(&mut engine.budget, Budget::unlimited());
         self.confirm(engine, (slot, id), query, output.bytes(), &mut budget);
         engine.budget = budget;

@@ -11,7 +11,7 @@ use crate::protocol::client::decode_request;
 use crate::protocol::frame::{Split, split_frame};
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::engine::Engine;
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::server::net::output::Output;
 use crate::server::replication::Replication;
 use crate::server::session::Session;
@@ -35,7 +35,7 @@ impl Ran<'_> {
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
-    ) -> Result<Option<Box<Query>>, Later> {
+    ) -> Result<Option<Box<Pause>>, Later> {
         let before = connection.session.stage();
         let is_admitted = self.is_admitted(engine, &connection.session, request);
         let result = match connection.session.tracking() {

@@ -8,7 +8,7 @@ use crate::config::tracking::COMMAND_KEYS_MAX;
 use crate::config::work::STEPS_PER_KEY;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::engine::Engine;
-use crate::server::execute::query::Query;
+use crate::server::execute::pause::Pause;
 use crate::server::net::output::Output;
 use crate::server::replication::{Finished, KeptReply, Replication};
 use crate::server::session::Session;
@@ -37,7 +37,7 @@ impl Ran<'_> {
         connection: &mut Connection,
         output: &mut Output,
         request: &Request,
-    ) -> Result<Option<Box<Query>>, Later> {
+    ) -> Result<Option<Box<Pause>>, Later> {
         let command = match request.kind {
             Kind::Command(id) => behind_level(id, &self.arguments(request)).ok(),
             _ => None,

@@ -1,0 +1,65 @@
+//! What a request that cannot be answered at once leaves to its worker. Its connection runs nothing else meanwhile.
+
+use crate::message::topology::TopologyChange;
+use crate::program::wait::Wait;
+use crate::server::execute::deferred::DeferredRequest;
+use crate::server::execute::long_running::Unfinished;
+use crate::server::execute::publishing::ChannelQuery;
+use crate::server::execute::query::Query;
+use crate::server::shared::users::{Login, LoginReply, UserCommand};
+use crate::types::Timestamp;
+
+/// Why a connection pauses.
+#[derive(Debug)]
+pub(crate) enum Pause {
+    Query(Query),
+    /// Apply a change to the topology, if the nodes have room for the keys that it brings them.
+    ChangeTopology(TopologyChange),
+    /// Apply a change to the topology, whether they have room or not.
+    ForceTopology(TopologyChange),
+    /// Ask all nodes for their states.
+    Survey,
+    /// Change subscriptions, or wait for room for messages.
+    Channels(ChannelQuery),
+    /// Check a password, and log the client in if it is right.
+    Login(Box<Login>),
+    ChangeUsers(UserCommand),
+    /// The password of this user was wrong, and the error is sent at this time.
+    Denied {
+        at: Timestamp,
+        user: Vec<u8>,
+        reply: LoginReply,
+    },
+    /// The rest of a command runs in later turns.
+    Rest(Box<Unfinished>),
+    /// A program is large, or waits for a large one.
+    Deferred(DeferredRequest),
+    /// A blocking command waits for its keys.
+    Blocked(Box<Wait>),
+}
+
+impl From<Query> for Pause {
+    fn from(query: Query) -> Self {
+        Self::Query(query)
+    }
+}
+
+impl Pause {
+    /// The operation of the request, if this is its rest.
+    pub(crate) const fn unfinished_operation(&self) -> Option<u16> {
+        match self {
+            Self::Rest(rest) => Some(rest.operation),
+            Self::Deferred(request) => Some(request.operation),
+            _ => None,
+        }
+    }
+
+    /// Whether it must be carried out even if the client wants no reply.
+    pub(crate) const fn has_effect(&self) -> bool {
+        match self {
+            Self::Query(query) => matches!(query, Query::Kill { .. } | Query::Forget(_) | Query::Unblock(..)),
+            Self::Survey => false,
+            _ => true,
+        }
+    }
+}
