@@ -52,7 +52,7 @@ pub(crate) fn describe(session: &Session, traffic: &Traffic) -> String {
     );
     let queuing = session.transaction.as_ref().filter(|_| session.stage() == Stage::Queuing);
     let multi = queuing.map_or(-1, |transaction| transaction.program.commands.len() as i64);
-    let marks = [(session.is_subscriber(), 'P'), (multi >= 0, 'x'), (session.is_blocked, 'b')];
+    let marks = [(session.is_subscriber(), 'P'), (multi >= 0, 'x'), (session.readiness.is_blocked(), 'b')];
     let marks = [(session.monitoring.is_monitor, 'O')]
         .into_iter()
         .chain(marks)

@@ -6,6 +6,7 @@ pub(crate) mod client_filter;
 pub(crate) mod last_write;
 pub(crate) mod monitoring;
 pub(crate) mod password;
+pub(crate) mod readiness;
 pub(crate) mod subscriptions;
 pub(crate) mod tracking;
 pub(crate) mod transaction;
@@ -20,6 +21,7 @@ use crate::protocol::resp::RespVersion;
 use crate::server::session::last_write::LastWrite;
 use crate::server::session::monitoring::Monitoring;
 use crate::server::session::password::Account;
+use crate::server::session::readiness::Readiness;
 use crate::server::session::subscriptions::SubscriptionCounts;
 use crate::server::session::tracking::Tracking;
 use crate::server::session::transaction::{Stage, Transaction};
@@ -111,13 +113,10 @@ pub(crate) struct Session {
     plain: bool,
     /// The connection is closed after earlier requests are answered.
     pub(crate) closing: bool,
-    /// The connection waits for a query; later requests wait too.
-    pub(crate) waiting: bool,
-    /// What it waits for is an element for a blocking command, which can take any time.
-    pub(crate) is_blocked: bool,
+    pub(crate) readiness: Readiness,
     /// A request that runs on this worker is durable, and the disk was not asked to sync all its changes yet.
     pub(crate) awaits_sync: bool,
-    /// The client wants no reply to the query that it waits for.
+    /// The client wants no reply at the end of its pause.
     pub(crate) drops_answer: bool,
 }
 
@@ -153,8 +152,7 @@ impl Session {
             holds_messages: false,
             plain: trusted && !replicated,
             closing: false,
-            waiting: false,
-            is_blocked: false,
+            readiness: Readiness::Ready,
             awaits_sync: false,
             drops_answer: false,
         }

@@ -17,6 +17,7 @@ use crate::server::net::output::Output;
 use crate::server::net::stream::{Read, Stream};
 use crate::server::replication::PendingReplies;
 use crate::server::session::password::Account;
+use crate::server::session::readiness::Readiness;
 use crate::server::session::transaction::Stage;
 use crate::server::session::{Presence, Protocol, Session};
 use crate::server::shared::Shared;
@@ -126,7 +127,7 @@ impl Connection {
     /// Whether a request is being processed elsewhere.
     #[inline]
     pub(crate) fn awaits_answer(&self) -> bool {
-        self.session.waiting
+        self.session.readiness.waits()
             || self.pending_replies.as_ref().is_some_and(|pending_replies| !pending_replies.is_empty())
     }
 
@@ -138,12 +139,13 @@ impl Connection {
 
     /// Whether published messages must wait for a reply. A blocked client gets them at once.
     pub(crate) fn delays_messages(&self) -> bool {
-        self.session.waiting && !self.session.is_blocked || self.is_within_reply()
+        matches!(self.session.readiness, Readiness::BehindReplies | Readiness::Paused)
+            || self.is_within_reply()
     }
 
     /// Whether its password is being checked, or the error for a wrong one is due later.
     pub(crate) const fn awaits_login(&self) -> bool {
-        self.session.waiting && self.login.is_some()
+        self.session.readiness.waits() && self.login.is_some()
     }
 
     /// Whether received bytes may contain a request.
@@ -220,7 +222,7 @@ impl Connection {
         if self.writable && self.waiting_bytes() > 0 {
             return true;
         }
-        if self.session.waiting {
+        if self.session.readiness.waits() {
             return false;
         }
         if self.session.closing || self.is_full(limits) {
@@ -253,7 +255,7 @@ impl Connection {
         // A client that has closed its sending side may be gone, and its guess would delay the logins of others.
         let abandoned = self.awaits_login() && self.read_closed && longer(self.active_at, work::AFTER_CLOSE);
         // Nothing is read from a blocked client, and it is not idle.
-        first_byte_late || deaf || abandoned || (half_said || idle) && !self.session.is_blocked
+        first_byte_late || deaf || abandoned || (half_said || idle) && !self.session.readiness.is_blocked()
     }
 
     /// The state for CLIENT LIST.

@@ -26,6 +26,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::net::input::Input;
 use crate::server::net::link::LimitedLog;
 use crate::server::net::output::Output;
+use crate::server::session::readiness::Readiness;
 use crate::server::session::{Presence, Protocol};
 use crate::server::worker::blocking::BlockedClients;
 use crate::server::worker::channels::WorkerChannels;
@@ -211,7 +212,7 @@ impl Connections {
         if connection.broken || ended(connection) {
             return self.close(engine, slot);
         }
-        if connection.session.closing && flushed && !connection.session.waiting {
+        if connection.session.closing && flushed && !connection.session.readiness.waits() {
             return self.half_close(engine, slot);
         }
         let held_bytes = connection.held_bytes();
@@ -225,7 +226,7 @@ impl Connections {
         }
         // Usually both are empty.
         let has_more = if flushed && connection.input.is_empty() {
-            connection.readable && !connection.session.waiting && connection.unsaved == 0
+            connection.readable && !connection.session.readiness.waits() && connection.unsaved == 0
         } else {
             connection.has_more(&engine.limits)
         };
@@ -239,7 +240,7 @@ impl Connections {
     #[inline(never)]
     pub(super) fn settle_waiting(&mut self, engine: &mut Engine, slot: usize) {
         let session = &self.slab[slot].session;
-        if session.is_blocked {
+        if session.readiness.is_blocked() {
             self.blocked.stir(engine, session.id);
         }
         self.settle(engine, slot);
@@ -415,7 +416,7 @@ impl Connections {
         // Closing the descriptor also removes it from the poll.
         let connection = self.slab.remove(slot);
         let Connection { stream, session, peer, .. } = &connection;
-        if session.is_blocked {
+        if session.readiness.is_blocked() {
             self.blocked.stir(engine, session.id);
         }
         // A client leaves out a certificate that this node could not verify, and then sees nothing but `NOAUTH`.
@@ -457,10 +458,10 @@ impl Connections {
     /// The buffer for the reply to a waiting connection, which now continues; `None` if it is gone.
     pub(super) fn resume(&mut self, slot: usize, session: u64) -> Option<Box<Output>> {
         let connection = self.slab.get_mut(slot)?;
-        if connection.session.id != session || !connection.session.waiting {
+        if connection.session.id != session || !connection.session.readiness.waits() {
             return None;
         }
-        connection.session.waiting = false;
+        connection.session.readiness.change_to(Readiness::Ready);
         connection.login = None;
         Some(if connection.session.drops_answer { Box::default() } else { self.take_output(slot) })
     }

@@ -25,6 +25,7 @@ use crate::server::execute::native;
 use crate::server::execute::pause::Pause;
 use crate::server::net::output::Output;
 use crate::server::replication::{Client, Dispatch, Replication, begin_native};
+use crate::server::session::readiness::Readiness;
 use crate::server::session::transaction::Stage;
 use crate::server::session::{Replies, Session};
 use crate::server::shared::users::refused;
@@ -172,7 +173,7 @@ impl Ran<'_> {
                     Ok(pause) => pause,
                     Err(Later) => {
                         engine.ends_turn = false;
-                        connection.session.waiting = true;
+                        connection.session.readiness.change_to(Readiness::BehindReplies);
                         return (Some(request.start), None);
                     }
                 }

@@ -17,6 +17,7 @@ use crate::server::execute::pause::Pause;
 use crate::server::net::input::Input;
 use crate::server::replication::Replication;
 use crate::server::session::Protocol;
+use crate::server::session::readiness::Readiness;
 use crate::server::shared::Shared;
 use crate::server::worker::batch::{Batch, Behind, Failure, Kind, Source, Span};
 use crate::server::worker::connection::{Connection, Received, output_bytes_max};
@@ -87,8 +88,8 @@ impl Intake {
             connections.write(engine, slot);
         }
         let Some(connection) = connections.slab.get_mut(slot) else { return };
-        if connection.session.waiting || connection.waiting_bytes() > 0 {
-            if connection.session.waiting {
+        if connection.session.readiness.waits() || connection.waiting_bytes() > 0 {
+            if connection.session.readiness.waits() {
                 return connections.settle_waiting(engine, slot);
             }
             if connection.session.closing || connection.is_full(&engine.limits) {
@@ -255,7 +256,7 @@ impl Intake {
 fn begin_pause(engine: &mut Engine, slot: usize, connection: &mut Connection, pause: Pause) -> Asked {
     // A request that goes on is counted when it ends, with its whole time.
     pause.unfinished_operation().into_iter().for_each(|operation| engine.recorder.uncount(operation));
-    connection.session.waiting = true;
+    connection.session.readiness.change_to(Readiness::Paused);
     Asked { connection: slot, session: connection.session.id, peer: connection.peer, pause }
 }
 

@@ -357,7 +357,7 @@ impl Worker {
                 connection.readable = false;
                 if answered {
                     connections.half_close(engine, slot);
-                } else if connection.session.is_blocked
+                } else if connection.session.readiness.is_blocked()
                     && !mem::replace(&mut connection.session.closing, true)
                 {
                     connections.queue(slot);

@@ -11,6 +11,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::{Event, Registry};
 use crate::server::net::link::LINKS;
 use crate::server::replication::{Finished, Owner, PartReply, Recipient, Replication, ReplyTo};
+use crate::server::session::readiness::Readiness;
 use crate::server::shared::published_view::PublishedView;
 use crate::server::shared::slow_log::disk_note;
 use crate::server::worker::connections::Connections;
@@ -245,9 +246,9 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
         connection.session.last_write = connection.session.last_write.after(reply_to.level, result);
     }
     let first = before == 0 && output.waiting_bytes() > 0;
-    let resumes = connection.session.waiting && pending_replies.may_resume();
+    let resumes = connection.session.readiness == Readiness::BehindReplies && pending_replies.may_resume();
     if resumes {
-        connection.session.waiting = false;
+        connection.session.readiness.change_to(Readiness::Ready);
     }
     let goes_on = pending_replies.has_kept() || pending_replies.is_empty();
     if pending_replies.is_empty() {

@@ -430,9 +430,9 @@ impl QueryContext<'_> {
         let slots = self.matching(filter);
         for &slot in &slots {
             let session = &mut self.connections.slab[slot].session;
-            if session.waiting {
+            if session.readiness.waits() {
                 session.closing = true;
-                if session.is_blocked {
+                if session.readiness.is_blocked() {
                     self.connections.blocked.stir(self.engine, session.id);
                 }
             } else {

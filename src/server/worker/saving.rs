@@ -83,7 +83,7 @@ fn hold<'q>(
     if session.awaits_sync {
         journal.note_all_relied_on();
         // A long command makes further changes.
-        session.awaits_sync = session.waiting;
+        session.awaits_sync = session.readiness.waits();
     }
     *unsaved = Some(queue.next_group(journal.take_awaited()?)).filter(|group| *group > *unsaved)?;
     Some(queue.push(*unsaved, Held { slot, session: session.id, requests: None }))

@@ -23,7 +23,8 @@ use crate::server::worker::tracer::Tracer;
 
 /// Whether a connection waits for a command on this node: one that takes several turns, a query, or a blocking one.
 fn has_unfinished(connection: &Connection) -> bool {
-    connection.session.waiting && connection.pending_replies.as_ref().is_none_or(|pending| pending.is_empty())
+    connection.session.readiness.waits()
+        && connection.pending_replies.as_ref().is_none_or(|pending| pending.is_empty())
 }
 
 /// The command that stands for a batch: the first one that may take long, or else the first.

@@ -13,6 +13,7 @@ use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::Unfinished;
 use crate::server::session::Presence;
+use crate::server::session::readiness::Readiness;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
 use crate::types::Timestamp;
@@ -134,7 +135,7 @@ fn give_up(engine: &mut Engine, connections: &mut Connections, slot: usize) {
     let connection = &mut connections.slab[slot];
     connection.working_bytes = 0;
     if connection.half_closed_since.is_none() {
-        connection.session.waiting = false;
+        connection.session.readiness.change_to(Readiness::Ready);
         connection.broken |= !connection.session.closing;
         connections.settle(engine, slot);
     }

@@ -20,6 +20,7 @@ use crate::server::execute::context::fail;
 use crate::server::execute::deferred::Deferred;
 use crate::server::execute::engine::Engine;
 use crate::server::replication::Replication;
+use crate::server::session::readiness::Readiness;
 use crate::server::session::{Presence, Session};
 use crate::server::shared::slow_log::excerpt;
 use crate::server::shared::users::refused;
@@ -116,7 +117,9 @@ impl Connections {
                 (Next::Sleep(until), connection) => {
                     if parked.wait.is_blocked() && !std::mem::replace(&mut parked.is_counted, true) {
                         engine.shared.waiters.blocked_clients.fetch_add(1, Ordering::Relaxed);
-                        connection.into_iter().for_each(|connection| connection.session.is_blocked = true);
+                        connection
+                            .into_iter()
+                            .for_each(|it| it.session.readiness.change_to(Readiness::Blocked));
                     }
                     return self.blocked.set_timer(session, until);
                 }
@@ -147,7 +150,7 @@ impl Connections {
             let connection = &mut self.slab[slot];
             (connection.working_bytes, connection.active_at, engine.peer) = (0, engine.now, connection.peer);
             let session = &mut connection.session;
-            (session.is_blocked, session.closing) = (false, session.closing || reply.is_none());
+            session.closing |= reply.is_none();
             log_if_slow(engine, session, operation, parked.tried_ns / 1000, || {
                 excerpt(&parked.wait.arguments())
             });

@@ -66,7 +66,8 @@ impl Connections {
             connection.session.holds_messages = true;
             return false;
         }
-        let (waits, is_deaf) = (connection.session.waiting, connection.waiting_bytes() > UNREAD_BYTES_HIGH);
+        let (waits, is_deaf) =
+            (connection.session.readiness.waits(), connection.waiting_bytes() > UNREAD_BYTES_HIGH);
         if !waits {
             self.release_messages(slot);
         }

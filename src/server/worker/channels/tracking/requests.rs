@@ -71,7 +71,7 @@ impl Ran<'_> {
         if engine.standalone {
             engine.collect_changes();
         }
-        if !connection.is_within_reply() && !connection.session.waiting {
+        if !connection.is_within_reply() && !connection.session.readiness.waits() {
             release(engine, self.slot, &mut connection.session, output);
         }
     }
