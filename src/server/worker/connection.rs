@@ -9,6 +9,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slab::Slab;
+
 use crate::config::{Limits, turn, work};
 use crate::server::execute::client_line::{self, Traffic};
 use crate::server::execute::engine::Engine;
@@ -72,6 +74,25 @@ pub(crate) enum Received {
     Bytes(usize),
     /// The connection failed.
     Failed(io::Error),
+}
+
+/// Finds the connection of a client. Its slot alone does not name it, because a later connection may have that slot.
+pub(super) trait BySession {
+    fn client(&self, slot: usize, session: u64) -> Option<&Connection>;
+
+    fn client_mut(&mut self, slot: usize, session: u64) -> Option<&mut Connection>;
+}
+
+impl BySession for Slab<Connection> {
+    #[inline]
+    fn client(&self, slot: usize, session: u64) -> Option<&Connection> {
+        self.get(slot).filter(|connection| connection.session.id == session)
+    }
+
+    #[inline]
+    fn client_mut(&mut self, slot: usize, session: u64) -> Option<&mut Connection> {
+        self.get_mut(slot).filter(|connection| connection.session.id == session)
+    }
 }
 
 impl Connection {

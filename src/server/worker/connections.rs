@@ -30,7 +30,7 @@ use crate::server::session::readiness::Readiness;
 use crate::server::session::{Presence, Protocol};
 use crate::server::worker::blocking::BlockedClients;
 use crate::server::worker::channels::WorkerChannels;
-use crate::server::worker::connection::{Connection, Received};
+use crate::server::worker::connection::{BySession, Connection, Received};
 use crate::server::worker::saving::HeldReplies;
 use crate::server::worker::tracer::Tracer;
 use crate::tls::KEYS;
@@ -451,14 +451,14 @@ impl Connections {
 
     /// The state of the client with this slot and session.
     pub(super) fn presence(&self, slot: usize, session: u64) -> Presence {
-        let connection = self.slab.get(slot).filter(|connection| connection.session.id == session);
+        let connection = self.slab.client(slot, session);
         connection.map_or(Presence::Gone, Connection::presence)
     }
 
     /// The buffer for the reply to a waiting connection, which now continues; `None` if it is gone.
     pub(super) fn resume(&mut self, slot: usize, session: u64) -> Option<Box<Output>> {
-        let connection = self.slab.get_mut(slot)?;
-        if connection.session.id != session || !connection.session.readiness.waits() {
+        let connection = self.slab.client_mut(slot, session)?;
+        if !connection.session.readiness.waits() {
             return None;
         }
         connection.session.readiness.change_to(Readiness::Ready);

@@ -16,6 +16,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::execute::programs::reply_with;
 use crate::server::execute::refusals::log_refusals;
 use crate::server::session::transaction::Stage;
+use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
 use crate::server::worker::transactions::prepare_reply;
@@ -31,7 +32,7 @@ impl Connections {
         request: DeferredRequest,
     ) {
         let DeferredRequest { deferred, operation, excerpt } = request;
-        if let Some(connection) = self.slab.get_mut(slot).filter(|it| it.session.id == session) {
+        if let Some(connection) = self.slab.client_mut(slot, session) {
             connection.working_bytes = deferred.held_bytes;
             self.charge(slot);
         }
@@ -68,7 +69,7 @@ impl Connections {
         engine: &mut Engine,
         pending: &mut Pending,
     ) -> Option<Result<Outcome, CommandError>> {
-        let connection = self.slab.get(pending.slot).filter(|it| it.session.id == pending.session);
+        let connection = self.slab.client(pending.slot, pending.session);
         Store::set_author(connection.and_then(|it| it.session.tracking()).map(|_| pending.session));
         let result = pending.deferred.resume(engine);
         Store::set_author(None);
@@ -87,8 +88,7 @@ impl Connections {
         engine.budget.charge(work::STEPS_PER_REPLY);
         // The worker then sends wake-ups and invalidations, and computes anew how long it may sleep.
         engine.publishing.set_due(true);
-        let client =
-            self.slab.get(slot).filter(|it| it.session.id == session).map(|it| (&it.session, it.peer));
+        let client = self.slab.client(slot, session).map(|it| (&it.session, it.peer));
         result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
         if client.is_some() {
             self.hold(engine, slot);

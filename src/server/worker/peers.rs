@@ -14,6 +14,7 @@ use crate::server::replication::{Finished, Owner, PartReply, Recipient, Replicat
 use crate::server::session::readiness::Readiness;
 use crate::server::shared::published_view::PublishedView;
 use crate::server::shared::slow_log::disk_note;
+use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
 use crate::server::worker::transactions::conclude;
@@ -119,9 +120,7 @@ fn attend_cluster(
     if connections.tracer.is_some() {
         connections.trace_replies(&finished);
     }
-    let is_there = |owner: &Owner| {
-        connections.slab.get(owner.slot).is_some_and(|connection| connection.session.id == owner.session)
-    };
+    let is_there = |owner: &Owner| connections.slab.client(owner.slot, owner.session).is_some();
     let mut touched: Vec<usize> =
         searching.iter().filter(|owner| is_there(owner)).map(|owner| owner.slot).collect();
     for reply in &mut finished {
@@ -169,7 +168,7 @@ fn attend_cluster(
 
 /// Charges a connection for the memory of its scan.
 fn charge_walk(connections: &mut Connections, slot: usize, session: u64, bytes: usize) {
-    let connection = connections.slab.get_mut(slot).filter(|connection| connection.session.id == session);
+    let connection = connections.slab.client_mut(slot, session);
     if let Some(connection) = connection.filter(|connection| connection.working_bytes != bytes) {
         connection.working_bytes = bytes;
         connections.charge(slot);
@@ -184,7 +183,7 @@ fn slow_request(engine: &Engine, connections: &Connections, reply: &Finished) ->
     if !engine.is_slow(duration_us) {
         return None;
     }
-    let client = connections.slab.get(connection).filter(|client| client.session.id == session)?;
+    let client = connections.slab.client(connection, session)?;
     let about = client.pending_replies.as_ref()?.about(sequence);
     let disk_us = reply.reply_to.disk_ns(reply.decided) / 1000;
     let disk = if disk_us > 0 { disk_note(disk_us) } else { Vec::new() };
@@ -230,8 +229,10 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
     };
     // If the client is gone, the last part is unknown.
     finished.answers = (part == 0).then_some(reply.result());
-    let Some(connection) = connections.slab.get_mut(reply_to.connection) else { return false };
-    if connection.session.id != reply_to.session || connection.half_closed_since.is_some() {
+    let Some(connection) = connections.slab.client_mut(reply_to.connection, reply_to.session) else {
+        return false;
+    };
+    if connection.half_closed_since.is_some() {
         return false;
     }
     let Some(pending_replies) = &mut connection.pending_replies else { return false };

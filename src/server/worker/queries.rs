@@ -31,7 +31,7 @@ use crate::server::shared::messages::{Requester, ToWorker};
 use crate::server::shared::slow_log;
 use crate::server::shared::users::{Actor, Login, LoginReply, UserTask};
 use crate::server::worker::changes::Changes;
-use crate::server::worker::connection::Connection;
+use crate::server::worker::connection::{BySession, Connection};
 use crate::server::worker::connections::Connections;
 use crate::server::worker::intake::Asked;
 use crate::server::worker::unfinished::UnfinishedCommands;
@@ -191,7 +191,7 @@ impl Queries {
             }
             Pause::Survey => self.changes.survey(engine, connections, requester, None),
             Pause::Query(query) => {
-                self.waiting.push_back(PendingQuery { connection, session, query, place: 0 })
+                self.waiting.push_back(PendingQuery { connection, session, query, place: 0 });
             }
         }
     }
@@ -310,9 +310,7 @@ impl Queries {
     pub(super) fn answer_denied(&mut self, engine: &mut Engine, connections: &mut Connections) {
         let now = engine.now;
         // Clients that leave before their answer occupy no memory.
-        let is_open = |denied: &Denied| {
-            connections.slab.get(denied.connection).is_some_and(|it| it.session.id == denied.session)
-        };
+        let is_open = |denied: &Denied| connections.slab.client(denied.connection, denied.session).is_some();
         self.denied.retain(is_open);
         if self.denied.iter().all(|denied| denied.at > now) {
             return;

@@ -19,7 +19,7 @@ use crate::server::execute::native;
 use crate::server::shared::slow_log::{disk_note, shown};
 use crate::server::shared::until_saved::UntilSaved;
 use crate::server::worker::batch::{Kind, Request};
-use crate::server::worker::connection::Connection;
+use crate::server::worker::connection::{BySession, Connection};
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
 use crate::server::worker::execute::Ran;
@@ -141,7 +141,7 @@ impl Connections {
         arrived: Timestamp,
     ) {
         let (now, HeldReplies { queue, counted, .. }) = (engine.time.now(), &mut self.held);
-        let unsaved = self.slab.get(slot).filter(|it| it.session.id == session).map_or(0, |it| it.unsaved);
+        let unsaved = self.slab.client(slot, session).map_or(0, |it| it.unsaved);
         if unsaved == 0 {
             let replicas_ns = now.nanos_since(arrived);
             let timing = Timing { queue_ns: 0, local_ns: replicas_ns, replicas_ns, disk_ns: 0, flush_ns: 0 };
@@ -163,7 +163,7 @@ impl Connections {
 
     #[inline(never)]
     fn release(&mut self, engine: &mut Engine, group: u64, Held { slot, session, requests }: Held) {
-        let is_there = self.slab.get(slot).is_some_and(|at| at.session.id == session);
+        let is_there = self.slab.client(slot, session).is_some();
         if let Some(requests) = &requests {
             self.log_wait(engine, is_there.then_some(slot), requests);
         }

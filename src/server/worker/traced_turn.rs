@@ -17,7 +17,7 @@ use crate::server::net::tap::Tap;
 use crate::server::replication::Finished;
 use crate::server::worker::Worker;
 use crate::server::worker::batch::{Batch, Kind};
-use crate::server::worker::connection::Connection;
+use crate::server::worker::connection::{BySession, Connection};
 use crate::server::worker::connections::Connections;
 use crate::server::worker::tracer::Tracer;
 
@@ -50,7 +50,7 @@ impl Connections {
 
     /// Adds a step of the client with this slot and session, if it is still there and traced.
     pub(super) fn trace_step(&mut self, slot: usize, session: u64, step: ConnectionStep) {
-        let connection = self.slab.get_mut(slot).filter(|connection| connection.session.id == session);
+        let connection = self.slab.client_mut(slot, session);
         if let Some(tap) = connection.and_then(|connection| connection.stream.tap()) {
             tap.add(step);
         }
@@ -83,8 +83,7 @@ impl Worker {
         let Some(mut tracer) = connections.tracer.take() else { return wanted };
         let now = tracer.lap(engine.time.now(), None).end;
         tracer.unfinished.retain(|&slot, &mut (session, since)| {
-            let goes_on =
-                connections.slab.get(slot).is_some_and(|at| at.session.id == session && has_unfinished(at));
+            let goes_on = connections.slab.client(slot, session).is_some_and(has_unfinished);
             if !goes_on {
                 connections.trace_step(slot, session, ConnectionStep::Ran(since..now));
             }

@@ -27,6 +27,7 @@ use crate::server::replication::{Finished, KeptReply};
 use crate::server::session::last_write::LastWrite;
 use crate::server::session::transaction::{Stage, Transaction, Watched};
 use crate::server::session::{Replies, Session};
+use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch;
 use crate::server::worker::execute::forbidden_for;
@@ -206,8 +207,7 @@ pub(super) fn conclude(engine: &mut Engine, connections: &mut Connections, finis
         return;
     };
     let (reply_to, mut result) = (finished.reply_to, *result);
-    let connection =
-        connections.slab.get_mut(reply_to.connection).filter(|it| it.session.id == reply_to.session);
+    let connection = connections.slab.client_mut(reply_to.connection, reply_to.session);
     let client = connection.as_ref().map(|connection| (&connection.session, connection.peer));
     result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
     let mut session = connection.map(|connection| &mut connection.session);

@@ -14,6 +14,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::Unfinished;
 use crate::server::session::Presence;
 use crate::server::session::readiness::Readiness;
+use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
 use crate::types::Timestamp;
@@ -97,7 +98,7 @@ fn resume_one(mut pending: Pending, engine: &mut Engine, connections: &mut Conne
     match connections.presence(slot, pending.session) {
         Presence::Waits => {}
         Presence::Finished if !pending.is_overdue(engine.now) => {}
-        Presence::Gone if connections.slab.get(slot).is_none_or(|at| at.session.id != pending.session) => {
+        Presence::Gone if connections.slab.client(slot, pending.session).is_none() => {
             return None;
         }
         Presence::Finished | Presence::Gone => {

@@ -24,6 +24,7 @@ use crate::server::session::readiness::Readiness;
 use crate::server::session::{Presence, Session};
 use crate::server::shared::slow_log::excerpt;
 use crate::server::shared::users::refused;
+use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
 use crate::types::{Level, Timestamp};
@@ -33,7 +34,7 @@ impl Connections {
     pub(crate) fn park(&mut self, engine: &Engine, slot: usize, wait: Box<Wait>) {
         let session = wait.waiter.session;
         engine.shared.waiters.waited_keys.fetch_add(wait.key_count(), Ordering::Relaxed);
-        if let Some(connection) = self.slab.get_mut(slot).filter(|it| it.session.id == session) {
+        if let Some(connection) = self.slab.client_mut(slot, session) {
             connection.working_bytes = wait.held_bytes();
             self.charge(slot);
         }
@@ -95,7 +96,7 @@ impl Connections {
     /// Goes on with a command until it ends or must wait.
     fn advance(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>, session: u64) {
         while let Some(parked) = self.blocked.parked.get_mut(&session) {
-            let connection = self.slab.get_mut(parked.slot).filter(|it| it.session.id == session);
+            let connection = self.slab.client_mut(parked.slot, session);
             let has_left = match connection.as_ref().map_or(Presence::Gone, |it| it.presence()) {
                 Presence::Waits => false,
                 // As in Valkey, a client that has closed its sending side gets what is there when its command arrives.

@@ -17,6 +17,7 @@ use crate::server::replication::Replication;
 use crate::server::session::{Presence, Session};
 use crate::server::shared::messages::ToWorker;
 use crate::server::shared::users::refused;
+use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
 
 impl Connections {
@@ -93,7 +94,7 @@ impl Connections {
     /// Carries out a query, and keeps its reply until it may be sent.
     fn carry_out(&mut self, engine: &mut Engine, asked: Asked, budget: &mut Budget) {
         let Asked { slot, session, query, .. } = asked;
-        if self.slab.get(slot).is_none_or(|connection| connection.session.id != session) {
+        if self.slab.client(slot, session).is_none() {
             return;
         }
         if !self.slab[slot].is_within_reply() {
