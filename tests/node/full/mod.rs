@@ -196,7 +196,8 @@ pub(crate) fn assert_no_command_passes_the_limit(mut nodes: Nodes) {
         if path != Path::Alone && ONLY_ALONE.contains(&name_of(sample)) {
             continue;
         }
-        nodes.set_limit(4 * LIMIT);
+        // Unused memory of the allocator can halve the limit, and the values must fit even then.
+        nodes.set_limit(8 * LIMIT);
         nodes.must(&format!("RPUSH growing{}", " e".repeat(20)));
         let (what, limit) = (format!("{sample}, {path:?}"), nodes.used() + 5 * LONG_BYTES as u64);
         nodes.set_limit(limit);
