@@ -46,11 +46,13 @@ fn a_full_cluster_evicts_its_oldest_keys_and_takes_values_of_all_sizes() {
     assert!(oldest.len() < 100 && newest.len() > 900, "{} and {} are left", oldest.len(), newest.len());
     wait_until("each key is there or was counted as evicted", || {
         let evicted: u64 = (0..3).map(|node| cluster.resp(node).info("evicted_keys")).sum();
-        let Reply::Integer(left) = client.call(&["DBSIZE"]) else { return false };
+        // DBSIZE is not exact while a replica has missed a removal.
+        let Reply::List(keys) = client.call(&["KEYS", "*"]) else { return false };
+        let left = keys.len() as u64;
         println!("{evicted} were evicted, and {left} are left");
         // The outcome of an eviction can be unknown. Unused memory of the allocator may take half of so low a limit,
         // and six workers evict at the same time.
-        (50_000..=60_000).contains(&(evicted + left.unsigned_abs())) && left > 1000
+        (50_000..=60_000).contains(&(evicted + left)) && left > 1000
     });
     for (keys, bytes) in [(60, 1 << 20), (8, 3 << 20), (2000, 10)] {
         assert_eq!(fill(&mut cluster.resp(1), "other", keys, bytes, &[]), [], "{bytes} bytes");
