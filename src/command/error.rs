@@ -87,8 +87,6 @@ pub(crate) enum CommandError {
     Collection(std::borrow::Cow<'static, str>),
     #[error("ERR no such key")]
     NoSuchKey,
-    #[error("ERR nothing was stored: the values changed while they were combined; try again")]
-    SourcesChanged,
     #[error("ERR key is longer than the limit of {0} bytes")]
     KeyTooLarge(usize),
     #[error(

@@ -1,30 +1,28 @@
-//! Evaluates a command against a set of cells: the locked cells of a standalone node, or a proposer's overlay.
+//! Evaluates a command against the cells of a program.
 //!
 //! Invariant: reply and mutations depend only on the command, the cells and the bounds. An evaluation has no effect but
 //! through [`Cells::put`], so on an overlay it has changed nothing. The caller bounds the work.
 
 #![warn(clippy::wildcard_enum_match_arm, reason = "a new command must not get a default")]
 
-use crate::command::budget::Budget;
 use crate::command::cells::Cells;
 use crate::command::multi_key::{put_if_none, relocate, same_name_in, transfer};
 use crate::command::mutation::Rejection;
 use crate::command::parse::Bounds;
-use crate::command::string::bitop::Combining;
 use crate::command::string::error::StringError;
-use crate::command::string::{fields, subsequence, versions};
+use crate::command::string::{bitop, fields, subsequence, versions};
 use crate::command::{Command, CommandError, Computed, MultiKey, PerKey, Reply, Update};
 
 impl Update<'_> {
     /// Applies it to the cell of `key`. `keep` gets the reply before that, because the reply may borrow the old value.
     #[inline]
-    pub(crate) fn apply<C: Cells, R>(
+    pub(crate) fn apply<R>(
         &self,
         key: &[u8],
-        cells: &mut C,
+        cells: &mut impl Cells,
         bounds: &Bounds,
         keep: impl FnOnce(Reply<'_>) -> R,
-    ) -> Result<R, C::Error> {
+    ) -> Result<R, CommandError> {
         let mut computed = Computed::default();
         let (mutation, kept) = cells.read(key, |current| {
             let evaluated = self.evaluate(current, bounds.now, bounds.value_bytes_max, &mut computed);
@@ -39,7 +37,7 @@ impl Command<'_> {
     /// tells a version, because the cells may not have their final versions yet.
     pub(crate) fn evaluate(
         &self,
-        cells: &mut impl Cells<Error = CommandError>,
+        cells: &mut impl Cells,
         bounds: &Bounds,
     ) -> Result<Reply<'static>, CommandError> {
         let own = |reply: Reply<'_>| reply.detached().unwrap_or_else(Reply::text);
@@ -68,19 +66,14 @@ impl Command<'_> {
                     transfer([&arguments[1], &same_name_in(into, &arguments[2])], false, replace, cells)
                 }
                 MultiKey::Relocate { into } => relocate(&arguments[1], into, cells),
-                MultiKey::PutAll(put) => put.evaluate(&arguments, &[], cells, bounds.now),
+                MultiKey::PutAll(put) => put.store(|| put.pairs(&arguments), cells, bounds.now),
                 MultiKey::Dump(dump) => dump.evaluate(&arguments, cells, bounds),
                 MultiKey::Fields => fields::evaluate(&arguments, cells, bounds.value_bytes_max),
                 MultiKey::Compare(asked) => Ok(asked.reply(&subsequence::values(&arguments, cells)?)),
                 MultiKey::Move { replace } => transfer([&arguments[1], &arguments[2]], true, replace, cells),
-                MultiKey::PutIfNone => put_if_none(&arguments, &[], cells),
+                MultiKey::PutIfNone => put_if_none(&arguments, cells, bounds.now),
                 MultiKey::Combine { combination, negated } => {
-                    let mut combining = Combining::new(combination, negated, &arguments);
-                    while combining.stored().is_none() {
-                        combining.combine(&mut Budget::unlimited());
-                        combining.settle(cells)?;
-                    }
-                    Ok(Reply::Integer(combining.stored().unwrap_or(0) as i64))
+                    bitop::evaluate(combination, negated, &arguments, cells)
                 }
             },
             Self::Help(lines) => Ok(Reply::array(lines.iter().map(|line| Reply::Status(line)))),

@@ -109,15 +109,33 @@ impl NewValue<'_> {
     }
 }
 
-/// A new value as edits of the present one.
+/// A new value as edits of the present one, or of a base of its own.
 #[derive(Clone, Default, Debug)]
 pub struct Edited {
     /// The edits. Unless the key exists and keeps its type, they have nothing of its value.
     pub edits: Edits,
+    /// A long value that takes the place of the present one as the base. Only a standalone node has such.
+    pub base: Option<Bytes>,
     /// When it expires, if ever.
     pub expires_at: Option<WallTime>,
     /// Its type.
     pub value_type: ValueType,
+}
+
+impl Edited {
+    /// Makes it this long value, without a copy.
+    pub(crate) fn share(&mut self, value: Bytes) {
+        self.edits = Edits::default();
+        self.edits.reset(value.len());
+        self.base = Some(value);
+    }
+
+    /// Its own base, if the edits change nothing of that.
+    pub(crate) fn shared_value(&self) -> Option<&Bytes> {
+        self.base
+            .as_ref()
+            .filter(|base| self.edits.held_bytes() == 0 && self.edits.value_bytes() == base.len())
+    }
 }
 
 /// The effect on the key.

@@ -1,17 +1,14 @@
-//! The owned form of a command: it outlives the buffer of its request, and can be queued or sent.
+//! The owned form of a command: it outlives the buffer of its request.
 //!
 //! Invariant: it holds the words of the request, so every command of the table has this form without code of its own.
 //! It is parsed when it runs, by the parser of every request, so its errors and its relative times are those of that
-//! moment. A long request is shared, not copied. Serialized, it is a RESP request.
+//! moment. A long request is shared, not copied.
 
 use bytes::Bytes;
-use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::command::CommandError;
 use crate::command::parse::{Bounds, Parsed, parse};
 use crate::command::spec::{Subject, entry, find};
-use crate::protocol::resp::reply;
 use crate::protocol::resp::request::{self, Argument, Arguments};
 
 /// A command with its arguments.
@@ -54,28 +51,8 @@ impl OwnedCommand {
         })
     }
 
-    /// The bytes that its arguments are a part of.
-    pub(crate) const fn input(&self) -> &Bytes {
-        &self.input
-    }
-
     /// Bytes of memory that it holds.
     pub(crate) fn held_bytes(&self) -> usize {
         self.input.len() + self.scratch.len() + size_of_val(&*self.list)
-    }
-}
-
-impl Serialize for OwnedCommand {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut request = Vec::with_capacity(self.held_bytes());
-        reply::array_head(&mut request, self.list.len());
-        self.arguments().iter_from(0, 1).for_each(|word| reply::bulk(&mut request, word));
-        serializer.serialize_bytes(&request)
-    }
-}
-
-impl<'de> Deserialize<'de> for OwnedCommand {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::decode(Deserialize::deserialize(deserializer)?).ok_or_else(|| Error::custom("not one request"))
     }
 }

@@ -57,13 +57,6 @@ pub const LISTED_AT_ONCE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of keys of an atomic command. Their shards are locked together, and other workers wait.
 pub const KEYS_LOCKED_MAX: usize = 16 << 10;
 
-/// Maximum number of bytes that such a command combines under its locks. For more, it works on a copy and checks for
-/// changes afterwards.
-pub const LOCKED_BYTES_MAX: usize = 4 << 20;
-
-/// How often such a command restarts because its keys have changed.
-pub const COMBINE_TRIES: u32 = 8;
-
 /// Maximum number of fields that one BITFIELD reads or changes.
 pub const BIT_FIELDS_MAX: usize = 16 << 10;
 
@@ -131,9 +124,6 @@ pub const CLIENT_NAME_BYTES_MAX: usize = 128;
 
 /// Steps of pattern matching that are charged together.
 pub const CHARGED_AT_ONCE: usize = 4096;
-
-/// Bytes of each source that BITOP combines at once.
-pub const COMBINED_AT_ONCE_BYTES: usize = 64 << 10;
 
 /// Cells that FLUSHALL frees in the event loop; takes about 100 microseconds.
 pub const FREED_AT_ONCE_MAX: usize = 4096;

@@ -5,19 +5,18 @@
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
 use hashbrown::HashTable;
 
 use crate::collection::{Compaction, Meter};
 use crate::command::CommandError;
-use crate::command::cells::{Cells, Held};
+use crate::command::cells::Cells;
 use crate::command::collections::{Change, CollectionCells};
 use crate::command::demand::{Demand, Portion, Purpose};
 use crate::command::mutation::{Current, Edited, Mutation};
 use crate::command::program_error::ProgramError;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::config::program::{ASSEMBLED_BYTES_MIN, ASSEMBLED_SHARE, KEPT_BYTES_MAX, WRITTEN_BYTES_BOUND};
-use crate::patch::{Draft, Edits, View};
+use crate::patch::{Draft, View};
 use crate::program::source::{Found, Source};
 use crate::types::{KeyHash, ValueType, Version, WallTime};
 
@@ -29,7 +28,7 @@ const KEPT_KEYS_MAX: usize = 64;
 pub(crate) struct Written {
     hash: u64,
     pub(crate) key: Vec<u8>,
-    /// Its edits have the base that the source has for the key.
+    /// Its edits have the base that the source has for the key, unless they have their own.
     new: Edited,
     exists: bool,
     /// Whether the key existed before the program.
@@ -46,9 +45,10 @@ impl Written {
         self.exists.then_some(&self.new)
     }
 
-    /// The base of its edits, if they need one.
-    fn base<'s>(&self, source: &'s dyn Source) -> &'s [u8] {
-        let below = self.new.edits.whole().is_none().then(|| source.get_again(self.hash(), &self.key));
+    /// The value below it, if its edits need that as their base.
+    fn below<'s>(&self, source: &'s dyn Source) -> &'s [u8] {
+        let needs_it = self.new.edits.whole().is_none() && self.new.base.is_none();
+        let below = needs_it.then(|| source.get_again(self.hash(), &self.key));
         below.flatten().map_or(&[], |found| found.cell.value)
     }
 }
@@ -78,22 +78,20 @@ impl Writes {
         self.bytes
     }
 
-    /// Takes the whole new value of each key that has many edits, so that storing it copies nothing. The edits of such
-    /// a key then have that value as their base, and change nothing of it.
-    pub(crate) fn assemble(&mut self, source: &dyn Source) -> Vec<Option<Bytes>> {
-        let assemble = |written: &mut Written| {
-            let (base, edits) = (written.base(source), &mut written.new.edits);
-            let (bytes, edited_bytes) = (edits.value_bytes(), edits.held_bytes());
-            let is_rewritten = edited_bytes.min(bytes) >= ASSEMBLED_BYTES_MIN.max(bytes / ASSEMBLED_SHARE);
-            (written.exists && is_rewritten).then(|| {
-                let mut value = std::mem::take(Draft::new(base, edits).whole_mut());
+    /// Makes the whole new value of each key that has many edits its base, so that storing it copies nothing.
+    pub(crate) fn assemble(&mut self, source: &dyn Source) {
+        for written in self.entries[..self.count].iter_mut().filter(|written| written.exists) {
+            let (below, new) = (written.below(source), &mut written.new);
+            let (bytes, edited_bytes) = (new.edits.value_bytes(), new.edits.held_bytes());
+            let edits_copy =
+                new.base.is_some() && new.shared_value().is_none() && bytes >= ASSEMBLED_BYTES_MIN;
+            if edits_copy || edited_bytes.min(bytes) >= ASSEMBLED_BYTES_MIN.max(bytes / ASSEMBLED_SHARE) {
+                let base = new.base.as_deref().unwrap_or(below);
+                let mut value = std::mem::take(Draft::new(base, &mut new.edits).whole_mut());
                 value.shrink_to_fit();
-                *edits = Edits::default();
-                edits.reset(bytes);
-                Bytes::from(value)
-            })
-        };
-        self.entries[..self.count].iter_mut().map(assemble).collect()
+                new.share(value.into());
+            }
+        }
     }
 
     /// Forgets all writes, and frees large buffers.
@@ -101,6 +99,7 @@ impl Writes {
         if self.count > KEPT_KEYS_MAX || self.bytes > 16 * KEPT_BYTES_MAX {
             *self = Self::default();
         }
+        self.entries[..self.count].iter_mut().for_each(|written| written.new.base = None);
         self.places.clear();
         (self.count, self.bytes, self.demand) = (0, 0, Demand::default());
     }
@@ -207,7 +206,8 @@ impl Overlay<'_> {
 
     fn found_at(&self, place: usize) -> Option<Found<'_>> {
         let written = &self.writes.entries[place];
-        written.new_value().map(|new| Found::written(new, written.base(self.source), self.now))
+        let (new, below) = (written.new_value()?, written.below(self.source));
+        Some(Found::written(new, new.base.as_deref().unwrap_or(below), self.now))
     }
 
     /// Passes the key's entry and the base of its edits to `write`, which returns whether it has changed the entry.
@@ -218,8 +218,12 @@ impl Overlay<'_> {
         write: impl FnOnce(&mut Written, &[u8]) -> Result<bool, CommandError>,
     ) -> Result<(), CommandError> {
         let (hash, writes) = (KeyHash::of(key, self.hash_seed), &mut *self.writes);
+        let own_base;
         let (place, base) = match writes.place(hash, key) {
-            Some(place) => (place, writes.entries[place].base(self.source)),
+            Some(place) => {
+                own_base = writes.entries[place].new.base.clone();
+                (place, own_base.as_deref().unwrap_or(writes.entries[place].below(self.source)))
+            }
             None => {
                 let found = self.source.get(hash, key);
                 (writes.prepare(hash, key, found), found.map_or(&[][..], |found| found.cell.value))
@@ -243,6 +247,11 @@ impl Overlay<'_> {
         {
             *bytes_max = WRITTEN_BYTES_BOUND;
         }
+        let new = &writes.entries[place].new;
+        if new.base.is_some() && new.shared_value().is_none() {
+            // The commit will copy it. A spent meter ends the program after this command.
+            let _ = self.meter.charge_copy(0, new.edits.value_bytes());
+        }
         if !writes.entries[place].exists {
             self.source.forget(hash, key);
         }
@@ -254,8 +263,6 @@ impl Overlay<'_> {
 }
 
 impl Cells for Overlay<'_> {
-    type Error = CommandError;
-
     /// Of a long collection with edits, `read` gets the bytes without them: only its own commands need those.
     fn read<R>(&mut self, key: &[u8], read: impl FnOnce(Option<Current<'_>>) -> R) -> R {
         let Some(found) = self.found(key) else { return read(None) };
@@ -278,14 +285,29 @@ impl Cells for Overlay<'_> {
         result
     }
 
-    fn get(&mut self, key: &[u8]) -> Option<Held> {
-        let (meter, found) = (self.meter, self.found(key)?);
-        let Current { version, expires_at, value_type, .. } = found.cell;
-        if value_type.is_collection() {
-            // The copy is copied again when it is written.
-            meter.charge_copy(0, 2 * found.view().len()).ok()?;
+    fn copy(&mut self, from: &[u8], to: &[u8]) -> Result<(), CommandError> {
+        let (meter, hash) = (self.meter, KeyHash::of(from, self.hash_seed));
+        let Some(found) = self.found(from) else { return Ok(()) };
+        let (Current { expires_at, value_type, .. }, bytes) = (found.cell, found.view().len());
+        let shared = match self.written(from) {
+            _ if bytes < LONG_VALUE_BYTES_MIN => None,
+            Some(written) => written.new.shared_value().cloned(),
+            None => self.source.share(hash, from),
+        };
+        let mut copy = Vec::new();
+        if shared.is_none() {
+            // The copy is copied again when it is stored.
+            meter.charge_copy(0, 2 * bytes)?;
+            copy = self.found(from).map(|found| found.view().whole().into_owned()).unwrap_or_default();
         }
-        Some(Held { version, expires_at, value_type, value: Bytes::from(found.view().whole().into_owned()) })
+        self.write(to, |Written { new, exists, .. }, _| {
+            match shared {
+                Some(value) => new.share(value),
+                None => *new.edits.replace() = copy,
+            }
+            (*exists, new.expires_at, new.value_type) = (true, expires_at, value_type);
+            Ok(true)
+        })
     }
 
     fn read_view<R>(&mut self, key: &[u8], read: impl FnOnce(Option<(Current<'_>, View<'_>)>) -> R) -> R {

@@ -1,5 +1,7 @@
 //! What lies under the overlay of a program: the cells at hand, and on a standalone node all keys and the time.
 
+use bytes::Bytes;
+
 use crate::command::mutation::{Current, Edited};
 use crate::patch::{Edits, View};
 use crate::space::Space;
@@ -17,7 +19,7 @@ impl<'a> Found<'a> {
     /// A key that was written at the time `now`, with edits of `base`.
     pub(crate) fn written(new: &'a Edited, base: &'a [u8], now: WallTime) -> Self {
         // No client can know this version: no writer has its number.
-        let (version, &Edited { ref edits, expires_at, value_type }) =
+        let (version, &Edited { ref edits, expires_at, value_type, .. }) =
             (Version::last_of(Stamp::at(now)), new);
         Self { cell: Current { version, expires_at, value: base, value_type }, edits: Some(edits) }
     }
@@ -41,6 +43,11 @@ pub(crate) trait Source {
 
     /// The same answer for a key that was asked for before.
     fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>>;
+
+    /// The long value of a key that was asked for before, if the source can share it.
+    fn share(&self, _hash: KeyHash, _key: &[u8]) -> Option<Bytes> {
+        None
+    }
 
     /// Notes that the program has removed a key, and so will not ask for it again.
     fn forget(&mut self, _hash: KeyHash, _key: &[u8]) {}

@@ -5,8 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-
 use crate::cell_size::cell_bytes;
 use crate::command::demand::Portion;
 use crate::command::mutation::{Edited, Mutation};
@@ -58,20 +56,6 @@ impl Drop for LockedShards<'_> {
 }
 
 impl LockedShards<'_> {
-    /// Passes the key's live cell to `read`.
-    ///
-    /// # Panics
-    /// If the shard of the key's hash is not locked, here and below.
-    pub fn get<R>(
-        &mut self,
-        hash: KeyHash,
-        key: &[u8],
-        now: WallTime,
-        read: impl FnOnce(Option<LiveCell<'_>>) -> R,
-    ) -> R {
-        read(live(self.locked.entry(hash, key).cell(), now))
-    }
-
     /// Whether the shard of this hash is locked.
     #[must_use]
     pub fn covers(&self, hash: KeyHash) -> bool {
@@ -85,23 +69,22 @@ impl LockedShards<'_> {
     }
 
     /// The key's live cell.
+    ///
+    /// # Panics
+    /// If the shard of the key's hash is not locked, here and below.
     #[must_use]
     pub fn cell(&self, hash: KeyHash, key: &[u8], now: WallTime) -> Option<LiveCell<'_>> {
         live(self.locked.cell(hash, key), now)
     }
 
-    /// Stores or removes all of these keys, or none. `None` removes a key. Edits were made on the present values.
-    /// A long value that is `assembled` at the index of its key takes the place of the edits. `buffer` is for patches.
+    /// Stores or removes all of these keys, or none. `None` removes a key. `buffer` is for patches.
     ///
     /// # Errors
     /// Together they need more memory than is free, or the disk is full: the reason, and how many bytes they need.
     pub fn write_all<'w>(
         &mut self,
-        (writes, entitlement): (
-            impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)> + Clone,
-            Entitlement,
-        ),
-        assembled: &[Option<Bytes>],
+        writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)> + Clone,
+        entitlement: Entitlement,
         clock: &mut HybridClock,
         buffer: &mut Vec<u8>,
     ) -> Result<(), (OutOfMemory, usize)> {
@@ -110,10 +93,10 @@ impl LockedShards<'_> {
             self.charge(prepaid, entitlement).map_err(|full| (full, prepaid as usize))?;
         }
         let Self { store, locked } = self;
-        for (index, (hash, key, new)) in writes.enumerate() {
+        for (hash, key, new) in writes {
             let mut entry = locked.entry(hash, key);
             let version = clock.issue_above(entry.last_stamp());
-            let Some(&Edited { ref edits, expires_at, value_type }) = new else {
+            let Some(new @ &Edited { ref edits, expires_at, value_type, .. }) = new else {
                 store.remove(entry, version.stamp);
                 continue;
             };
@@ -129,15 +112,15 @@ impl LockedShards<'_> {
             let (bytes, grows) =
                 (cell_bytes(key.len(), edits.value_bytes(), expires_at.is_some()), entry.growth_bytes());
             prepaid -= Exchange::new(entry.cell(), bytes, false, grows).values_bytes();
-            if let Some(Some(value)) = assembled.get(index) {
+            if let Some(value) = new.shared_value() {
                 let cell = Cell::holding(version, expires_at, key, value.clone());
                 store.put_cell(entry, cell.of_type(value_type), grows);
                 continue;
             }
-            let base = entry.cell().filter(|cell| cell.value_type() == value_type);
-            let view = View::new(base.map_or(&[], Cell::value), Some(edits));
+            let base = entry.cell().filter(|cell| cell.value_type() == value_type && new.base.is_none());
+            let view = View::new(new.base.as_deref().or(base.map(Cell::value)).unwrap_or(&[]), Some(edits));
             // Only the commit log gains by a short patch. If it begins just now, it takes the whole cell first.
-            let patch = match store.journal().is_on() {
+            let patch = match store.journal().is_on() && new.base.is_none() {
                 true => view.as_patch(buffer).map(Difference::Patch),
                 false => base.filter(|_| edits.whole().is_none()).map(|_| Difference::Edits(edits)),
             };

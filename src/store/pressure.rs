@@ -3,13 +3,13 @@
 //! Invariant: a replica only chooses the keys that its node evicts from all replicas. Only a standalone node removes
 //! them here.
 
+use crate::config::Eviction;
 use crate::config::anti_entropy::CROWDED_SHARE;
 use crate::config::cache::{
     CLOSE_HEADROOM_BYTES, CLOSE_HEADROOM_SHARE, DEAD_PERCENT_MAX, HEADROOM_SHARE, PACED_ABOVE_PERCENT,
     PACED_UP_TO_PERCENT, RESERVED_PERCENT_MAX, SHOWN_FOREIGN_READ_INTERVAL, SHOWN_READ_INTERVAL, SHOWN_USES,
     WAITS_BELOW_PERCENT,
 };
-use crate::config::{AMPLE_BYTES, Eviction};
 use crate::store::Store;
 use crate::store::cell::Cell;
 use crate::store::evict::{Pressure, Victim, WRITE_SHARE_MAX};
@@ -98,22 +98,14 @@ impl Store {
         self.evictor.evicts().then(|| usize::try_from(bytes_max).unwrap_or(usize::MAX))
     }
 
-    /// Whether a second cell with the value of this key fits, without evicting any.
-    #[must_use]
-    pub fn has_room_for_copy(&self, key: &[u8]) -> bool {
-        let bytes = self.table.read(self.hash(key), key, |cell| cell.map_or(0, Cell::charged_bytes));
-        self.memory.free_bytes() >= bytes as i64 + AMPLE_BYTES
-    }
-
     /// In cache mode, makes room for several cells that are about to be stored under the locks of their shards, in
-    /// which no keys can be removed any more. `bytes` is their size, and `are_stored` says whether they still are to be
-    /// stored.
+    /// which no keys can be removed any more. `bytes` is their size.
     ///
     /// # Errors
     /// [`OutOfMemory`] if no room can be made; then nothing was removed.
-    pub fn make_room(&self, bytes: usize, are_stored: impl FnOnce() -> bool) -> Result<(), OutOfMemory> {
+    pub fn make_room(&self, bytes: usize) -> Result<(), OutOfMemory> {
         let bytes = bytes as i64;
-        if self.evictor.policy() == Eviction::Never || bytes <= self.memory.free_bytes() || !are_stored() {
+        if self.evictor.policy() == Eviction::Never || bytes <= self.memory.free_bytes() {
             return Ok(());
         }
         self.journal().check_space()?;

@@ -35,7 +35,7 @@ impl Store {
                 Err(OutOfMemory::Values) if self.evictor.evicts() => drop(shards),
                 Err(full) => return Err(full),
             }
-            self.make_room(bytes, || true)?;
+            self.make_room(bytes)?;
             entitlement.has_made_room = true;
         };
         for (hash, key, value) in pairs {

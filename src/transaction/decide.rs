@@ -348,7 +348,7 @@ impl<N: Proposing> Deciding<'_, N> {
 
     /// Has the key get what a program has written, and returns the kind of its cell.
     fn take_over(&mut self, new: Option<&Edited>) -> Kind {
-        let Some(&Edited { ref edits, expires_at, value_type }) = new else { return Kind::Tombstone };
+        let Some(&Edited { ref edits, expires_at, value_type, .. }) = new else { return Kind::Tombstone };
         self.evaluated.edit(View::new(self.input.view().parts().0, Some(edits)));
         Kind::Value { expires_at, value_type }
     }

@@ -174,15 +174,37 @@ fn many_keys_are_looked_up_over_several_turns() {
 }
 
 #[test]
-fn long_values_are_combined_over_several_turns() {
+fn long_values_are_combined_by_a_helper() {
     const SOURCES: usize = 8;
-    let (_process, mut client) = node_of_long_values(SOURCES);
-    let before = client.info("event_loop_turns");
-    let sources = (0..SOURCES).map(|source| format!("long:{source}"));
+    let (process, mut client) = node_of_long_values(SOURCES);
+    let mut neighbour = Client::connect(process.address);
+    let sources = (0..50 * SOURCES).map(|source| format!("long:{}", source % SOURCES));
     let command = ["BITOP", "OR", "combined"].map(String::from).into_iter().chain(sources);
-    assert_eq!(client.call(&command.collect::<Vec<_>>()), Reply::Integer(LONG_BYTES as i64));
-    let turns = client.info("event_loop_turns") - before;
-    assert!(turns >= 5, "{SOURCES} long values were combined in {turns} turns");
+    client.send(&request(&command.collect::<Vec<_>>()));
+    wait_until("another client is answered meanwhile", || neighbour.info("unfinished_commands") == 1);
+    assert_eq!(client.reply(), Reply::Integer(LONG_BYTES as i64));
+}
+
+#[test]
+fn a_long_value_gets_another_name_without_a_copy_also_in_a_transaction() {
+    let process = Process::start(&["--workers", "1", "--program-memory-max", "1MiB"]);
+    let mut client = Client::connect(process.address);
+    assert_eq!(client.call(&[&b"SET"[..], b"a", &vec![b'a'; 2 << 20]]), Reply::ok());
+    assert_eq!(client.call(&["RENAME", "a", "b"]), Reply::ok());
+    let lines =
+        ["MULTI", "COPY b c", "RENAME c d", "EXPIRE d 100", "COPY d e", "SETRANGE e 1 X", "APPEND b Y"];
+    lines.iter().for_each(|line| _ = client.call(&line.split(' ').collect::<Vec<_>>()));
+    assert!(matches!(client.call(&["EXEC"]), Reply::List(replies) if replies.len() == 6));
+    for (key, start, end, expires) in
+        [("b", "aa", "aY", false), ("d", "aa", "aa", true), ("e", "aX", "aa", true)]
+    {
+        assert_eq!(client.call(&["GETRANGE", key, "0", "1"]), Reply::bulk(start), "{key}");
+        assert_eq!(client.call(&["GETRANGE", key, "-2", "-1"]), Reply::bulk(end), "{key}");
+        assert_eq!(client.call(&["TTL", key]) != Reply::Integer(-1), expires, "{key}");
+    }
+    assert_eq!(client.call(&["EXISTS", "a", "c"]), Reply::Integer(0));
+    assert!(client.call(&["RENAME", "a", "b"]).error().contains("no such key"));
+    assert!(client.info_text("cmdstat_rename").unwrap().contains("failed_calls=1"));
 }
 
 #[test]

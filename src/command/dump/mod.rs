@@ -26,7 +26,7 @@ impl Dump {
     pub(crate) fn evaluate(
         self,
         arguments: &Arguments<'_>,
-        cells: &mut impl Cells<Error = CommandError>,
+        cells: &mut impl Cells,
         bounds: &Bounds,
     ) -> Result<Reply<'static>, CommandError> {
         match self {

@@ -77,7 +77,7 @@ impl<'a> Restoring<'a> {
     pub(super) fn store_parts(
         &self,
         arguments: &Arguments<'_>,
-        cells: &mut impl Cells<Error = CommandError>,
+        cells: &mut impl Cells,
         bounds: &Bounds,
     ) -> Result<Reply<'static>, CommandError> {
         let parts = arguments.iter_from(KEY_OF_PARTS + 1, 1);
@@ -104,7 +104,7 @@ impl<'a> Restoring<'a> {
     pub(super) fn store(
         &self,
         payload: &[u8],
-        cells: &mut impl Cells<Error = CommandError>,
+        cells: &mut impl Cells,
         bounds: &Bounds,
     ) -> Result<Reply<'static>, CommandError> {
         if !self.replaces && cells.version(self.key).is_some() {

@@ -184,7 +184,7 @@ pub(crate) fn bitfield_ro<'a>(arguments: &Arguments<'a>, bounds: &Bounds) -> Par
 /// The value would be too long, or there is not enough memory.
 pub(crate) fn evaluate(
     arguments: &Arguments<'_>,
-    cells: &mut impl Cells<Error = CommandError>,
+    cells: &mut impl Cells,
     value_bytes_max: usize,
 ) -> Result<Reply<'static>, CommandError> {
     let (key, fields) = (&arguments[1], parse(arguments, value_bytes_max)?);

@@ -54,7 +54,10 @@ pub(crate) fn values(arguments: &Arguments<'_>, cells: &mut impl Cells) -> Resul
     let lengths = keys.map(|key| cells.read(key, |current| current.map_or(0, |current| current.value.len())));
     match table_bits(lengths) {
         0 => Ok(Default::default()),
-        1..=LCS_PRODUCT_MAX => Ok(keys.map(|key| cells.get(key).map_or_else(Bytes::new, |held| held.value))),
+        bits @ 1..=LCS_PRODUCT_MAX => {
+            cells.spend(bits / WORD_BITS)?;
+            Ok(keys.map(|key| cells.read(key, |it| Bytes::copy_from_slice(it.map_or(&[], |it| it.value)))))
+        }
         _ => Err(StringError::TooLongToCompare(lengths[0], lengths[1]).into()),
     }
 }

@@ -6,6 +6,8 @@
 
 use std::sync::MutexGuard;
 
+use bytes::Bytes;
+
 use crate::command::CommandError;
 use crate::config::program::{HELD_KEYS_MAX, KEPT_BYTES_MAX, PASSES_BEFORE_ALL_SHARDS, STEPS_ON_WORKER_MAX};
 use crate::config::work::{BYTES_PER_STEP, STEPS_PER_KEY};
@@ -106,6 +108,10 @@ impl Source for Locked<'_> {
     fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
         let cell = self.shards.covers(hash).then(|| self.shards.cell(hash, key, self.now));
         cell.flatten().map(|cell| cell.current().into())
+    }
+
+    fn share(&self, hash: KeyHash, key: &[u8]) -> Option<Bytes> {
+        self.shards.cell(hash, key, self.now).map(LiveCell::share_whole)
     }
 
     fn time(&mut self) -> Option<(WallTime, u16)> {
@@ -209,7 +215,7 @@ pub(super) fn carry_out(
             Some(Again::InOrder) => pass.is_in_order = true,
             Some(Again::Room(bytes)) => {
                 pass.has_made_room = true;
-                engine.shared.store.make_room(bytes, || true)?;
+                engine.shared.store.make_room(bytes)?;
             }
         }
         if !matches!(manner, Manner::Evaluated(_)) {
@@ -236,7 +242,7 @@ impl Pass<'_> {
             return Ok(None);
         }
         let heeds = (shared.may_hinder() && !program.is_woken_try()).then_some(self.manner);
-        let (writes, assembled, moment) = if let Manner::Evaluated(evaluated) = self.manner {
+        let (writes, moment) = if let Manner::Evaluated(evaluated) = self.manner {
             budget.charge(evaluated.writes.as_slice().len() * STEPS_PER_KEY);
             let is_passed = |moment: &Moment| order.as_ref().is_some_and(|latest| **latest > *moment);
             let Some(moment) = evaluated.moment(now).filter(|moment| !is_passed(moment)) else {
@@ -245,7 +251,7 @@ impl Pass<'_> {
             // It may have read any change so far.
             store.journal().note_all_seen();
             evaluated.failure.clone().map_or(Ok(()), Err)?;
-            (&evaluated.writes, &evaluated.assembled[..], moment)
+            (&evaluated.writes, moment)
         } else {
             let mut node = Node::standalone(shared, *time);
             node.steps_max = (!matches!(self.manner, Manner::Whole { .. })).then_some(STEPS_ON_WORKER_MAX);
@@ -261,7 +267,7 @@ impl Pass<'_> {
             if let Some(again) = source.again(result)? {
                 return Ok(Some(again));
             }
-            (&evaluator.writes, &[][..], moment)
+            (&evaluator.writes, moment)
         };
         if let Some((hindrance, hash)) = heeds.and_then(|manner| hindrance_of_writes(shared, manner, writes))
         {
@@ -273,7 +279,7 @@ impl Pass<'_> {
         }
         let new = writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
         let entitlement = Entitlement { share: writes.share(), has_made_room: self.has_made_room };
-        let written = shards.write_all((new, entitlement), assembled, clock, buffer);
+        let written = shards.write_all(new, entitlement, clock, buffer);
         buffer.clear();
         buffer.shrink_to(4 * KEPT_BYTES_MAX);
         if let Err(lack) = written {

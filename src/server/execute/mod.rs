@@ -14,7 +14,6 @@ pub(crate) mod environment;
 mod hindrance;
 pub(crate) mod login;
 pub(crate) mod long_running;
-pub(crate) mod multi_key;
 pub(crate) mod native;
 pub(crate) mod pause;
 pub(crate) mod per_key;

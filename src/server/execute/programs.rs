@@ -9,6 +9,7 @@ use crate::command::spec::{ProgramCommand, entry, named};
 use crate::command::words::Words;
 use crate::command::{Command, CommandError, Scan};
 use crate::config::program::KEPT_BYTES_MAX;
+use crate::metrics::ErrorKind;
 use crate::program::scripts::{SCRIPT, ScriptCommand};
 use crate::program::{Effect, Outcome, Program, Setting};
 use crate::protocol::resp::reply;
@@ -141,7 +142,7 @@ fn script(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Co
 
 /// Runs one command as a program, on a standalone node.
 pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let Context { engine, session, out, .. } = context;
+    let Context { engine, session, out, id, .. } = context;
     let mut buffers = engine.workbench.take_buffers();
     let Buffers { program, outcome } = &mut *buffers;
     program.commands.push(arguments.iter_from(0, 1));
@@ -153,6 +154,7 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     }
     log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
     if result.is_ok() {
+        count_error(engine, outcome, id.0);
         reply_with(outcome, out);
     }
     engine.workbench.keep_buffers(buffers);
@@ -222,6 +224,14 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
 fn wait_for_room(context: &mut Context<'_>) {
     if let Some(query) = context.engine.room_after_program() {
         context.ask(Pause::Channels(query));
+    }
+}
+
+/// Counts the error of a command that has run as a program, if that is its reply.
+#[inline]
+pub(crate) fn count_error(engine: &mut Engine, outcome: &Outcome, operation: u16) {
+    if outcome.reply.first() == Some(&b'-') {
+        engine.recorder.error(ErrorKind::Command, Some(operation));
     }
 }
 

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use hashbrown::HashTable;
 
 use crate::cell_size::INLINE_VALUE_BYTES_MAX;
-use crate::command::cells::Held;
 use crate::command::mutation::Current;
 use crate::command::program_error::ProgramError;
 use crate::config::program::{CLAIMED_KEY_BYTES, KEYS_BEFORE_ALL_SHARDS};
@@ -26,7 +25,7 @@ use crate::server::shared::Shared;
 use crate::server::shared::time::Moment;
 use crate::space::Space;
 use crate::store::Claim;
-use crate::types::{KeyHash, ValueType, WallTime};
+use crate::types::{KeyHash, ValueType, Version, WallTime};
 
 /// The claim of a program, which ends when this is dropped.
 pub(super) struct Claiming {
@@ -52,16 +51,19 @@ struct Timing {
 }
 
 /// A live key that was read. Later reads must find the same bytes, because they are the base of the program's edits.
-struct Read {
+struct ClaimedCell {
     hash: KeyHash,
     key: Box<[u8]>,
-    held: Held,
+    version: Version,
+    expires_at: Option<WallTime>,
+    value: Bytes,
+    value_type: ValueType,
 }
 
-impl Read {
+impl ClaimedCell {
     /// The bytes that it does not share with the store.
     fn own_bytes(&self) -> usize {
-        let value_bytes = Some(self.held.value.len()).filter(|bytes| *bytes <= INLINE_VALUE_BYTES_MAX);
+        let value_bytes = Some(self.value.len()).filter(|bytes| *bytes <= INLINE_VALUE_BYTES_MAX);
         size_of::<Self>() + self.key.len() + value_bytes.unwrap_or(0)
     }
 }
@@ -72,7 +74,7 @@ struct Snapshot<'a> {
     clock: Clock,
     claim: &'a Claim,
     now: WallTime,
-    live: HashTable<Read>,
+    live: HashTable<ClaimedCell>,
     held_bytes: usize,
     /// The hashes of the keys that it has read; `None` if it has scanned, or if they are many.
     hashes: Option<Vec<KeyHash>>,
@@ -80,7 +82,7 @@ struct Snapshot<'a> {
 }
 
 impl Snapshot<'_> {
-    fn find(&self, hash: KeyHash, key: &[u8]) -> Option<&Read> {
+    fn find(&self, hash: KeyHash, key: &[u8]) -> Option<&ClaimedCell> {
         self.live.find(hash.0, |read| *read.key == *key)
     }
 
@@ -100,14 +102,13 @@ impl Source for Snapshot<'_> {
                 self.held_bytes += CLAIMED_KEY_BYTES;
                 self.timing.fixed_at.take_if(|_| !self.claim.has_scanned(key));
             }
-            let held = self.shared.store.get_claimed(self.claim, (hash, key), self.now, |cell| {
+            let read = self.shared.store.get_claimed(self.claim, (hash, key), self.now, |cell| {
                 let (Current { version, expires_at, value_type, .. }, value) =
                     (cell?.current(), cell?.share_whole());
-                Some(Held { version, expires_at, value, value_type })
+                Some(ClaimedCell { hash, key: key.into(), version, expires_at, value, value_type })
             })?;
             self.timing.lasts_until =
-                self.timing.lasts_until.min(held.expires_at.unwrap_or(WallTime(u64::MAX)));
-            let read = Read { hash, key: key.into(), held };
+                self.timing.lasts_until.min(read.expires_at.unwrap_or(WallTime(u64::MAX)));
             self.held_bytes += read.own_bytes();
             self.live.insert_unique(hash.0, read, |read| read.hash.0);
         }
@@ -115,8 +116,12 @@ impl Source for Snapshot<'_> {
     }
 
     fn get_again(&self, hash: KeyHash, key: &[u8]) -> Option<Found<'_>> {
-        let &Held { version, expires_at, ref value, value_type } = &self.find(hash, key)?.held;
+        let &ClaimedCell { version, expires_at, ref value, value_type, .. } = self.find(hash, key)?;
         Some(Current { version, expires_at, value, value_type }.into())
+    }
+
+    fn share(&self, hash: KeyHash, key: &[u8]) -> Option<Bytes> {
+        Some(self.find(hash, key)?.value.clone())
     }
 
     fn forget(&mut self, hash: KeyHash, key: &[u8]) {
@@ -174,7 +179,7 @@ impl Keyspace for Snapshot<'_> {
     }
 }
 
-/// The result of such an evaluation. It shares no value with the store any more.
+/// The result of such an evaluation. It shares with the store only the values that it gives to other keys.
 pub(super) struct Evaluated {
     pub(super) claiming: Claiming,
     timing: Timing,
@@ -185,8 +190,6 @@ pub(super) struct Evaluated {
     /// The limit that it has exceeded, if any.
     pub(super) failure: Option<ProgramError>,
     pub(super) writes: Writes,
-    /// See [`Writes::assemble`].
-    pub(super) assembled: Vec<Option<Bytes>>,
 }
 
 impl Evaluated {
@@ -226,7 +229,7 @@ impl Evaluated {
             Ok(()) => None,
         };
         let mut writes = if failure.is_none() { evaluator.writes } else { Writes::default() };
-        let assembled = writes.assemble(&source);
+        writes.assemble(&source);
         // The connection is charged for the length of its reply.
         outcome.reply.shrink_to_fit();
         let Snapshot { timing, hashes, .. } = source;
@@ -234,7 +237,7 @@ impl Evaluated {
         let is_stopped = matches!(failure, Some(ProgramError::TooSlow(_) | ProgramError::Killed));
         let is_final = is_stopped
             || only_reads && hashes.as_ref().is_some_and(|it| it.len() <= 1) && timing.told.is_none();
-        (Self { claiming, timing, hashes, is_final, failure, writes, assembled }, outcome)
+        (Self { claiming, timing, hashes, is_final, failure, writes }, outcome)
     }
 
     /// The moment at which it takes effect if it is stored at the time `now`; `None` if it is outdated. The caller has

@@ -3,7 +3,7 @@
 use crate::command::{Command, CommandError};
 use crate::protocol::resp::reply;
 use crate::server::execute::context::Standalone;
-use crate::server::execute::{multi_key, per_key, reads, updates, walk};
+use crate::server::execute::{per_key, reads, updates, walk};
 
 impl Standalone<'_> {
     /// Runs a command whose sizes were checked, or starts it. After an error nothing was changed, unless it says so.
@@ -17,7 +17,7 @@ impl Standalone<'_> {
             Command::Update { key, update } => updates::run(self, key, &update, None).map(drop),
             Command::PerKey { each, keys, arguments } => per_key::run(self, each, keys, &arguments),
             Command::Scan(scan) => walk::run(self, *scan),
-            Command::MultiKey { multi_key, arguments } => multi_key::run(self, &arguments, multi_key),
+            Command::MultiKey { .. } => unreachable!("it is a program, and no native request is one"),
             Command::Help(lines) => {
                 reply::lines(self.out.bytes(), lines);
                 Ok(())

@@ -11,7 +11,7 @@ use crate::command::level::Leveled;
 use crate::command::parse::parse;
 use crate::command::spec::{CommandId, GET, SET, Subject, entry, named};
 use crate::command::words::Words;
-use crate::command::{Command, CommandError, Dialect, MultiKey};
+use crate::command::{Command, CommandError, Dialect};
 use crate::message::control::SlowEntry;
 use crate::protocol::FrameLimits;
 use crate::protocol::resp::request::Arguments;
@@ -20,7 +20,6 @@ use crate::server::admin::unknown::note_transaction;
 use crate::server::execute::context::Context;
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
-use crate::server::execute::multi_key::copies_much;
 use crate::server::execute::pause::Pause;
 use crate::server::execute::updates::Change;
 use crate::server::execute::{blocking, native, programs, reads, updates};
@@ -109,19 +108,9 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
             }
             let (command, shared) =
                 (parse(parser, stored, &context.engine.bounds(space))?, &context.engine.shared);
-            if shared.may_hinder() && shared.hinders(spec, stored, &command) {
+            let is_hindered = shared.may_hinder() && shared.hinders(spec, stored, &command);
+            if is_hindered || matches!(command, Command::MultiKey { .. }) {
                 return programs::run_alone(context, arguments);
-            }
-            if let Command::MultiKey { multi_key: MultiKey::Dump(dump), .. } = command
-                && copies_much(context.engine, dump, stored)
-            {
-                return programs::run_alone(context, arguments);
-            }
-            if let Command::MultiKey {
-                multi_key: MultiKey::Move { .. } | MultiKey::Relocate { .. }, ..
-            } = command
-            {
-                return run_renaming(context, arguments, (command, &stored[1]));
             }
             let Command::Update { key, update } = command else { return context.standalone().run(command) };
             let parsed_at = Some(context.engine.clock.wall());
@@ -131,22 +120,6 @@ fn run(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comma
             }
         }
     }
-}
-
-/// Runs a command that gives a `key` another name. Alone it shares the value instead of copying it, but needs memory
-/// for both names at once. A program needs only the difference, and may take that from the reserve.
-fn run_renaming(
-    context: &mut Context<'_>,
-    arguments: &Arguments<'_>,
-    (command, key): (Command<'_>, &[u8]),
-) -> Result<(), CommandError> {
-    if context.engine.shared.store.has_room_for_copy(key) {
-        match context.standalone().run(command) {
-            Err(CommandError::OutOfMemory | CommandError::DiskFull) => {}
-            result => return result,
-        }
-    }
-    programs::run_alone(context, arguments)
 }
 
 /// Runs the command after AT; a standalone node meets every level.

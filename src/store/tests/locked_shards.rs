@@ -8,19 +8,17 @@ use crate::types::{KeyHash, WallTime};
 const NOW: WallTime = WallTime(1);
 
 /// The balance of an account.
-fn balance(keys: &mut LockedShards<'_>, hash: KeyHash, key: &[u8]) -> i64 {
-    keys.get(hash, key, NOW, |view| {
-        let value = view.expect("accounts stay").value();
-        std::str::from_utf8(value).unwrap().parse().unwrap()
-    })
+fn balance(keys: &LockedShards<'_>, hash: KeyHash, key: &[u8]) -> i64 {
+    let value = keys.cell(hash, key, NOW).expect("accounts stay").value();
+    std::str::from_utf8(value).unwrap().parse().unwrap()
 }
 
 const ACCOUNTS: [&[u8]; 5] = [b"", b"a", b"b", b"c", b"d"];
 
 /// The sum of all balances at one moment.
 fn sum(store: &Store) -> i64 {
-    let mut keys = store.lock_shards(ACCOUNTS.iter().map(|key| store.hash(key)));
-    ACCOUNTS.iter().map(|key| balance(&mut keys, store.hash(key), key)).sum()
+    let keys = store.lock_shards(ACCOUNTS.iter().map(|key| store.hash(key)));
+    ACCOUNTS.iter().map(|key| balance(&keys, store.hash(key), key)).sum()
 }
 
 #[test]
@@ -45,7 +43,7 @@ fn nobody_sees_half_of_a_change_and_nobody_waits_for_ever() {
                     let mut pair = store.lock_shards([left, right].into_iter().map(|key| store.hash(key)));
                     for (key, change) in [(left, -amount), (right, amount)] {
                         let hash = store.hash(key);
-                        let after = balance(&mut pair, hash, key) + change;
+                        let after = balance(&pair, hash, key) + change;
                         let mutation = Mutation::string(NewValue::Integer(after), None);
                         pair.update(hash, key, &mut writer.clock, |_| (mutation, ())).unwrap();
                     }
