@@ -14,6 +14,13 @@ pub const KEY_BUCKETS: usize = 1 << 15;
 /// While a thread has recorded more than this since the disk has taken a group, no value of a client is stored.
 pub const UNSAVED_BYTES_MAX: usize = 64 << 20;
 
+/// Beyond so many of these bytes, a connection whose replies wait for the disk runs no further request. Pipelines then
+/// slow down to the pace of the disk, long before writes are refused.
+pub const CROWDED_BYTES: usize = UNSAVED_BYTES_MAX / 16;
+
+/// The same holds while the replies of so many turns of connections wait on one worker.
+pub const HELD_TURNS_MAX: usize = 4096;
+
 /// Size of a segment of the commit log; its last group may exceed it.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 

@@ -20,7 +20,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use bytes::Bytes;
 use crossbeam::utils::CachePadded;
 
-use crate::config::durability::{KEY_BUCKETS, UNSAVED_BYTES_MAX};
+use crate::config::durability::{CROWDED_BYTES, KEY_BUCKETS, UNSAVED_BYTES_MAX};
 use crate::config::store::DOMAINS;
 use crate::message::peer::Cell;
 use crate::protocol::record::{Generation, Record};
@@ -166,6 +166,8 @@ pub struct Journal {
     /// The disk is slower than the writes, which would take ever more memory: values of clients are refused until what
     /// was recorded is being saved.
     is_behind: AtomicBool,
+    /// Whether a domain has more than [`CROWDED_BYTES`].
+    is_crowded: AtomicBool,
     domains: [CachePadded<Mutex<Domain>>; DOMAINS],
     /// The last group with a change of any key in each bucket.
     buckets: OnceLock<Box<[AtomicU64]>>,
@@ -195,7 +197,7 @@ impl Journal {
     /// Stops recording. What is recorded meanwhile must still be taken, and count as saved.
     pub fn end(&self) {
         self.listeners.fetch_and(!LOG, Ordering::SeqCst);
-        for flag in [&self.syncs_later, &self.is_full, &self.is_behind] {
+        for flag in [&self.syncs_later, &self.is_full, &self.is_behind, &self.is_crowded] {
             flag.store(false, Ordering::SeqCst);
         }
     }
@@ -350,9 +352,17 @@ impl Journal {
 
     /// Notes whether what was recorded before is too much. One long value is no sign of a slow disk.
     fn note_length(&self, domain: &Domain) {
-        if domain.records.bytes() > UNSAVED_BYTES_MAX {
-            self.is_behind.store(true, Ordering::Relaxed);
+        if domain.records.bytes() > CROWDED_BYTES {
+            self.is_crowded.store(true, Ordering::Relaxed);
+            if domain.records.bytes() > UNSAVED_BYTES_MAX {
+                self.is_behind.store(true, Ordering::Relaxed);
+            }
         }
+    }
+
+    /// Whether so much waits for the saver that clients should slow down.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.is_crowded.load(Ordering::Relaxed)
     }
 
     fn note_group(&self, hash: KeyHash, group: u64) {
@@ -480,6 +490,7 @@ impl Journal {
             return None;
         }
         self.is_behind.store(false, Ordering::Relaxed);
+        self.is_crowded.store(false, Ordering::Relaxed);
         let group = domains[0].group;
         for (domain, records) in domains.iter_mut().zip(into) {
             mem::swap(&mut domain.records, records);

@@ -16,6 +16,7 @@ use crate::server::execute::commit::{Manner, carry_out};
 use crate::server::execute::engine::Engine;
 use crate::server::execute::hindrance::Hindrance;
 use crate::server::execute::snapshot::{Claiming, Evaluated};
+use crate::server::session::ConnectionId;
 use crate::server::session::transaction::Watches;
 use crate::server::shared::Shared;
 use crate::server::shared::aside::Aside;
@@ -217,9 +218,8 @@ impl std::fmt::Debug for DeferredRequest {
 }
 
 /// A deferred program with its connection.
-pub(crate) struct Pending {
-    pub(crate) slot: usize,
-    pub(crate) session: u64,
+pub(crate) struct WaitingProgram {
+    pub(crate) client: ConnectionId,
     pub(crate) deferred: Box<Deferred>,
     /// The operation and the arguments of its request; `None` if it is a try of a blocking command.
     pub(crate) request: Option<(u16, Vec<Vec<u8>>)>,

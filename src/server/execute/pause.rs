@@ -36,6 +36,8 @@ pub(crate) enum Pause {
     Deferred(DeferredRequest),
     /// A blocking command waits for its keys.
     Blocked(Box<Wait>),
+    /// Any of the others, whose reply the client does not want.
+    Silent(Box<Pause>),
 }
 
 impl From<Query> for Pause {
@@ -50,12 +52,22 @@ impl Pause {
         match self {
             Self::Rest(rest) => Some(rest.operation),
             Self::Deferred(request) => Some(request.operation),
+            Self::Silent(pause) => pause.unfinished_operation(),
             _ => None,
         }
     }
 
+    /// The same pause for a client that wants no reply, if it is still needed.
+    pub(crate) fn silenced(self: Box<Self>) -> Option<Box<Self>> {
+        match *self {
+            // As in Valkey, CLIENT REPLY does not silence confirmations.
+            Self::Channels(ChannelQuery::Subscribe(..) | ChannelQuery::Unsubscribe(..)) => Some(self),
+            _ => self.has_effect().then(|| Box::new(Self::Silent(self))),
+        }
+    }
+
     /// Whether it must be carried out even if the client wants no reply.
-    pub(crate) const fn has_effect(&self) -> bool {
+    const fn has_effect(&self) -> bool {
         match self {
             Self::Query(query) => matches!(query, Query::Kill { .. } | Query::Forget(_) | Query::Unblock(..)),
             Self::Survey => false,

@@ -59,6 +59,11 @@ pub(crate) struct Output {
     shared_bytes: usize,
     /// Bytes charged for them.
     charged_bytes: usize,
+    /// The groups of the commit log that the last bytes wait for, in ascending order, each with its number of bytes.
+    unsaved: VecDeque<(u64, usize)>,
+    /// The released bytes before them that were not written yet, and the sum of their own.
+    free_bytes: usize,
+    unsaved_bytes: usize,
 }
 
 impl Output {
@@ -162,6 +167,25 @@ impl Output {
         self.bytes.len() - self.bytes_written + self.shared_bytes - self.shared_written
     }
 
+    /// Has the bytes that were appended since the last call wait for a group. Returns how many bytes may be written.
+    pub(crate) fn hold(&mut self, group: u64) -> usize {
+        let new_bytes = self.waiting_bytes() - self.free_bytes - self.unsaved_bytes;
+        self.unsaved_bytes += new_bytes;
+        match self.unsaved.back_mut() {
+            Some((last, bytes)) if *last >= group => *bytes += new_bytes,
+            _ if new_bytes > 0 => self.unsaved.push_back((group, new_bytes)),
+            _ => {}
+        }
+        self.free_bytes
+    }
+
+    /// Lets the bytes be written that wait for groups up to `saved`.
+    pub(crate) fn release(&mut self, saved: u64) {
+        while let Some((_, bytes)) = self.unsaved.pop_front_if(|(group, _)| *group <= saved) {
+            (self.free_bytes, self.unsaved_bytes) = (self.free_bytes + bytes, self.unsaved_bytes - bytes);
+        }
+    }
+
     /// Bytes of long values that were not written yet.
     pub(crate) fn shared_bytes(&self) -> usize {
         self.shared_bytes
@@ -241,6 +265,7 @@ impl Output {
                 Err(error) => return Err(error),
             }
         }
+        self.free_bytes = self.free_bytes.saturating_sub(total);
         if waiting_bytes == 0 {
             self.bytes.clear();
             self.bytes_written = 0;
@@ -330,6 +355,22 @@ mod tests {
     use crate::hybrid_clock::HybridClock;
     use crate::store::Store;
     use crate::types::{WallTime, WriterId};
+
+    #[test]
+    fn each_held_reply_leaves_with_its_own_group() {
+        let (mut output, mut sent) = (Output::default(), Vec::new());
+        for (reply, group) in [("a", 1), ("bb", 1), ("", 2), ("ccc", 3), ("d", 4)] {
+            output.bytes().extend_from_slice(reply.as_bytes());
+            assert_eq!(output.hold(group), 0);
+        }
+        // The socket takes two bytes at a time.
+        for (saved, expected) in [(0, ""), (1, "ab"), (1, "abb"), (2, "abb"), (3, "abbcc"), (4, "abbcccd")] {
+            output.release(saved);
+            let free_bytes = output.hold(5);
+            output.write_to(&mut sent, free_bytes.min(2)).unwrap();
+            assert_eq!(String::from_utf8_lossy(&sent), expected, "after group {saved}");
+        }
+    }
 
     /// A socket that accepts a few bytes, and blocks every other time.
     struct Slow {

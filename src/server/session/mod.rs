@@ -61,6 +61,13 @@ pub(crate) enum Presence {
     Gone,
 }
 
+/// Names a connection of a worker. Its slot alone does not, because a later connection may have that slot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ConnectionId {
+    pub(crate) slot: usize,
+    pub(crate) session: u64,
+}
+
 /// One client's session.
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -116,8 +123,6 @@ pub(crate) struct Session {
     pub(crate) readiness: Readiness,
     /// A request that runs on this worker is durable, and the disk was not asked to sync all its changes yet.
     pub(crate) awaits_sync: bool,
-    /// The client wants no reply at the end of its pause.
-    pub(crate) drops_answer: bool,
 }
 
 impl Session {
@@ -154,7 +159,6 @@ impl Session {
             closing: false,
             readiness: Readiness::Ready,
             awaits_sync: false,
-            drops_answer: false,
         }
     }
 

@@ -1,54 +1,97 @@
 //! Whether a connection runs its requests, or what it waits for.
 //!
-//! Invariant: a connection waits for one thing at a time, and runs no request meanwhile.
+//! Invariant: a connection waits for one thing at a time, and runs no request meanwhile. Replies that wait for the
+//! commit log are no reason to wait, unless there are too many.
+
+use std::mem;
+use std::sync::{Arc, Weak};
 
 use crate::invariant::{assert_invariants, first_violation};
 
 /// The state of a connection between two of its requests.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+#[derive(Default, Debug)]
 pub(crate) enum Readiness {
     #[default]
     Ready,
     /// Its next request must follow the replies that replicas still owe.
     BehindReplies,
+    /// Its next request must wait until one of its held replies has left.
+    BehindSaving,
     /// A request has left a pause to the worker.
-    Paused,
+    Paused(PauseEnd),
     /// The pause is that of a blocking command which has found nothing, so it can take any time.
-    Blocked,
+    Blocked(PauseEnd),
+    /// The pause is that of a login. The thread that hashes passwords skips it when this reference is gone.
+    LoggingIn(PauseEnd, #[expect(dead_code, reason = "only its count is read")] Arc<()>),
+}
+
+/// What becomes of the reply at the end of a pause, according to CLIENT REPLY.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PauseEnd {
+    Replies,
+    Silent,
 }
 
 impl Readiness {
     #[inline]
-    pub(crate) const fn waits(self) -> bool {
+    pub(crate) const fn waits(&self) -> bool {
         !matches!(self, Self::Ready)
     }
 
-    pub(crate) const fn is_blocked(self) -> bool {
-        matches!(self, Self::Blocked)
+    pub(crate) const fn is_blocked(&self) -> bool {
+        matches!(self, Self::Blocked(_))
     }
 
-    /// Goes to another state.
-    pub(crate) fn change_to(&mut self, next: Self) {
-        assert_invariants(first_violation!([
-            (
-                !matches!(next, Self::BehindReplies | Self::Paused) || !self.waits(),
-                "a connection that waits runs nothing"
-            ),
-            (next != Self::Blocked || *self == Self::Paused, "a blocking command waits in a pause"),
-        ]));
-        *self = next;
+    /// Begins a wait.
+    pub(crate) fn wait(&mut self, state: Self) {
+        assert_invariants(first_violation!([(!self.waits(), "a connection that waits runs nothing")]));
+        *self = state;
+    }
+
+    /// Notes that the pause is that of a blocking command which has found nothing.
+    pub(crate) fn block(&mut self) {
+        *self = Self::Blocked(self.take_plain_pause());
+    }
+
+    /// Notes that the pause is that of a login. The reference lasts while the client waits.
+    pub(crate) fn log_in(&mut self) -> Weak<()> {
+        let waiting = Arc::new(());
+        let reference = Arc::downgrade(&waiting);
+        *self = Self::LoggingIn(self.take_plain_pause(), waiting);
+        reference
+    }
+
+    fn take_plain_pause(&mut self) -> PauseEnd {
+        let is_plain = matches!(self, Self::Paused(_));
+        assert_invariants(first_violation!([(is_plain, "a blocking command or a login begins in a pause")]));
+        self.end_pause().unwrap_or(PauseEnd::Replies)
+    }
+
+    /// Ends the pause, if there is one.
+    pub(crate) fn end_pause(&mut self) -> Option<PauseEnd> {
+        match mem::take(self) {
+            Self::Paused(end) | Self::Blocked(end) | Self::LoggingIn(end, _) => Some(end),
+            other => {
+                *self = other;
+                None
+            }
+        }
     }
 }
 
 #[test]
 fn a_connection_waits_for_one_thing_at_a_time() {
-    use Readiness::{BehindReplies, Blocked, Paused, Ready};
-    let change = |states: &[Readiness]| {
-        let mut readiness = Ready;
-        states.iter().for_each(|next| readiness.change_to(*next));
-    };
-    change(&[BehindReplies, Ready, Paused, Blocked, Ready]);
-    let violated = |states: &[Readiness]| crate::invariant::violated(|| change(states));
-    assert_eq!(violated(&[Paused, BehindReplies]), "a connection that waits runs nothing");
-    assert_eq!(violated(&[BehindReplies, Blocked]), "a blocking command waits in a pause");
+    use crate::invariant::violated;
+    let mut readiness = Readiness::Paused(PauseEnd::Silent);
+    let login = readiness.log_in();
+    assert_eq!(login.strong_count(), 1);
+    assert_eq!((readiness.end_pause(), login.strong_count()), (Some(PauseEnd::Silent), 0));
+    readiness.wait(Readiness::BehindSaving);
+    assert_eq!((readiness.end_pause(), readiness.waits()), (None, true));
+    let twice = || Readiness::Paused(PauseEnd::Replies).wait(Readiness::BehindReplies);
+    assert_eq!(violated(twice), "a connection that waits runs nothing");
+    assert_eq!(
+        violated(|| Readiness::BehindReplies.block()),
+        "a blocking command or a login begins in a pause"
+    );
 }

@@ -12,6 +12,7 @@ use crate::protocol::addresses::NodeAddress;
 use crate::protocol::handshake::Handshake;
 use crate::server::machine::sockets::TcpStream;
 use crate::server::net::stream::Stream;
+use crate::server::session::ConnectionId;
 use crate::server::session::password::Account;
 use crate::server::shared::collection::{ClusterSearch, Collection};
 use crate::server::shared::published_view::PublishedView;
@@ -78,8 +79,7 @@ pub(crate) enum ToControl {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Requester {
     pub(crate) worker: usize,
-    pub(crate) connection: usize,
-    pub(crate) session: u64,
+    pub(crate) client: ConnectionId,
     /// The number to reply with if the change is made; `None` stands for OK.
     pub(crate) count: Option<u32>,
 }

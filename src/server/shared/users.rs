@@ -513,7 +513,11 @@ mod tests {
     #[test]
     fn a_login_waits_for_one_of_each_other_address_and_a_change_for_none() {
         let registry = UserRegistry::new(UserTable::default(), true);
-        let requester = |session| Requester { worker: 0, connection: 0, session, count: None };
+        let requester = |session| Requester {
+            worker: 0,
+            client: crate::server::session::ConnectionId { slot: 0, session },
+            count: None,
+        };
         let login = |user: &str, address: &str, session| {
             let (user, peer) = (user.into(), Some(address.parse().expect("an address")));
             let (password, asked_at, reply) = (Vec::new(), Timestamp(0), LoginReply::Ok);
@@ -525,7 +529,7 @@ mod tests {
         };
         let next = || match registry.next_task(Duration::ZERO) {
             Some(UserTask::Login(_, requester) | UserTask::Change(_, requester, _)) => {
-                Some(requester.session)
+                Some(requester.client.session)
             }
             Some(UserTask::Stop) | None => None,
         };

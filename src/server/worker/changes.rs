@@ -49,7 +49,7 @@ impl Changes {
 
     /// Remembers a change until its outcome comes.
     pub(super) fn expect(&mut self, requester: Requester, change: AuditedChange) {
-        self.open.push((requester.session, change));
+        self.open.push((requester.client.session, change));
     }
 
     /// Begins a change of the topology. With `force` the nodes are not asked for their room.
@@ -135,10 +135,10 @@ impl Changes {
         &mut self,
         engine: &mut Engine,
         connections: &mut Connections,
-        Requester { connection, session, count, .. }: Requester,
+        Requester { client, count, .. }: Requester,
         outcome: Result<(), CommandError>,
     ) {
-        if let Some(place) = self.open.iter().position(|(id, _)| *id == session) {
+        if let Some(place) = self.open.iter().position(|(id, _)| *id == client.session) {
             let (_, change) = self.open.remove(place);
             // The thread for users logs what it refuses itself.
             if change.category == "cluster"
@@ -148,13 +148,7 @@ impl Changes {
             }
         }
         // Only RESP has these commands, and their replies are the same in RESP 2 and 3.
-        connections.answer(
-            engine,
-            connection,
-            session,
-            Dialect::Resp(RespVersion::Two),
-            &outcome.map(|()| count),
-        );
+        connections.answer(engine, client, Dialect::Resp(RespVersion::Two), &outcome.map(|()| count));
     }
 }
 
@@ -165,14 +159,14 @@ fn answer_survey(
     requester: Requester,
     mut survey: Survey,
 ) {
-    let Some(mut output) = connections.resume(requester.connection, requester.session) else { return };
     let health = survey.health();
     // The seed of key hashes is only for users who may run all of CLUSTER.
     survey.cluster.hash_seed.clear();
     let mut value = serde_json::json!(survey);
     value["health"] = serde_json::json!(health);
-    reply::bulk(output.bytes(), value.to_string().as_bytes());
-    connections.deliver(engine, requester.connection, output);
+    let text = value.to_string();
+    connections
+        .end_pause(engine, requester.client, |_, _, output| reply::bulk(output.bytes(), text.as_bytes()));
 }
 
 /// A change in the words of `annulus cluster`.

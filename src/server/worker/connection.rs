@@ -21,7 +21,7 @@ use crate::server::replication::PendingReplies;
 use crate::server::session::password::Account;
 use crate::server::session::readiness::Readiness;
 use crate::server::session::transaction::Stage;
-use crate::server::session::{Presence, Protocol, Session};
+use crate::server::session::{ConnectionId, Presence, Protocol, Session};
 use crate::server::shared::Shared;
 use crate::server::shared::users::{Refusal, Users};
 use crate::types::Timestamp;
@@ -32,15 +32,13 @@ pub(crate) struct Connection {
     /// The address of the client; `None` for a client of the Unix socket.
     pub(crate) peer: Option<SocketAddr>,
     pub(crate) session: Session,
-    /// Tells the thread that hashes passwords that the client still waits for its last login.
-    pub(crate) login: Option<Arc<()>>,
     /// Requests that wait for replicas.
     pub(crate) pending_replies: Option<Box<PendingReplies>>,
     /// Received bytes that were not executed.
     pub(crate) input: Input,
     /// Bytes that the socket did not accept.
     pub(crate) output: Option<Box<Output>>,
-    /// The group of changes that must be saved before the output is sent; 0 if it may be sent.
+    /// The group of changes that must be saved before the end of the output is sent; 0 if all may be sent.
     pub(crate) unsaved: u64,
     /// Whether the socket may have bytes to read.
     pub(crate) readable: bool,
@@ -76,22 +74,22 @@ pub(crate) enum Received {
     Failed(io::Error),
 }
 
-/// Finds the connection of a client. Its slot alone does not name it, because a later connection may have that slot.
+/// Finds a connection, unless it was closed.
 pub(super) trait BySession {
-    fn client(&self, slot: usize, session: u64) -> Option<&Connection>;
+    fn client(&self, id: ConnectionId) -> Option<&Connection>;
 
-    fn client_mut(&mut self, slot: usize, session: u64) -> Option<&mut Connection>;
+    fn client_mut(&mut self, id: ConnectionId) -> Option<&mut Connection>;
 }
 
 impl BySession for Slab<Connection> {
     #[inline]
-    fn client(&self, slot: usize, session: u64) -> Option<&Connection> {
-        self.get(slot).filter(|connection| connection.session.id == session)
+    fn client(&self, id: ConnectionId) -> Option<&Connection> {
+        self.get(id.slot).filter(|connection| connection.session.id == id.session)
     }
 
     #[inline]
-    fn client_mut(&mut self, slot: usize, session: u64) -> Option<&mut Connection> {
-        self.get_mut(slot).filter(|connection| connection.session.id == session)
+    fn client_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        self.get_mut(id.slot).filter(|connection| connection.session.id == id.session)
     }
 }
 
@@ -107,7 +105,6 @@ impl Connection {
             stream,
             peer,
             session,
-            login: None,
             pending_replies: None,
             input: Input::default(),
             output: None,
@@ -125,6 +122,12 @@ impl Connection {
             active_at: now,
             received_at: now,
         }
+    }
+
+    /// Its name, if it has this slot.
+    #[inline]
+    pub(crate) const fn id(&self, slot: usize) -> ConnectionId {
+        ConnectionId { slot, session: self.session.id }
     }
 
     /// The user that a new connection of this client would be, and whether that needs no login. A certificate logs in
@@ -160,13 +163,15 @@ impl Connection {
 
     /// Whether published messages must wait for a reply. A blocked client gets them at once.
     pub(crate) fn delays_messages(&self) -> bool {
-        matches!(self.session.readiness, Readiness::BehindReplies | Readiness::Paused)
-            || self.is_within_reply()
+        matches!(
+            self.session.readiness,
+            Readiness::BehindReplies | Readiness::Paused(_) | Readiness::LoggingIn(..)
+        ) || self.is_within_reply()
     }
 
     /// Whether its password is being checked, or the error for a wrong one is due later.
     pub(crate) const fn awaits_login(&self) -> bool {
-        self.session.readiness.waits() && self.login.is_some()
+        matches!(self.session.readiness, Readiness::LoggingIn(..))
     }
 
     /// Whether received bytes may contain a request.
@@ -237,9 +242,6 @@ impl Connection {
     /// Whether it can continue without an event.
     #[inline]
     pub(crate) fn has_more(&self, limits: &Limits) -> bool {
-        if self.unsaved > 0 {
-            return false;
-        }
         if self.writable && self.waiting_bytes() > 0 {
             return true;
         }

@@ -21,13 +21,13 @@ use crate::config::turn;
 use crate::message::RequestId;
 use crate::metrics::ErrorKind;
 use crate::protocol::resp::{RespVersion, reply};
-use crate::server::execute::deferred::Pending;
+use crate::server::execute::deferred::WaitingProgram;
 use crate::server::execute::engine::Engine;
 use crate::server::net::input::Input;
 use crate::server::net::link::LimitedLog;
 use crate::server::net::output::Output;
-use crate::server::session::readiness::Readiness;
-use crate::server::session::{Presence, Protocol};
+use crate::server::session::readiness::PauseEnd;
+use crate::server::session::{ConnectionId, Presence, Protocol, Session};
 use crate::server::worker::blocking::BlockedClients;
 use crate::server::worker::channels::WorkerChannels;
 use crate::server::worker::connection::{BySession, Connection, Received};
@@ -63,7 +63,7 @@ pub(super) struct Connections {
     pub(super) blocked: BlockedClients,
     /// Present while connections of this worker are traced.
     pub(super) tracer: Option<Box<Tracer>>,
-    pub(super) deferred: Vec<Pending>,
+    pub(super) deferred: Vec<WaitingProgram>,
     /// Log lines about closed connections.
     pub(super) limited_log: LimitedLog,
 }
@@ -173,14 +173,11 @@ impl Connections {
     #[inline]
     pub(super) fn send_unless_held(&mut self, engine: &mut Engine, slot: usize, mut output: Box<Output>) {
         let connection = &mut self.slab[slot];
-        if connection.unsaved > 0 {
-            connection.output = Some(output);
-            return;
-        }
+        let free_bytes = if connection.unsaved > 0 { output.hold(connection.unsaved) } else { usize::MAX };
         // Short replies are always sent.
         let much = self.written_bytes >= turn::ALL_WRITTEN_BYTES;
         let bytes_max = if much { turn::WRITTEN_BYTES_LEAST } else { turn::WRITTEN_BYTES };
-        match output.write_to(&mut connection.stream, bytes_max) {
+        match output.write_to(&mut connection.stream, bytes_max.min(free_bytes)) {
             Ok(written) => {
                 connection.writable = written >= bytes_max;
                 self.written_bytes += written;
@@ -190,7 +187,8 @@ impl Connections {
                 }
                 if output.waiting_bytes() > 0 {
                     connection.output = Some(output);
-                    if !connection.writable && !mem::replace(&mut connection.is_told_of_room, true) {
+                    let is_congested = !connection.writable && written < free_bytes;
+                    if is_congested && !mem::replace(&mut connection.is_told_of_room, true) {
                         self.congested.push(slot);
                     }
                 } else if self.spare_outputs.len() < turn::SPARES_MAX {
@@ -226,7 +224,7 @@ impl Connections {
         }
         // Usually both are empty.
         let has_more = if flushed && connection.input.is_empty() {
-            connection.readable && !connection.session.readiness.waits() && connection.unsaved == 0
+            connection.readable && !connection.session.readiness.waits()
         } else {
             connection.has_more(&engine.limits)
         };
@@ -449,48 +447,44 @@ impl Connections {
         slots.into_iter().for_each(|slot| self.close(engine, slot));
     }
 
-    /// The state of the client with this slot and session.
-    pub(super) fn presence(&self, slot: usize, session: u64) -> Presence {
-        let connection = self.slab.client(slot, session);
-        connection.map_or(Presence::Gone, Connection::presence)
+    /// The state of a client that waits.
+    pub(super) fn presence(&self, client: ConnectionId) -> Presence {
+        self.slab.client(client).map_or(Presence::Gone, Connection::presence)
     }
 
-    /// The buffer for the reply to a waiting connection, which now continues; `None` if it is gone.
-    pub(super) fn resume(&mut self, slot: usize, session: u64) -> Option<Box<Output>> {
-        let connection = self.slab.client_mut(slot, session)?;
-        if !connection.session.readiness.waits() {
-            return None;
+    /// Ends the pause of a connection with the reply that `write` appends, unless the connection is gone.
+    pub(super) fn end_pause(
+        &mut self,
+        engine: &mut Engine,
+        client: ConnectionId,
+        write: impl FnOnce(&mut Engine, &mut Session, &mut Output),
+    ) {
+        let Some(end) = self.slab.client_mut(client).and_then(|it| it.session.readiness.end_pause()) else {
+            return;
+        };
+        let (mut output, connection) = (self.take_output(client.slot), &mut self.slab[client.slot]);
+        (connection.working_bytes, connection.active_at, engine.peer) = (0, engine.now, connection.peer);
+        match end {
+            PauseEnd::Replies => write(engine, &mut connection.session, &mut output),
+            PauseEnd::Silent => write(engine, &mut connection.session, &mut Output::default()),
         }
-        connection.session.readiness.change_to(Readiness::Ready);
-        connection.login = None;
-        Some(if connection.session.drops_answer { Box::default() } else { self.take_output(slot) })
-    }
-
-    /// Sends a waiting connection its reply, if the client wants it.
-    pub(super) fn deliver(&mut self, engine: &mut Engine, slot: usize, output: Box<Output>) {
-        let is_dropped = mem::take(&mut self.slab[slot].session.drops_answer);
-        let output = if is_dropped { self.take_output(slot) } else { output };
-        self.send(engine, slot, output);
-        self.settle(engine, slot);
+        self.send(engine, client.slot, output);
+        self.settle(engine, client.slot);
     }
 
     /// Sends a waiting connection the outcome of its request.
     pub(super) fn answer(
         &mut self,
         engine: &mut Engine,
-        slot: usize,
-        session: u64,
+        client: ConnectionId,
         dialect: Dialect,
         outcome: &Result<Option<u32>, CommandError>,
     ) {
-        if let Some(mut output) = self.resume(slot, session) {
-            match outcome {
-                Ok(None) => reply::ok(output.bytes()),
-                Ok(Some(count)) => reply::integer(output.bytes(), i64::from(*count)),
-                Err(error) => refuse(dialect, "", error, output.bytes()),
-            }
-            self.deliver(engine, slot, output);
-        }
+        self.end_pause(engine, client, |_, _, output| match outcome {
+            Ok(None) => reply::ok(output.bytes()),
+            Ok(Some(count)) => reply::integer(output.bytes(), i64::from(*count)),
+            Err(error) => refuse(dialect, "", error, output.bytes()),
+        });
     }
 }
 

@@ -11,10 +11,11 @@ use crate::command::{CommandError, Dialect};
 use crate::config::work;
 use crate::program::Outcome;
 use crate::server::execute::context::fail;
-use crate::server::execute::deferred::{Deferred, DeferredRequest, Pending};
+use crate::server::execute::deferred::{Deferred, DeferredRequest, WaitingProgram};
 use crate::server::execute::engine::Engine;
-use crate::server::execute::programs::reply_with;
+use crate::server::execute::programs::{count_error, reply_with};
 use crate::server::execute::refusals::log_refusals;
+use crate::server::session::ConnectionId;
 use crate::server::session::transaction::Stage;
 use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
@@ -24,25 +25,19 @@ use crate::store::Store;
 
 impl Connections {
     /// Adds the program of a request, whose connection already waits.
-    pub(super) fn defer_request(
-        &mut self,
-        engine: &Engine,
-        slot: usize,
-        session: u64,
-        request: DeferredRequest,
-    ) {
+    pub(super) fn defer_request(&mut self, engine: &Engine, client: ConnectionId, request: DeferredRequest) {
         let DeferredRequest { deferred, operation, excerpt } = request;
-        if let Some(connection) = self.slab.client_mut(slot, session) {
+        if let Some(connection) = self.slab.client_mut(client) {
             connection.working_bytes = deferred.held_bytes;
-            self.charge(slot);
+            self.charge(client.slot);
         }
-        self.deferred.push(Pending { slot, session, deferred, request: Some((operation, excerpt)) });
+        self.deferred.push(WaitingProgram { client, deferred, request: Some((operation, excerpt)) });
         engine.shared.remind(self.index);
     }
 
     /// Adds a try of a blocking command.
-    pub(super) fn defer_try(&mut self, engine: &Engine, slot: usize, session: u64, deferred: Box<Deferred>) {
-        self.deferred.push(Pending { slot, session, deferred, request: None });
+    pub(super) fn defer_try(&mut self, engine: &Engine, client: ConnectionId, deferred: Box<Deferred>) {
+        self.deferred.push(WaitingProgram { client, deferred, request: None });
         engine.shared.remind(self.index);
     }
 
@@ -67,10 +62,12 @@ impl Connections {
     fn resume_one(
         &mut self,
         engine: &mut Engine,
-        pending: &mut Pending,
+        pending: &mut WaitingProgram,
     ) -> Option<Result<Outcome, CommandError>> {
-        let connection = self.slab.client(pending.slot, pending.session);
-        Store::set_author(connection.and_then(|it| it.session.tracking()).map(|_| pending.session));
+        let connection = self.slab.client(pending.client);
+        // Its messages must not overtake the changes of its client's earlier requests.
+        connection.iter().for_each(|it| engine.shared.store.journal().wait_for(it.unsaved));
+        Store::set_author(connection.and_then(|it| it.session.tracking()).map(|_| pending.client.session));
         let result = pending.deferred.resume(engine);
         Store::set_author(None);
         if let Some(tracer) = &mut self.tracer {
@@ -80,39 +77,44 @@ impl Connections {
         result
     }
 
-    fn conclude(&mut self, engine: &mut Engine, pending: Pending, result: Result<Outcome, CommandError>) {
-        let Pending { slot, session, deferred, request } = pending;
+    fn conclude(
+        &mut self,
+        engine: &mut Engine,
+        pending: WaitingProgram,
+        result: Result<Outcome, CommandError>,
+    ) {
+        let WaitingProgram { client, deferred, request } = pending;
         let (spent_us, arrived) = (deferred.spent_ns / 1000, deferred.arrived);
         drop(deferred);
         // Each reply costs a write to a socket.
         engine.budget.charge(work::STEPS_PER_REPLY);
         // The worker then sends wake-ups and invalidations, and computes anew how long it may sleep.
         engine.publishing.set_due(true);
-        let client = self.slab.client(slot, session).map(|it| (&it.session, it.peer));
-        result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
-        if client.is_some() {
-            self.hold(engine, slot);
+        let sender = self.slab.client(client).map(|it| (&it.session, it.peer));
+        result.iter().for_each(|outcome| log_refusals(engine, sender, &outcome.refusals));
+        if sender.is_some() {
+            self.hold(engine, client.slot);
         }
         let Some((operation, excerpt)) = request else {
-            return self.conclude_try(engine, None, session, result);
+            return self.conclude_try(engine, None, client.session, result);
         };
-        self.record_late(engine, (slot, session), operation, arrived);
-        let Some(mut output) = self.resume(slot, session) else { return };
-        let connection = &mut self.slab[slot];
-        (connection.working_bytes, connection.active_at, engine.peer) = (0, engine.now, connection.peer);
-        let session = &mut connection.session;
-        log_if_slow(engine, session, operation, spent_us, || excerpt);
-        match result {
-            result if session.stage() == Stage::Replying => {
-                match &result {
-                    Ok(outcome) => outcome.selected.into_iter().for_each(|selected| session.select(selected)),
-                    Err(error) => engine.recorder.error(error.kind(), Some(operation)),
+        self.record_late(engine, client, operation, arrived);
+        self.end_pause(engine, client, |engine, session, output| {
+            log_if_slow(engine, session, operation, spent_us, || excerpt);
+            match result {
+                result if session.stage() == Stage::Replying => {
+                    match &result {
+                        Ok(outcome) => outcome.selected.into_iter().for_each(|space| session.select(space)),
+                        Err(error) => engine.recorder.error(error.kind(), Some(operation)),
+                    }
+                    prepare_reply(session, result);
                 }
-                prepare_reply(session, result);
+                Ok(mut outcome) => {
+                    count_error(engine, &outcome, operation);
+                    reply_with(&mut outcome, output);
+                }
+                Err(error) => fail(engine, output, Dialect::Resp(session.resp), operation, &error),
             }
-            Ok(mut outcome) => reply_with(&mut outcome, &mut output),
-            Err(error) => fail(engine, &mut output, Dialect::Resp(session.resp), operation, &error),
-        }
-        self.deliver(engine, slot, output);
+        });
     }
 }

@@ -173,7 +173,7 @@ impl Ran<'_> {
                     Ok(pause) => pause,
                     Err(Later) => {
                         engine.ends_turn = false;
-                        connection.session.readiness.change_to(Readiness::BehindReplies);
+                        connection.session.readiness.wait(Readiness::BehindReplies);
                         return (Some(request.start), None);
                     }
                 }
@@ -284,10 +284,7 @@ impl Ran<'_> {
             return Ok(pause);
         }
         output.rewind(mark);
-        // A pause with an effect is carried out even if no reply is wanted.
-        let pause = pause.filter(|pause| pause.has_effect());
-        connection.session.drops_answer = pause.is_some();
-        Ok(pause)
+        Ok(pause.and_then(Pause::silenced))
     }
 
     /// The command of a request, if it becomes a part of a transaction.

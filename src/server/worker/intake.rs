@@ -16,8 +16,8 @@ use crate::server::execute::engine::Engine;
 use crate::server::execute::pause::Pause;
 use crate::server::net::input::Input;
 use crate::server::replication::Replication;
-use crate::server::session::Protocol;
-use crate::server::session::readiness::Readiness;
+use crate::server::session::readiness::{PauseEnd, Readiness};
+use crate::server::session::{ConnectionId, Protocol};
 use crate::server::shared::Shared;
 use crate::server::worker::batch::{Batch, Behind, Failure, Kind, Source, Span};
 use crate::server::worker::connection::{Connection, Received, output_bytes_max};
@@ -34,8 +34,7 @@ enum Own {
 
 /// The pause of a connection.
 pub(super) struct Asked {
-    pub(super) connection: usize,
-    pub(super) session: u64,
+    pub(super) client: ConnectionId,
     pub(super) peer: Option<SocketAddr>,
     pub(super) pause: Pause,
 }
@@ -82,9 +81,9 @@ impl Intake {
             return connections.drain(engine, slot, space);
         }
         if connection.unsaved > 0 {
-            return connections.settle_waiting(engine, slot);
+            connections.bound_held(engine, slot);
         }
-        if connection.waiting_bytes() > 0 {
+        if connections.slab[slot].waiting_bytes() > 0 {
             connections.write(engine, slot);
         }
         let Some(connection) = connections.slab.get_mut(slot) else { return };
@@ -195,6 +194,10 @@ impl Intake {
             (_, None) => &[],
         };
         engine.peer = connection.peer;
+        if connection.unsaved > 0 {
+            // Its messages must not overtake the changes of its earlier requests.
+            engine.shared.store.journal().wait_for(connection.unsaved);
+        }
         let mut ran = Ran { batch, input, requests: span.first..span.end, slot };
         let waits = if engine.budget.is_spent() { ran.leave_long(engine, consumed) } else { None };
         let high = output_bytes_max(&engine.limits, length);
@@ -256,8 +259,9 @@ impl Intake {
 fn begin_pause(engine: &mut Engine, slot: usize, connection: &mut Connection, pause: Pause) -> Asked {
     // A request that goes on is counted when it ends, with its whole time.
     pause.unfinished_operation().into_iter().for_each(|operation| engine.recorder.uncount(operation));
-    connection.session.readiness.change_to(Readiness::Paused);
-    Asked { connection: slot, session: connection.session.id, peer: connection.peer, pause }
+    let end = if matches!(pause, Pause::Silent(_)) { PauseEnd::Silent } else { PauseEnd::Replies };
+    connection.session.readiness.wait(Readiness::Paused(end));
+    Asked { client: connection.id(slot), peer: connection.peer, pause }
 }
 
 /// Lets the requests that run next share the long values in `input`.

@@ -11,6 +11,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::{Event, Registry};
 use crate::server::net::link::LINKS;
 use crate::server::replication::{Finished, Owner, PartReply, Recipient, Replication, ReplyTo};
+use crate::server::session::ConnectionId;
 use crate::server::session::readiness::Readiness;
 use crate::server::shared::published_view::PublishedView;
 use crate::server::shared::slow_log::disk_note;
@@ -101,7 +102,9 @@ fn attend_cluster(
 ) {
     let (time, wall) = (engine.time, engine.clock.wall());
     if replication.scans_in_progress() > 0 {
-        replication.look_at_scanners(engine.now, |slot, session| connections.presence(slot, session));
+        replication.look_at_scanners(engine.now, |slot, session| {
+            connections.presence(ConnectionId { slot, session })
+        });
     }
     replication.run_turn(engine.now, time, wall, registry, &engine.shared, &mut engine.budget);
     if replication.scans_in_progress() > 0 {
@@ -120,7 +123,9 @@ fn attend_cluster(
     if connections.tracer.is_some() {
         connections.trace_replies(&finished);
     }
-    let is_there = |owner: &Owner| connections.slab.client(owner.slot, owner.session).is_some();
+    let is_there = |owner: &Owner| {
+        connections.slab.client(ConnectionId { slot: owner.slot, session: owner.session }).is_some()
+    };
     let mut touched: Vec<usize> =
         searching.iter().filter(|owner| is_there(owner)).map(|owner| owner.slot).collect();
     for reply in &mut finished {
@@ -168,7 +173,7 @@ fn attend_cluster(
 
 /// Charges a connection for the memory of its scan.
 fn charge_walk(connections: &mut Connections, slot: usize, session: u64, bytes: usize) {
-    let connection = connections.slab.client_mut(slot, session);
+    let connection = connections.slab.client_mut(ConnectionId { slot, session });
     if let Some(connection) = connection.filter(|connection| connection.working_bytes != bytes) {
         connection.working_bytes = bytes;
         connections.charge(slot);
@@ -178,12 +183,12 @@ fn charge_walk(connections: &mut Connections, slot: usize, session: u64, bytes: 
 /// Duration in microseconds and key of a completed request, if it is slow and its client is still connected.
 #[inline]
 fn slow_request(engine: &Engine, connections: &Connections, reply: &Finished) -> Option<(u64, Vec<Vec<u8>>)> {
-    let ReplyTo { operation, begun, connection, session, sequence, .. } = reply.reply_to;
+    let ReplyTo { operation, begun, sequence, .. } = reply.reply_to;
     let duration_us = reply.decided.nanos_since(begun) / 1000;
     if !engine.is_slow(duration_us) {
         return None;
     }
-    let client = connections.slab.client(connection, session)?;
+    let client = connections.slab.client(reply.reply_to.client())?;
     let about = client.pending_replies.as_ref()?.about(sequence);
     let disk_us = reply.reply_to.disk_ns(reply.decided) / 1000;
     let disk = if disk_us > 0 { disk_note(disk_us) } else { Vec::new() };
@@ -229,7 +234,7 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
     };
     // If the client is gone, the last part is unknown.
     finished.answers = (part == 0).then_some(reply.result());
-    let Some(connection) = connections.slab.client_mut(reply_to.connection, reply_to.session) else {
+    let Some(connection) = connections.slab.client_mut(reply_to.client()) else {
         return false;
     };
     if connection.half_closed_since.is_some() {
@@ -247,9 +252,10 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
         connection.session.last_write = connection.session.last_write.after(reply_to.level, result);
     }
     let first = before == 0 && output.waiting_bytes() > 0;
-    let resumes = connection.session.readiness == Readiness::BehindReplies && pending_replies.may_resume();
+    let resumes =
+        matches!(connection.session.readiness, Readiness::BehindReplies) && pending_replies.may_resume();
     if resumes {
-        connection.session.readiness.change_to(Readiness::Ready);
+        connection.session.readiness = Readiness::Ready;
     }
     let goes_on = pending_replies.has_kept() || pending_replies.is_empty();
     if pending_replies.is_empty() {

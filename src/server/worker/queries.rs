@@ -23,9 +23,12 @@ use crate::server::execute::client_line;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::pause::Pause;
 use crate::server::execute::query::Query;
+use crate::server::net::output::Output;
 use crate::server::replication::Replication;
+use crate::server::session::ConnectionId;
 use crate::server::session::client_filter::ClientFilter;
 use crate::server::session::password::Account;
+use crate::server::session::readiness::Readiness;
 use crate::server::shared::collection::{Collected, Collection, Forget, Wanted};
 use crate::server::shared::messages::{Requester, ToWorker};
 use crate::server::shared::slow_log;
@@ -39,8 +42,7 @@ use crate::types::Timestamp;
 
 /// A waiting client and its query.
 struct PendingQuery {
-    connection: usize,
-    session: u64,
+    client: ConnectionId,
     query: Query,
     /// Index of its list, or of its number of closed connections.
     place: usize,
@@ -125,8 +127,7 @@ pub(super) struct Queries {
 /// A delayed error.
 struct Denied {
     at: Timestamp,
-    connection: usize,
-    session: u64,
+    client: ConnectionId,
     dialect: Dialect,
     error: CommandError,
 }
@@ -151,23 +152,21 @@ impl Queries {
         connections: &mut Connections,
         unfinished: &mut UnfinishedCommands,
     ) {
-        let Asked { connection, session, peer, pause } = asked;
-        let requester = Requester { worker: self.index, connection, session, count: None };
+        let Asked { client, peer, pause } = asked;
+        let requester = Requester { worker: self.index, client, count: None };
         let actor = |connections: &Connections| {
-            let user = connections.slab.get(connection).map_or("", |it| it.session.user_name());
+            let user = connections.slab.client(client).map_or("", |it| it.session.user_name());
             Actor { user: user.to_owned(), peer }
         };
         match pause {
             Pause::Denied { at, user, reply } => self.deny(engine, connections, requester, at, &user, &reply),
             Pause::Login(mut login) => {
-                let client = Arc::new(());
-                login.client = Arc::downgrade(&client);
-                if let Some(connection) = connections.slab.get_mut(connection) {
-                    connection.login = Some(client);
+                if let Some(connection) = connections.slab.client_mut(client) {
+                    login.client = connection.session.readiness.log_in();
                 }
                 let dialect = dialect_of(&login.reply);
                 let task = |to| UserTask::Login(login, to);
-                if !self.ask_users(engine, (connection, session), dialect, task) {
+                if !self.ask_users(engine, client, dialect, task) {
                     engine.recorder.totals.wrong_passwords += 1;
                 }
             }
@@ -175,23 +174,26 @@ impl Queries {
                 let (actor, dialect) = (actor(connections), Dialect::Resp(RespVersion::Two));
                 let audited = Changes::of_users(&change, actor.clone());
                 let task = |to| UserTask::Change(change, to, actor);
-                if self.ask_users(engine, (connection, session), dialect, task) {
+                if self.ask_users(engine, client, dialect, task) {
                     self.changes.expect(requester, audited);
                 }
             }
-            Pause::Channels(query) => connections.channels.ask(engine, connection, session, query),
-            Pause::Blocked(wait) => connections.park(engine, connection, wait),
-            Pause::Deferred(request) => connections.defer_request(engine, connection, session, request),
-            Pause::Rest(rest) => unfinished.add(connection, session, rest, engine.now),
+            Pause::Channels(query) => connections.channels.ask(engine, client, query),
+            Pause::Blocked(wait) => connections.park(engine, client, wait),
+            Pause::Deferred(request) => connections.defer_request(engine, client, request),
+            Pause::Rest(rest) => unfinished.add(client, rest, engine.now),
             Pause::ChangeTopology(command) => {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, false);
             }
             Pause::ForceTopology(command) => {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, true);
             }
+            Pause::Silent(pause) => {
+                self.ask(Asked { client, peer, pause: *pause }, engine, connections, unfinished)
+            }
             Pause::Survey => self.changes.survey(engine, connections, requester, None),
             Pause::Query(query) => {
-                self.waiting.push_back(PendingQuery { connection, session, query, place: 0 });
+                self.waiting.push_back(PendingQuery { client, query, place: 0 });
             }
         }
     }
@@ -200,16 +202,16 @@ impl Queries {
     fn ask_users(
         &mut self,
         engine: &mut Engine,
-        (connection, session): (usize, u64),
+        client: ConnectionId,
         dialect: Dialect,
         task: impl FnOnce(Requester) -> UserTask,
     ) -> bool {
-        let requester = Requester { worker: self.index, connection, session, count: None };
+        let requester = Requester { worker: self.index, client, count: None };
         let is_queued = engine.shared.users.send(task(requester));
         if !is_queued {
             let error = CommandError::ControlOverloaded;
             engine.recorder.error(ErrorKind::Overloaded, None);
-            self.denied.push(Denied { at: engine.now, connection, session, dialect, error });
+            self.denied.push(Denied { at: engine.now, client, dialect, error });
         }
         is_queued
     }
@@ -227,21 +229,20 @@ impl Queries {
             Ok(account) => account,
             Err(at) => return self.deny(engine, connections, requester, at, &login.user, &login.reply),
         };
-        let Requester { connection: slot, session, .. } = requester;
+        let client = requester.client;
         let current = engine.shared.users.current();
         let account = current.get(&login.user).filter(|current| Arc::ptr_eq(current, &account));
         let Some(account) = account else {
             // The user has changed since, and perhaps its passwords: they are checked again.
             let dialect = dialect_of(&login.reply);
-            self.ask_users(engine, (slot, session), dialect, |to| UserTask::Login(login, to));
+            self.ask_users(engine, client, dialect, |to| UserTask::Login(login, to));
             return;
         };
-        let Some(mut output) = connections.resume(slot, session) else { return };
-        let connection = &mut connections.slab[slot];
-        engine.shared.users.note_login(engine.now, account.user.name(), connection.peer);
-        connection.session.log_in(Arc::clone(account));
-        answer_login(engine, &mut connection.session, output.bytes(), login.reply);
-        connections.deliver(engine, slot, output);
+        connections.end_pause(engine, client, |engine, session, output| {
+            engine.shared.users.note_login(engine.now, account.user.name(), engine.peer);
+            session.log_in(Arc::clone(account));
+            answer_login(engine, session, output.bytes(), login.reply);
+        });
     }
 
     /// Records a wrong password, and refuses the login at the time `at`.
@@ -256,13 +257,13 @@ impl Queries {
     ) {
         engine.recorder.totals.wrong_passwords += 1;
         engine.recorder.error(ErrorKind::Command, None);
-        let Requester { connection, session, .. } = requester;
-        if let Some(connection) = connections.slab.get(connection) {
+        let client = requester.client;
+        if let Some(connection) = connections.slab.client(client) {
             let user = String::from_utf8_lossy(quoted(user, work::QUOTED_BYTES_MAX));
             connection.note_refusal(engine, &user, ("auth", b"AUTH"));
         }
         let (dialect, error) = (dialect_of(reply), CommandError::WrongPassword);
-        self.denied.push(Denied { at, connection, session, dialect, error });
+        self.denied.push(Denied { at, client, dialect, error });
     }
 
     /// Answers queries with the collected data, and starts the next collection.
@@ -299,7 +300,9 @@ impl Queries {
             && let Some(pending) = self.served.pop_front()
         {
             budget.charge(work::STEPS_PER_ANSWER);
-            answer(worker, &pending, merged);
+            worker.connections.end_pause(worker.engine, pending.client, |engine, session, output| {
+                answer(engine, &pending, merged, session.resp, output);
+            });
         }
         if self.served.is_empty() {
             self.merged = None;
@@ -310,14 +313,14 @@ impl Queries {
     pub(super) fn answer_denied(&mut self, engine: &mut Engine, connections: &mut Connections) {
         let now = engine.now;
         // Clients that leave before their answer occupy no memory.
-        let is_open = |denied: &Denied| connections.slab.client(denied.connection, denied.session).is_some();
+        let is_open = |denied: &Denied| connections.slab.client(denied.client).is_some();
         self.denied.retain(is_open);
         if self.denied.iter().all(|denied| denied.at > now) {
             return;
         }
         for denied in self.denied.extract_if(.., |denied| denied.at <= now).collect::<Vec<_>>() {
-            let Denied { connection, session, dialect, error, .. } = denied;
-            connections.answer(engine, connection, session, dialect, &Err(error));
+            let Denied { client, dialect, error, .. } = denied;
+            connections.answer(engine, client, dialect, &Err(error));
         }
     }
 }
@@ -428,7 +431,7 @@ impl QueryContext<'_> {
         let slots = self.matching(filter);
         for &slot in &slots {
             let session = &mut self.connections.slab[slot].session;
-            if session.readiness.waits() {
+            if !matches!(session.readiness, Readiness::Ready | Readiness::BehindSaving) {
                 session.closing = true;
                 if session.readiness.is_blocked() {
                     self.connections.blocked.stir(self.engine, session.id);
@@ -442,13 +445,15 @@ impl QueryContext<'_> {
 }
 
 /// Answers a query with the data of all workers.
-fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged) {
-    let QueryContext { engine, connections, .. } = worker;
+fn answer(
+    engine: &mut Engine,
+    pending: &PendingQuery,
+    merged: &Merged,
+    version: RespVersion,
+    output: &mut Output,
+) {
     let Merged { known, lists } = merged;
     let killed = known.killed.get(pending.place).copied().unwrap_or(0);
-    let slot = pending.connection;
-    let Some(mut output) = connections.resume(slot, pending.session) else { return };
-    let version = connections.slab[slot].session.resp;
     let out = output.bytes();
     match (&pending.query, &known.counters) {
         (Query::Info { sections }, Some(merged)) => {
@@ -484,5 +489,4 @@ fn answer(worker: &mut QueryContext<'_>, pending: &PendingQuery, merged: &Merged
         (Query::Kill { .. } | Query::Forget(_), _) => reply::ok(out),
         (Query::Info { .. } | Query::Stats { .. } | Query::Latencies { .. }, None) => {}
     }
-    connections.deliver(engine, slot, output);
 }

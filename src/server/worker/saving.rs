@@ -1,8 +1,8 @@
 //! Replies that wait until the changes that they depend on are saved.
 //!
-//! Invariant: a reply leaves the node only when everything is saved that its request has changed or seen. Until then
-//! its connection executes nothing further, and the wait is part of the latency of its requests. Without a commit log
-//! no reply waits.
+//! Invariant: a reply leaves the node only when everything is saved that its request has changed or seen. The wait is
+//! part of the latency of the request. Its connection goes on meanwhile, so its output can have replies for several
+//! groups, and each leaves when its own group is saved. Without a commit log no reply waits.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,12 +10,15 @@ use std::ops::Range;
 use crate::command::counted::{is_write, operation_name};
 use crate::command::level::Leveled;
 use crate::command::spec::{self, Subject};
+use crate::config::durability::HELD_TURNS_MAX;
 use crate::config::work::SLOW_ARGUMENT_BYTES_MAX;
 use crate::message::trace::ConnectionStep;
 use crate::metrics::{HeldRequests, Timing};
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::native;
+use crate::server::session::ConnectionId;
+use crate::server::session::readiness::Readiness;
 use crate::server::shared::slow_log::{disk_note, shown};
 use crate::server::shared::until_saved::UntilSaved;
 use crate::server::worker::batch::{Kind, Request};
@@ -25,10 +28,9 @@ use crate::server::worker::dispatch::log_if_slow;
 use crate::server::worker::execute::Ran;
 use crate::types::Timestamp;
 
-/// A connection that waits.
-struct Held {
-    slot: usize,
-    session: u64,
+/// A connection whose replies wait for a group.
+struct HeldTurn {
+    client: ConnectionId,
     /// The requests that it has just run, if that is why it waits.
     requests: Option<Waiting>,
 }
@@ -49,7 +51,7 @@ struct Waiting {
 /// The connections of a worker that wait.
 #[derive(Default)]
 pub(super) struct HeldReplies {
-    queue: UntilSaved<Held>,
+    queue: UntilSaved<HeldTurn>,
     /// Their requests and the beginnings of their keys, in the same order.
     counted: VecDeque<HeldRequests>,
     keys: VecDeque<u8>,
@@ -74,19 +76,21 @@ fn described<'b>(ran: &Ran<'b>, request: &Request) -> Option<(u16, &'b [u8])> {
 
 /// Has the replies of a connection wait for what this thread has changed or seen; returns the new entry, if any.
 fn hold<'q>(
-    queue: &'q mut UntilSaved<Held>,
+    queue: &'q mut UntilSaved<HeldTurn>,
     engine: &Engine,
     Connection { session, unsaved, .. }: &mut Connection,
     slot: usize,
-) -> Option<&'q mut Held> {
+) -> Option<&'q mut HeldTurn> {
     let journal = engine.shared.store.journal();
     if session.awaits_sync {
         journal.note_all_relied_on();
         // A long command makes further changes.
         session.awaits_sync = session.readiness.waits();
     }
-    *unsaved = Some(queue.next_group(journal.take_awaited()?)).filter(|group| *group > *unsaved)?;
-    Some(queue.push(*unsaved, Held { slot, session: session.id, requests: None }))
+    *unsaved = queue.next_group(journal.take_awaited()?);
+    Some(
+        queue.push(*unsaved, HeldTurn { client: ConnectionId { slot, session: session.id }, requests: None }),
+    )
 }
 
 impl Connections {
@@ -131,17 +135,29 @@ impl Connections {
         }
     }
 
+    /// Has a connection with held replies wait for the disk, if more of them would take too much memory. The client is
+    /// not at fault, so nothing is read ahead or refused.
+    #[inline(never)]
+    pub(super) fn bound_held(&mut self, engine: &Engine, slot: usize) {
+        let connection = &mut self.slab[slot];
+        let is_crowded =
+            self.held.queue.len() >= HELD_TURNS_MAX || engine.shared.store.journal().is_crowded();
+        if (is_crowded || connection.is_full(&engine.limits)) && !connection.session.readiness.waits() {
+            connection.session.readiness.wait(Readiness::BehindSaving);
+        }
+    }
+
     /// Records the latency of a request that has ended in a later turn than the one in which it `arrived`. If its reply
     /// waits for the disk, the latency ends with that wait.
     pub(super) fn record_late(
         &mut self,
         engine: &mut Engine,
-        (slot, session): (usize, u64),
+        client: ConnectionId,
         operation: u16,
         arrived: Timestamp,
     ) {
         let (now, HeldReplies { queue, counted, .. }) = (engine.time.now(), &mut self.held);
-        let unsaved = self.slab.client(slot, session).map_or(0, |it| it.unsaved);
+        let unsaved = self.slab.client(client).map_or(0, |it| it.unsaved);
         if unsaved == 0 {
             let replicas_ns = now.nanos_since(arrived);
             let timing = Timing { queue_ns: 0, local_ns: replicas_ns, replicas_ns, disk_ns: 0, flush_ns: 0 };
@@ -150,7 +166,7 @@ impl Connections {
         counted.push_back(HeldRequests { operation, count: 1, at_one: 0 });
         let requests =
             Some(Waiting { read_at: arrived, held_at: now, counted: 1, logged: 0..0, about: None });
-        queue.push(unsaved, Held { slot, session, requests });
+        queue.push(unsaved, HeldTurn { client, requests });
     }
 
     /// Sends the replies that need not wait any more.
@@ -162,22 +178,28 @@ impl Connections {
     }
 
     #[inline(never)]
-    fn release(&mut self, engine: &mut Engine, group: u64, Held { slot, session, requests }: Held) {
-        let is_there = self.slab.client(slot, session).is_some();
+    fn release(&mut self, engine: &mut Engine, group: u64, HeldTurn { client, requests }: HeldTurn) {
         if let Some(requests) = &requests {
-            self.log_wait(engine, is_there.then_some(slot), requests);
+            self.log_wait(engine, self.slab.client(client).map(|_| client.slot), requests);
         }
-        if is_there && self.slab[slot].unsaved == group {
-            self.slab[slot].unsaved = 0;
-            self.write(engine, slot);
-            self.settle(engine, slot);
+        if let Some(connection) = self.slab.client_mut(client).filter(|it| it.unsaved > 0) {
+            // Its further groups that are saved leave in the same write.
+            let saved = engine.shared.store.journal().saved().max(group);
+            connection.output.iter_mut().for_each(|output| output.release(saved));
+            if connection.unsaved <= saved {
+                connection.unsaved = 0;
+            }
+            if matches!(connection.session.readiness, Readiness::BehindSaving) {
+                connection.session.readiness = Readiness::Ready;
+            }
+            self.write(engine, client.slot);
+            self.settle(engine, client.slot);
         }
         let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
         let (ran_ns, disk_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
         if self.tracer.is_some() {
             self.trace_step(
-                slot,
-                session,
+                client,
                 ConnectionStep::Waited { time: held_at..engine.now, disk_ns, replica: None },
             );
         }

@@ -15,6 +15,8 @@ use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::Events;
 use crate::server::net::tap::Tap;
 use crate::server::replication::Finished;
+use crate::server::session::ConnectionId;
+use crate::server::session::readiness::Readiness;
 use crate::server::worker::Worker;
 use crate::server::worker::batch::{Batch, Kind};
 use crate::server::worker::connection::{BySession, Connection};
@@ -23,7 +25,7 @@ use crate::server::worker::tracer::Tracer;
 
 /// Whether a connection waits for a command on this node: one that takes several turns, a query, or a blocking one.
 fn has_unfinished(connection: &Connection) -> bool {
-    connection.session.readiness.waits()
+    !matches!(connection.session.readiness, Readiness::Ready | Readiness::BehindSaving)
         && connection.pending_replies.as_ref().is_none_or(|pending| pending.is_empty())
 }
 
@@ -48,9 +50,9 @@ impl Connections {
         stream.set_tap(Some(tap));
     }
 
-    /// Adds a step of the client with this slot and session, if it is still there and traced.
-    pub(super) fn trace_step(&mut self, slot: usize, session: u64, step: ConnectionStep) {
-        let connection = self.slab.client_mut(slot, session);
+    /// Adds a step of a client, if it is still there and traced.
+    pub(super) fn trace_step(&mut self, client: ConnectionId, step: ConnectionStep) {
+        let connection = self.slab.client_mut(client);
         if let Some(tap) = connection.and_then(|connection| connection.stream.tap()) {
             tap.add(step);
         }
@@ -61,16 +63,12 @@ impl Connections {
     pub(super) fn trace_replies(&mut self, finished: &[Finished]) {
         let waited = |Finished { reply_to, decided, .. }: &Finished| {
             let (time, disk_ns) = (reply_to.begun..*decided, reply_to.disk_ns(*decided));
-            (
-                reply_to.connection,
-                reply_to.session,
-                ConnectionStep::Waited { time, disk_ns, replica: reply_to.awaited },
-            )
+            (reply_to.client(), ConnectionStep::Waited { time, disk_ns, replica: reply_to.awaited })
         };
         // The requests of a pipeline mostly have the same times.
         for alike in finished.chunk_by(|one, next| waited(one) == waited(next)) {
-            let (slot, session, step) = waited(&alike[0]);
-            self.trace_step(slot, session, step);
+            let (client, step) = waited(&alike[0]);
+            self.trace_step(client, step);
         }
     }
 }
@@ -82,10 +80,10 @@ impl Worker {
         let Self { engine, connections, .. } = self;
         let Some(mut tracer) = connections.tracer.take() else { return wanted };
         let now = tracer.lap(engine.time.now(), None).end;
-        tracer.unfinished.retain(|&slot, &mut (session, since)| {
-            let goes_on = connections.slab.client(slot, session).is_some_and(has_unfinished);
+        tracer.unfinished.retain(|_, &mut (client, since)| {
+            let goes_on = connections.slab.client(client).is_some_and(has_unfinished);
             if !goes_on {
-                connections.trace_step(slot, session, ConnectionStep::Ran(since..now));
+                connections.trace_step(client, ConnectionStep::Ran(since..now));
             }
             goes_on
         });
@@ -120,17 +118,17 @@ impl Worker {
             if intake.batch.spans.is_empty() {
                 continue;
             }
-            let (command, session) = (command_of(&intake.batch), connections.slab[slot].session.id);
+            let (command, client) = (command_of(&intake.batch), connections.slab[slot].id(slot));
             tracer.lap(engine.time.now(), None);
             intake.execute(engine, peers.get_mut(), connections);
             let time = tracer.lap(engine.worked_until, command);
             if let Some((earlier, since)) = tracer.unfinished.remove(&slot) {
-                connections.trace_step(slot, earlier, ConnectionStep::Ran(since..time.start));
+                connections.trace_step(earlier, ConnectionStep::Ran(since..time.start));
             }
             if connections.slab.get(slot).is_some_and(has_unfinished) {
-                tracer.unfinished.insert(slot, (session, time.end));
+                tracer.unfinished.insert(slot, (client, time.end));
             }
-            connections.trace_step(slot, session, ConnectionStep::Ran(time));
+            connections.trace_step(client, ConnectionStep::Ran(time));
         }
         (connections.active, connections.tracer) = (active, Some(tracer));
     }

@@ -11,6 +11,7 @@ use crate::config::trace::{ABSENCE_MIN, CPU_TIME_INTERVAL, WORK_STRETCH_MAX};
 use crate::message::trace::{Lookout, TraceRecord, WorkerAbsence};
 use crate::server::machine::clock::thread_time;
 use crate::server::net::tap::Recording;
+use crate::server::session::ConnectionId;
 use crate::types::Timestamp;
 
 /// The state of a worker that traces.
@@ -23,8 +24,8 @@ pub(super) struct Tracer {
     pub(super) lap_at: Timestamp,
     /// The thread's CPU time, and when it was read.
     cpu: (Duration, Timestamp),
-    /// By slot: the sessions whose command goes on in later turns, and since when.
-    pub(super) unfinished: BTreeMap<usize, (u64, Timestamp)>,
+    /// By slot: the connections whose command goes on in later turns, and since when.
+    pub(super) unfinished: BTreeMap<usize, (ConnectionId, Timestamp)>,
 }
 
 impl Tracer {

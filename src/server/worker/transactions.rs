@@ -147,7 +147,6 @@ pub(super) fn reply_to_exec(
     session.transaction = Some(transaction);
     if !is_sent {
         out.rewind(mark);
-        session.drops_answer = pause.is_some();
     }
     if pause.is_none() {
         session.end_transaction();
@@ -187,8 +186,9 @@ fn run_effects(
         let hash = engine.first_hash(entry(id), &arguments);
         let mut context = Context { engine, session, out, id, hash, pause: None };
         dispatch::execute(&mut context, &arguments);
-        if let Some(pause) = context.pause.filter(|pause| is_sent || pause.has_effect()) {
-            return Some(pause);
+        let pause = if is_sent { context.pause } else { context.pause.and_then(Pause::silenced) };
+        if pause.is_some() {
+            return pause;
         }
     }
     databases.last().into_iter().for_each(|database| session.select(*database));
@@ -207,7 +207,7 @@ pub(super) fn conclude(engine: &mut Engine, connections: &mut Connections, finis
         return;
     };
     let (reply_to, mut result) = (finished.reply_to, *result);
-    let connection = connections.slab.client_mut(reply_to.connection, reply_to.session);
+    let connection = connections.slab.client_mut(reply_to.client());
     let client = connection.as_ref().map(|connection| (&connection.session, connection.peer));
     result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
     let mut session = connection.map(|connection| &mut connection.session);

@@ -12,17 +12,15 @@ use crate::config::work;
 use crate::server::execute::context::fail;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::long_running::Unfinished;
-use crate::server::session::Presence;
-use crate::server::session::readiness::Readiness;
+use crate::server::session::{ConnectionId, Presence};
 use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
 use crate::server::worker::dispatch::log_if_slow;
 use crate::types::Timestamp;
 
 /// The unfinished command of a connection.
-struct Pending {
-    connection: usize,
-    session: u64,
+struct UnfinishedRequest {
+    client: ConnectionId,
     unfinished: Box<Unfinished>,
     /// The start of the turn in which its request was read.
     arrived: Timestamp,
@@ -30,7 +28,7 @@ struct Pending {
     closed_since: Option<Timestamp>,
 }
 
-impl Pending {
+impl UnfinishedRequest {
     /// Whether it must be cancelled at `now`, although the client may still wait for the reply.
     fn is_overdue(&mut self, now: Timestamp) -> bool {
         now >= self.closed_since.get_or_insert(now).after(work::AFTER_CLOSE)
@@ -39,7 +37,7 @@ impl Pending {
 
 /// The unfinished commands of a worker; the first one continues next.
 #[derive(Default)]
-pub(super) struct UnfinishedCommands(VecDeque<Pending>);
+pub(super) struct UnfinishedCommands(VecDeque<UnfinishedRequest>);
 
 impl UnfinishedCommands {
     /// Number of commands.
@@ -54,14 +52,8 @@ impl UnfinishedCommands {
     }
 
     /// Adds the rest of a command, whose connection already waits.
-    pub(super) fn add(
-        &mut self,
-        connection: usize,
-        session: u64,
-        unfinished: Box<Unfinished>,
-        arrived: Timestamp,
-    ) {
-        self.0.push_back(Pending { connection, session, unfinished, arrived, closed_since: None });
+    pub(super) fn add(&mut self, client: ConnectionId, unfinished: Box<Unfinished>, arrived: Timestamp) {
+        self.0.push_back(UnfinishedRequest { client, unfinished, arrived, closed_since: None });
     }
 
     /// Continues the commands, one part of each, until the turn's budget is spent.
@@ -80,7 +72,7 @@ impl UnfinishedCommands {
             }
             let Some(pending) = self.0.pop_front() else { break };
             let (client, operation, arrived) =
-                ((pending.connection, pending.session), pending.unfinished.operation, pending.arrived);
+                (pending.client, pending.unfinished.operation, pending.arrived);
             match resume_one(pending, engine, connections) {
                 Some(pending) => self.0.push_back(pending),
                 None => connections.record_late(engine, client, operation, arrived),
@@ -93,12 +85,16 @@ impl UnfinishedCommands {
 }
 
 /// Runs a part of a command; returns it if it is unfinished.
-fn resume_one(mut pending: Pending, engine: &mut Engine, connections: &mut Connections) -> Option<Pending> {
-    let slot = pending.connection;
-    match connections.presence(slot, pending.session) {
+fn resume_one(
+    mut pending: UnfinishedRequest,
+    engine: &mut Engine,
+    connections: &mut Connections,
+) -> Option<UnfinishedRequest> {
+    let slot = pending.client.slot;
+    match connections.presence(pending.client) {
         Presence::Waits => {}
         Presence::Finished if !pending.is_overdue(engine.now) => {}
-        Presence::Gone if connections.slab.client(slot, pending.session).is_none() => {
+        Presence::Gone if connections.slab.client(pending.client).is_none() => {
             return None;
         }
         Presence::Finished | Presence::Gone => {
@@ -136,22 +132,25 @@ fn give_up(engine: &mut Engine, connections: &mut Connections, slot: usize) {
     let connection = &mut connections.slab[slot];
     connection.working_bytes = 0;
     if connection.half_closed_since.is_none() {
-        connection.session.readiness.change_to(Readiness::Ready);
+        connection.session.readiness.end_pause();
         connection.broken |= !connection.session.closing;
         connections.settle(engine, slot);
     }
 }
 
 /// Writes the reply to a finished command, or its error.
-fn finish(pending: Pending, error: Option<CommandError>, engine: &mut Engine, connections: &mut Connections) {
-    let Some(mut output) = connections.resume(pending.connection, pending.session) else { return };
+fn finish(
+    pending: UnfinishedRequest,
+    error: Option<CommandError>,
+    engine: &mut Engine,
+    connections: &mut Connections,
+) {
     let Unfinished { mut work, dialect, operation, excerpt, spent_ns } = *pending.unfinished;
-    let connection = &connections.slab[pending.connection];
-    engine.peer = connection.peer;
-    log_if_slow(engine, &connection.session, operation, spent_ns / 1000, || excerpt);
-    match error {
-        Some(error) => fail(engine, &mut output, dialect, operation, &error),
-        None => work.answer(&mut output),
-    }
-    connections.deliver(engine, pending.connection, output);
+    connections.end_pause(engine, pending.client, |engine, session, output| {
+        log_if_slow(engine, session, operation, spent_ns / 1000, || excerpt);
+        match error {
+            Some(error) => fail(engine, output, dialect, operation, &error),
+            None => work.answer(output),
+        }
+    });
 }

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use support::harness::{Client, Process, Reply};
+use support::harness::{Client, Process, Reply, wait_until};
 use support::power::strace;
 
 use crate::node::durability::Directory;
@@ -52,4 +52,40 @@ fn a_slow_sync_is_shown_in_the_latency_the_disk_stage_and_the_slow_log() {
     assert!(
         metrics.lines().any(|line| line.contains(r#"operation="set""#) && line.contains(r#"stage="disk""#))
     );
+}
+
+#[test]
+fn a_connection_goes_on_while_its_replies_wait_and_each_leaves_with_its_own_sync() {
+    let directory = Directory::new("held");
+    let calls = ["--seccomp-bpf", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=1500000"];
+    let Some(traced) = strace(directory.path(), &calls) else { return };
+    let data = directory.path().join("data");
+    let options = ["--data-dir", data.to_str().unwrap(), "--durability", "always"];
+    let process = Process::spawn(&mut Process::command_of(&traced, &options));
+    let [mut writer, mut observer, mut subscriber] = [(); 3].map(|()| Client::connect(process.address));
+    subscriber.call(&["SUBSCRIBE", "news"]);
+    let has_nothing = |client: &Client| {
+        client.stream.set_nonblocking(true).unwrap();
+        let is_empty = client.stream.peek(&mut [0]).is_err();
+        client.stream.set_nonblocking(false).unwrap();
+        is_empty
+    };
+    for (request, name) in
+        [("SET first 1", "set"), ("PUBLISH news first", "publish"), ("INCR second", "incr")]
+    {
+        writer.send(format!("{request}\r\n").as_bytes());
+        // The first sync has begun after so many round trips, so the last write belongs to the next group.
+        (0..50).for_each(|_| drop(observer.call(&["PING"])));
+        wait_until(request, || {
+            let Reply::Bulk(list) = observer.call(&["CLIENT", "LIST"]) else { return false };
+            String::from_utf8_lossy(&list).contains(&format!("cmd={name} "))
+        });
+    }
+    assert!(has_nothing(&writer), "the later requests have run before the first was saved");
+    assert!(has_nothing(&subscriber), "a message follows the changes of its publisher");
+    let mut first = [0; 64];
+    let bytes = writer.stream.read(&mut first).unwrap();
+    assert_eq!(String::from_utf8_lossy(&first[..bytes]), "+OK\r\n:1\r\n");
+    assert!(has_nothing(&writer), "the second group needs a sync of its own");
+    assert_eq!(writer.reply(), Reply::Integer(1));
 }

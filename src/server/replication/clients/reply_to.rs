@@ -206,3 +206,9 @@ pub(crate) struct Finished {
 
 /// The result for the metrics: success, or the kind of error.
 pub(crate) type OperationResult = Result<(), ErrorKind>;
+
+impl ReplyTo {
+    pub(crate) const fn client(&self) -> crate::server::session::ConnectionId {
+        crate::server::session::ConnectionId { slot: self.connection, session: self.session }
+    }
+}

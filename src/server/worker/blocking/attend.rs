@@ -20,8 +20,7 @@ use crate::server::execute::context::fail;
 use crate::server::execute::deferred::Deferred;
 use crate::server::execute::engine::Engine;
 use crate::server::replication::Replication;
-use crate::server::session::readiness::Readiness;
-use crate::server::session::{Presence, Session};
+use crate::server::session::{ConnectionId, Presence, Session};
 use crate::server::shared::slow_log::excerpt;
 use crate::server::shared::users::refused;
 use crate::server::worker::connection::BySession;
@@ -31,16 +30,16 @@ use crate::types::{Level, Timestamp};
 
 impl Connections {
     /// Adds a blocking command, whose connection already waits.
-    pub(crate) fn park(&mut self, engine: &Engine, slot: usize, wait: Box<Wait>) {
-        let session = wait.waiter.session;
+    pub(crate) fn park(&mut self, engine: &Engine, client: ConnectionId, wait: Box<Wait>) {
         engine.shared.waiters.waited_keys.fetch_add(wait.key_count(), Ordering::Relaxed);
-        if let Some(connection) = self.slab.client_mut(slot, session) {
+        if let Some(connection) = self.slab.client_mut(client) {
             connection.working_bytes = wait.held_bytes();
-            self.charge(slot);
+            self.charge(client.slot);
         }
-        let parked = Parked { slot, wait, timer: None, is_counted: false, tried_at: engine.now, tried_ns: 0 };
-        self.blocked.parked.insert(session, parked);
-        self.blocked.stir(engine, session);
+        let parked =
+            Parked { client, wait, timer: None, is_counted: false, tried_at: engine.now, tried_ns: 0 };
+        self.blocked.parked.insert(client.session, parked);
+        self.blocked.stir(engine, client.session);
     }
 
     /// Carries out CLIENT UNBLOCK; returns whether the client is blocked on this worker.
@@ -96,7 +95,7 @@ impl Connections {
     /// Goes on with a command until it ends or must wait.
     fn advance(&mut self, engine: &mut Engine, mut replication: Option<&mut Replication>, session: u64) {
         while let Some(parked) = self.blocked.parked.get_mut(&session) {
-            let connection = self.slab.client_mut(parked.slot, session);
+            let connection = self.slab.client_mut(parked.client);
             let has_left = match connection.as_ref().map_or(Presence::Gone, |it| it.presence()) {
                 Presence::Waits => false,
                 // As in Valkey, a client that has closed its sending side gets what is there when its command arrives.
@@ -106,9 +105,9 @@ impl Connections {
             match (parked.wait.next(engine.now, has_left), connection) {
                 (Next::Try, Some(connection)) => {
                     let Some(forbidden) = forbidden(&connection.session, &parked.wait) else {
-                        let (slot, replication) = (parked.slot, replication.as_deref_mut());
+                        let (client, replication) = (parked.client, replication.as_deref_mut());
                         if let Some(deferred) = parked.make_try(engine, replication, &connection.session) {
-                            self.defer_try(engine, slot, session, deferred);
+                            self.defer_try(engine, client, deferred);
                         }
                         continue;
                     };
@@ -118,9 +117,7 @@ impl Connections {
                 (Next::Sleep(until), connection) => {
                     if parked.wait.is_blocked() && !std::mem::replace(&mut parked.is_counted, true) {
                         engine.shared.waiters.blocked_clients.fetch_add(1, Ordering::Relaxed);
-                        connection
-                            .into_iter()
-                            .for_each(|it| it.session.readiness.change_to(Readiness::Blocked));
+                        connection.into_iter().for_each(|it| it.session.readiness.block());
                     }
                     return self.blocked.set_timer(session, until);
                 }
@@ -139,7 +136,7 @@ impl Connections {
     ) {
         self.blocked.set_timer(session, None);
         let Some(parked) = self.blocked.parked.remove(&session) else { return };
-        let (waiters, slot) = (&engine.shared.waiters, parked.slot);
+        let waiters = &engine.shared.waiters;
         waiters.waited_keys.fetch_sub(parked.wait.key_count(), Ordering::Relaxed);
         waiters.blocked_clients.fetch_sub(parked.is_counted.into(), Ordering::Relaxed);
         let operation = parked.wait.id.0;
@@ -147,10 +144,7 @@ impl Connections {
         let timing =
             Timing { queue_ns: 0, local_ns: 0, replicas_ns: parked.tried_ns, disk_ns: 0, flush_ns: 0 };
         engine.recorder.record_many(operation, level, &timing, 1);
-        if let Some(mut output) = self.resume(slot, session) {
-            let connection = &mut self.slab[slot];
-            (connection.working_bytes, connection.active_at, engine.peer) = (0, engine.now, connection.peer);
-            let session = &mut connection.session;
+        self.end_pause(engine, parked.client, |engine, session, output| {
             session.closing |= reply.is_none();
             log_if_slow(engine, session, operation, parked.tried_ns / 1000, || {
                 excerpt(&parked.wait.arguments())
@@ -162,11 +156,10 @@ impl Connections {
             }
             match reply {
                 Some(Ok(reply)) => output.give(reply.unwrap_or_else(|| Outcome::aborted(session.resp).reply)),
-                Some(Err(error)) => fail(engine, &mut output, Dialect::Resp(session.resp), operation, &error),
+                Some(Err(error)) => fail(engine, output, Dialect::Resp(session.resp), operation, &error),
                 None => {}
             }
-            self.deliver(engine, slot, output);
-        }
+        });
         self.blocked.left.push(parked.wait);
     }
 }

@@ -16,11 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::program::wait::Wait;
 use crate::server::execute::engine::Engine;
+use crate::server::session::ConnectionId;
 use crate::types::Timestamp;
 
 /// A blocking command whose connection waits.
 struct Parked {
-    slot: usize,
+    client: ConnectionId,
     wait: Box<Wait>,
     /// When the worker attends to it without an event.
     timer: Option<Timestamp>,

@@ -1,7 +1,7 @@
 //! The end of a worker's turn for channels: its inbox, changes of subscriptions, and the replies that have waited.
 
 use super::subscribers::Confirmations;
-use super::{Asked, Awaited, Delayed, WorkerChannels};
+use super::{Awaited, ChannelRequest, Delayed, WorkerChannels};
 use crate::command::budget::Budget;
 use crate::command::users::error::UserError;
 use crate::command::{CommandError, Dialect, refuse};
@@ -14,7 +14,7 @@ use crate::server::execute::pause::Pause;
 use crate::server::execute::publishing::ChannelQuery;
 use crate::server::net::output::Output;
 use crate::server::replication::Replication;
-use crate::server::session::{Presence, Session};
+use crate::server::session::{ConnectionId, Presence};
 use crate::server::shared::messages::ToWorker;
 use crate::server::shared::users::refused;
 use crate::server::worker::connection::BySession;
@@ -37,14 +37,11 @@ impl Connections {
         let has_paused = replication.as_mut().is_some_and(|replication| replication.send_relayed(engine));
         let is_over = |delayed: &mut Delayed| engine.now >= delayed.until || delayed.awaited.is_over(engine);
         let over: Vec<Delayed> = self.channels.delayed.extract_if(.., is_over).collect();
-        for Delayed { slot, session, reply, awaited, .. } in over {
+        for Delayed { client, reply, awaited, .. } in over {
             if let Awaited::Nodes(marks) = awaited {
                 self.channels.tracking.coverage.doubt(engine, &marks);
             }
-            if let Some(mut output) = self.resume(slot, session) {
-                output.give(reply);
-                self.deliver(engine, slot, output);
-            }
+            self.end_pause(engine, client, |_, _, output| output.give(reply));
         }
         self.send_invalidations(engine);
         self.send_messages(engine);
@@ -92,23 +89,17 @@ impl Connections {
     }
 
     /// Carries out a query, and keeps its reply until it may be sent.
-    fn carry_out(&mut self, engine: &mut Engine, asked: Asked, budget: &mut Budget) {
-        let Asked { slot, session, query, .. } = asked;
-        if self.slab.client(slot, session).is_none() {
+    fn carry_out(&mut self, engine: &mut Engine, asked: ChannelRequest, budget: &mut Budget) {
+        let ChannelRequest { client: client @ ConnectionId { slot, .. }, query, .. } = asked;
+        if self.slab.client(client).is_none() {
             return;
         }
         if !self.slab[slot].is_within_reply() {
             self.release_messages(slot);
         }
         let mut reply = Vec::new();
-        let awaited = self.confirm(engine, (slot, session), query, &mut reply, budget);
-        self.channels.delayed.push(Delayed {
-            slot,
-            session,
-            reply,
-            awaited,
-            until: engine.now.after(WAIT_MAX),
-        });
+        let awaited = self.confirm(engine, client, query, &mut reply, budget);
+        self.channels.delayed.push(Delayed { client, reply, awaited, until: engine.now.after(WAIT_MAX) });
     }
 
     /// Changes subscriptions between two requests, and writes the reply, if no message comes before it and no other
@@ -122,14 +113,11 @@ impl Connections {
         output: &mut Output,
     ) -> Option<Box<Pause>> {
         let (connection, WorkerChannels { asked, taken, .. }) = (&self.slab[slot], &self.channels);
-        let Session { id, holds_messages, drops_answer, .. } = connection.session;
+        let (client, holds_messages) = (connection.id(slot), connection.session.holds_messages);
         let is_next =
             matches!(*query, Pause::Channels(ChannelQuery::Subscribe(..) | ChannelQuery::Unsubscribe(..)))
                 && engine.standalone
-                && !(holds_messages
-                    || drops_answer
-                    || connection.is_within_reply()
-                    || engine.budget.is_spent())
+                && !(holds_messages || connection.is_within_reply() || engine.budget.is_spent())
                 && asked.is_empty()
                 && engine.shared.channels.inbox(self.index).added == *taken;
         if !is_next {
@@ -137,7 +125,7 @@ impl Connections {
         }
         let Pause::Channels(query) = *query else { unreachable!("it changes subscriptions") };
         let mut budget = std::mem::replace(&mut engine.budget, Budget::unlimited());
-        self.confirm(engine, (slot, id), query, output.bytes(), &mut budget);
+        self.confirm(engine, client, query, output.bytes(), &mut budget);
         engine.budget = budget;
         None
     }
@@ -146,7 +134,7 @@ impl Connections {
     fn confirm(
         &mut self,
         engine: &mut Engine,
-        (slot, session): (usize, u64),
+        client @ ConnectionId { slot, .. }: ConnectionId,
         query: ChannelQuery,
         out: &mut Vec<u8>,
         budget: &mut Budget,
@@ -154,7 +142,7 @@ impl Connections {
         let (version, start) = (self.slab[slot].session.resp, out.len());
         let mut replies = Confirmations { version, bytes: out };
         let before: u32 = self.channels.subscribers.counts(slot).iter().sum();
-        let awaited = self.change(engine, (slot, session), query, &mut replies).unwrap_or_else(|error| {
+        let awaited = self.change(engine, client, query, &mut replies).unwrap_or_else(|error| {
             engine.recorder.error(ErrorKind::Command, None);
             refuse(Dialect::Resp(version), "", &error, replies.bytes);
             Awaited::Nothing
@@ -168,13 +156,12 @@ impl Connections {
     fn change(
         &mut self,
         engine: &mut Engine,
-        (slot, session): (usize, u64),
+        client @ ConnectionId { slot, .. }: ConnectionId,
         query: ChannelQuery,
         replies: &mut Confirmations<'_>,
     ) -> Result<Awaited, CommandError> {
-        let is_gone = self.presence(slot, session) == Presence::Gone;
+        let is_gone = self.presence(client) == Presence::Gone;
         let (connection, subscribers) = (&mut self.slab[slot], &mut self.channels.subscribers);
-        let is_reset = matches!(query, ChannelQuery::Reset);
         match query {
             ChannelQuery::Published(route) => {
                 reply::integer(replies.bytes, route.receivers as i64);
@@ -213,8 +200,6 @@ impl Connections {
                 reply::simple(replies.bytes, "RESET");
             }
         }
-        // As in Valkey, CLIENT REPLY does not silence confirmations.
-        connection.session.drops_answer &= is_reset;
         connection.session.set_subscriptions(subscribers.counts(slot));
         subscribers.tell(engine);
         Ok(Awaited::all_nodes(engine))

@@ -22,6 +22,7 @@ use crate::cluster::link::{Backlog, StreamMark};
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::publishing::ChannelQuery;
+use crate::server::session::ConnectionId;
 use crate::server::shared::channels::Route;
 use crate::types::{NodeNumber, Timestamp};
 
@@ -31,9 +32,8 @@ use subscribers::Subscribers;
 use tracking::WorkerTracking;
 
 /// A query that waits for its place among the messages.
-struct Asked {
-    slot: usize,
-    session: u64,
+struct ChannelRequest {
+    client: ConnectionId,
     /// The number of messages that must have left the inbox before.
     behind: u64,
     query: ChannelQuery,
@@ -69,8 +69,7 @@ impl Awaited {
 
 /// A reply that is not sent yet.
 struct Delayed {
-    slot: usize,
-    session: u64,
+    client: ConnectionId,
     reply: Vec<u8>,
     awaited: Awaited,
     until: Timestamp,
@@ -81,7 +80,7 @@ struct Delayed {
 pub(super) struct WorkerChannels {
     pub(super) subscribers: Subscribers,
     deliveries: Deliveries,
-    asked: VecDeque<Asked>,
+    asked: VecDeque<ChannelRequest>,
     /// The number of messages that have left the inbox.
     taken: u64,
     /// Whether the next one waits for the commit log.
@@ -93,9 +92,9 @@ pub(super) struct WorkerChannels {
 
 impl WorkerChannels {
     /// Adds a query, whose connection already waits.
-    pub(super) fn ask(&mut self, engine: &Engine, slot: usize, session: u64, query: ChannelQuery) {
+    pub(super) fn ask(&mut self, engine: &Engine, client: ConnectionId, query: ChannelQuery) {
         let behind = engine.shared.channels.inbox(engine.publishing.worker).added;
-        self.asked.extend(self.tracking.search(engine, Asked { slot, session, behind, query }));
+        self.asked.extend(self.tracking.search(engine, ChannelRequest { client, behind, query }));
         engine.publishing.set_due(true);
     }
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use super::Asked;
+use super::ChannelRequest;
 use crate::server::execute::engine::Engine;
 use crate::server::execute::publishing::ChannelQuery;
 use crate::server::shared::tracking::{Recipient, Search};
@@ -28,7 +28,7 @@ pub(super) struct WorkerTracking {
     /// The slots of clients that have tracked and were closed.
     closed: Vec<usize>,
     /// The queries that wait until all workers have searched for their recipients.
-    searching: Vec<(Asked, Arc<Search>)>,
+    searching: Vec<(ChannelRequest, Arc<Search>)>,
     /// The connections to which invalidations are redirected, and those among them for which some wait.
     recipients: BTreeMap<usize, Arc<Recipient>>,
     due_recipients: BTreeSet<usize>,
@@ -36,7 +36,7 @@ pub(super) struct WorkerTracking {
 
 impl WorkerTracking {
     /// Has all workers search for the recipient that a query names; returns the query if it names none.
-    pub(super) fn search(&mut self, engine: &Engine, mut asked: Asked) -> Option<Asked> {
+    pub(super) fn search(&mut self, engine: &Engine, mut asked: ChannelRequest) -> Option<ChannelRequest> {
         let ChannelQuery::Track(tracking, search) = &mut asked.query else { return Some(asked) };
         if tracking.redirection == 0 {
             return Some(asked);
