@@ -34,7 +34,8 @@ pub(crate) use listings::Listings;
 /// A program with everything that its evaluation depends on, except cells.
 #[derive(Default, Debug)]
 pub(crate) struct Program {
-    /// A command without words stands for one that the connection runs itself, after the commit.
+    /// A command without words stands for one that the connection runs itself, after the commit. Outside a transaction
+    /// it separates the commands of a series.
     pub(crate) commands: Commands,
     pub(crate) setting: Setting,
     /// The user, if its rules must be checked.
@@ -173,7 +174,7 @@ impl Outcome {
 /// What a connection does once, after the commit of its program.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Effect {
-    /// Runs the next of the transaction's commands that concern the connection or the node.
+    /// Runs the transaction's next command about the connection or the node. In a series it only ends a reply.
     Command,
     /// Sends a message that a script has published.
     Publish { channel: Vec<u8>, message: Vec<u8>, sharded: bool },

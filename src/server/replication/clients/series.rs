@@ -4,6 +4,9 @@
 //! Invariant: a connection has one such program in progress. It is made of the next commands, and each of them gets its
 //! own reply. If a program of several commands has surely changed nothing, they run one by one, so that none fails
 //! because of another. Reads need no program at a proposer if the local replica is up to date (`looks`).
+//!
+//! In a shared program, a command without words separates two commands. The evaluation reports the offset of each
+//! separator in the reply as an [`Effect::Command`], on whichever node it runs, and the reply is divided there.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,7 +16,7 @@ use crate::invariant::{assert_invariants, first_violation};
 use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::Rank;
 use crate::metrics::ErrorKind;
-use crate::program::{Microseconds, Outcome, Program, Setting};
+use crate::program::{Effect, Microseconds, Outcome, Program, Setting};
 use crate::seeded_bug::seeded_bug;
 use crate::server::replication::clients::looks::Look;
 use crate::server::replication::clients::reply_to::ReplyTo;
@@ -99,6 +102,9 @@ impl Series {
         }
         let mut all = Program { user: first.user.clone(), ..Program::default() };
         for Command { program, .. } in self.commands.iter().take(self.running) {
+            if !all.commands.is_empty() {
+                all.commands.push([]);
+            }
             program.commands.iter().for_each(|command| all.commands.push(command.iter_from(0, 1)));
             all.setting =
                 Setting { durable: all.setting.durable || program.setting.durable, ..program.setting };
@@ -121,47 +127,23 @@ impl Series {
                 (0..running).for_each(|_| _ = reply_to_next(Err(error.clone())));
             }
             Err(_) => self.alone = running,
-            // A program that has exceeded a limit at its proposer has one reply.
-            Ok(Outcome { reply, .. }) if replies(&reply).eq([&reply[..]]) => self.alone = running,
+            // A program that has exceeded a limit at its proposer has one reply, and reports no separators.
+            Ok(Outcome { effects, .. }) if effects.is_empty() => self.alone = running,
             Ok(Outcome { reply, mut effects, mut refusals, .. }) => {
                 seeded_bug!(SharedProgramRepeated => return self.alone = running);
-                let mut replies = replies(&reply);
+                let mut messages = effects.extract_if(.., |(_, it)| !matches!(it, Effect::Command)).collect();
+                let (mut start, mut ends) = (0, effects.iter().map(|(at, _)| *at).chain([reply.len()]));
                 for _ in 0..running {
                     // The messages and refusals of all scripts go with the first reply.
-                    let (effects, refusals) = (std::mem::take(&mut effects), std::mem::take(&mut refusals));
-                    let outcome = replies.next().map(|it| Outcome {
-                        reply: it.into(),
-                        effects,
-                        refusals,
-                        ..Outcome::default()
-                    });
+                    let (effects, refusals) = (std::mem::take(&mut messages), std::mem::take(&mut refusals));
+                    let own = ends.next().and_then(|end| reply.get(std::mem::replace(&mut start, end)..end));
+                    let outcome =
+                        own.map(|it| Outcome { reply: it.into(), effects, refusals, ..Outcome::default() });
                     reply_to_next(outcome.ok_or(Failure::Unknown(Doubt::Untold).into()));
                 }
             }
         }
     }
-}
-
-/// Splits a sequence of well-formed replies in RESP.
-fn replies(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let (mut end, mut missing) = (0, 1);
-        while missing > 0 {
-            let line = rest.get(end..)?.split_inclusive(|byte| *byte == b'\n').next()?;
-            // Nil has the length -1.
-            let length = || str::from_utf8(line.get(1..)?).ok()?.trim_end().parse::<usize>().ok();
-            (end, missing) = (end + line.len(), missing - 1);
-            match line[0] {
-                b'$' | b'=' => end += length().map_or(0, |bytes| bytes + 2),
-                b'*' | b'~' => missing += length().unwrap_or(0),
-                b'%' => missing += 2 * length().unwrap_or(0),
-                _ => {}
-            }
-        }
-        let reply;
-        (reply, rest) = rest.split_at_checked(end)?;
-        Some(reply)
-    })
 }
 
 /// The series of a worker's connections, by their sessions.
@@ -234,18 +216,4 @@ impl AllSeries {
             self.due.push(reply_to.session);
         }
     }
-}
-
-#[test]
-fn replies_are_split_where_each_ends() {
-    let each: [&[u8]; 7] = [
-        b":1\r\n",
-        b"$-1\r\n",
-        b"*-1\r\n",
-        b"$4\r\n*2\r\n\r\n",
-        b"*2\r\n~1\r\n,1.5\r\n*0\r\n",
-        b"%1\r\n$0\r\n\r\n_\r\n",
-        b"-ERR $5\r\n",
-    ];
-    assert_eq!(replies(&each.concat()).collect::<Vec<_>>(), each);
 }
