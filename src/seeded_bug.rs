@@ -105,7 +105,7 @@ pub enum SeededBug {
     /// A read of a collection is evaluated on the local replica although the other one holds another cell.
     OtherCellCompared,
     /// A read of a collection is evaluated on a local cell that has changed since it was compared.
-    ChangedCellLookedAt,
+    ChangedCellEvaluated,
     /// A read shares the operation of an earlier one whose requests have left already.
     SentReadShared,
     /// A pipelined plain write is dropped when a change of its key joins it.

@@ -38,9 +38,7 @@ impl Coordinator {
                 let content = Kind::string(expires_at).with(value);
                 Some(Proposed::Write { content, above: Stamp::default() })
             }
-            Action::Get | Action::Repair | Action::Compare { .. } | Action::Put { .. } | Action::Remove => {
-                None
-            }
+            Action::Get | Action::Repair | Action::Put { .. } | Action::Remove => None,
         }
     }
 

@@ -1,7 +1,6 @@
 //! Requests to a coordinator.
 
-use crate::message::peer::Rank;
-use crate::types::{KeyHash, NodeNumber, RequestContext, WallTime};
+use crate::types::{KeyHash, RequestContext, WallTime};
 
 /// Where a reply goes, chosen by the caller.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -29,13 +28,6 @@ pub enum Action<'a> {
     Get,
     /// Read the value from all replicas but revoked ones, and repair it there, for an anti-entropy round.
     Repair,
-    /// Find out whether the local replica and one other are a majority that holds a cell.
-    Compare {
-        /// The node of the other replica.
-        with: NodeNumber,
-        /// The rank of the cell, or that there is none.
-        rank: Option<Rank>,
-    },
     /// Write a value.
     Put {
         /// The value.

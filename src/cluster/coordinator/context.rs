@@ -17,8 +17,8 @@ use crate::cluster::coordinator::write::Write;
 use crate::cluster::coordinator::write_back::WriteBack;
 use crate::invariant::first_violation;
 use crate::message::failure::{Cause, Doubt, Failure};
-use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaTask};
-use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Version};
+use crate::message::peer::{OperationId, ReplicaRequest, ReplicaTask};
+use crate::types::{KeyHash, Level, RequestContext, Version};
 
 /// The next step of an operation.
 pub(super) enum Step {
@@ -41,13 +41,6 @@ pub(super) enum State {
     WriteBack(WriteBack),
     BackgroundRepair(BackgroundRepair),
     Forward(Forward),
-    Comparison(Comparison),
-}
-
-/// The node whose replica is to be compared with the local one, and the rank of the cell that both should hold.
-pub(super) struct Comparison {
-    pub(super) with: NodeNumber,
-    pub(super) rank: Option<Rank>,
 }
 
 /// Why an operation continues without an answer.
@@ -114,7 +107,7 @@ impl OperationContext {
     pub(super) fn of_three() -> Self {
         use crate::cluster::ring::{Member, Ring};
         use crate::cluster::view::RoutingView;
-        use crate::types::{Epoch, Zone};
+        use crate::types::{Epoch, NodeNumber, Zone};
 
         let nodes = || (1..=3).map(NodeNumber);
         let members: Vec<Member> =

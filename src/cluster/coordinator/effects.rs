@@ -29,7 +29,7 @@ pub enum KeyReply<'a> {
     },
     /// The key has a collection. Its bytes stay where they are: commands that need them travel there.
     Collection(Summary),
-    /// A majority holds the cell that was to be compared.
+    /// A majority holds the local cell that was to be confirmed.
     Same,
     /// The key was written.
     Written {
@@ -126,7 +126,7 @@ impl<'a> Effect<'a> {
             Ok(KeyReply::Removed { existed }) => ReplicaResult::Applied { existed },
             Ok(KeyReply::Collection(summary)) => ReplicaResult::Summary(Some(summary)),
             Ok(KeyReply::Absent) => ReplicaResult::Cell(None),
-            Ok(KeyReply::Same) => unreachable!("a comparison is not forwarded"),
+            Ok(KeyReply::Same) => unreachable!("a paired read is not forwarded"),
             Err(Failure::Refused(cause)) => {
                 ReplicaResult::Proposal(ProposalOutcome::Refused(cause.refusal()))
             }

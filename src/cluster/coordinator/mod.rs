@@ -20,7 +20,6 @@
 mod agreement;
 mod ask;
 mod claims;
-mod comparison;
 mod context;
 mod counts;
 mod effects;
@@ -267,9 +266,7 @@ impl Coordinator {
         }
         let cause = if self.occupied() >= self.common.config.operations_max {
             Some(Cause::TooManyOperations)
-        } else if ask.context.level == Level::Linearizable
-            && !matches!(ask.action, Action::Get | Action::Compare { .. })
-        {
+        } else if ask.context.level == Level::Linearizable && ask.action != Action::Get {
             Some(Cause::NotAChange)
         } else if self.common.view.ring.replicas() == 0 {
             Some(Cause::NotOpen)
@@ -300,7 +297,7 @@ impl Coordinator {
     pub fn answer<O: Effects>(&mut self, from: NodeNumber, answer: &ReplicaResponse<'_>, out: &mut O) {
         match answer.operation {
             OperationId::Operation { slot, round } if slot as usize >= paired_reads::FIRST_SLOT => {
-                self.answer_paired((slot as usize, round), from, &answer.result, out);
+                self.answer_paired(slot as usize, round, from, &answer.result, out);
             }
             _ => self.answer_operation(from, answer, out),
         }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::cluster::coordinator::ask::{Action, Ask, ClientTag};
-use crate::cluster::coordinator::context::{Comparison, NoAnswer, OperationContext, State, Step};
+use crate::cluster::coordinator::context::{NoAnswer, OperationContext, State, Step};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::forward::Forward;
@@ -56,7 +56,7 @@ impl Operation {
         buffer.extend_from_slice(ask.key);
         let carried = match ask.action {
             Action::Put { value, .. } | Action::Change { change: value, .. } => value,
-            Action::Get | Action::Repair | Action::Compare { .. } | Action::Remove | Action::Confirm => &[],
+            Action::Get | Action::Repair | Action::Remove | Action::Confirm => &[],
         };
         let long = long(carried, out);
         if long.is_none() {
@@ -65,7 +65,6 @@ impl Operation {
         let state = match ask.action {
             Action::Get => State::Read(read.unwrap_or(Read::new(false))),
             Action::Repair => State::Read(Read::for_repair()),
-            Action::Compare { with, rank } => State::Comparison(Comparison { with, rank }),
             Action::Put { expires_at, .. } => State::Write(Write::new(Kind::string(expires_at))),
             Action::Remove => State::Write(Write::new(Kind::Tombstone)),
             // These are proposed: see `forward`.
@@ -141,7 +140,7 @@ impl Operation {
         match &self.state {
             State::Forward(forward) => forward.proposed(self.context.value()),
             State::Write(write) => write.handed_over(self.context.value()),
-            State::Read(_) | State::WriteBack(_) | State::BackgroundRepair(_) | State::Comparison(_) => {
+            State::Read(_) | State::WriteBack(_) | State::BackgroundRepair(_) => {
                 (Proposed::Confirm, Traces::default())
             }
         }
@@ -215,7 +214,6 @@ impl Operation {
                 self.state = State::Read(Read::new(false));
             }
             State::BackgroundRepair(_) => return Err(Ended::Replied),
-            State::Comparison(_) => return self.no_answer(NoAnswer::Lost, env),
             State::Forward(_) => {}
         }
         self.enter(env)
@@ -246,7 +244,6 @@ impl Operation {
             State::BackgroundRepair(repair_later) => {
                 repair_later.answer(place, result, &mut self.context, env)
             }
-            State::Comparison(comparison) => comparison.answer(result, &self.context, env),
             State::Forward(_) => Step::Wait,
         };
         self.take(step, env)
@@ -296,9 +293,7 @@ impl Operation {
             env.counts.operations_hedged += u64::from(!std::mem::replace(&mut self.context.hedged, true));
         }
         // A write has asked all replicas, so it waits for the one that answers.
-        if let (State::Read(_) | State::Comparison(_), Some(late)) =
-            (&self.state, self.context.pending.iter().next())
-        {
+        if let (State::Read(_), Some(late)) = (&self.state, self.context.pending.iter().next()) {
             env.out.note_late(self.context.client, self.context.replicas.node(late));
         }
         self.no_answer(NoAnswer::Late, env)
@@ -316,7 +311,6 @@ impl Operation {
             State::WriteBack(write_back) => write_back.no_answer(cause, &mut self.context, env),
             State::BackgroundRepair(_) if cause == NoAnswer::Expired => Step::End,
             State::BackgroundRepair(_) => Step::Wait,
-            State::Comparison(_) => Comparison::fail(&self.context, env),
             State::Forward(forward) => forward.no_answer(cause, &mut self.context, env),
         };
         self.take(step, env)
@@ -329,7 +323,6 @@ impl Operation {
             State::WriteBack(write_back) => write_back.start(&mut self.context, env),
             State::BackgroundRepair(_) if self.context.pending.is_empty() => Step::End,
             State::BackgroundRepair(_) => Step::Wait,
-            State::Comparison(comparison) => comparison.start(&mut self.context, env),
             State::Forward(forward) => forward.start(&mut self.context, env),
         };
         self.take(step, env)

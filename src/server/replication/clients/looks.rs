@@ -30,7 +30,7 @@ pub(super) struct Look {
 impl Series {
     /// Begins to compare the keys of the reads at the front; returns whether it has.
     pub(super) fn begin_look(&mut self, session: u64, operations: &mut Operations, store: &Store) -> bool {
-        let Operations { coordinator, outbox, turn_at, .. } = operations;
+        let Operations { coordinator, outbox, .. } = operations;
         let first = self.commands.front().and_then(Command::read_key).filter(|_| self.unconfirmed == 0);
         let Some(with) = first.and_then(|(_, hash)| coordinator.partner_for(hash)) else { return false };
         let keys = self.commands.iter().map_while(Command::read_key);
@@ -54,19 +54,15 @@ impl Series {
                 before.rank
             } else {
                 let cell = store.inspect(hash, key, |cell| cell.as_ref().map(Cell::summary));
-                if cell.is_some_and(|cell| !cell.kind.needs_no_round(WallTime(outbox.turn.wall_ms))) {
+                if cell.is_some_and(|cell| !coordinator.can_confirm(cell, with)) {
                     break;
                 }
-                let (client, rank) =
-                    (outbox.expect(Waiting::Look { session, place }), cell.map(|cell| cell.rank));
+                let client = outbox.expect(Waiting::Look { session, place });
                 let context = RequestContext { level: Level::Linearizable, durable };
-                coordinator.begin(
-                    *turn_at,
-                    &Ask { client, key, hash, context, action: Action::Compare { with, rank } },
-                    outbox,
-                );
+                let ask = Ask { client, key, hash, context, action: Action::Get };
+                coordinator.confirm_local_cell(&ask, with, cell, outbox);
                 self.look.missing += 1;
-                rank
+                cell.map(|cell| cell.rank)
             };
             self.commands[place].rank = rank;
             self.look.confirmed += 1;
@@ -114,7 +110,7 @@ fn evaluate(command: &Command, operations: &mut Operations, store: &Store) -> Op
     let (evaluator, mut node) = operations.outbox.evaluation.parts();
     store.inspect(hash, key, |cell| {
         let rank: Option<Rank> = cell.as_ref().map(Cell::rank);
-        seeded_bug!(ChangedCellLookedAt => let rank = command.rank);
+        seeded_bug!(ChangedCellEvaluated => let rank = command.rank);
         if rank != command.rank || cell.is_some_and(|cell| !cell.content.kind().needs_no_round(wall)) {
             return None;
         }

@@ -193,7 +193,7 @@ fn is_proposed_at_0(cluster: &Cluster, key: &str) -> bool {
 fn a_collection_is_not_read_from_a_cell_that_came_after_the_comparison() {
     Scenario(Layout::default(), read_a_hash_that_changes_at_the_replica_alone)
         .holds()
-        .finds(SeededBug::ChangedCellLookedAt, TAKEN_BACK);
+        .finds(SeededBug::ChangedCellEvaluated, TAKEN_BACK);
 }
 
 /// Reads of many hashes leave together, and changes between them keep their places.
