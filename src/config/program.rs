@@ -144,7 +144,7 @@ pub const SERIES_SCRIPTS_MAX: usize = 64;
 pub const SERIES_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// Bytes of replies after which the further reads of a series wait for the next round trip.
-pub const LOOK_REPLY_BYTES_MAX: usize = 1 << 20;
+pub const SERIES_REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// So many of them must wait before those on different keys run as one transaction.
 pub const SERIES_ACROSS_KEYS_MIN: usize = 32;

@@ -4,7 +4,7 @@ mod blocking;
 pub(super) mod combining;
 mod given;
 pub(super) mod key_operation;
-mod looks;
+mod local_reads;
 pub(super) mod multi_key;
 pub(super) mod native;
 pub(super) mod pending_replies;

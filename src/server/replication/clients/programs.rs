@@ -38,7 +38,7 @@ use crate::server::replication::clients::pending_replies::{Combine, Until};
 use crate::server::replication::clients::reply_to::{DiskWait, Finished, KeptReply, Recipient, ReplyTo};
 use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
 use crate::server::replication::clients::scans::ClusterScans;
-use crate::server::replication::clients::series::{AllSeries, Command};
+use crate::server::replication::clients::series::{AllSeries, SeriesCommand};
 use crate::server::replication::coordinating::operations::{Operations, Owner};
 use crate::server::replication::coordinating::waiting::Waiting;
 use crate::server::session::transaction::Stage;
@@ -201,7 +201,7 @@ impl Dispatcher<'_, '_> {
             let key = only_key(spec, &program).map(|key| (shared.store.hash(&key), key));
             key.iter().for_each(|(hash, _)| shared.store.prefetch_slot(*hash));
             let reads = spec.flags.has(Flags::READONLY) && !is_script;
-            self.programs.series.add(Command { program, reply_to, key, reads, is_script, rank: None });
+            self.programs.series.add(SeriesCommand { program, reply_to, key, reads, is_script, rank: None });
         } else {
             self.programs.begin((program, reply_to), self.operations, shared);
         }
@@ -260,7 +260,7 @@ impl Offered {
                 propose(
                     operations,
                     &shared.store,
-                    Waiting::Comparison,
+                    Waiting::Nobody,
                     (&key_of(script.sha()), change),
                     false,
                     true,
@@ -391,13 +391,13 @@ impl Programs {
         for output in self.transactions.take_outputs() {
             match output {
                 transaction::Output::Change { ticket, key, change, durable, adds } => {
-                    let waiting = ticket.map_or(Waiting::Comparison, Waiting::Step);
+                    let waiting = ticket.map_or(Waiting::Nobody, Waiting::Step);
                     propose(operations, store, waiting, (&key, change), durable, adds);
                 }
                 transaction::Output::MakeRoom { bytes } => operations.want_room(bytes),
                 transaction::Output::Repair { key } => {
                     let (client, context) =
-                        (operations.outbox.expect(Waiting::Comparison), RequestContext::at(Level::All));
+                        (operations.outbox.expect(Waiting::Nobody), RequestContext::at(Level::All));
                     let ask =
                         Ask { client, key: &key, hash: store.hash(&key), context, action: Action::Repair };
                     operations.coordinator.begin(begun, &ask, &mut operations.outbox);

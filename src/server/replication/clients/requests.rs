@@ -225,7 +225,7 @@ impl Dispatcher<'_, '_> {
         if self.operations.coordinator.draw_repair_for_next_read(|random| store.shows_read(hash, key, random))
         {
             let (context, read) = (given.context, KeyOperation::Read(read));
-            self.operations.begin(Waiting::Comparison, key, hash, context, &read);
+            self.operations.begin(Waiting::Nobody, key, hash, context, &read);
         }
         true
     }

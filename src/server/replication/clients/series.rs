@@ -3,7 +3,7 @@
 //!
 //! Invariant: a connection has one such program in progress. It is made of the next commands, and each of them gets its
 //! own reply. If a program of several commands has surely changed nothing, they run one by one, so that none fails
-//! because of another. Reads need no program at a proposer if the local replica is up to date (`looks`).
+//! because of another. Reads need no program at a proposer if the local replica is up to date (`local_reads`).
 //!
 //! In a shared program, a command without words separates two commands. The evaluation reports the offset of each
 //! separator in the reply as an [`Effect::Command`], on whichever node it runs, and the reply is divided there.
@@ -18,7 +18,7 @@ use crate::message::peer::Rank;
 use crate::metrics::ErrorKind;
 use crate::program::{Effect, Microseconds, Outcome, Program, Setting};
 use crate::seeded_bug::seeded_bug;
-use crate::server::replication::clients::looks::Look;
+use crate::server::replication::clients::local_reads::LocalReads;
 use crate::server::replication::clients::reply_to::ReplyTo;
 use crate::server::replication::coordinating::operations::Operations;
 use crate::store::Store;
@@ -31,7 +31,7 @@ pub(super) const FEW_ALIKE: usize = SERIES_ACROSS_KEYS_MIN / 4;
 type Ran = Result<Outcome, CommandError>;
 
 /// A command of a series.
-pub(super) struct Command {
+pub(super) struct SeriesCommand {
     /// The command as a program of its own. One that runs alone has given that away.
     pub(super) program: Program,
     pub(super) reply_to: ReplyTo,
@@ -44,7 +44,7 @@ pub(super) struct Command {
     pub(super) rank: Option<Rank>,
 }
 
-impl Command {
+impl SeriesCommand {
     /// Its key, if it reads one and does nothing else.
     pub(super) fn read_key(&self) -> Option<(&[u8], KeyHash)> {
         self.key.as_ref().filter(|_| self.reads).map(|(hash, key)| (&key[..], *hash))
@@ -53,18 +53,18 @@ impl Command {
 
 /// The commands of one connection, the oldest first.
 #[derive(Default)]
-pub(super) struct Series {
-    pub(super) commands: VecDeque<Command>,
+pub(super) struct CommandSeries {
+    pub(super) commands: VecDeque<SeriesCommand>,
     /// Number of those in progress.
     pub(super) running: usize,
     /// Number of those that must run alone.
     alone: usize,
-    /// Number of those that are left to their proposers, because a look has failed.
+    /// Number of those that are left to their proposers, because a local cell was not confirmed.
     pub(super) unconfirmed: usize,
-    pub(super) look: Look,
+    pub(super) local_reads: LocalReads,
 }
 
-impl Series {
+impl CommandSeries {
     /// Begins the next commands, and returns their program with the destination of the first reply. Its time is `now`,
     /// because they may have waited long.
     fn begin_next(&mut self, now: WallTime, microseconds: &mut Microseconds) -> Option<(Program, ReplyTo)> {
@@ -72,7 +72,7 @@ impl Series {
             self.running == 0,
             "a connection has one program in progress"
         )]));
-        let Command { program: first, reply_to, key, .. } = self.commands.front()?;
+        let SeriesCommand { program: first, reply_to, key, .. } = self.commands.front()?;
         seeded_bug!(ScriptKeepsEarlyTime => let now = first.setting.now);
         // Those without exactly one key are transactions anyway.
         let alike = self.commands.iter().take_while(|other| other.key == *key);
@@ -84,7 +84,7 @@ impl Series {
         };
         // A program is judged by one revision of the user's rules, at one level.
         let (judged, mut scripts) = ((&first.user, first.setting.level), 0);
-        let fits = |other: &&Command| {
+        let fits = |other: &&SeriesCommand| {
             let fits =
                 (&other.program.user, other.program.setting.level) == judged && scripts < SERIES_SCRIPTS_MAX;
             scripts += usize::from(fits && other.is_script);
@@ -101,7 +101,7 @@ impl Series {
             return Some((only, reply_to));
         }
         let mut all = Program { user: first.user.clone(), ..Program::default() };
-        for Command { program, .. } in self.commands.iter().take(self.running) {
+        for SeriesCommand { program, .. } in self.commands.iter().take(self.running) {
             if !all.commands.is_empty() {
                 all.commands.push([]);
             }
@@ -149,7 +149,7 @@ impl Series {
 /// The series of a worker's connections, by their sessions.
 #[derive(Default)]
 pub(super) struct AllSeries {
-    series: BTreeMap<u64, Series>,
+    series: BTreeMap<u64, CommandSeries>,
     /// The sessions whose next commands are to begin. That waits for the end of the turn, so that more can join them.
     due: Vec<u64>,
     microseconds: Microseconds,
@@ -162,10 +162,10 @@ impl AllSeries {
     }
 
     /// Adds a command.
-    pub(super) fn add(&mut self, command: Command) {
+    pub(super) fn add(&mut self, command: SeriesCommand) {
         let series = self.series.entry(command.reply_to.session).or_insert_with(|| {
             self.due.push(command.reply_to.session);
-            Series::default()
+            CommandSeries::default()
         });
         series.commands.push_back(command);
     }
@@ -187,7 +187,7 @@ impl AllSeries {
         for (session, place, agrees) in compared.drain(..) {
             let series = self.series.get_mut(&session).expect("it waits for the comparison");
             if series.note_compared(place, agrees) {
-                series.end_look(operations, store, &is_late);
+                series.end_local_reads(operations, store, &is_late);
                 self.due.push(session);
             }
         }
@@ -197,7 +197,7 @@ impl AllSeries {
             let series = self.series.get_mut(&session).expect("a series is due once");
             if series.commands.is_empty() {
                 self.series.remove(&session);
-            } else if !series.begin_look(session, operations, store) {
+            } else if !series.begin_local_reads(session, operations, store) {
                 programs.extend(
                     series.begin_next(WallTime(operations.outbox.turn.wall_ms), &mut self.microseconds),
                 );

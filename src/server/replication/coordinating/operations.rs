@@ -274,7 +274,7 @@ impl Operations {
         let begun = match &waiting {
             Waiting::Client(reply_to) => reply_to.begun,
             Waiting::Clients { begun, .. } | Waiting::Own { begun, .. } => *begun,
-            Waiting::Requester(_) | Waiting::Comparison | Waiting::Look { .. } | Waiting::Step(_) => {
+            Waiting::Requester(_) | Waiting::Nobody | Waiting::LocalRead { .. } | Waiting::Step(_) => {
                 self.turn_at
             }
         };

@@ -133,7 +133,7 @@ impl Outbox {
                 }
                 _ => self.ended.push((operation, None)),
             },
-            Waiting::Comparison | Waiting::Look { .. } => {}
+            Waiting::Nobody | Waiting::LocalRead { .. } => {}
             Waiting::Step(ticket) => {
                 let outcome = match *result {
                     ReplicaResult::Proposal(ProposalOutcome::Done(reply)) => Ok(self.turn.share(reply)),
@@ -256,7 +256,7 @@ impl Effects for Outbox {
                 let answer = effect.as_answer().map(|(_, result)| answer_to(&requester, result, &self.turn));
                 self.answers.extend(answer.map(|answer| (requester.destination, answer)));
             }
-            (Waiting::Look { session, place }, effect) => {
+            (Waiting::LocalRead { session, place }, effect) => {
                 self.compared.push((session, place, matches!(effect, Effect::Reply { outcome: Ok(_), .. })));
             }
             (Waiting::Step(ticket), effect) => {
@@ -275,7 +275,7 @@ impl Effects for Outbox {
                 };
                 self.ended.push((operation, removed));
             }
-            (Waiting::Client(_) | Waiting::Clients { .. } | Waiting::Comparison, _) => {}
+            (Waiting::Client(_) | Waiting::Clients { .. } | Waiting::Nobody, _) => {}
         }
     }
 

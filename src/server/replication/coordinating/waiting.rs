@@ -39,9 +39,9 @@ pub(crate) enum Waiting {
     /// Another node or worker.
     Requester(ProposalRequester),
     /// Nobody, as when replicas are compared after the reply to a read.
-    Comparison,
-    /// The command at this place in the series of a session, whose key is compared.
-    Look { session: u64, place: usize },
+    Nobody,
+    /// The command at this place in the series of a session, whose local cell is to be confirmed.
+    LocalRead { session: u64, place: usize },
     /// A program of this worker, which has made a step.
     Step(Ticket),
     /// This worker itself.
@@ -72,7 +72,7 @@ impl Waiting {
         match self {
             Self::Client(reply_to) => Self::Client(ReplyTo { begun, ..reply_to }),
             Self::Clients { place, .. } => Self::Clients { place, begun },
-            Self::Own { .. } | Self::Look { .. } | Self::Step(_) | Self::Requester(_) | Self::Comparison => {
+            Self::Own { .. } | Self::LocalRead { .. } | Self::Step(_) | Self::Requester(_) | Self::Nobody => {
                 self
             }
         }

@@ -2,16 +2,16 @@
 //!
 //! Invariant: the local replica holds each cell before the other replica is asked, and still when the read is
 //! evaluated. So a majority held that cell, and nothing newer, at the moment at which the other replica answered. All
-//! reads of a look ask the same node, which answers in order, so they take effect in the order in which they were sent.
-//! The first read that cannot be confirmed ends the look: it and the later ones go to their proposers.
+//! reads that begin together ask the same node, which answers in order, so they take effect in the order in which they
+//! were sent. If the cell of a read is not confirmed, this read and the later ones go to their proposers.
 
 use crate::cluster::coordinator::{Action, Ask};
-use crate::config::program::{LOOK_REPLY_BYTES_MAX, SERIES_ACROSS_KEYS_MIN};
+use crate::config::program::{SERIES_ACROSS_KEYS_MIN, SERIES_REPLY_BYTES_MAX};
 use crate::message::peer::{Cell, Rank};
 use crate::program::Outcome;
 use crate::seeded_bug::seeded_bug;
 use crate::server::replication::clients::reply_to::KeptReply;
-use crate::server::replication::clients::series::{Command, FEW_ALIKE, Series};
+use crate::server::replication::clients::series::{CommandSeries, FEW_ALIKE, SeriesCommand};
 use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::coordinating::waiting::Waiting;
 use crate::store::Store;
@@ -20,29 +20,34 @@ use crate::types::{Level, RequestContext, WallTime};
 
 /// The comparisons of one series that are in progress.
 #[derive(Default)]
-pub(super) struct Look {
+pub(super) struct LocalReads {
     /// Number of those that have not ended.
     missing: usize,
     /// Number of commands before the first one whose comparison has failed.
     confirmed: usize,
 }
 
-impl Series {
+impl CommandSeries {
     /// Begins to compare the keys of the reads at the front; returns whether it has.
-    pub(super) fn begin_look(&mut self, session: u64, operations: &mut Operations, store: &Store) -> bool {
+    pub(super) fn begin_local_reads(
+        &mut self,
+        session: u64,
+        operations: &mut Operations,
+        store: &Store,
+    ) -> bool {
         let Operations { coordinator, outbox, .. } = operations;
-        let first = self.commands.front().and_then(Command::read_key).filter(|_| self.unconfirmed == 0);
+        let first = self.commands.front().and_then(SeriesCommand::read_key).filter(|_| self.unconfirmed == 0);
         let Some(with) = first.and_then(|(_, hash)| coordinator.partner_for(hash)) else { return false };
-        let keys = self.commands.iter().map_while(Command::read_key);
+        let keys = self.commands.iter().map_while(SeriesCommand::read_key);
         let count = keys.take_while(|(_, hash)| coordinator.is_partner(with, *hash)).count();
         // In a cluster with many nodes few keys in a row have the same replicas, and a transaction is faster.
         let reads = self.commands.iter().take_while(|command| command.reads).count();
         if reads >= SERIES_ACROSS_KEYS_MIN && count < FEW_ALIKE {
             return false;
         }
-        let keys = self.commands.iter().take(count).filter_map(Command::read_key);
+        let keys = self.commands.iter().take(count).filter_map(SeriesCommand::read_key);
         keys.for_each(|(_, hash)| store.prefetch_cell(hash));
-        self.look = Look { missing: 0, confirmed: 0 };
+        self.local_reads = LocalReads { missing: 0, confirmed: 0 };
         for place in 0..count {
             let (command, before) =
                 (&self.commands[place], place.checked_sub(1).map(|it| &self.commands[it]));
@@ -57,31 +62,32 @@ impl Series {
                 if cell.is_some_and(|cell| !coordinator.can_confirm(cell, with)) {
                     break;
                 }
-                let client = outbox.expect(Waiting::Look { session, place });
+                let client = outbox.expect(Waiting::LocalRead { session, place });
                 let context = RequestContext { level: Level::Linearizable, durable };
                 let ask = Ask { client, key, hash, context, action: Action::Get };
                 coordinator.confirm_local_cell(&ask, with, cell, outbox);
-                self.look.missing += 1;
+                self.local_reads.missing += 1;
                 cell.map(|cell| cell.rank)
             };
             self.commands[place].rank = rank;
-            self.look.confirmed += 1;
+            self.local_reads.confirmed += 1;
         }
-        self.running = self.look.confirmed;
+        self.running = self.local_reads.confirmed;
         self.running > 0
     }
 
     /// Notes the outcome of the comparison for the command at `place`; returns whether it was the last one.
     pub(super) fn note_compared(&mut self, place: usize, agrees: bool) -> bool {
         if !agrees {
-            self.look.confirmed = self.look.confirmed.min(place);
+            self.local_reads.confirmed = self.local_reads.confirmed.min(place);
         }
-        self.look.missing -= 1;
-        self.look.missing == 0
+        self.local_reads.missing -= 1;
+        self.local_reads.missing == 0
     }
 
-    /// Replies to the reads that were confirmed. If that `is_late` or long, the others are compared again.
-    pub(super) fn end_look(
+    /// Replies to the reads that were confirmed. If the turn `is_late` or the replies are long, the remaining ones are
+    /// compared again.
+    pub(super) fn end_local_reads(
         &mut self,
         operations: &mut Operations,
         store: &Store,
@@ -89,10 +95,10 @@ impl Series {
     ) {
         let (running, mut bytes) = (std::mem::take(&mut self.running), 0);
         for place in 0..running {
-            if place > 0 && (bytes > LOOK_REPLY_BYTES_MAX || is_late()) {
+            if place > 0 && (bytes > SERIES_REPLY_BYTES_MAX || is_late()) {
                 return;
             }
-            let confirmed = self.commands.front().filter(|_| place < self.look.confirmed);
+            let confirmed = self.commands.front().filter(|_| place < self.local_reads.confirmed);
             let Some(reply) = confirmed.and_then(|command| evaluate(command, operations, store)) else {
                 self.unconfirmed = running - place;
                 return;
@@ -105,7 +111,7 @@ impl Series {
 }
 
 /// The reply to a read, unless the local cell has changed or the read is large.
-fn evaluate(command: &Command, operations: &mut Operations, store: &Store) -> Option<Vec<u8>> {
+fn evaluate(command: &SeriesCommand, operations: &mut Operations, store: &Store) -> Option<Vec<u8>> {
     let ((key, hash), wall) = (command.read_key()?, WallTime(operations.outbox.turn.wall_ms));
     let (evaluator, mut node) = operations.outbox.evaluation.parts();
     store.inspect(hash, key, |cell| {
