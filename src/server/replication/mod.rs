@@ -241,7 +241,7 @@ impl Replication {
         }
     }
 
-    /// Starts operations on further keys of a connection's multi-key request.
+    /// Starts further parts of a connection's command with several keys, or of its batch.
     pub(crate) fn resume_multi_key(
         &mut self,
         shared: &Shared,
@@ -249,7 +249,17 @@ impl Replication {
         pending_replies: &mut PendingReplies,
         owner: Owner,
     ) {
-        self.operations.resume_multi_key(shared, budget, pending_replies, owner);
+        let Some(mut kept) = pending_replies.kept.take() else { return };
+        if !self.operations.begin_parts(
+            shared,
+            budget,
+            pending_replies,
+            owner,
+            kept.sequence,
+            kept.unstarted(),
+        ) {
+            pending_replies.kept = Some(kept);
+        }
     }
 
     /// Returns the connections whose multi-key request ran out of budget while its arguments were scanned.

@@ -7,6 +7,7 @@ use crate::command::codec::encode;
 use crate::command::decide::is_combinable;
 use crate::command::{Command, Dialect, Read, Update};
 use crate::message::Condition;
+use crate::server::replication::clients::given::Given;
 use crate::types::{KeyHash, Level, RequestContext};
 
 /// An operation on a key.
@@ -92,7 +93,15 @@ pub(crate) struct Part<'a> {
     pub(crate) key_operation: KeyOperation<'a>,
 }
 
-impl Part<'_> {
+impl<'a> Part<'a> {
+    /// The part with this number that carries out `command`, if that concerns one key. `given` has the hash of the key.
+    #[inline]
+    pub(crate) fn of(command: &Command<'a>, given: &Given, number: u32) -> Option<Self> {
+        let Given { operation, dialect, hash, context, .. } = *given;
+        let (key, key_operation) = KeyOperation::of(command, context.level, dialect)?;
+        Some(Self { number, operation, context, dialect, key, hash, key_operation })
+    }
+
     /// Bytes that are kept while it is in progress.
     pub(crate) fn bytes(&self) -> usize {
         self.key.len() + self.key_operation.bytes()

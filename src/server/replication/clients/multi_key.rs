@@ -1,4 +1,4 @@
-//! The parts of a request with several keys that were not started.
+//! Divides a command with several keys, or a native batch, into parts: ordinary operations on one key each.
 //!
 //! Invariant: the request is kept as it was received, and a part is created when it starts. So a turn's work does not
 //! depend on the length of the request.
@@ -16,7 +16,7 @@ use crate::message::RequestBatch;
 use crate::protocol::FrameLimits;
 use crate::protocol::resp::request::Arguments;
 use crate::server::replication::clients::given::Given;
-use crate::server::replication::clients::key_operation::{KeyOperation, Part};
+use crate::server::replication::clients::key_operation::Part;
 use crate::server::session::Presence;
 use crate::store::Store;
 use crate::types::{KeyHash, RequestContext, Timestamp, WallTime};
@@ -115,10 +115,8 @@ impl KeyParts {
     ) -> Option<Part<'a>> {
         let place = self.each.place(number);
         let key = arguments.get(place)?;
-        let Given { operation, context, dialect, .. } = self.given;
         let command = self.each.of_key(key, || arguments.get(place + 1).expect("a value follows each key"));
-        let (key, key_operation) = KeyOperation::of(&command, context.level, dialect)?;
-        Some(Part { number: number as u32, operation, context, dialect, key, hash, key_operation })
+        Part::of(&command, &Given { hash, ..self.given }, number as u32)
     }
 
     /// Number of keys that were not started.
@@ -156,17 +154,9 @@ impl BatchParts {
             let envelope = envelope.ok()?;
             let context = self.context.with(envelope.level, false);
             let (operation, dialect) = (operation_of(&envelope.request), Dialect::Native(envelope.id));
-            let (key, key_operation) =
-                KeyOperation::of(&Command::of(&envelope.request, self.received)?, context.level, dialect)?;
-            return Some(Part {
-                number,
-                operation,
-                context,
-                dialect,
-                key,
-                hash: store.hash(key),
-                key_operation,
-            });
+            let hash = store.hash(envelope.request.key()?);
+            let given = Given { operation, dialect, hash, context, explicit: true };
+            return Part::of(&Command::of(&envelope.request, self.received)?, &given, number);
         }
     }
 
@@ -176,23 +166,36 @@ impl BatchParts {
     }
 }
 
-/// The parts of a request that were not started.
-pub(crate) struct Rest {
+/// The parts of a request that were not started, with the bytes from which they are made.
+pub(crate) enum Unstarted<'a> {
+    Keys(&'a mut KeyParts, Arguments<'a>),
+    Batch(&'a mut BatchParts, &'a [u8]),
+}
+
+/// A request that is kept because some of its parts were not started.
+pub(crate) struct KeptRequest {
     pub(crate) sequence: u64,
-    pub(crate) parts: Parts,
+    parts: KeptParts,
     /// When the client was first seen to have closed its sending side.
     closed_since: Option<Timestamp>,
 }
 
-/// The parts of a command, or of a batch.
-pub(crate) enum Parts {
+/// The owned form of [`Unstarted`].
+pub(crate) enum KeptParts {
     Keys(KeyParts, OwnedCommand),
     Batch(BatchParts, Bytes),
 }
 
-impl Rest {
-    pub(crate) const fn new(sequence: u64, parts: Parts) -> Self {
-        Self { sequence, parts, closed_since: None }
+impl KeptRequest {
+    pub(crate) fn new(sequence: u64, parts: KeptParts) -> Box<Self> {
+        Box::new(Self { sequence, parts, closed_since: None })
+    }
+
+    pub(crate) fn unstarted(&mut self) -> Unstarted<'_> {
+        match &mut self.parts {
+            KeptParts::Keys(parts, words) => Unstarted::Keys(parts, words.arguments()),
+            KeptParts::Batch(parts, frames) => Unstarted::Batch(parts, frames),
+        }
     }
 
     /// Whether the client is gone, or closed its sending side too long ago.
@@ -207,8 +210,8 @@ impl Rest {
     /// Number of parts.
     pub(crate) fn len(&self) -> usize {
         match &self.parts {
-            Parts::Keys(parts, _) => parts.left(),
-            Parts::Batch(parts, _) => parts.left(),
+            KeptParts::Keys(parts, _) => parts.left(),
+            KeptParts::Batch(parts, _) => parts.left(),
         }
     }
 
@@ -216,8 +219,10 @@ impl Rest {
     pub(crate) fn held_bytes(&self) -> usize {
         const SLOT_BYTES: usize = size_of::<(KeyHash, usize)>() + 1;
         match &self.parts {
-            Parts::Keys(parts, words) => words.held_bytes() + parts.changed.places.capacity() * SLOT_BYTES,
-            Parts::Batch(_, frames) => frames.len(),
+            KeptParts::Keys(parts, words) => {
+                words.held_bytes() + parts.changed.places.capacity() * SLOT_BYTES
+            }
+            KeptParts::Batch(_, frames) => frames.len(),
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::protocol::client::{BatchWriter, decode_request};
 use crate::protocol::frame::{Split, split_frame};
 use crate::server::execute::engine::Engine;
 use crate::server::replication::clients::given::Given;
-use crate::server::replication::clients::multi_key::{BatchParts, Parts, Rest};
+use crate::server::replication::clients::multi_key::{BatchParts, KeptParts, KeptRequest, Unstarted};
 use crate::server::replication::clients::pending_replies::{Combine, PartReply};
 use crate::server::replication::clients::reply_to::KeptReply;
 use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
@@ -75,10 +75,17 @@ fn begin_batch(
         limits: *limits,
         received: engine.clock.wall(),
     };
-    let shared = &engine.shared;
-    if !operations.begin_requests(shared, pending_replies, owner, sequence, &mut parts, batch.frames) {
-        let parts = Parts::Batch(parts, engine.shareable().share(batch.frames));
-        pending_replies.kept = Some(Box::new(Rest::new(sequence, parts)));
+    let unstarted = Unstarted::Batch(&mut parts, batch.frames);
+    if !operations.begin_parts(
+        &engine.shared,
+        &mut engine.budget,
+        pending_replies,
+        owner,
+        sequence,
+        unstarted,
+    ) {
+        let parts = KeptParts::Batch(parts, engine.shareable().share(batch.frames));
+        pending_replies.kept = Some(KeptRequest::new(sequence, parts));
     }
     for (number, id, reply) in known {
         // It was counted when it was refused, and was never in progress.

@@ -15,7 +15,7 @@ use crate::metrics::ErrorKind;
 use crate::protocol::client::BatchWriter;
 use crate::protocol::resp::reply;
 use crate::server::net::output::Output;
-use crate::server::replication::clients::multi_key::Rest;
+use crate::server::replication::clients::multi_key::KeptRequest;
 use crate::server::replication::clients::reply_to::{KeptReply, OperationResult};
 use crate::server::replication::clients::window::Window;
 use crate::server::session::Presence;
@@ -34,7 +34,7 @@ pub(crate) struct PendingReplies {
     /// Number of requests since one has named a key that was in use.
     since_repetition: u32,
     /// Parts of the newest request that were not started.
-    pub(crate) kept: Option<Box<Rest>>,
+    pub(crate) kept: Option<Box<KeptRequest>>,
     /// Number of parts that were started and not answered.
     under_way: usize,
     /// Bytes of the requests, and of replies that wait for earlier ones.

@@ -1,7 +1,7 @@
 //! Starts clients' requests at the replicas of their keys.
 //!
 //! Invariant: a request is started, runs on this worker, or waits for earlier ones. Parts of a request with many keys
-//! may start later (`rest`).
+//! may start later (`multi_key`).
 
 use crate::command::blocking::Shape;
 use crate::command::codec::OVERHEAD_BYTES_MAX;
@@ -18,7 +18,7 @@ use crate::server::execute::reads::read_one;
 use crate::server::net::output::Output;
 use crate::server::replication::clients::given::Given;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
-use crate::server::replication::clients::multi_key::{KeyParts, Parts, Rest};
+use crate::server::replication::clients::multi_key::{KeptParts, KeptRequest, KeyParts, Unstarted};
 use crate::server::replication::clients::pending_replies::{Combine, PendingReplies, Until};
 use crate::server::replication::clients::programs::Programs;
 use crate::server::replication::clients::reply_to::{DiskWait, Recipient, ReplyTo};
@@ -162,18 +162,10 @@ impl Dispatcher<'_, '_> {
 
     /// Starts an operation on one key, unless it must wait.
     #[inline]
-    fn begin_key(
-        &mut self,
-        given: Given,
-        combine: Combine,
-        key: &[u8],
-        key_operation: KeyOperation<'_>,
-    ) -> Dispatch {
-        let owner = self.owner();
+    fn begin_key(&mut self, combine: Combine, part: Part<'_>) -> Dispatch {
+        let (owner, key, hash) = (self.owner(), part.key, part.hash);
         let Self { engine, operations, client, .. } = self;
-        let Given { operation, dialect, hash, context, .. } = given;
         let pending_replies = client.pending_replies.get_or_insert_default();
-        let part = Part { number: 0, operation, context, dialect, key, hash, key_operation };
         if pending_replies.concerns(hash) {
             if pending_replies.is_exclusive() {
                 pending_replies.wait_until(Until::Empty);
@@ -241,9 +233,8 @@ impl Dispatcher<'_, '_> {
     fn begin_each(&mut self, given: Given, each: PerKey, keys: usize, arguments: &Arguments<'_>) -> Dispatch {
         if keys == 1 {
             let command = each.of_key(&arguments[1], || &arguments[2]);
-            let (key, key_operation) =
-                KeyOperation::of(&command, given.context.level, given.dialect).expect("it has one key");
-            return self.begin_key(given, Combine::Each(each), key, key_operation);
+            return self
+                .begin_key(Combine::Each(each), Part::of(&command, &given, 0).expect("it has one key"));
         }
         let mut hashes = [KeyHash(0); KEYS_BESIDE_OTHERS_MAX];
         let hashes = hashes.get_mut(..keys).unwrap_or_default();
@@ -289,10 +280,10 @@ impl Dispatcher<'_, '_> {
             }
             return Dispatch::Started;
         }
-        let budget = &mut engine.budget;
-        if !operations.begin_keys(shared, budget, pending_replies, owner, sequence, &mut parts, arguments) {
-            let parts = Parts::Keys(parts, engine.own(arguments));
-            pending_replies.kept = Some(Box::new(Rest::new(sequence, parts)));
+        let unstarted = Unstarted::Keys(&mut parts, *arguments);
+        if !operations.begin_parts(shared, &mut engine.budget, pending_replies, owner, sequence, unstarted) {
+            let parts = KeptParts::Keys(parts, engine.own(arguments));
+            pending_replies.kept = Some(KeptRequest::new(sequence, parts));
         }
         Dispatch::Started
     }
@@ -351,13 +342,12 @@ impl Dispatcher<'_, '_> {
                 Dispatch::Started
             }
             Command::Read { .. } | Command::Update { .. } => {
-                let (key, key_operation) =
-                    KeyOperation::of(&command, given.context.level, given.dialect).expect("it has one key");
+                let part = Part::of(&command, given, 0).expect("it has one key");
                 let bytes_max = self.engine.shared.settings.value_bytes_max() + OVERHEAD_BYTES_MAX;
-                if key_operation.bytes() > bytes_max {
+                if part.key_operation.bytes() > bytes_max {
                     return Err(CommandError::ValueTooLarge);
                 }
-                self.begin_key(*given, Combine::One, key, key_operation)
+                self.begin_key(Combine::One, part)
             }
             Command::PerKey { each, keys, arguments } => {
                 let context =

@@ -24,10 +24,9 @@ use crate::message::peer::{
 };
 use crate::protocol::FrameLimits;
 use crate::protocol::peer::PeerMessage;
-use crate::protocol::resp::request::Arguments;
 use crate::server::replication::clients::combining::CombinedWrites;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
-use crate::server::replication::clients::multi_key::{BatchParts, KeyParts, Parts};
+use crate::server::replication::clients::multi_key::Unstarted;
 use crate::server::replication::clients::pending_replies::PendingReplies;
 use crate::server::replication::clients::reply_to::{DiskWait, Recipient, ReplyTo};
 use crate::server::replication::coordinating::outbox::Outbox;
@@ -326,67 +325,35 @@ impl Operations {
         );
     }
 
-    /// Starts operations on further keys of a command; returns `true` if none are left.
-    #[expect(clippy::too_many_arguments, reason = "each is lent by another part of the worker")]
-    pub(crate) fn begin_keys(
+    /// Starts as many parts of a request as the connection's share allows; returns `true` if none are left.
+    pub(crate) fn begin_parts(
         &mut self,
         shared: &Shared,
         budget: &mut Budget,
         pending_replies: &mut PendingReplies,
         owner: Owner,
         sequence: u64,
-        parts: &mut KeyParts,
-        arguments: &Arguments<'_>,
+        mut unstarted: Unstarted<'_>,
     ) -> bool {
         while self.share(pending_replies) > 0 {
-            pending_replies.leave_out(sequence, parts.look_ahead(arguments, &shared.store, budget));
-            if parts.is_searching() {
-                self.unscanned.push(owner);
-                return false;
-            }
-            let Some(part) = parts.take(arguments) else { break };
+            let part = match &mut unstarted {
+                Unstarted::Keys(parts, arguments) => {
+                    pending_replies.leave_out(sequence, parts.look_ahead(arguments, &shared.store, budget));
+                    if parts.is_searching() {
+                        self.unscanned.push(owner);
+                        return false;
+                    }
+                    parts.take(arguments)
+                }
+                Unstarted::Batch(parts, frames) => parts.take(frames, &shared.store),
+            };
+            let Some(part) = part else { break };
             self.begin_part(shared, pending_replies, owner, sequence, part);
         }
-        parts.left() == 0
-    }
-
-    /// The same for the requests of a batch.
-    pub(crate) fn begin_requests(
-        &mut self,
-        shared: &Shared,
-        pending_replies: &mut PendingReplies,
-        owner: Owner,
-        sequence: u64,
-        parts: &mut BatchParts,
-        frames: &[u8],
-    ) -> bool {
-        while self.share(pending_replies) > 0
-            && let Some(part) = parts.take(frames, &shared.store)
-        {
-            self.begin_part(shared, pending_replies, owner, sequence, part);
+        match unstarted {
+            Unstarted::Keys(parts, _) => parts.left() == 0,
+            Unstarted::Batch(parts, _) => parts.left() == 0,
         }
-        parts.left() == 0
-    }
-
-    /// Starts further parts of a connection's request.
-    pub(crate) fn resume_multi_key(
-        &mut self,
-        shared: &Shared,
-        budget: &mut Budget,
-        pending_replies: &mut PendingReplies,
-        owner: Owner,
-    ) {
-        let Some(mut kept) = pending_replies.kept.take() else { return };
-        let sequence = kept.sequence;
-        let all_begun = match &mut kept.parts {
-            Parts::Keys(parts, words) => {
-                self.begin_keys(shared, budget, pending_replies, owner, sequence, parts, &words.arguments())
-            }
-            Parts::Batch(parts, frames) => {
-                self.begin_requests(shared, pending_replies, owner, sequence, parts, frames)
-            }
-        };
-        pending_replies.kept = if all_begun { None } else { Some(kept) };
     }
 
     /// Proposes a change of this worker's client, here or on the worker that proposes for the key.
