@@ -51,9 +51,8 @@ use crate::types::{Epoch, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
 
 pub(crate) use clients::native::begin as begin_native;
 pub(crate) use clients::pending_replies::{PartReply, PendingReplies};
-pub(crate) use clients::reply_to::{Finished, KeptReply, Recipient, ReplyTo};
+pub(crate) use clients::reply_to::{Finished, KeptReply, Owner, Recipient, ReplyTo};
 pub(crate) use clients::requests::{Client, Dispatch};
-pub(crate) use coordinating::operations::Owner;
 
 use clients::programs::Programs;
 use clients::requests::Dispatcher;

@@ -10,7 +10,7 @@ use crate::program::waiter::Waiter;
 use crate::server::execute::engine::Engine;
 use crate::server::replication::Replication;
 use crate::server::replication::clients::programs::Tried;
-use crate::server::replication::clients::reply_to::{DiskWait, Recipient, ReplyTo};
+use crate::server::replication::clients::reply_to::{Owner, Recipient, ReplyTo};
 use crate::types::{KeyHash, NodeNumber};
 
 impl Replication {
@@ -28,21 +28,9 @@ impl Replication {
         if programs.last_number.is_none() || operations.view.ring.replicas() == 0 {
             return Err(Failure::Refused(Cause::NotOpen).into());
         }
-        let reply_to = ReplyTo {
-            connection: 0,
-            session: waiter.session,
-            sequence: waiter.since,
-            recipient: Recipient::Try,
-            operation: 0,
-            level: None,
-            received: engine.now,
-            begun: engine.now,
-            local_ns: 0,
-            disk: DiskWait::default(),
-            awaited: None,
-            dialect: Dialect::Resp(program.setting.resp),
-            read: None,
-        };
+        let owner = Owner { slot: 0, session: waiter.session, received: engine.now, begun: engine.now };
+        let dialect = Dialect::Resp(program.setting.resp);
+        let reply_to = ReplyTo { recipient: Recipient::Try, ..ReplyTo::new(owner, waiter.since, 0, dialect) };
         programs.begin((program, reply_to), operations, &engine.shared);
         Ok(())
     }

@@ -34,12 +34,12 @@ use crate::server::machine::clock::Clock;
 use crate::server::net::output::Output;
 use crate::server::replication::clients::given::Given;
 use crate::server::replication::clients::key_operation::KeyOperation;
-use crate::server::replication::clients::pending_replies::{Combine, Until};
-use crate::server::replication::clients::reply_to::{DiskWait, Finished, KeptReply, Recipient, ReplyTo};
+use crate::server::replication::clients::pending_replies::Until;
+use crate::server::replication::clients::reply_to::{Finished, KeptReply, Recipient, ReplyTo};
 use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
 use crate::server::replication::clients::scans::ClusterScans;
 use crate::server::replication::clients::series::{AllSeries, SeriesCommand};
-use crate::server::replication::coordinating::operations::{Operations, Owner};
+use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::coordinating::waiting::Waiting;
 use crate::server::session::transaction::Stage;
 use crate::server::shared::Shared;
@@ -169,28 +169,10 @@ impl Dispatcher<'_, '_> {
         if self.programs.last_number.is_none() || self.operations.view.ring.replicas() == 0 {
             return Err(Failure::Refused(Cause::NotOpen).into());
         }
-        let Owner { slot, session, received, begun } = self.owner();
-        let pending_replies = self.client.pending_replies.get_or_insert_default();
-        let sequence = pending_replies.add(&[], Combine::One, 1, silent);
-        let first = program.commands.get(0).and_then(|command| command.get(1));
-        pending_replies.note_about(first.unwrap_or_default());
-        pending_replies.note_begun(sequence, program.commands.bytes());
-        pending_replies.is_series = form == Form::InSeries;
-        let reply_to = ReplyTo {
-            connection: slot,
-            session,
-            sequence,
-            recipient: Recipient::Part(0),
-            operation: given.operation,
-            level: Some(Level::Linearizable),
-            received,
-            begun,
-            local_ns: 0,
-            disk: DiskWait::default(),
-            awaited: None,
-            dialect: given.dialect,
-            read: None,
-        };
+        let first = program.commands.get(0).and_then(|command| command.get(1)).unwrap_or_default();
+        let mut reply_to = self.add_exclusive(given, first, program.commands.bytes(), silent);
+        reply_to.level = Some(Level::Linearizable);
+        self.client.pending_replies.get_or_insert_default().is_series = form == Form::InSeries;
         let shared = &self.engine.shared;
         let spec = entry(CommandId(given.operation));
         let is_script = matches!(spec.subject, Subject::Program(ProgramCommand::Eval { .. }));

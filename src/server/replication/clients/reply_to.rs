@@ -69,7 +69,37 @@ pub(crate) struct DiskWait {
     answers: u32,
 }
 
+/// The request to which a part belongs.
+#[derive(Clone, Copy)]
+pub(crate) struct Owner {
+    pub(crate) slot: usize,
+    pub(crate) session: u64,
+    /// When the request was read.
+    pub(crate) received: Timestamp,
+    pub(crate) begun: Timestamp,
+}
+
 impl ReplyTo {
+    /// The only part of a request, without a level.
+    #[inline]
+    pub(crate) fn new(owner: Owner, sequence: u64, operation: u16, dialect: Dialect) -> Self {
+        Self {
+            connection: owner.slot,
+            session: owner.session,
+            sequence,
+            recipient: Recipient::Part(0),
+            operation,
+            level: None,
+            received: owner.received,
+            begun: owner.begun,
+            local_ns: 0,
+            disk: DiskWait::default(),
+            awaited: None,
+            dialect,
+            read: None,
+        }
+    }
+
     fn age_us(&self, now: Timestamp) -> u32 {
         u32::try_from(now.nanos_since(self.begun) / 1000).unwrap_or(u32::MAX)
     }

@@ -21,9 +21,9 @@ use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::multi_key::{KeptParts, KeptRequest, KeyParts, Unstarted};
 use crate::server::replication::clients::pending_replies::{Combine, PendingReplies, Until};
 use crate::server::replication::clients::programs::Programs;
-use crate::server::replication::clients::reply_to::{DiskWait, Recipient, ReplyTo};
+use crate::server::replication::clients::reply_to::{Owner, ReplyTo};
 use crate::server::replication::clients::scans::ClusterScans;
-use crate::server::replication::coordinating::operations::{Operations, Owner};
+use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::coordinating::waiting::Waiting;
 use crate::server::session::Session;
 use crate::space::Space;
@@ -301,31 +301,27 @@ impl Dispatcher<'_, '_> {
         }
     }
 
+    /// Adds a request that may concern any key, and for which `bytes` are kept. `about` is for the slow log.
+    pub(super) fn add_exclusive(
+        &mut self,
+        given: Given,
+        about: &[u8],
+        bytes: usize,
+        silent: bool,
+    ) -> ReplyTo {
+        let pending_replies = self.client.pending_replies.get_or_insert_default();
+        let sequence = pending_replies.add(&[], Combine::One, 1, silent);
+        pending_replies.note_about(about);
+        pending_replies.note_begun(sequence, bytes);
+        ReplyTo::new(self.owner(), sequence, given.operation, given.dialect)
+    }
+
     /// Starts a scan of all keys, after all earlier requests. No request is started before it ends.
     fn begin_scan(&mut self, given: Given, scan: Scan) -> Dispatch {
         if self.waits_for_all() {
             return Dispatch::Deferred;
         }
-        let Owner { slot, session, received, begun } = self.owner();
-        let pending_replies = self.client.pending_replies.get_or_insert_default();
-        let sequence = pending_replies.add(&[], Combine::One, 1, self.client.silent);
-        pending_replies.note_about(scan.pattern());
-        pending_replies.note_begun(sequence, 0);
-        let reply_to = ReplyTo {
-            connection: slot,
-            session,
-            sequence,
-            recipient: Recipient::Part(0),
-            operation: given.operation,
-            level: None,
-            received,
-            begun,
-            local_ns: 0,
-            disk: DiskWait::default(),
-            awaited: None,
-            dialect: given.dialect,
-            read: None,
-        };
+        let reply_to = self.add_exclusive(given, scan.pattern(), 0, self.client.silent);
         self.scans.begin(self.operations, &self.engine.shared, reply_to, scan);
         Dispatch::Started
     }

@@ -28,7 +28,7 @@ use crate::server::replication::clients::combining::CombinedWrites;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::multi_key::Unstarted;
 use crate::server::replication::clients::pending_replies::PendingReplies;
-use crate::server::replication::clients::reply_to::{DiskWait, Recipient, ReplyTo};
+use crate::server::replication::clients::reply_to::{Owner, Recipient, ReplyTo};
 use crate::server::replication::coordinating::outbox::Outbox;
 use crate::server::replication::coordinating::waiting::{Destination, OwnAnswer, ProposalRequester, Waiting};
 use crate::server::replication::links::inbound_links::InboundLinks;
@@ -40,16 +40,6 @@ use crate::server::shared::messages::ToWorker;
 use crate::server::shared::until_saved::UntilSaved;
 use crate::store::{Store, is_long};
 use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
-
-/// The request to which a part belongs.
-#[derive(Clone, Copy)]
-pub(crate) struct Owner {
-    pub(crate) slot: usize,
-    pub(crate) session: u64,
-    /// When the request was read.
-    pub(crate) received: Timestamp,
-    pub(crate) begun: Timestamp,
-}
 
 /// The operations of one worker.
 pub(crate) struct Operations {
@@ -294,19 +284,10 @@ impl Operations {
     ) {
         pending_replies.note_begun(sequence, part.bytes());
         let reply_to = ReplyTo {
-            connection: owner.slot,
-            session: owner.session,
-            sequence,
             recipient: Recipient::Part(part.number),
-            operation: part.operation,
             level: Some(part.key_operation.level(part.context.level)),
-            received: owner.received,
-            begun: owner.begun,
-            local_ns: 0,
-            disk: DiskWait::default(),
-            awaited: None,
-            dialect: part.dialect,
             read: part.key_operation.read(),
+            ..ReplyTo::new(owner, sequence, part.operation, part.dialect)
         };
         if let KeyOperation::Read(_) = part.key_operation {
             if let Some((client, _)) = self.shared_read(&part) {
