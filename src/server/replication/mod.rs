@@ -58,7 +58,6 @@ use clients::programs::Programs;
 use clients::requests::Dispatcher;
 use clients::scans::ClusterScans;
 use coordinating::evaluation::Returned;
-use coordinating::local::LocalReplica;
 use coordinating::operations::Operations;
 use coordinating::outbox::Outbox;
 use coordinating::replies::Replies;
@@ -66,6 +65,7 @@ use links::inbound_link::{Host, ReplicaRequests};
 use links::inbound_links::{InboundLinks, InboundMessages};
 use links::outbound::{LinkEvents, Links, Listeners};
 use links::relay::Relay;
+use serving::requests::LocalReplica;
 use upkeep::anti_entropy::{RoundContext, Rounds, floor_at};
 use upkeep::recovery::Recoveries;
 use upkeep::unresolved::resolve_overdue;
@@ -191,7 +191,7 @@ impl Replication {
         }
         operations.coordinator.set_times(cluster_view.operation_timeout, cluster_view.drift_max);
         operations.outbox.set_value_bytes_max(cluster_view.value_bytes_max);
-        let PublishedView { epoch, role, drift_max, receiving, paused, .. } = *cluster_view;
+        let PublishedView { epoch, role, drift_max, .. } = *cluster_view;
         self.clock_stepped_ms = cluster_view.clock_stepped_ms;
         if epoch != self.replica.epoch {
             self.rounds.note_return(now);
@@ -215,7 +215,7 @@ impl Replication {
         // The first worker does the recovery of the node.
         if self.index == 0 {
             let Self { recoveries, operations, cluster, .. } = self;
-            recoveries.consider(now, (receiving, paused), role, operations, cluster, store);
+            recoveries.consider(now, cluster_view, operations, cluster, store);
         }
     }
 

@@ -31,7 +31,7 @@ impl Replication {
         let owner = Owner { slot: 0, session: waiter.session, received: engine.now, begun: engine.now };
         let dialect = Dialect::Resp(program.setting.resp);
         let reply_to = ReplyTo { recipient: Recipient::Try, ..ReplyTo::new(owner, waiter.since, 0, dialect) };
-        programs.begin((program, reply_to), operations, &engine.shared);
+        programs.begin(program, reply_to, operations, &engine.shared);
         Ok(())
     }
 

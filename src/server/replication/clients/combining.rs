@@ -144,7 +144,7 @@ impl CombinedWrites {
     /// Passes each operation to `begin`, with its clients, its key and its context, and forgets them all.
     pub(crate) fn drain(
         &mut self,
-        mut begin: impl FnMut((ReplyTo, Vec<ReplyTo>), (&[u8], KeyHash), RequestContext, &KeyOperation<'_>),
+        mut begin: impl FnMut((ReplyTo, Vec<ReplyTo>), &[u8], KeyHash, RequestContext, &KeyOperation<'_>),
     ) {
         for (Combined { clients, key, context, write }, (hash, _)) in
             self.list.drain(..).zip(self.owners.drain(..))
@@ -155,7 +155,7 @@ impl CombinedWrites {
                     KeyOperation::Write(Action::Put { value: &self.bytes[value], expires_at })
                 }
             };
-            begin(clients, (&self.bytes[key], hash), context, &key_operation);
+            begin(clients, &self.bytes[key], hash, context, &key_operation);
         }
         self.bytes.clear();
         self.bytes.shrink_to(KEPT_BYTES_MAX);

@@ -185,7 +185,7 @@ impl Dispatcher<'_, '_> {
             let reads = spec.flags.has(Flags::READONLY) && !is_script;
             self.programs.series.add(SeriesCommand { program, reply_to, key, reads, is_script, rank: None });
         } else {
-            self.programs.begin((program, reply_to), self.operations, shared);
+            self.programs.begin(program, reply_to, self.operations, shared);
         }
         Ok(())
     }
@@ -243,7 +243,8 @@ impl Offered {
                     operations,
                     &shared.store,
                     Waiting::Nobody,
-                    (&key_of(script.sha()), change),
+                    &key_of(script.sha()),
+                    change,
                     false,
                     true,
                 );
@@ -257,14 +258,15 @@ fn propose(
     operations: &mut Operations,
     store: &Store,
     waiting: Waiting,
-    (key, change): (&[u8], Vec<u8>),
+    key: &[u8],
+    change: Vec<u8>,
     durable: bool,
     adds: bool,
 ) {
     let (hash, context) = (store.hash(key), RequestContext { level: Level::Linearizable, durable });
     let change = KeyOperation::Change { change, reads: false, is_combinable: false };
     if adds {
-        operations.begin_or_postpone(store, waiting, (key, hash), context, &change);
+        operations.begin_or_postpone(store, waiting, key, hash, context, &change);
     } else {
         operations.begin(waiting, key, hash, context, &change);
     }
@@ -335,7 +337,8 @@ impl Programs {
 
     pub(super) fn begin(
         &mut self,
-        (program, reply_to): (Program, ReplyTo),
+        program: Program,
+        reply_to: ReplyTo,
         operations: &mut Operations,
         shared: &Shared,
     ) {
@@ -360,8 +363,8 @@ impl Programs {
         }
         self.take_listings(operations);
         let until = clock.now().after(TURN_MAX);
-        for next in self.series.begin_due(operations, &shared.store, || clock.now() > until) {
-            self.begin(next, operations, shared);
+        for (program, reply_to) in self.series.begin_due(operations, &shared.store, || clock.now() > until) {
+            self.begin(program, reply_to, operations, shared);
         }
         self.with(operations, shared, |transactions, surroundings| {
             transactions.advance(surroundings, || clock.now() > until);
@@ -374,7 +377,7 @@ impl Programs {
             match output {
                 transaction::Output::Change { ticket, key, change, durable, adds } => {
                     let waiting = ticket.map_or(Waiting::Nobody, Waiting::Step);
-                    propose(operations, store, waiting, (&key, change), durable, adds);
+                    propose(operations, store, waiting, &key, change, durable, adds);
                 }
                 transaction::Output::MakeRoom { bytes } => operations.want_room(bytes),
                 transaction::Output::Repair { key } => {

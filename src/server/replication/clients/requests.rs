@@ -178,7 +178,7 @@ impl Dispatcher<'_, '_> {
                 return Dispatch::Deferred;
             }
         }
-        if lacks_room(pending_replies, operations, (1, part.bytes()), engine.limits.request_bytes_max) {
+        if lacks_room(pending_replies, operations, 1, part.bytes(), engine.limits.request_bytes_max) {
             return Dispatch::Deferred;
         }
         let sequence = pending_replies.add(&[hash], combine, 1, client.silent);
@@ -265,9 +265,9 @@ impl Dispatcher<'_, '_> {
             pending_replies.wait_until(Until::Free(hashes[*number]));
             return Dispatch::Deferred;
         }
-        let wanted = || (keys, arguments.iter_from(1, 1).map(<[u8]>::len).sum());
+        let bytes = || arguments.iter_from(1, 1).map(<[u8]>::len).sum();
         if !pending_replies.is_empty()
-            && lacks_room(pending_replies, operations, wanted(), engine.limits.request_bytes_max)
+            && lacks_room(pending_replies, operations, keys, bytes(), engine.limits.request_bytes_max)
         {
             return Dispatch::Deferred;
         }
@@ -364,7 +364,8 @@ impl Dispatcher<'_, '_> {
 fn lacks_room(
     pending_replies: &mut PendingReplies,
     operations: &Operations,
-    (count, bytes): (usize, usize),
+    count: usize,
+    bytes: usize,
     bytes_max: usize,
 ) -> bool {
     let too_many = operations.share(pending_replies) < count || operations.is_full(pending_replies);

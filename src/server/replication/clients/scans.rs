@@ -374,7 +374,7 @@ impl ClusterScans {
     fn finish(&mut self, operations: &mut Operations, slot: usize, reply: Reply<'_>) {
         let Some(task) = self.tasks.try_remove(slot) else { return };
         let Outbox { replies, turn, .. } = &mut operations.outbox;
-        replies.write_reply(task.reply_to, reply, (Version::default(), None), None, turn);
+        replies.write_reply(task.reply_to, reply, Version::default(), None, None, turn);
     }
 
     /// Uses a page for the purpose of its scan.

@@ -1,13 +1,12 @@
 //! The replica of this node, as this worker's coordinator uses it.
 //!
-//! Invariant: it gets the same messages as replicas on other nodes, and answers each exactly once. [`Replica`] serves
-//! the requests.
+//! Invariant: it gets the same messages as replicas on other nodes, and answers each exactly once. [`serve_request`]
+//! serves them.
 
 use bytes::Bytes;
 
 use crate::cluster::coordinator::Effects;
 use crate::cluster::forwarding::OwnedProposal;
-use crate::cluster::replica::Replica;
 use crate::command::budget::Budget;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
 use crate::message::peer::{
@@ -18,18 +17,9 @@ use crate::server::machine::clock::Clock;
 use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::coordinating::waiting::OwnAnswer;
 use crate::server::replication::serving::lookahead::Lookahead;
-use crate::server::replication::serving::requests::{next_message, serve_request};
-use crate::server::shared::cluster::ClusterHandle;
+use crate::server::replication::serving::requests::{LocalReplica, next_message, serve_request};
 use crate::store::{Shareable, Store};
-use crate::types::{NodeNumber, WallTime};
-
-/// The state that is needed to serve requests.
-pub(crate) struct LocalReplica<'r> {
-    pub(crate) cluster: &'r ClusterHandle,
-    pub(crate) replica: &'r Replica,
-    pub(crate) store: &'r Store,
-    pub(crate) wall: WallTime,
-}
+use crate::types::NodeNumber;
 
 impl LocalReplica<'_> {
     /// Serves requests until there are none or the budget is spent; an answer may lead to further requests. Returns
@@ -160,7 +150,7 @@ impl LocalReplica<'_> {
             }
             told = Some(answer.result.with_value(&[]));
         };
-        serve_request((request, shareable), self.cluster, self.replica, view, self.store, self.wall, keep);
+        serve_request(request, shareable, *self, view, keep);
         let Some(result) = told else { return };
         if !long.is_empty() {
             outbox.announce_shareable(&long);

@@ -33,7 +33,7 @@ use crate::server::replication::coordinating::outbox::Outbox;
 use crate::server::replication::coordinating::waiting::{Destination, OwnAnswer, ProposalRequester, Waiting};
 use crate::server::replication::links::inbound_links::InboundLinks;
 use crate::server::replication::serving::requests::next_message;
-use crate::server::replication::upkeep::cache::{Cache, padding_bytes};
+use crate::server::replication::upkeep::cache::{Cache, ClientWrite, ClusterSize};
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
@@ -178,13 +178,13 @@ impl Operations {
             return;
         }
         let mut combined = std::mem::take(&mut self.combined);
-        combined.drain(|(first, others), key, context, key_operation| {
+        combined.drain(|(first, others), key, hash, context, key_operation| {
             let waiting = if others.is_empty() {
                 Waiting::Client(first)
             } else {
                 Waiting::Clients { place: self.outbox.combined.insert((first, others)), begun: first.begun }
             };
-            self.begin_or_postpone(store, waiting, key, context, key_operation);
+            self.begin_or_postpone(store, waiting, key, hash, context, key_operation);
         });
         self.combined = combined;
     }
@@ -195,7 +195,8 @@ impl Operations {
         &mut self,
         store: &Store,
         waiting: Waiting,
-        (key, hash): (&[u8], KeyHash),
+        key: &[u8],
+        hash: KeyHash,
         context: RequestContext,
         key_operation: &KeyOperation<'_>,
     ) {
@@ -206,10 +207,8 @@ impl Operations {
                 Level::All => false,
             });
         }
-        let write = || (key_operation, padding_bytes(store, (key, hash), key_operation));
-        if !self.cache.is_on()
-            || !self.cache.postpones(waiting, (key, hash), context, write(), &mut self.outbox)
-        {
+        let write = ClientWrite { key, hash, context, operation: key_operation };
+        if !self.cache.is_on() || !self.cache.postpones(waiting, write, store, &mut self.outbox) {
             self.begin(waiting, key, hash, context, key_operation);
         }
     }
@@ -223,10 +222,10 @@ impl Operations {
     /// `role` is that of the local replica.
     #[inline]
     pub(crate) fn make_room(&mut self, store: &Store, role: ReplicaRole, grace: Duration) {
-        let writers =
-            (self.coordinator.share().workers as usize, self.view.ring.replicas(), self.view.ring.owners());
+        let (workers, ring) = (self.coordinator.share().workers as usize, &self.view.ring);
+        let size = ClusterSize { workers, replicas: ring.replicas(), nodes: ring.owners() };
         let under_way = self.coordinator.under_way() + self.forwarding.under_way();
-        self.cache.observe(store, role, writers, grace, under_way, &mut self.outbox);
+        self.cache.observe(store, role, size, grace, under_way, &mut self.outbox);
         for count in 0.. {
             let Some(mut next) = self.cache.next(self.turn_at, store, count) else { break };
             if let Some(value) = next.shared().filter(|value| is_long(value)) {
@@ -296,14 +295,8 @@ impl Operations {
         } else if pending_replies.may_repeat() && part.is_combinable() {
             return self.combined.add(reply_to, part);
         }
-        let Part { key, hash, context, key_operation, .. } = part;
-        self.begin_or_postpone(
-            &shared.store,
-            Waiting::Client(reply_to),
-            (key, hash),
-            context,
-            &key_operation,
-        );
+        let (waiting, Part { key, hash, context, key_operation, .. }) = (Waiting::Client(reply_to), part);
+        self.begin_or_postpone(&shared.store, waiting, key, hash, context, &key_operation);
     }
 
     /// Starts as many parts of a request as the connection's share allows; returns `true` if none are left.

@@ -47,7 +47,7 @@ impl Replies {
                     DELV => versions::delv_reply(&reply),
                     _ => reply,
                 };
-                self.write_reply(reply_to, reply, (version, None), found, turn);
+                self.write_reply(reply_to, reply, version, None, found, turn);
             }
             Err(error) => self.finish(reply_to, error.into(), turn),
         }
@@ -74,10 +74,17 @@ impl Replies {
                 let tells_version = reply_to.operation == SETV;
                 let reply =
                     if tells_version { versions::setv_reply(Reply::Done, version) } else { Reply::Done };
-                return self.write_reply(reply_to, reply, (version, None), None, turn);
+                return self.write_reply(reply_to, reply, version, None, None, turn);
             }
             coordinator::KeyReply::Removed { existed } => {
-                return self.write_reply(reply_to, Reply::Removed(existed), Default::default(), None, turn);
+                return self.write_reply(
+                    reply_to,
+                    Reply::Removed(existed),
+                    Version::default(),
+                    None,
+                    None,
+                    turn,
+                );
             }
             _ => None,
         };
@@ -88,8 +95,8 @@ impl Replies {
             turn.note_work(current.map_or(0, |current| current.value.len()));
         }
         let reply = read.evaluate(current, WallTime(turn.wall_ms));
-        let of_key = current.map_or_else(Default::default, |current| (current.version, current.expires_at));
-        self.write_reply(reply_to, reply, of_key, Some(current.is_some()), turn);
+        let (version, expires_at) = current.map(|it| (it.version, it.expires_at)).unwrap_or_default();
+        self.write_reply(reply_to, reply, version, expires_at, Some(current.is_some()), turn);
     }
 
     /// Replies to a client; `version` and expiry time are those of the key.
@@ -98,7 +105,8 @@ impl Replies {
         &mut self,
         reply_to: ReplyTo,
         reply: Reply<'_>,
-        (version, expires_at): (Version, Option<WallTime>),
+        version: Version,
+        expires_at: Option<WallTime>,
         found: Option<bool>,
         turn: &Turn,
     ) {

@@ -35,7 +35,7 @@ use crate::server::net::stream::Stream;
 use crate::server::replication::links::unsaved::{UnsavedAnswers, write_answer};
 use crate::server::replication::serving::lookahead::Lookahead;
 use crate::server::replication::serving::pages::list_for;
-use crate::server::replication::serving::requests::serve_request;
+use crate::server::replication::serving::requests::{LocalReplica, serve_request};
 use crate::server::shared::cluster::ClusterHandle;
 use crate::store::{Journal, Shareable, Store};
 use crate::types::{NodeNumber, Timestamp, WallTime};
@@ -331,16 +331,22 @@ impl Answers<'_> {
         output: &mut Outgoing,
     ) {
         let Host { cluster, replica, view, store, now, wall, .. } = *host;
-        serve_request((request, long), cluster, replica, view, store, wall, |answer, found| {
-            let is_bulky = matches!(request.task, ReplicaTask::Read)
-                && answer.result.value().len() >= BULKY_VALUE_BYTES_MIN;
-            if !is_bulky || self.postponed.is_empty() && !output.is_busy() && !self.unsaved.is_busy() {
-                self.add(answer, found, output);
-            } else if !self.postponed.add(now, request) {
-                let result = ReplicaResult::Refused(ReplicaRefusal::NotServing);
-                self.add(&ReplicaResponse { result, ..*answer }, found, output);
-            }
-        });
+        serve_request(
+            request,
+            long,
+            LocalReplica { cluster, replica, store, wall },
+            view,
+            |answer, found| {
+                let is_bulky = matches!(request.task, ReplicaTask::Read)
+                    && answer.result.value().len() >= BULKY_VALUE_BYTES_MIN;
+                if !is_bulky || self.postponed.is_empty() && !output.is_busy() && !self.unsaved.is_busy() {
+                    self.add(answer, found, output);
+                } else if !self.postponed.add(now, request) {
+                    let result = ReplicaResult::Refused(ReplicaRefusal::NotServing);
+                    self.add(&ReplicaResponse { result, ..*answer }, found, output);
+                }
+            },
+        );
     }
 
     /// Serves postponed reads while the link has room.
@@ -350,8 +356,8 @@ impl Answers<'_> {
             && !self.unsaved.is_busy()
             && let Some(read) = self.postponed.take(now)
         {
-            let read = (&read.request(now), Shareable(None));
-            serve_request(read, cluster, replica, view, store, wall, |answer, found| {
+            let local = LocalReplica { cluster, replica, store, wall };
+            serve_request(&read.request(now), Shareable(None), local, view, |answer, found| {
                 self.add(answer, found, output);
             });
         }

@@ -25,7 +25,7 @@ use crate::server::net::link::{LINKS, Link, LinkError, LinkEvent};
 use crate::server::replication::clients::scans::ClusterScans;
 use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::upkeep::anti_entropy::Rounds;
-use crate::server::replication::upkeep::recovery::Recoveries;
+use crate::server::replication::upkeep::recovery::{ReceivedPage, Recoveries};
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::published_view::PublishedView;
 use crate::space::PREFIX_BYTES;
@@ -114,8 +114,8 @@ impl Listeners<'_> {
             PeerMessage::Page(page) => {
                 self.pages += 1;
                 if let Some(recovering) = self.recoveries.as_mut() {
-                    let page = (&page, Shareable(long));
-                    recovering.take(self.clock, node, page, self.cluster, self.store, self.wall);
+                    let page = ReceivedPage { from: node, page: &page, long: Shareable(long) };
+                    recovering.take(self.clock, page, self.cluster, self.store, self.wall);
                 }
             }
             // Requests travel on the links that the other node has opened.

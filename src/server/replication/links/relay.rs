@@ -70,14 +70,8 @@ impl Replication {
         }
         for (carrier, frames) in mem::take(&mut self.received.relayed) {
             let receiver = self.relay.receivers.entry(carrier).or_default();
-            if receive(
-                engine,
-                carrier,
-                (receiver, &mut self.relay.followers),
-                &frames,
-                &self.operations.limits,
-            )
-            .is_none()
+            if receive(engine, carrier, receiver, &mut self.relay.followers, &frames, &self.operations.limits)
+                .is_none()
                 && self.inbound_links.is_open(carrier.slot, carrier.serial)
             {
                 self.inbound_links.close(engine.now, carrier.slot, &LinkError::Stream);
@@ -126,7 +120,8 @@ impl Replication {
 fn receive(
     engine: &Engine,
     carrier @ Carrier { node, .. }: Carrier,
-    (receiver, followers): (&mut StreamReceiver, &mut Followers),
+    receiver: &mut StreamReceiver,
+    followers: &mut Followers,
     mut frames: &[u8],
     limits: &FrameLimits,
 ) -> Option<()> {

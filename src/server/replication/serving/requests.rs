@@ -11,16 +11,23 @@ use crate::store::sharing_cells::SharingCells;
 use crate::store::{Shareable, Store};
 use crate::types::WallTime;
 
+/// The state that is needed to serve requests.
+#[derive(Clone, Copy)]
+pub(crate) struct LocalReplica<'r> {
+    pub(crate) cluster: &'r ClusterHandle,
+    pub(crate) replica: &'r Replica,
+    pub(crate) store: &'r Store,
+    pub(crate) wall: WallTime,
+}
+
 /// Serves a request. If its version is close to the persisted clock bound, has the bound raised; never for a refused
 /// request. Request and answer each come with the bytes that their value may be a part of.
 #[inline]
 pub(crate) fn serve_request(
-    (request, shareable): (&ReplicaRequest<'_>, Shareable<'_>),
-    cluster: &ClusterHandle,
-    replica: &Replica,
+    request: &ReplicaRequest<'_>,
+    shareable: Shareable<'_>,
+    LocalReplica { cluster, replica, store, wall }: LocalReplica<'_>,
     view: &RoutingView,
-    store: &Store,
-    wall: WallTime,
     reply: impl FnOnce(&ReplicaResponse<'_>, Shareable<'_>),
 ) {
     if view.receiving.is_some() && view.may_show_leftover(request, cluster.cleaned(), store) {

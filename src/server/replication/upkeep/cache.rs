@@ -85,11 +85,7 @@ fn reserved_bytes(key: &[u8], expires: bool) -> usize {
 }
 
 /// The zeros that an operation adds to the local value of its key by writing beyond its end.
-pub(crate) fn padding_bytes(
-    store: &Store,
-    (key, hash): (&[u8], KeyHash),
-    operation: &KeyOperation<'_>,
-) -> usize {
+fn padding_bytes(store: &Store, key: &[u8], hash: KeyHash, operation: &KeyOperation<'_>) -> usize {
     let KeyOperation::Change { change, .. } = operation else { return 0 };
     let update = (!Step::is_one(change)).then(|| updates(change).next()?.ok()).flatten();
     let offset = match update {
@@ -99,6 +95,23 @@ pub(crate) fn padding_bytes(
     };
     let present_bytes = store.inspect(hash, key, |cell| cell.map_or(0, |cell| cell.value().len()));
     (offset.min(VALUE_BYTES_MAX_BOUND as u64) as usize).saturating_sub(present_bytes)
+}
+
+/// An operation that may have to wait for room.
+#[derive(Clone, Copy)]
+pub(crate) struct ClientWrite<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) hash: KeyHash,
+    pub(crate) context: RequestContext,
+    pub(crate) operation: &'a KeyOperation<'a>,
+}
+
+/// The numbers of a node's workers, of a key's replicas, and of the nodes that own keys.
+#[derive(Clone, Copy)]
+pub(crate) struct ClusterSize {
+    pub(crate) workers: usize,
+    pub(crate) replicas: usize,
+    pub(crate) nodes: usize,
 }
 
 /// The state of one worker.
@@ -149,11 +162,11 @@ impl Cache {
     pub(crate) fn postpones(
         &mut self,
         waiting: Waiting,
-        (key, hash): (&[u8], KeyHash),
-        context: RequestContext,
-        (operation, padding_bytes): (&KeyOperation<'_>, usize),
+        ClientWrite { key, hash, context, operation }: ClientWrite<'_>,
+        store: &Store,
         outbox: &mut Outbox,
     ) -> bool {
+        let padding_bytes = padding_bytes(store, key, hash, operation);
         let bytes = key.len() + operation.bytes() + padding_bytes;
         let is_hopeless = self.pressure.is_some_and(|pressure| bytes > pressure.write_bytes_max);
         let expires = matches!(operation, KeyOperation::Write(Action::Put { expires_at: Some(_), .. }));
@@ -216,7 +229,7 @@ impl Cache {
         &mut self,
         store: &Store,
         role: ReplicaRole,
-        (workers, replicas, nodes): (usize, usize, usize),
+        ClusterSize { workers, replicas, nodes }: ClusterSize,
         grace: Duration,
         under_way: usize,
         outbox: &mut Outbox,

@@ -21,6 +21,7 @@ use crate::server::replication::coordinating::operations::Operations;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::events::ClusterEvent;
 use crate::server::shared::messages::{ToControl, Whole};
+use crate::server::shared::published_view::PublishedView;
 use crate::server::shared::saving::Doubt;
 use crate::store::{Shareable, Store};
 use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
@@ -44,6 +45,14 @@ pub(crate) struct Recovering {
     limited_log: LimitedLog,
     /// Time that merging took in this turn.
     worked_ns: u64,
+}
+
+/// A page with its source, and the bytes that its long value may be a part of.
+#[derive(Clone, Copy)]
+pub(crate) struct ReceivedPage<'a> {
+    pub(crate) from: NodeNumber,
+    pub(crate) page: &'a Page<'a>,
+    pub(crate) long: Shareable<'a>,
 }
 
 impl Recovering {
@@ -84,8 +93,7 @@ impl Recovering {
     pub(crate) fn take(
         &mut self,
         clock: Clock,
-        from: NodeNumber,
-        (page, long): (&Page<'_>, Shareable<'_>),
+        ReceivedPage { from, page, long }: ReceivedPage<'_>,
         cluster: &ClusterHandle,
         store: &Store,
         wall: WallTime,
@@ -119,7 +127,7 @@ impl Recovering {
         }
         for (key, cell) in page.cells.iter() {
             let merged = match &mut lowering {
-                Some(doubted) => doubted.merge(store, from, (key, cell), wall),
+                Some(doubted) => doubted.merge(store, from, key, cell, wall),
                 None => store.merge_of_page(store.hash(key), key, (cell, long), wall),
             };
             if merged.is_err() {
@@ -168,8 +176,7 @@ impl Recoveries {
     pub(crate) fn consider(
         &mut self,
         now: Timestamp,
-        (receiving, paused): (Option<Epoch>, bool),
-        role: ReplicaRole,
+        &PublishedView { receiving, paused, role, .. }: &PublishedView,
         operations: &mut Operations,
         cluster: &ClusterHandle,
         store: &Store,

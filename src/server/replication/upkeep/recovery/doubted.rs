@@ -104,7 +104,8 @@ impl Doubted {
         &mut self,
         store: &Store,
         source: NodeNumber,
-        (key, cell): (&[u8], Cell<'_>),
+        key: &[u8],
+        cell: Cell<'_>,
         wall: WallTime,
     ) -> Result<(), OutOfMemory> {
         let (hash, stamp, limit) = (store.hash(key), cell.version.stamp, limit(wall));
