@@ -51,15 +51,13 @@ use crate::types::{Epoch, NodeNumber, Stamp, Timestamp, WallTime, WriterId};
 
 pub(crate) use clients::native::begin as begin_native;
 pub(crate) use clients::pending_replies::{PartReply, PendingReplies};
-pub(crate) use clients::reply_to::{Finished, KeptReply, Recipient, ReplyTo};
+pub(crate) use clients::reply_to::{Finished, KeptReply, Owner, Recipient, ReplyTo};
 pub(crate) use clients::requests::{Client, Dispatch};
-pub(crate) use coordinating::operations::Owner;
 
 use clients::programs::Programs;
 use clients::requests::Dispatcher;
 use clients::scans::ClusterScans;
 use coordinating::evaluation::Returned;
-use coordinating::local::LocalReplica;
 use coordinating::operations::Operations;
 use coordinating::outbox::Outbox;
 use coordinating::replies::Replies;
@@ -67,6 +65,7 @@ use links::inbound_link::{Host, ReplicaRequests};
 use links::inbound_links::{InboundLinks, InboundMessages};
 use links::outbound::{LinkEvents, Links, Listeners};
 use links::relay::Relay;
+use serving::requests::LocalReplica;
 use upkeep::anti_entropy::{RoundContext, Rounds, floor_at};
 use upkeep::recovery::Recoveries;
 use upkeep::unresolved::resolve_overdue;
@@ -192,7 +191,7 @@ impl Replication {
         }
         operations.coordinator.set_times(cluster_view.operation_timeout, cluster_view.drift_max);
         operations.outbox.set_value_bytes_max(cluster_view.value_bytes_max);
-        let PublishedView { epoch, role, drift_max, receiving, paused, .. } = *cluster_view;
+        let PublishedView { epoch, role, drift_max, .. } = *cluster_view;
         self.clock_stepped_ms = cluster_view.clock_stepped_ms;
         if epoch != self.replica.epoch {
             self.rounds.note_return(now);
@@ -216,7 +215,7 @@ impl Replication {
         // The first worker does the recovery of the node.
         if self.index == 0 {
             let Self { recoveries, operations, cluster, .. } = self;
-            recoveries.consider(now, (receiving, paused), role, operations, cluster, store);
+            recoveries.consider(now, cluster_view, operations, cluster, store);
         }
     }
 
@@ -241,7 +240,7 @@ impl Replication {
         }
     }
 
-    /// Starts operations on further keys of a connection's multi-key request.
+    /// Starts further parts of a connection's command with several keys, or of its batch.
     pub(crate) fn resume_multi_key(
         &mut self,
         shared: &Shared,
@@ -249,7 +248,17 @@ impl Replication {
         pending_replies: &mut PendingReplies,
         owner: Owner,
     ) {
-        self.operations.resume_multi_key(shared, budget, pending_replies, owner);
+        let Some(mut kept) = pending_replies.kept.take() else { return };
+        if !self.operations.begin_parts(
+            shared,
+            budget,
+            pending_replies,
+            owner,
+            kept.sequence,
+            kept.unstarted(),
+        ) {
+            pending_replies.kept = Some(kept);
+        }
     }
 
     /// Returns the connections whose multi-key request ran out of budget while its arguments were scanned.

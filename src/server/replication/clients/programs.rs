@@ -34,12 +34,12 @@ use crate::server::machine::clock::Clock;
 use crate::server::net::output::Output;
 use crate::server::replication::clients::given::Given;
 use crate::server::replication::clients::key_operation::KeyOperation;
-use crate::server::replication::clients::pending_replies::{Combine, Until};
-use crate::server::replication::clients::reply_to::{DiskWait, Finished, KeptReply, Recipient, ReplyTo};
+use crate::server::replication::clients::pending_replies::Until;
+use crate::server::replication::clients::reply_to::{Finished, KeptReply, Recipient, ReplyTo};
 use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
 use crate::server::replication::clients::scans::ClusterScans;
-use crate::server::replication::clients::series::{AllSeries, Command};
-use crate::server::replication::coordinating::operations::{Operations, Owner};
+use crate::server::replication::clients::series::{AllSeries, SeriesCommand};
+use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::coordinating::waiting::Waiting;
 use crate::server::session::transaction::Stage;
 use crate::server::shared::Shared;
@@ -169,28 +169,10 @@ impl Dispatcher<'_, '_> {
         if self.programs.last_number.is_none() || self.operations.view.ring.replicas() == 0 {
             return Err(Failure::Refused(Cause::NotOpen).into());
         }
-        let Owner { slot, session, received, begun } = self.owner();
-        let pending_replies = self.client.pending_replies.get_or_insert_default();
-        let sequence = pending_replies.add(&[], Combine::One, 1, silent);
-        let first = program.commands.get(0).and_then(|command| command.get(1));
-        pending_replies.note_about(first.unwrap_or_default());
-        pending_replies.note_begun(sequence, program.commands.bytes());
-        pending_replies.is_series = form == Form::InSeries;
-        let reply_to = ReplyTo {
-            connection: slot,
-            session,
-            sequence,
-            recipient: Recipient::Part(0),
-            operation: given.operation,
-            level: Some(Level::Linearizable),
-            received,
-            begun,
-            local_ns: 0,
-            disk: DiskWait::default(),
-            awaited: None,
-            dialect: given.dialect,
-            read: None,
-        };
+        let first = program.commands.get(0).and_then(|command| command.get(1)).unwrap_or_default();
+        let mut reply_to = self.add_exclusive(given, first, program.commands.bytes(), silent);
+        reply_to.level = Some(Level::Linearizable);
+        self.client.pending_replies.get_or_insert_default().is_series = form == Form::InSeries;
         let shared = &self.engine.shared;
         let spec = entry(CommandId(given.operation));
         let is_script = matches!(spec.subject, Subject::Program(ProgramCommand::Eval { .. }));
@@ -201,9 +183,9 @@ impl Dispatcher<'_, '_> {
             let key = only_key(spec, &program).map(|key| (shared.store.hash(&key), key));
             key.iter().for_each(|(hash, _)| shared.store.prefetch_slot(*hash));
             let reads = spec.flags.has(Flags::READONLY) && !is_script;
-            self.programs.series.add(Command { program, reply_to, key, reads, is_script, rank: None });
+            self.programs.series.add(SeriesCommand { program, reply_to, key, reads, is_script, rank: None });
         } else {
-            self.programs.begin((program, reply_to), self.operations, shared);
+            self.programs.begin(program, reply_to, self.operations, shared);
         }
         Ok(())
     }
@@ -260,8 +242,9 @@ impl Offered {
                 propose(
                     operations,
                     &shared.store,
-                    Waiting::Comparison,
-                    (&key_of(script.sha()), change),
+                    Waiting::Nobody,
+                    &key_of(script.sha()),
+                    change,
                     false,
                     true,
                 );
@@ -275,14 +258,15 @@ fn propose(
     operations: &mut Operations,
     store: &Store,
     waiting: Waiting,
-    (key, change): (&[u8], Vec<u8>),
+    key: &[u8],
+    change: Vec<u8>,
     durable: bool,
     adds: bool,
 ) {
     let (hash, context) = (store.hash(key), RequestContext { level: Level::Linearizable, durable });
     let change = KeyOperation::Change { change, reads: false, is_combinable: false };
     if adds {
-        operations.begin_or_postpone(store, waiting, (key, hash), context, &change);
+        operations.begin_or_postpone(store, waiting, key, hash, context, &change);
     } else {
         operations.begin(waiting, key, hash, context, &change);
     }
@@ -353,7 +337,8 @@ impl Programs {
 
     pub(super) fn begin(
         &mut self,
-        (program, reply_to): (Program, ReplyTo),
+        program: Program,
+        reply_to: ReplyTo,
         operations: &mut Operations,
         shared: &Shared,
     ) {
@@ -378,8 +363,8 @@ impl Programs {
         }
         self.take_listings(operations);
         let until = clock.now().after(TURN_MAX);
-        for next in self.series.begin_due(operations, &shared.store, || clock.now() > until) {
-            self.begin(next, operations, shared);
+        for (program, reply_to) in self.series.begin_due(operations, &shared.store, || clock.now() > until) {
+            self.begin(program, reply_to, operations, shared);
         }
         self.with(operations, shared, |transactions, surroundings| {
             transactions.advance(surroundings, || clock.now() > until);
@@ -391,13 +376,13 @@ impl Programs {
         for output in self.transactions.take_outputs() {
             match output {
                 transaction::Output::Change { ticket, key, change, durable, adds } => {
-                    let waiting = ticket.map_or(Waiting::Comparison, Waiting::Step);
-                    propose(operations, store, waiting, (&key, change), durable, adds);
+                    let waiting = ticket.map_or(Waiting::Nobody, Waiting::Step);
+                    propose(operations, store, waiting, &key, change, durable, adds);
                 }
                 transaction::Output::MakeRoom { bytes } => operations.want_room(bytes),
                 transaction::Output::Repair { key } => {
                     let (client, context) =
-                        (operations.outbox.expect(Waiting::Comparison), RequestContext::at(Level::All));
+                        (operations.outbox.expect(Waiting::Nobody), RequestContext::at(Level::All));
                     let ask =
                         Ask { client, key: &key, hash: store.hash(&key), context, action: Action::Repair };
                     operations.coordinator.begin(begun, &ask, &mut operations.outbox);

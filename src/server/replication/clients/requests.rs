@@ -1,7 +1,7 @@
 //! Starts clients' requests at the replicas of their keys.
 //!
 //! Invariant: a request is started, runs on this worker, or waits for earlier ones. Parts of a request with many keys
-//! may start later (`rest`).
+//! may start later (`multi_key`).
 
 use crate::command::blocking::Shape;
 use crate::command::codec::OVERHEAD_BYTES_MAX;
@@ -18,12 +18,12 @@ use crate::server::execute::reads::read_one;
 use crate::server::net::output::Output;
 use crate::server::replication::clients::given::Given;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
-use crate::server::replication::clients::multi_key::{KeyParts, Parts, Rest};
+use crate::server::replication::clients::multi_key::{KeptParts, KeptRequest, KeyParts, Unstarted};
 use crate::server::replication::clients::pending_replies::{Combine, PendingReplies, Until};
 use crate::server::replication::clients::programs::Programs;
-use crate::server::replication::clients::reply_to::{DiskWait, Recipient, ReplyTo};
+use crate::server::replication::clients::reply_to::{Owner, ReplyTo};
 use crate::server::replication::clients::scans::ClusterScans;
-use crate::server::replication::coordinating::operations::{Operations, Owner};
+use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::coordinating::waiting::Waiting;
 use crate::server::session::Session;
 use crate::space::Space;
@@ -162,18 +162,10 @@ impl Dispatcher<'_, '_> {
 
     /// Starts an operation on one key, unless it must wait.
     #[inline]
-    fn begin_key(
-        &mut self,
-        given: Given,
-        combine: Combine,
-        key: &[u8],
-        key_operation: KeyOperation<'_>,
-    ) -> Dispatch {
-        let owner = self.owner();
+    fn begin_key(&mut self, combine: Combine, part: Part<'_>) -> Dispatch {
+        let (owner, key, hash) = (self.owner(), part.key, part.hash);
         let Self { engine, operations, client, .. } = self;
-        let Given { operation, dialect, hash, context, .. } = given;
         let pending_replies = client.pending_replies.get_or_insert_default();
-        let part = Part { number: 0, operation, context, dialect, key, hash, key_operation };
         if pending_replies.concerns(hash) {
             if pending_replies.is_exclusive() {
                 pending_replies.wait_until(Until::Empty);
@@ -186,7 +178,7 @@ impl Dispatcher<'_, '_> {
                 return Dispatch::Deferred;
             }
         }
-        if lacks_room(pending_replies, operations, (1, part.bytes()), engine.limits.request_bytes_max) {
+        if lacks_room(pending_replies, operations, 1, part.bytes(), engine.limits.request_bytes_max) {
             return Dispatch::Deferred;
         }
         let sequence = pending_replies.add(&[hash], combine, 1, client.silent);
@@ -225,7 +217,7 @@ impl Dispatcher<'_, '_> {
         if self.operations.coordinator.draw_repair_for_next_read(|random| store.shows_read(hash, key, random))
         {
             let (context, read) = (given.context, KeyOperation::Read(read));
-            self.operations.begin(Waiting::Comparison, key, hash, context, &read);
+            self.operations.begin(Waiting::Nobody, key, hash, context, &read);
         }
         true
     }
@@ -241,9 +233,8 @@ impl Dispatcher<'_, '_> {
     fn begin_each(&mut self, given: Given, each: PerKey, keys: usize, arguments: &Arguments<'_>) -> Dispatch {
         if keys == 1 {
             let command = each.of_key(&arguments[1], || &arguments[2]);
-            let (key, key_operation) =
-                KeyOperation::of(&command, given.context.level, given.dialect).expect("it has one key");
-            return self.begin_key(given, Combine::Each(each), key, key_operation);
+            return self
+                .begin_key(Combine::Each(each), Part::of(&command, &given, 0).expect("it has one key"));
         }
         let mut hashes = [KeyHash(0); KEYS_BESIDE_OTHERS_MAX];
         let hashes = hashes.get_mut(..keys).unwrap_or_default();
@@ -274,9 +265,9 @@ impl Dispatcher<'_, '_> {
             pending_replies.wait_until(Until::Free(hashes[*number]));
             return Dispatch::Deferred;
         }
-        let wanted = || (keys, arguments.iter_from(1, 1).map(<[u8]>::len).sum());
+        let bytes = || arguments.iter_from(1, 1).map(<[u8]>::len).sum();
         if !pending_replies.is_empty()
-            && lacks_room(pending_replies, operations, wanted(), engine.limits.request_bytes_max)
+            && lacks_room(pending_replies, operations, keys, bytes(), engine.limits.request_bytes_max)
         {
             return Dispatch::Deferred;
         }
@@ -289,10 +280,10 @@ impl Dispatcher<'_, '_> {
             }
             return Dispatch::Started;
         }
-        let budget = &mut engine.budget;
-        if !operations.begin_keys(shared, budget, pending_replies, owner, sequence, &mut parts, arguments) {
-            let parts = Parts::Keys(parts, engine.own(arguments));
-            pending_replies.kept = Some(Box::new(Rest::new(sequence, parts)));
+        let unstarted = Unstarted::Keys(&mut parts, *arguments);
+        if !operations.begin_parts(shared, &mut engine.budget, pending_replies, owner, sequence, unstarted) {
+            let parts = KeptParts::Keys(parts, engine.own(arguments));
+            pending_replies.kept = Some(KeptRequest::new(sequence, parts));
         }
         Dispatch::Started
     }
@@ -310,31 +301,27 @@ impl Dispatcher<'_, '_> {
         }
     }
 
+    /// Adds a request that may concern any key, and for which `bytes` are kept. `about` is for the slow log.
+    pub(super) fn add_exclusive(
+        &mut self,
+        given: Given,
+        about: &[u8],
+        bytes: usize,
+        silent: bool,
+    ) -> ReplyTo {
+        let pending_replies = self.client.pending_replies.get_or_insert_default();
+        let sequence = pending_replies.add(&[], Combine::One, 1, silent);
+        pending_replies.note_about(about);
+        pending_replies.note_begun(sequence, bytes);
+        ReplyTo::new(self.owner(), sequence, given.operation, given.dialect)
+    }
+
     /// Starts a scan of all keys, after all earlier requests. No request is started before it ends.
     fn begin_scan(&mut self, given: Given, scan: Scan) -> Dispatch {
         if self.waits_for_all() {
             return Dispatch::Deferred;
         }
-        let Owner { slot, session, received, begun } = self.owner();
-        let pending_replies = self.client.pending_replies.get_or_insert_default();
-        let sequence = pending_replies.add(&[], Combine::One, 1, self.client.silent);
-        pending_replies.note_about(scan.pattern());
-        pending_replies.note_begun(sequence, 0);
-        let reply_to = ReplyTo {
-            connection: slot,
-            session,
-            sequence,
-            recipient: Recipient::Part(0),
-            operation: given.operation,
-            level: None,
-            received,
-            begun,
-            local_ns: 0,
-            disk: DiskWait::default(),
-            awaited: None,
-            dialect: given.dialect,
-            read: None,
-        };
+        let reply_to = self.add_exclusive(given, scan.pattern(), 0, self.client.silent);
         self.scans.begin(self.operations, &self.engine.shared, reply_to, scan);
         Dispatch::Started
     }
@@ -351,13 +338,12 @@ impl Dispatcher<'_, '_> {
                 Dispatch::Started
             }
             Command::Read { .. } | Command::Update { .. } => {
-                let (key, key_operation) =
-                    KeyOperation::of(&command, given.context.level, given.dialect).expect("it has one key");
+                let part = Part::of(&command, given, 0).expect("it has one key");
                 let bytes_max = self.engine.shared.settings.value_bytes_max() + OVERHEAD_BYTES_MAX;
-                if key_operation.bytes() > bytes_max {
+                if part.key_operation.bytes() > bytes_max {
                     return Err(CommandError::ValueTooLarge);
                 }
-                self.begin_key(*given, Combine::One, key, key_operation)
+                self.begin_key(Combine::One, part)
             }
             Command::PerKey { each, keys, arguments } => {
                 let context =
@@ -378,7 +364,8 @@ impl Dispatcher<'_, '_> {
 fn lacks_room(
     pending_replies: &mut PendingReplies,
     operations: &Operations,
-    (count, bytes): (usize, usize),
+    count: usize,
+    bytes: usize,
     bytes_max: usize,
 ) -> bool {
     let too_many = operations.share(pending_replies) < count || operations.is_full(pending_replies);

@@ -3,7 +3,10 @@
 //!
 //! Invariant: a connection has one such program in progress. It is made of the next commands, and each of them gets its
 //! own reply. If a program of several commands has surely changed nothing, they run one by one, so that none fails
-//! because of another. Reads need no program at a proposer if the local replica is up to date (`looks`).
+//! because of another. Reads need no program at a proposer if the local replica is up to date (`local_reads`).
+//!
+//! In a shared program, a command without words separates two commands. The evaluation reports the offset of each
+//! separator in the reply as an [`Effect::Command`], on whichever node it runs, and the reply is divided there.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,9 +16,9 @@ use crate::invariant::{assert_invariants, first_violation};
 use crate::message::failure::{Doubt, Failure};
 use crate::message::peer::Rank;
 use crate::metrics::ErrorKind;
-use crate::program::{Microseconds, Outcome, Program, Setting};
+use crate::program::{Effect, Microseconds, Outcome, Program, Setting};
 use crate::seeded_bug::seeded_bug;
-use crate::server::replication::clients::looks::Look;
+use crate::server::replication::clients::local_reads::LocalReads;
 use crate::server::replication::clients::reply_to::ReplyTo;
 use crate::server::replication::coordinating::operations::Operations;
 use crate::store::Store;
@@ -28,7 +31,7 @@ pub(super) const FEW_ALIKE: usize = SERIES_ACROSS_KEYS_MIN / 4;
 type Ran = Result<Outcome, CommandError>;
 
 /// A command of a series.
-pub(super) struct Command {
+pub(super) struct SeriesCommand {
     /// The command as a program of its own. One that runs alone has given that away.
     pub(super) program: Program,
     pub(super) reply_to: ReplyTo,
@@ -41,7 +44,7 @@ pub(super) struct Command {
     pub(super) rank: Option<Rank>,
 }
 
-impl Command {
+impl SeriesCommand {
     /// Its key, if it reads one and does nothing else.
     pub(super) fn read_key(&self) -> Option<(&[u8], KeyHash)> {
         self.key.as_ref().filter(|_| self.reads).map(|(hash, key)| (&key[..], *hash))
@@ -50,18 +53,18 @@ impl Command {
 
 /// The commands of one connection, the oldest first.
 #[derive(Default)]
-pub(super) struct Series {
-    pub(super) commands: VecDeque<Command>,
+pub(super) struct CommandSeries {
+    pub(super) commands: VecDeque<SeriesCommand>,
     /// Number of those in progress.
     pub(super) running: usize,
     /// Number of those that must run alone.
     alone: usize,
-    /// Number of those that are left to their proposers, because a look has failed.
+    /// Number of those that are left to their proposers, because a local cell was not confirmed.
     pub(super) unconfirmed: usize,
-    pub(super) look: Look,
+    pub(super) local_reads: LocalReads,
 }
 
-impl Series {
+impl CommandSeries {
     /// Begins the next commands, and returns their program with the destination of the first reply. Its time is `now`,
     /// because they may have waited long.
     fn begin_next(&mut self, now: WallTime, microseconds: &mut Microseconds) -> Option<(Program, ReplyTo)> {
@@ -69,7 +72,7 @@ impl Series {
             self.running == 0,
             "a connection has one program in progress"
         )]));
-        let Command { program: first, reply_to, key, .. } = self.commands.front()?;
+        let SeriesCommand { program: first, reply_to, key, .. } = self.commands.front()?;
         seeded_bug!(ScriptKeepsEarlyTime => let now = first.setting.now);
         // Those without exactly one key are transactions anyway.
         let alike = self.commands.iter().take_while(|other| other.key == *key);
@@ -81,7 +84,7 @@ impl Series {
         };
         // A program is judged by one revision of the user's rules, at one level.
         let (judged, mut scripts) = ((&first.user, first.setting.level), 0);
-        let fits = |other: &&Command| {
+        let fits = |other: &&SeriesCommand| {
             let fits =
                 (&other.program.user, other.program.setting.level) == judged && scripts < SERIES_SCRIPTS_MAX;
             scripts += usize::from(fits && other.is_script);
@@ -98,7 +101,10 @@ impl Series {
             return Some((only, reply_to));
         }
         let mut all = Program { user: first.user.clone(), ..Program::default() };
-        for Command { program, .. } in self.commands.iter().take(self.running) {
+        for SeriesCommand { program, .. } in self.commands.iter().take(self.running) {
+            if !all.commands.is_empty() {
+                all.commands.push([]);
+            }
             program.commands.iter().for_each(|command| all.commands.push(command.iter_from(0, 1)));
             all.setting =
                 Setting { durable: all.setting.durable || program.setting.durable, ..program.setting };
@@ -121,20 +127,18 @@ impl Series {
                 (0..running).for_each(|_| _ = reply_to_next(Err(error.clone())));
             }
             Err(_) => self.alone = running,
-            // A program that has exceeded a limit at its proposer has one reply.
-            Ok(Outcome { reply, .. }) if replies(&reply).eq([&reply[..]]) => self.alone = running,
+            // A program that has exceeded a limit at its proposer has one reply, and reports no separators.
+            Ok(Outcome { effects, .. }) if effects.is_empty() => self.alone = running,
             Ok(Outcome { reply, mut effects, mut refusals, .. }) => {
                 seeded_bug!(SharedProgramRepeated => return self.alone = running);
-                let mut replies = replies(&reply);
+                let mut messages = effects.extract_if(.., |(_, it)| !matches!(it, Effect::Command)).collect();
+                let (mut start, mut ends) = (0, effects.iter().map(|(at, _)| *at).chain([reply.len()]));
                 for _ in 0..running {
                     // The messages and refusals of all scripts go with the first reply.
-                    let (effects, refusals) = (std::mem::take(&mut effects), std::mem::take(&mut refusals));
-                    let outcome = replies.next().map(|it| Outcome {
-                        reply: it.into(),
-                        effects,
-                        refusals,
-                        ..Outcome::default()
-                    });
+                    let (effects, refusals) = (std::mem::take(&mut messages), std::mem::take(&mut refusals));
+                    let own = ends.next().and_then(|end| reply.get(std::mem::replace(&mut start, end)..end));
+                    let outcome =
+                        own.map(|it| Outcome { reply: it.into(), effects, refusals, ..Outcome::default() });
                     reply_to_next(outcome.ok_or(Failure::Unknown(Doubt::Untold).into()));
                 }
             }
@@ -142,32 +146,10 @@ impl Series {
     }
 }
 
-/// Splits a sequence of well-formed replies in RESP.
-fn replies(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let (mut end, mut missing) = (0, 1);
-        while missing > 0 {
-            let line = rest.get(end..)?.split_inclusive(|byte| *byte == b'\n').next()?;
-            // Nil has the length -1.
-            let length = || str::from_utf8(line.get(1..)?).ok()?.trim_end().parse::<usize>().ok();
-            (end, missing) = (end + line.len(), missing - 1);
-            match line[0] {
-                b'$' | b'=' => end += length().map_or(0, |bytes| bytes + 2),
-                b'*' | b'~' => missing += length().unwrap_or(0),
-                b'%' => missing += 2 * length().unwrap_or(0),
-                _ => {}
-            }
-        }
-        let reply;
-        (reply, rest) = rest.split_at_checked(end)?;
-        Some(reply)
-    })
-}
-
 /// The series of a worker's connections, by their sessions.
 #[derive(Default)]
 pub(super) struct AllSeries {
-    series: BTreeMap<u64, Series>,
+    series: BTreeMap<u64, CommandSeries>,
     /// The sessions whose next commands are to begin. That waits for the end of the turn, so that more can join them.
     due: Vec<u64>,
     microseconds: Microseconds,
@@ -180,10 +162,10 @@ impl AllSeries {
     }
 
     /// Adds a command.
-    pub(super) fn add(&mut self, command: Command) {
+    pub(super) fn add(&mut self, command: SeriesCommand) {
         let series = self.series.entry(command.reply_to.session).or_insert_with(|| {
             self.due.push(command.reply_to.session);
-            Series::default()
+            CommandSeries::default()
         });
         series.commands.push_back(command);
     }
@@ -205,7 +187,7 @@ impl AllSeries {
         for (session, place, agrees) in compared.drain(..) {
             let series = self.series.get_mut(&session).expect("it waits for the comparison");
             if series.note_compared(place, agrees) {
-                series.end_look(operations, store, &is_late);
+                series.end_local_reads(operations, store, &is_late);
                 self.due.push(session);
             }
         }
@@ -215,7 +197,7 @@ impl AllSeries {
             let series = self.series.get_mut(&session).expect("a series is due once");
             if series.commands.is_empty() {
                 self.series.remove(&session);
-            } else if !series.begin_look(session, operations, store) {
+            } else if !series.begin_local_reads(session, operations, store) {
                 programs.extend(
                     series.begin_next(WallTime(operations.outbox.turn.wall_ms), &mut self.microseconds),
                 );
@@ -234,18 +216,4 @@ impl AllSeries {
             self.due.push(reply_to.session);
         }
     }
-}
-
-#[test]
-fn replies_are_split_where_each_ends() {
-    let each: [&[u8]; 7] = [
-        b":1\r\n",
-        b"$-1\r\n",
-        b"*-1\r\n",
-        b"$4\r\n*2\r\n\r\n",
-        b"*2\r\n~1\r\n,1.5\r\n*0\r\n",
-        b"%1\r\n$0\r\n\r\n_\r\n",
-        b"-ERR $5\r\n",
-    ];
-    assert_eq!(replies(&each.concat()).collect::<Vec<_>>(), each);
 }

@@ -24,33 +24,22 @@ use crate::message::peer::{
 };
 use crate::protocol::FrameLimits;
 use crate::protocol::peer::PeerMessage;
-use crate::protocol::resp::request::Arguments;
 use crate::server::replication::clients::combining::CombinedWrites;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
-use crate::server::replication::clients::multi_key::{BatchParts, KeyParts, Parts};
+use crate::server::replication::clients::multi_key::Unstarted;
 use crate::server::replication::clients::pending_replies::PendingReplies;
-use crate::server::replication::clients::reply_to::{DiskWait, Recipient, ReplyTo};
+use crate::server::replication::clients::reply_to::{Owner, Recipient, ReplyTo};
 use crate::server::replication::coordinating::outbox::Outbox;
 use crate::server::replication::coordinating::waiting::{Destination, OwnAnswer, ProposalRequester, Waiting};
 use crate::server::replication::links::inbound_links::InboundLinks;
 use crate::server::replication::serving::requests::next_message;
-use crate::server::replication::upkeep::cache::{Cache, padding_bytes};
+use crate::server::replication::upkeep::cache::{Cache, ClientWrite, ClusterSize};
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
 use crate::server::shared::until_saved::UntilSaved;
 use crate::store::{Store, is_long};
 use crate::types::{KeyHash, Level, NodeNumber, RequestContext, Timestamp};
-
-/// The request to which a part belongs.
-#[derive(Clone, Copy)]
-pub(crate) struct Owner {
-    pub(crate) slot: usize,
-    pub(crate) session: u64,
-    /// When the request was read.
-    pub(crate) received: Timestamp,
-    pub(crate) begun: Timestamp,
-}
 
 /// The operations of one worker.
 pub(crate) struct Operations {
@@ -189,13 +178,13 @@ impl Operations {
             return;
         }
         let mut combined = std::mem::take(&mut self.combined);
-        combined.drain(|(first, others), key, context, key_operation| {
+        combined.drain(|(first, others), key, hash, context, key_operation| {
             let waiting = if others.is_empty() {
                 Waiting::Client(first)
             } else {
                 Waiting::Clients { place: self.outbox.combined.insert((first, others)), begun: first.begun }
             };
-            self.begin_or_postpone(store, waiting, key, context, key_operation);
+            self.begin_or_postpone(store, waiting, key, hash, context, key_operation);
         });
         self.combined = combined;
     }
@@ -206,7 +195,8 @@ impl Operations {
         &mut self,
         store: &Store,
         waiting: Waiting,
-        (key, hash): (&[u8], KeyHash),
+        key: &[u8],
+        hash: KeyHash,
         context: RequestContext,
         key_operation: &KeyOperation<'_>,
     ) {
@@ -217,10 +207,8 @@ impl Operations {
                 Level::All => false,
             });
         }
-        let write = || (key_operation, padding_bytes(store, (key, hash), key_operation));
-        if !self.cache.is_on()
-            || !self.cache.postpones(waiting, (key, hash), context, write(), &mut self.outbox)
-        {
+        let write = ClientWrite { key, hash, context, operation: key_operation };
+        if !self.cache.is_on() || !self.cache.postpones(waiting, write, store, &mut self.outbox) {
             self.begin(waiting, key, hash, context, key_operation);
         }
     }
@@ -234,10 +222,10 @@ impl Operations {
     /// `role` is that of the local replica.
     #[inline]
     pub(crate) fn make_room(&mut self, store: &Store, role: ReplicaRole, grace: Duration) {
-        let writers =
-            (self.coordinator.share().workers as usize, self.view.ring.replicas(), self.view.ring.owners());
+        let (workers, ring) = (self.coordinator.share().workers as usize, &self.view.ring);
+        let size = ClusterSize { workers, replicas: ring.replicas(), nodes: ring.owners() };
         let under_way = self.coordinator.under_way() + self.forwarding.under_way();
-        self.cache.observe(store, role, writers, grace, under_way, &mut self.outbox);
+        self.cache.observe(store, role, size, grace, under_way, &mut self.outbox);
         for count in 0.. {
             let Some(mut next) = self.cache.next(self.turn_at, store, count) else { break };
             if let Some(value) = next.shared().filter(|value| is_long(value)) {
@@ -274,7 +262,7 @@ impl Operations {
         let begun = match &waiting {
             Waiting::Client(reply_to) => reply_to.begun,
             Waiting::Clients { begun, .. } | Waiting::Own { begun, .. } => *begun,
-            Waiting::Requester(_) | Waiting::Comparison | Waiting::Look { .. } | Waiting::Step(_) => {
+            Waiting::Requester(_) | Waiting::Nobody | Waiting::LocalRead { .. } | Waiting::Step(_) => {
                 self.turn_at
             }
         };
@@ -295,19 +283,10 @@ impl Operations {
     ) {
         pending_replies.note_begun(sequence, part.bytes());
         let reply_to = ReplyTo {
-            connection: owner.slot,
-            session: owner.session,
-            sequence,
             recipient: Recipient::Part(part.number),
-            operation: part.operation,
             level: Some(part.key_operation.level(part.context.level)),
-            received: owner.received,
-            begun: owner.begun,
-            local_ns: 0,
-            disk: DiskWait::default(),
-            awaited: None,
-            dialect: part.dialect,
             read: part.key_operation.read(),
+            ..ReplyTo::new(owner, sequence, part.operation, part.dialect)
         };
         if let KeyOperation::Read(_) = part.key_operation {
             if let Some((client, _)) = self.shared_read(&part) {
@@ -316,77 +295,39 @@ impl Operations {
         } else if pending_replies.may_repeat() && part.is_combinable() {
             return self.combined.add(reply_to, part);
         }
-        let Part { key, hash, context, key_operation, .. } = part;
-        self.begin_or_postpone(
-            &shared.store,
-            Waiting::Client(reply_to),
-            (key, hash),
-            context,
-            &key_operation,
-        );
+        let (waiting, Part { key, hash, context, key_operation, .. }) = (Waiting::Client(reply_to), part);
+        self.begin_or_postpone(&shared.store, waiting, key, hash, context, &key_operation);
     }
 
-    /// Starts operations on further keys of a command; returns `true` if none are left.
-    #[expect(clippy::too_many_arguments, reason = "each is lent by another part of the worker")]
-    pub(crate) fn begin_keys(
+    /// Starts as many parts of a request as the connection's share allows; returns `true` if none are left.
+    pub(crate) fn begin_parts(
         &mut self,
         shared: &Shared,
         budget: &mut Budget,
         pending_replies: &mut PendingReplies,
         owner: Owner,
         sequence: u64,
-        parts: &mut KeyParts,
-        arguments: &Arguments<'_>,
+        mut unstarted: Unstarted<'_>,
     ) -> bool {
         while self.share(pending_replies) > 0 {
-            pending_replies.leave_out(sequence, parts.look_ahead(arguments, &shared.store, budget));
-            if parts.is_searching() {
-                self.unscanned.push(owner);
-                return false;
-            }
-            let Some(part) = parts.take(arguments) else { break };
+            let part = match &mut unstarted {
+                Unstarted::Keys(parts, arguments) => {
+                    pending_replies.leave_out(sequence, parts.look_ahead(arguments, &shared.store, budget));
+                    if parts.is_searching() {
+                        self.unscanned.push(owner);
+                        return false;
+                    }
+                    parts.take(arguments)
+                }
+                Unstarted::Batch(parts, frames) => parts.take(frames, &shared.store),
+            };
+            let Some(part) = part else { break };
             self.begin_part(shared, pending_replies, owner, sequence, part);
         }
-        parts.left() == 0
-    }
-
-    /// The same for the requests of a batch.
-    pub(crate) fn begin_requests(
-        &mut self,
-        shared: &Shared,
-        pending_replies: &mut PendingReplies,
-        owner: Owner,
-        sequence: u64,
-        parts: &mut BatchParts,
-        frames: &[u8],
-    ) -> bool {
-        while self.share(pending_replies) > 0
-            && let Some(part) = parts.take(frames, &shared.store)
-        {
-            self.begin_part(shared, pending_replies, owner, sequence, part);
+        match unstarted {
+            Unstarted::Keys(parts, _) => parts.left() == 0,
+            Unstarted::Batch(parts, _) => parts.left() == 0,
         }
-        parts.left() == 0
-    }
-
-    /// Starts further parts of a connection's request.
-    pub(crate) fn resume_multi_key(
-        &mut self,
-        shared: &Shared,
-        budget: &mut Budget,
-        pending_replies: &mut PendingReplies,
-        owner: Owner,
-    ) {
-        let Some(mut kept) = pending_replies.kept.take() else { return };
-        let sequence = kept.sequence;
-        let all_begun = match &mut kept.parts {
-            Parts::Keys(parts, words) => {
-                self.begin_keys(shared, budget, pending_replies, owner, sequence, parts, &words.arguments())
-            }
-            Parts::Batch(parts, frames) => {
-                self.begin_requests(shared, pending_replies, owner, sequence, parts, frames)
-            }
-        };
-        pending_replies.kept = if all_begun { None } else { Some(kept) };
     }
 
     /// Proposes a change of this worker's client, here or on the worker that proposes for the key.
