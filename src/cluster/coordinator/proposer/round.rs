@@ -42,13 +42,14 @@ use crate::cluster::coordinator::effects::{Effect, Effects, Evaluated};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::{Quorum, Replicas, Set};
 use crate::cluster::coordinator::value::Value;
-use crate::config::coordinator::{HEDGES_MAX, PROMISED_BALLOT_AGE_MAX, ROUNDS_AT_ONCE};
-use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaResponse, ReplicaTask, Room, Summary};
+use crate::config::coordinator::{HEDGES_MAX, ROUNDS_AT_ONCE};
+use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaResponse, ReplicaTask, Summary};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
 use acceptances::Acceptances;
 use history::History;
 use lag::Lag;
+use opening::Opening;
 use promises::Promises;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,26 +100,7 @@ struct Round {
     parked: Set,
     /// How often silent replicas were asked again.
     hedges: u32,
-    /// Set while only the local replica is asked to promise.
-    opening: Option<Opening>,
-}
-
-/// A round in which only the local replica, at the place `own`, has been asked.
-#[derive(Clone, Copy)]
-struct Opening {
-    own: usize,
-    others: Others,
-}
-
-/// Where the promises of the other replicas come from.
-#[derive(Clone, Copy)]
-enum Others {
-    /// They gave them when they accepted the cell of this rank. Only their next acceptance shows that they still hold.
-    Earlier { given: Set, over: Option<Rank> },
-    /// The replica of the forwarding node has just given its own.
-    Reported { place: usize, rank: Option<Rank>, room: Room },
-    /// Each gives its own when it accepts.
-    Later,
+    opening: Opening,
 }
 
 /// The ballot that replicas promised with their last acceptance.
@@ -331,38 +313,8 @@ impl Proposer {
             self.attempts.clear();
             self.failures = 0;
             env.remaining_ms = self.remaining_ms(env.now);
-            let front = self.queue.front();
-            let above = front.map_or(Stamp::default(), |front| front.proposed.above());
-            self.highest = self.highest.max(above);
-            let reachable = self.replicas.reachable(env.view);
-            self.next.given = self.next.given.common(reachable);
-            let is_above = self.next.ballot.is_some_and(|next| next.stamp > above);
-            seeded_bug!(BallotBelowTheCopies => let is_above = true);
-            let promised =
-                front.is_some_and(Change::changes) && self.quorum.is_met(self.next.given) && is_above;
-            if self.open_with_report(env) {
-                continue;
-            }
-            match self.next.ballot.take().filter(|next| next.stamp >= self.offered) {
-                Some(ballot) if promised && env.now < self.next.until => {
-                    // The local replica may not have applied the last patch yet. It will before it promises.
-                    if self.base.is_some_and(|base| !self.hold(base, env)) {
-                        self.prepare(env);
-                        continue;
-                    }
-                    env.counts.rounds_fast_path += 1;
-                    self.round.ballot = ballot;
-                    self.promises.given = self.next.given.union(self.next.expected.common(reachable));
-                    self.decide(true, env);
-                }
-                Some(ballot)
-                    if promised && env.clock.wall() <= ballot.stamp.wall().after(PROMISED_BALLOT_AGE_MAX) =>
-                {
-                    let Next { given, over, .. } = self.next;
-                    self.recall(PromisedBallot { ballot, given, over }, env);
-                }
-                _ => self.open(env),
-            }
+            let opening = self.choose_opening(env);
+            self.open(opening, env);
         }
     }
 
@@ -446,8 +398,7 @@ impl Proposer {
     pub(super) fn remember<O>(&mut self, promised_ballot: PromisedBallot, env: &Env<'_, O>) {
         let PromisedBallot { ballot, given, over } = promised_ballot;
         self.epoch = env.view.epoch;
-        let (expected, until) = (Set::default(), Timestamp::default());
-        self.next = Next { ballot: Some(ballot), given, expected, until, over };
+        self.next = Next { ballot: Some(ballot), given, over, ..Next::default() };
     }
 
     fn forget_promises(&mut self) {

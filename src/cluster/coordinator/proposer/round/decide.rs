@@ -6,34 +6,25 @@
 use bytes::Bytes;
 
 use super::super::Change;
-use super::super::promised_ballots::PromisedBallot;
 use super::acceptances::Acceptances;
 use super::made::Made;
 use super::promises::is_ample;
 use super::values::Sent;
-use super::{Attempt, Next, Phase, Proposer, Replies};
+use super::{Attempt, Next, Opening, Phase, Proposer, Replies};
 use crate::cell_size::cell_bytes;
 use crate::cells::change::Known;
 use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::effects::{CellAction, ChangeInput, Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
-use crate::cluster::view::RoutingView;
 use crate::config::AMPLE_BYTES;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{Content, Kind, OperationId, Proposed, Rank, Room, Summary};
 use crate::seeded_bug::seeded_bug;
 use crate::types::Version;
 
 impl Proposer {
-    /// Decides the new cell after a majority has promised the ballot. If it `promises_next`, the promise came with the
-    /// last acceptance and is not yet confirmed: only the next acceptance shows whether it still holds.
-    pub(super) fn decide<O: Effects>(&mut self, promises_next: bool, env: &mut Env<'_, O>) {
-        self.decide_on(CHANGES_PER_ROUND_MAX, promises_next, env);
-    }
-
     /// Completes an earlier attempt if the key has its version `top`, or gives up if that hides what became of the
     /// attempts. Returns `false` if the changes are to be evaluated.
     fn concludes_attempts<O: Effects>(&mut self, top: Option<Version>, env: &mut Env<'_, O>) -> bool {
@@ -50,25 +41,18 @@ impl Proposer {
         true
     }
 
-    /// Does what [`decide`](Self::decide) says for at most `most` of the waiting changes.
-    fn decide_on<O: Effects>(&mut self, most: usize, promises_next: bool, env: &mut Env<'_, O>) {
+    /// Decides the new cell for at most `most` of the waiting changes, once the round has the promises of its opening.
+    pub(super) fn decide<O: Effects>(&mut self, most: usize, env: &mut Env<'_, O>) {
         let top = self.base.map(|base| base.rank.version);
         if self.concludes_attempts(top, env) {
             return;
         }
         let Some(front) = self.queue.front() else { return };
-        let wall = env.clock.wall();
-        let live = self.base.filter(|base| base.kind.is_live(wall));
-        let expired = self.base.is_some_and(|base| base.kind.is_unmarked(wall));
-        seeded_bug!(ExpiryByTwoClocks => let expired = false);
-        let settles = !front.changes() && self.replicas_differ(env);
+        let live = self.base.filter(|base| base.kind.is_live(env.clock.wall()));
         let is_locked = self.is_locked();
         seeded_bug!(ReadsPassLocks => let is_locked = false);
-        let is_change = matches!(front.proposed, Proposed::Change(_));
-        let opening = self.round.opening.filter(|_| !promises_next);
-        let is_alone = opening.is_some() && self.is_alone();
-        let reported = opening.map_or(0, |_| self.count_reported(env));
-        let (decided, mut replies) = match &front.proposed {
+        let reported = self.round.opening.only_asked().map_or(0, |_| self.count_reported(env));
+        let (decided, replies) = match &front.proposed {
             Proposed::Confirm | Proposed::Write { .. } if is_locked => {
                 (CellAction::Wait { locks: false }, Replies::default())
             }
@@ -82,13 +66,31 @@ impl Proposer {
                 (CellAction::Store(content.kind()), Replies::of_write(existed))
             }
             Proposed::Change(_) => {
-                let mut known = self.known(expired, promises_next || is_alone, env.view);
-                known.is_stored_anew &= reported == 0;
-                let in_time =
-                    if promises_next { most } else { opening.map_or(self.prepared_for, |_| reported) };
-                self.evaluate(most, live, (known, in_time), env)
+                let in_time = match self.round.opening {
+                    Opening::Promised => most,
+                    Opening::Prepared => self.prepared_for,
+                    Opening::Recalled { .. } | Opening::Reported { .. } | Opening::Alone { .. } => reported,
+                };
+                self.evaluate(most, live, self.known(reported, env), in_time, env)
             }
         };
+        if !matches!(self.round.opening, Opening::Promised) && reported == 0 {
+            env.note_decision(decided == CellAction::Keep);
+        }
+        match decided {
+            // Only the local replica has the lock for sure, and it may have missed its removal.
+            CellAction::Wait { .. } if self.is_alone() => self.prepare(env),
+            CellAction::Wait { locks } => self.park(locks, env),
+            CellAction::Large => self.await_evaluation(env),
+            CellAction::Keep => self.keep(replies, reported, env),
+            CellAction::Store(kind) => self.store(kind, replies, env),
+        }
+    }
+
+    /// Replies to changes that keep the cell if a majority is known to hold it, and otherwise makes sure of that. The
+    /// first `reported` changes came with another replica's report of the cell.
+    fn keep<O: Effects>(&mut self, mut replies: Replies, reported: usize, env: &mut Env<'_, O>) {
+        let is_change = self.queue.front().is_some_and(|front| matches!(front.proposed, Proposed::Change(_)));
         // A replica may have accepted an earlier attempt, which a later round would find unless this ballot is above
         // it.
         let attempted = !self.attempts.is_empty();
@@ -97,27 +99,30 @@ impl Proposer {
         // Otherwise a later round could find a lower version and report it as newer.
         let told = is_change && self.evaluated.must_store_version;
         seeded_bug!(SeenVersionReused => let told = false);
-        let is_stopped = is_change && self.evaluated.is_stopped && replies.count() == 1;
-        let is_recalled = opening.is_some();
-        seeded_bug!(RecalledWordSuffices => let is_recalled = false);
-        if !promises_next && reported == 0 {
-            env.note_decision(decided == CellAction::Keep);
-        }
-        match decided {
-            // Only the local replica has the lock for sure, and it may have missed its removal.
-            CellAction::Wait { .. } if is_alone => self.prepare(env),
-            CellAction::Wait { locks } => self.park(locks, promises_next, env),
-            CellAction::Large => self.await_evaluation(env),
-            CellAction::Keep if is_stopped && !attempted => self.reply_stopped(replies, env),
-            CellAction::Keep if promises_next => self.check_kept(env),
-            CellAction::Keep if let Some(opening) = opening.filter(|_| reported > 0 && !told) => {
+        let opening = self.round.opening;
+        seeded_bug!(RecalledWordSuffices => let opening = opening.only_asked().map_or(opening, |_| Opening::Prepared));
+        match opening {
+            // The reply to a program that has exceeded a limit says nothing of the cell, and a second run would keep
+            // this node silent for as long again.
+            _ if is_change && self.evaluated.is_stopped && replies.count() == 1 && !attempted => {
+                self.forget_promises();
+                self.reply(&mut replies, env);
+            }
+            _ if reported > 0 && !told => {
                 self.note_chosen();
                 self.reply(&mut replies, env);
-                self.keep_recalled(opening);
+                if let Opening::Recalled { given, over, .. } = opening {
+                    self.next = Next { ballot: Some(self.round.ballot), given, over, ..Next::default() };
+                }
             }
-            // The other replicas have not reported their cells.
-            CellAction::Keep if is_recalled => self.prepare(env),
-            CellAction::Keep if !expired && !settles && !attempted && !told && self.is_settled(env.view) => {
+            // The cell that the proposer has written last may no longer be the newest one.
+            Opening::Promised if self.queue.front().is_some_and(|front| self.is_reported(front, env)) => {
+                self.open(self.recalled_opening(env.view), env);
+            }
+            Opening::Prepared if attempted || told || !self.is_settled(env) || self.replicas_differ(env) => {
+                self.accept(None, replies, env);
+            }
+            Opening::Prepared => {
                 let (ballot, promised) = (self.round.ballot, self.with_ample_room());
                 self.note_chosen();
                 self.note_if_fetched(env);
@@ -126,8 +131,8 @@ impl Proposer {
                 // The promised ballot can be used for the next change.
                 self.ride(Some(ballot), promised, env);
             }
-            CellAction::Keep => self.accept(None, replies, env),
-            CellAction::Store(kind) => self.store(kind, replies, promises_next, env),
+            // The other replicas have not reported their cells.
+            _ => self.prepare(env),
         }
     }
 
@@ -136,43 +141,26 @@ impl Proposer {
     fn replicas_differ<O>(&self, env: &Env<'_, O>) -> bool {
         let agree = self.round.pending.is_empty()
             && self.replicas.reachable(env.view).is_within(self.promises.newest.holders);
-        self.base.is_some_and(|base| !agree && !self.is_fresh(base, env))
-    }
-
-    /// Answers a program that has exceeded a limit. The reply says nothing of the cell, and a second run would keep
-    /// this node silent for as long again.
-    fn reply_stopped<O: Effects>(&mut self, mut replies: Replies, env: &mut Env<'_, O>) {
-        self.forget_promises();
-        self.reply(&mut replies, env);
+        let is_read = self.queue.front().is_some_and(|front| !front.changes());
+        is_read && !agree && self.base.is_some_and(|base| !self.is_fresh(base, env))
     }
 
     /// Has the replicas accept a new cell, if enough of them are known to have memory for it.
-    fn store<O: Effects>(&mut self, kind: Kind, replies: Replies, promises_next: bool, env: &mut Env<'_, O>) {
-        if promises_next || self.is_alone() {
+    fn store<O: Effects>(&mut self, kind: Kind, replies: Replies, env: &mut Env<'_, O>) {
+        let fits = match self.round.opening {
             // The other replicas have promised no more memory than is ample for small changes.
-            let fits = if promises_next { !self.grows_much() } else { self.is_ample_for(kind) };
-            return if fits { self.accept(Some(kind), replies, env) } else { self.prepare(env) };
-        }
-        if !self.lacks_room(kind) {
-            self.accept(Some(kind), replies, env);
-        } else if replies.count() > 1 {
+            Opening::Promised => !self.grows_much(),
+            Opening::Alone { .. } => self.is_ample_for(kind),
+            Opening::Prepared | Opening::Recalled { .. } | Opening::Reported { .. } => !self.lacks_room(kind),
+        };
+        match self.round.opening {
+            _ if fits => self.accept(Some(kind), replies, env),
             // A single change may fit where all of them do not.
-            self.decide_on(1, promises_next, env);
-        } else if self.round.opening.is_some() {
-            // Only one replica has reported how much memory it has.
-            self.prepare(env);
-        } else {
-            self.refuse_for_room(env);
+            Opening::Prepared | Opening::Recalled { .. } if replies.count() > 1 => self.decide(1, env),
+            Opening::Prepared => self.refuse_for_room(env),
+            // At most one replica has reported how much memory it has.
+            _ => self.prepare(env),
         }
-    }
-
-    /// Finds out whether the cell that the proposer has written last is still the newest one.
-    fn check_kept<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        if !self.queue.front().is_some_and(|front| self.is_reported(front, env)) {
-            return self.prepare(env);
-        }
-        let Next { given, over, .. } = self.next;
-        self.recall(PromisedBallot { ballot: self.round.ballot, given, over }, env);
     }
 
     /// Whether the local replica, which alone has promised, has so much memory beyond the decision that the others
@@ -185,11 +173,11 @@ impl Proposer {
             .all(|own| self.promises.rooms[own].is_some_and(|room| is_ample(room, bytes)))
     }
 
-    /// What the replicas have reported beyond the present cell, which may have `expired` without a mark.
-    fn known(&self, expired: bool, promises_next: bool, view: &RoutingView) -> Known {
+    /// What the replicas have reported beyond the present cell. See [`keep`](Self::keep) for `reported`.
+    fn known<O>(&self, reported: usize, env: &Env<'_, O>) -> Known {
         let stored = self.base.map(|base| base.rank.version);
         // A change that keeps the cell is evaluated again after a prepare.
-        if promises_next {
+        if matches!(self.round.opening, Opening::Promised | Opening::Alone { .. }) {
             return Known { stored, ..Known::default() };
         }
         let room = |place: usize| match self.promises.rooms[place] {
@@ -198,18 +186,19 @@ impl Proposer {
         };
         let rooms = self.promises.given.iter().map(room);
         let room_bytes = rooms.filter(|bytes| self.quorum.is_met(self.with_room_for(*bytes))).max();
-        let is_stored_anew = expired || !self.attempts.is_empty() || !self.is_settled(view);
+        let is_stored_anew = reported == 0 && (!self.attempts.is_empty() || !self.is_settled(env));
         Known { stored, is_stored_anew, room_bytes: Some(room_bytes.unwrap_or(0)) }
     }
 
     /// Evaluates up to `most` of the waiting changes, each on the result of the one before, beginning with the `live`
     /// value. One round decides them all; `evaluated` has the final value. The replicas were asked after the first
-    /// `prepared_for` of them had arrived.
+    /// `in_time` of them had arrived.
     fn evaluate<O: Effects>(
         &mut self,
         most: usize,
         live: Option<Summary>,
-        (mut known, prepared_for): (Known, usize),
+        mut known: Known,
+        in_time: usize,
         env: &mut Env<'_, O>,
     ) -> (CellAction, Replies) {
         let (wall, version) = (env.clock.wall(), self.round.ballot);
@@ -242,7 +231,7 @@ impl Proposer {
             }
             // A round that stores nothing ends with the promises. They may be older than this change, and another
             // proposer may have changed the key in between.
-            let is_late = place >= prepared_for && made.kind.is_none() && decided == CellAction::Keep;
+            let is_late = place >= in_time && made.kind.is_none() && decided == CellAction::Keep;
             seeded_bug!(LateReadCombined => let is_late = false);
             // A long value takes time, and gets a round of its own. So does a cell that may take the reserve: it must
             // not be refused with others, nor bring theirs in.
@@ -326,14 +315,16 @@ impl Proposer {
         env.out.emit(Effect::Reply { client: front.client, outcome });
     }
 
-    /// Whether a majority is known to hold the present cell.
-    fn is_settled(&self, view: &RoutingView) -> bool {
+    /// Whether a majority is known to hold the present cell, and that has not expired without a mark.
+    fn is_settled<O>(&self, env: &Env<'_, O>) -> bool {
         let Some(base) = self.base else { return true };
+        let expired = base.kind.is_unmarked(env.clock.wall());
+        seeded_bug!(ExpiryByTwoClocks => let expired = false);
         let holders = self.promises.newest.holders;
-        let counting = self.replicas.counting(holders, base.rank.version, view);
+        let counting = self.replicas.counting(holders, base.rank.version, env.view);
         seeded_bug!(StreamedCountsAsConfirmed => let counting = holders);
-        seeded_bug!(ConfirmationSkipped => return true);
-        self.quorum.is_met(counting)
+        seeded_bug!(ConfirmationSkipped => return !expired);
+        !expired && self.quorum.is_met(counting)
     }
 
     /// Asks the replicas that promised to accept the new cell, or the present one, under the ballot.
@@ -345,7 +336,7 @@ impl Proposer {
         self.base = Some(Summary { rank: Rank { version: self.round.ballot, expired: false }, kind });
         seeded_bug!(LastRoundRemembered => self.attempts.clear());
         self.attempts.push(Attempt { version: self.round.ballot, replies });
-        let stale = self.round.opening.map(|opening| opening.own);
+        let stale = self.round.opening.only_asked();
         seeded_bug!(AcceptedAlone => let stale = stale.filter(|_| !self.is_alone()));
         self.new_round(env);
         self.phase = Phase::Accepting;

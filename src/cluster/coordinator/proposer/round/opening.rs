@@ -1,4 +1,4 @@
-//! Begins a round by asking only the local replica, so that the first phase costs no message.
+//! Chooses how a round gets its promises. Most rounds ask no other node, so that the first phase costs no message.
 //!
 //! Invariant: no replica accepts a cell before a majority has promised its ballot and has held nothing above its base.
 //! The other promises of that majority have come with the last acceptance, or with the change. Or two replicas are a
@@ -9,17 +9,44 @@
 //! has reported the same cell after the change had begun.
 
 use super::super::Change;
-use super::super::promised_ballots::PromisedBallot;
+use super::Proposer;
 use super::promises::is_ample;
-use super::{Next, Opening, Others, Proposer};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
 use crate::cluster::view::RoutingView;
 use crate::config::coordinator::PROMISED_BALLOT_AGE_MAX;
-use crate::message::peer::{Proposed, Room, Summary};
+use crate::config::work::CHANGES_PER_ROUND_MAX;
+use crate::message::peer::{Proposed, Rank, Room, Summary};
 use crate::seeded_bug::seeded_bug;
-use crate::types::{Timestamp, Version};
+use crate::types::Stamp;
+
+/// Where the promises of a round come from. `own` is the place of the local replica, if no other is asked.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Opening {
+    /// A majority reports its cells for this round.
+    #[default]
+    Prepared,
+    /// A majority promised when it accepted the last cell, and no replica is asked. Only the next acceptance shows
+    /// that the promises still hold.
+    Promised,
+    /// The same, but the local replica must confirm that it still holds that cell, whose rank is `over`.
+    Recalled { own: usize, given: Set, over: Option<Rank> },
+    /// The replica of the forwarding node has just promised. The local promise makes the round `Prepared`.
+    Reported { own: usize, place: usize, rank: Option<Rank>, room: Room },
+    /// Each other replica promises when it accepts.
+    Alone { own: usize },
+}
+
+impl Opening {
+    /// The place of the local replica, if the round relies on its answer alone.
+    pub(super) const fn only_asked(self) -> Option<usize> {
+        match self {
+            Self::Prepared | Self::Promised => None,
+            Self::Recalled { own, .. } | Self::Reported { own, .. } | Self::Alone { own } => Some(own),
+        }
+    }
+}
 
 impl Proposer {
     /// Whether any two replicas are a majority.
@@ -31,37 +58,73 @@ impl Proposer {
         self.replicas.place_of(view.own).filter(|_| view.is_reachable(view.own) && view.in_quorum(view.own))
     }
 
-    fn ask_own<O: Effects>(&mut self, ballot: Version, opening: Opening, env: &mut Env<'_, O>) {
-        env.counts.rounds_fast_path += 1;
-        self.begin_preparing(env);
-        (self.round.ballot, self.round.opening) = (ballot, Some(opening));
-        self.send_prepare(opening.own, false, env);
-    }
-
-    /// Continues with a ballot that a majority has promised earlier.
-    pub(super) fn recall<O: Effects>(&mut self, promised_ballot: PromisedBallot, env: &mut Env<'_, O>) {
-        let PromisedBallot { ballot, given, over } = promised_ballot;
-        match self.replicas.place_of(env.view.own).filter(|&own| given.contains(own)) {
-            Some(own) => self.ask_own(ballot, Opening { own, others: Others::Earlier { given, over } }, env),
-            None => self.prepare(env),
+    /// Chooses the cheapest opening for the present change, and sets the ballot unless it is `Prepared`.
+    pub(super) fn choose_opening<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Opening {
+        let above = self.queue.front().map_or(Stamp::default(), |front| front.proposed.above());
+        self.highest = self.highest.max(above);
+        let reachable = self.replicas.reachable(env.view);
+        self.next.given = self.next.given.common(reachable);
+        if let Some(reported) = self.reported_opening(env) {
+            return reported;
+        }
+        let is_promised =
+            self.queue.front().is_some_and(Change::changes) && self.quorum.is_met(self.next.given);
+        seeded_bug!(BallotBelowTheCopies => let above = Stamp::default());
+        match self
+            .next
+            .ballot
+            .take()
+            .filter(|next| is_promised && next.stamp > above && next.stamp >= self.offered)
+        {
+            Some(ballot) if env.now < self.next.until => {
+                // The local replica may not have applied the last patch yet. It will before it promises.
+                if self.base.is_some_and(|base| !self.hold(base, env)) {
+                    return Opening::Prepared;
+                }
+                self.round.ballot = ballot;
+                self.promises.given = self.next.given.union(self.next.expected.common(reachable));
+                Opening::Promised
+            }
+            Some(ballot) if env.clock.wall() <= ballot.stamp.wall().after(PROMISED_BALLOT_AGE_MAX) => {
+                self.round.ballot = ballot;
+                self.recalled_opening(env.view)
+            }
+            _ => self.new_opening(env),
         }
     }
 
-    /// Begins with the ballot that came with the present change, if that is the highest one known; returns whether it
-    /// has. The ballot is never used again.
-    pub(super) fn open_with_report<O: Effects>(&mut self, env: &mut Env<'_, O>) -> bool {
-        let Some(report) = self.queue.front_mut().and_then(|front| front.report.as_mut()) else {
-            return false;
-        };
-        let (node, rank, Some((ballot, room))) = (report.node, report.rank, report.promise.take()) else {
-            return false;
-        };
+    /// Begins a round.
+    pub(super) fn open<O: Effects>(&mut self, opening: Opening, env: &mut Env<'_, O>) {
+        match opening {
+            Opening::Prepared => return self.prepare(env),
+            Opening::Promised => {
+                self.round.opening = opening;
+                self.decide(CHANGES_PER_ROUND_MAX, env);
+            }
+            Opening::Recalled { own, .. } | Opening::Reported { own, .. } | Opening::Alone { own } => {
+                self.begin_preparing(env);
+                self.round.opening = opening;
+                self.send_prepare(own, false, env);
+            }
+        }
+        env.counts.rounds_fast_path += 1;
+    }
+
+    /// The opening for a ballot that a majority has promised earlier.
+    pub(super) fn recalled_opening(&self, view: &RoutingView) -> Opening {
+        let (given, over) = (self.next.given, self.next.over);
+        let own = self.replicas.place_of(view.own).filter(|&own| given.contains(own));
+        own.map_or(Opening::Prepared, |own| Opening::Recalled { own, given, over })
+    }
+
+    /// Takes the ballot that came with the present change, and uses it if it is the highest one known.
+    fn reported_opening<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Option<Opening> {
+        let report = self.queue.front_mut()?.report.as_mut()?;
+        let (node, rank, (ballot, room)) = (report.node, report.rank, report.promise.take()?);
         if !is_ample(room, 0) {
             env.expect_refusals();
         }
-        let (Some(own), Some(place)) = (self.own_place(env.view), self.replicas.place_of(node)) else {
-            return false;
-        };
+        let (own, place) = (self.own_place(env.view)?, self.replicas.place_of(node)?);
         let is_usable = ballot > self.round.ballot.max(self.next.ballot.unwrap_or_default())
             && ballot.stamp > self.highest
             && ballot.stamp >= self.offered
@@ -69,60 +132,57 @@ impl Proposer {
             && ballot.stamp.wall() <= env.clock_bound
             && self.replicas.reachable(env.view).contains(place)
             && self.quorum.is_met(Set::default().with(own).with(place));
-        if is_usable {
-            self.ask_own(ballot, Opening { own, others: Others::Reported { place, rank, room } }, env);
-        }
-        is_usable
+        is_usable.then(|| {
+            self.round.ballot = ballot;
+            Opening::Reported { own, place, rank, room }
+        })
     }
 
-    /// Begins with a new ballot. The other replicas are asked at once if the change would need their answers anyway:
-    /// if it is likely to keep the cell, if they are likely to refuse, or if the local replica would have to wait for
-    /// their disks before its own.
-    pub(super) fn open<O: Effects>(&mut self, env: &mut Env<'_, O>) {
+    /// The opening for a new ballot. The other replicas are asked at once if the change would need their answers
+    /// anyway: if it is likely to keep the cell, if they are likely to refuse, or if the local replica would have to
+    /// wait for their disks before its own.
+    fn new_opening<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Opening {
         let is_promising = self.queue.front().is_some_and(|front| {
             matches!(front.proposed, Proposed::Change(_)) && (front.report.is_some() || env.mostly_stores())
         });
         let has_partner = self.has_pairs() && self.replicas.reachable(env.view).len() > 1;
         let is_cheap = self.durable == 0 && env.now >= *env.prepares_until;
         let own = self.own_place(env.view).filter(|_| is_promising && has_partner && is_cheap);
-        let Some(own) = own else { return self.prepare(env) };
-        let ballot = env.clock.issue_ballot_above(self.highest);
-        if ballot.stamp.wall() > env.clock_bound {
-            return self.prepare(env);
+        let Some(own) = own else { return Opening::Prepared };
+        self.round.ballot = env.clock.issue_ballot_above(self.highest);
+        if self.round.ballot.stamp.wall() > env.clock_bound {
+            Opening::Prepared
+        } else {
+            Opening::Alone { own }
         }
-        self.ask_own(ballot, Opening { own, others: Others::Later }, env);
     }
 
     /// Adds the promises of the others to that of the local replica, which holds `cell`. Returns `false` if the round
     /// cannot go on without asking them.
-    pub(super) fn complete_opening(
-        &mut self,
-        opening: Opening,
-        cell: Option<Summary>,
-        own_room: Room,
-    ) -> bool {
+    pub(super) fn complete_opening(&mut self, cell: Option<Summary>, own_room: Room) -> bool {
         let own_rank = cell.map(|cell| cell.rank);
-        match opening.others {
-            Others::Earlier { given, over } => {
+        match self.round.opening {
+            Opening::Prepared | Opening::Promised => true,
+            Opening::Recalled { given, over, .. } => {
                 self.promises.given = self.promises.given.union(given);
                 // The replicas accepted the same cells, so the others have about as much memory as this one.
                 given.iter().for_each(|other| self.promises.rooms[other] = Some(own_room));
                 own_rank == over
             }
-            Others::Reported { place, rank, room } => {
+            Opening::Reported { place, rank, room, .. } => {
                 seeded_bug!(ReportedCellIgnored => let rank = own_rank);
                 self.promises.given.insert(place);
                 self.promises.newest.add(place, cell);
-                (self.promises.rooms[place], self.round.opening) = (Some(room), None);
+                (self.promises.rooms[place], self.round.opening) = (Some(room), Opening::Prepared);
                 rank == own_rank
             }
-            Others::Later => is_ample(own_room, 0),
+            Opening::Alone { .. } => is_ample(own_room, 0),
         }
     }
 
     /// Whether only the local replica has promised, and the others will when they accept.
     pub(super) const fn is_alone(&self) -> bool {
-        matches!(self.round.opening, Some(Opening { others: Others::Later, .. }))
+        matches!(self.round.opening, Opening::Alone { .. })
     }
 
     /// Whether a change has come with a report of the present value that makes a majority with the local replica.
@@ -141,13 +201,5 @@ impl Proposer {
     /// Number of changes at the front of the queue that need no further answer if they keep the cell.
     pub(super) fn count_reported<O>(&self, env: &Env<'_, O>) -> usize {
         self.queue.iter().take(self.prepared_for).take_while(|change| self.is_reported(change, env)).count()
-    }
-
-    /// Keeps the ballot that was recalled for a round that has stored nothing.
-    pub(super) fn keep_recalled(&mut self, opening: Opening) {
-        if let Others::Earlier { given, over } = opening.others {
-            let (expected, until) = (Set::default(), Timestamp::default());
-            self.next = Next { ballot: Some(self.round.ballot), given, expected, until, over };
-        }
     }
 }

@@ -4,7 +4,7 @@
 //! the lock can pass it. When the lock is gone, the parked requests run first, and those that ask for the next lock
 //! after the others. Another proposer or a plain write may remove the lock too, so they are also tried at each timer.
 
-use super::{Change, Phase, Proposer};
+use super::{Change, Opening, Phase, Proposer};
 use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
@@ -20,16 +20,16 @@ impl Proposer {
     }
 
     /// Parks the present change, which `locks` the key if it runs, and the reads and plain writes behind it. The ballot
-    /// stays promised for the next change; if it `promises_next`, the promise came with the last acceptance.
-    pub(super) fn park<O: Effects>(&mut self, locks: bool, promises_next: bool, env: &mut Env<'_, O>) {
+    /// stays promised for the next change.
+    pub(super) fn park<O: Effects>(&mut self, locks: bool, env: &mut Env<'_, O>) {
         // A replica may have accepted an earlier attempt, so the change cannot be evaluated again later.
         if !self.attempts.is_empty() {
             return self.give_up(env);
         }
-        if promises_next {
-            self.next.ballot = Some(self.round.ballot);
-        } else if self.round.opening.is_none() {
-            self.ride(Some(self.round.ballot), self.with_ample_room(), env);
+        match self.round.opening {
+            Opening::Promised => self.next.ballot = Some(self.round.ballot),
+            Opening::Prepared => self.ride(Some(self.round.ballot), self.with_ample_room(), env),
+            Opening::Recalled { .. } | Opening::Reported { .. } | Opening::Alone { .. } => {}
         }
         (self.phase, self.prepared_for) = (Phase::Idle, 0);
         let Some(front) = self.queue.pop_front() else { return };

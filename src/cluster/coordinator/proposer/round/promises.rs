@@ -11,6 +11,7 @@ use crate::cluster::coordinator::newest::Newest;
 use crate::cluster::coordinator::replicas::Set;
 use crate::config::AMPLE_BYTES;
 use crate::config::coordinator::PLACES_MAX;
+use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Promise, ReplicaResult, ReplicaTask, Room};
 
 /// Whether a replica has so much free memory that the next change need not ask for it. Its `room` includes that of the
@@ -91,7 +92,7 @@ impl Proposer {
                     env.expect_refusals();
                 }
                 let rank = summary.map(|summary| summary.rank);
-                if self.round.opening.is_some_and(|opening| !self.complete_opening(opening, summary, room)) {
+                if !self.complete_opening(summary, room) {
                     return self.prepare(env);
                 }
                 if let Some(value) = value
@@ -151,6 +152,6 @@ impl Proposer {
             return;
         }
         self.base = newest;
-        self.decide(false, env);
+        self.decide(CHANGES_PER_ROUND_MAX, env);
     }
 }

@@ -43,7 +43,7 @@ impl Proposer {
             Phase::Resting if env.random.u32(..self.failures.clamp(1, 8)) > 0 => {}
             Phase::Resting => self.prepare(env),
             Phase::Accepting if self.round.hedges > HEDGES_MAX => self.lose(env),
-            Phase::Preparing if self.round.opening.is_some() => self.prepare(env),
+            Phase::Preparing if self.round.opening.only_asked().is_some() => self.prepare(env),
             Phase::Preparing => {
                 // Silent holders of the value are asked again only when every other one has been asked.
                 if self.promises.newest.holders.without(self.promises.asked_whole).is_empty() {
