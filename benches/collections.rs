@@ -9,7 +9,7 @@ use std::cell::LazyCell;
 use std::hint::black_box;
 use std::time::Duration;
 
-use annulus::collection::{Collection, Damaged, Editor, Order, Sequence};
+use annulus::collection::{Collection, CollectionResult, Editor, Order, Sequence};
 use annulus::patch::{Draft, Edits, View};
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use fastrand::Rng;
@@ -45,7 +45,7 @@ impl Stored {
     }
 
     /// Makes a change as one command does: on a draft, whose patch is then applied.
-    fn change(&mut self, change: impl FnOnce(&mut Editor<'_>, Sequence) -> Result<(), Damaged>) {
+    fn change(&mut self, change: impl FnOnce(&mut Editor<'_>, Sequence) -> CollectionResult<()>) {
         self.edits.reset(self.bytes.len());
         let mut editor = Editor::new(Draft::new(&self.bytes, &mut self.edits)).expect("it is intact");
         change(&mut editor, self.sequence).expect("it is intact");

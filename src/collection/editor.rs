@@ -9,7 +9,7 @@ use super::bytes::require;
 use super::head::{Head, LARGE_HEAD_BYTES, PACKED_HEAD_BYTES};
 use super::large::{self, Writer};
 use super::meter::{Meter, STEPS_PER_CHANGE, STEPS_PER_REMOVED, charge};
-use super::{Collection, Damaged, Order, Sequence, packed};
+use super::{Collection, CollectionResult, Damaged, Order, Sequence, packed};
 use crate::patch::{Draft, Edits};
 
 /// A large collection is packed again when it uses no more bytes than this.
@@ -76,7 +76,7 @@ impl<'a> Editor<'a> {
     }
 
     /// Gives a key its value; returns whether the key is new. This counts as a change even if the value is the same.
-    pub fn put(&mut self, sequence: Sequence, key: &[u8], value: &[u8]) -> Result<bool, Damaged> {
+    pub fn put(&mut self, sequence: Sequence, key: &[u8], value: &[u8]) -> CollectionResult<bool> {
         assert!(sequence.order != Order::Position, "only entries with keys are put");
         if !self.head.is_large {
             let (position, is_found) = self.read().packed(sequence)?.find(key)?;
@@ -88,9 +88,9 @@ impl<'a> Editor<'a> {
     }
 
     /// Removes a key; returns whether it was there. If it was not, nothing counts as changed.
-    pub fn remove(&mut self, sequence: Sequence, key: &[u8]) -> Result<bool, Damaged> {
+    pub fn remove(&mut self, sequence: Sequence, key: &[u8]) -> CollectionResult<bool> {
         if self.head.is_large {
-            return self.change_tree(sequence, |tree| tree.remove(key));
+            return self.change_tree(sequence, |tree| Ok(tree.remove(key)?));
         }
         let (position, is_found) = self.read().packed(sequence)?.find(key)?;
         self.remove_range(sequence, position..position + usize::from(is_found))?;
@@ -98,7 +98,7 @@ impl<'a> Editor<'a> {
     }
 
     /// Inserts a value before the entry at `position`, or at the end, in a sequence that is ordered by position.
-    pub fn insert_at(&mut self, sequence: Sequence, position: usize, value: &[u8]) -> Result<(), Damaged> {
+    pub fn insert_at(&mut self, sequence: Sequence, position: usize, value: &[u8]) -> CollectionResult<()> {
         assert!(sequence.order == Order::Position, "only entries without keys are inserted at a position");
         let position = position.min(self.read().len(sequence));
         if !self.head.is_large && self.store_packed(sequence, position..position, &[], value)? {
@@ -108,7 +108,7 @@ impl<'a> Editor<'a> {
     }
 
     /// Replaces the value at a position, if there is one.
-    pub fn set_at(&mut self, sequence: Sequence, position: usize, value: &[u8]) -> Result<(), Damaged> {
+    pub fn set_at(&mut self, sequence: Sequence, position: usize, value: &[u8]) -> CollectionResult<()> {
         if position >= self.read().len(sequence) {
             return Ok(());
         }
@@ -123,7 +123,7 @@ impl<'a> Editor<'a> {
     }
 
     /// Removes the entries at these positions, as far as there are any. If there are none, nothing counts as changed.
-    pub fn remove_range(&mut self, sequence: Sequence, positions: Range<usize>) -> Result<(), Damaged> {
+    pub fn remove_range(&mut self, sequence: Sequence, positions: Range<usize>) -> CollectionResult<()> {
         let positions = positions.start..positions.end.min(self.head.root(sequence)?.entries as usize);
         if positions.is_empty() {
             Ok(())
@@ -133,22 +133,22 @@ impl<'a> Editor<'a> {
             Ok(())
         } else if self.head.is_large {
             charge(self.meter, positions.len() * STEPS_PER_REMOVED, 0)?;
-            self.change_tree(sequence, |tree| tree.remove_range(positions))
+            self.change_tree(sequence, |tree| Ok(tree.remove_range(positions)?))
         } else {
-            packed::splice(self.draft.whole_mut(), &mut self.head, sequence, positions, None)
+            Ok(packed::splice(self.draft.whole_mut(), &mut self.head, sequence, positions, None)?)
         }
     }
 
     /// Ends the changes of a command: compacts a collection that has shrunk, and leaves no bytes of an empty one.
     /// Returns whether anything counts as changed.
     #[inline]
-    pub fn finish(self) -> Result<bool, Damaged> {
+    pub fn finish(self) -> CollectionResult<bool> {
         self.finish_with(Compaction::USUAL)
     }
 
     /// The same with another rule for compacting. After an error the draft is as it was.
     #[inline]
-    pub fn finish_with(mut self, compaction: Compaction) -> Result<bool, Damaged> {
+    pub fn finish_with(mut self, compaction: Compaction) -> CollectionResult<bool> {
         if self.head.is_large && self.draft.is_touched() {
             self.shrink(compaction)?;
         }
@@ -158,7 +158,7 @@ impl<'a> Editor<'a> {
     fn shrink(
         &mut self,
         Compaction { share, slack_bytes, used_bytes_max }: Compaction,
-    ) -> Result<(), Damaged> {
+    ) -> CollectionResult<()> {
         let free_bytes = large::free_bytes(self.draft.view())?;
         let used_bytes = self.draft.view().len().checked_sub(free_bytes).ok_or(Damaged)?;
         let are_few =
@@ -180,7 +180,7 @@ impl<'a> Editor<'a> {
         positions: Range<usize>,
         key: &[u8],
         value: &[u8],
-    ) -> Result<bool, Damaged> {
+    ) -> CollectionResult<bool> {
         let (read, entries) = (self.read(), self.head.root(sequence)?.entries as usize);
         let old_bytes =
             if positions.is_empty() { 0 } else { read.packed(sequence)?.entry_bytes(positions.start)? };
@@ -199,8 +199,8 @@ impl<'a> Editor<'a> {
     fn change_tree<R>(
         &mut self,
         sequence: Sequence,
-        change: impl FnOnce(&mut Writer<'_, 'a>) -> Result<R, Damaged>,
-    ) -> Result<R, Damaged> {
+        change: impl FnOnce(&mut Writer<'_, 'a>) -> CollectionResult<R>,
+    ) -> CollectionResult<R> {
         charge(self.meter, STEPS_PER_CHANGE, 0)?;
         let before = self.head.root(sequence)?;
         let mut writer = Writer { draft: &mut self.draft, root: before };
@@ -215,7 +215,7 @@ impl<'a> Editor<'a> {
 }
 
 #[cold]
-fn to_large(source: Collection<'_>) -> Result<Vec<u8>, Damaged> {
+fn to_large(source: Collection<'_>) -> CollectionResult<Vec<u8>> {
     let mut edits = Edits::default();
     let mut editor = Editor::new(large::empty(&mut edits, 2 * source.view.len()))?;
     for sequence in source.head.sequences() {
@@ -231,19 +231,14 @@ fn to_large(source: Collection<'_>) -> Result<Vec<u8>, Damaged> {
 }
 
 #[cold]
-fn to_packed(source: Collection<'_>) -> Result<Vec<u8>, Damaged> {
+fn to_packed(source: Collection<'_>) -> CollectionResult<Vec<u8>> {
     let (mut bytes, mut head) = (Vec::new(), Head::default());
     for sequence in source.head.sequences() {
         for (position, entry) in source.all(sequence).enumerate() {
             let entry = entry?;
             require(bytes.len() + entry.key.len() + entry.value.len() <= REPACKED_BYTES_MAX)?;
-            packed::splice(
-                &mut bytes,
-                &mut head,
-                sequence,
-                position..position,
-                Some((&entry.key, &entry.value)),
-            )?;
+            let pair = Some((&*entry.key, &*entry.value));
+            packed::splice(&mut bytes, &mut head, sequence, position..position, pair)?;
         }
     }
     Ok(bytes)

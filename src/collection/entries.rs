@@ -7,14 +7,14 @@ use std::ops::Range;
 use super::large::{Run, Tree};
 use super::meter::{Meter, STEPS_PER_ENTRY, charge};
 use super::packed::Packed;
-use super::{Damaged, Entry};
+use super::{CollectionError, CollectionResult, Entry};
 
 /// Where the entries come from.
 pub(super) enum Source<'a> {
     Packed(Packed<'a>),
     /// With the leaves that were last read at the front and at the back.
     Large(Tree<'a>, [Option<Run<'a>>; 2], Option<&'a Meter>),
-    Damaged,
+    Failed(CollectionError),
 }
 
 /// The entries at some positions, all of which exist.
@@ -25,13 +25,14 @@ pub(super) struct Entries<'a> {
 
 impl<'a> Entries<'a> {
     #[inline]
-    fn read(&mut self, position: usize, end: usize) -> Result<Entry<'a>, Damaged> {
+    fn read(&mut self, position: usize, end: usize) -> CollectionResult<Entry<'a>> {
         let entry = match &mut self.source {
-            Source::Packed(packed) => packed.entry(position),
-            Source::Large(tree, runs, meter) => tree.entry_near(position, &mut runs[end]).and_then(|entry| {
-                charge(*meter, STEPS_PER_ENTRY, entry.key.len() + entry.value.len()).map(|()| entry)
-            }),
-            Source::Damaged => Err(Damaged),
+            Source::Packed(packed) => packed.entry(position).map_err(Into::into),
+            Source::Large(tree, runs, meter) => match tree.entry_near(position, &mut runs[end]) {
+                Ok(read) => charge(*meter, STEPS_PER_ENTRY, read.key.len() + read.value.len()).map(|()| read),
+                Err(damaged) => Err(damaged.into()),
+            },
+            Source::Failed(error) => Err(*error),
         };
         if entry.is_err() {
             self.positions = 0..0;
@@ -41,7 +42,7 @@ impl<'a> Entries<'a> {
 }
 
 impl<'a> Iterator for Entries<'a> {
-    type Item = Result<Entry<'a>, Damaged>;
+    type Item = CollectionResult<Entry<'a>>;
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {

@@ -1,12 +1,12 @@
 //! Counts the work that is done on collections, so that an evaluation can be abandoned before it has taken long.
 //!
 //! Invariant: a step takes about a nanosecond, and the count depends only on the bytes and the calls. A meter that is
-//! spent stays so, and the calls that charge it fail like those that find damage. So no command has to know of it: its
-//! caller asks the meter, and drops the result.
+//! spent stays so, and every call that charges it fails. A command passes that error on, and its caller drops the
+//! result.
 
 use std::cell::Cell;
 
-use super::Damaged;
+use super::{CollectionError, CollectionResult};
 
 /// Cost of reading the next entry, with what a command does with it, in steps.
 pub const STEPS_PER_ENTRY: usize = 50;
@@ -36,14 +36,14 @@ impl Meter {
 
     /// Charges work that is about to be done, and fails if that is too much.
     #[inline]
-    pub fn charge(&self, steps: usize) -> Result<(), Damaged> {
+    pub fn charge(&self, steps: usize) -> CollectionResult<()> {
         self.0.set(self.0.get().wrapping_sub(steps as i64));
-        if self.is_spent() { Err(Damaged) } else { Ok(()) }
+        if self.is_spent() { Err(CollectionError::MeterSpent) } else { Ok(()) }
     }
 
     /// The same for so many `steps` and a copy of so many `bytes`.
     #[inline]
-    pub fn charge_copy(&self, steps: usize, bytes: usize) -> Result<(), Damaged> {
+    pub fn charge_copy(&self, steps: usize, bytes: usize) -> CollectionResult<()> {
         self.charge(steps + bytes / BYTES_PER_STEP)
     }
 
@@ -57,6 +57,6 @@ impl Meter {
 
 /// Charges a meter, if there is one.
 #[inline]
-pub(super) fn charge(meter: Option<&Meter>, steps: usize, bytes: usize) -> Result<(), Damaged> {
+pub(super) fn charge(meter: Option<&Meter>, steps: usize, bytes: usize) -> CollectionResult<()> {
     meter.map_or(Ok(()), |meter| meter.charge_copy(steps, bytes))
 }

@@ -27,9 +27,29 @@ use packed::Packed;
 pub use editor::{Compaction, Editor};
 pub use meter::{Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
 
-/// The bytes of a value are no collection, or the [`Meter`] of the caller is spent.
+/// The bytes of a value are no collection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Damaged;
+
+/// Why a read or a change of a collection was abandoned.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CollectionError {
+    /// See [`Damaged`].
+    Damaged,
+    /// The caller's [`Meter`] is spent.
+    MeterSpent,
+    /// The collection would outgrow its offsets of 32 bits.
+    TooLarge,
+}
+
+/// The result of a call that charges a meter or takes space.
+pub type CollectionResult<T> = Result<T, CollectionError>;
+
+impl From<Damaged> for CollectionError {
+    fn from(_: Damaged) -> Self {
+        Self::Damaged
+    }
+}
 
 /// How the entries of a sequence are ordered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -109,7 +129,7 @@ impl<'a> Collection<'a> {
     }
 
     /// A copy of its bytes without those that no entry uses.
-    pub fn compacted(self) -> Result<Vec<u8>, Damaged> {
+    pub fn compacted(self) -> CollectionResult<Vec<u8>> {
         if self.head.is_large {
             large::compacted(self.view, self.head, self.view.len())
         } else {
@@ -137,19 +157,19 @@ impl<'a> Collection<'a> {
     }
 
     /// The entry at a position, counted from 0.
-    pub fn at(self, sequence: Sequence, position: usize) -> Result<Option<Entry<'a>>, Damaged> {
+    pub fn at(self, sequence: Sequence, position: usize) -> CollectionResult<Option<Entry<'a>>> {
         if position >= self.len(sequence) {
             Ok(None)
         } else if self.head.is_large {
             let entry = self.tree(sequence)?.entry_near(position, &mut None)?;
             charge(self.meter, STEPS_PER_SEARCH, entry.key.len() + entry.value.len()).map(|()| Some(entry))
         } else {
-            self.packed(sequence)?.entry(position).map(Some)
+            Ok(Some(self.packed(sequence)?.entry(position)?))
         }
     }
 
     /// The value of a key.
-    pub fn get(self, sequence: Sequence, key: &[u8]) -> Result<Option<Cow<'a, [u8]>>, Damaged> {
+    pub fn get(self, sequence: Sequence, key: &[u8]) -> CollectionResult<Option<Cow<'a, [u8]>>> {
         if self.head.is_large {
             let value = self.tree(sequence)?.get(key)?;
             let bytes = value.as_ref().map_or(0, |value| value.len());
@@ -161,10 +181,10 @@ impl<'a> Collection<'a> {
     }
 
     /// Number of entries whose keys are below `key`, in a sequence that is ordered by key.
-    pub fn rank(self, sequence: Sequence, key: &[u8]) -> Result<usize, Damaged> {
+    pub fn rank(self, sequence: Sequence, key: &[u8]) -> CollectionResult<usize> {
         if self.head.is_large {
             charge(self.meter, STEPS_PER_SEARCH, 0)?;
-            self.tree(sequence)?.rank(key)
+            Ok(self.tree(sequence)?.rank(key)?)
         } else {
             Ok(self.packed(sequence)?.find(key)?.0)
         }
@@ -175,23 +195,23 @@ impl<'a> Collection<'a> {
         self,
         sequence: Sequence,
         positions: Range<usize>,
-    ) -> impl DoubleEndedIterator<Item = Result<Entry<'a>, Damaged>> + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = CollectionResult<Entry<'a>>> + use<'a> {
         let positions = positions.start..positions.end.min(self.len(sequence));
         let source = if self.head.is_large {
-            let tree = charge(self.meter, STEPS_PER_SEARCH, 0).and_then(|()| self.tree(sequence));
-            tree.map(|tree| Source::Large(tree, [None, None], self.meter))
+            charge(self.meter, STEPS_PER_SEARCH, 0)
+                .and_then(|()| Ok(Source::Large(self.tree(sequence)?, [None, None], self.meter)))
         } else {
             let steps = positions.len() * STEPS_PER_ENTRY;
-            charge(self.meter, steps, 0).and_then(|()| self.packed(sequence)).map(Source::Packed)
+            charge(self.meter, steps, 0).and_then(|()| Ok(Source::Packed(self.packed(sequence)?)))
         };
-        Entries { source: source.unwrap_or(Source::Damaged), positions }
+        Entries { source: source.unwrap_or_else(Source::Failed), positions }
     }
 
     /// All entries.
     pub fn all(
         self,
         sequence: Sequence,
-    ) -> impl DoubleEndedIterator<Item = Result<Entry<'a>, Damaged>> + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = CollectionResult<Entry<'a>>> + use<'a> {
         self.range(sequence, 0..usize::MAX)
     }
 

@@ -44,6 +44,9 @@ pub(crate) enum ProgramError {
     CollectionTooLarge(usize),
     #[error("{DAMAGED}")]
     Damaged,
+    /// No client gets this text, because a helper evaluates the program again.
+    #[error("ERR nothing was changed: the command needs more work than a worker does at once")]
+    MeterSpent,
     #[error("ERR nothing was changed: the reply is longer than the limit of {0} bytes: ask for less at once")]
     ReplyTooLong(usize),
     #[error(

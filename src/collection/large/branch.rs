@@ -13,7 +13,7 @@ use std::borrow::Cow;
 
 use super::heap;
 use crate::collection::bytes::{prefetch, require, set_u32, u32_at, u64_at};
-use crate::collection::{Damaged, Order};
+use crate::collection::{CollectionResult, Damaged, Order};
 use crate::patch::{Draft, View};
 
 pub(super) const CHILDREN_MAX: usize = 63;
@@ -103,7 +103,7 @@ pub(super) fn add_entries(
 }
 
 /// Makes a branch with these children, and returns its place.
-pub(super) fn create(draft: &mut Draft<'_>, order: Order, children: &[Child]) -> Result<usize, Damaged> {
+pub(super) fn create(draft: &mut Draft<'_>, order: Order, children: &[Child]) -> CollectionResult<usize> {
     let place = heap::allocate(draft, branch_bytes(order))?;
     set_u32(draft.get_mut(place..place + branch_bytes(order)).ok_or(Damaged)?, 0, 0);
     splice(draft, order, place, 0..0, children)?;

@@ -6,9 +6,9 @@ use super::branch::{self, Child};
 use super::heap;
 use super::leaf::{LEAF_BYTES, Leaf};
 use super::tree::Tree;
-use crate::collection::Damaged;
 use crate::collection::bytes::{require, set_u32};
 use crate::collection::head::Head;
+use crate::collection::{CollectionResult, Damaged};
 use crate::patch::{Draft, Edits, View};
 
 /// The bytes of the same collection without free blocks. It has so many bytes in use.
@@ -17,7 +17,7 @@ pub(in crate::collection) fn compacted(
     view: View<'_>,
     mut head: Head,
     used_bytes: usize,
-) -> Result<Vec<u8>, Damaged> {
+) -> CollectionResult<Vec<u8>> {
     let mut edits = Edits::default();
     let mut out = super::empty(&mut edits, used_bytes);
     for root in head.roots.iter_mut().filter(|root| root.entries > 0) {
@@ -38,7 +38,7 @@ struct Copier<'c, 'a> {
 
 impl Copier<'_, '_> {
     /// Copies a node with everything below it, and returns its new place.
-    fn copy_node(&mut self, node: Child, height: u8) -> Result<usize, Damaged> {
+    fn copy_node(&mut self, node: Child, height: u8) -> CollectionResult<usize> {
         let order = self.source.root.order;
         if height > 0 {
             let mut children = self.source.branch(node.place)?.children(node.entries)?;
@@ -59,7 +59,7 @@ impl Copier<'_, '_> {
         self.store(&bytes)
     }
 
-    fn store(&mut self, content: &[u8]) -> Result<usize, Damaged> {
+    fn store(&mut self, content: &[u8]) -> CollectionResult<usize> {
         require(self.out.view().len() + content.len() <= self.bytes_max)?;
         let place = heap::allocate(self.out, content.len())?;
         self.out.write(place, content);

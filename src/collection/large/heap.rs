@@ -11,9 +11,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::collection::Damaged;
 use crate::collection::bytes::{require, set_u32, u32_at};
 use crate::collection::head::LARGE_HEAD_BYTES;
+use crate::collection::{CollectionError, CollectionResult, Damaged};
 use crate::patch::{Draft, View};
 
 const WORD_BYTES: usize = 4;
@@ -73,12 +73,12 @@ pub(in crate::collection) fn free_bytes(view: View<'_>) -> Result<usize, Damaged
 }
 
 /// Takes a block for so many bytes, and returns its place. The content is whatever was there before.
-pub(super) fn allocate(draft: &mut Draft<'_>, content_bytes: usize) -> Result<usize, Damaged> {
+pub(super) fn allocate(draft: &mut Draft<'_>, content_bytes: usize) -> CollectionResult<usize> {
     let size = size_for(content_bytes);
-    require(size <= u32::MAX as usize)?;
+    u32::try_from(size).map_err(|_| CollectionError::TooLarge)?;
     let Some(block) = find(draft.view(), size)? else {
         let block = draft.view().len();
-        require(block + size <= u32::MAX as usize)?;
+        u32::try_from(block + size).map_err(|_| CollectionError::TooLarge)?;
         draft.resize(block + size);
         set_word(draft, block, size)?;
         return Ok(block + WORD_BYTES);

@@ -9,9 +9,9 @@ use super::heap;
 use super::leaf::{Leaf, LeafCopy, cost};
 use super::record::{NewRecord, Record};
 use super::tree::{Path, Probe, Step};
-use crate::collection::Damaged;
 use crate::collection::bytes::require;
 use crate::collection::head::HEIGHT_MAX;
+use crate::collection::{CollectionResult, Damaged};
 
 /// A full leaf is split unless a neighbour has this much room. Less would fill leaves better, but move records often.
 const SHARED_ROOM_BYTES_MIN: usize = 160;
@@ -32,7 +32,7 @@ enum Edge {
 }
 
 impl Writer<'_, '_> {
-    pub(in crate::collection) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Damaged> {
+    pub(in crate::collection) fn put(&mut self, key: &[u8], value: &[u8]) -> CollectionResult<bool> {
         if self.root.entries == 0 {
             return self.plant(key, value).map(|()| true);
         }
@@ -46,27 +46,27 @@ impl Writer<'_, '_> {
         Ok(!is_found)
     }
 
-    pub(in crate::collection) fn insert_at(&mut self, position: usize, value: &[u8]) -> Result<(), Damaged> {
+    pub(in crate::collection) fn insert_at(&mut self, position: usize, value: &[u8]) -> CollectionResult<()> {
         if self.root.entries == 0 {
             return self.plant(&[], value);
         }
         self.insert(self.tree().seek(position)?, Target::Before(position), &[], value)
     }
 
-    pub(in crate::collection) fn set_at(&mut self, position: usize, value: &[u8]) -> Result<(), Damaged> {
+    pub(in crate::collection) fn set_at(&mut self, position: usize, value: &[u8]) -> CollectionResult<()> {
         self.replace(self.tree().seek(position)?, &[], value)
     }
 
     /// Stores the first entry.
-    fn plant(&mut self, key: &[u8], value: &[u8]) -> Result<(), Damaged> {
+    fn plant(&mut self, key: &[u8], value: &[u8]) -> CollectionResult<()> {
         let (_, place) = Leaf::create(self.draft)?;
         (self.root.place, self.root.height, self.root.entries) = (place as u32, 0, 1);
         let new = NewRecord::new(self.draft, self.root.order, key, value)?;
-        Leaf::edit(self.draft, place)?.insert(0, new.record())
+        Ok(Leaf::edit(self.draft, place)?.insert(0, new.record())?)
     }
 
     #[inline]
-    fn insert(&mut self, path: Path, target: Target<'_>, key: &[u8], value: &[u8]) -> Result<(), Damaged> {
+    fn insert(&mut self, path: Path, target: Target<'_>, key: &[u8], value: &[u8]) -> CollectionResult<()> {
         let new = NewRecord::new(self.draft, self.root.order, key, value)?;
         if self.try_insert(&path, new.record())? {
             Ok(())
@@ -75,7 +75,7 @@ impl Writer<'_, '_> {
         }
     }
 
-    fn replace(&mut self, path: Path, key: &[u8], value: &[u8]) -> Result<(), Damaged> {
+    fn replace(&mut self, path: Path, key: &[u8], value: &[u8]) -> CollectionResult<()> {
         // The old block is freed first, so that the new value can take it.
         if let Some(place) = Leaf::read(self.draft.view(), path.leaf)?.record(path.index)?.place()? {
             heap::free(self.draft, place)?;
@@ -119,7 +119,7 @@ impl Writer<'_, '_> {
         mut path: Path,
         target: Target<'_>,
         record: Record<'_>,
-    ) -> Result<(), Damaged> {
+    ) -> CollectionResult<()> {
         for attempt in 0..HEIGHT_MAX + 4 {
             let leaf = Leaf::read(self.draft.view(), path.leaf)?.copy();
             let edge = edge_of(&path, leaf.len()).filter(|_| !matches!(target, Target::InsteadOf(_)));
@@ -142,7 +142,7 @@ impl Writer<'_, '_> {
                 return Ok(());
             }
         }
-        Err(Damaged)
+        Err(Damaged.into())
     }
 
     /// The lead that divides two neighbouring records. If possible it is that of neither, which spares ties.
@@ -158,7 +158,7 @@ impl Writer<'_, '_> {
         full: &LeafCopy,
         edge: Edge,
         record: Record<'_>,
-    ) -> Result<(), Damaged> {
+    ) -> CollectionResult<()> {
         let (parent, above) = path.steps().split_last().ok_or(Damaged)?;
         let old = self.tree().branch(parent.place())?.child(parent.index())?;
         let (mut leaf, place) = Leaf::create(self.draft)?;
@@ -171,7 +171,7 @@ impl Writer<'_, '_> {
             }
         };
         self.splice(*parent, 1, &children)?;
-        self.add_entries(above, 1)
+        Ok(self.add_entries(above, 1)?)
     }
 
     /// Moves records of a full leaf to the neighbour with more room, if that gives both the `wanted_bytes`.
@@ -221,7 +221,7 @@ impl Writer<'_, '_> {
     }
 
     /// Moves the second half of a full leaf to a new one. Its parent has room.
-    fn split_leaf(&mut self, parent: Step, full: &LeafCopy) -> Result<(), Damaged> {
+    fn split_leaf(&mut self, parent: Step, full: &LeafCopy) -> CollectionResult<()> {
         let old = self.tree().branch(parent.place())?.child(parent.index())?;
         let (mut cut, mut kept_bytes) = (0, 0);
         while cut == 0 || kept_bytes < full.used_bytes() / 2 {
@@ -231,16 +231,13 @@ impl Writer<'_, '_> {
         let (mut leaf, place) = Leaf::create(self.draft)?;
         leaf.insert_from(0, full, cut..full.len())?;
         Leaf::edit(self.draft, old.place)?.remove(cut..full.len())?;
-        self.splice(
-            parent,
-            1,
-            &[Child { entries: cut, ..old }, Child { entries: full.len() - cut, place, lead }],
-        )
+        let halves = [Child { entries: cut, ..old }, Child { entries: full.len() - cut, place, lead }];
+        Ok(self.splice(parent, 1, &halves)?)
     }
 
     /// Splits the highest of the full branches at the end of these steps. If that is the root, or if there is no
     /// branch, the tree gets a new root instead.
-    fn split_branch(&mut self, steps: &[Step], edge: Option<Edge>) -> Result<(), Damaged> {
+    fn split_branch(&mut self, steps: &[Step], edge: Option<Edge>) -> CollectionResult<()> {
         let order = self.root.order;
         let Some(parent) = steps.iter().rfind(|step| step.len() < CHILDREN_MAX) else {
             require(steps.len() < HEIGHT_MAX)?;
@@ -262,18 +259,13 @@ impl Writer<'_, '_> {
         let new =
             Child { entries, place: branch::create(self.draft, order, &children[cut..])?, ..children[cut] };
         branch::splice(self.draft, order, old.place, cut..CHILDREN_MAX, &[])?;
-        self.splice(*parent, 1, &[Child { entries: old.entries - entries, ..old }, new])
+        Ok(self.splice(*parent, 1, &[Child { entries: old.entries - entries, ..old }, new])?)
     }
 
     /// Replaces so many children of a branch, from that of the step on.
     pub(super) fn splice(&mut self, step: Step, replaced: usize, children: &[Child]) -> Result<(), Damaged> {
-        branch::splice(
-            self.draft,
-            self.root.order,
-            step.place(),
-            step.index()..step.index() + replaced,
-            children,
-        )
+        let indexes = step.index()..step.index() + replaced;
+        branch::splice(self.draft, self.root.order, step.place(), indexes, children)
     }
 }
 

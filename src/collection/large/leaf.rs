@@ -14,8 +14,8 @@ use std::ops::Range;
 
 use super::heap;
 use super::record::{BODY_BYTES_MAX, Record};
-use crate::collection::Damaged;
 use crate::collection::bytes::{require, set_u16, u16_at};
+use crate::collection::{CollectionResult, Damaged};
 use crate::patch::{Draft, View};
 
 /// With the word of its block, a leaf takes 1 KiB.
@@ -174,7 +174,7 @@ impl<'d> Leaf<&'d mut [u8]> {
     }
 
     /// A new leaf without records, and its place.
-    pub(super) fn create(draft: &'d mut Draft<'_>) -> Result<(Self, usize), Damaged> {
+    pub(super) fn create(draft: &'d mut Draft<'_>) -> CollectionResult<(Self, usize)> {
         let place = heap::allocate(draft, LEAF_BYTES)?;
         let mut leaf = Self(draft.get_mut(place..place + LEAF_BYTES).ok_or(Damaged)?);
         leaf.clear();

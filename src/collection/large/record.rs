@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::heap;
 use crate::collection::bytes::{require, u32_at, u64_at, variable, variable_at};
-use crate::collection::{Damaged, Order};
+use crate::collection::{CollectionResult, Damaged, Order};
 use crate::patch::Draft;
 
 /// Longer entries would leave too much of a leaf unused.
@@ -116,7 +116,7 @@ impl NewRecord {
         order: Order,
         key: &[u8],
         value: &[u8],
-    ) -> Result<Self, Damaged> {
+    ) -> CollectionResult<Self> {
         let has_key = order != Order::Position;
         let is_stub = usize::from(has_key) + key.len() + value.len() > BODY_BYTES_MAX;
         let mut record = Self { body: [0; BODY_BYTES_MAX], body_bytes: 0, is_stub };
@@ -138,7 +138,7 @@ impl NewRecord {
         order: Order,
         key: &[u8],
         value: &[u8],
-    ) -> Result<(), Damaged> {
+    ) -> CollectionResult<()> {
         let long_key = if key.len() > STUB_KEY_BYTES_MAX { key } else { &[] };
         let place = heap::allocate(draft, long_key.len() + value.len())?;
         let block = draft.get_mut(place..place + long_key.len() + value.len()).ok_or(Damaged)?;

@@ -14,7 +14,7 @@ fn random_bytes(random: &mut Rng, bytes: usize) -> Vec<u8> {
 }
 
 /// Adds entries in one command each. Returns the bytes that an entry takes, and those of an average patch.
-fn fill(mut add: impl FnMut(&mut Editor<'_>, usize) -> Result<bool, Damaged>) -> (f64, usize) {
+fn fill(mut add: impl FnMut(&mut Editor<'_>, usize) -> CollectionResult<bool>) -> (f64, usize) {
     let mut stored = Stored::default();
     let patches = (0..ENTRIES).map(|number| stored.change(|editor| add(editor, number).map(drop)));
     let patch_bytes = patches.sum::<usize>() / ENTRIES;
@@ -83,7 +83,7 @@ fn a_huge_entry_is_written_once() {
     for (key, value) in [(&huge[..], &b"v"[..]), (b"k", &huge)] {
         let mut stored = Stored::default();
         let touched_bytes =
-            |stored: &mut Stored, change: &dyn Fn(&mut Editor<'_>) -> Result<bool, Damaged>| {
+            |stored: &mut Stored, change: &dyn Fn(&mut Editor<'_>) -> CollectionResult<bool>| {
                 let mut held_bytes = 0;
                 stored.change(|editor| {
                     assert!(change(editor)?);

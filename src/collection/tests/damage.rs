@@ -22,7 +22,7 @@ fn damage(random: &mut Rng, bytes: &mut Vec<u8>) {
     }
 }
 
-fn read_everything(collection: Collection<'_>, orders: [Order; SEQUENCES]) -> Result<(), Damaged> {
+fn read_everything(collection: Collection<'_>, orders: [Order; SEQUENCES]) -> CollectionResult<()> {
     for sequence in [sequence(0, orders[0]), sequence(1, orders[1])] {
         for (entry, position) in collection.all(sequence).zip(0..) {
             let entry = entry?;
@@ -76,9 +76,16 @@ fn an_unknown_form_or_another_order_is_refused() {
         let mut stored = Stored::default();
         stored.change(|editor| (0..entries).try_for_each(|it| editor.put(KEY, &member(it), &[]).map(drop)));
         assert_eq!(stored.read().check([Order::Any; SEQUENCES]), Err(Damaged));
-        assert_eq!(stored.read().get(ANY, &member(0)), Err(Damaged));
-        assert_eq!(stored.read().all(LIST).collect::<Vec<_>>(), [Err(Damaged)]);
+        assert_eq!(stored.read().get(ANY, &member(0)), Err(CollectionError::Damaged));
+        assert_eq!(stored.read().all(LIST).collect::<Vec<_>>(), [Err(CollectionError::Damaged)]);
         stored.0[0] = 3;
         assert!(Collection::new(View::from(&stored.0[..])).is_err());
     }
+}
+
+#[test]
+fn a_spent_meter_is_not_damage() {
+    let (mut stored, meter) = (Stored::default(), Meter::new(Some(0)));
+    stored.change(|editor| editor.insert_at(LIST, 0, b"intact"));
+    assert_eq!(stored.read().metered(&meter).all(LIST).next(), Some(Err(CollectionError::MeterSpent)));
 }

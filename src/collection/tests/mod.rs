@@ -27,14 +27,14 @@ impl Stored {
     }
 
     /// Runs one command, applies its patch, and returns the length of the patch.
-    fn change(&mut self, change: impl FnOnce(&mut Editor<'_>) -> Result<(), Damaged>) -> usize {
+    fn change(&mut self, change: impl FnOnce(&mut Editor<'_>) -> CollectionResult<()>) -> usize {
         self.try_change(change).unwrap()
     }
 
     fn try_change(
         &mut self,
-        change: impl FnOnce(&mut Editor<'_>) -> Result<(), Damaged>,
-    ) -> Result<usize, Damaged> {
+        change: impl FnOnce(&mut Editor<'_>) -> CollectionResult<()>,
+    ) -> CollectionResult<usize> {
         let (mut edits, mut patch) = (Edits::default(), Vec::new());
         edits.reset(self.0.len());
         let mut editor = Editor::new(Draft::new(&self.0, &mut edits))?;

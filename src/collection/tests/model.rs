@@ -72,14 +72,14 @@ impl Model {
     }
 
     /// Makes one change. Returns whether the collection has answered as the model has.
-    pub(super) fn change(&mut self, editor: &mut Editor<'_>) -> Result<bool, Damaged> {
+    pub(super) fn change(&mut self, editor: &mut Editor<'_>) -> CollectionResult<bool> {
         let number = usize::from(self.random.u8(..5) == 0);
         let (order, len) = (self.orders[number], self.entries[number].len());
         let (sequence, adds) = (sequence(number as u8, order), self.random.u8(..100) < self.additions);
         let (key, value, position) = (self.key(number), self.value(), self.position(len));
         let entries = &mut self.entries[number];
         let found = entries.binary_search_by(|entry| entry.0.cmp(&key));
-        let index_of = |entries: &[Pair], position: usize, entry: Result<Entry<'_>, Damaged>| match order {
+        let index_of = |entries: &[Pair], position: usize, entry: CollectionResult<Entry<'_>>| match order {
             Order::Any => entry.map(|entry| entries.binary_search_by(|it| it.0[..].cmp(&entry.key)).ok()),
             _ => Ok(Some(position).filter(|position| *position < entries.len())),
         };
@@ -160,7 +160,7 @@ impl Model {
     }
 }
 
-fn pair(entry: Result<Entry<'_>, Damaged>) -> Pair {
+fn pair(entry: CollectionResult<Entry<'_>>) -> Pair {
     entry.map(|entry| (entry.key.into_owned(), entry.value.into_owned())).unwrap()
 }
 

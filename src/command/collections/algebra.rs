@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 
 use super::arguments::at_least;
-use crate::collection::Damaged;
+use crate::collection::CollectionResult;
 use crate::command::error::CommandError;
 
 /// Number of members for which a union makes room at once.
@@ -22,10 +22,10 @@ pub(crate) trait Members {
     fn count(&self) -> usize;
 
     /// The score of a member, if it has this member.
-    fn score(&self, member: &[u8]) -> Result<Option<f64>, Damaged>;
+    fn score(&self, member: &[u8]) -> CollectionResult<Option<f64>>;
 
     /// All of its members.
-    fn scored(&self) -> Box<dyn Iterator<Item = Result<Scored<'_>, Damaged>> + '_>;
+    fn scored(&self) -> Box<dyn Iterator<Item = CollectionResult<Scored<'_>>> + '_>;
 }
 
 /// Members, and the factor for their scores.
@@ -73,7 +73,7 @@ impl Operation {
         self,
         operands: &'a [Operand<'_>],
         aggregate: Aggregate,
-    ) -> Result<Vec<Scored<'a>>, Damaged> {
+    ) -> CollectionResult<Vec<Scored<'a>>> {
         match self {
             Self::Union => union(operands, aggregate),
             Self::Intersection => intersection(operands, aggregate).collect(),
@@ -88,7 +88,7 @@ pub(crate) fn limit(word: &[u8]) -> Result<usize, CommandError> {
 }
 
 /// Counts the members that all operands have, up to `limit`.
-pub(crate) fn count_common(operands: &[Operand<'_>], limit: usize) -> Result<usize, Damaged> {
+pub(crate) fn count_common(operands: &[Operand<'_>], limit: usize) -> CollectionResult<usize> {
     intersection(operands, Aggregate::Sum).take(limit).try_fold(0, |count, found| found.map(|_| count + 1))
 }
 
@@ -99,7 +99,7 @@ fn smallest_first<'a>(operands: &'a [Operand<'_>]) -> Vec<&'a Operand<'a>> {
 }
 
 /// The members are in the order in which they were first met.
-fn union<'a>(operands: &'a [Operand<'_>], aggregate: Aggregate) -> Result<Vec<Scored<'a>>, Damaged> {
+fn union<'a>(operands: &'a [Operand<'_>], aggregate: Aggregate) -> CollectionResult<Vec<Scored<'a>>> {
     // A table that grows hashes its members again. The count of a damaged collection can be anything.
     let most = operands.iter().fold(0_usize, |sum, operand| sum.saturating_add(operand.members.count()));
     let mut found: HashMap<Cow<'_, [u8]>, (usize, f64)> = HashMap::with_capacity(most.min(RESERVED_MAX));
@@ -120,10 +120,10 @@ fn union<'a>(operands: &'a [Operand<'_>], aggregate: Aggregate) -> Result<Vec<Sc
 fn intersection<'a>(
     operands: &'a [Operand<'_>],
     aggregate: Aggregate,
-) -> impl Iterator<Item = Result<Scored<'a>, Damaged>> {
+) -> impl Iterator<Item = CollectionResult<Scored<'a>>> {
     let mut others = smallest_first(operands);
     let first = others.remove(0);
-    let common = move |scored: Result<Scored<'a>, Damaged>| {
+    let common = move |scored: CollectionResult<Scored<'a>>| {
         let (member, score) = scored?;
         let mut combined = number_or_zero(score * first.weight);
         for other in &others {
@@ -136,7 +136,7 @@ fn intersection<'a>(
 }
 
 /// The members are in the order of the first operand. Another operand is read whole only if it is smaller.
-fn difference<'a>(operands: &'a [Operand<'_>]) -> Result<Vec<Scored<'a>>, Damaged> {
+fn difference<'a>(operands: &'a [Operand<'_>]) -> CollectionResult<Vec<Scored<'a>>> {
     let first = &operands[0].members;
     let (mut excluded, mut larger) = (HashSet::new(), Vec::new());
     for Operand { members, .. } in &operands[1..] {

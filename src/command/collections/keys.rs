@@ -3,8 +3,10 @@
 //! Invariant: an absent key is an empty collection, and a collection that becomes empty is no key. A key keeps its
 //! expiry time while it exists.
 
-use crate::collection::{Collection, Compaction, Damaged, Editor, Meter};
+use crate::collection::{Collection, CollectionError, Compaction, Damaged, Editor, Meter};
 use crate::command::error::CommandError;
+use crate::command::program_error::ProgramError;
+use crate::config::VALUE_BYTES_MAX_BOUND;
 use crate::patch::{Draft, View};
 use crate::types::ValueType;
 
@@ -33,12 +35,23 @@ pub(crate) trait CollectionCells {
 
 /// Compacts a changed collection if that is due. A damaged one stays as it is, and its next command says so.
 pub(crate) fn compact(draft: Draft<'_>, compaction: Compaction) {
-    _ = Editor::new(draft).and_then(|editor| editor.finish_with(compaction));
+    _ = Editor::new(draft).map(|editor| editor.finish_with(compaction));
 }
 
 impl From<Damaged> for CommandError {
     fn from(_: Damaged) -> Self {
         Self::Damaged
+    }
+}
+
+impl From<CollectionError> for CommandError {
+    #[cold]
+    fn from(error: CollectionError) -> Self {
+        match error {
+            CollectionError::Damaged => Self::Damaged,
+            CollectionError::MeterSpent => ProgramError::MeterSpent.into(),
+            CollectionError::TooLarge => ProgramError::CollectionTooLarge(VALUE_BYTES_MAX_BOUND).into(),
+        }
     }
 }
 
@@ -91,8 +104,9 @@ impl<'a> Keys<'a> {
         self.0.change(key, wanted, &mut |draft| {
             let mut editor = Editor::new(draft)?.metered(meter);
             result = edit.take().map(|edit| edit(&mut editor));
-            match result {
-                Some(Err(CommandError::Damaged)) => Err(CommandError::Damaged),
+            match &result {
+                // The editor has stopped halfway, so its draft must be dropped.
+                Some(Err(error @ (CommandError::Damaged | CommandError::Program(_)))) => Err(error.clone()),
                 _ => Ok(editor.finish_with(compaction)?),
             }
         })?;

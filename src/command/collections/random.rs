@@ -10,7 +10,7 @@ use fastrand::Rng;
 
 use super::shape::Shape;
 use super::{Replies, refusal};
-use crate::collection::{Damaged, Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
+use crate::collection::{CollectionResult, Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
 use crate::command::argument::integer;
 use crate::command::error::CommandError;
 use crate::protocol::resp::request::Arguments;
@@ -19,7 +19,7 @@ use crate::protocol::resp::request::Arguments;
 const ELEMENT_BYTES_MIN: usize = b"$0\r\n\r\n".len();
 
 /// Writes the elements at some positions of a collection.
-pub(crate) type Elements<'e> = &'e dyn Fn(Range<usize>, Shape, &mut Replies<'_>) -> Result<(), Damaged>;
+pub(crate) type Elements<'e> = &'e dyn Fn(Range<usize>, Shape, &mut Replies<'_>) -> CollectionResult<()>;
 
 /// The elements that a command asks for.
 #[derive(Clone, Copy, Debug)]
@@ -92,7 +92,7 @@ pub(crate) fn distinct(
     length: usize,
     random: &mut Rng,
     meter: &Meter,
-) -> Result<Vec<Range<usize>>, Damaged> {
+) -> CollectionResult<Vec<Range<usize>>> {
     if count >= length {
         return Ok(std::iter::once(0..length).collect());
     }

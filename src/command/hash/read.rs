@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::FIELDS;
-use crate::collection::{Collection, Damaged};
+use crate::collection::{Collection, CollectionResult};
 use crate::command::collections::random::Sample;
 use crate::command::collections::scan::{self, Page};
 use crate::command::collections::shape::Shape;
@@ -103,7 +103,7 @@ fn write_fields(
     positions: Range<usize>,
     shape: Shape,
     out: &mut Replies<'_>,
-) -> Result<(), Damaged> {
+) -> CollectionResult<()> {
     for entry in hash.range(FIELDS, positions) {
         let entry = entry?;
         if shape.write_name(&entry.key, out) {

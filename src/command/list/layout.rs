@@ -6,7 +6,7 @@
 //! Invariant: a list has at least one element, so a collection without entries stands for an absent key.
 
 use super::element;
-use crate::collection::{Collection, Damaged, Editor, Order, SEQUENCES, Sequence};
+use crate::collection::{Collection, CollectionResult, Editor, Order, SEQUENCES, Sequence};
 
 /// The order of each sequence of a list.
 pub(crate) const ORDERS: [Order; SEQUENCES] = [Order::Position; SEQUENCES];
@@ -20,7 +20,7 @@ pub(crate) fn encoding(collection: Collection<'_>) -> &'static str {
 }
 
 /// Inserts an element before the one at `position`, or at the end.
-pub(crate) fn insert(list: &mut Editor<'_>, position: usize, element: &[u8]) -> Result<(), Damaged> {
+pub(crate) fn insert(list: &mut Editor<'_>, position: usize, element: &[u8]) -> CollectionResult<()> {
     list.insert_at(STORED, position, &element::encode(element, &mut element::Room::default()))
 }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::element::{Room, encode};
 use super::layout::{STORED, insert, length};
-use crate::collection::{Collection, Damaged};
+use crate::collection::{Collection, CollectionResult, Damaged};
 use crate::command::argument::integer;
 use crate::command::collections::arguments::at_least;
 use crate::command::collections::{Call, refusal};
@@ -19,14 +19,14 @@ fn matches(
     wanted: &[u8],
     backwards: bool,
     compared_max: usize,
-) -> impl Iterator<Item = Result<usize, Damaged>> {
+) -> impl Iterator<Item = CollectionResult<usize>> {
     let length = length(list);
     let mut elements = list.all(STORED);
     (0..length.min(compared_max)).filter_map(move |passed| {
         let (position, element) =
             if backwards { (length - 1 - passed, elements.next_back()) } else { (passed, elements.next()) };
         element
-            .unwrap_or(Err(Damaged))
+            .unwrap_or(Err(Damaged.into()))
             .map(|element| (*element.value == *wanted).then_some(position))
             .transpose()
     })

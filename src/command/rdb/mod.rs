@@ -13,7 +13,7 @@ mod stream;
 
 use std::collections::HashMap;
 
-use crate::collection::{Damaged, Editor};
+use crate::collection::{CollectionError, Editor};
 use crate::command::{CommandError, hash, list, set, sorted_set};
 use crate::patch::{Draft, Edits};
 use crate::types::{ValueType, WallTime};
@@ -36,9 +36,12 @@ pub(crate) enum ValueError {
     ExpiringFields,
 }
 
-impl From<Damaged> for ValueError {
-    fn from(_: Damaged) -> Self {
-        Self::Damaged
+impl From<CollectionError> for ValueError {
+    fn from(error: CollectionError) -> Self {
+        match error {
+            CollectionError::Damaged => Self::Damaged,
+            CollectionError::MeterSpent | CollectionError::TooLarge => Self::TooLarge,
+        }
     }
 }
 
@@ -100,7 +103,7 @@ impl Decoder {
             input.string()?.into_owned()
         } else {
             let mut edits = Edits::default();
-            let editor = Editor::new(Draft::new(&[], &mut edits))?;
+            let editor = Editor::new(Draft::new(&[], &mut edits)).expect("no bytes are a collection");
             let mut building = Building { decoder: self, value_type, editor, room: Room(bytes_max) };
             building.read(kind, &mut input)?;
             building.editor.finish()?;

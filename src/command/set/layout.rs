@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::integers::Integers;
-use crate::collection::{Collection, Damaged, Editor, Order, SEQUENCES, Sequence};
+use crate::collection::{Collection, CollectionResult, Damaged, Editor, Order, SEQUENCES, Sequence};
 use crate::command::collections::Replies;
 use crate::command::collections::algebra::{Members, Scored};
 use crate::command::string::parse_integer;
@@ -45,7 +45,7 @@ enum Form<'a> {
 }
 
 impl<'a> Form<'a> {
-    fn of(collection: Collection<'a>) -> Result<Self, Damaged> {
+    fn of(collection: Collection<'a>) -> CollectionResult<Self> {
         if collection.len(MEMBERS) > 0 {
             return Ok(Self::Entries(collection));
         }
@@ -56,35 +56,35 @@ impl<'a> Form<'a> {
 }
 
 impl<'a> Set<'a> {
-    pub(crate) fn new(collection: Collection<'a>) -> Result<Self, Damaged> {
+    pub(crate) fn new(collection: Collection<'a>) -> CollectionResult<Self> {
         Form::of(collection).map(Self)
     }
 
-    pub(super) fn contains(&self, member: &[u8]) -> Result<bool, Damaged> {
+    pub(super) fn contains(&self, member: &[u8]) -> CollectionResult<bool> {
         Ok(match &self.0 {
             Form::Entries(entries) => entries.get(MEMBERS, member)?.is_some(),
             Form::Array(array) => parse_integer(member).is_some_and(|number| array.search(number).is_ok()),
         })
     }
 
-    /// Calls `visit` with the members at positions below the length.
-    pub(super) fn visit(&self, positions: Range<usize>, mut visit: impl FnMut(&[u8])) -> Result<(), Damaged> {
+    /// Calls `each` with the members at positions below the length.
+    pub(super) fn visit(&self, positions: Range<usize>, mut each: impl FnMut(&[u8])) -> CollectionResult<()> {
         match &self.0 {
             Form::Entries(entries) => {
                 for entry in entries.range(MEMBERS, positions) {
-                    visit(&entry?.key);
+                    each(&entry?.key);
                 }
             }
             Form::Array(array) => {
                 positions
-                    .for_each(|position| visit(itoa::Buffer::new().format(array.at(position)).as_bytes()));
+                    .for_each(|position| each(itoa::Buffer::new().format(array.at(position)).as_bytes()));
             }
         }
         Ok(())
     }
 
     /// Writes the members at positions below the length.
-    pub(super) fn write(&self, positions: Range<usize>, out: &mut Replies<'_>) -> Result<(), Damaged> {
+    pub(super) fn write(&self, positions: Range<usize>, out: &mut Replies<'_>) -> CollectionResult<()> {
         self.visit(positions, |member| out.text(member))
     }
 
@@ -105,11 +105,11 @@ impl Members for Set<'_> {
         }
     }
 
-    fn score(&self, member: &[u8]) -> Result<Option<f64>, Damaged> {
+    fn score(&self, member: &[u8]) -> CollectionResult<Option<f64>> {
         Ok(self.contains(member)?.then_some(1.0))
     }
 
-    fn scored(&self) -> Box<dyn Iterator<Item = Result<Scored<'_>, Damaged>> + '_> {
+    fn scored(&self) -> Box<dyn Iterator<Item = CollectionResult<Scored<'_>>> + '_> {
         match &self.0 {
             Form::Entries(entries) => Box::new(entries.all(MEMBERS).map(|entry| Ok((entry?.key, 1.0)))),
             Form::Array(array) => {
@@ -120,7 +120,7 @@ impl Members for Set<'_> {
 }
 
 /// Adds a member. Returns whether it is new.
-pub(crate) fn insert(set: &mut Editor<'_>, member: &[u8]) -> Result<bool, Damaged> {
+pub(crate) fn insert(set: &mut Editor<'_>, member: &[u8]) -> CollectionResult<bool> {
     add(set, std::iter::once(member)).map(|added| added > 0)
 }
 
@@ -128,7 +128,7 @@ pub(crate) fn insert(set: &mut Editor<'_>, member: &[u8]) -> Result<bool, Damage
 pub(super) fn add<'m>(
     set: &mut Editor<'_>,
     members: impl Iterator<Item = &'m [u8]>,
-) -> Result<usize, Damaged> {
+) -> CollectionResult<usize> {
     let (mut members, mut added) = (members.peekable(), 0);
     if let Form::Array(mut array) = Form::of(set.read())? {
         while let Some(number) = members.peek().and_then(|member| parse_integer(member)) {
@@ -167,7 +167,7 @@ pub(super) fn add<'m>(
 pub(super) fn remove<'m>(
     set: &mut Editor<'_>,
     mut members: impl Iterator<Item = &'m [u8]>,
-) -> Result<usize, Damaged> {
+) -> CollectionResult<usize> {
     let Form::Array(mut array) = Form::of(set.read())? else {
         return members
             .try_fold(0, |removed, member| Ok(removed + usize::from(set.remove(MEMBERS, member)?)));
@@ -187,7 +187,7 @@ pub(super) fn remove<'m>(
 }
 
 /// Removes the members in ascending runs of positions below the length.
-pub(super) fn remove_runs(set: &mut Editor<'_>, runs: &[Range<usize>]) -> Result<(), Damaged> {
+pub(super) fn remove_runs(set: &mut Editor<'_>, runs: &[Range<usize>]) -> CollectionResult<()> {
     let mut runs = runs.iter().rev().cloned();
     let Form::Array(mut array) = Form::of(set.read())? else {
         return runs.try_for_each(|run| set.remove_range(MEMBERS, run));
@@ -201,7 +201,7 @@ pub(super) fn remove_runs(set: &mut Editor<'_>, runs: &[Range<usize>]) -> Result
     store_array(set, &bytes)
 }
 
-fn store_array(set: &mut Editor<'_>, bytes: &[u8]) -> Result<(), Damaged> {
+fn store_array(set: &mut Editor<'_>, bytes: &[u8]) -> CollectionResult<()> {
     match bytes {
         [_width] => set.remove_range(ARRAY, 0..1),
         _ if set.read().len(ARRAY) == 0 => set.insert_at(ARRAY, 0, bytes),

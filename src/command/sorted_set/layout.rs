@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use super::digits::Digits;
 use super::score::{self, Stored};
-use crate::collection::{Collection, Damaged, Editor, Entry, Order, SEQUENCES, Sequence};
+use crate::collection::{Collection, CollectionResult, Damaged, Editor, Entry, Order, SEQUENCES, Sequence};
 use crate::command::collections::algebra::{Members, Scored};
 use crate::command::collections::scan::Page;
 use crate::command::collections::shape::Shape;
@@ -73,7 +73,7 @@ fn split<'e>(entry: &'e Entry<'_>) -> Result<(f64, &'e [u8]), Damaged> {
     Ok((if entry.value.is_empty() { score } else { -0.0 }, member))
 }
 
-fn into_scored(entry: Entry<'_>) -> Result<Scored<'_>, Damaged> {
+fn into_scored(entry: Entry<'_>) -> CollectionResult<Scored<'_>> {
     let (score, member) = split(&entry)?;
     let start = entry.key.len() - member.len();
     Ok(match entry.key {
@@ -114,7 +114,7 @@ impl<'a> SortedSet<'a> {
     }
 
     /// The member with a rank below the length.
-    pub(super) fn at(self, rank: usize) -> Result<Scored<'a>, Damaged> {
+    pub(super) fn at(self, rank: usize) -> CollectionResult<Scored<'a>> {
         into_scored(self.0.at(RANKED, rank)?.ok_or(Damaged)?)
     }
 
@@ -122,12 +122,12 @@ impl<'a> SortedSet<'a> {
     pub(super) fn range(
         self,
         ranks: Range<usize>,
-    ) -> impl Iterator<Item = Result<Scored<'a>, Damaged>> + use<'a> {
+    ) -> impl Iterator<Item = CollectionResult<Scored<'a>>> + use<'a> {
         self.0.range(RANKED, ranks).map(|entry| into_scored(entry?))
     }
 
     /// Number of members that are ordered before this member with this score.
-    pub(super) fn count_before(self, score: f64, member: &[u8]) -> Result<usize, Damaged> {
+    pub(super) fn count_before(self, score: f64, member: &[u8]) -> CollectionResult<usize> {
         self.0.rank(RANKED, Key::of(score, member).bytes())
     }
 
@@ -138,7 +138,7 @@ impl<'a> SortedSet<'a> {
         direction: Direction,
         shape: Shape,
         out: &mut Replies<'_>,
-    ) -> Result<(), Damaged> {
+    ) -> CollectionResult<()> {
         let mut entries = self.0.range(RANKED, ranks);
         while let Some(entry) =
             if direction == Direction::Ascending { entries.next() } else { entries.next_back() }
@@ -151,7 +151,7 @@ impl<'a> SortedSet<'a> {
     }
 
     /// Offers `page` the members from `cursor` on. Returns the next cursor.
-    pub(super) fn scan(self, cursor: u64, page: &mut Page) -> Result<u64, Damaged> {
+    pub(super) fn scan(self, cursor: u64, page: &mut Page) -> CollectionResult<u64> {
         if !self.has_index() {
             for scored in self.range(0..self.count()) {
                 let (member, score) = scored?;
@@ -173,7 +173,7 @@ impl Members for SortedSet<'_> {
         self.0.len(RANKED)
     }
 
-    fn score(&self, member: &[u8]) -> Result<Option<f64>, Damaged> {
+    fn score(&self, member: &[u8]) -> CollectionResult<Option<f64>> {
         if self.has_index() {
             return self.0.get(INDEX, member)?.map(|stored| Ok(score::split(&stored)?.0)).transpose();
         }
@@ -190,7 +190,7 @@ impl Members for SortedSet<'_> {
         Ok(None)
     }
 
-    fn scored(&self) -> Box<dyn Iterator<Item = Result<Scored<'_>, Damaged>> + '_> {
+    fn scored(&self) -> Box<dyn Iterator<Item = CollectionResult<Scored<'_>>> + '_> {
         Box::new(self.range(0..self.count()))
     }
 }
@@ -225,7 +225,7 @@ pub(super) fn put(
     before: Option<f64>,
     score: f64,
     wants_index: bool,
-) -> Result<(), Damaged> {
+) -> CollectionResult<()> {
     let had_index = SortedSet(set.read()).has_index();
     if let Some(before) = before {
         check(set.remove(RANKED, Key::of(before, member).bytes())?)?;
@@ -250,7 +250,7 @@ pub(super) fn put(
 }
 
 /// Adds a member with a score that is not NaN, unless it is there. Returns whether it is new.
-pub(crate) fn insert(set: &mut Editor<'_>, member: &[u8], score: f64) -> Result<bool, Damaged> {
+pub(crate) fn insert(set: &mut Editor<'_>, member: &[u8], score: f64) -> CollectionResult<bool> {
     let is_new = SortedSet(set.read()).score(member)?.is_none();
     if is_new {
         put(set, member, None, score, false)?;
@@ -259,7 +259,7 @@ pub(crate) fn insert(set: &mut Editor<'_>, member: &[u8], score: f64) -> Result<
 }
 
 #[cold]
-fn build_index(set: &mut Editor<'_>) -> Result<(), Damaged> {
+fn build_index(set: &mut Editor<'_>) -> CollectionResult<()> {
     let members = copies(SortedSet(set.read()).range(0..usize::MAX))?;
     members
         .iter()
@@ -267,7 +267,7 @@ fn build_index(set: &mut Editor<'_>) -> Result<(), Damaged> {
 }
 
 /// Removes a member. Returns whether it was there.
-pub(super) fn remove(set: &mut Editor<'_>, member: &[u8]) -> Result<bool, Damaged> {
+pub(super) fn remove(set: &mut Editor<'_>, member: &[u8]) -> CollectionResult<bool> {
     let Some(score) = SortedSet(set.read()).score(member)? else { return Ok(false) };
     check(set.remove(RANKED, Key::of(score, member).bytes())?)?;
     if SortedSet(set.read()).has_index() {
@@ -277,7 +277,7 @@ pub(super) fn remove(set: &mut Editor<'_>, member: &[u8]) -> Result<bool, Damage
 }
 
 /// Removes the members with ranks below the length.
-pub(super) fn remove_ranks(set: &mut Editor<'_>, ranks: Range<usize>) -> Result<(), Damaged> {
+pub(super) fn remove_ranks(set: &mut Editor<'_>, ranks: Range<usize>) -> CollectionResult<()> {
     if ranks.len() == set.read().len(RANKED) {
         set.remove_range(INDEX, 0..ranks.len())?;
     } else if SortedSet(set.read()).has_index() {
@@ -291,8 +291,8 @@ pub(super) fn remove_ranks(set: &mut Editor<'_>, ranks: Range<usize>) -> Result<
 
 /// Copies members, so that their collection can be changed.
 pub(super) fn copies<'a>(
-    members: impl Iterator<Item = Result<Scored<'a>, Damaged>>,
-) -> Result<Vec<(Vec<u8>, f64)>, Damaged> {
+    members: impl Iterator<Item = CollectionResult<Scored<'a>>>,
+) -> CollectionResult<Vec<(Vec<u8>, f64)>> {
     members.map(|scored| scored.map(|(member, score)| (member.into_owned(), score))).collect()
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::layout::Direction::{Ascending, Descending};
 use super::layout::{self, Direction, SortedSet};
 use super::span::{By, Span};
-use crate::collection::Damaged;
+use crate::collection::CollectionResult;
 use crate::command::argument::{integer, word};
 use crate::command::collections::shape::Shape;
 use crate::command::collections::{Call, refusal};
@@ -158,7 +158,7 @@ impl<'a> Query<'a> {
         Ok(Self { span, direction, offset, count, with_scores })
     }
 
-    fn ranks(&self, set: SortedSet<'_>) -> Result<Range<usize>, Damaged> {
+    fn ranks(&self, set: SortedSet<'_>) -> CollectionResult<Range<usize>> {
         let span = self.span.ranks(set)?;
         let taken = self.offset.min(span.len())..self.offset.saturating_add(self.count).min(span.len());
         let within = self.direction.ranks(taken, span.len());

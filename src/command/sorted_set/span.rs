@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::layout::{Direction, SortedSet};
 use super::score;
-use crate::collection::Damaged;
+use crate::collection::CollectionResult;
 use crate::command::argument::integer;
 use crate::command::collections::algebra::Members;
 use crate::command::collections::arguments::positions;
@@ -63,7 +63,7 @@ impl<'a> Span<'a> {
     }
 
     /// The ranks of its members.
-    pub(super) fn ranks(self, set: SortedSet<'_>) -> Result<Range<usize>, Damaged> {
+    pub(super) fn ranks(self, set: SortedSet<'_>) -> CollectionResult<Range<usize>> {
         let length = set.count();
         match self {
             _ if length == 0 => Ok(0..0),
@@ -103,7 +103,7 @@ impl<'a> Cut<'a> {
     }
 
     /// Number of members before it, in a sorted set that is not empty.
-    fn rank(self, set: SortedSet<'_>) -> Result<usize, Damaged> {
+    fn rank(self, set: SortedSet<'_>) -> CollectionResult<usize> {
         match self {
             Self::Start => Ok(0),
             Self::End => Ok(set.count()),
@@ -118,7 +118,7 @@ impl<'a> Cut<'a> {
 ///
 /// Redis specifies ranges of members only for equal scores. With different scores, the result is still that of Valkey
 /// if the members ascend with their scores.
-fn count_below(set: SortedSet<'_>, member: &[u8]) -> Result<usize, Damaged> {
+fn count_below(set: SortedSet<'_>, member: &[u8]) -> CollectionResult<usize> {
     let (mut start, mut end) = (0, set.count());
     let lowest = set.at(0)?.1;
     if lowest == set.at(end - 1)?.1 {

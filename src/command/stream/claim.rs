@@ -9,7 +9,7 @@ use super::entries::{self, Stream};
 use super::errors::{claim_option, no_key_or_group};
 use super::groups::{Consumer, Group, Pending};
 use super::id::Id;
-use crate::collection::{Collection, Damaged, Editor};
+use crate::collection::{Collection, CollectionResult, Damaged, Editor};
 use crate::command::collections::{Call, Replies, refusal};
 use crate::command::error::CommandError;
 use crate::command::string::parse_integer;
@@ -57,14 +57,14 @@ impl Claim {
         name: &[u8],
         terms: Terms,
         now: WallTime,
-    ) -> Result<Self, Damaged> {
+    ) -> CollectionResult<Self> {
         let consumer = group.consumer(stream, name)?.map_or_else(|| group.new_consumer(stream, now), Ok)?;
         let consumer = Consumer { seen: now, ..consumer };
         Ok(Self { terms, group, consumer, changes: BTreeMap::new(), claimed: Vec::new() })
     }
 
     /// Decides about an id that has this state in the ledger.
-    fn decide(&mut self, stream: Collection<'_>, id: Id, stored: Option<Pending>) -> Result<(), Damaged> {
+    fn decide(&mut self, stream: Collection<'_>, id: Id, stored: Option<Pending>) -> CollectionResult<()> {
         let (terms, now) = (&self.terms, self.consumer.seen);
         if !entries::contains(stream, id)? {
             if stored.is_some() {
@@ -101,7 +101,7 @@ impl Claim {
         Ok(())
     }
 
-    fn store(self, editor: &mut Editor<'_>, name: &[u8]) -> Result<(), Damaged> {
+    fn store(self, editor: &mut Editor<'_>, name: &[u8]) -> CollectionResult<()> {
         self.group.save_consumer(editor, name, self.consumer)?;
         self.changes.into_iter().try_for_each(|(id, change)| match change {
             Some(pending) => self.group.set_pending(editor, id, pending),
@@ -202,14 +202,14 @@ pub(crate) fn xautoclaim(call: &mut Call<'_>) -> Result<(), CommandError> {
 
 /// Decides about the pending entries from `start` on, until `count` are claimed or found deleted. Returns the id at
 /// which the next call goes on, or 0-0 at the end.
-fn decide_from(claim: &mut Claim, stream: Collection<'_>, start: Id, count: usize) -> Result<Id, Damaged> {
+fn decide_from(claim: &mut Claim, stream: Collection<'_>, start: Id, count: usize) -> CollectionResult<Id> {
     let positions = claim.group.pending_positions(stream, None, &(start..=Id::MAX))?;
     let mut previous = None;
     for (examined, found) in claim.group.pending_at(stream, None, positions).enumerate() {
         let (id, pending) = found?;
         // With an id twice, the numbers in the reply would be wrong.
         if previous.replace(id) >= Some(id) {
-            return Err(Damaged);
+            return Err(Damaged.into());
         }
         if claim.changes.len() == count || examined == count.saturating_mul(EXAMINED_PER_CLAIM) {
             return Ok(id);

@@ -10,7 +10,7 @@ use super::fields;
 use super::id::Id;
 use super::layout::{ENTRIES, FIELD_NAMES, HEAD, LEDGER, length};
 use super::record::{Reader, Record};
-use crate::collection::{Collection, Damaged, Editor};
+use crate::collection::{Collection, CollectionResult, Damaged, Editor};
 use crate::command::collections::Replies;
 use crate::command::error::CommandError;
 
@@ -38,14 +38,14 @@ pub(super) struct Head {
 }
 
 impl Head {
-    fn read(bytes: &[u8]) -> Result<Self, Damaged> {
+    fn read(bytes: &[u8]) -> CollectionResult<Self> {
         let mut reader = Reader(bytes);
         let (last_id_min, deleted_id_max) = (Id::read(&mut reader)?, Id::read(&mut reader)?);
         let [entries_gone, removed_in_a_row, groups_created] = reader.numbers()?;
         Ok(Self { last_id_min, deleted_id_max, entries_gone, removed_in_a_row, groups_created })
     }
 
-    pub(super) fn save(&self, editor: &mut Editor<'_>) -> Result<(), Damaged> {
+    pub(super) fn save(&self, editor: &mut Editor<'_>) -> CollectionResult<()> {
         let value = Record::of(&[
             self.last_id_min.ms,
             self.last_id_min.sequence,
@@ -67,7 +67,7 @@ pub(super) struct Stream<'a> {
 }
 
 impl<'a> Stream<'a> {
-    pub(super) fn open(collection: Collection<'a>) -> Result<Self, Damaged> {
+    pub(super) fn open(collection: Collection<'a>) -> CollectionResult<Self> {
         let mut stream = Self { collection, head: Head::default(), field_names: Cow::default() };
         if !collection.is_empty() {
             let mut ledger = collection.range(LEDGER, 0..2);
@@ -80,11 +80,11 @@ impl<'a> Stream<'a> {
         Ok(stream)
     }
 
-    pub(super) fn last_id(&self) -> Result<Id, Damaged> {
+    pub(super) fn last_id(&self) -> CollectionResult<Id> {
         Ok(self.head.last_id_min.max(last_entry_id(self.collection)?))
     }
 
-    pub(super) fn totals(&self) -> Result<Totals, Damaged> {
+    pub(super) fn totals(&self) -> CollectionResult<Totals> {
         Ok(Totals {
             last_id: self.last_id()?,
             entries_added: self.head.entries_gone.saturating_add(length(self.collection) as u64),
@@ -137,26 +137,26 @@ impl<'a> Stream<'a> {
 }
 
 /// The id of the entry at a position, or 0-0 if there is none.
-pub(super) fn id_at(stream: Collection<'_>, position: usize) -> Result<Id, Damaged> {
+pub(super) fn id_at(stream: Collection<'_>, position: usize) -> CollectionResult<Id> {
     stream.at(ENTRIES, position)?.map_or(Ok(Id::MIN), |entry| Id::read(&mut Reader(&entry.key)))
 }
 
 /// The id of the last entry, or 0-0 if there is none.
-pub(super) fn last_entry_id(stream: Collection<'_>) -> Result<Id, Damaged> {
+pub(super) fn last_entry_id(stream: Collection<'_>) -> CollectionResult<Id> {
     id_at(stream, length(stream).saturating_sub(1))
 }
 
-pub(super) fn contains(stream: Collection<'_>, id: Id) -> Result<bool, Damaged> {
+pub(super) fn contains(stream: Collection<'_>, id: Id) -> CollectionResult<bool> {
     Ok(stream.get(ENTRIES, &id.key())?.is_some())
 }
 
 /// The number of entries whose ids are below `id`.
-pub(super) fn rank(stream: Collection<'_>, id: Id) -> Result<usize, Damaged> {
+pub(super) fn rank(stream: Collection<'_>, id: Id) -> CollectionResult<usize> {
     if id == Id::MIN { Ok(0) } else { stream.rank(ENTRIES, &id.key()) }
 }
 
 /// The positions of the entries with these ids.
-pub(super) fn positions(stream: Collection<'_>, ids: &RangeInclusive<Id>) -> Result<Range<usize>, Damaged> {
+pub(super) fn positions(stream: Collection<'_>, ids: &RangeInclusive<Id>) -> CollectionResult<Range<usize>> {
     if ids.is_empty() {
         return Ok(0..0);
     }
@@ -170,7 +170,7 @@ pub(super) fn first(positions: Range<usize>, count: usize) -> Range<usize> {
 }
 
 /// Adds an entry whose id is above the last one. This creates the stream if the key is absent.
-pub(super) fn append(editor: &mut Editor<'_>, id: Id, fields: &fields::Encoded) -> Result<(), Damaged> {
+pub(super) fn append(editor: &mut Editor<'_>, id: Id, fields: &fields::Encoded) -> CollectionResult<()> {
     if editor.read().is_empty() {
         Head::default().save(editor)?;
     }
@@ -185,7 +185,7 @@ pub(super) fn remove(
     editor: &mut Editor<'_>,
     head: &mut Head,
     positions: Range<usize>,
-) -> Result<(), Damaged> {
+) -> CollectionResult<()> {
     let (count, before) = (positions.len(), length(editor.read()));
     if positions.end == before {
         head.last_id_min = head.last_id_min.max(last_entry_id(editor.read())?);
@@ -201,7 +201,7 @@ pub(super) fn remove(
 }
 
 /// Replaces the totals by ones that do not contradict the entries. This creates the stream if the key is absent.
-pub(super) fn set_totals(editor: &mut Editor<'_>, totals: Totals) -> Result<(), Damaged> {
+pub(super) fn set_totals(editor: &mut Editor<'_>, totals: Totals) -> CollectionResult<()> {
     let head = Head {
         last_id_min: totals.last_id,
         deleted_id_max: totals.deleted_id_max,

@@ -10,7 +10,7 @@ use super::entries::Stream;
 use super::id::Id;
 use super::layout::{GROUP, LEDGER, OF_GROUP};
 use super::record::{Reader, Record};
-use crate::collection::{Collection, Damaged, Editor};
+use crate::collection::{Collection, CollectionResult, Damaged, Editor};
 use crate::types::WallTime;
 
 // The third numbers of the keys of a group.
@@ -47,10 +47,10 @@ pub(super) struct Pending {
 }
 
 /// The positions of the keys that begin with the numbers of `prefix` and then `last`.
-fn with_prefix(stream: Collection<'_>, prefix: &[u64], last: u64) -> Result<Range<usize>, Damaged> {
+fn with_prefix(stream: Collection<'_>, prefix: &[u64], last: u64) -> CollectionResult<Range<usize>> {
     let rank = |last| stream.rank(LEDGER, &Record::named(prefix, &Record::of(&[last])));
     let (start, end) = (rank(last)?, rank(last.checked_add(1).ok_or(Damaged)?)?);
-    if start <= end { Ok(start..end) } else { Err(Damaged) }
+    if start <= end { Ok(start..end) } else { Err(Damaged.into()) }
 }
 
 /// The stored form of a number that may be unknown.
@@ -59,21 +59,21 @@ fn or_zero(number: Option<u64>) -> u64 {
 }
 
 impl Group {
-    fn read(bytes: &[u8]) -> Result<Self, Damaged> {
+    fn read(bytes: &[u8]) -> CollectionResult<Self> {
         let [number, ms, sequence, read] = Reader(bytes).numbers()?;
         Ok(Self { number, last_id: Id { ms, sequence }, entries_read: read.checked_sub(1) })
     }
 
-    pub(super) fn find(stream: Collection<'_>, name: &[u8]) -> Result<Option<Self>, Damaged> {
+    pub(super) fn find(stream: Collection<'_>, name: &[u8]) -> CollectionResult<Option<Self>> {
         stream.get(LEDGER, &Record::named(&[GROUP], name))?.map(|value| Self::read(&value)).transpose()
     }
 
-    pub(super) fn count(stream: Collection<'_>) -> Result<usize, Damaged> {
+    pub(super) fn count(stream: Collection<'_>) -> CollectionResult<usize> {
         Ok(with_prefix(stream, &[], GROUP)?.len())
     }
 
     /// All groups in the order of their names.
-    pub(super) fn all(stream: Collection<'_>) -> Result<Vec<(Vec<u8>, Self)>, Damaged> {
+    pub(super) fn all(stream: Collection<'_>) -> CollectionResult<Vec<(Vec<u8>, Self)>> {
         let mut groups = Vec::new();
         for entry in stream.range(LEDGER, with_prefix(stream, &[], GROUP)?) {
             let entry = entry?;
@@ -88,7 +88,7 @@ impl Group {
         name: &[u8],
         last_id: Id,
         entries_read: Option<u64>,
-    ) -> Result<(), Damaged> {
+    ) -> CollectionResult<()> {
         let mut head = Stream::open(editor.read())?.head;
         let number = head.groups_created;
         head.groups_created = number.checked_add(1).ok_or(Damaged)?;
@@ -96,26 +96,26 @@ impl Group {
         Self { number, last_id, entries_read }.save(editor, name)
     }
 
-    pub(super) fn save(&self, editor: &mut Editor<'_>, name: &[u8]) -> Result<(), Damaged> {
+    pub(super) fn save(&self, editor: &mut Editor<'_>, name: &[u8]) -> CollectionResult<()> {
         let value =
             Record::of(&[self.number, self.last_id.ms, self.last_id.sequence, or_zero(self.entries_read)]);
         editor.put(LEDGER, &Record::named(&[GROUP], name), &value).map(drop)
     }
 
     /// Removes the group with its consumers and pending entries.
-    pub(super) fn destroy(self, editor: &mut Editor<'_>, name: &[u8]) -> Result<(), Damaged> {
+    pub(super) fn destroy(self, editor: &mut Editor<'_>, name: &[u8]) -> CollectionResult<()> {
         let positions = with_prefix(editor.read(), &[OF_GROUP], self.number)?;
         editor.remove_range(LEDGER, positions)?;
         editor.remove(LEDGER, &Record::named(&[GROUP], name)).map(drop)
     }
 
-    fn positions(&self, stream: Collection<'_>, kind: u64) -> Result<Range<usize>, Damaged> {
+    fn positions(&self, stream: Collection<'_>, kind: u64) -> CollectionResult<Range<usize>> {
         with_prefix(stream, &[OF_GROUP, self.number], kind)
     }
 }
 
 impl Consumer {
-    fn read(bytes: &[u8]) -> Result<Self, Damaged> {
+    fn read(bytes: &[u8]) -> CollectionResult<Self> {
         let [number, seen, active] = Reader(bytes).numbers()?;
         Ok(Self { number, seen: WallTime(seen), active: active.checked_sub(1).map(WallTime) })
     }
@@ -131,12 +131,12 @@ impl Group {
         Record::of(&[OF_GROUP, self.number, CONSUMER_NAME, consumer])
     }
 
-    pub(super) fn consumer(&self, stream: Collection<'_>, name: &[u8]) -> Result<Option<Consumer>, Damaged> {
+    pub(super) fn consumer(&self, stream: Collection<'_>, name: &[u8]) -> CollectionResult<Option<Consumer>> {
         stream.get(LEDGER, &self.consumer_key(name))?.map(|value| Consumer::read(&value)).transpose()
     }
 
     /// A consumer with an unused number, which is not saved yet.
-    pub(super) fn new_consumer(&self, stream: Collection<'_>, now: WallTime) -> Result<Consumer, Damaged> {
+    pub(super) fn new_consumer(&self, stream: Collection<'_>, now: WallTime) -> CollectionResult<Consumer> {
         let number = match stream.range(LEDGER, self.positions(stream, CONSUMER_NAME)?).next_back() {
             None => 0,
             Some(last) => Reader(&last?.key).numbers::<4>()?[3].checked_add(1).ok_or(Damaged)?,
@@ -148,16 +148,16 @@ impl Group {
         &self,
         stream: Collection<'a>,
         number: u64,
-    ) -> Result<Cow<'a, [u8]>, Damaged> {
-        stream.get(LEDGER, &self.name_key(number))?.ok_or(Damaged)
+    ) -> CollectionResult<Cow<'a, [u8]>> {
+        Ok(stream.get(LEDGER, &self.name_key(number))?.ok_or(Damaged)?)
     }
 
-    pub(super) fn consumer_count(&self, stream: Collection<'_>) -> Result<usize, Damaged> {
+    pub(super) fn consumer_count(&self, stream: Collection<'_>) -> CollectionResult<usize> {
         Ok(self.positions(stream, CONSUMER)?.len())
     }
 
     /// All consumers in the order of their names.
-    pub(super) fn consumers(&self, stream: Collection<'_>) -> Result<Vec<(Vec<u8>, Consumer)>, Damaged> {
+    pub(super) fn consumers(&self, stream: Collection<'_>) -> CollectionResult<Vec<(Vec<u8>, Consumer)>> {
         let (mut consumers, name_at) = (Vec::new(), self.consumer_key(b"").len());
         for entry in stream.range(LEDGER, self.positions(stream, CONSUMER)?) {
             let entry = entry?;
@@ -172,7 +172,7 @@ impl Group {
         editor: &mut Editor<'_>,
         name: &[u8],
         consumer: Consumer,
-    ) -> Result<(), Damaged> {
+    ) -> CollectionResult<()> {
         let value =
             Record::of(&[consumer.number, consumer.seen.0, or_zero(consumer.active.map(|time| time.0))]);
         if editor.put(LEDGER, &self.consumer_key(name), &value)? {
@@ -182,7 +182,7 @@ impl Group {
     }
 
     /// Removes a consumer with its pending entries, and returns their number.
-    pub(super) fn remove_consumer(&self, editor: &mut Editor<'_>, name: &[u8]) -> Result<usize, Damaged> {
+    pub(super) fn remove_consumer(&self, editor: &mut Editor<'_>, name: &[u8]) -> CollectionResult<usize> {
         let Some(Consumer { number, .. }) = self.consumer(editor.read(), name)? else { return Ok(0) };
         let owned = self.pending_positions(editor.read(), Some(number), &Id::ALL)?;
         let ids = editor.read().range(LEDGER, owned.clone()).map(|entry| id_in(&entry?.key, true));
@@ -198,7 +198,7 @@ impl Group {
 }
 
 impl Pending {
-    fn read(bytes: &[u8]) -> Result<Self, Damaged> {
+    fn read(bytes: &[u8]) -> CollectionResult<Self> {
         let [owner, delivered, deliveries] = Reader(bytes).numbers()?;
         Ok(Self { owner, delivered: WallTime(delivered), deliveries })
     }
@@ -210,7 +210,7 @@ impl Pending {
 }
 
 /// The id in the key of a pending entry, which may be the one under its consumer.
-fn id_in(key: &[u8], is_under_consumer: bool) -> Result<Id, Damaged> {
+fn id_in(key: &[u8], is_under_consumer: bool) -> CollectionResult<Id> {
     let mut reader = Reader(key);
     reader.numbers::<3>()?;
     if is_under_consumer {
@@ -228,7 +228,7 @@ impl Group {
         }
     }
 
-    pub(super) fn pending(&self, stream: Collection<'_>, id: Id) -> Result<Option<Pending>, Damaged> {
+    pub(super) fn pending(&self, stream: Collection<'_>, id: Id) -> CollectionResult<Option<Pending>> {
         stream.get(LEDGER, &self.pending_key(None, id))?.map(|value| Pending::read(&value)).transpose()
     }
 
@@ -238,7 +238,7 @@ impl Group {
         stream: Collection<'_>,
         owner: Option<u64>,
         ids: &RangeInclusive<Id>,
-    ) -> Result<Range<usize>, Damaged> {
+    ) -> CollectionResult<Range<usize>> {
         // No key lies between that of an id and the same key with a further byte.
         let mut behind = self.pending_key(owner, *ids.end());
         behind.push(&[0]);
@@ -252,7 +252,7 @@ impl Group {
         stream: Collection<'_>,
         owner: Option<u64>,
         positions: Range<usize>,
-    ) -> impl DoubleEndedIterator<Item = Result<(Id, Pending), Damaged>> {
+    ) -> impl DoubleEndedIterator<Item = CollectionResult<(Id, Pending)>> {
         stream.range(LEDGER, positions).map(move |entry| {
             let entry = entry?;
             let id = id_in(&entry.key, owner.is_some())?;
@@ -269,7 +269,7 @@ impl Group {
         editor: &mut Editor<'_>,
         id: Id,
         pending: Pending,
-    ) -> Result<(), Damaged> {
+    ) -> CollectionResult<()> {
         let former_owner = self.pending(editor.read(), id)?.map(|former| former.owner);
         if former_owner != Some(pending.owner) {
             if former_owner.is_some() {
@@ -282,7 +282,7 @@ impl Group {
     }
 
     /// Returns whether the entry was pending.
-    pub(super) fn remove_pending(&self, editor: &mut Editor<'_>, id: Id) -> Result<bool, Damaged> {
+    pub(super) fn remove_pending(&self, editor: &mut Editor<'_>, id: Id) -> CollectionResult<bool> {
         let Some(pending) = self.pending(editor.read(), id)? else { return Ok(false) };
         editor.remove(LEDGER, &self.pending_key(Some(pending.owner), id))?;
         editor.remove(LEDGER, &self.pending_key(None, id))

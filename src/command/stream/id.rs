@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 
 use super::record::{Reader, Record};
-use crate::collection::Damaged;
+use crate::collection::CollectionResult;
 use crate::command::collections::{Replies, refusal};
 use crate::command::error::{CommandError, quoted};
 use crate::command::string::parse_integer;
@@ -49,8 +49,8 @@ impl Id {
         Record::of(&[self.ms, self.sequence])
     }
 
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, Damaged> {
-        reader.numbers().map(|[ms, sequence]| Self { ms, sequence })
+    pub(super) fn read(reader: &mut Reader<'_>) -> CollectionResult<Self> {
+        Ok(reader.numbers().map(|[ms, sequence]| Self { ms, sequence })?)
     }
 
     pub(super) fn text(self) -> Record {

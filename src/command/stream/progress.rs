@@ -6,7 +6,7 @@ use super::entries::{self, Stream, Totals};
 use super::groups::Group;
 use super::id::Id;
 use super::layout::length;
-use crate::collection::Damaged;
+use crate::collection::CollectionResult;
 
 /// What the progress of a group is measured against.
 pub(super) struct Extent {
@@ -17,7 +17,7 @@ pub(super) struct Extent {
 }
 
 impl Extent {
-    pub(super) fn of(stream: &Stream<'_>) -> Result<Self, Damaged> {
+    pub(super) fn of(stream: &Stream<'_>) -> CollectionResult<Self> {
         let (length, first_id) = (length(stream.collection), entries::id_at(stream.collection, 0)?);
         Ok(Self { totals: stream.totals()?, length, first_id })
     }

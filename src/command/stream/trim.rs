@@ -6,7 +6,7 @@
 use super::entries::{self, Head};
 use super::id::Id;
 use super::layout::{ENTRIES, length};
-use crate::collection::{Collection, Damaged, Editor};
+use crate::collection::{Collection, CollectionResult, Damaged, Editor};
 use crate::command::argument::integer;
 use crate::command::collections::refusal;
 use crate::command::error::CommandError;
@@ -86,7 +86,7 @@ impl Trim {
     }
 
     /// Trims a stream that has this head. Returns the number of removed entries.
-    pub(super) fn apply(&self, editor: &mut Editor<'_>, mut head: Head) -> Result<usize, Damaged> {
+    pub(super) fn apply(&self, editor: &mut Editor<'_>, mut head: Head) -> CollectionResult<usize> {
         let mut count = match self.kept {
             None => 0,
             Some(Kept::Newest(kept)) => length(editor.read()).saturating_sub(kept),
@@ -103,7 +103,7 @@ impl Trim {
     }
 
     /// How many of the `excess` entries are removed with `~`.
-    fn in_whole_steps(&self, stream: Collection<'_>, head: &Head, excess: usize) -> Result<usize, Damaged> {
+    fn in_whole_steps(&self, stream: Collection<'_>, head: &Head, excess: usize) -> CollectionResult<usize> {
         let allowed = match self.limit.unwrap_or(LIMIT_DEFAULT) {
             0 => excess,
             limit => excess.min(limit),

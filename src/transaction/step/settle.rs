@@ -80,8 +80,8 @@ fn without_traces(value: &[u8], expires_at: Option<WallTime>, value_type: ValueT
     let expiry = if is_marked { lock.under.and_then(|(_, expiry)| expiry) } else { expires_at };
     // The parts of a collection that has grown behind the lock refer to each other by their places.
     if value_type.is_collection() && Some(at) != last {
-        let compacted = Collection::new(value.into()).and_then(Collection::compacted);
-        return Some(Some((compacted.unwrap_or_else(|_| value.to_vec()), expiry, value_type)));
+        let compacted = Collection::new(value.into()).ok().and_then(|grown| grown.compacted().ok());
+        return Some(Some((compacted.unwrap_or_else(|| value.to_vec()), expiry, value_type)));
     }
     let rest = [&value[..at], &value[at + LOCK_BYTES..]].concat();
     let exists = !rest.is_empty() || expires_at == Some(WallTime::LOCKED);

@@ -2,7 +2,7 @@
 //!
 //! Invariant: bytes that pass the check give no error later, and pass it again after changes. Others may give errors.
 
-use annulus::collection::{Collection, Damaged, Editor, Order, SEQUENCES, Sequence};
+use annulus::collection::{Collection, CollectionResult, Damaged, Editor, Order, SEQUENCES, Sequence};
 use annulus::patch::{Draft, Edits, View};
 
 /// A large collection is longer than a fuzzer's inputs, so those can describe changes of these samples instead.
@@ -46,12 +46,12 @@ pub(super) fn collection(input: &[u8]) {
     let changed = changed.and_then(|()| editor.finish());
     assert!(edits.value_bytes() <= 2 * bytes.len() + 100_000 || is_valid, "{} bytes", edits.value_bytes());
     if is_valid {
-        let after = changed.and_then(|_| Collection::new(View::new(&bytes, Some(&edits))));
-        assert_eq!(after.and_then(|after| after.check(orders)), Ok(()));
+        let after = changed.map(|_| Collection::new(View::new(&bytes, Some(&edits)))?.check(orders));
+        assert_eq!(after, Ok(Ok(())));
     }
 }
 
-fn read(collection: Collection<'_>, sequence: Sequence) -> Result<(), Damaged> {
+fn read(collection: Collection<'_>, sequence: Sequence) -> CollectionResult<()> {
     for entry in collection.all(sequence).step_by(23).chain(collection.all(sequence).next_back()) {
         let entry = entry?;
         if sequence.order != Order::Position {
@@ -60,12 +60,12 @@ fn read(collection: Collection<'_>, sequence: Sequence) -> Result<(), Damaged> {
     }
     match sequence.order {
         Order::Key => collection.rank(sequence, b"100").map(drop),
-        Order::Any => collection.scan(sequence, 1 << 51, 10).map(drop),
+        Order::Any => Ok(collection.scan(sequence, 1 << 51, 10).map(drop)?),
         Order::Position => Ok(()),
     }
 }
 
-fn change(editor: &mut Editor<'_>, sequence: Sequence, choice: u8) -> Result<(), Damaged> {
+fn change(editor: &mut Editor<'_>, sequence: Sequence, choice: u8) -> CollectionResult<()> {
     let (place, len) = (usize::from(choice >> 3), editor.read().len(sequence));
     let (position, key) = (len * place / 15, format!("{:03}", 51 + 10 * place));
     let mut add = |count: u8, value: &[u8]| {
