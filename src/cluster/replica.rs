@@ -46,7 +46,7 @@ fn answer<'a>(
 }
 
 /// The answer of a replica that has promised `ballot`, with its value if that is wanted `whole`.
-fn promised((cell, room): (Option<Cell<'_>>, Room), ballot: Version, whole: bool) -> ReplicaResult<'_> {
+fn promised(cell: Option<Cell<'_>>, room: Room, ballot: Version, whole: bool) -> ReplicaResult<'_> {
     let is_below = cell.is_none_or(|cell| cell.version < ballot);
     assert_invariants(first_violation!([(is_below, "a ballot is above the present version")]));
     let value = match cell.map(|cell| cell.content) {
@@ -157,8 +157,10 @@ impl Replica {
             },
             ReplicaTask::Prepare { ballot, whole } => {
                 return cells.prepare(request.key, ballot, |found| {
-                    let result =
-                        found.map_or_else(|by| by.result(ballot), |found| promised(found, ballot, whole));
+                    let result = found.map_or_else(
+                        |by| by.result(ballot),
+                        |(cell, room)| promised(cell, room, ballot, whole),
+                    );
                     reply(ReplicaResponse { operation, result })
                 });
             }

@@ -52,7 +52,8 @@ pub(crate) fn is_refused_of_monitor(id: CommandId, arguments: &Arguments<'_>) ->
 pub(crate) fn write_command(
     out: &mut Vec<u8>,
     origin: Origin,
-    (id, name_at): (CommandId, usize),
+    id: CommandId,
+    name_at: usize,
     arguments: &Arguments<'_>,
 ) {
     let (name, own) = (entry(id).name, arguments.behind(name_at));

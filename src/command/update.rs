@@ -212,7 +212,7 @@ impl<'a> Update<'a> {
             }
             Self::SetBit { offset, on } => {
                 let Computed { bytes, byte, .. } = computed;
-                let (mutation, was) = bits::set_bit(current, offset, on, value_bytes_max, (byte, bytes))?;
+                let (mutation, was) = bits::set_bit(current, offset, on, value_bytes_max, byte, bytes)?;
                 Ok((mutation, Reply::Integer(i64::from(was))))
             }
             Self::AddFloat { delta } => {

@@ -328,7 +328,7 @@ impl Run<'_> {
         let result = match (forbidden, spec.subject) {
             (Some(forbidden), _) => Err(UserError::Forbidden(forbidden).into()),
             (None, Subject::Program(ProgramCommand::Eval { by_sha, read_only })) => {
-                self.eval(interpreter, arguments, (by_sha, read_only), out)
+                self.eval(interpreter, arguments, by_sha, read_only, out)
             }
             (None, Subject::Program(ProgramCommand::Script)) => self.script(interpreter, arguments, out),
             (None, Subject::Program(ProgramCommand::Unwatch)) => {
@@ -346,7 +346,8 @@ impl Run<'_> {
     pub(super) fn command_of_script(
         &mut self,
         arguments: &Arguments<'_>,
-        (resp, read_only): (RespVersion, bool),
+        resp: RespVersion,
+        read_only: bool,
         out: &mut Vec<u8>,
     ) {
         self.origin = Origin::Script;
@@ -402,7 +403,7 @@ impl Run<'_> {
         self.cells.meter.charge(STEPS_PER_KEY + arguments.len() * STEPS_PER_WORD)?;
         let parser = match spec.subject {
             Subject::Keys(parser) => parser,
-            Subject::Collection(run) => return self.command_of_collection(run, spec, arguments, (resp, out)),
+            Subject::Collection(run) => return self.command_of_collection(run, spec, arguments, resp, out),
             Subject::Node(command) => return self.command_without_keys(command, spec, arguments, out),
             Subject::Program(_) | Subject::AtLevel => return Err(ProgramError::NotInScript.into()),
         };
@@ -425,7 +426,8 @@ impl Run<'_> {
         run: collections::Run,
         spec: &Spec,
         arguments: &Arguments<'_>,
-        (version, out): (RespVersion, &mut Vec<u8>),
+        version: RespVersion,
+        out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
         let (bounds, start, meter) = (self.bounds(self.space), out.len(), self.cells.meter);
         let arguments = self.words.in_space(self.space, spec, arguments);

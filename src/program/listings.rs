@@ -99,9 +99,7 @@ impl Run<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
         let result = match scan {
-            Scan::Page { space, filter, count, cursor } => {
-                self.next_page(space, filter, (cursor, count), out)
-            }
+            Scan::Page { space, filter, count, cursor } => self.next_page(space, filter, cursor, count, out),
             Scan::Keys(space, filter) => {
                 self.list(space, &filter, None).map(|page| write_names(&page.keys, out))
             }
@@ -218,7 +216,8 @@ impl Run<'_> {
         &mut self,
         space: Space,
         filter: KeyFilter,
-        (cursor, count): (u64, usize),
+        cursor: u64,
+        count: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), Unlisted> {
         let goes_on = |walk: &Walk| {

@@ -80,7 +80,8 @@ impl Run<'_> {
         &mut self,
         interpreter: &mut Interpreter,
         arguments: &Arguments<'_>,
-        (by_sha, read_only): (bool, bool),
+        by_sha: bool,
+        read_only: bool,
         out: &mut Vec<u8>,
     ) -> Result<(), CommandError> {
         if by_sha && arguments[1].len() != 40 {
@@ -196,7 +197,7 @@ impl Host for ScriptHost<'_, '_> {
         out: &mut Vec<u8>,
     ) -> Result<(), HostStop> {
         if self.run.cells.meter.charge(STEPS_PER_CALL).is_ok() {
-            self.run.command_of_script(command, (resp, self.read_only), out);
+            self.run.command_of_script(command, resp, self.read_only, out);
         }
         if self.run.has_ended() { Err(HostStop) } else { Ok(()) }
     }

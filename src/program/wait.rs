@@ -100,7 +100,8 @@ pub(crate) struct Wait {
 
 impl Wait {
     pub(crate) fn new(
-        (id, arguments): (CommandId, &Arguments<'_>),
+        id: CommandId,
+        arguments: &Arguments<'_>,
         shape: Shape,
         keys: Vec<WaitedKey>,
         waiter: Waiter,

@@ -188,7 +188,7 @@ fn decode<'a>(body: &'a [u8], limits: &FrameLimits) -> Result<PeerMessage<'a>, M
         }
         kind if page::KINDS.contains(&kind) => page::decode(kind, detail, operation, reader, limits),
         kind if let Some(step) = CopyStep::of_kind(kind) => {
-            range_copy::decode((step, detail), operation, reader, limits).map(PeerMessage::RangeCopy)
+            range_copy::decode(step, detail, operation, reader, limits).map(PeerMessage::RangeCopy)
         }
         kind::APPLIED if detail <= 1 && !reader.is_empty() => {
             let acknowledgement = Acknowledgement::decode(detail == 1, operation, reader)?;

@@ -64,7 +64,8 @@ impl CopyHead {
 
 /// Decodes what follows the header of a message.
 pub(super) fn decode<'a>(
-    (step, detail): (CopyStep, u8),
+    step: CopyStep,
+    detail: u8,
     operation: OperationId,
     mut reader: Reader<'a>,
     limits: &FrameLimits,

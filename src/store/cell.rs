@@ -591,7 +591,7 @@ mod tests {
                 assert_eq!((cell.dead_kind(), cell.version()), (Some(dead_kind), version(9)));
                 assert_eq!((cell.key(), cell.value()), (&key[..], &b""[..]));
                 assert!(!cell.never_expires() && !cell.expires());
-                assert!(!cell.change_in_place(version(10), (None, ValueType::String), 0, b""));
+                assert!(!cell.change_in_place(version(10), None, ValueType::String, 0, b""));
             }
         }
         let cell = Cell::new(version(9), None, b"key", b"", b"");

@@ -97,10 +97,8 @@ impl LockedShards<'_> {
     /// Together they need more memory than is free, or the disk is full: the reason, and how many bytes they need.
     pub fn write_all<'w>(
         &mut self,
-        (writes, entitlement): (
-            impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)> + Clone,
-            Entitlement,
-        ),
+        writes: impl Iterator<Item = (KeyHash, &'w [u8], Option<&'w Edited>)> + Clone,
+        entitlement: Entitlement,
         assembled: &[Option<Bytes>],
         clock: &mut HybridClock,
         buffer: &mut Vec<u8>,
@@ -121,7 +119,7 @@ impl LockedShards<'_> {
             if let Some(value) = edits.whole()
                 && entry
                     .cell_mut()
-                    .is_some_and(|it| it.change_in_place(version, (expires_at, value_type), 0, value))
+                    .is_some_and(|it| it.change_in_place(version, expires_at, value_type, 0, value))
             {
                 entry.record_change();
                 continue;

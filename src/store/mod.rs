@@ -351,7 +351,7 @@ impl Store {
             Mutation::Store { value, expires_at, value_type } => {
                 let version = clock.issue_above(entry.last_stamp());
                 self.table.note_issued(version.stamp);
-                copied_bytes = self.store(entry, key, version, (expires_at, value_type), value)?;
+                copied_bytes = self.store(entry, key, version, expires_at, value_type, value)?;
                 Some(version)
             }
         };
@@ -503,7 +503,8 @@ impl Store {
         mut entry: Entry<'_, G>,
         key: &[u8],
         version: Version,
-        (expires_at, value_type): (Option<WallTime>, ValueType),
+        expires_at: Option<WallTime>,
+        value_type: ValueType,
         value: NewValue<'_>,
     ) -> Result<usize, OutOfMemory> {
         // A new expiry time is no new data.
@@ -525,7 +526,7 @@ impl Store {
             }
         };
         if let Some(cell) = entry.cell_mut()
-            && cell.change_in_place(version, (expires_at, value_type), kept_bytes, added)
+            && cell.change_in_place(version, expires_at, value_type, kept_bytes, added)
         {
             entry.record_change();
             return Ok(added.len());

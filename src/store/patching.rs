@@ -29,7 +29,7 @@ impl Store {
         if entry.cell().is_none_or(Cell::is_dead) {
             let mut whole = Vec::new();
             value.apply_to(&mut whole);
-            return self.store(entry, key, version, (expires_at, ValueType::String), NewValue::Bytes(&whole));
+            return self.store(entry, key, version, expires_at, ValueType::String, NewValue::Bytes(&whole));
         }
         let (present, mut edits, mut bytes) =
             (entry.cell().map_or(&[][..], Cell::value), Edits::default(), Vec::new());

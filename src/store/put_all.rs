@@ -44,7 +44,7 @@ impl Store {
             self.table.note_issued(version.stamp);
             if entry
                 .cell_mut()
-                .is_some_and(|it| it.change_in_place(version, (None, ValueType::String), 0, value))
+                .is_some_and(|it| it.change_in_place(version, None, ValueType::String, 0, value))
             {
                 entry.record_change();
                 continue;

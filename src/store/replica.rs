@@ -125,7 +125,7 @@ impl Cells for Store {
         // Near a limit the next ballot is not promised, so that the next change asks for memory first.
         let next = next.filter(|_| self.has_ample_room());
         let promise = || self.promises.promise(hash, next.unwrap_or(cell.version));
-        self.put_patch(entry, key, (cell.version, expiry_of(cell)), patch, allowance, promise)?;
+        self.put_patch(entry, key, cell, patch, allowance, promise)?;
         Ok(Accepted::Stored { promises_next: next.is_some() })
     }
 
@@ -233,7 +233,7 @@ impl Store {
         match base.map(|base| fitting_patch(entry.cell(), base, cell, &mut buffer)) {
             Some(Err(other)) => return Ok(other),
             Some(Ok(patch)) => {
-                self.put_patch(entry, key, (cell.version, expiry_of(cell)), patch, Allowance::Repair, || ())?;
+                self.put_patch(entry, key, cell, patch, Allowance::Repair, || ())?;
             }
             None => {
                 _ = self.put(entry, key, (cell, shareable), Allowance::Repair, WallTime::default(), || ())?;
@@ -443,7 +443,8 @@ impl Store {
         &self,
         entry: &Entry<'_, G>,
         key: &[u8],
-        (kind, from): (Kind, Allowance),
+        kind: Kind,
+        from: Allowance,
         keeps_value: impl FnOnce(&Cell) -> bool,
     ) -> Result<Option<Allowance>, OutOfMemory> {
         let is_unresolved = matches!(kind, Kind::Value { expires_at, .. } if is_unresolved(key, expires_at));
@@ -475,20 +476,21 @@ impl Store {
         }
     }
 
-    /// Applies a patch to the present value, which it fits, for a new version and expiry time. If there is enough
-    /// space, calls `sure` under the same lock.
+    /// Applies a patch to the present value, which it fits, for the version and expiry time of `cell`. If there is
+    /// enough space, calls `sure` under the same lock.
     fn put_patch<G: DerefMut<Target = Shard>>(
         &self,
         entry: Entry<'_, G>,
         key: &[u8],
-        (version, expires_at): (Version, Option<WallTime>),
+        cell: PeerCell<'_>,
         patch: Patch<'_>,
         from: Allowance,
         sure: impl FnOnce(),
     ) -> Result<(), OutOfMemory> {
+        let (version, expires_at) = (cell.version, expiry_of(cell));
         let keeps_value =
             |present: &Cell| patch.new_bytes() == present.value().len() && patch.ranges().next().is_none();
-        let allowance = self.admit(&entry, key, (Kind::string(expires_at), from), keeps_value)?;
+        let allowance = self.admit(&entry, key, Kind::string(expires_at), from, keeps_value)?;
         let bytes = cell_bytes(key.len(), patch.new_bytes(), expires_at.is_some());
         let exchange = Exchange::new(entry.cell(), bytes, false, 0);
         self.charge_admitted(&exchange.reserving(entry.cell(), key.len(), expires_at.is_some()), allowance)?;
@@ -512,7 +514,7 @@ impl Store {
             cell.version.is_ballot()
                 && matches!(cell.content, Content::Value { value, .. } if value == present.value())
         };
-        let allowance = self.admit(&entry, key, (cell.content.kind(), from), keeps_value)?;
+        let allowance = self.admit(&entry, key, cell.content.kind(), from, keeps_value)?;
         let existed = entry.cell().is_some_and(|present| is_live(present, now));
         let value_type = match cell.content {
             Content::Value { value_type, .. } => value_type,
@@ -526,7 +528,7 @@ impl Store {
         };
         if dead_kind.is_none()
             && let Some(present) = entry.cell_mut()
-            && present.change_in_place(cell.version, (expires_at, value_type), 0, value)
+            && present.change_in_place(cell.version, expires_at, value_type, 0, value)
         {
             entry.record_change();
             sure();

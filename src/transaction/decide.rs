@@ -68,7 +68,8 @@ fn found<'a>(cell: Option<Cell<'a>>, edits: Option<&'a Edits>) -> Option<Found<'
 /// Evaluates the step in `input`.
 pub(crate) fn decide<N: Proposing>(
     input: &ChangeInput<'_>,
-    (evaluator, node): (&mut Evaluator, &mut N),
+    evaluator: &mut Evaluator,
+    node: &mut N,
     evaluated: &mut Evaluated,
 ) -> CellAction {
     let aside = evaluated.aside.take().filter(|aside| {
@@ -110,7 +111,8 @@ pub(crate) fn decide<N: Proposing>(
 /// Evaluates a step that [`decide`] has found large, however long that takes, and tells no waiters.
 pub(crate) fn decide_aside<N: Proposing>(
     input: &ChangeInput<'_>,
-    (evaluator, node): (&mut Evaluator, &mut N),
+    evaluator: &mut Evaluator,
+    node: &mut N,
 ) -> EvaluatedAside {
     let (shipped, blocking) = match Step::decode(input.change) {
         Some(Step::Run(shipped)) => (shipped, None),

@@ -90,14 +90,15 @@ pub(super) fn note(step: RangeStep, heard: &[(NodeNumber, Heard)], set: &mut Rep
 pub(super) fn conclude(
     step: RangeStep,
     heard: Vec<(NodeNumber, Heard)>,
-    (until, view): (Stamp, &RoutingView),
+    until: Stamp,
+    view: &RoutingView,
     work: &mut PartWork,
 ) {
     let (nodes, heard): (Vec<NodeNumber>, Vec<Heard>) = heard.into_iter().unzip();
     match step {
         RangeStep::Digest { span, above, bits } => compare_digests(span, above, bits, &heard, work),
         RangeStep::List { span, above } => {
-            compare_cells(span, above, (&nodes, heard), (until, view), work);
+            compare_cells(span, above, &nodes, heard, until, view, work);
         }
         RangeStep::Fence | RangeStep::Raise { .. } => {}
     }
@@ -154,8 +155,10 @@ fn compare_digests(span: TokenSpan, above: Stamp, bits: u8, heard: &[Heard], wor
 fn compare_cells(
     span: TokenSpan,
     above: Stamp,
-    (nodes, heard): (&[NodeNumber], Vec<Heard>),
-    (until, view): (Stamp, &RoutingView),
+    nodes: &[NodeNumber],
+    heard: Vec<Heard>,
+    until: Stamp,
+    view: &RoutingView,
     work: &mut PartWork,
 ) {
     let (next, mut listed) = (heard.iter().filter_map(|heard| heard.next).min(), span);

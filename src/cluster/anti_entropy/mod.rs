@@ -39,7 +39,7 @@ pub use status::{ReplicaSet, ReplicaSets};
 use blame::Blame;
 use compared::Heard;
 use parts::{RingPart, driven_parts};
-use pass::{Pass, id_of};
+use pass::{Awaited, Pass, id_of};
 
 /// What the machine asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -220,7 +220,9 @@ impl AntiEntropy {
                 && let Some((step, nodes)) = pass.next_step(part)
             {
                 self.rounds = self.rounds.wrapping_add(1);
-                pass.ask((step, nodes), (now, self.rounds), (self.epoch, view.own), out);
+                let awaited =
+                    Awaited { round: self.rounds, since: now, step, missing: nodes, heard: Vec::new() };
+                pass.ask(awaited, self.epoch, view.own, out);
                 break;
             }
             if pass.order_repairs(self.rounds, out) {

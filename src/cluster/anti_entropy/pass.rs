@@ -127,7 +127,7 @@ impl Pass {
                 }
                 Step::Range(step @ (RangeStep::Digest { .. } | RangeStep::List { .. })) => {
                     compared::note(step, &heard, set);
-                    conclude(step, heard, (self.floor.stamp, view), &mut self.work);
+                    conclude(step, heard, self.floor.stamp, view, &mut self.work);
                 }
             }
         }
@@ -190,13 +190,8 @@ impl Pass {
         Some((Step::Range(RangeStep::Raise { span: *span }), members.clone()))
     }
 
-    pub(super) fn ask(
-        &mut self,
-        (step, nodes): (Step, Vec<NodeNumber>),
-        (since, round): (Timestamp, u32),
-        (epoch, own): (Epoch, NodeNumber),
-        out: &mut Vec<RoundOrder>,
-    ) {
+    pub(super) fn ask(&mut self, awaited: Awaited, epoch: Epoch, own: NodeNumber, out: &mut Vec<RoundOrder>) {
+        let Awaited { round, step, missing: ref nodes, .. } = awaited;
         // The local replica is asked last, because its answer may arrive at once.
         for node in nodes.iter().filter(|node| **node != own).chain(nodes.iter().filter(|node| **node == own))
         {
@@ -212,7 +207,7 @@ impl Pass {
                 }
             });
         }
-        self.awaited = Some(Awaited { round, since, step, missing: nodes, heard: Vec::new() });
+        self.awaited = Some(awaited);
     }
 
     /// Orders repairs, as many as are possible at the same time. Returns whether any is in progress.

@@ -59,7 +59,8 @@ impl Sample {
         self,
         length: usize,
         elements: Elements<'_>,
-        (random, meter): (&mut Rng, &Meter),
+        random: &mut Rng,
+        meter: &Meter,
         out: &mut Replies<'_>,
     ) -> Result<(), CommandError> {
         let shape = Shape::chosen(self.with_values, out);
@@ -68,7 +69,7 @@ impl Sample {
             None => elements(only(random.usize(..length)), shape, out)?,
             Some(_) if length == 0 => out.array(0),
             Some(count @ ..0) => {
-                repeat(count.unsigned_abs() as usize, length, shape, elements, (random, meter), out)?;
+                repeat(count.unsigned_abs() as usize, length, shape, elements, random, meter, out)?;
             }
             Some(count) => {
                 let count = length.min(count as usize);
@@ -119,7 +120,8 @@ fn repeat(
     length: usize,
     shape: Shape,
     elements: Elements<'_>,
-    (random, meter): (&mut Rng, &Meter),
+    random: &mut Rng,
+    meter: &Meter,
     out: &mut Replies<'_>,
 ) -> Result<(), CommandError> {
     if count.saturating_mul(ELEMENT_BYTES_MIN) > out.bytes_max {

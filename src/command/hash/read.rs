@@ -81,7 +81,7 @@ pub(crate) fn hrandfield(call: &mut Call<'_>) -> Result<(), CommandError> {
     let meter = call.keys.meter();
     let hash = call.keys.read(&call.arguments[1], Hash)?;
     let fields = |positions, shape, out: &mut Replies<'_>| write_fields(hash, positions, shape, out);
-    sample.write(hash.len(FIELDS), &fields, (call.random, meter), &mut call.out)
+    sample.write(hash.len(FIELDS), &fields, call.random, meter, &mut call.out)
 }
 
 /// HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]

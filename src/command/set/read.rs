@@ -48,7 +48,7 @@ pub(crate) fn srandmember(call: &mut Call<'_>) -> Result<(), CommandError> {
     let meter = call.keys.meter();
     let set = read(&mut call.keys, &call.arguments[1])?;
     let members = |positions, _, out: &mut Replies<'_>| set.write(positions, out);
-    sample.write(set.count(), &members, (call.random, meter), &mut call.out)
+    sample.write(set.count(), &members, call.random, meter, &mut call.out)
 }
 
 /// SSCAN key cursor [MATCH pattern] [COUNT count]

@@ -74,7 +74,7 @@ pub(crate) fn zrandmember(call: &mut Call<'_>) -> Result<(), CommandError> {
     let set = SortedSet::read(&mut call.keys, &call.arguments[1])?;
     // If the count covers the whole set, Valkey begins with the highest score.
     let members = |ranks, shape, out: &mut Replies<'_>| set.write(ranks, Direction::Descending, shape, out);
-    sample.write(set.count(), &members, (call.random, meter), &mut call.out)
+    sample.write(set.count(), &members, call.random, meter, &mut call.out)
 }
 
 /// ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]

@@ -35,7 +35,8 @@ pub fn set_bit<'v>(
     offset: u64,
     on: bool,
     value_bytes_max: usize,
-    (changed, made): (&'v mut [u8; 1], &'v mut Bytes),
+    changed: &'v mut [u8; 1],
+    made: &'v mut Bytes,
 ) -> Result<(Mutation<'v>, bool), Rejection> {
     let index = usize::try_from(offset / 8).map_err(|_| Rejection::ValueTooLarge)?;
     if index >= value_bytes_max {
@@ -226,11 +227,11 @@ mod tests {
     fn a_bit_beyond_the_limit_is_refused_before_anything_is_allocated() {
         let (mut byte, mut made) = ([0], Bytes::new());
         for (offset, bytes_max) in [(u64::MAX, 1 << 20), (8, 1)] {
-            let done = set_bit(None, offset, true, bytes_max, (&mut byte, &mut made));
+            let done = set_bit(None, offset, true, bytes_max, &mut byte, &mut made);
             assert_eq!(done, Err(Rejection::ValueTooLarge));
         }
         assert_eq!(made.len(), 0);
-        let (mutation, was) = set_bit(None, 7, true, 1, (&mut byte, &mut made)).unwrap();
+        let (mutation, was) = set_bit(None, 7, true, 1, &mut byte, &mut made).unwrap();
         let value = NewValue::Held(&Bytes::from_static(b"\x01"));
         assert_eq!((mutation, was), (Mutation::string(value, None), false));
     }

@@ -54,7 +54,7 @@ pub(crate) fn begin(
         shape.keys.clone().map(|place| WaitedKey::new(&stored[place], store.hash(&stored[place]))).collect();
     let ((node, worker), since) = (engine.own_destination(), waiters.next_since(engine.clock.wall()));
     let waiter = Waiter { lane: shape.lane, since, node, worker, session: session.id };
-    let mut wait = Wait::new((*id, arguments), shape, keys, waiter, engine.standalone, engine.time.now());
+    let mut wait = Wait::new(*id, arguments, shape, keys, waiter, engine.standalone, engine.time.now());
     if engine.standalone {
         match try_here(engine, session, &mut wait)? {
             Tried::Ended(outcome) if outcome.blocked.is_none() => {

@@ -273,7 +273,7 @@ impl Pass<'_> {
         }
         let new = writes.as_slice().iter().map(|it| (it.hash(), &it.key[..], it.new_value()));
         let entitlement = Entitlement { share: writes.share(), has_made_room: self.has_made_room };
-        let written = shards.write_all((new, entitlement), assembled, clock, buffer);
+        let written = shards.write_all(new, entitlement, assembled, clock, buffer);
         buffer.clear();
         buffer.shrink_to(4 * KEPT_BYTES_MAX);
         if let Err(lack) = written {

@@ -21,7 +21,8 @@ impl Cell {
     pub(in crate::store) fn change_in_place(
         &mut self,
         version: Version,
-        (expires_at, value_type): (Option<WallTime>, ValueType),
+        expires_at: Option<WallTime>,
+        value_type: ValueType,
         kept_bytes: usize,
         added: &[u8],
     ) -> bool {

@@ -99,7 +99,7 @@ impl Evaluation {
             let current = cell.map(|cell| cell.with(&value));
             let input =
                 ChangeInput { key: &key, change: &change, current, edits: None, version, wall, known };
-            Returned::Change(operation, Box::new(decide_aside(&input, (evaluator, node))))
+            Returned::Change(operation, Box::new(decide_aside(&input, evaluator, node)))
         });
     }
 

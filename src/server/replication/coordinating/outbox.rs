@@ -340,7 +340,7 @@ impl Effects for Outbox {
     fn decide(&mut self, input: &ChangeInput<'_>, evaluated: &mut Evaluated) -> CellAction {
         let action = if Step::is_one(input.change) {
             let (evaluator, mut node) = self.evaluation.parts();
-            let action = transaction::decide::decide(input, (evaluator, &mut node), evaluated);
+            let action = transaction::decide::decide(input, evaluator, &mut node, evaluated);
             let mut notices = node.notices;
             self.evaluation.notices.append(&mut notices);
             action

@@ -100,7 +100,7 @@ impl Proposer {
                 continue;
             }
             let round = env.next_round();
-            self.begin_transfer(place, (round, cell), missed.as_ref().map(|(_, series)| series.len()), env);
+            self.begin_transfer(place, round, cell, missed.as_ref().map(|(_, series)| series.len()), env);
             let task = match &missed {
                 Some((base, series)) => ReplicaTask::CatchUp { base: Some(*base), cell: cell.with(series) },
                 None => {
@@ -126,7 +126,8 @@ impl Proposer {
     fn begin_transfer<O>(
         &mut self,
         place: usize,
-        (round, cell): (u32, Summary),
+        round: u32,
+        cell: Summary,
         series_bytes: Option<usize>,
         env: &mut Env<'_, O>,
     ) {
@@ -154,7 +155,7 @@ impl Proposer {
                 continue;
             }
             let series_bytes = missed.as_ref().map(|(_, series)| series.len());
-            self.begin_transfer(place, (self.round.number, cell), series_bytes, env);
+            self.begin_transfer(place, self.round.number, cell, series_bytes, env);
             self.extend(series_bytes.unwrap_or(self.value.bytes().len()), env);
             self.acceptances.supplied.insert(place);
             self.acceptances.never.remove(place);

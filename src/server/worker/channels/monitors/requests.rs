@@ -99,8 +99,8 @@ fn show_command(
         context.database = database(&own[1]).unwrap_or(context.database);
     }
     session.monitoring.transaction = Some(context).filter(|_| session.stage() == Stage::Queuing);
-    let command = (id, arguments.len() - own.len());
-    show(engine, context.lot, context.database, |out, origin| write_command(out, origin, command, arguments));
+    let at = arguments.len() - own.len();
+    show(engine, context.lot, context.database, |out, origin| write_command(out, origin, id, at, arguments));
 }
 
 /// Gives the line of the running request to the monitors whose samples have `lot`.
