@@ -89,13 +89,7 @@ pub enum LeftOut {
 }
 
 impl SavedKey {
-    /// Turns a key that has only its name into an entry of this database.
-    #[must_use]
-    pub fn placed_in(self, database: Space) -> Found {
-        self.moved(0, database).found().unwrap_or(Found::LeftOut(LeftOut::Reserved))
-    }
-
-    /// The same for a key of the database `from` of a file.
+    /// Turns a key of the database `from` of a file, which has only its name, into an entry of `database`.
     pub(crate) fn moved(self, from: u64, database: Space) -> FileEntry {
         if database != Space::DEFAULT {
             FileEntry::Key(Self { key: database.key(&self.key), ..self })
