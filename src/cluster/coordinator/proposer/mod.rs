@@ -253,15 +253,14 @@ impl Proposers {
     ) -> Option<R> {
         let proposer = self.proposers.get_mut(slot as usize)?;
         let (waiting, waiting_bytes) = (proposer.waiting(), proposer.waiting_bytes());
-        let history_bytes = proposer.history_bytes();
+        let (history_bytes, unused_after) = (proposer.history_bytes(), proposer.unused_after());
         env.slot = slot;
         env.remaining_ms = proposer.remaining_ms(env.now);
         let result = act(proposer, env);
         self.count = self.count + proposer.waiting() - waiting;
         self.bytes = self.bytes + proposer.waiting_bytes() - waiting_bytes;
         self.history_bytes = self.history_bytes + proposer.history_bytes() - history_bytes;
-        if proposer.is_unused() && !proposer.is_listed() {
-            proposer.list();
+        if proposer.is_unused() && unused_after != Some(proposer.busy()) {
             self.idle.push_back((slot, proposer.busy()));
             self.forget(env);
         }
@@ -282,11 +281,8 @@ impl Proposers {
     fn forget<O>(&mut self, env: &Env<'_, O>) {
         let proposers_max = env.config.proposers_max;
         if self.idle.len() > 2 * proposers_max + 16 {
-            let proposers = &self.proposers;
-            let idle = |&(slot, busy): &(u32, u32)| {
-                proposers.get(slot as usize).is_some_and(|one| one.is_unused() && one.busy() == busy)
-            };
-            self.idle.retain(idle);
+            let unused_after = |slot: u32| self.proposers.get(slot as usize)?.unused_after();
+            self.idle.retain(|&(slot, busy)| unused_after(slot) == Some(busy));
         }
         while self.proposers.len() > proposers_max
             && let Some(slot) = self.vacate(env)
@@ -300,7 +296,7 @@ impl Proposers {
     fn vacate<O>(&mut self, env: &Env<'_, O>) -> Option<u32> {
         while let Some((slot, busy)) = self.idle.pop_front() {
             let idle = self.proposers.get_mut(slot as usize);
-            let Some(idle) = idle.filter(|one| one.is_unused() && one.busy() == busy) else { continue };
+            let Some(idle) = idle.filter(|one| one.unused_after() == Some(busy)) else { continue };
             self.places.remove(&idle.hash());
             self.history_bytes -= idle.shorten_history(0);
             if let Some(promised_ballot) = idle.promised_ballot().filter(|_| !idle.has_pairs()) {

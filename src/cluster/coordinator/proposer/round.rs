@@ -132,10 +132,8 @@ pub(super) struct Proposer {
     queue_bytes: usize,
     /// Number of durable ones. While there is one, all requests are durable: a round may decide many.
     durable: usize,
-    /// Number of the present busy period, unique in this slot; and the period after which the proposer was put on the
-    /// idle list.
+    /// Number of the present or last busy period, unique in this slot.
     busy: u32,
-    listed: u32,
     /// The highest stamp that replicas reported as being in the way.
     highest: Stamp,
     /// The highest stamp that the replica of a forwarding node has promised. That replica would refuse a lower ballot,
@@ -183,7 +181,6 @@ impl Proposer {
             queue_bytes: 0,
             durable: 0,
             busy: 0,
-            listed: 0,
             highest: Stamp::default(),
             offered: Stamp::default(),
             phase: Phase::Idle,
@@ -213,8 +210,7 @@ impl Proposer {
         (self.hash, self.replicas) = (hash, replicas);
         self.quorum = replicas.quorum(Level::Linearizable);
         (self.epoch, self.highest, self.failures) = (Epoch::default(), Stamp::default(), 0);
-        (self.busy, self.listed, self.competes_until) = (0, 0, Timestamp::default());
-        self.offered = Stamp::default();
+        (self.busy, self.offered, self.competes_until) = (0, Stamp::default(), Timestamp::default());
         (self.round, self.next) = (Round::default(), Next::default());
         (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
         (self.base, self.held, self.chosen, self.follows_write) = (None, None, None, false);
@@ -250,12 +246,9 @@ impl Proposer {
         self.busy
     }
 
-    pub(super) fn is_listed(&self) -> bool {
-        self.listed == self.busy
-    }
-
-    pub(super) fn list(&mut self) {
-        self.listed = self.busy;
+    /// The last busy period, if the proposer is unused.
+    pub(super) fn unused_after(&self) -> Option<u32> {
+        self.is_unused().then_some(self.busy)
     }
 
     /// Number of changes that wait or are being agreed on.
