@@ -76,11 +76,6 @@ impl Change {
         !matches!(self.proposed, Proposed::Confirm)
     }
 
-    /// The deadline; it is extended, within a bound, while a long message of the change is `in_transfer`.
-    fn deadline_if(&self, in_transfer: bool) -> Timestamp {
-        if in_transfer { self.latest } else { self.deadline }
-    }
-
     /// Remaining time.
     fn remaining_ms(&self, now: Timestamp) -> u16 {
         (self.deadline.nanos_since(now) / 1_000_000).min(u64::from(u16::MAX)) as u16
@@ -204,24 +199,18 @@ impl Proposers {
 
     /// Stops waiting for a node.
     pub(super) fn link_lost<O: Effects>(&mut self, node: NodeNumber, env: &mut Env<'_, O>) {
-        for slot in self.slots() {
-            self.with(slot, env, |proposer, env| proposer.link_lost(node, env));
-        }
+        self.with_each(env, |proposer, env| proposer.link_lost(node, env));
     }
 
     /// Ends what must not continue after a flush.
     pub(super) fn end_before_flush<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        for slot in self.slots() {
-            self.with(slot, env, Proposer::end_before_flush);
-        }
+        self.with_each(env, Proposer::end_before_flush);
     }
 
     /// Starts over in a new epoch.
     pub(super) fn start_over<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         self.promised_ballots.clear();
-        for slot in self.slots() {
-            self.with(slot, env, Proposer::start_over);
-        }
+        self.with_each(env, Proposer::start_over);
     }
 
     /// Handles the timers that are due.
@@ -240,8 +229,9 @@ impl Proposers {
         }
     }
 
-    fn slots(&self) -> Vec<u32> {
-        self.proposers.iter().map(|(slot, _)| slot as u32).collect()
+    fn with_each<O: Effects>(&mut self, env: &mut Env<'_, O>, act: impl Fn(&mut Proposer, &mut Env<'_, O>)) {
+        let slots: Vec<u32> = self.proposers.iter().map(|(slot, _)| slot as u32).collect();
+        slots.into_iter().for_each(|slot| _ = self.with(slot, env, &act));
     }
 
     /// Runs `act` on a proposer, then drops the one that has been idle for longest if there are too many.

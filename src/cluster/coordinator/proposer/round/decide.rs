@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::super::Change;
 use super::acceptances::Acceptances;
 use super::made::Made;
-use super::promises::is_ample;
+use super::promises::ample_bytes;
 use super::values::Sent;
 use super::{Attempt, Next, Opening, Phase, Proposer, Replies};
 use crate::cell_size::cell_bytes;
@@ -167,10 +167,7 @@ impl Proposer {
     /// probably have enough.
     fn is_ample_for(&self, kind: Kind) -> bool {
         let bytes = if let Kind::Value { .. } = kind { self.evaluated.value_bytes() } else { 0 };
-        self.promises
-            .given
-            .iter()
-            .all(|own| self.promises.rooms[own].is_some_and(|room| is_ample(room, bytes)))
+        self.promises.given.is_within(self.with_room_for(ample_bytes(bytes)))
     }
 
     /// What the replicas have reported beyond the present cell. See [`keep`](Self::keep) for `reported`.
@@ -297,10 +294,7 @@ impl Proposer {
     /// The replicas that have promised and have ample memory. A fast-path round does not ask for memory, so the others
     /// do not take part in the next one.
     pub(super) fn with_ample_room(&self) -> Set {
-        let value_bytes = self.held.map_or(0, |_| self.value.bytes().len());
-        let ample =
-            |place: &usize| self.promises.rooms[*place].is_some_and(|room| is_ample(room, value_bytes));
-        self.promises.given.iter().filter(ample).fold(Set::default(), Set::with)
+        self.with_room_for(ample_bytes(self.held.map_or(0, |_| self.value.bytes().len())))
     }
 
     /// Refuses the present change for lack of memory. No replica was asked to accept anything.

@@ -1,17 +1,9 @@
 //! Invariants of a proposer, checked whenever it evaluates the answers of replicas.
 
-#[cfg(test)]
-use super::super::{Change, Traces};
 use super::acceptances::Acceptances;
 use super::{Phase, Proposer, Round};
-#[cfg(test)]
-use crate::cluster::coordinator::ask::ClientTag;
 use crate::cluster::coordinator::replicas::Set;
 use crate::invariant::{assert_invariants, first_violation};
-#[cfg(test)]
-use crate::message::peer::Proposed;
-#[cfg(test)]
-use crate::types::Timestamp;
 
 impl Proposer {
     pub(super) fn check_invariants(&self) {
@@ -50,38 +42,39 @@ impl Proposer {
 }
 
 #[cfg(test)]
-impl Proposer {
-    /// Puts the proposer into the state with `changes` queued, working on one of them or not.
-    pub(in crate::cluster::coordinator::proposer) fn pretend(&mut self, changes: usize, works: bool) {
-        let change = || {
-            let (client, proposed, traces) = (ClientTag(0), Proposed::Confirm, Traces::default());
-            let (deadline, latest) = (Timestamp(1), Timestamp(1));
-            Change {
-                client,
-                requester: None,
-                report: None,
-                proposed,
-                bytes: Box::default(),
-                traces,
-                durable: false,
-                deadline,
-                latest,
-                has_waited: false,
-                locks: false,
-            }
-        };
-        self.queue = (0..changes).map(|_| change()).collect();
-        self.phase = if works { Phase::Preparing } else { Phase::Idle };
-    }
-}
-
-#[cfg(test)]
 mod tests {
+    use super::super::super::{Change, Traces};
     use super::super::{Attempt, Replies};
     use super::*;
+    use crate::cluster::coordinator::ask::ClientTag;
     use crate::cluster::coordinator::context::OperationContext;
-    use crate::message::peer::{Kind, Rank, Summary};
-    use crate::types::{Stamp, Version, WriterId};
+    use crate::message::peer::{Kind, Proposed, Rank, Summary};
+    use crate::types::{Stamp, Timestamp, Version, WriterId};
+
+    impl Proposer {
+        /// Puts the proposer into the state with `changes` queued, working on one of them or not.
+        pub(in crate::cluster::coordinator::proposer) fn pretend(&mut self, changes: usize, works: bool) {
+            let change = || {
+                let (client, proposed, traces) = (ClientTag(0), Proposed::Confirm, Traces::default());
+                let (deadline, latest) = (Timestamp(1), Timestamp(1));
+                Change {
+                    client,
+                    requester: None,
+                    report: None,
+                    proposed,
+                    bytes: Box::default(),
+                    traces,
+                    durable: false,
+                    deadline,
+                    latest,
+                    has_waited: false,
+                    locks: false,
+                }
+            };
+            self.queue = (0..changes).map(|_| change()).collect();
+            self.phase = if works { Phase::Preparing } else { Phase::Idle };
+        }
+    }
 
     const fn ballot(stamp: u64) -> Version {
         Version { stamp: Stamp(stamp), writer: WriterId(1).of_ballots() }

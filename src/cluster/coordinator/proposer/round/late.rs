@@ -3,7 +3,7 @@
 //! Invariant: a replica is added to those that promised only if it has promised this very ballot and held nothing above
 //! the base of the decision.
 
-use super::promises::is_ample;
+use super::promises::ample_bytes;
 use super::{Phase, Proposer};
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
@@ -92,7 +92,7 @@ impl Proposer {
                 if has < self.chosen.map(|chosen| chosen.rank) {
                     self.note_overtaken(Set::default().with(place), env);
                 }
-                if is_ample(room, self.value.bytes().len())
+                if room.takes(ample_bytes(self.value.bytes().len()))
                     && self.next.ballot.is_some()
                     && has <= self.base.map(|base| base.rank)
                 {

@@ -10,7 +10,7 @@
 
 use super::super::Change;
 use super::Proposer;
-use super::promises::is_ample;
+use super::promises::ample_bytes;
 use crate::cluster::coordinator::effects::Effects;
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
@@ -121,7 +121,7 @@ impl Proposer {
     fn reported_opening<O: Effects>(&mut self, env: &mut Env<'_, O>) -> Option<Opening> {
         let report = self.queue.front_mut()?.report.as_mut()?;
         let (node, rank, (ballot, room)) = (report.node, report.rank, report.promise.take()?);
-        if !is_ample(room, 0) {
+        if !room.takes(ample_bytes(0)) {
             env.expect_refusals();
         }
         let (own, place) = (self.own_place(env.view)?, self.replicas.place_of(node)?);
@@ -176,7 +176,7 @@ impl Proposer {
                 (self.promises.rooms[place], self.round.opening) = (Some(room), Opening::Prepared);
                 rank == own_rank
             }
-            Opening::Alone { .. } => is_ample(own_room, 0),
+            Opening::Alone { .. } => own_room.takes(ample_bytes(0)),
         }
     }
 

@@ -14,10 +14,9 @@ use crate::config::coordinator::PLACES_MAX;
 use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Promise, ReplicaResult, ReplicaTask, Room};
 
-/// Whether a replica has so much free memory that the next change need not ask for it. Its `room` includes that of the
-/// present value.
-pub(super) fn is_ample(room: Room, value_bytes: usize) -> bool {
-    room.takes(u32::try_from(AMPLE_BYTES as usize + value_bytes).unwrap_or(u32::MAX))
+/// So much free memory that the next change need not ask for it. A replica's room includes that of the present value.
+pub(super) fn ample_bytes(value_bytes: usize) -> u32 {
+    u32::try_from(AMPLE_BYTES as usize + value_bytes).unwrap_or(u32::MAX)
 }
 
 /// What the replicas reported with their promises.
@@ -88,7 +87,7 @@ impl Proposer {
                 self.promises.newest.add(place, summary);
                 self.promises.has_live |= summary.is_some_and(|it| it.kind.is_live(env.clock.wall()));
                 self.promises.rooms[place] = Some(room);
-                if !is_ample(room, 0) {
+                if !room.takes(ample_bytes(0)) {
                     env.expect_refusals();
                 }
                 let rank = summary.map(|summary| summary.rank);

@@ -19,7 +19,7 @@ impl Proposer {
     pub(in crate::cluster::coordinator::proposer) fn hedge<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         let now = env.now;
         let in_transfer = self.is_in_transfer(env);
-        let late = |front: &Change| front.deadline_if(in_transfer) <= now;
+        let late = |front: &Change| now >= if in_transfer { front.latest } else { front.deadline };
         let gives_up = !self.is_idle() && self.queue.front().is_some_and(late);
         if gives_up {
             self.give_up(env);
@@ -72,9 +72,7 @@ impl Proposer {
         }
         self.resume(env);
     }
-}
 
-impl Proposer {
     /// Bytes of the present value or patch.
     pub(in crate::cluster::coordinator::proposer) fn value_bytes(&self) -> usize {
         self.value.bytes().len().max(self.acceptances.patch.len())
