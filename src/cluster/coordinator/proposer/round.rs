@@ -47,7 +47,7 @@ use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaResponse, R
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
 use acceptances::Acceptances;
-use history::History;
+use history::PatchHistory;
 use lag::Lag;
 use opening::Opening;
 use promises::Promises;
@@ -65,12 +65,12 @@ enum Phase {
 
 /// The replies to the changes decided in one round, sent if a majority accepts it.
 #[derive(Clone, Default)]
-struct Replies {
+struct RoundReplies {
     first: Vec<u8>,
     others: Vec<Vec<u8>>,
 }
 
-impl Replies {
+impl RoundReplies {
     /// The reply to a plain write, which says whether the key `existed`.
     fn of_write(existed: bool) -> Self {
         Self { first: vec![u8::from(existed)], others: Vec::new() }
@@ -83,9 +83,9 @@ impl Replies {
 }
 
 /// A version that replicas were asked to accept.
-struct Attempt {
+struct AcceptAttempt {
     version: Version,
-    replies: Replies,
+    replies: RoundReplies,
 }
 
 /// The requests of the present round.
@@ -105,7 +105,7 @@ struct Round {
 
 /// The ballot that replicas promised with their last acceptance.
 #[derive(Default)]
-struct Next {
+struct NextBallot {
     ballot: Option<Version>,
     given: Set,
     /// Replicas that were sent that acceptance and have not answered: unless the message was lost, they will have
@@ -143,7 +143,7 @@ pub(super) struct Proposer {
     round: Round,
     promises: Promises,
     acceptances: Acceptances,
-    next: Next,
+    next: NextBallot,
     /// The cell on which the decision is based; after acceptance, the cell that a majority holds.
     base: Option<Summary>,
     /// The value of `held`, and whether it came from the local replica.
@@ -153,10 +153,10 @@ pub(super) struct Proposer {
     /// The last value or tombstone that a majority was known to hold in this epoch.
     chosen: Option<Summary>,
     /// The latest patches, and by their places the replicas that get them. Both are empty for most keys.
-    history: History,
+    history: PatchHistory,
     lags: Vec<Lag>,
     /// All versions that replicas were asked to accept for the present change.
-    attempts: Vec<Attempt>,
+    attempts: Vec<AcceptAttempt>,
     /// Number of failed rounds for it.
     failures: u32,
     /// Until when another proposer of the key is expected, because a round has failed.
@@ -187,13 +187,13 @@ impl Proposer {
             round: Round::default(),
             promises: Promises::default(),
             acceptances: Acceptances::default(),
-            next: Next::default(),
+            next: NextBallot::default(),
             base: None,
             value: Value::default(),
             held: None,
             is_value_local: false,
             chosen: None,
-            history: History::default(),
+            history: PatchHistory::default(),
             lags: Vec::new(),
             attempts: Vec::new(),
             failures: 0,
@@ -211,7 +211,7 @@ impl Proposer {
         self.quorum = replicas.quorum(Level::Linearizable);
         (self.epoch, self.highest, self.failures) = (Epoch::default(), Stamp::default(), 0);
         (self.busy, self.offered, self.competes_until) = (0, Stamp::default(), Timestamp::default());
-        (self.round, self.next) = (Round::default(), Next::default());
+        (self.round, self.next) = (Round::default(), NextBallot::default());
         (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
         (self.base, self.held, self.chosen, self.follows_write) = (None, None, None, false);
         self.forget_patches();
@@ -378,12 +378,12 @@ impl Proposer {
         let (until, over) = (env.now.after(env.config.timeout), self.base.map(|base| base.rank));
         let Acceptances { asked, given: accepted, refused, .. } = self.acceptances;
         let expected = next.map_or(Set::default(), |_| asked.without(accepted).without(refused));
-        self.next = Next { ballot: next, given: promised_by, expected, until, over };
+        self.next = NextBallot { ballot: next, given: promised_by, expected, until, over };
     }
 
     /// The ballot promised for the next change, if a majority has promised it.
     pub(super) fn promised_ballot(&self) -> Option<PromisedBallot> {
-        let Next { ballot, given, over, .. } = self.next;
+        let NextBallot { ballot, given, over, .. } = self.next;
         ballot.filter(|_| self.quorum.is_met(given)).map(|ballot| PromisedBallot { ballot, given, over })
     }
 
@@ -391,7 +391,7 @@ impl Proposer {
     pub(super) fn remember<O>(&mut self, promised_ballot: PromisedBallot, env: &Env<'_, O>) {
         let PromisedBallot { ballot, given, over } = promised_ballot;
         self.epoch = env.view.epoch;
-        self.next = Next { ballot: Some(ballot), given, over, ..Next::default() };
+        self.next = NextBallot { ballot: Some(ballot), given, over, ..NextBallot::default() };
     }
 
     fn forget_promises(&mut self) {

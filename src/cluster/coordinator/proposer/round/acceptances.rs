@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::super::Change;
-use super::{Proposer, Replies};
+use super::{Proposer, RoundReplies};
 use crate::cluster::coordinator::effects::{Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
@@ -294,7 +294,7 @@ impl Proposer {
         {
             return;
         }
-        let mut replies = self.attempts.pop().map_or_else(Replies::default, |attempt| attempt.replies);
+        let mut replies = self.attempts.pop().map_or_else(RoundReplies::default, |attempt| attempt.replies);
         let (next, promised_by) = (self.next.ballot, self.next.given);
         let asked = self.promises.given.union(self.acceptances.asked).without(self.acceptances.lagging);
         let told = self.acceptances.tells.is_some_and(|tells| self.acceptances.given.contains(tells));

@@ -10,7 +10,7 @@ use super::acceptances::Acceptances;
 use super::made::Made;
 use super::promises::ample_bytes;
 use super::values::Sent;
-use super::{Attempt, Next, Opening, Phase, Proposer, Replies};
+use super::{AcceptAttempt, NextBallot, Opening, Phase, Proposer, RoundReplies};
 use crate::cell_size::cell_bytes;
 use crate::cells::change::Known;
 use crate::cluster::coordinator::effects::KeyReply;
@@ -54,16 +54,16 @@ impl Proposer {
         let reported = self.round.opening.only_asked().map_or(0, |_| self.count_reported(env));
         let (decided, replies) = match &front.proposed {
             Proposed::Confirm | Proposed::Write { .. } if is_locked => {
-                (CellAction::Wait { locks: false }, Replies::default())
+                (CellAction::Wait { locks: false }, RoundReplies::default())
             }
-            Proposed::Confirm => (CellAction::Keep, Replies::default()),
+            Proposed::Confirm => (CellAction::Keep, RoundReplies::default()),
             Proposed::Write { content, above } => {
                 // A copy of the write itself may have reached a replica before the value that it replaces.
                 let is_own_copy = top.is_some_and(|top| top.stamp == *above && !top.is_ballot());
                 let existed = live.is_some() || is_own_copy && self.promises.has_live;
                 self.evaluated.clear();
                 self.evaluated.value.extend_from_slice(&front.bytes);
-                (CellAction::Store(content.kind()), Replies::of_write(existed))
+                (CellAction::Store(content.kind()), RoundReplies::of_write(existed))
             }
             Proposed::Change(_) => {
                 let in_time = match self.round.opening {
@@ -89,7 +89,7 @@ impl Proposer {
 
     /// Replies to changes that keep the cell if a majority is known to hold it, and otherwise makes sure of that. The
     /// first `reported` changes came with another replica's report of the cell.
-    fn keep<O: Effects>(&mut self, mut replies: Replies, reported: usize, env: &mut Env<'_, O>) {
+    fn keep<O: Effects>(&mut self, mut replies: RoundReplies, reported: usize, env: &mut Env<'_, O>) {
         let is_change = self.queue.front().is_some_and(|front| matches!(front.proposed, Proposed::Change(_)));
         // A replica may have accepted an earlier attempt, which a later round would find unless this ballot is above
         // it.
@@ -112,7 +112,8 @@ impl Proposer {
                 self.note_chosen();
                 self.reply(&mut replies, env);
                 if let Opening::Recalled { given, over, .. } = opening {
-                    self.next = Next { ballot: Some(self.round.ballot), given, over, ..Next::default() };
+                    self.next =
+                        NextBallot { ballot: Some(self.round.ballot), given, over, ..NextBallot::default() };
                 }
             }
             // The cell that the proposer has written last may no longer be the newest one.
@@ -146,7 +147,7 @@ impl Proposer {
     }
 
     /// Has the replicas accept a new cell, if enough of them are known to have memory for it.
-    fn store<O: Effects>(&mut self, kind: Kind, replies: Replies, env: &mut Env<'_, O>) {
+    fn store<O: Effects>(&mut self, kind: Kind, replies: RoundReplies, env: &mut Env<'_, O>) {
         let fits = match self.round.opening {
             // The other replicas have promised no more memory than is ample for small changes.
             Opening::Promised => !self.grows_much(),
@@ -197,12 +198,12 @@ impl Proposer {
         mut known: Known,
         in_time: usize,
         env: &mut Env<'_, O>,
-    ) -> (CellAction, Replies) {
+    ) -> (CellAction, RoundReplies) {
         let (wall, version) = (env.clock.wall(), self.round.ballot);
         // Changes in one round share its outcome, so a change with little time left gets a round of its own.
         let has_time = u128::from(env.remaining_ms) >= env.config.timeout.as_millis() / 4;
         let most = if has_time { most } else { 1 };
-        let (mut made, mut replies, mut reply_bytes) = (Made::default(), Replies::default(), 0);
+        let (mut made, mut replies, mut reply_bytes) = (Made::default(), RoundReplies::default(), 0);
         let (mut must_store_version, mut uses_reserve) = (false, true);
         for (place, change) in self.queue.iter().take(most).enumerate() {
             let Change { proposed: Proposed::Change(_), bytes: change, .. } = change else { break };
@@ -322,14 +323,19 @@ impl Proposer {
     }
 
     /// Asks the replicas that promised to accept the new cell, or the present one, under the ballot.
-    pub(super) fn accept<O: Effects>(&mut self, new: Option<Kind>, replies: Replies, env: &mut Env<'_, O>) {
+    pub(super) fn accept<O: Effects>(
+        &mut self,
+        new: Option<Kind>,
+        replies: RoundReplies,
+        env: &mut Env<'_, O>,
+    ) {
         let live = self.base.map(|base| base.kind).filter(|kind| kind.is_live(env.clock.wall()));
         let (kind, decided_on) = (new.or(live).unwrap_or(Kind::Tombstone), self.base.map(|base| base.rank));
         self.note_if_fetched(env);
         let sent = self.advance_value(live, new, env);
         self.base = Some(Summary { rank: Rank { version: self.round.ballot, expired: false }, kind });
         seeded_bug!(LastRoundRemembered => self.attempts.clear());
-        self.attempts.push(Attempt { version: self.round.ballot, replies });
+        self.attempts.push(AcceptAttempt { version: self.round.ballot, replies });
         let stale = self.round.opening.only_asked();
         seeded_bug!(AcceptedAlone => let stale = stale.filter(|_| !self.is_alone()));
         self.new_round(env);
@@ -353,7 +359,7 @@ impl Proposer {
         let small = self.acceptances.is_patched || bytes <= env.config.spare_bytes_max;
         let is_wanted = self.expects_change(decided_on);
         let ballot = (small && is_wanted && next.stamp.wall() <= env.clock_bound).then_some(next);
-        self.next = Next { ballot, ..Next::default() };
+        self.next = NextBallot { ballot, ..NextBallot::default() };
         self.ask_to_accept(stale, env);
         self.judge_acceptances(env);
     }
@@ -377,7 +383,7 @@ impl Proposer {
     }
 
     /// Replies to the clients of the decided changes, and becomes idle.
-    pub(super) fn reply<O: Effects>(&mut self, replies: &mut Replies, env: &mut Env<'_, O>) {
+    pub(super) fn reply<O: Effects>(&mut self, replies: &mut RoundReplies, env: &mut Env<'_, O>) {
         let attempted = self.under_way();
         self.phase = Phase::Idle;
         // An earlier attempt may have contained more changes, which some replica may have accepted.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::types::Version;
 
-struct Entry {
+struct KeptPatch {
     base: Version,
     version: Version,
     /// The round that asked replicas to accept it.
@@ -18,19 +18,19 @@ struct Entry {
     patch: Bytes,
 }
 
-impl Entry {
+impl KeptPatch {
     fn bytes(&self) -> usize {
         size_of::<Self>() + self.patch.len()
     }
 }
 
 #[derive(Default)]
-pub(super) struct History {
-    entries: VecDeque<Entry>,
+pub(super) struct PatchHistory {
+    entries: VecDeque<KeptPatch>,
     bytes: usize,
 }
 
-impl History {
+impl PatchHistory {
     /// Bytes of memory that it holds.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
@@ -41,7 +41,7 @@ impl History {
         while let Some(dropped) = self.entries.pop_back_if(|last| last.version != base) {
             self.bytes -= dropped.bytes();
         }
-        let entry = Entry { base, version, round, patch };
+        let entry = KeptPatch { base, version, round, patch };
         self.bytes += entry.bytes();
         self.entries.push_back(entry);
     }
@@ -82,12 +82,12 @@ mod tests {
     #[test]
     fn it_has_the_patches_that_lead_to_the_last_version() {
         let version = |stamp: u8| Version { stamp: Stamp(stamp.into()), writer: WriterId(1) };
-        let mut history = History::default();
+        let mut history = PatchHistory::default();
         // The round of version 4 was lost, and left no trace.
         for (base, new) in [(1, 2), (2, 3), (3, 4), (3, 5), (5, 6)] {
             history.push(version(base), version(new), new.into(), vec![new].into());
         }
-        let series = |history: &History, base, new| history.series(version(base), version(new));
+        let series = |history: &PatchHistory, base, new| history.series(version(base), version(new));
         assert_eq!(
             (series(&history, 1, 6), series(&history, 2, 5)),
             (Some(vec![2, 3, 5, 6]), Some(vec![3, 5]))
@@ -100,6 +100,6 @@ mod tests {
         history.shorten_to(history.bytes() - 1);
         assert_eq!((series(&history, 2, 6), series(&history, 3, 6)), (None, Some(vec![5, 6])));
         history.push(version(7), version(8), 8, vec![8].into());
-        assert_eq!((series(&history, 5, 8), history.bytes()), (None, size_of::<Entry>() + 1));
+        assert_eq!((series(&history, 5, 8), history.bytes()), (None, size_of::<KeptPatch>() + 1));
     }
 }

@@ -44,7 +44,7 @@ impl Proposer {
 #[cfg(test)]
 mod tests {
     use super::super::super::{Change, Traces};
-    use super::super::{Attempt, Replies};
+    use super::super::{AcceptAttempt, RoundReplies};
     use super::*;
     use crate::cluster::coordinator::ask::ClientTag;
     use crate::cluster::coordinator::context::OperationContext;
@@ -107,7 +107,8 @@ mod tests {
             told(|proposer| proposer.base = holds(6)),
             told(|proposer| proposer.next.ballot = Some(ballot(7))),
             told(|proposer| {
-                let attempt = |stamp| Attempt { version: ballot(stamp), replies: Replies::default() };
+                let attempt =
+                    |stamp| AcceptAttempt { version: ballot(stamp), replies: RoundReplies::default() };
                 proposer.attempts = vec![attempt(7), attempt(6)];
             }),
         ];
