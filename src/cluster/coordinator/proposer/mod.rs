@@ -124,7 +124,7 @@ impl Proposers {
     pub(super) fn propose<O: Effects>(&mut self, wanted: &Wanted<'_>, env: &mut Env<'_, O>) {
         let place = self.places.get(&wanted.hash).copied();
         let known = place.and_then(|slot| self.proposers.get(slot as usize));
-        let stranger = known.is_some_and(|proposer| proposer.key() != wanted.key);
+        let stranger = known.is_some_and(|proposer| proposer.key != wanted.key);
         // A value of any allowed length is accepted if no other waits.
         let bytes = self.bytes + wanted.proposed.value().len();
         let too_long = self.bytes > 0 && bytes > env.config.proposed_bytes_max;
@@ -171,7 +171,7 @@ impl Proposers {
             && !proposer.is_unused()
         {
             let at = env.now.after(env.config.hedge_after_for(proposer.value_bytes()));
-            self.timers.push((at, slot, proposer.busy()));
+            self.timers.push((at, slot, proposer.busy));
         }
     }
 
@@ -216,13 +216,13 @@ impl Proposers {
     /// Handles the timers that are due.
     pub(super) fn handle_timeout<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         while let Some((_, slot, busy)) = self.timers.pop_due(env.now) {
-            let due = self.proposers.get(slot as usize).is_some_and(|proposer| proposer.busy() == busy);
+            let due = self.proposers.get(slot as usize).is_some_and(|proposer| proposer.busy == busy);
             if !due {
                 continue;
             }
             self.with(slot, env, Proposer::hedge);
             let proposer = self.proposers.get(slot as usize);
-            if let Some(proposer) = proposer.filter(|one| one.busy() == busy && !one.is_unused()) {
+            if let Some(proposer) = proposer.filter(|one| one.busy == busy && !one.is_unused()) {
                 let at = env.now.after(env.config.hedge_after_for(proposer.value_bytes()));
                 self.timers.push((at, slot, busy));
             }
@@ -250,8 +250,8 @@ impl Proposers {
         self.count = self.count + proposer.waiting() - waiting;
         self.bytes = self.bytes + proposer.waiting_bytes() - waiting_bytes;
         self.history_bytes = self.history_bytes + proposer.history_bytes() - history_bytes;
-        if proposer.is_unused() && unused_after != Some(proposer.busy()) {
-            self.idle.push_back((slot, proposer.busy()));
+        if proposer.is_unused() && unused_after != Some(proposer.busy) {
+            self.idle.push_back((slot, proposer.busy));
             self.forget(env);
         }
         while self.history_bytes > HISTORY_BYTES_MAX {
@@ -287,10 +287,10 @@ impl Proposers {
         while let Some((slot, busy)) = self.idle.pop_front() {
             let idle = self.proposers.get_mut(slot as usize);
             let Some(idle) = idle.filter(|one| one.unused_after() == Some(busy)) else { continue };
-            self.places.remove(&idle.hash());
+            self.places.remove(&idle.hash);
             self.history_bytes -= idle.shorten_history(0);
             if let Some(promised_ballot) = idle.promised_ballot().filter(|_| !idle.has_pairs()) {
-                self.promised_ballots.keep(idle.hash(), promised_ballot, env.config.promised_ballots_max);
+                self.promised_ballots.keep(idle.hash, promised_ballot, env.config.promised_ballots_max);
             }
             return Some(slot);
         }

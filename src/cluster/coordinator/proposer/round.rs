@@ -118,8 +118,8 @@ struct NextBallot {
 }
 
 pub(super) struct Proposer {
-    key: Vec<u8>,
-    hash: KeyHash,
+    pub(super) key: Vec<u8>,
+    pub(super) hash: KeyHash,
     epoch: Epoch,
     replicas: Replicas,
     quorum: Quorum,
@@ -133,7 +133,7 @@ pub(super) struct Proposer {
     /// Number of durable ones. While there is one, all requests are durable: a round may decide many.
     durable: usize,
     /// Number of the present or last busy period, unique in this slot.
-    busy: u32,
+    pub(super) busy: u32,
     /// The highest stamp that replicas reported as being in the way.
     highest: Stamp,
     /// The highest stamp that the replica of a forwarding node has promised. That replica would refuse a lower ballot,
@@ -219,14 +219,6 @@ impl Proposer {
         self.attempts.clear();
     }
 
-    pub(super) fn key(&self) -> &[u8] {
-        &self.key
-    }
-
-    pub(super) fn hash(&self) -> KeyHash {
-        self.hash
-    }
-
     /// The client of the present change, if any.
     pub(super) fn client(&self) -> Option<ClientTag> {
         self.queue.front().map(|front| front.client)
@@ -240,10 +232,6 @@ impl Proposer {
     /// Whether it is idle, and no request waits for a lock either.
     pub(super) fn is_unused(&self) -> bool {
         self.is_idle() && self.parked.is_empty()
-    }
-
-    pub(super) fn busy(&self) -> u32 {
-        self.busy
     }
 
     /// The last busy period, if the proposer is unused.
