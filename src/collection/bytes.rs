@@ -9,7 +9,7 @@ use super::Damaged;
 pub(super) const VARIABLE_BYTES_MAX: usize = 5;
 
 #[inline]
-pub(super) const fn require(holds: bool) -> Result<(), Damaged> {
+pub(crate) const fn require(holds: bool) -> Result<(), Damaged> {
     if holds { Ok(()) } else { Err(Damaged) }
 }
 

@@ -24,6 +24,7 @@ use large::Tree;
 use meter::charge;
 use packed::Packed;
 
+pub(crate) use bytes::require;
 pub use editor::{Compaction, Editor};
 pub use meter::{Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
 

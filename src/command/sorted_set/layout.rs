@@ -8,7 +8,9 @@ use std::ops::Range;
 
 use super::digits::Digits;
 use super::score::{self, Stored};
-use crate::collection::{Collection, CollectionResult, Damaged, Editor, Entry, Order, SEQUENCES, Sequence};
+use crate::collection::{
+    Collection, CollectionResult, Damaged, Editor, Entry, Order, SEQUENCES, Sequence, require,
+};
 use crate::command::collections::algebra::{Members, Scored};
 use crate::command::collections::scan::Page;
 use crate::command::collections::shape::Shape;
@@ -228,7 +230,7 @@ pub(super) fn put(
 ) -> CollectionResult<()> {
     let had_index = SortedSet(set.read()).has_index();
     if let Some(before) = before {
-        check(set.remove(RANKED, Key::of(before, member).bytes())?)?;
+        require(set.remove(RANKED, Key::of(before, member).bytes())?)?;
     }
     let has_index = had_index
         || wants_index
@@ -238,11 +240,8 @@ pub(super) fn put(
         build_index(set)?;
     }
     let is_negative_zero = has_index && score == 0.0 && score.is_sign_negative();
-    check(set.put(
-        RANKED,
-        Key::of(score, member).bytes(),
-        if is_negative_zero { NEGATIVE_ZERO } else { &[] },
-    )?)?;
+    let value = if is_negative_zero { NEGATIVE_ZERO } else { &[] };
+    require(set.put(RANKED, Key::of(score, member).bytes(), value)?)?;
     if has_index {
         set.put(INDEX, member, Stored::of(score).bytes())?;
     }
@@ -269,7 +268,7 @@ fn build_index(set: &mut Editor<'_>) -> CollectionResult<()> {
 /// Removes a member. Returns whether it was there.
 pub(super) fn remove(set: &mut Editor<'_>, member: &[u8]) -> CollectionResult<bool> {
     let Some(score) = SortedSet(set.read()).score(member)? else { return Ok(false) };
-    check(set.remove(RANKED, Key::of(score, member).bytes())?)?;
+    require(set.remove(RANKED, Key::of(score, member).bytes())?)?;
     if SortedSet(set.read()).has_index() {
         set.remove(INDEX, member)?;
     }
@@ -283,7 +282,7 @@ pub(super) fn remove_ranks(set: &mut Editor<'_>, ranks: Range<usize>) -> Collect
     } else if SortedSet(set.read()).has_index() {
         for rank in ranks.clone() {
             let member = Key::joined(&[], &SortedSet(set.read()).at(rank)?.0);
-            check(set.remove(INDEX, member.bytes())?)?;
+            require(set.remove(INDEX, member.bytes())?)?;
         }
     }
     set.remove_range(RANKED, ranks)
@@ -309,8 +308,4 @@ pub(super) fn replace(
     keys.edit(key, ValueType::SortedSet, |set| {
         Ok(members.iter().try_for_each(|(member, score)| put(set, member, None, *score, wants_index))?)
     })
-}
-
-const fn check(is_consistent: bool) -> Result<(), Damaged> {
-    if is_consistent { Ok(()) } else { Err(Damaged) }
 }
