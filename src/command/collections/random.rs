@@ -10,7 +10,7 @@ use fastrand::Rng;
 
 use super::shape::Shape;
 use super::{Replies, refusal};
-use crate::collection::{Damaged, Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
+use crate::collection::{CollectionResult, Meter, STEPS_PER_ENTRY, STEPS_PER_SEARCH};
 use crate::command::argument::integer;
 use crate::command::error::CommandError;
 use crate::protocol::resp::request::Arguments;
@@ -19,7 +19,7 @@ use crate::protocol::resp::request::Arguments;
 const ELEMENT_BYTES_MIN: usize = b"$0\r\n\r\n".len();
 
 /// Writes the elements at some positions of a collection.
-pub(crate) type Elements<'e> = &'e dyn Fn(Range<usize>, Shape, &mut Replies<'_>) -> Result<(), Damaged>;
+pub(crate) type Elements<'e> = &'e dyn Fn(Range<usize>, Shape, &mut Replies<'_>) -> CollectionResult<()>;
 
 /// The elements that a command asks for.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,8 @@ impl Sample {
         self,
         length: usize,
         elements: Elements<'_>,
-        (random, meter): (&mut Rng, &Meter),
+        random: &mut Rng,
+        meter: &Meter,
         out: &mut Replies<'_>,
     ) -> Result<(), CommandError> {
         let shape = Shape::chosen(self.with_values, out);
@@ -68,7 +69,7 @@ impl Sample {
             None => elements(only(random.usize(..length)), shape, out)?,
             Some(_) if length == 0 => out.array(0),
             Some(count @ ..0) => {
-                repeat(count.unsigned_abs() as usize, length, shape, elements, (random, meter), out)?;
+                repeat(count.unsigned_abs() as usize, length, shape, elements, random, meter, out)?;
             }
             Some(count) => {
                 let count = length.min(count as usize);
@@ -92,7 +93,7 @@ pub(crate) fn distinct(
     length: usize,
     random: &mut Rng,
     meter: &Meter,
-) -> Result<Vec<Range<usize>>, Damaged> {
+) -> CollectionResult<Vec<Range<usize>>> {
     if count >= length {
         return Ok(std::iter::once(0..length).collect());
     }
@@ -119,7 +120,8 @@ fn repeat(
     length: usize,
     shape: Shape,
     elements: Elements<'_>,
-    (random, meter): (&mut Rng, &Meter),
+    random: &mut Rng,
+    meter: &Meter,
     out: &mut Replies<'_>,
 ) -> Result<(), CommandError> {
     if count.saturating_mul(ELEMENT_BYTES_MIN) > out.bytes_max {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::FIELDS;
-use crate::collection::{Collection, Damaged};
+use crate::collection::{Collection, CollectionResult};
 use crate::command::collections::random::Sample;
 use crate::command::collections::scan::{self, Page};
 use crate::command::collections::shape::Shape;
@@ -81,7 +81,7 @@ pub(crate) fn hrandfield(call: &mut Call<'_>) -> Result<(), CommandError> {
     let meter = call.keys.meter();
     let hash = call.keys.read(&call.arguments[1], Hash)?;
     let fields = |positions, shape, out: &mut Replies<'_>| write_fields(hash, positions, shape, out);
-    sample.write(hash.len(FIELDS), &fields, (call.random, meter), &mut call.out)
+    sample.write(hash.len(FIELDS), &fields, call.random, meter, &mut call.out)
 }
 
 /// HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]
@@ -103,7 +103,7 @@ fn write_fields(
     positions: Range<usize>,
     shape: Shape,
     out: &mut Replies<'_>,
-) -> Result<(), Damaged> {
+) -> CollectionResult<()> {
     for entry in hash.range(FIELDS, positions) {
         let entry = entry?;
         if shape.write_name(&entry.key, out) {

@@ -76,11 +76,6 @@ impl Change {
         !matches!(self.proposed, Proposed::Confirm)
     }
 
-    /// The deadline; it is extended, within a bound, while a long message of the change is `in_transfer`.
-    fn deadline_if(&self, in_transfer: bool) -> Timestamp {
-        if in_transfer { self.latest } else { self.deadline }
-    }
-
     /// Remaining time.
     fn remaining_ms(&self, now: Timestamp) -> u16 {
         (self.deadline.nanos_since(now) / 1_000_000).min(u64::from(u16::MAX)) as u16
@@ -129,7 +124,7 @@ impl Proposers {
     pub(super) fn propose<O: Effects>(&mut self, wanted: &Wanted<'_>, env: &mut Env<'_, O>) {
         let place = self.places.get(&wanted.hash).copied();
         let known = place.and_then(|slot| self.proposers.get(slot as usize));
-        let stranger = known.is_some_and(|proposer| proposer.key() != wanted.key);
+        let stranger = known.is_some_and(|proposer| proposer.key != wanted.key);
         // A value of any allowed length is accepted if no other waits.
         let bytes = self.bytes + wanted.proposed.value().len();
         let too_long = self.bytes > 0 && bytes > env.config.proposed_bytes_max;
@@ -176,7 +171,7 @@ impl Proposers {
             && !proposer.is_unused()
         {
             let at = env.now.after(env.config.hedge_after_for(proposer.value_bytes()));
-            self.timers.push((at, slot, proposer.busy()));
+            self.timers.push((at, slot, proposer.busy));
         }
     }
 
@@ -204,44 +199,39 @@ impl Proposers {
 
     /// Stops waiting for a node.
     pub(super) fn link_lost<O: Effects>(&mut self, node: NodeNumber, env: &mut Env<'_, O>) {
-        for slot in self.slots() {
-            self.with(slot, env, |proposer, env| proposer.link_lost(node, env));
-        }
+        self.with_each(env, |proposer, env| proposer.link_lost(node, env));
     }
 
     /// Ends what must not continue after a flush.
     pub(super) fn end_before_flush<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        for slot in self.slots() {
-            self.with(slot, env, Proposer::end_before_flush);
-        }
+        self.with_each(env, Proposer::end_before_flush);
     }
 
     /// Starts over in a new epoch.
     pub(super) fn start_over<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         self.promised_ballots.clear();
-        for slot in self.slots() {
-            self.with(slot, env, Proposer::start_over);
-        }
+        self.with_each(env, Proposer::start_over);
     }
 
     /// Handles the timers that are due.
     pub(super) fn handle_timeout<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         while let Some((_, slot, busy)) = self.timers.pop_due(env.now) {
-            let due = self.proposers.get(slot as usize).is_some_and(|proposer| proposer.busy() == busy);
+            let due = self.proposers.get(slot as usize).is_some_and(|proposer| proposer.busy == busy);
             if !due {
                 continue;
             }
             self.with(slot, env, Proposer::hedge);
             let proposer = self.proposers.get(slot as usize);
-            if let Some(proposer) = proposer.filter(|one| one.busy() == busy && !one.is_unused()) {
+            if let Some(proposer) = proposer.filter(|one| one.busy == busy && !one.is_unused()) {
                 let at = env.now.after(env.config.hedge_after_for(proposer.value_bytes()));
                 self.timers.push((at, slot, busy));
             }
         }
     }
 
-    fn slots(&self) -> Vec<u32> {
-        self.proposers.iter().map(|(slot, _)| slot as u32).collect()
+    fn with_each<O: Effects>(&mut self, env: &mut Env<'_, O>, act: impl Fn(&mut Proposer, &mut Env<'_, O>)) {
+        let slots: Vec<u32> = self.proposers.iter().map(|(slot, _)| slot as u32).collect();
+        slots.into_iter().for_each(|slot| _ = self.with(slot, env, &act));
     }
 
     /// Runs `act` on a proposer, then drops the one that has been idle for longest if there are too many.
@@ -253,16 +243,15 @@ impl Proposers {
     ) -> Option<R> {
         let proposer = self.proposers.get_mut(slot as usize)?;
         let (waiting, waiting_bytes) = (proposer.waiting(), proposer.waiting_bytes());
-        let history_bytes = proposer.history_bytes();
+        let (history_bytes, unused_after) = (proposer.history_bytes(), proposer.unused_after());
         env.slot = slot;
         env.remaining_ms = proposer.remaining_ms(env.now);
         let result = act(proposer, env);
         self.count = self.count + proposer.waiting() - waiting;
         self.bytes = self.bytes + proposer.waiting_bytes() - waiting_bytes;
         self.history_bytes = self.history_bytes + proposer.history_bytes() - history_bytes;
-        if proposer.is_unused() && !proposer.is_listed() {
-            proposer.list();
-            self.idle.push_back((slot, proposer.busy()));
+        if proposer.is_unused() && unused_after != Some(proposer.busy) {
+            self.idle.push_back((slot, proposer.busy));
             self.forget(env);
         }
         while self.history_bytes > HISTORY_BYTES_MAX {
@@ -282,11 +271,8 @@ impl Proposers {
     fn forget<O>(&mut self, env: &Env<'_, O>) {
         let proposers_max = env.config.proposers_max;
         if self.idle.len() > 2 * proposers_max + 16 {
-            let proposers = &self.proposers;
-            let idle = |&(slot, busy): &(u32, u32)| {
-                proposers.get(slot as usize).is_some_and(|one| one.is_unused() && one.busy() == busy)
-            };
-            self.idle.retain(idle);
+            let unused_after = |slot: u32| self.proposers.get(slot as usize)?.unused_after();
+            self.idle.retain(|&(slot, busy)| unused_after(slot) == Some(busy));
         }
         while self.proposers.len() > proposers_max
             && let Some(slot) = self.vacate(env)
@@ -300,11 +286,11 @@ impl Proposers {
     fn vacate<O>(&mut self, env: &Env<'_, O>) -> Option<u32> {
         while let Some((slot, busy)) = self.idle.pop_front() {
             let idle = self.proposers.get_mut(slot as usize);
-            let Some(idle) = idle.filter(|one| one.is_unused() && one.busy() == busy) else { continue };
-            self.places.remove(&idle.hash());
+            let Some(idle) = idle.filter(|one| one.unused_after() == Some(busy)) else { continue };
+            self.places.remove(&idle.hash);
             self.history_bytes -= idle.shorten_history(0);
             if let Some(promised_ballot) = idle.promised_ballot().filter(|_| !idle.has_pairs()) {
-                self.promised_ballots.keep(idle.hash(), promised_ballot, env.config.promised_ballots_max);
+                self.promised_ballots.keep(idle.hash, promised_ballot, env.config.promised_ballots_max);
             }
             return Some(slot);
         }

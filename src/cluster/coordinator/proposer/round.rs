@@ -42,13 +42,14 @@ use crate::cluster::coordinator::effects::{Effect, Effects, Evaluated};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::{Quorum, Replicas, Set};
 use crate::cluster::coordinator::value::Value;
-use crate::config::coordinator::{HEDGES_MAX, PROMISED_BALLOT_AGE_MAX, ROUNDS_AT_ONCE};
-use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaResponse, ReplicaTask, Room, Summary};
+use crate::config::coordinator::{HEDGES_MAX, ROUNDS_AT_ONCE};
+use crate::message::peer::{OperationId, Rank, ReplicaRequest, ReplicaResponse, ReplicaTask, Summary};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, KeyHash, Level, NodeNumber, Stamp, Timestamp, Version};
 use acceptances::Acceptances;
-use history::History;
+use history::PatchHistory;
 use lag::Lag;
+use opening::Opening;
 use promises::Promises;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,12 +65,12 @@ enum Phase {
 
 /// The replies to the changes decided in one round, sent if a majority accepts it.
 #[derive(Clone, Default)]
-struct Replies {
+struct RoundReplies {
     first: Vec<u8>,
     others: Vec<Vec<u8>>,
 }
 
-impl Replies {
+impl RoundReplies {
     /// The reply to a plain write, which says whether the key `existed`.
     fn of_write(existed: bool) -> Self {
         Self { first: vec![u8::from(existed)], others: Vec::new() }
@@ -82,9 +83,9 @@ impl Replies {
 }
 
 /// A version that replicas were asked to accept.
-struct Attempt {
+struct AcceptAttempt {
     version: Version,
-    replies: Replies,
+    replies: RoundReplies,
 }
 
 /// The requests of the present round.
@@ -99,31 +100,12 @@ struct Round {
     parked: Set,
     /// How often silent replicas were asked again.
     hedges: u32,
-    /// Set while only the local replica is asked to promise.
-    opening: Option<Opening>,
-}
-
-/// A round in which only the local replica, at the place `own`, has been asked.
-#[derive(Clone, Copy)]
-struct Opening {
-    own: usize,
-    others: Others,
-}
-
-/// Where the promises of the other replicas come from.
-#[derive(Clone, Copy)]
-enum Others {
-    /// They gave them when they accepted the cell of this rank. Only their next acceptance shows that they still hold.
-    Earlier { given: Set, over: Option<Rank> },
-    /// The replica of the forwarding node has just given its own.
-    Reported { place: usize, rank: Option<Rank>, room: Room },
-    /// Each gives its own when it accepts.
-    Later,
+    opening: Opening,
 }
 
 /// The ballot that replicas promised with their last acceptance.
 #[derive(Default)]
-struct Next {
+struct NextBallot {
     ballot: Option<Version>,
     given: Set,
     /// Replicas that were sent that acceptance and have not answered: unless the message was lost, they will have
@@ -136,8 +118,8 @@ struct Next {
 }
 
 pub(super) struct Proposer {
-    key: Vec<u8>,
-    hash: KeyHash,
+    pub(super) key: Vec<u8>,
+    pub(super) hash: KeyHash,
     epoch: Epoch,
     replicas: Replicas,
     quorum: Quorum,
@@ -150,10 +132,8 @@ pub(super) struct Proposer {
     queue_bytes: usize,
     /// Number of durable ones. While there is one, all requests are durable: a round may decide many.
     durable: usize,
-    /// Number of the present busy period, unique in this slot; and the period after which the proposer was put on the
-    /// idle list.
-    busy: u32,
-    listed: u32,
+    /// Number of the present or last busy period, unique in this slot.
+    pub(super) busy: u32,
     /// The highest stamp that replicas reported as being in the way.
     highest: Stamp,
     /// The highest stamp that the replica of a forwarding node has promised. That replica would refuse a lower ballot,
@@ -163,7 +143,7 @@ pub(super) struct Proposer {
     round: Round,
     promises: Promises,
     acceptances: Acceptances,
-    next: Next,
+    next: NextBallot,
     /// The cell on which the decision is based; after acceptance, the cell that a majority holds.
     base: Option<Summary>,
     /// The value of `held`, and whether it came from the local replica.
@@ -173,10 +153,10 @@ pub(super) struct Proposer {
     /// The last value or tombstone that a majority was known to hold in this epoch.
     chosen: Option<Summary>,
     /// The latest patches, and by their places the replicas that get them. Both are empty for most keys.
-    history: History,
+    history: PatchHistory,
     lags: Vec<Lag>,
     /// All versions that replicas were asked to accept for the present change.
-    attempts: Vec<Attempt>,
+    attempts: Vec<AcceptAttempt>,
     /// Number of failed rounds for it.
     failures: u32,
     /// Until when another proposer of the key is expected, because a round has failed.
@@ -201,20 +181,19 @@ impl Proposer {
             queue_bytes: 0,
             durable: 0,
             busy: 0,
-            listed: 0,
             highest: Stamp::default(),
             offered: Stamp::default(),
             phase: Phase::Idle,
             round: Round::default(),
             promises: Promises::default(),
             acceptances: Acceptances::default(),
-            next: Next::default(),
+            next: NextBallot::default(),
             base: None,
             value: Value::default(),
             held: None,
             is_value_local: false,
             chosen: None,
-            history: History::default(),
+            history: PatchHistory::default(),
             lags: Vec::new(),
             attempts: Vec::new(),
             failures: 0,
@@ -231,22 +210,13 @@ impl Proposer {
         (self.hash, self.replicas) = (hash, replicas);
         self.quorum = replicas.quorum(Level::Linearizable);
         (self.epoch, self.highest, self.failures) = (Epoch::default(), Stamp::default(), 0);
-        (self.busy, self.listed, self.competes_until) = (0, 0, Timestamp::default());
-        self.offered = Stamp::default();
-        (self.round, self.next) = (Round::default(), Next::default());
+        (self.busy, self.offered, self.competes_until) = (0, Stamp::default(), Timestamp::default());
+        (self.round, self.next) = (Round::default(), NextBallot::default());
         (self.promises, self.acceptances) = (Promises::default(), Acceptances::default());
         (self.base, self.held, self.chosen, self.follows_write) = (None, None, None, false);
         self.forget_patches();
         self.value.clear(bytes_max);
         self.attempts.clear();
-    }
-
-    pub(super) fn key(&self) -> &[u8] {
-        &self.key
-    }
-
-    pub(super) fn hash(&self) -> KeyHash {
-        self.hash
     }
 
     /// The client of the present change, if any.
@@ -264,16 +234,9 @@ impl Proposer {
         self.is_idle() && self.parked.is_empty()
     }
 
-    pub(super) fn busy(&self) -> u32 {
-        self.busy
-    }
-
-    pub(super) fn is_listed(&self) -> bool {
-        self.listed == self.busy
-    }
-
-    pub(super) fn list(&mut self) {
-        self.listed = self.busy;
+    /// The last busy period, if the proposer is unused.
+    pub(super) fn unused_after(&self) -> Option<u32> {
+        self.is_unused().then_some(self.busy)
     }
 
     /// Number of changes that wait or are being agreed on.
@@ -331,38 +294,8 @@ impl Proposer {
             self.attempts.clear();
             self.failures = 0;
             env.remaining_ms = self.remaining_ms(env.now);
-            let front = self.queue.front();
-            let above = front.map_or(Stamp::default(), |front| front.proposed.above());
-            self.highest = self.highest.max(above);
-            let reachable = self.replicas.reachable(env.view);
-            self.next.given = self.next.given.common(reachable);
-            let is_above = self.next.ballot.is_some_and(|next| next.stamp > above);
-            seeded_bug!(BallotBelowTheCopies => let is_above = true);
-            let promised =
-                front.is_some_and(Change::changes) && self.quorum.is_met(self.next.given) && is_above;
-            if self.open_with_report(env) {
-                continue;
-            }
-            match self.next.ballot.take().filter(|next| next.stamp >= self.offered) {
-                Some(ballot) if promised && env.now < self.next.until => {
-                    // The local replica may not have applied the last patch yet. It will before it promises.
-                    if self.base.is_some_and(|base| !self.hold(base, env)) {
-                        self.prepare(env);
-                        continue;
-                    }
-                    env.counts.rounds_fast_path += 1;
-                    self.round.ballot = ballot;
-                    self.promises.given = self.next.given.union(self.next.expected.common(reachable));
-                    self.decide(true, env);
-                }
-                Some(ballot)
-                    if promised && env.clock.wall() <= ballot.stamp.wall().after(PROMISED_BALLOT_AGE_MAX) =>
-                {
-                    let Next { given, over, .. } = self.next;
-                    self.recall(PromisedBallot { ballot, given, over }, env);
-                }
-                _ => self.open(env),
-            }
+            let opening = self.choose_opening(env);
+            self.open(opening, env);
         }
     }
 
@@ -433,12 +366,12 @@ impl Proposer {
         let (until, over) = (env.now.after(env.config.timeout), self.base.map(|base| base.rank));
         let Acceptances { asked, given: accepted, refused, .. } = self.acceptances;
         let expected = next.map_or(Set::default(), |_| asked.without(accepted).without(refused));
-        self.next = Next { ballot: next, given: promised_by, expected, until, over };
+        self.next = NextBallot { ballot: next, given: promised_by, expected, until, over };
     }
 
     /// The ballot promised for the next change, if a majority has promised it.
     pub(super) fn promised_ballot(&self) -> Option<PromisedBallot> {
-        let Next { ballot, given, over, .. } = self.next;
+        let NextBallot { ballot, given, over, .. } = self.next;
         ballot.filter(|_| self.quorum.is_met(given)).map(|ballot| PromisedBallot { ballot, given, over })
     }
 
@@ -446,8 +379,7 @@ impl Proposer {
     pub(super) fn remember<O>(&mut self, promised_ballot: PromisedBallot, env: &Env<'_, O>) {
         let PromisedBallot { ballot, given, over } = promised_ballot;
         self.epoch = env.view.epoch;
-        let (expected, until) = (Set::default(), Timestamp::default());
-        self.next = Next { ballot: Some(ballot), given, expected, until, over };
+        self.next = NextBallot { ballot: Some(ballot), given, over, ..NextBallot::default() };
     }
 
     fn forget_promises(&mut self) {

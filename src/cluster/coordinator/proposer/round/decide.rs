@@ -6,34 +6,25 @@
 use bytes::Bytes;
 
 use super::super::Change;
-use super::super::promised_ballots::PromisedBallot;
 use super::acceptances::Acceptances;
 use super::made::Made;
-use super::promises::is_ample;
+use super::promises::ample_bytes;
 use super::values::Sent;
-use super::{Attempt, Next, Phase, Proposer, Replies};
+use super::{AcceptAttempt, NextBallot, Opening, Phase, Proposer, RoundReplies};
 use crate::cell_size::cell_bytes;
 use crate::cells::change::Known;
 use crate::cluster::coordinator::effects::KeyReply;
 use crate::cluster::coordinator::effects::{CellAction, ChangeInput, Effect, Effects};
 use crate::cluster::coordinator::env::Env;
 use crate::cluster::coordinator::replicas::Set;
-use crate::cluster::view::RoutingView;
 use crate::config::AMPLE_BYTES;
 use crate::config::link::LONG_VALUE_BYTES_MIN;
-use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::failure::{Cause, Doubt, Failure};
 use crate::message::peer::{Content, Kind, OperationId, Proposed, Rank, Room, Summary};
 use crate::seeded_bug::seeded_bug;
 use crate::types::Version;
 
 impl Proposer {
-    /// Decides the new cell after a majority has promised the ballot. If it `promises_next`, the promise came with the
-    /// last acceptance and is not yet confirmed: only the next acceptance shows whether it still holds.
-    pub(super) fn decide<O: Effects>(&mut self, promises_next: bool, env: &mut Env<'_, O>) {
-        self.decide_on(CHANGES_PER_ROUND_MAX, promises_next, env);
-    }
-
     /// Completes an earlier attempt if the key has its version `top`, or gives up if that hides what became of the
     /// attempts. Returns `false` if the changes are to be evaluated.
     fn concludes_attempts<O: Effects>(&mut self, top: Option<Version>, env: &mut Env<'_, O>) -> bool {
@@ -50,45 +41,56 @@ impl Proposer {
         true
     }
 
-    /// Does what [`decide`](Self::decide) says for at most `most` of the waiting changes.
-    fn decide_on<O: Effects>(&mut self, most: usize, promises_next: bool, env: &mut Env<'_, O>) {
+    /// Decides the new cell for at most `most` of the waiting changes, once the round has the promises of its opening.
+    pub(super) fn decide<O: Effects>(&mut self, most: usize, env: &mut Env<'_, O>) {
         let top = self.base.map(|base| base.rank.version);
         if self.concludes_attempts(top, env) {
             return;
         }
         let Some(front) = self.queue.front() else { return };
-        let wall = env.clock.wall();
-        let live = self.base.filter(|base| base.kind.is_live(wall));
-        let expired = self.base.is_some_and(|base| base.kind.is_unmarked(wall));
-        seeded_bug!(ExpiryByTwoClocks => let expired = false);
-        let settles = !front.changes() && self.replicas_differ(env);
+        let live = self.base.filter(|base| base.kind.is_live(env.clock.wall()));
         let is_locked = self.is_locked();
         seeded_bug!(ReadsPassLocks => let is_locked = false);
-        let is_change = matches!(front.proposed, Proposed::Change(_));
-        let opening = self.round.opening.filter(|_| !promises_next);
-        let is_alone = opening.is_some() && self.is_alone();
-        let reported = opening.map_or(0, |_| self.count_reported(env));
-        let (decided, mut replies) = match &front.proposed {
+        let reported = self.round.opening.only_asked().map_or(0, |_| self.count_reported(env));
+        let (decided, replies) = match &front.proposed {
             Proposed::Confirm | Proposed::Write { .. } if is_locked => {
-                (CellAction::Wait { locks: false }, Replies::default())
+                (CellAction::Wait { locks: false }, RoundReplies::default())
             }
-            Proposed::Confirm => (CellAction::Keep, Replies::default()),
+            Proposed::Confirm => (CellAction::Keep, RoundReplies::default()),
             Proposed::Write { content, above } => {
                 // A copy of the write itself may have reached a replica before the value that it replaces.
                 let is_own_copy = top.is_some_and(|top| top.stamp == *above && !top.is_ballot());
                 let existed = live.is_some() || is_own_copy && self.promises.has_live;
                 self.evaluated.clear();
                 self.evaluated.value.extend_from_slice(&front.bytes);
-                (CellAction::Store(content.kind()), Replies::of_write(existed))
+                (CellAction::Store(content.kind()), RoundReplies::of_write(existed))
             }
             Proposed::Change(_) => {
-                let mut known = self.known(expired, promises_next || is_alone, env.view);
-                known.is_stored_anew &= reported == 0;
-                let in_time =
-                    if promises_next { most } else { opening.map_or(self.prepared_for, |_| reported) };
-                self.evaluate(most, live, (known, in_time), env)
+                let in_time = match self.round.opening {
+                    Opening::Promised => most,
+                    Opening::Prepared => self.prepared_for,
+                    Opening::Recalled { .. } | Opening::Reported { .. } | Opening::Alone { .. } => reported,
+                };
+                self.evaluate(most, live, self.known(reported, env), in_time, env)
             }
         };
+        if !matches!(self.round.opening, Opening::Promised) && reported == 0 {
+            env.note_decision(decided == CellAction::Keep);
+        }
+        match decided {
+            // Only the local replica has the lock for sure, and it may have missed its removal.
+            CellAction::Wait { .. } if self.is_alone() => self.prepare(env),
+            CellAction::Wait { locks } => self.park(locks, env),
+            CellAction::Large => self.await_evaluation(env),
+            CellAction::Keep => self.keep(replies, reported, env),
+            CellAction::Store(kind) => self.store(kind, replies, env),
+        }
+    }
+
+    /// Replies to changes that keep the cell if a majority is known to hold it, and otherwise makes sure of that. The
+    /// first `reported` changes came with another replica's report of the cell.
+    fn keep<O: Effects>(&mut self, mut replies: RoundReplies, reported: usize, env: &mut Env<'_, O>) {
+        let is_change = self.queue.front().is_some_and(|front| matches!(front.proposed, Proposed::Change(_)));
         // A replica may have accepted an earlier attempt, which a later round would find unless this ballot is above
         // it.
         let attempted = !self.attempts.is_empty();
@@ -97,27 +99,31 @@ impl Proposer {
         // Otherwise a later round could find a lower version and report it as newer.
         let told = is_change && self.evaluated.must_store_version;
         seeded_bug!(SeenVersionReused => let told = false);
-        let is_stopped = is_change && self.evaluated.is_stopped && replies.count() == 1;
-        let is_recalled = opening.is_some();
-        seeded_bug!(RecalledWordSuffices => let is_recalled = false);
-        if !promises_next && reported == 0 {
-            env.note_decision(decided == CellAction::Keep);
-        }
-        match decided {
-            // Only the local replica has the lock for sure, and it may have missed its removal.
-            CellAction::Wait { .. } if is_alone => self.prepare(env),
-            CellAction::Wait { locks } => self.park(locks, promises_next, env),
-            CellAction::Large => self.await_evaluation(env),
-            CellAction::Keep if is_stopped && !attempted => self.reply_stopped(replies, env),
-            CellAction::Keep if promises_next => self.check_kept(env),
-            CellAction::Keep if let Some(opening) = opening.filter(|_| reported > 0 && !told) => {
+        let opening = self.round.opening;
+        seeded_bug!(RecalledWordSuffices => let opening = opening.only_asked().map_or(opening, |_| Opening::Prepared));
+        match opening {
+            // The reply to a program that has exceeded a limit says nothing of the cell, and a second run would keep
+            // this node silent for as long again.
+            _ if is_change && self.evaluated.is_stopped && replies.count() == 1 && !attempted => {
+                self.forget_promises();
+                self.reply(&mut replies, env);
+            }
+            _ if reported > 0 && !told => {
                 self.note_chosen();
                 self.reply(&mut replies, env);
-                self.keep_recalled(opening);
+                if let Opening::Recalled { given, over, .. } = opening {
+                    self.next =
+                        NextBallot { ballot: Some(self.round.ballot), given, over, ..NextBallot::default() };
+                }
             }
-            // The other replicas have not reported their cells.
-            CellAction::Keep if is_recalled => self.prepare(env),
-            CellAction::Keep if !expired && !settles && !attempted && !told && self.is_settled(env.view) => {
+            // The cell that the proposer has written last may no longer be the newest one.
+            Opening::Promised if self.queue.front().is_some_and(|front| self.is_reported(front, env)) => {
+                self.open(self.recalled_opening(env.view), env);
+            }
+            Opening::Prepared if attempted || told || !self.is_settled(env) || self.replicas_differ(env) => {
+                self.accept(None, replies, env);
+            }
+            Opening::Prepared => {
                 let (ballot, promised) = (self.round.ballot, self.with_ample_room());
                 self.note_chosen();
                 self.note_if_fetched(env);
@@ -126,8 +132,8 @@ impl Proposer {
                 // The promised ballot can be used for the next change.
                 self.ride(Some(ballot), promised, env);
             }
-            CellAction::Keep => self.accept(None, replies, env),
-            CellAction::Store(kind) => self.store(kind, replies, promises_next, env),
+            // The other replicas have not reported their cells.
+            _ => self.prepare(env),
         }
     }
 
@@ -136,60 +142,40 @@ impl Proposer {
     fn replicas_differ<O>(&self, env: &Env<'_, O>) -> bool {
         let agree = self.round.pending.is_empty()
             && self.replicas.reachable(env.view).is_within(self.promises.newest.holders);
-        self.base.is_some_and(|base| !agree && !self.is_fresh(base, env))
-    }
-
-    /// Answers a program that has exceeded a limit. The reply says nothing of the cell, and a second run would keep
-    /// this node silent for as long again.
-    fn reply_stopped<O: Effects>(&mut self, mut replies: Replies, env: &mut Env<'_, O>) {
-        self.forget_promises();
-        self.reply(&mut replies, env);
+        let is_read = self.queue.front().is_some_and(|front| !front.changes());
+        is_read && !agree && self.base.is_some_and(|base| !self.is_fresh(base, env))
     }
 
     /// Has the replicas accept a new cell, if enough of them are known to have memory for it.
-    fn store<O: Effects>(&mut self, kind: Kind, replies: Replies, promises_next: bool, env: &mut Env<'_, O>) {
-        if promises_next || self.is_alone() {
+    fn store<O: Effects>(&mut self, kind: Kind, replies: RoundReplies, env: &mut Env<'_, O>) {
+        let fits = match self.round.opening {
             // The other replicas have promised no more memory than is ample for small changes.
-            let fits = if promises_next { !self.grows_much() } else { self.is_ample_for(kind) };
-            return if fits { self.accept(Some(kind), replies, env) } else { self.prepare(env) };
-        }
-        if !self.lacks_room(kind) {
-            self.accept(Some(kind), replies, env);
-        } else if replies.count() > 1 {
+            Opening::Promised => !self.grows_much(),
+            Opening::Alone { .. } => self.is_ample_for(kind),
+            Opening::Prepared | Opening::Recalled { .. } | Opening::Reported { .. } => !self.lacks_room(kind),
+        };
+        match self.round.opening {
+            _ if fits => self.accept(Some(kind), replies, env),
             // A single change may fit where all of them do not.
-            self.decide_on(1, promises_next, env);
-        } else if self.round.opening.is_some() {
-            // Only one replica has reported how much memory it has.
-            self.prepare(env);
-        } else {
-            self.refuse_for_room(env);
+            Opening::Prepared | Opening::Recalled { .. } if replies.count() > 1 => self.decide(1, env),
+            Opening::Prepared => self.refuse_for_room(env),
+            // At most one replica has reported how much memory it has.
+            _ => self.prepare(env),
         }
-    }
-
-    /// Finds out whether the cell that the proposer has written last is still the newest one.
-    fn check_kept<O: Effects>(&mut self, env: &mut Env<'_, O>) {
-        if !self.queue.front().is_some_and(|front| self.is_reported(front, env)) {
-            return self.prepare(env);
-        }
-        let Next { given, over, .. } = self.next;
-        self.recall(PromisedBallot { ballot: self.round.ballot, given, over }, env);
     }
 
     /// Whether the local replica, which alone has promised, has so much memory beyond the decision that the others
     /// probably have enough.
     fn is_ample_for(&self, kind: Kind) -> bool {
         let bytes = if let Kind::Value { .. } = kind { self.evaluated.value_bytes() } else { 0 };
-        self.promises
-            .given
-            .iter()
-            .all(|own| self.promises.rooms[own].is_some_and(|room| is_ample(room, bytes)))
+        self.promises.given.is_within(self.with_room_for(ample_bytes(bytes)))
     }
 
-    /// What the replicas have reported beyond the present cell, which may have `expired` without a mark.
-    fn known(&self, expired: bool, promises_next: bool, view: &RoutingView) -> Known {
+    /// What the replicas have reported beyond the present cell. See [`keep`](Self::keep) for `reported`.
+    fn known<O>(&self, reported: usize, env: &Env<'_, O>) -> Known {
         let stored = self.base.map(|base| base.rank.version);
         // A change that keeps the cell is evaluated again after a prepare.
-        if promises_next {
+        if matches!(self.round.opening, Opening::Promised | Opening::Alone { .. }) {
             return Known { stored, ..Known::default() };
         }
         let room = |place: usize| match self.promises.rooms[place] {
@@ -198,25 +184,26 @@ impl Proposer {
         };
         let rooms = self.promises.given.iter().map(room);
         let room_bytes = rooms.filter(|bytes| self.quorum.is_met(self.with_room_for(*bytes))).max();
-        let is_stored_anew = expired || !self.attempts.is_empty() || !self.is_settled(view);
+        let is_stored_anew = reported == 0 && (!self.attempts.is_empty() || !self.is_settled(env));
         Known { stored, is_stored_anew, room_bytes: Some(room_bytes.unwrap_or(0)) }
     }
 
     /// Evaluates up to `most` of the waiting changes, each on the result of the one before, beginning with the `live`
     /// value. One round decides them all; `evaluated` has the final value. The replicas were asked after the first
-    /// `prepared_for` of them had arrived.
+    /// `in_time` of them had arrived.
     fn evaluate<O: Effects>(
         &mut self,
         most: usize,
         live: Option<Summary>,
-        (mut known, prepared_for): (Known, usize),
+        mut known: Known,
+        in_time: usize,
         env: &mut Env<'_, O>,
-    ) -> (CellAction, Replies) {
+    ) -> (CellAction, RoundReplies) {
         let (wall, version) = (env.clock.wall(), self.round.ballot);
         // Changes in one round share its outcome, so a change with little time left gets a round of its own.
         let has_time = u128::from(env.remaining_ms) >= env.config.timeout.as_millis() / 4;
         let most = if has_time { most } else { 1 };
-        let (mut made, mut replies, mut reply_bytes) = (Made::default(), Replies::default(), 0);
+        let (mut made, mut replies, mut reply_bytes) = (Made::default(), RoundReplies::default(), 0);
         let (mut must_store_version, mut uses_reserve) = (false, true);
         for (place, change) in self.queue.iter().take(most).enumerate() {
             let Change { proposed: Proposed::Change(_), bytes: change, .. } = change else { break };
@@ -242,7 +229,7 @@ impl Proposer {
             }
             // A round that stores nothing ends with the promises. They may be older than this change, and another
             // proposer may have changed the key in between.
-            let is_late = place >= prepared_for && made.kind.is_none() && decided == CellAction::Keep;
+            let is_late = place >= in_time && made.kind.is_none() && decided == CellAction::Keep;
             seeded_bug!(LateReadCombined => let is_late = false);
             // A long value takes time, and gets a round of its own. So does a cell that may take the reserve: it must
             // not be refused with others, nor bring theirs in.
@@ -308,10 +295,7 @@ impl Proposer {
     /// The replicas that have promised and have ample memory. A fast-path round does not ask for memory, so the others
     /// do not take part in the next one.
     pub(super) fn with_ample_room(&self) -> Set {
-        let value_bytes = self.held.map_or(0, |_| self.value.bytes().len());
-        let ample =
-            |place: &usize| self.promises.rooms[*place].is_some_and(|room| is_ample(room, value_bytes));
-        self.promises.given.iter().filter(ample).fold(Set::default(), Set::with)
+        self.with_room_for(ample_bytes(self.held.map_or(0, |_| self.value.bytes().len())))
     }
 
     /// Refuses the present change for lack of memory. No replica was asked to accept anything.
@@ -326,26 +310,33 @@ impl Proposer {
         env.out.emit(Effect::Reply { client: front.client, outcome });
     }
 
-    /// Whether a majority is known to hold the present cell.
-    fn is_settled(&self, view: &RoutingView) -> bool {
+    /// Whether a majority is known to hold the present cell, and that has not expired without a mark.
+    fn is_settled<O>(&self, env: &Env<'_, O>) -> bool {
         let Some(base) = self.base else { return true };
+        let expired = base.kind.is_unmarked(env.clock.wall());
+        seeded_bug!(ExpiryByTwoClocks => let expired = false);
         let holders = self.promises.newest.holders;
-        let counting = self.replicas.counting(holders, base.rank.version, view);
+        let counting = self.replicas.counting(holders, base.rank.version, env.view);
         seeded_bug!(StreamedCountsAsConfirmed => let counting = holders);
-        seeded_bug!(ConfirmationSkipped => return true);
-        self.quorum.is_met(counting)
+        seeded_bug!(ConfirmationSkipped => return !expired);
+        !expired && self.quorum.is_met(counting)
     }
 
     /// Asks the replicas that promised to accept the new cell, or the present one, under the ballot.
-    pub(super) fn accept<O: Effects>(&mut self, new: Option<Kind>, replies: Replies, env: &mut Env<'_, O>) {
+    pub(super) fn accept<O: Effects>(
+        &mut self,
+        new: Option<Kind>,
+        replies: RoundReplies,
+        env: &mut Env<'_, O>,
+    ) {
         let live = self.base.map(|base| base.kind).filter(|kind| kind.is_live(env.clock.wall()));
         let (kind, decided_on) = (new.or(live).unwrap_or(Kind::Tombstone), self.base.map(|base| base.rank));
         self.note_if_fetched(env);
         let sent = self.advance_value(live, new, env);
         self.base = Some(Summary { rank: Rank { version: self.round.ballot, expired: false }, kind });
         seeded_bug!(LastRoundRemembered => self.attempts.clear());
-        self.attempts.push(Attempt { version: self.round.ballot, replies });
-        let stale = self.round.opening.map(|opening| opening.own);
+        self.attempts.push(AcceptAttempt { version: self.round.ballot, replies });
+        let stale = self.round.opening.only_asked();
         seeded_bug!(AcceptedAlone => let stale = stale.filter(|_| !self.is_alone()));
         self.new_round(env);
         self.phase = Phase::Accepting;
@@ -368,7 +359,7 @@ impl Proposer {
         let small = self.acceptances.is_patched || bytes <= env.config.spare_bytes_max;
         let is_wanted = self.expects_change(decided_on);
         let ballot = (small && is_wanted && next.stamp.wall() <= env.clock_bound).then_some(next);
-        self.next = Next { ballot, ..Next::default() };
+        self.next = NextBallot { ballot, ..NextBallot::default() };
         self.ask_to_accept(stale, env);
         self.judge_acceptances(env);
     }
@@ -392,7 +383,7 @@ impl Proposer {
     }
 
     /// Replies to the clients of the decided changes, and becomes idle.
-    pub(super) fn reply<O: Effects>(&mut self, replies: &mut Replies, env: &mut Env<'_, O>) {
+    pub(super) fn reply<O: Effects>(&mut self, replies: &mut RoundReplies, env: &mut Env<'_, O>) {
         let attempted = self.under_way();
         self.phase = Phase::Idle;
         // An earlier attempt may have contained more changes, which some replica may have accepted.

@@ -11,12 +11,12 @@ use crate::cluster::coordinator::newest::Newest;
 use crate::cluster::coordinator::replicas::Set;
 use crate::config::AMPLE_BYTES;
 use crate::config::coordinator::PLACES_MAX;
+use crate::config::work::CHANGES_PER_ROUND_MAX;
 use crate::message::peer::{Promise, ReplicaResult, ReplicaTask, Room};
 
-/// Whether a replica has so much free memory that the next change need not ask for it. Its `room` includes that of the
-/// present value.
-pub(super) fn is_ample(room: Room, value_bytes: usize) -> bool {
-    room.takes(u32::try_from(AMPLE_BYTES as usize + value_bytes).unwrap_or(u32::MAX))
+/// So much free memory that the next change need not ask for it. A replica's room includes that of the present value.
+pub(super) fn ample_bytes(value_bytes: usize) -> u32 {
+    u32::try_from(AMPLE_BYTES as usize + value_bytes).unwrap_or(u32::MAX)
 }
 
 /// What the replicas reported with their promises.
@@ -87,11 +87,11 @@ impl Proposer {
                 self.promises.newest.add(place, summary);
                 self.promises.has_live |= summary.is_some_and(|it| it.kind.is_live(env.clock.wall()));
                 self.promises.rooms[place] = Some(room);
-                if !is_ample(room, 0) {
+                if !room.takes(ample_bytes(0)) {
                     env.expect_refusals();
                 }
                 let rank = summary.map(|summary| summary.rank);
-                if self.round.opening.is_some_and(|opening| !self.complete_opening(opening, summary, room)) {
+                if !self.complete_opening(summary, room) {
                     return self.prepare(env);
                 }
                 if let Some(value) = value
@@ -151,6 +151,6 @@ impl Proposer {
             return;
         }
         self.base = newest;
-        self.decide(false, env);
+        self.decide(CHANGES_PER_ROUND_MAX, env);
     }
 }

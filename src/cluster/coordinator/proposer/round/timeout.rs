@@ -19,7 +19,7 @@ impl Proposer {
     pub(in crate::cluster::coordinator::proposer) fn hedge<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         let now = env.now;
         let in_transfer = self.is_in_transfer(env);
-        let late = |front: &Change| front.deadline_if(in_transfer) <= now;
+        let late = |front: &Change| now >= if in_transfer { front.latest } else { front.deadline };
         let gives_up = !self.is_idle() && self.queue.front().is_some_and(late);
         if gives_up {
             self.give_up(env);
@@ -43,7 +43,7 @@ impl Proposer {
             Phase::Resting if env.random.u32(..self.failures.clamp(1, 8)) > 0 => {}
             Phase::Resting => self.prepare(env),
             Phase::Accepting if self.round.hedges > HEDGES_MAX => self.lose(env),
-            Phase::Preparing if self.round.opening.is_some() => self.prepare(env),
+            Phase::Preparing if self.round.opening.only_asked().is_some() => self.prepare(env),
             Phase::Preparing => {
                 // Silent holders of the value are asked again only when every other one has been asked.
                 if self.promises.newest.holders.without(self.promises.asked_whole).is_empty() {
@@ -72,9 +72,7 @@ impl Proposer {
         }
         self.resume(env);
     }
-}
 
-impl Proposer {
     /// Bytes of the present value or patch.
     pub(in crate::cluster::coordinator::proposer) fn value_bytes(&self) -> usize {
         self.value.bytes().len().max(self.acceptances.patch.len())
