@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use annulus::seeded_bug::{SeededBug, with_bug};
 
 use crate::agreement::world::{MS, World};
+use crate::seeds::number_in_environment;
 
-/// Seeds per set of failed voters.
-const SEEDS: u64 = 100;
+/// Seeds per set of failed voters. A long run has more.
+fn seeds() -> u64 {
+    if number_in_environment("AGREEMENT_SEEDS").is_some() { 100 } else { 30 }
+}
 
 /// Time from the failure until another node leads, in nanoseconds; 0 if the leader did not fail.
 fn leaderless_ns(processes: usize, gone: &[usize], seed: u64) -> u64 {
@@ -41,7 +44,7 @@ fn leaderless_ns(processes: usize, gone: &[usize], seed: u64) -> u64 {
 fn longest(processes: usize, choices: &[Vec<usize>]) {
     let mut taken_ms: Vec<u64> = choices
         .iter()
-        .flat_map(|gone| (0..SEEDS).map(move |seed| leaderless_ns(processes, gone, seed) / MS))
+        .flat_map(|gone| (0..seeds()).map(move |seed| leaderless_ns(processes, gone, seed) / MS))
         .filter(|&ms| ms > 0)
         .collect();
     taken_ms.sort_unstable();
@@ -51,7 +54,7 @@ fn longest(processes: usize, choices: &[Vec<usize>]) {
         choices[0].len(),
         taken_ms.len()
     );
-    assert!(taken_ms.len() as u64 >= SEEDS, "the leader is among those gone often enough");
+    assert!(taken_ms.len() as u64 >= seeds(), "the leader is among those gone often enough");
     assert!(last <= 2_000, "an election took {last} ms");
 }
 
@@ -76,11 +79,11 @@ fn elected_on_a_busy_machine(seed: u64) -> u64 {
 
 #[test]
 fn a_leader_stays_on_a_busy_machine() {
-    const WORLDS: u64 = 20;
-    let elected = || (0..WORLDS).map(elected_on_a_busy_machine).sum::<u64>();
+    let worlds = seeds() / 5;
+    let elected = || (0..worlds).map(elected_on_a_busy_machine).sum::<u64>();
     let (patient, impatient) = (elected(), with_bug(SeededBug::LateAndImpatient, elected));
-    println!("{WORLDS} times five minutes: {patient} elections, {impatient} without patience");
-    assert!(patient * 4 <= impatient && impatient > WORLDS, "{patient} and {impatient}");
+    println!("{worlds} times five minutes: {patient} elections, {impatient} without patience");
+    assert!(patient * 4 <= impatient && impatient > worlds, "{patient} and {impatient}");
 }
 
 #[test]

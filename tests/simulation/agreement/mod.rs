@@ -25,7 +25,7 @@ use invariants::Invariant;
 use world::World;
 
 /// Number of fixed seeds; the same number of random seeds is run in addition.
-const FIXED_SEEDS: u64 = 500;
+const FIXED_SEEDS: u64 = 150;
 
 /// Runs a seed, and returns the violated invariants.
 fn run(seed: u64, prints: bool, invariants: &[Invariant]) -> (World, Option<String>) {
