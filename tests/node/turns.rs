@@ -204,7 +204,7 @@ fn a_long_value_gets_another_name_without_a_copy_also_in_a_transaction() {
     }
     assert_eq!(client.call(&["EXISTS", "a", "c"]), Reply::Integer(0));
     assert!(client.call(&["RENAME", "a", "b"]).error().contains("no such key"));
-    assert!(client.info_text("cmdstat_rename").unwrap().contains("failed_calls=1"));
+    assert_eq!(client.info("total_error_replies"), 1);
 }
 
 #[test]

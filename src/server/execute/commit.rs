@@ -285,10 +285,10 @@ impl Pass<'_> {
         if let Err(lack) = written {
             return again_with_room(store, lack);
         }
-        shared.waiters.note_program((program, outcome.blocked.is_some()), writes, (store, turn_at), notices);
+        shared.waiters.note_program(program, outcome.blocked.is_some(), writes, store, turn_at, notices);
         publishing.set_due(publishing.is_due() || !notices.is_empty());
         if !outcome.effects.is_empty() {
-            post_and_unlock(shared, (shards, order), program, || {
+            post_and_unlock(shared, shards, order, program, || {
                 publishing.post_effects(shared, budget, &mut outcome.effects);
             });
         }
@@ -323,7 +323,8 @@ fn again_with_room(store: &Store, lack: (OutOfMemory, usize)) -> Result<Option<A
 /// Has `post` queue the messages of a program, which then wait for its group of the commit log.
 fn post_and_unlock(
     shared: &Shared,
-    (mut shards, order): (LockedShards<'_>, Option<MutexGuard<'_, Moment>>),
+    mut shards: LockedShards<'_>,
+    order: Option<MutexGuard<'_, Moment>>,
     program: &Program,
     post: impl FnOnce(),
 ) {

@@ -93,9 +93,9 @@ impl Deferred {
             let hindrance = match &self.state {
                 State::Hindered(hindrance) => *hindrance,
                 State::Aside(aside) => {
-                    let (program, evaluated, spent_ns) = aside.take()?;
+                    let (program, (evaluated, outcome), spent_ns) = aside.take()?;
                     (self.program, self.spent_ns) = (program, self.spent_ns + spent_ns);
-                    return self.commit(engine, evaluated);
+                    return self.commit(engine, evaluated, outcome);
                 }
             };
             if !self.is_over(hindrance) {
@@ -148,7 +148,8 @@ impl Deferred {
     fn commit(
         &mut self,
         engine: &mut Engine,
-        (evaluated, mut outcome): (Evaluated, Outcome),
+        evaluated: Evaluated,
+        mut outcome: Outcome,
     ) -> Option<Result<Outcome, CommandError>> {
         let mut result = self.carry_out(engine, Manner::Evaluated(&evaluated), &mut outcome);
         let Evaluated { claiming, writes, hashes, .. } = evaluated;

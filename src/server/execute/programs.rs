@@ -66,7 +66,8 @@ pub(crate) fn obstacle(session: &Session) -> Result<(), Option<ProgramError>> {
 
 /// The stored keys of a WATCH, in `words`. Until they are watched, EXEC would fail.
 pub(crate) fn keys_to_watch<'w>(
-    (engine, session): (&Engine, &mut Session),
+    engine: &Engine,
+    session: &mut Session,
     words: &'w mut Words,
     arguments: &Arguments<'w>,
 ) -> Result<Arguments<'w>, CommandError> {
@@ -102,7 +103,7 @@ pub(crate) fn run(
         }
         ProgramCommand::Watch => {
             let mut words = Words::default();
-            let keys = keys_to_watch((engine, session), &mut words, arguments)?;
+            let keys = keys_to_watch(engine, session, &mut words, arguments)?;
             let (Engine { shared, clock, .. }, transaction) =
                 (engine, session.transaction.get_or_insert_default());
             for key in keys.iter_from(0, 1) {
@@ -149,7 +150,7 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
     prepare(program, engine, session, false);
     let result = carry_out(engine, program, None, Manner::First, outcome);
     if let Ok(Some(hindrance)) = result {
-        defer(context, arguments, (mem::take(program), Watches::new()), hindrance);
+        defer(context, arguments, mem::take(program), Watches::new(), hindrance);
         return Ok(());
     }
     log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);
@@ -168,7 +169,8 @@ pub(crate) fn run_alone(context: &mut Context<'_>, arguments: &Arguments<'_>) ->
 fn defer(
     context: &mut Context<'_>,
     arguments: &Arguments<'_>,
-    (program, watches): (Program, Watches),
+    program: Program,
+    watches: Watches,
     hindrance: Hindrance,
 ) {
     let (deferred, operation) = (Deferred::new(context.engine, program, watches, hindrance), context.id.0);
@@ -199,7 +201,7 @@ fn exec(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), Comm
         session.transaction = Some(transaction);
         // The reply is written when EXEC runs again.
         session.set_stage(Stage::Replying);
-        defer(context, arguments, (program, watches), hindrance);
+        defer(context, arguments, program, watches, hindrance);
         return Ok(());
     }
     log_refusals(engine, Some((session, engine.peer)), &outcome.refusals);

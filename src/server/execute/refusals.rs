@@ -27,6 +27,6 @@ fn log(engine: &Engine, client: Option<(&Session, Option<SocketAddr>)>, refusals
     let Some((session, peer)) = client else { return users.note_without_client(engine.time, refusals) };
     let line = describe(session, &Traffic::of(session, peer, engine.now, &engine.shared));
     for refused in refusals {
-        users.note_refusal((engine.now, engine.time.wall()), refused.into(), peer, &line);
+        users.note_refusal(engine.now, engine.time.wall(), refused.into(), peer, &line);
     }
 }

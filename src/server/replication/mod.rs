@@ -42,6 +42,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::sockets::{Event, Registry, TcpListener};
 use crate::server::net::link::{INBOUND, LINKS, Link, LinkEvent, PEER_LISTENER};
+use crate::server::session::ConnectionId;
 use crate::server::session::Presence;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
@@ -288,12 +289,12 @@ impl Replication {
     }
 
     /// Bytes held by each scan, with the slot and session of its client.
-    pub(crate) fn held_by_scans(&self) -> Vec<(usize, u64, usize)> {
+    pub(crate) fn held_by_scans(&self) -> Vec<(ConnectionId, usize)> {
         self.scans.held()
     }
 
     /// Cancels the scans of clients that are gone; `client_at` returns the state of a client by slot and session.
-    pub(crate) fn look_at_scanners(&mut self, now: Timestamp, client_at: impl Fn(usize, u64) -> Presence) {
+    pub(crate) fn look_at_scanners(&mut self, now: Timestamp, client_at: impl Fn(ConnectionId) -> Presence) {
         self.scans.look_at_clients(&mut self.operations, now, client_at);
     }
 

@@ -7,6 +7,7 @@ use std::mem;
 use std::sync::{Arc, Weak};
 
 use crate::invariant::{assert_invariants, first_violation};
+use crate::types::KeyHash;
 
 /// The state of a connection between two of its requests.
 #[derive(Default, Debug)]
@@ -14,7 +15,7 @@ pub(crate) enum Readiness {
     #[default]
     Ready,
     /// Its next request must follow the replies that replicas still owe.
-    BehindReplies,
+    BehindReplies(Until),
     /// Its next request must wait until one of its held replies has left.
     BehindSaving,
     /// A request has left a pause to the worker.
@@ -23,6 +24,17 @@ pub(crate) enum Readiness {
     Blocked(PauseEnd),
     /// The pause is that of a login. The thread that hashes passwords skips it when this reference is gone.
     LoggingIn(PauseEnd, #[expect(dead_code, reason = "only its count is read")] Arc<()>),
+}
+
+/// The condition for starting the next request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Until {
+    /// All earlier requests are answered.
+    Empty,
+    /// No request about its key is in progress.
+    Free(KeyHash),
+    /// Fewer operations or bytes are in progress.
+    Room { under_way: usize, request_bytes: usize },
 }
 
 /// What becomes of the reply at the end of a pause, according to CLIENT REPLY.
@@ -88,10 +100,10 @@ fn a_connection_waits_for_one_thing_at_a_time() {
     assert_eq!((readiness.end_pause(), login.strong_count()), (Some(PauseEnd::Silent), 0));
     readiness.wait(Readiness::BehindSaving);
     assert_eq!((readiness.end_pause(), readiness.waits()), (None, true));
-    let twice = || Readiness::Paused(PauseEnd::Replies).wait(Readiness::BehindReplies);
+    let twice = || Readiness::Paused(PauseEnd::Replies).wait(Readiness::BehindSaving);
     assert_eq!(violated(twice), "a connection that waits runs nothing");
     assert_eq!(
-        violated(|| Readiness::BehindReplies.block()),
+        violated(|| Readiness::BehindReplies(Until::Empty).block()),
         "a blocking command or a login begins in a pause"
     );
 }

@@ -346,7 +346,8 @@ impl UserRegistry {
     #[cold]
     pub(crate) fn note_refusal(
         &self,
-        (now, updated): (Timestamp, WallTime),
+        now: Timestamp,
+        updated: WallTime,
         Refusal { user, origin, reason, object, count }: Refusal<'_>,
         peer: Option<SocketAddr>,
         client: &str,
@@ -382,7 +383,7 @@ impl UserRegistry {
     pub(crate) fn note_without_client(&self, clock: Clock, refusals: &[Refused]) {
         for refused in refusals {
             let client = format!("id=0 fd=-1 user={}", refused.user);
-            self.note_refusal((clock.now(), clock.wall()), refused.into(), None, &client);
+            self.note_refusal(clock.now(), clock.wall(), refused.into(), None, &client);
         }
     }
 
@@ -487,6 +488,7 @@ impl AuditLog {
 mod tests {
     use super::*;
     use crate::message::topology::UserRules;
+    use crate::server::session::ConnectionId;
 
     #[test]
     fn a_user_that_is_created_again_is_another_one() {
@@ -513,11 +515,8 @@ mod tests {
     #[test]
     fn a_login_waits_for_one_of_each_other_address_and_a_change_for_none() {
         let registry = UserRegistry::new(UserTable::default(), true);
-        let requester = |session| Requester {
-            worker: 0,
-            client: crate::server::session::ConnectionId { slot: 0, session },
-            count: None,
-        };
+        let requester =
+            |session| Requester { worker: 0, client: ConnectionId { slot: 0, session }, count: None };
         let login = |user: &str, address: &str, session| {
             let (user, peer) = (user.into(), Some(address.parse().expect("an address")));
             let (password, asked_at, reply) = (Vec::new(), Timestamp(0), LoginReply::Ok);
@@ -554,7 +553,7 @@ mod tests {
         let registry = UserRegistry::new(UserTable::default(), true);
         let refuse = |user: &str, (reason, object): (&'static str, &[u8])| {
             let refusal = Refusal { user, origin: Origin::Client, reason, object, count: 1 };
-            registry.note_refusal((Timestamp(1), WallTime(1)), refusal, None, "");
+            registry.note_refusal(Timestamp(1), WallTime(1), refusal, None, "");
         };
         (0..3).for_each(|key: u8| refuse("a", ("key", &[key])));
         (0..1000).for_each(|name| refuse(&name.to_string(), ("auth", b"AUTH")));

@@ -165,7 +165,7 @@ impl Connection {
     pub(crate) fn delays_messages(&self) -> bool {
         matches!(
             self.session.readiness,
-            Readiness::BehindReplies | Readiness::Paused(_) | Readiness::LoggingIn(..)
+            Readiness::BehindReplies(_) | Readiness::Paused(_) | Readiness::LoggingIn(..)
         ) || self.is_within_reply()
     }
 
@@ -298,7 +298,7 @@ impl Connection {
     pub(crate) fn note_refusal(&self, engine: &Engine, user: &str, (reason, object): (&'static str, &[u8])) {
         let client = client_line::describe(&self.session, &self.traffic(engine.now, &engine.shared));
         let refusal = Refusal { user, origin: self.session.origin(), reason, object, count: 1 };
-        engine.shared.users.note_refusal((engine.now, engine.time.wall()), refusal, self.peer, &client);
+        engine.shared.users.note_refusal(engine.now, engine.time.wall(), refusal, self.peer, &client);
     }
 
     /// The state of a waiting client.

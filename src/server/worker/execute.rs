@@ -25,7 +25,7 @@ use crate::server::execute::native;
 use crate::server::execute::pause::Pause;
 use crate::server::net::output::Output;
 use crate::server::replication::{Client, Dispatch, Replication, begin_native};
-use crate::server::session::readiness::Readiness;
+use crate::server::session::readiness::{Readiness, Until};
 use crate::server::session::transaction::Stage;
 use crate::server::session::{Replies, Session};
 use crate::server::shared::users::refused;
@@ -59,7 +59,7 @@ pub(super) fn prefetch_cell(engine: &Engine, request: &Request, here: bool) {
 }
 
 /// The request must wait for earlier ones.
-pub(super) struct Later;
+pub(super) struct Later(Until);
 
 /// The requests of one span while they run.
 pub(super) struct Ran<'b> {
@@ -171,9 +171,9 @@ impl Ran<'_> {
                 runs_short = false;
                 match self.run_guarded(engine, replication.as_deref_mut(), connection, output, request) {
                     Ok(pause) => pause,
-                    Err(Later) => {
+                    Err(Later(until)) => {
                         engine.ends_turn = false;
-                        connection.session.readiness.wait(Readiness::BehindReplies);
+                        connection.session.readiness.wait(Readiness::BehindReplies(until));
                         return (Some(request.start), None);
                     }
                 }
@@ -235,7 +235,7 @@ impl Ran<'_> {
         let queued = if refused { None } else { self.to_queue(&connection.session, request) };
         // Held messages would never be sent to a client that always has a request under way.
         let begun = if (refused || connection.session.holds_messages) && self.is_under_way(connection) {
-            Dispatch::Deferred
+            Dispatch::AFTER_ALL
         } else if refused || queued.is_some() {
             Dispatch::Local
         } else if let Some(replication) = replication.filter(|_| connection.session.is_authenticated()) {
@@ -247,8 +247,8 @@ impl Ran<'_> {
         } else {
             Dispatch::Local
         };
-        if begun == Dispatch::Deferred {
-            return Err(Later);
+        if let Dispatch::Deferred(until) = begun {
+            return Err(Later(until));
         }
         connection.session.begin_command();
         let mark = output.mark();

@@ -152,7 +152,7 @@ impl Intake {
         let Shared { store, mailboxes, .. } = &*engine.shared;
         let hash_of = |index| {
             let hash =
-                super::sampling::stored_hash(&self.batch, index, (&self.input, connections), store.seed())?;
+                super::sampling::stored_hash(&self.batch, index, &self.input, connections, store.seed())?;
             if mailboxes.len() > 1 {
                 store.note_sample(hash, &mut self.recent_shards);
             }

@@ -102,14 +102,12 @@ fn attend_cluster(
 ) {
     let (time, wall) = (engine.time, engine.clock.wall());
     if replication.scans_in_progress() > 0 {
-        replication.look_at_scanners(engine.now, |slot, session| {
-            connections.presence(ConnectionId { slot, session })
-        });
+        replication.look_at_scanners(engine.now, |client| connections.presence(client));
     }
     replication.run_turn(engine.now, time, wall, registry, &engine.shared, &mut engine.budget);
     if replication.scans_in_progress() > 0 {
         let held = replication.held_by_scans();
-        held.into_iter().for_each(|(slot, session, bytes)| charge_walk(connections, slot, session, bytes));
+        held.into_iter().for_each(|(client, bytes)| charge_walk(connections, client, bytes));
     }
     if replication.has_relayed() {
         engine.publishing.set_due(true);
@@ -123,13 +121,11 @@ fn attend_cluster(
     if connections.tracer.is_some() {
         connections.trace_replies(&finished);
     }
-    let is_there = |owner: &Owner| {
-        connections.slab.client(ConnectionId { slot: owner.slot, session: owner.session }).is_some()
-    };
+    let is_there = |owner: &Owner| connections.slab.client(owner.client).is_some();
     let mut touched: Vec<usize> =
-        searching.iter().filter(|owner| is_there(owner)).map(|owner| owner.slot).collect();
+        searching.iter().filter(|owner| is_there(owner)).map(|owner| owner.client.slot).collect();
     for reply in &mut finished {
-        let slot = reply.reply_to.connection;
+        let slot = reply.reply_to.client.slot;
         conclude(engine, connections, reply);
         Connections::note_version(engine, reply);
         let slow = slow_request(engine, connections, reply);
@@ -148,13 +144,13 @@ fn attend_cluster(
     touched.dedup();
     for slot in touched {
         let Some(connection) = connections.slab.get_mut(slot) else { continue };
-        let (session, received, client) =
-            (connection.session.id, connection.received_at, connection.presence());
+        let (client, received, presence) =
+            (connection.id(slot), connection.received_at, connection.presence());
         if let Some(pending_replies) = &mut connection.pending_replies {
-            if pending_replies.is_given_up(client, engine.now) {
+            if pending_replies.is_given_up(presence, engine.now) {
                 connection.broken = true;
             } else {
-                let owner = Owner { slot, session, received, begun: engine.now };
+                let owner = Owner { client, received, begun: engine.now };
                 replication.resume_multi_key(&engine.shared, &mut engine.budget, pending_replies, owner);
             }
         }
@@ -172,11 +168,11 @@ fn attend_cluster(
 }
 
 /// Charges a connection for the memory of its scan.
-fn charge_walk(connections: &mut Connections, slot: usize, session: u64, bytes: usize) {
-    let connection = connections.slab.client_mut(ConnectionId { slot, session });
+fn charge_walk(connections: &mut Connections, client: ConnectionId, bytes: usize) {
+    let connection = connections.slab.client_mut(client);
     if let Some(connection) = connection.filter(|connection| connection.working_bytes != bytes) {
         connection.working_bytes = bytes;
-        connections.charge(slot);
+        connections.charge(client.slot);
     }
 }
 
@@ -188,7 +184,7 @@ fn slow_request(engine: &Engine, connections: &Connections, reply: &Finished) ->
     if !engine.is_slow(duration_us) {
         return None;
     }
-    let client = connections.slab.client(reply.reply_to.client())?;
+    let client = connections.slab.client(reply.reply_to.client)?;
     let about = client.pending_replies.as_ref()?.about(sequence);
     let disk_us = reply.reply_to.disk_ns(reply.decided) / 1000;
     let disk = if disk_us > 0 { disk_note(disk_us) } else { Vec::new() };
@@ -234,7 +230,7 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
     };
     // If the client is gone, the last part is unknown.
     finished.answers = (part == 0).then_some(reply.result());
-    let Some(connection) = connections.slab.client_mut(reply_to.client()) else {
+    let Some(connection) = connections.slab.client_mut(reply_to.client) else {
         return false;
     };
     if connection.half_closed_since.is_some() {
@@ -252,8 +248,7 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
         connection.session.last_write = connection.session.last_write.after(reply_to.level, result);
     }
     let first = before == 0 && output.waiting_bytes() > 0;
-    let resumes =
-        matches!(connection.session.readiness, Readiness::BehindReplies) && pending_replies.may_resume();
+    let resumes = matches!(connection.session.readiness, Readiness::BehindReplies(until) if pending_replies.has_reached(until));
     if resumes {
         connection.session.readiness = Readiness::Ready;
     }

@@ -15,7 +15,8 @@ use crate::types::KeyHash;
 pub(super) fn stored_hash(
     batch: &Batch,
     index: usize,
-    (arena, connections): (&[u8], &Connections),
+    arena: &[u8],
+    connections: &Connections,
     seed: u64,
 ) -> Option<KeyHash> {
     let (request, span) =

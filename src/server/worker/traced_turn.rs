@@ -63,7 +63,7 @@ impl Connections {
     pub(super) fn trace_replies(&mut self, finished: &[Finished]) {
         let waited = |Finished { reply_to, decided, .. }: &Finished| {
             let (time, disk_ns) = (reply_to.begun..*decided, reply_to.disk_ns(*decided));
-            (reply_to.client(), ConnectionStep::Waited { time, disk_ns, replica: reply_to.awaited })
+            (reply_to.client, ConnectionStep::Waited { time, disk_ns, replica: reply_to.awaited })
         };
         // The requests of a pipeline mostly have the same times.
         for alike in finished.chunk_by(|one, next| waited(one) == waited(next)) {

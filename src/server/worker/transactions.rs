@@ -207,7 +207,7 @@ pub(super) fn conclude(engine: &mut Engine, connections: &mut Connections, finis
         return;
     };
     let (reply_to, mut result) = (finished.reply_to, *result);
-    let connection = connections.slab.client_mut(reply_to.client());
+    let connection = connections.slab.client_mut(reply_to.client);
     let client = connection.as_ref().map(|connection| (&connection.session, connection.peer));
     result.iter().for_each(|outcome| log_refusals(engine, client, &outcome.refusals));
     let mut session = connection.map(|connection| &mut connection.session);

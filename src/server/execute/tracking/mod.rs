@@ -21,17 +21,18 @@ use bytes::Bytes;
 use crate::command::tracking_error::TrackingError;
 use crate::config::tracking::{NAME_BYTES, TABLE_BYTES_MAX, WORKER_HELD_BYTES_MAX, WORKER_PREFIXES_MAX};
 use crate::server::execute::engine::Engine;
+use crate::server::session::ConnectionId;
 use crate::server::session::tracking::{Mode, Tracking};
 use crate::server::shared::tracking::{Invalidations, Recipient};
 use crate::store::{Changes, KeyChange};
 use crate::types::Version;
 
 use prefixes::Prefixes;
-use table::{ClientId, Table};
+use table::{Table, TrackingPeriod};
 
 /// A client that tracks.
 pub(crate) struct Client {
-    id: ClientId,
+    id: TrackingPeriod,
     pub(crate) session: u64,
     skips_own: bool,
     broadcasts: bool,
@@ -80,8 +81,7 @@ impl Tracker {
         self.clients.contains_key(&slot)
     }
 
-    /// The client with this slot and session.
-    pub(crate) fn client(&mut self, slot: usize, session: u64) -> Option<&mut Client> {
+    pub(crate) fn client(&mut self, ConnectionId { slot, session }: ConnectionId) -> Option<&mut Client> {
         self.clients.get_mut(&slot).filter(|client| client.session == session)
     }
 
@@ -91,7 +91,7 @@ impl Tracker {
     /// The worker would have too many prefixes, and nothing was changed.
     pub(crate) fn add(
         &mut self,
-        (slot, session): (usize, u64),
+        ConnectionId { slot, session }: ConnectionId,
         tracking: &Tracking,
         recipient: Option<Arc<Recipient>>,
     ) -> Result<(), TrackingError> {
@@ -104,7 +104,7 @@ impl Tracker {
         self.set_prefixes(slot, &prefixes, broadcasts, true);
         self.serials += 1;
         let client = self.clients.entry(slot).or_insert_with(|| Client {
-            id: ClientId { slot, serial: self.serials },
+            id: TrackingPeriod { slot, serial: self.serials },
             session,
             skips_own: false,
             broadcasts,
@@ -160,7 +160,7 @@ impl Tracker {
         }
     }
 
-    fn enter(&mut self, id: ClientId, name: &[u8], sequence: Option<u64>, forgets: bool) {
+    fn enter(&mut self, id: TrackingPeriod, name: &[u8], sequence: Option<u64>, forgets: bool) {
         self.table.add(name, id, forgets);
         match sequence.zip(self.clients.get_mut(&id.slot)) {
             Some((sequence, client)) => _ = client.awaited.insert(sequence, Bytes::copy_from_slice(name)),
@@ -174,14 +174,14 @@ impl Tracker {
     }
 
     /// Records the version of its key that the reply to a request has told, if any.
-    pub(crate) fn note_reply(&mut self, slot: usize, session: u64, sequence: u64, version: Option<Version>) {
-        let Some(client) = self.client(slot, session) else { return };
+    pub(crate) fn note_reply(&mut self, client: ConnectionId, sequence: u64, version: Option<Version>) {
+        let Some(client) = self.client(client) else { return };
         if let (id, Some(name)) = (client.id, client.awaited.remove(&sequence)) {
             self.learn(id, &name, version.unwrap_or_default());
         }
     }
 
-    fn learn(&mut self, id: ClientId, name: &[u8], version: Version) {
+    fn learn(&mut self, id: TrackingPeriod, name: &[u8], version: Version) {
         if self.table.learn(name, id, version) {
             self.hold(id, Some(&Bytes::copy_from_slice(name)));
         }
@@ -225,7 +225,7 @@ impl Tracker {
     }
 
     /// Holds an invalidation of a key, or of all keys.
-    fn hold(&mut self, id: ClientId, name: Option<&Bytes>) {
+    fn hold(&mut self, id: TrackingPeriod, name: Option<&Bytes>) {
         let Some(client) = self.clients.get_mut(&id.slot).filter(|client| client.id == id) else { return };
         match name.filter(|_| self.held_bytes < WORKER_HELD_BYTES_MAX) {
             Some(name) => {

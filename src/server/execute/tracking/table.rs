@@ -17,13 +17,13 @@ pub(super) const AWAITED: Version = Version::last_of(Stamp(u64::MAX));
 
 /// A client during one period of tracking. The readers of an earlier one stay until their keys change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct ClientId {
+pub(super) struct TrackingPeriod {
     pub(super) slot: usize,
     pub(super) serial: u64,
 }
 
 struct Reader {
-    client: ClientId,
+    client: TrackingPeriod,
     /// The lowest version that its reads have returned; an unknown one is the lowest of all.
     known: Version,
     /// The highest version that was reported and ignored.
@@ -50,14 +50,14 @@ impl Table {
         self.name_bytes + self.keys.len() * KEY_BYTES + self.readers * READER_BYTES
     }
 
-    pub(super) fn has(&self, name: &[u8], client: ClientId) -> bool {
+    pub(super) fn has(&self, name: &[u8], client: TrackingPeriod) -> bool {
         let readers = self.keys.get(name).map_or(&[][..], Vec::as_slice);
         place(readers, client).is_ok_and(|place| readers[place].client == client)
     }
 
     /// Adds a reader whose read is under way. If the client is a reader already, it stays as it is, unless it
     /// `forgets` what it has read.
-    pub(super) fn add(&mut self, name: &[u8], client: ClientId, forgets: bool) {
+    pub(super) fn add(&mut self, name: &[u8], client: TrackingPeriod, forgets: bool) {
         let reader = Reader { client, known: AWAITED, reported: Version::default() };
         let Some(readers) = self.keys.get_mut(name) else {
             self.keys.insert(Bytes::copy_from_slice(name), vec![reader]);
@@ -76,7 +76,7 @@ impl Table {
 
     /// Records the version that a read has returned. If a newer one was reported meanwhile, removes the reader and
     /// returns `true`.
-    pub(super) fn learn(&mut self, name: &[u8], client: ClientId, version: Version) -> bool {
+    pub(super) fn learn(&mut self, name: &[u8], client: TrackingPeriod, version: Version) -> bool {
         let Some(readers) = self.keys.get_mut(name) else { return false };
         let Ok(place) = place(readers, client) else { return false };
         let reader = &mut readers[place];
@@ -85,7 +85,7 @@ impl Table {
     }
 
     /// Removes a reader; returns whether it was there.
-    pub(super) fn remove(&mut self, name: &[u8], client: ClientId) -> bool {
+    pub(super) fn remove(&mut self, name: &[u8], client: TrackingPeriod) -> bool {
         !self.extract(name, |reader| reader.client == client).is_empty()
     }
 
@@ -94,8 +94,8 @@ impl Table {
         &mut self,
         name: &[u8],
         version: Option<Version>,
-        is_author: impl Fn(ClientId) -> bool,
-    ) -> Vec<ClientId> {
+        is_author: impl Fn(TrackingPeriod) -> bool,
+    ) -> Vec<TrackingPeriod> {
         self.extract(name, |reader| match version {
             _ if is_author(reader.client) => false,
             Some(version) if version <= reader.known => {
@@ -107,7 +107,7 @@ impl Table {
     }
 
     /// Removes a key, and returns it with its readers. Successive calls go round the table.
-    pub(super) fn evict(&mut self) -> Option<(Bytes, Vec<ClientId>)> {
+    pub(super) fn evict(&mut self) -> Option<(Bytes, Vec<TrackingPeriod>)> {
         let later = self.keys.range::<[u8], _>((Bound::Excluded(&self.evicted[..]), Bound::Unbounded));
         let name = later.chain(&self.keys).next()?.0.clone();
         let readers = self.extract(&name, |_| true);
@@ -115,9 +115,10 @@ impl Table {
         Some((name, readers))
     }
 
-    fn extract(&mut self, name: &[u8], leaves: impl FnMut(&mut Reader) -> bool) -> Vec<ClientId> {
+    fn extract(&mut self, name: &[u8], leaves: impl FnMut(&mut Reader) -> bool) -> Vec<TrackingPeriod> {
         let Some(readers) = self.keys.get_mut(name) else { return Vec::new() };
-        let clients: Vec<ClientId> = readers.extract_if(.., leaves).map(|reader| reader.client).collect();
+        let clients: Vec<TrackingPeriod> =
+            readers.extract_if(.., leaves).map(|reader| reader.client).collect();
         self.readers -= clients.len();
         if readers.is_empty() {
             self.keys.remove(name);
@@ -127,7 +128,7 @@ impl Table {
     }
 }
 
-fn place(readers: &[Reader], client: ClientId) -> Result<usize, usize> {
+fn place(readers: &[Reader], client: TrackingPeriod) -> Result<usize, usize> {
     readers.binary_search_by_key(&client.slot, |reader| reader.client.slot)
 }
 
@@ -135,7 +136,7 @@ fn place(readers: &[Reader], client: ClientId) -> Result<usize, usize> {
 mod tests {
     use super::*;
 
-    const CLIENT: ClientId = ClientId { slot: 3, serial: 1 };
+    const CLIENT: TrackingPeriod = TrackingPeriod { slot: 3, serial: 1 };
 
     fn version(stamp: u64) -> Version {
         Version::last_of(Stamp(stamp))

@@ -11,6 +11,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::replication::Replication;
 use crate::server::replication::clients::programs::Tried;
 use crate::server::replication::clients::reply_to::{Owner, Recipient, ReplyTo};
+use crate::server::session::ConnectionId;
 use crate::types::{KeyHash, NodeNumber};
 
 impl Replication {
@@ -28,7 +29,8 @@ impl Replication {
         if programs.last_number.is_none() || operations.view.ring.replicas() == 0 {
             return Err(Failure::Refused(Cause::NotOpen).into());
         }
-        let owner = Owner { slot: 0, session: waiter.session, received: engine.now, begun: engine.now };
+        let client = ConnectionId { slot: 0, session: waiter.session };
+        let owner = Owner { client, received: engine.now, begun: engine.now };
         let dialect = Dialect::Resp(program.setting.resp);
         let reply_to = ReplyTo { recipient: Recipient::Try, ..ReplyTo::new(owner, waiter.since, 0, dialect) };
         programs.begin(program, reply_to, operations, &engine.shared);

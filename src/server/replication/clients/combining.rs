@@ -83,7 +83,7 @@ impl CombinedWrites {
 
     /// Adds a combinable write, to those of the same key and connection if there are any.
     pub(crate) fn add(&mut self, reply_to: ReplyTo, part: Part<'_>) {
-        let (place, context) = (self.place_of(reply_to.session, &part), part.own_context());
+        let (place, context) = (self.place_of(reply_to.client.session, &part), part.own_context());
         let write = match part.key_operation {
             KeyOperation::Change { change, .. } => Write::Change(change),
             KeyOperation::Write(Action::Put { value, expires_at }) => {
@@ -93,7 +93,7 @@ impl CombinedWrites {
         };
         let Some(place) = place else {
             let key = self.keep(part.key);
-            self.owners.push((part.hash, reply_to.session));
+            self.owners.push((part.hash, reply_to.client.session));
             return self.list.push(Combined { clients: (reply_to, Vec::new()), key, context, write });
         };
         if let Write::Change(_) = write {

@@ -53,7 +53,7 @@ fn begin_batch(
     limits: &FrameLimits,
 ) -> Dispatch {
     if dispatcher.waits_for_all() {
-        return Dispatch::Deferred;
+        return Dispatch::AFTER_ALL;
     }
     let owner = dispatcher.owner();
     let Dispatcher { engine, operations, client, .. } = dispatcher;

@@ -19,6 +19,7 @@ use crate::server::replication::clients::multi_key::KeptRequest;
 use crate::server::replication::clients::reply_to::{KeptReply, OperationResult};
 use crate::server::replication::clients::window::Window;
 use crate::server::session::Presence;
+use crate::server::session::readiness::Until;
 use crate::server::shared::slow_log::shown;
 use crate::types::{KeyHash, Timestamp};
 
@@ -41,24 +42,10 @@ pub(crate) struct PendingReplies {
     request_bytes: usize,
     reply_bytes: usize,
     window: Window,
-    /// What the next request waits for.
-    until: Until,
     /// The key or pattern of each request, truncated for the slow log.
     about: VecDeque<u8>,
     /// Whether all requests belong to a series, which further ones may join.
     pub(crate) is_series: bool,
-}
-
-/// The condition for starting the next request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Until {
-    /// All earlier requests are answered.
-    #[default]
-    Empty,
-    /// No request about its key is in progress.
-    Free(KeyHash),
-    /// Fewer operations or bytes are in progress.
-    Room { under_way: usize, request_bytes: usize },
 }
 
 /// How the replies of a request's parts are combined.
@@ -239,14 +226,9 @@ impl PendingReplies {
         place.expect("it is under way").request_bytes += bytes;
     }
 
-    /// Records what the next request waits for.
-    pub(crate) fn wait_until(&mut self, until: Until) {
-        self.until = until;
-    }
-
-    /// Whether that condition is met.
-    pub(crate) fn may_resume(&self) -> bool {
-        match self.until {
+    /// Whether the condition for the next request is met.
+    pub(crate) fn has_reached(&self, until: Until) -> bool {
+        match until {
             Until::Empty => self.awaited.is_empty(),
             Until::Free(hash) => !self.concerns(hash),
             Until::Room { under_way, request_bytes } => {
@@ -583,16 +565,16 @@ mod tests {
         let (mut pending_replies, mut out) = (PendingReplies::default(), Output::default());
         let sequence = pending_replies.add(&[], Combine::Each(PerKey::Get), 3, false);
         (0..3).for_each(|_| pending_replies.note_begun(sequence, 10));
-        pending_replies.wait_until(Until::Empty);
+        let until = Until::Empty;
         assert_eq!((pending_replies.under_way(), pending_replies.request_bytes()), (3, 30));
         pending_replies.accept(sequence, 1, value(&"x".repeat(100)), 300, &mut out);
-        assert!(pending_replies.held_bytes() >= 130 && !pending_replies.may_resume());
+        assert!(pending_replies.held_bytes() >= 130 && !pending_replies.has_reached(until));
         pending_replies.accept(sequence, 0, value(&"x".repeat(100)), 300, &mut out);
         assert_eq!(pending_replies.held_bytes(), 30, "what it will not tell is not kept");
         pending_replies.accept(sequence, 2, value(&"x".repeat(100)), 300, &mut out);
         assert!(out.bytes().starts_with(b"-ERR"));
         assert_eq!((pending_replies.under_way(), pending_replies.held_bytes()), (0, 0));
-        assert!(pending_replies.may_resume());
+        assert!(pending_replies.has_reached(until));
     }
 
     #[test]
@@ -605,16 +587,16 @@ mod tests {
         };
         let one = begin(&mut pending_replies, 1);
         let two = begin(&mut pending_replies, 2);
-        pending_replies.wait_until(Until::Free(KeyHash(2)));
+        let until = Until::Free(KeyHash(2));
         pending_replies.accept(one, 0, plain(Reply::Status("1")), MAX, &mut out);
-        assert!(!pending_replies.may_resume());
+        assert!(!pending_replies.has_reached(until));
         pending_replies.accept(two, 0, plain(Reply::Status("2")), MAX, &mut out);
-        assert!(pending_replies.may_resume());
+        assert!(pending_replies.has_reached(until));
         let sequences: Vec<u64> = (0..4).map(|key| begin(&mut pending_replies, key)).collect();
-        pending_replies.wait_until(Until::Room { under_way: 2, request_bytes: 0 });
+        let until = Until::Room { under_way: 2, request_bytes: 0 };
         pending_replies.accept(sequences[0], 0, plain(Reply::Status("0")), MAX, &mut out);
-        assert!(!pending_replies.may_resume());
+        assert!(!pending_replies.has_reached(until));
         pending_replies.accept(sequences[1], 0, plain(Reply::Status("1")), MAX, &mut out);
-        assert!(pending_replies.may_resume());
+        assert!(pending_replies.has_reached(until));
     }
 }

@@ -34,7 +34,6 @@ use crate::server::machine::clock::Clock;
 use crate::server::net::output::Output;
 use crate::server::replication::clients::given::Given;
 use crate::server::replication::clients::key_operation::KeyOperation;
-use crate::server::replication::clients::pending_replies::Until;
 use crate::server::replication::clients::reply_to::{Finished, KeptReply, Recipient, ReplyTo};
 use crate::server::replication::clients::requests::{Dispatch, Dispatcher};
 use crate::server::replication::clients::scans::ClusterScans;
@@ -92,7 +91,7 @@ impl Dispatcher<'_, '_> {
         match command {
             ProgramCommand::Eval { .. } => self.begin_in_series(arguments, given),
             ProgramCommand::Script if concerns_cells(arguments) => self.begin_alone(arguments, given),
-            _ if self.waits_for_all() => Dispatch::Deferred,
+            _ if self.waits_for_all() => Dispatch::AFTER_ALL,
             ProgramCommand::Exec if obstacle(self.client.session).is_ok() => self.begin_exec(given),
             ProgramCommand::Watch => self.begin_watch(arguments, given),
             _ => Dispatch::Local,
@@ -117,7 +116,7 @@ impl Dispatcher<'_, '_> {
     fn begin_unless(&mut self, waits: bool, form: Form, arguments: &Arguments<'_>, given: Given) -> Dispatch {
         seeded_bug!(ProgramsOvertakeWrites => let waits = false);
         if waits {
-            return Dispatch::Deferred;
+            return Dispatch::AFTER_ALL;
         }
         let program = Program { commands: Commands::of(arguments), ..Program::default() };
         let started = self.start(program, given, form, self.client.silent);
@@ -127,7 +126,7 @@ impl Dispatcher<'_, '_> {
     fn begin_watch(&mut self, arguments: &Arguments<'_>, given: Given) -> Dispatch {
         let mut words = Words::default();
         let started =
-            keys_to_watch((self.engine, self.client.session), &mut words, arguments).and_then(|keys| {
+            keys_to_watch(self.engine, self.client.session, &mut words, arguments).and_then(|keys| {
                 let watches = keys.iter_from(0, 1).map(|key| Watch { key: key.into(), seen: None }).collect();
                 self.start(
                     Program { watches, ..Program::default() },
@@ -148,8 +147,7 @@ impl Dispatcher<'_, '_> {
         if started.is_ok() && has_own {
             // The reply is written when EXEC runs again.
             self.client.session.set_stage(Stage::Running);
-            self.client.pending_replies.get_or_insert_default().wait_until(Until::Empty);
-            return Dispatch::Deferred;
+            return Dispatch::AFTER_ALL;
         }
         self.client.session.end_transaction();
         started.map_or_else(|error| self.refuse(given, &error), |()| Dispatch::Started)

@@ -15,16 +15,14 @@ use crate::program::Outcome;
 use crate::protocol::resp::reply;
 use crate::server::execute::walk::write_keys;
 use crate::server::net::output::Output;
+use crate::server::session::ConnectionId;
 use crate::store::is_long;
 use crate::types::{Level, NodeNumber, Timestamp, Version, WallTime};
 
 /// The part of a client's request that an operation belongs to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplyTo {
-    /// Slot of the connection.
-    pub(crate) connection: usize,
-    /// Session of the connection, because another one may have the slot later.
-    pub(crate) session: u64,
+    pub(crate) client: ConnectionId,
     /// Sequence number of the request.
     pub(crate) sequence: u64,
     pub(crate) recipient: Recipient,
@@ -72,8 +70,7 @@ pub(crate) struct DiskWait {
 /// The request to which a part belongs.
 #[derive(Clone, Copy)]
 pub(crate) struct Owner {
-    pub(crate) slot: usize,
-    pub(crate) session: u64,
+    pub(crate) client: ConnectionId,
     /// When the request was read.
     pub(crate) received: Timestamp,
     pub(crate) begun: Timestamp,
@@ -84,8 +81,7 @@ impl ReplyTo {
     #[inline]
     pub(crate) fn new(owner: Owner, sequence: u64, operation: u16, dialect: Dialect) -> Self {
         Self {
-            connection: owner.slot,
-            session: owner.session,
+            client: owner.client,
             sequence,
             recipient: Recipient::Part(0),
             operation,
@@ -236,9 +232,3 @@ pub(crate) struct Finished {
 
 /// The result for the metrics: success, or the kind of error.
 pub(crate) type OperationResult = Result<(), ErrorKind>;
-
-impl ReplyTo {
-    pub(crate) const fn client(&self) -> crate::server::session::ConnectionId {
-        crate::server::session::ConnectionId { slot: self.connection, session: self.session }
-    }
-}

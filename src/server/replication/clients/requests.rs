@@ -19,13 +19,15 @@ use crate::server::net::output::Output;
 use crate::server::replication::clients::given::Given;
 use crate::server::replication::clients::key_operation::{KeyOperation, Part};
 use crate::server::replication::clients::multi_key::{KeptParts, KeptRequest, KeyParts, Unstarted};
-use crate::server::replication::clients::pending_replies::{Combine, PendingReplies, Until};
+use crate::server::replication::clients::pending_replies::{Combine, PendingReplies};
 use crate::server::replication::clients::programs::Programs;
 use crate::server::replication::clients::reply_to::{Owner, ReplyTo};
 use crate::server::replication::clients::scans::ClusterScans;
 use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::coordinating::waiting::Waiting;
+use crate::server::session::ConnectionId;
 use crate::server::session::Session;
+use crate::server::session::readiness::Until;
 use crate::space::Space;
 use crate::types::{KeyHash, Level, RequestContext, Timestamp};
 
@@ -35,9 +37,13 @@ pub(crate) enum Dispatch {
     /// It was started or refused: the reply will follow, or was written.
     Started,
     /// It waits for earlier requests.
-    Deferred,
+    Deferred(Until),
     /// It needs no replicas: it runs on this worker, as on a standalone node.
     Local,
+}
+
+impl Dispatch {
+    pub(crate) const AFTER_ALL: Self = Self::Deferred(Until::Empty);
 }
 
 /// The client of a request.
@@ -136,7 +142,7 @@ impl Dispatcher<'_, '_> {
     /// Replies with an error, after all earlier requests are answered.
     pub(crate) fn refuse(&mut self, given: Given, error: &CommandError) -> Dispatch {
         if self.waits_for_all() {
-            return Dispatch::Deferred;
+            return Dispatch::AFTER_ALL;
         }
         let Self { engine, client, .. } = self;
         engine.recorder.count(given.operation);
@@ -149,15 +155,13 @@ impl Dispatcher<'_, '_> {
     }
 
     /// Whether the request must wait until all earlier ones are answered.
-    pub(crate) fn waits_for_all(&mut self) -> bool {
-        let Some(pending_replies) = self.client.pending_replies.as_mut() else { return false };
-        pending_replies.wait_until(Until::Empty);
-        !pending_replies.is_empty()
+    pub(crate) fn waits_for_all(&self) -> bool {
+        self.client.pending_replies.as_ref().is_some_and(|pending_replies| !pending_replies.is_empty())
     }
 
     /// Handles a request that concerns no key: it waits for earlier ones, and then runs on this worker.
     pub(crate) fn begin_other(&mut self) -> Dispatch {
-        if self.waits_for_all() { Dispatch::Deferred } else { Dispatch::Local }
+        if self.waits_for_all() { Dispatch::AFTER_ALL } else { Dispatch::Local }
     }
 
     /// Starts an operation on one key, unless it must wait.
@@ -168,18 +172,18 @@ impl Dispatcher<'_, '_> {
         let pending_replies = client.pending_replies.get_or_insert_default();
         if pending_replies.concerns(hash) {
             if pending_replies.is_exclusive() {
-                pending_replies.wait_until(Until::Empty);
-                return Dispatch::Deferred;
+                return Dispatch::AFTER_ALL;
             }
             pending_replies.note_repetition();
             if !operations.combines(&owner, &part) {
                 operations.note_waiting(&owner, &part);
-                pending_replies.wait_until(Until::Free(hash));
-                return Dispatch::Deferred;
+                return Dispatch::Deferred(Until::Free(hash));
             }
         }
-        if lacks_room(pending_replies, operations, 1, part.bytes(), engine.limits.request_bytes_max) {
-            return Dispatch::Deferred;
+        if let Some(until) =
+            lack_of_room(pending_replies, operations, 1, part.bytes(), engine.limits.request_bytes_max)
+        {
+            return Dispatch::Deferred(until);
         }
         let sequence = pending_replies.add(&[hash], combine, 1, client.silent);
         pending_replies.note_about(key);
@@ -225,7 +229,11 @@ impl Dispatcher<'_, '_> {
     /// The client, for new operations.
     pub(crate) fn owner(&self) -> Owner {
         let Client { slot, received, .. } = *self.client;
-        Owner { slot, session: self.client.session.id, received, begun: self.engine.batch_at }
+        Owner {
+            client: ConnectionId { slot, session: self.client.session.id },
+            received,
+            begun: self.engine.batch_at,
+        }
     }
 
     /// Starts a command that does the same with each key, unless it must wait. As many keys are started as the
@@ -245,7 +253,7 @@ impl Dispatcher<'_, '_> {
         let repeats = (1..hashes.len()).any(|place| hashes[..place].contains(&hashes[place]));
         let hashes = if repeats { &[] } else { &*hashes };
         if hashes.is_empty() && self.waits_for_all() {
-            return Dispatch::Deferred;
+            return Dispatch::AFTER_ALL;
         }
         let owner = self.owner();
         let Self { engine, operations, client, .. } = self;
@@ -262,14 +270,14 @@ impl Dispatcher<'_, '_> {
         if let Some(number) =
             in_use.iter().find(|it| is_exclusive || !operations.combines(&owner, &part(**it)))
         {
-            pending_replies.wait_until(Until::Free(hashes[*number]));
-            return Dispatch::Deferred;
+            return Dispatch::Deferred(Until::Free(hashes[*number]));
         }
         let bytes = || arguments.iter_from(1, 1).map(<[u8]>::len).sum();
         if !pending_replies.is_empty()
-            && lacks_room(pending_replies, operations, keys, bytes(), engine.limits.request_bytes_max)
+            && let Some(until) =
+                lack_of_room(pending_replies, operations, keys, bytes(), engine.limits.request_bytes_max)
         {
-            return Dispatch::Deferred;
+            return Dispatch::Deferred(until);
         }
         let sequence = pending_replies.add(hashes, Combine::Each(each), keys as u32, client.silent);
         pending_replies.note_about(&arguments[each.place(0)]);
@@ -319,7 +327,7 @@ impl Dispatcher<'_, '_> {
     /// Starts a scan of all keys, after all earlier requests. No request is started before it ends.
     fn begin_scan(&mut self, given: Given, scan: Scan) -> Dispatch {
         if self.waits_for_all() {
-            return Dispatch::Deferred;
+            return Dispatch::AFTER_ALL;
         }
         let reply_to = self.add_exclusive(given, scan.pattern(), 0, self.client.silent);
         self.scans.begin(self.operations, &self.engine.shared, reply_to, scan);
@@ -361,19 +369,16 @@ impl Dispatcher<'_, '_> {
 /// Whether a connection must wait before it starts so many further operations with so many bytes. If so, it waits until
 /// half of what it has in progress is answered.
 #[inline]
-fn lacks_room(
-    pending_replies: &mut PendingReplies,
+fn lack_of_room(
+    pending_replies: &PendingReplies,
     operations: &Operations,
     count: usize,
     bytes: usize,
     bytes_max: usize,
-) -> bool {
+) -> Option<Until> {
     let too_many = operations.share(pending_replies) < count || operations.is_full(pending_replies);
     let lacks =
         too_many || !pending_replies.is_empty() && pending_replies.request_bytes() + bytes > bytes_max;
-    if lacks {
-        let request_bytes = if too_many { 0 } else { pending_replies.request_bytes() / 2 };
-        pending_replies.wait_until(Until::Room { under_way: pending_replies.under_way() / 2, request_bytes });
-    }
-    lacks
+    let request_bytes = if too_many { 0 } else { pending_replies.request_bytes() / 2 };
+    lacks.then(|| Until::Room { under_way: pending_replies.under_way() / 2, request_bytes })
 }

@@ -22,6 +22,7 @@ use crate::server::replication::coordinating::operations::Operations;
 use crate::server::replication::coordinating::outbox::Outbox;
 use crate::server::replication::serving::pages::list;
 use crate::server::replication::serving::requests::next_message;
+use crate::server::session::ConnectionId;
 use crate::server::session::Presence;
 use crate::server::shared::Shared;
 use crate::space::Space;
@@ -237,25 +238,25 @@ impl ClusterScans {
         self.tasks.len()
     }
 
-    /// Bytes held by each scan, with the slot and session of its client.
-    pub(crate) fn held(&self) -> Vec<(usize, u64, usize)> {
+    /// Bytes held by each scan, with its client.
+    pub(crate) fn held(&self) -> Vec<(ConnectionId, usize)> {
         let held = |task: &Task| {
             let bytes = if let Purpose::List(listing) = &task.purpose { listing.held_bytes() } else { 0 };
-            (task.reply_to.connection, task.reply_to.session, bytes)
+            (task.reply_to.client, bytes)
         };
         self.tasks.iter().map(|(_, task)| held(task)).collect()
     }
 
-    /// Cancels the scans of clients that are gone; `client_at` returns the state of a client by slot and session.
+    /// Cancels the scans of clients that are gone; `client_at` returns the state of a client.
     pub(crate) fn look_at_clients(
         &mut self,
         operations: &mut Operations,
         now: Timestamp,
-        client_at: impl Fn(usize, u64) -> Presence,
+        client_at: impl Fn(ConnectionId) -> Presence,
     ) {
         let mut given_up = Vec::new();
         for (slot, task) in &mut self.tasks {
-            let client = client_at(task.reply_to.connection, task.reply_to.session);
+            let client = client_at(task.reply_to.client);
             let since = |task: &mut Task| *task.closed_since.get_or_insert(now);
             if client == Presence::Gone
                 || client == Presence::Finished && now >= since(task).after(work::AFTER_CLOSE)

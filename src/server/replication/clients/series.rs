@@ -163,8 +163,8 @@ impl AllSeries {
 
     /// Adds a command.
     pub(super) fn add(&mut self, command: SeriesCommand) {
-        let series = self.series.entry(command.reply_to.session).or_insert_with(|| {
-            self.due.push(command.reply_to.session);
+        let series = self.series.entry(command.reply_to.client.session).or_insert_with(|| {
+            self.due.push(command.reply_to.client.session);
             CommandSeries::default()
         });
         series.commands.push_back(command);
@@ -208,12 +208,14 @@ impl AllSeries {
 
     /// Passes the result of a program to `reply`, divided among its commands if it belongs to a series.
     pub(super) fn end(&mut self, reply_to: ReplyTo, result: Ran, mut reply: impl FnMut(ReplyTo, Ran)) {
-        let Some(series) = self.series.get_mut(&reply_to.session) else { return reply(reply_to, result) };
+        let Some(series) = self.series.get_mut(&reply_to.client.session) else {
+            return reply(reply_to, result);
+        };
         series.end(result, reply);
         if series.commands.is_empty() {
-            self.series.remove(&reply_to.session);
+            self.series.remove(&reply_to.client.session);
         } else {
-            self.due.push(reply_to.session);
+            self.due.push(reply_to.client.session);
         }
     }
 }

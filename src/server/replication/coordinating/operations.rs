@@ -147,8 +147,10 @@ impl Operations {
     /// Whether a part would share the operation of its connection's earlier requests about its key.
     pub(crate) fn combines(&self, owner: &Owner, part: &Part<'_>) -> bool {
         match part.key_operation {
-            KeyOperation::Read(_) => self.shared_read(part).is_some_and(|(_, last)| last == owner.session),
-            _ => part.is_combinable() && self.combined.place_of(owner.session, part).is_some(),
+            KeyOperation::Read(_) => {
+                self.shared_read(part).is_some_and(|(_, last)| last == owner.client.session)
+            }
+            _ => part.is_combinable() && self.combined.place_of(owner.client.session, part).is_some(),
         }
     }
 
@@ -156,7 +158,7 @@ impl Operations {
     /// its last ballot, and then take a round each, whereas changes share their rounds.
     pub(crate) fn note_waiting(&mut self, owner: &Owner, part: &Part<'_>) {
         if let KeyOperation::Change { .. } = part.key_operation
-            && let Some(place) = self.combined.place_of(owner.session, part)
+            && let Some(place) = self.combined.place_of(owner.client.session, part)
         {
             self.combined.make_change(place);
         }
@@ -167,7 +169,7 @@ impl Operations {
     fn shared_read(&self, part: &Part<'_>) -> Option<(ClientTag, u64)> {
         let client = self.coordinator.unsent_read(part.key, part.hash, part.context)?;
         let (last, count) = self.outbox.last_waiter(client)?;
-        (count < READERS_MAX).then_some((client, last.session))
+        (count < READERS_MAX).then_some((client, last.client.session))
     }
 
     /// Starts the writes that clients have requested in this turn.

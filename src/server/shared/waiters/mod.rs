@@ -102,9 +102,11 @@ impl Waiters {
     #[inline]
     pub(crate) fn note_program(
         &self,
-        (program, is_blocked): (&Program, bool),
+        program: &Program,
+        is_blocked: bool,
         writes: &Writes,
-        (store, now): (&Store, Timestamp),
+        store: &Store,
+        now: Timestamp,
         notices: &mut Notices,
     ) {
         for written in writes.as_slice() {

@@ -186,14 +186,14 @@ impl Connections {
                 return Ok(Awaited::all_nodes(engine));
             }
             ChannelQuery::Subscribe(kind, names) => {
-                subscribers.subscribe(engine, (slot, kind), &names, replies)?;
+                subscribers.subscribe(engine, slot, kind, &names, replies)?;
                 // The rules of the user may have changed since the command was checked.
                 let user = connection.session.restricted_user();
                 let is_allowed = user.is_none_or(|user| names.iter().all(|name| user.may_keep(kind, name)));
                 connection.session.closing |= !is_allowed;
             }
             ChannelQuery::Unsubscribe(kind, names) => {
-                subscribers.unsubscribe(engine, (slot, kind), names, Some(replies));
+                subscribers.unsubscribe(engine, slot, kind, names, Some(replies));
             }
             ChannelQuery::Reset => {
                 subscribers.remove(engine, slot);

@@ -95,7 +95,8 @@ impl Subscribers {
     pub(super) fn subscribe(
         &mut self,
         engine: &Engine,
-        (slot, kind): (usize, Subscription),
+        slot: usize,
+        kind: Subscription,
         names: &[Bytes],
         confirmations: &mut Confirmations<'_>,
     ) -> Result<(), ChannelError> {
@@ -130,7 +131,8 @@ impl Subscribers {
     pub(super) fn unsubscribe(
         &mut self,
         engine: &Engine,
-        (slot, kind): (usize, Subscription),
+        slot: usize,
+        kind: Subscription,
         mut names: Vec<Bytes>,
         mut confirmations: Option<&mut Confirmations<'_>>,
     ) {
@@ -168,7 +170,7 @@ impl Subscribers {
     pub(super) fn remove(&mut self, engine: &Engine, slot: usize) {
         for kind in Subscription::ALL {
             if self.counts(slot)[kind as usize] > 0 {
-                self.unsubscribe(engine, (slot, kind), Vec::new(), None);
+                self.unsubscribe(engine, slot, kind, Vec::new(), None);
                 engine.publishing.set_due(true);
             }
         }

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use crate::command::tracking_error::TrackingError;
 use crate::server::execute::engine::Engine;
 use crate::server::replication::Replication;
+use crate::server::session::ConnectionId;
 use crate::server::session::tracking::Tracking;
 use crate::server::session::transaction::Stage;
 use crate::server::shared::tracking::{Recipient, Search};
@@ -49,7 +50,7 @@ impl Connections {
     ) -> Result<(), TrackingError> {
         let recipient = search.map(|search| search.found.get().cloned().ok_or(TrackingError::NoRecipient));
         let session = &mut self.slab[slot].session;
-        engine.tracker.add((slot, session.id), &tracking, recipient.transpose()?)?;
+        engine.tracker.add(ConnectionId { slot, session: session.id }, &tracking, recipient.transpose()?)?;
         // The reads of the same transaction have run already, and were not recorded.
         if session.stage() == Stage::Replying {
             engine.tracker.invalidate_client(slot);

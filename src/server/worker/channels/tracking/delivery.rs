@@ -13,6 +13,7 @@ use crate::protocol::resp::{RespVersion, reply};
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::net::output::Output;
+use crate::server::session::ConnectionId;
 use crate::server::session::Session;
 use crate::server::shared::tracking::{Invalidations, lock};
 use crate::server::worker::connections::Connections;
@@ -26,14 +27,14 @@ impl Connections {
         let mut held_bytes = 0;
         for slot in mem::take(&mut engine.tracker.due) {
             let Some(connection) = self.slab.get(slot) else { continue };
-            let session = connection.session.id;
+            let id = connection.id(slot);
             // A command that blocks must not hold up invalidations.
-            let writes = engine.tracker.client(slot, session).is_some_and(|client| client.writes);
+            let writes = engine.tracker.client(id).is_some_and(|client| client.writes);
             if self.takes_invalidations(slot, writes) {
                 self.release_invalidations(engine, slot);
                 self.channels.deliveries.written.insert(slot);
             } else {
-                held_bytes += engine.tracker.client(slot, session).map_or(0, |client| client.held.bytes());
+                held_bytes += engine.tracker.client(id).map_or(0, |client| client.held.bytes());
                 engine.tracker.due.insert(slot);
             }
         }
@@ -92,7 +93,10 @@ impl Connections {
 
 /// Writes the invalidations of a client whose output ends with a complete reply, or passes them to its recipient.
 pub(super) fn release(engine: &mut Engine, slot: usize, session: &mut Session, output: &mut Output) {
-    let Some(client) = engine.tracker.client(slot, session.id).filter(|client| !client.held.is_empty())
+    let Some(client) = engine
+        .tracker
+        .client(ConnectionId { slot, session: session.id })
+        .filter(|client| !client.held.is_empty())
     else {
         return;
     };

@@ -11,6 +11,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::execute::pause::Pause;
 use crate::server::net::output::Output;
 use crate::server::replication::{Finished, KeptReply, Replication};
+use crate::server::session::ConnectionId;
 use crate::server::session::Session;
 use crate::server::session::tracking::{Exception, Mode};
 use crate::server::session::transaction::Stage;
@@ -97,7 +98,7 @@ impl Connections {
         };
         // A ballot is the version of all changes of its round, also of those that come after this request.
         let version = version.filter(|version| !version.is_ballot());
-        engine.tracker.note_reply(reply_to.connection, reply_to.session, reply_to.sequence, version);
+        engine.tracker.note_reply(reply_to.client, reply_to.sequence, version);
     }
 }
 
@@ -122,7 +123,7 @@ fn note_command(
         Some(MULTI) if is_exception => Exception::Transaction,
         _ => Exception::None,
     };
-    if let Some(client) = engine.tracker.client(slot, client) {
+    if let Some(client) = engine.tracker.client(ConnectionId { slot, session: client }) {
         client.writes = id.is_some_and(|id| entry(id).writes() && !reads(entry(id)));
     }
     let mut keys = Keys { slot, records: tracking.records(is_exception), left: COMMAND_KEYS_MAX };
