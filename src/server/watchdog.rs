@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::config::metrics::COLLECTION_PAUSE;
 use crate::server::machine::threads;
 use crate::server::shared::Shared;
+use crate::server::shared::census::{Wanted, collect};
 use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::collection::{Wanted, collect};
 use crate::server::shared::messages::ToControl;
 
 /// Starts to call `report` at this interval.

@@ -104,7 +104,7 @@ impl LockedShards<'_> {
             if let Some(value) = edits.whole()
                 && entry
                     .cell_mut()
-                    .is_some_and(|it| it.change_in_place(version, (expires_at, value_type), 0, value))
+                    .is_some_and(|it| it.change_in_place(version, expires_at, value_type, 0, value))
             {
                 entry.record_change();
                 continue;

@@ -28,7 +28,7 @@ use crate::server::execute::pause::Pause;
 use crate::server::execute::query::Query;
 use crate::server::machine::log_level::{log_level, set_log_level};
 use crate::server::machine::{memory, process};
-use crate::server::shared::collection::Forget;
+use crate::server::shared::census::Forget;
 use crate::server::shared::saving::Saving;
 use crate::space::DATABASES;
 

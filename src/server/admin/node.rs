@@ -14,7 +14,7 @@ use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
 use crate::server::execute::query::Query;
-use crate::server::shared::collection::Forget;
+use crate::server::shared::census::Forget;
 
 const LATENCY_HELP: &[&str] = &[
     "LATENCY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",

@@ -15,7 +15,7 @@ use crate::message::control::ControlMessage;
 use crate::message::topology::NodeState;
 use crate::server::control::core::Core;
 use crate::server::control::lines::Source;
-use crate::server::shared::collection::{ClusterSearch, Collection, Sought, Wanted, copy_of};
+use crate::server::shared::census::{Census, ClusterSearch, Sought, Wanted, copy_of};
 use crate::server::shared::description::survey::own_report;
 use crate::server::shared::messages::ToWorker;
 use crate::types::{NodeNumber, Timestamp};
@@ -27,9 +27,9 @@ use chronicle::Chronicle;
 pub(super) struct Inspection {
     last_id: u32,
     searches: BTreeMap<u32, Weak<ClusterSearch>>,
-    /// The latest request of each node for the slow log, and the collection that answers them all.
+    /// The latest request of each node for the slow log, and the census that answers them all.
     slow_requests: BTreeMap<NodeNumber, u32>,
-    slow_log: Option<Arc<Collection>>,
+    slow_log: Option<Arc<Census>>,
     tell_at: Timestamp,
     /// The progress that the others know, in thousandths.
     told_permille: u16,
@@ -87,10 +87,10 @@ impl Inspection {
     /// Collects the slow logs of the workers, and sends the latest entries to the nodes that have asked.
     fn send_slow_log(&mut self, core: &mut Core) {
         self.slow_log.get_or_insert_with(|| {
-            Collection::begin(None, Wanted { slow_log: true, ..Wanted::default() }, &core.shared.mailboxes)
+            Census::begin(None, Wanted { slow_log: true, ..Wanted::default() }, &core.shared.mailboxes)
         });
-        let Some(collection) = self.slow_log.take_if(|collection| collection.is_complete()) else { return };
-        let mut entries = collection.merged_parts().unwrap_or_default().slow;
+        let Some(census) = self.slow_log.take_if(|census| census.is_complete()) else { return };
+        let mut entries = census.merged_parts().unwrap_or_default().slow;
         entries.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.id));
         entries.truncate(KEYS_SHOWN);
         for (node, id) in std::mem::take(&mut self.slow_requests) {

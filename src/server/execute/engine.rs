@@ -26,7 +26,7 @@ use crate::server::execute::workbench::Workbench;
 use crate::server::machine::clock::Clock;
 use crate::server::session::transaction::QueueLimit;
 use crate::server::shared::Shared;
-use crate::server::shared::collection::Forget;
+use crate::server::shared::census::Forget;
 use crate::server::shared::key_samples::KeySamples;
 use crate::server::shared::slow_log::SlowLog;
 use crate::server::shared::waiters::notices::Notices;

@@ -3,7 +3,7 @@
 use crate::message::RequestId;
 use crate::program::wait::Unblocking;
 use crate::server::session::client_filter::ClientFilter;
-use crate::server::shared::collection::Forget;
+use crate::server::shared::census::Forget;
 
 /// A query; its connection waits for the answer.
 #[derive(Debug)]

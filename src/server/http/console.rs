@@ -25,8 +25,8 @@ use crate::metrics::Histograms;
 use crate::metrics::Recorder;
 use crate::server::admin::info::stats_counters;
 use crate::server::shared::Shared;
+use crate::server::shared::census::{Collected, Sought, Wanted, collect, copy_of, search};
 use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::collection::{Collected, Sought, Wanted, collect, copy_of, search};
 use crate::server::shared::description::survey::{health_of, own_report, survey};
 use crate::types::{Level, NodeNumber, Timestamp, WallTime};
 

@@ -42,7 +42,7 @@ use crate::metrics::Histograms;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::process::spares_files;
 use crate::server::shared::Shared;
-use crate::server::shared::collection::{Wanted, collect};
+use crate::server::shared::census::{Wanted, collect};
 
 /// What requests are answered from.
 struct Endpoint {

@@ -14,7 +14,7 @@ use crate::server::machine::sockets::TcpStream;
 use crate::server::net::stream::Stream;
 use crate::server::session::ConnectionId;
 use crate::server::session::password::Account;
-use crate::server::shared::collection::{ClusterSearch, Collection};
+use crate::server::shared::census::{Census, ClusterSearch};
 use crate::server::shared::published_view::PublishedView;
 use crate::server::shared::users::Login;
 use crate::types::{Epoch, Timestamp, WallTime};
@@ -31,9 +31,9 @@ pub(crate) enum PortKind {
 pub(crate) enum ToWorker {
     /// Serve this connection of the client at this address.
     Serve(TcpStream, PortKind, Option<SocketAddr>),
-    /// Add your data to a collection.
-    Collect(Arc<Collection>),
-    /// A collection of yours is complete.
+    /// Add your data to a census.
+    Collect(Arc<Census>),
+    /// A census of yours is complete.
     Collected,
     /// Adopt this view of the cluster.
     Adopt(Arc<PublishedView>),

@@ -4,9 +4,9 @@
 
 pub(crate) mod aside;
 pub(crate) mod background;
+pub(crate) mod census;
 pub(crate) mod channels;
 pub(crate) mod cluster;
-pub(crate) mod collection;
 pub(crate) mod description;
 pub(crate) mod events;
 pub(crate) mod freeing;

@@ -1,7 +1,7 @@
 //! Answers queries that need data of all workers.
 //!
 //! Invariant: a query is answered once, by the worker of its client, with data that every worker has collected after
-//! the request. Meanwhile the connection waits, and the order of its replies is kept. A worker runs one collection at a
+//! the request. Meanwhile the connection waits, and the order of its replies is kept. A worker runs one census at a
 //! time; further queries wait for the next one and share equal lists of connections. A turn answers a bounded number of
 //! queries. A worker with a full mailbox is skipped. If the message that all data is present is lost, the next
 //! housekeeping notices it.
@@ -29,7 +29,7 @@ use crate::server::session::ConnectionId;
 use crate::server::session::client_filter::ClientFilter;
 use crate::server::session::password::Account;
 use crate::server::session::readiness::Readiness;
-use crate::server::shared::collection::{Collected, Collection, Forget, Wanted};
+use crate::server::shared::census::{Census, Collected, Forget, Wanted};
 use crate::server::shared::messages::{Requester, ToWorker};
 use crate::server::shared::slow_log;
 use crate::server::shared::users::{Actor, Login, LoginReply, UserTask};
@@ -49,7 +49,7 @@ struct PendingQuery {
 }
 
 impl PendingQuery {
-    /// Adds the data that the query needs to `wanted`; returns `false` if one collection cannot have more.
+    /// Adds the data that the query needs to `wanted`; returns `false` if one census cannot have more.
     fn add_to(&mut self, wanted: &mut Wanted) -> bool {
         let has_room =
             wanted.lists.len() + wanted.kills.len() + wanted.unblocks.len() < work::FILTERS_AT_ONCE_MAX;
@@ -112,11 +112,11 @@ impl Merged {
 pub(super) struct Queries {
     /// Index of the worker.
     index: usize,
-    /// The present or last collection.
-    collection: Option<Arc<Collection>>,
+    /// The present or last census.
+    census: Option<Arc<Census>>,
     merged: Option<Merged>,
     served: VecDeque<PendingQuery>,
-    /// Queries that wait for the next collection.
+    /// Queries that wait for the next census.
     waiting: VecDeque<PendingQuery>,
     /// Errors that are delayed.
     denied: Vec<Denied>,
@@ -135,7 +135,7 @@ struct Denied {
 impl Queries {
     pub(super) fn new(index: usize) -> Self {
         let (served, waiting, denied) = (VecDeque::new(), VecDeque::new(), Vec::new());
-        Self { index, collection: None, merged: None, served, waiting, denied, changes: Changes::default() }
+        Self { index, census: None, merged: None, served, waiting, denied, changes: Changes::default() }
     }
 
     /// Whether there are more queries to answer than fit into a turn.
@@ -266,10 +266,10 @@ impl Queries {
         self.denied.push(Denied { at, client, dialect, error });
     }
 
-    /// Answers queries with the collected data, and starts the next collection.
+    /// Answers queries with the collected data, and starts the next census.
     #[inline]
     pub(super) fn attend(&mut self, worker: &mut QueryContext<'_>) {
-        if self.collection.is_some() || self.merged.is_some() || !self.waiting.is_empty() {
+        if self.census.is_some() || self.merged.is_some() || !self.waiting.is_empty() {
             self.collect(worker);
         }
         if self.changes.has_surveys() {
@@ -279,20 +279,19 @@ impl Queries {
 
     #[cold]
     fn collect(&mut self, worker: &mut QueryContext<'_>) {
-        if self.collection.is_none() && self.merged.is_none() {
+        if self.census.is_none() && self.merged.is_none() {
             let mut wanted = Wanted::default();
             while let Some(pending) = self.waiting.front_mut()
                 && pending.add_to(&mut wanted)
             {
                 self.served.extend(self.waiting.pop_front());
             }
-            self.collection =
-                Some(Collection::begin(Some(self.index), wanted, &worker.engine.shared.mailboxes));
+            self.census = Some(Census::begin(Some(self.index), wanted, &worker.engine.shared.mailboxes));
         }
-        let complete = |collection: &mut Arc<Collection>| collection.is_complete();
-        if let Some(collection) = self.collection.take_if(complete) {
-            let own = worker.look_up(&collection.wanted);
-            self.merged = Some(Merged::of(collection.merged(own)));
+        let complete = |census: &mut Arc<Census>| census.is_complete();
+        if let Some(census) = self.census.take_if(complete) {
+            let own = worker.look_up(&census.wanted);
+            self.merged = Some(Merged::of(census.merged(own)));
         }
         let Some(merged) = &self.merged else { return };
         let mut budget = Budget::new(work::STEPS);
@@ -343,11 +342,11 @@ pub(super) struct QueryContext<'w> {
 }
 
 impl QueryContext<'_> {
-    /// Adds this worker's data to another worker's collection.
-    pub(super) fn contribute(&mut self, collection: &Collection) {
-        let known = self.look_up(&collection.wanted);
-        if collection.add(known)
-            && let Some(pending) = collection.requester
+    /// Adds this worker's data to another worker's census.
+    pub(super) fn contribute(&mut self, census: &Census) {
+        let known = self.look_up(&census.wanted);
+        if census.add(known)
+            && let Some(pending) = census.requester
         {
             // If the mailbox is full nothing is lost: the other worker checks periodically.
             let _ = self.engine.shared.mailboxes[pending].send(ToWorker::Collected);

@@ -273,7 +273,7 @@ mod tests {
         let (mode, exception, prefixes) = (Mode::Reads, Exception::None, Vec::new());
         let tracking =
             Tracking { mode, exception, skips_own: false, redirection: 0, is_broken: false, prefixes };
-        tracker.add((0, 7), &tracking, None).unwrap();
+        tracker.add(ConnectionId { slot: 0, session: 7 }, &tracking, None).unwrap();
         (0..100).for_each(|name| tracker.note_read(0, &[name], None));
         let Client { id, held, .. } = &tracker.clients[&0];
         let is_told = |name: u8| held.names().unwrap().contains(&[name][..]);

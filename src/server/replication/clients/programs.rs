@@ -400,8 +400,8 @@ impl Programs {
                 transaction::Output::Reply { tag, result }
                     if self.clients[tag.0].recipient == Recipient::Try =>
                 {
-                    let ReplyTo { session, sequence, .. } = self.clients.remove(tag.0);
-                    self.tried.push(((session, sequence), result));
+                    let ReplyTo { client, sequence, .. } = self.clients.remove(tag.0);
+                    self.tried.push(((client.session, sequence), result));
                 }
                 transaction::Output::Reply { tag, result } => {
                     let outbox = &mut operations.outbox;

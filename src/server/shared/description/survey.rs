@@ -12,8 +12,8 @@ use crate::config::metrics::COLLECTION_TIMEOUT;
 use crate::message::control::ControlMessage;
 use crate::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
 use crate::server::shared::Shared;
+use crate::server::shared::census::{ClusterSearch, Sought};
 use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::collection::{ClusterSearch, Sought};
 use crate::server::shared::description::describe;
 use crate::types::{NodeNumber, Timestamp};
 

@@ -80,7 +80,7 @@ impl Collected {
 }
 
 /// A round of collecting data from the other workers.
-pub(crate) struct Collection {
+pub(crate) struct Census {
     /// The worker that is told when all parts are present; `None` for a thread that looks itself.
     pub(crate) requester: Option<usize>,
     pub(crate) wanted: Wanted,
@@ -88,8 +88,8 @@ pub(crate) struct Collection {
     missing: AtomicUsize,
 }
 
-impl Collection {
-    /// Returns a collection that waits for `others` workers.
+impl Census {
+    /// Returns a census that waits for `others` workers.
     pub(crate) fn new(requester: Option<usize>, wanted: Wanted, others: usize) -> Self {
         Self { requester, wanted, parts: ArrayQueue::new(others.max(1)), missing: AtomicUsize::new(others) }
     }
@@ -101,13 +101,13 @@ impl Collection {
         workers: &[Mailbox<ToWorker>],
     ) -> Arc<Self> {
         let others = workers.iter().enumerate().filter(|(index, _)| Some(*index) != requester);
-        let collection = Arc::new(Self::new(requester, wanted, others.clone().count()));
+        let census = Arc::new(Self::new(requester, wanted, others.clone().count()));
         for (_, mailbox) in others {
-            if mailbox.send(ToWorker::Collect(Arc::clone(&collection))).is_err() {
-                collection.leave_out();
+            if mailbox.send(ToWorker::Collect(Arc::clone(&census))).is_err() {
+                census.leave_out();
             }
         }
-        collection
+        census
     }
 
     /// Adds a worker's part; returns `true` if it was the last one.
@@ -143,20 +143,20 @@ impl Collection {
 
 /// Collects data of all workers for another thread; `None` if one of them does not answer in time.
 pub(crate) async fn collect(workers: &[Mailbox<ToWorker>], wanted: Wanted) -> Option<Collected> {
-    let collection = Arc::new(Collection::new(None, wanted, workers.len()));
+    let census = Arc::new(Census::new(None, wanted, workers.len()));
     let complete = async {
         for worker in workers {
             // A full mailbox is one of a busy worker, which is about to empty it.
-            while worker.send(ToWorker::Collect(Arc::clone(&collection))).is_err() {
+            while worker.send(ToWorker::Collect(Arc::clone(&census))).is_err() {
                 tokio::time::sleep(COLLECTION_PAUSE).await;
             }
         }
-        while !collection.is_complete() {
+        while !census.is_complete() {
             tokio::time::sleep(COLLECTION_PAUSE).await;
         }
     };
     tokio::time::timeout(COLLECTION_TIMEOUT, complete).await.ok()?;
-    collection.merged_parts()
+    census.merged_parts()
 }
 
 /// What other nodes are asked for.
@@ -267,8 +267,8 @@ mod tests {
             runtime.spawn(async move {
                 loop {
                     for worker in &others[..turning] {
-                        if let Some(ToWorker::Collect(collection)) = worker.receive() {
-                            collection.add(Collected::default());
+                        if let Some(ToWorker::Collect(census)) = worker.receive() {
+                            census.add(Collected::default());
                         }
                     }
                     tokio::time::sleep(COLLECTION_PAUSE).await;
