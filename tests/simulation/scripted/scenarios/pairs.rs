@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use annulus::cluster::coordinator::{Action, Ask, ClientTag, Coordinator, Effect, Effects};
+use annulus::cluster::coordinator::{Action, Ask, ClientTag, Coordinator, Effect, Effects, KeyReply};
 use annulus::message::peer::{Cell, Content, Summary};
 use annulus::seeded_bug::SeededBug;
 use annulus::store::Store;
@@ -20,7 +20,10 @@ struct Node<'s> {
 
 impl Effects for Node<'_> {
     fn emit(&mut self, effect: Effect<'_>) {
-        self.sink.emit(effect);
+        match effect {
+            Effect::Reply { outcome: Ok(KeyReply::Same), .. } => self.sink.told.push("confirmed".into()),
+            _ => self.sink.emit(effect),
+        }
     }
 
     fn expect_local_read(&mut self, _: KeyHash) -> bool {
@@ -133,4 +136,26 @@ fn the_third_replica_is_asked_if_the_other_one_is_late_or_its_link_breaks() {
     cut.coordinator.adopt(Arc::new(without), &mut cut.node);
     cut.coordinator.link_lost(partner, &mut cut.node);
     assert_eq!(cut.finish(&[partner]), ["reads 5", "2 asked"]);
+}
+
+#[test]
+fn a_local_cell_is_confirmed_or_refused_and_never_repaired() {
+    let confirm = |stage: &Stage, cell: Cell<'_>, durable| {
+        let [own, partner, _] = replicas();
+        let (mut coordinator, sink) = coordinator(view(own, &replicas()), 2, 0);
+        let mut node = Node { store: stage.store(own), sink };
+        let (hash, context) = (node.store.hash(KEY), RequestContext { level: Level::Linearizable, durable });
+        let ask = Ask { client: ClientTag(0), key: KEY, hash, context, action: Action::Get };
+        coordinator.confirm_local_cell(&ask, partner, Some(cell.summary()), &mut node);
+        Reader { stage, coordinator, node, partner }.finish(&[])
+    };
+    let stage = agreeing();
+    assert_eq!(confirm(&stage, cell(300, b"5"), false), ["confirmed", "1 asked"]);
+    assert_eq!(confirm(&stage, cell(300, b"5"), true), ["refused", "1 asked"], "the replicas have no disks");
+    // A long string cannot be read at once, so the local replica gets a request too.
+    let long = vec![b'x'; 1 << 20];
+    stage.put(&replicas(), KEY, cell(200, &long));
+    assert_eq!(confirm(&stage, cell(200, &long), false), ["confirmed", "2 asked"]);
+    stage.put(&replicas()[1..], KEY, cell(100, b"6"));
+    assert_eq!(confirm(&stage, cell(200, &long), false), ["refused", "1 asked"]);
 }
