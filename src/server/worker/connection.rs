@@ -148,6 +148,14 @@ impl Connection {
         self.session.set_monitored(shared.monitors.are_present());
     }
 
+    /// Has what this thread does next wait for the changes of its earlier requests, so that no message overtakes them.
+    #[inline]
+    pub(crate) fn follow_unsaved(&self, engine: &Engine) {
+        if self.unsaved > 0 {
+            engine.shared.store.journal().wait_for(self.unsaved);
+        }
+    }
+
     /// Whether a request is being processed elsewhere.
     #[inline]
     pub(crate) fn awaits_answer(&self) -> bool {

@@ -65,8 +65,7 @@ impl Connections {
         pending: &mut WaitingProgram,
     ) -> Option<Result<Outcome, CommandError>> {
         let connection = self.slab.client(pending.client);
-        // Its messages must not overtake the changes of its client's earlier requests.
-        connection.iter().for_each(|it| engine.shared.store.journal().wait_for(it.unsaved));
+        connection.iter().for_each(|connection| connection.follow_unsaved(engine));
         Store::set_author(connection.and_then(|it| it.session.tracking()).map(|_| pending.client.session));
         let result = pending.deferred.resume(engine);
         Store::set_author(None);

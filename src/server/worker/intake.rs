@@ -194,10 +194,7 @@ impl Intake {
             (_, None) => &[],
         };
         engine.peer = connection.peer;
-        if connection.unsaved > 0 {
-            // Its messages must not overtake the changes of its earlier requests.
-            engine.shared.store.journal().wait_for(connection.unsaved);
-        }
+        connection.follow_unsaved(engine);
         let mut ran = Ran { batch, input, requests: span.first..span.end, slot };
         let waits = if engine.budget.is_spent() { ran.leave_long(engine, consumed) } else { None };
         let high = output_bytes_max(&engine.limits, length);

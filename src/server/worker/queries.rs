@@ -189,7 +189,7 @@ impl Queries {
                 self.changes.request(engine, connections, (requester, actor(connections)), command, true);
             }
             Pause::Silent(pause) => {
-                self.ask(Asked { client, peer, pause: *pause }, engine, connections, unfinished)
+                self.ask(Asked { client, peer, pause: *pause }, engine, connections, unfinished);
             }
             Pause::Survey => self.changes.survey(engine, connections, requester, None),
             Pause::Query(query) => {
