@@ -1,6 +1,6 @@
 //! The set of cells against which a command is evaluated.
 
-use crate::command::CommandError;
+use crate::command::error::CommandError;
 use crate::command::mutation::{Current, Mutation};
 use crate::patch::View;
 use crate::types::Version;

@@ -95,12 +95,16 @@ impl Writes {
     }
 
     /// Forgets all writes, and frees large buffers.
+    #[inline]
     pub(crate) fn clear(&mut self) {
         if self.count > KEPT_KEYS_MAX || self.bytes > 16 * KEPT_BYTES_MAX {
             *self = Self::default();
+        } else if self.count > 0 {
+            for written in &mut self.entries[..self.count] {
+                written.new.base = None;
+            }
+            self.places.clear();
         }
-        self.entries[..self.count].iter_mut().for_each(|written| written.new.base = None);
-        self.places.clear();
         (self.count, self.bytes, self.demand) = (0, 0, Demand::default());
     }
 

@@ -1,9 +1,9 @@
 //! BITOP: combines several values bit by bit and stores the result.
 
-use crate::command::Reply;
 use crate::command::cells::Cells;
 use crate::command::error::CommandError;
 use crate::command::mutation::{Current, Mutation, NewValue};
+use crate::command::reply::Reply;
 use crate::command::string::bits::{self, Combination};
 use crate::config::work::BYTES_PER_STEP;
 use crate::protocol::resp::request::Arguments;

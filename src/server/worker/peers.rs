@@ -248,7 +248,10 @@ fn deliver(connections: &mut Connections, finished: &mut Finished, short: &[u8],
         connection.session.last_write = connection.session.last_write.after(reply_to.level, result);
     }
     let first = before == 0 && output.waiting_bytes() > 0;
-    let resumes = matches!(connection.session.readiness, Readiness::BehindReplies(until) if pending_replies.has_reached(until));
+    let resumes = match connection.session.readiness {
+        Readiness::BehindReplies(until) => pending_replies.has_reached(until),
+        _ => false,
+    };
     if resumes {
         connection.session.readiness = Readiness::Ready;
     }
