@@ -150,7 +150,7 @@ impl Evaluator {
         let Outcome { reply: out, effects, selected, blocked, refusals, databases, .. } = outcome;
         refusals.clear();
         databases.clear();
-        let (start, space) = (out.len(), setting.space);
+        let space = setting.space;
         let mut run = Run {
             program,
             cells,
@@ -170,26 +170,7 @@ impl Evaluator {
             walk: None,
             time: None,
         };
-        if setting.is_block {
-            reply::array_head(out, program.commands.len());
-        }
-        for (number, arguments) in program.commands.iter().enumerate() {
-            run.at = out.len() - start;
-            if !setting.is_block && run.scripts > 0 && !run.has_time_for_series() {
-                break;
-            }
-            run.command_of_client(interpreter, &arguments, out);
-            if out.len() - start > limits.reply_bytes_max {
-                run.end(ProgramError::ReplyTooLong(limits.reply_bytes_max));
-            }
-            // The clock is not read for the few commands of most transactions.
-            if number % 8 == 7 {
-                run.check_limits();
-            }
-            if run.has_ended() {
-                break;
-            }
-        }
+        run.all_commands(interpreter, out);
         if meter.is_spent() {
             return Err(Unfinished::Large);
         }
@@ -305,6 +286,46 @@ impl Run<'_> {
         Some(forbidden)
     }
 
+    /// Evaluates the commands of the program, until one ends it.
+    #[inline(always)]
+    fn all_commands(&mut self, interpreter: &mut Interpreter, out: &mut Vec<u8>) {
+        let (program, start, reply_bytes_max) = (self.program, out.len(), self.limits.reply_bytes_max);
+        if program.setting.is_block {
+            reply::array_head(out, program.commands.len());
+        }
+        let mut evaluated = 0;
+        for arguments in program.commands.iter() {
+            self.at = out.len() - start;
+            if arguments.get(0).is_none() {
+                self.leave_to_connection();
+                continue;
+            }
+            if !program.setting.is_block && self.scripts > 0 && !self.has_time_for_series() {
+                break;
+            }
+            self.command_of_client(interpreter, &arguments, out);
+            if out.len() - start > reply_bytes_max {
+                self.end(ProgramError::ReplyTooLong(reply_bytes_max));
+            }
+            // The clock is not read for the few commands of most transactions.
+            evaluated += 1;
+            if evaluated % 8 == 0 {
+                self.check_limits();
+            }
+            if self.has_ended() {
+                break;
+            }
+        }
+    }
+
+    /// Reports the place of a command without words.
+    fn leave_to_connection(&mut self) {
+        if self.program.setting.is_block {
+            self.databases.push(self.space);
+        }
+        self.effects.push((self.at, Effect::Command));
+    }
+
     /// Evaluates a command of the program itself.
     fn command_of_client(
         &mut self,
@@ -312,12 +333,8 @@ impl Run<'_> {
         arguments: &Arguments<'_>,
         out: &mut Vec<u8>,
     ) {
-        let Some(name) = arguments.get(0) else {
-            self.databases.push(self.space);
-            return self.effects.push((self.at, Effect::Command));
-        };
         // The node of the client has checked name and arity, but it may run another release.
-        let Some(id) = find(name).filter(|id| entry(*id).fits(arguments.len())) else {
+        let Some(id) = find(&arguments[0]).filter(|id| entry(*id).fits(arguments.len())) else {
             return reply::error(out, CommandError::Unknown.text(""));
         };
         let (spec, resp) = (entry(id), self.program.setting.resp);
