@@ -247,7 +247,14 @@ pub(super) fn plan(target: &Target, change: &[String]) -> Result<ExitCode, CliEr
     let (bytes, room) = (survey.bytes_of_ring(), survey.room(&plan));
     let mut value: Value = json!(plan);
     (value["bytes"], value["room"]) = (json!(bytes), json!(room));
-    print(target.json, &value, || words(&plan, bytes, &room, survey.cluster.settings.replication_factor))
+    let factor = factor_after(change).unwrap_or(survey.cluster.settings.replication_factor);
+    print(target.json, &value, || words(&plan, bytes, &room, factor))
+}
+
+/// The replication factor that a change sets, if any.
+fn factor_after(change: &[String]) -> Option<u8> {
+    let [word, factor] = change else { return None };
+    factor.parse().ok().filter(|_| word.eq_ignore_ascii_case("replicas"))
 }
 
 fn words(plan: &RingPlan, bytes: f64, rooms: &[NodeRoom], factor: u8) -> String {
@@ -301,6 +308,9 @@ mod tests {
             told.contains("2 replicas instead of 3: fewer nodes than the replication factor remain"),
             "{told}"
         );
+        let factor = factor_after(&["replicas".into(), "2".into()]).unwrap_or(3);
+        assert!(!words(&plan, 4096.0, &[], factor).contains("fewer nodes"), "two replicas are wanted");
+        assert_eq!(factor_after(&["leave".into(), "2".into()]), None);
         assert!(
             told.contains("have their data back: n2") && told.contains("50.0% of the keys would be"),
             "{told}"
