@@ -58,7 +58,7 @@ pub(crate) enum Stopped {
     #[error("ERR script used more than {} of memory and was stopped; nothing was changed", size(*.bytes_max))]
     Memory { bytes_max: usize },
     #[error(
-        "ERR script nested deeper than {DEPTH_MAX} levels of data, 200 calls through libraries or 20000 calls in Lua \
+        "ERR script nested deeper than {DEPTH_MAX} levels of data, 200 calls through libraries or 16000 calls in Lua \
          and was stopped; nothing was changed"
     )]
     Depth,

@@ -186,3 +186,16 @@ fn pipelined_commands_of_collections_share_rounds_and_fail_one_by_one() {
     (0..300).for_each(|number| assert_eq!(client.reply(), Reply::Bulk(number.to_string().into())));
     assert!(client.info("programs_at_proposer") - before < 100);
 }
+
+#[test]
+fn one_kill_ends_a_script_that_lacks_some_of_its_keys() {
+    let cluster = Cluster::start(3);
+    let (mut running, mut other) = (cluster.resp(0), cluster.resp(0));
+    for keys in [&["0"][..], &["2", "a", "b"]] {
+        running.send(&request(&[&["EVAL", "redis.call('SET', 'a', 1) while true do end"], keys].concat()));
+        wait_until("the script is killed", || other.call(&["SCRIPT", "KILL"]) == Reply::ok());
+        let error = running.reply().error();
+        assert!(error.starts_with("ERR Script killed"), "{keys:?}: {error}");
+        assert_eq!(other.call(&["GET", "a"]), Reply::Null);
+    }
+}

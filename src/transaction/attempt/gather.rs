@@ -239,6 +239,11 @@ impl Attempt {
             self.fail(ProgramError::TooManyKeys(keys_max));
         } else if let [Member { result: Err(Unfinished::Listing(..)), .. }] = self.members[..] {
             self.setback = Some(Setback::Crowded);
+        } else if let [Member { result: Err(Unfinished::Failed(ProgramError::Killed)), .. }] =
+            self.members[..]
+        {
+            // It must not run again when the keys that it has lacked are at hand.
+            self.fail(ProgramError::Killed);
         }
         true
     }
