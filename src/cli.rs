@@ -25,7 +25,7 @@ mod values;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::builder::{FalseyValueParser, OsStringValueParser, TypedValueParser, UnknownArgumentValueParser};
+use clap::builder::{FalseyValueParser, UnknownArgumentValueParser};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
 pub use crate::config::Durability;
@@ -139,7 +139,6 @@ pub struct NodeArguments {
     /// Configuration file, in the format of `annulus config default`. Environment variables and options on the command
     /// line take precedence.
     #[arg(long, env = "ANNULUS_CONFIG", hide_env_values = true, value_name = "FILE")]
-    #[arg(value_parser = OsStringValueParser::new().map(PathBuf::from))]
     config: Option<PathBuf>,
 
     /// Stop cleanly when standard input is closed, which happens when the process that started this node ends.
@@ -198,9 +197,7 @@ impl NodeArguments {
     /// Reads the file, if there is one, and combines it with the options of this process.
     #[must_use]
     pub fn configuration(&self) -> Configuration {
-        // An empty variable counts as unset, like those of the other options.
-        let path = self.config.as_deref().filter(|path| !path.as_os_str().is_empty());
-        let (file, problems) = path.map(file::read).unwrap_or_default();
+        let (file, problems) = self.config.as_deref().map(file::read).unwrap_or_default();
         Configuration::new(file, problems, &self.options)
     }
 }

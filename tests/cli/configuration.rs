@@ -82,12 +82,7 @@ fn what_a_node_lacks_on_its_machine_is_found_before_it_starts() {
 
 #[test]
 fn options_are_taken_from_the_environment() {
-    let environment = [
-        ("ANNULUS_WORKERS", "3"),
-        ("ANNULUS_STOP_AT_EOF", "1"),
-        ("ANNULUS_HTTP_LISTEN", ""),
-        ("ANNULUS_CONFIG", ""),
-    ];
+    let environment = [("ANNULUS_WORKERS", "3"), ("ANNULUS_STOP_AT_EOF", "1"), ("ANNULUS_HTTP_LISTEN", "")];
     let workers = |arguments: &[&str]| {
         let log = log_in_json(arguments, &environment);
         let start = log.into_iter().find(|line| line["message"] == "starting").expect("it says so");
