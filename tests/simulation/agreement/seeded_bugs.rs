@@ -6,9 +6,15 @@ use crate::agreement::invariants::Invariant::{
     self, ALeaderWithoutAZone, EpochsAgree, NothingAgreedIsLost, OneLeaderATerm, UniqueIncarnations,
 };
 use crate::agreement::run;
+use crate::seeds::number_in_environment;
 
 /// Maximum number of seeds for finding a bug.
 const SEEDS_MAX: u64 = 10_000;
+
+/// Number of seeds in which no other invariant may find a bug. A long run has more.
+fn seeds_of_others() -> u64 {
+    if number_in_environment("AGREEMENT_SEEDS").is_some() { 200 } else { 50 }
+}
 
 /// Searches from the seed `first` on, which spares the search for a bug that few seeds show.
 fn is_found_by(bug: SeededBug, first: u64, finders: &[Invariant]) {
@@ -18,7 +24,7 @@ fn is_found_by(bug: SeededBug, first: u64, finders: &[Invariant]) {
     println!("{bug:?}: found in seed {seed} by {why}");
     let others: Vec<Invariant> =
         Invariant::ALL.into_iter().filter(|invariant| !finders.contains(invariant)).collect();
-    let lost = (0..50).chain([seed]).all(|seed| run(seed, &others).is_none());
+    let lost = (0..seeds_of_others()).chain([seed]).all(|seed| run(seed, &others).is_none());
     assert!(lost, "{others:?} find it too");
 }
 
