@@ -1,5 +1,6 @@
 //! Limits that are reached and left again: connections, buffers, memory, descriptors. Freed memory goes to the system.
 
+mod all_or_none;
 mod cache;
 
 use std::process::{Command, Stdio};
