@@ -58,6 +58,6 @@ pub const PAUSE: Duration = Duration::from_millis(100);
 const _: () = assert!(RESERVED_PERCENT_MAX < DEAD_PERCENT_MAX);
 const _: () = assert!(RESERVED_PERCENT_MAX < PACED_UP_TO_PERCENT && PACED_UP_TO_PERCENT < DEAD_PERCENT_MAX);
 
-/// How long room is kept for a transaction that was refused for memory. Its next attempt may have to be
-/// evaluated first.
+/// How long room is kept for a write or a transaction that was refused for memory. The next attempt of a
+/// transaction may have to be evaluated first.
 pub const WANTED_FOR: Duration = Duration::from_millis(500);

@@ -5,7 +5,7 @@
 //! [`uses`](super::uses) chooses the keys. Without cache mode nothing here runs. A replica only chooses keys, which its
 //! node then removes from all replicas.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam::utils::CachePadded;
 
@@ -62,6 +62,8 @@ pub struct Evictor {
     /// Number of samples that were taken; determines the next one.
     samples: CachePadded<AtomicU64>,
     evicted: CachePadded<AtomicU64>,
+    /// Size of the largest write that this replica has refused for memory and that no worker evicts for yet.
+    refused_bytes: AtomicUsize,
 }
 
 impl Evictor {
@@ -96,6 +98,18 @@ impl Evictor {
     /// Counts the removed keys from 0 again.
     pub fn forget(&self) {
         self.evicted.store(0, Ordering::Relaxed);
+    }
+
+    pub(super) fn note_refused(&self, bytes: usize) {
+        self.refused_bytes.fetch_max(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns the size of the largest write that this replica has refused for memory since the last call.
+    #[inline]
+    pub fn take_refused_bytes(&self) -> Option<usize> {
+        // All workers call this in every turn, so it writes only after a refusal.
+        let is_noted = self.refused_bytes.load(Ordering::Relaxed) > 0;
+        is_noted.then(|| self.refused_bytes.swap(0, Ordering::Relaxed)).filter(|&bytes| bytes > 0)
     }
 
     /// Charges the change of a client's write, which was refused with `error`, after making room for it. The caller may

@@ -3,6 +3,7 @@
 //! Invariant: a replica only chooses the keys that its node evicts from all replicas. Only a standalone node removes
 //! them here.
 
+use crate::cell_size::cell_bytes;
 use crate::config::Eviction;
 use crate::config::anti_entropy::CROWDED_SHARE;
 use crate::config::cache::{
@@ -96,6 +97,14 @@ impl Store {
     pub fn evicted_bytes_max(&self) -> Option<usize> {
         let bytes_max = self.memory.bytes_max().unwrap_or(u64::MAX) / WRITE_SHARE_MAX as u64;
         self.evictor.evicts().then(|| usize::try_from(bytes_max).unwrap_or(usize::MAX))
+    }
+
+    /// In cache mode, asks for room for a write that was refused for memory and will be tried again.
+    #[cold]
+    pub(crate) fn note_refused(&self, key_bytes: usize, value_bytes: usize) {
+        if self.evicted_bytes_max().is_some_and(|most| key_bytes + value_bytes <= most) {
+            self.evictor.note_refused(cell_bytes(key_bytes, value_bytes, true));
+        }
     }
 
     /// In cache mode, makes room for several cells that are about to be stored under the locks of their shards, in

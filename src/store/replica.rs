@@ -368,8 +368,11 @@ impl Store {
         if from == Source::Client && is_locked(entry.cell()) {
             return Ok(Merged::Bound(Superseded { by: present.version, what: Supersession::Promise }));
         }
-        let existed = self.put(entry, key, (cell, shareable), from.into(), now, || ())?;
-        Ok(Merged::Stored { existed })
+        let stored = self.put(entry, key, (cell, shareable), from.into(), now, || ());
+        if stored == Err(OutOfMemory::Values) && from == Source::Client {
+            self.note_refused(key.len(), cell.value().len());
+        }
+        Ok(Merged::Stored { existed: stored? })
     }
 
     /// The fence of anti-entropy rounds, if it forbids this version to clients and proposers.

@@ -65,7 +65,7 @@ pub(super) struct OperationContext {
     pub(super) round: u32,
     /// Replicas that were asked in this round and have not answered.
     pub(super) pending: Set,
-    /// Replicas that answered with another epoch, and will be asked again.
+    /// Replicas that refused for a reason that passes, such as another epoch, and will be asked again.
     pub(super) parked: Set,
     /// Replicas whose answers are not needed if all others answer.
     pub(super) spare: Set,

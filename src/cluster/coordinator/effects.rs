@@ -161,6 +161,11 @@ pub trait Effects {
         let _ = (client, node);
     }
 
+    /// In cache mode, has the local replica evict keys for a write of these lengths that waits for room.
+    fn want_room(&mut self, key_bytes: usize, value_bytes: usize) {
+        let _ = (key_bytes, value_bytes);
+    }
+
     /// Whether a long message of `operation` to or from `node` is still in transfer.
     fn is_in_transfer(&self, node: NodeNumber, operation: OperationId) -> bool {
         let _ = (node, operation);

@@ -28,6 +28,8 @@ pub(super) struct Common {
     /// Until then, every round asks for promises first. A refusal of a cell that came with the first phase makes its
     /// outcome unknown if another replica has accepted it, or if the request had to be repeated.
     pub(super) prepares_until: Timestamp,
+    /// In cache mode, the size of the largest write for which replicas evict keys.
+    pub(super) evicted_bytes_max: Option<usize>,
     /// How many more of the latest rounds have kept their cell than have stored one, within bounds.
     pub(super) keeps: u8,
     /// The present monotonic time.
@@ -48,6 +50,7 @@ pub(super) struct Env<'a, O> {
     pub(super) awaits_clock_bound: &'a mut bool,
     pub(super) cramped_until: &'a mut Timestamp,
     pub(super) prepares_until: &'a mut Timestamp,
+    pub(super) evicted_bytes_max: Option<usize>,
     pub(super) keeps: &'a mut u8,
     /// Whether this worker proposes for the operation's key.
     pub(super) proposes: bool,
@@ -78,6 +81,7 @@ impl Common {
             awaits_clock_bound: false,
             cramped_until: Timestamp::default(),
             prepares_until: Timestamp::default(),
+            evicted_bytes_max: None,
             keeps: 0,
             now: Timestamp::default(),
             favourite: 0,
@@ -118,6 +122,7 @@ impl Common {
             awaits_clock_bound,
             cramped_until,
             prepares_until,
+            evicted_bytes_max: self.evicted_bytes_max,
             keeps,
             proposes,
             remaining_ms,
@@ -147,6 +152,13 @@ impl<O> Env<'_, O> {
     /// Records that replicas are likely to refuse cells: one has little memory, or plain writes race with changes.
     pub(super) fn expect_refusals(&mut self) {
         *self.prepares_until = self.now.after(CRAMPED_FOR);
+    }
+
+    /// Whether a write of this size may ask full replicas again. It stops while there is time for their last answers,
+    /// so that a write that all have refused does not end as unknown.
+    pub(super) fn may_wait_for_room(&self, bytes: usize) -> bool {
+        self.evicted_bytes_max.is_some_and(|most| bytes <= most)
+            && u128::from(self.remaining_ms) >= self.config.timeout_for(bytes).as_millis() / 4
     }
 
     /// Whether most of the latest rounds have stored a cell.

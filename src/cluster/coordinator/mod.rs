@@ -150,6 +150,12 @@ impl Coordinator {
         self.common.clock_bound = clock_bound;
     }
 
+    /// Sets the size of the largest write for which replicas evict keys; `None` if they evict nothing.
+    #[inline]
+    pub const fn set_evicted_bytes_max(&mut self, bytes: Option<usize>) {
+        self.common.evicted_bytes_max = bytes;
+    }
+
     /// Sets the timeout of new operations and the allowed clock drift.
     pub fn set_times(&mut self, timeout: Duration, drift_max: Duration) {
         (self.common.config.timeout, self.common.config.drift_max) = (timeout, drift_max);

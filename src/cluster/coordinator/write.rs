@@ -5,7 +5,8 @@
 //! above everything that a majority held before the write began, so the other write may be ordered after this one. A
 //! write that any replica may have applied is never reported as refused. One that meets a ballot or a promise is passed
 //! to the key's proposer, once. The local replica is asked after another one has applied the write, or when no other is
-//! left: so a clock that is ahead is detected before anything is stored.
+//! left: so a clock that is ahead is detected before anything is stored. In a cache, a replica that lacks memory is
+//! asked again if the level cannot be met without it.
 //!
 //! Source: the two rounds are those of a multi-writer register: Attiya, Bar-Noy, Dolev, "Sharing Memory Robustly in
 //! Message-Passing Systems" (1995); Lynch, Shvartsman, "Robust emulation of shared memory" (1997).
@@ -31,6 +32,8 @@ pub(super) struct Write {
     superseded: Set,
     /// Replicas with a higher plain write, and no promise or ballot above this version.
     overtaken: Set,
+    /// Replicas that refused it for lack of memory, and are not to be asked again so far.
+    full: Set,
     highest: Stamp,
     /// A majority answered the first round, so the present version is above all earlier writes.
     learned: bool,
@@ -55,6 +58,7 @@ impl Write {
             applied: Set::default(),
             superseded: Set::default(),
             overtaken: Set::default(),
+            full: Set::default(),
             learned: false,
             met_ballot: false,
             highest: Stamp::default(),
@@ -101,7 +105,7 @@ impl Write {
         }
         context.new_round(env);
         (self.applied, self.superseded, self.overtaken) = (Set::default(), Set::default(), Set::default());
-        self.met_ballot = false;
+        (self.full, self.met_ballot) = (Set::default(), false);
         let mut targets = context.replicas.reachable(env.view);
         self.recovering = context.replicas.recovering(env.view);
         self.held_back = context.replicas.place_of(env.view.own).filter(|&own| targets.contains(own));
@@ -146,7 +150,12 @@ impl Write {
             }
             ReplicaResult::Superseded { by, what } => self.note_superseded(place, by, what),
             ReplicaResult::Refused(refusal) if refusal.passes() => context.parked.insert(place),
-            ReplicaResult::Refused(refusal) => self.refusal = Some(refusal),
+            ReplicaResult::Refused(refusal) => {
+                self.refusal = Some(refusal);
+                if refusal == ReplicaRefusal::OutOfMemory {
+                    self.full.insert(place);
+                }
+            }
             // Other answers belong to requests that this operation does not send.
             _ => self.refusal = Some(ReplicaRefusal::NotServing),
         }
@@ -171,6 +180,10 @@ impl Write {
                 seeded_bug!(CopiesForgotten => let is_under_way = false);
                 self.touched |= is_under_way;
                 context.spare = Set::default();
+                // A full replica may have room before a late one answers. At `one`, the local replica is next instead.
+                if self.held_back.is_none() || context.level() != Level::One {
+                    self.park_full(context, env);
+                }
                 for place in context.pending.union(context.parked).iter() {
                     self.send(place, context, env);
                 }
@@ -256,6 +269,20 @@ impl Write {
                 return self.start(context, env);
             }
         }
+        self.wait_for_room_or_fail(answered.union(waiting), context, env)
+    }
+
+    /// Goes on with a write for which the replicas that are `expected` are not enough. The replicas of a cache evict at
+    /// their own pace, and for the writes of other coordinators too, so one can be full for a moment.
+    fn wait_for_room_or_fail<O: Effects>(
+        &mut self,
+        expected: Set,
+        context: &mut OperationContext,
+        env: &mut Env<'_, O>,
+    ) -> Step {
+        if context.quorum.is_met(expected.union(self.full)) && self.park_full(context, env) {
+            return Step::Wait;
+        }
         if self.touched {
             if matches!(self.refusal, Some(ReplicaRefusal::OutOfMemory | ReplicaRefusal::DeadCells)) {
                 *env.cramped_until = env.now.after(CRAMPED_FOR);
@@ -266,15 +293,26 @@ impl Write {
         if context.pending.is_empty() { self.refused(context, env) } else { Step::Wait }
     }
 
+    /// Has the full replicas asked again when answers are next late, if they evict and there is time for that. Returns
+    /// whether any will be.
+    fn park_full<O>(&mut self, context: &mut OperationContext, env: &Env<'_, O>) -> bool {
+        let waits =
+            !self.full.is_empty() && env.may_wait_for_room(context.key().len() + context.value().len());
+        if waits {
+            context.parked = context.parked.union(std::mem::take(&mut self.full));
+        }
+        waits
+    }
+
     /// Returns the first invariant that is violated.
     #[inline]
     fn first_violation(&self, context: &OperationContext, retries_max: u8) -> Option<&'static str> {
         let held_back = self.held_back.map_or(Set::default(), |own| Set::default().with(own));
-        let Self { applied, superseded, overtaken, .. } = *self;
-        let answered = applied.union(superseded).union(overtaken);
+        let Self { applied, superseded, overtaken, full, .. } = *self;
+        let answered = applied.union(superseded).union(overtaken).union(full);
         let awaited = context.pending.union(context.parked);
         first_violation!([
-            (Set::are_disjoint([applied, superseded, overtaken]), "each replica has given one answer"),
+            (Set::are_disjoint([applied, superseded, overtaken, full]), "each replica has given one answer"),
             (Set::are_disjoint([answered, awaited, held_back]), "a replica that answered is not asked again"),
             (answered.union(awaited).is_within(context.replicas.all()), "only replicas of the key are asked"),
             (self.learned || overtaken.is_empty(), "higher writes count only from the second round on"),

@@ -61,6 +61,13 @@ impl WriteBack {
                 return Step::Become(State::Read(Read::new(false)));
             }
             ReplicaResult::Refused(refusal) if refusal.passes() => context.parked.insert(place),
+            // A write at `all` needs this replica, which in a cache will soon have evicted enough.
+            ReplicaResult::Refused(ReplicaRefusal::OutOfMemory)
+                if context.owed.is_some()
+                    && env.may_wait_for_room(context.key().len() + context.value().len()) =>
+            {
+                context.parked.insert(place);
+            }
             // A promise is in the way, perhaps for a ballot that will replace this cell. Only another round can tell.
             ReplicaResult::Superseded { .. } | ReplicaResult::Refused(ReplicaRefusal::Promised) => {
                 return Step::Agree;

@@ -51,6 +51,8 @@ const INBOUND: u64 = 1 << 32;
 /// Effects of a coordinator that may have an injected bug.
 #[derive(Default)]
 pub(crate) struct Sink {
+    /// The length of the last value for which the local replica was to evict.
+    pub(crate) wanted_bytes: usize,
     pub(crate) sent: Vec<(NodeNumber, Vec<u8>)>,
     pub(crate) told: Vec<String>,
     /// Changes that are forwarded to the key's proposer.
@@ -79,6 +81,10 @@ impl Sink {
 }
 
 impl Effects for Sink {
+    fn want_room(&mut self, _: usize, value_bytes: usize) {
+        self.wanted_bytes = value_bytes;
+    }
+
     fn is_in_transfer(&self, _: NodeNumber, _: OperationId) -> bool {
         self.moving
     }

@@ -237,6 +237,7 @@ impl Operations {
             let (key, key_operation) = next.operation();
             self.begin(waiting, key, hash, context, &key_operation);
         }
+        self.coordinator.set_evicted_bytes_max(self.cache.write_bytes_max());
     }
 
     /// Starts an operation on a key.

@@ -302,6 +302,12 @@ impl Effects for Outbox {
         self.for_each_part(client, |reply_to| _ = reply_to.awaited.get_or_insert(node));
     }
 
+    fn want_room(&mut self, key_bytes: usize, value_bytes: usize) {
+        if let Some(store) = self.evaluation.store() {
+            store.note_refused(key_bytes, value_bytes);
+        }
+    }
+
     fn is_in_transfer(&self, node: NodeNumber, operation: OperationId) -> bool {
         self.messages.is_in_transfer(node, operation)
     }

@@ -128,7 +128,7 @@ pub(crate) struct Cache {
     begun: VecDeque<usize>,
     begun_bytes: usize,
     postponed: VecDeque<Postponed>,
-    /// The bytes that a refused transaction needs, and until when room is kept for them.
+    /// The bytes that a refused write or transaction needs, and until when room is kept for them.
     wanted: (usize, Timestamp),
     pace: TombstonePace,
     /// Whether the local replica recovers. It then takes no part in consensus, and would keep what is evicted by that.
@@ -151,6 +151,12 @@ impl Cache {
     #[inline]
     pub(crate) const fn is_on(&self) -> bool {
         self.pressure.is_some()
+    }
+
+    /// The size of the largest write for which room is made; `None` if nothing is evicted.
+    #[inline]
+    pub(crate) fn write_bytes_max(&self) -> Option<usize> {
+        self.pressure.map(|pressure| pressure.write_bytes_max)
     }
 
     /// Number of writes that wait.
@@ -265,6 +271,9 @@ impl Cache {
         }
         if outbox.turn.now >= self.wanted.1 {
             self.wanted.0 = 0;
+        }
+        if let Some(bytes) = store.evictor().take_refused_bytes() {
+            self.want(bytes, outbox.turn.now);
         }
         let wanted_bytes =
             self.wanted.0 + self.postponed.front().map_or(0, |first| self.room_for(first.bytes()));

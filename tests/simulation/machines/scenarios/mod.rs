@@ -2,6 +2,7 @@
 
 mod all_keys;
 mod blocking;
+mod cache;
 mod clocks;
 mod collection;
 mod databases;

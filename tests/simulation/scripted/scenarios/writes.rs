@@ -208,6 +208,105 @@ fn puts_are_refused_everywhere_once_one_was_applied_where_there_was_room() {
     assert_eq!(written.told[2], "written", "one is enough");
 }
 
+/// A put of 200 bytes in a cache that evicts for at most `evicted_bytes_max`. The replicas at the places `full` have no
+/// memory until `room_at_ms`. Returns the outcome and its time in milliseconds; the timeout is a second.
+fn a_put_in_a_cache(
+    level: Level,
+    full: &[usize],
+    evicted_bytes_max: usize,
+    room_at_ms: u64,
+) -> (String, u64) {
+    let (stage, all) = (Stage::new(3), replicas());
+    let (mut writer, mut written) = coordinator(view(all[0], &all), 2, 0);
+    writer.set_evicted_bytes_max(Some(evicted_bytes_max));
+    begin((&mut writer, &mut written), KEY, level, put(&[b'1'; 200]));
+    for ms in (0..2_000).step_by(20) {
+        let limit = (ms < room_at_ms).then_some(100);
+        full.iter().for_each(|&place| stage.store(all[place]).set_memory_bytes_max(limit));
+        writer.handle_timeout(Timestamp(1 + ms * 1_000_000), &mut written);
+        stage.deliver(&mut writer, &mut written, &[all[1], all[2], all[0]]);
+        if let Some(told) = written.told.pop() {
+            return (told, ms);
+        }
+    }
+    panic!("it has no outcome");
+}
+
+#[test]
+fn a_put_waits_for_the_replicas_of_a_cache_that_it_needs_and_not_until_its_deadline() {
+    let never = u64::MAX;
+    for (level, full, evicted_bytes_max, room_at_ms, outcome) in [
+        (Level::All, &[1][..], 1_000, 100, ("written", 100)),
+        (Level::All, &[0], 1_000, 100, ("written", 100)),
+        (Level::Quorum, &[1, 2], 1_000, 100, ("written", 100)),
+        (Level::One, &[0, 1, 2], 1_000, 100, ("written", 100)),
+        (Level::Quorum, &[1], 1_000, never, ("written", 0)),
+        (Level::One, &[1, 2], 1_000, never, ("written", 0)),
+        (Level::All, &[1], 1_000, never, ("unknown", 760)),
+        (Level::Quorum, &[1, 2], 1_000, never, ("refused", 760)),
+        (Level::Quorum, &[1, 2], 100, 100, ("refused", 0)),
+    ] {
+        let (told, ms) = a_put_in_a_cache(level, full, evicted_bytes_max, room_at_ms);
+        assert_eq!((told.as_str(), ms), outcome, "at {level:?}, with {full:?} full");
+    }
+}
+
+#[test]
+fn a_put_in_a_cache_asks_a_full_replica_again_while_another_is_silent() {
+    let stage = Stage::new(3);
+    let [n0, n1, n2] = replicas();
+    let (mut writer, mut written) = coordinator(view(n0, &[n0, n1, n2]), 2, 0);
+    writer.set_evicted_bytes_max(Some(1_000));
+    stage.store(n1).set_memory_bytes_max(Some(100));
+    begin((&mut writer, &mut written), KEY, Level::Quorum, put(&[b'1'; 200]));
+    stage.deliver(&mut writer, &mut written, &[n1]);
+    stage.store(n1).set_memory_bytes_max(None);
+    writer.handle_timeout(Timestamp(20_000_000), &mut written);
+    stage.deliver(&mut writer, &mut written, &[n1, n0]);
+    assert_eq!(written.told, ["written"]);
+}
+
+/// A put at `all` in a cache meets a ballot, and is proposed. Each replica has no memory until its time in
+/// `room_at_ms`. Returns the outcome and its time in milliseconds.
+fn a_proposed_put_in_a_cache(room_at_ms: [u64; 3]) -> (String, u64) {
+    let (stage, all) = (Stage::new(3), replicas());
+    stage.put(&all, KEY, changed_cell(400, b"0"));
+    let (mut proposer, mut told) = coordinator(view(all[0], &all), 3, 50);
+    increment(&mut proposer, &mut told, stage.store(all[0]), KEY);
+    stage.deliver(&mut proposer, &mut told, &all.repeat(3));
+    let (mut writer, mut written) = coordinator(view(FAR, &all), 2, 0);
+    writer.set_evicted_bytes_max(Some(1 << 20));
+    proposer.set_evicted_bytes_max(Some(1 << 20));
+    begin((&mut writer, &mut written), KEY, Level::All, put(&[b'1'; 2_000]));
+    for ms in (0..2_000).step_by(20) {
+        for (node, room_at_ms) in all.into_iter().zip(room_at_ms) {
+            stage.store(node).set_memory_bytes_max((ms < room_at_ms).then_some(100));
+        }
+        let now = Timestamp(1 + ms * 1_000_000);
+        writer.handle_timeout(now, &mut written);
+        proposer.handle_timeout(now, &mut told);
+        for _ in 0..4 {
+            stage.deliver(&mut writer, &mut written, &all);
+            stage.hand_on((&mut writer, &mut written), all[0], (&mut proposer, &mut told));
+            stage.deliver(&mut proposer, &mut told, &all);
+        }
+        if let Some(outcome) = written.told.pop() {
+            assert_eq!(told.wanted_bytes, 2_000, "the proposer's replica evicts for it");
+            return (outcome, ms);
+        }
+    }
+    panic!("it has no outcome");
+}
+
+#[test]
+fn a_proposed_put_waits_for_the_replicas_of_a_cache_and_not_until_its_deadline() {
+    let never = u64::MAX;
+    assert_eq!(a_proposed_put_in_a_cache([100, 100, 100]), ("written".into(), 100));
+    assert_eq!(a_proposed_put_in_a_cache([100, 100, 200]), ("written".into(), 200));
+    assert_eq!(a_proposed_put_in_a_cache([100, 100, never]), ("unknown".into(), 760));
+    assert_eq!(a_proposed_put_in_a_cache([never; 3]).1, 760);
+}
+
 /// A removal is applied at n0 and meets a promise at the others, so it is proposed. Its result includes the removed
 /// value.
 #[test]

@@ -298,12 +298,22 @@ impl Proposer {
         self.with_room_for(ample_bytes(self.held.map_or(0, |_| self.value.bytes().len())))
     }
 
-    /// Refuses the present change for lack of memory. No replica was asked to accept anything.
+    /// Refuses the present change for lack of memory. No replica was asked to accept anything. In a cache, a plain
+    /// write waits for evictions instead: a replica may have applied it before, so a refusal would leave it in doubt.
     fn refuse_for_room<O: Effects>(&mut self, env: &mut Env<'_, O>) {
         let no_new_keys =
             self.promises.given.iter().any(|place| self.promises.rooms[place] == Some(Room::NoNewKeys));
         let cause = if no_new_keys { Cause::DeadCells } else { Cause::OutOfMemory };
         self.forget_promises();
+        let write = self.queue.front().filter(|front| matches!(front.proposed, Proposed::Write { .. }));
+        if let Some(value_bytes) = write.map(|write| write.bytes.len())
+            && !no_new_keys
+            && env.may_wait_for_room(self.key.len() + value_bytes)
+        {
+            env.out.want_room(self.key.len(), value_bytes);
+            self.phase = Phase::Resting;
+            return;
+        }
         self.phase = Phase::Idle;
         let Some(front) = self.take(0) else { return };
         let outcome = Err(Failure::of(cause, front.traces.touched));
