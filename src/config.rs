@@ -17,6 +17,7 @@ pub mod link;
 pub mod local;
 mod memory;
 pub mod metrics;
+pub mod mirror;
 pub mod monitor;
 pub mod process;
 pub mod program;
@@ -245,6 +246,8 @@ pub struct ClusterConfig {
     pub zone: Name,
     /// The node's weight: its number of positions on the ring.
     pub virtual_nodes: u16,
+    /// The layout, if it was chosen explicitly. A new cluster is a ring by default.
+    pub layout: Option<crate::message::topology::ClusterLayout>,
     /// The settings of a new cluster.
     pub settings: Settings,
     /// The users of a new cluster: those that the node had when it was standalone.

@@ -407,4 +407,20 @@ pub enum SeededBug {
     ClaimedChangeIgnored,
     /// A key is not reserved for the blocked client that a push has woken.
     WokenWaiterOvertaken,
+    /// The next process of a mirror's primary goes on with the term of the last one.
+    TermResumed,
+    /// The reports of a minority choose a primary.
+    MinorityReports,
+    /// Positions are compared by their numbers alone.
+    NumberBeforeTerm,
+    /// A primary that has not opened its term spares its successor the wait for a lease.
+    UnopenedTermReleases,
+    /// A member whose store is being replaced is chosen as the primary.
+    WitnessChosen,
+    /// The report of a member that may have lost groups counts.
+    ForgetfulReports,
+    /// The members change again before a term with the last change has opened.
+    MembersChangeAtOnce,
+    /// A new primary begins before a time that the lease of the last one has covered.
+    TimeOfLeaseForgotten,
 }

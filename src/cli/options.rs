@@ -35,7 +35,7 @@ use crate::message::address::SocketPath;
 use crate::message::endpoint::Endpoint;
 use crate::message::settings::CLUSTER_ROWS;
 use crate::message::settings::row::{SettingRow, Unit};
-use crate::message::topology::{Name, Setting, Settings, UserTable};
+use crate::message::topology::{ClusterLayout, Name, Setting, Settings, UserTable};
 use crate::server::machine::memory;
 use crate::tls::Identity;
 use crate::types::WORKERS_MAX;
@@ -198,6 +198,11 @@ pub struct Options {
     /// [default: default].
     #[arg(long, value_name = "NAME")]
     zone: Option<Name>,
+
+    /// Layout of a new cluster: in a ring each key has its own replicas, in a mirror every member has every key and one
+    /// primary runs all commands [default: ring].
+    #[arg(long, value_name = "LAYOUT", value_parser = Named(|name| ClusterLayout::from_str(name, true).ok()))]
+    layout: Option<ClusterLayout>,
 
     /// Number of virtual nodes, which is the weight of this node [default: 256].
     #[arg(long, value_name = "COUNT")]
@@ -407,6 +412,7 @@ impl Options {
             identity,
             zone: self.zone.clone().or_else(|| ZONE_DEFAULT.parse().ok()).expect("the default is a name"),
             virtual_nodes: self.virtual_nodes.map_or(VIRTUAL_NODES_DEFAULT, Whole::get),
+            layout: self.layout,
             chosen,
             settings,
             users: UserTable::default(),

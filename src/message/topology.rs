@@ -7,6 +7,7 @@
 mod denial;
 mod layout;
 mod lineage;
+mod mirror;
 mod protocol_versions;
 mod users;
 
@@ -22,6 +23,10 @@ use crate::types::{ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Timesta
 pub use crate::message::settings::{Setting, Settings};
 pub use denial::Denial;
 pub use lineage::{Lineage, PREDECESSORS_MAX, Predecessor};
+pub use mirror::{
+    ClusterLayout, GroupPosition, MemberProcess, MemberReport, Mirror, MirrorChange, Reign, Standing,
+    Succession,
+};
 pub use protocol_versions::ProtocolVersions;
 pub use users::{StoredUser, UserChange, UserRules, UserTable};
 
@@ -222,6 +227,9 @@ pub struct Topology {
     /// The past of the nodes that have restarted or were revoked. Since version 14.
     #[serde(skip)]
     pub lineages: BTreeMap<NodeNumber, Lineage>,
+    /// The terms and members, if the cluster is a mirror. Since version 18.
+    #[serde(skip)]
+    pub mirror: Option<Box<Mirror>>,
 }
 
 /// A flush: an epoch that every node begins without the keys of some spaces.
@@ -442,6 +450,8 @@ pub enum TopologyChange {
         /// The spaces.
         spaces: Spaces,
     },
+    /// Changes the term or the members of a mirror.
+    Mirror(MirrorChange),
 }
 
 /// The change in words, for the log.
@@ -461,6 +471,7 @@ impl std::fmt::Display for TopologyChange {
             Self::StepClocks { .. } => return out.write_str("a step of the cluster's time"),
             Self::Users { .. } => return out.write_str("a change of users"),
             Self::UseProtocol(version) => return write!(out, "the change to protocol version {version}"),
+            Self::Mirror(change) => return change.fmt(out),
             Self::Remove { node } => ("the removal of", node),
             Self::RevokeReplica { node, .. } | Self::LeaveOut { node, .. } => ("the revocation of", node),
             Self::ChangeZone { node, .. } => ("a new zone for", node),
@@ -485,6 +496,7 @@ impl TopologyChange {
             Self::Set(setting) | Self::SetForced(setting) => setting.parts().0.since,
             Self::KeepsValues { .. } | Self::LeaveOut { .. } => ProtocolVersions::V14,
             Self::FlushSpaces { .. } => ProtocolVersions::V15,
+            Self::Mirror(_) => ProtocolVersions::V18,
             _ => 0,
         }
     }

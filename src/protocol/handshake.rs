@@ -38,6 +38,10 @@ pub enum Purpose {
     Control,
     /// The connecting process has no metadata and wants to join the cluster.
     Join,
+    /// The connecting node follows the other one, which is the primary of a mirror.
+    Follow,
+    /// The connecting node passes the connection of a client on to the primary of a mirror.
+    Pass,
     /// Accepts the link.
     Welcome,
     /// Refuses the link and closes it.
@@ -81,6 +85,8 @@ mod purpose {
     pub(super) const CONTROL: u8 = 6;
     pub(super) const JOIN: u8 = 7;
     pub(super) const CERTIFICATE: u8 = 8;
+    pub(super) const FOLLOW: u8 = 9;
+    pub(super) const PASS: u8 = 10;
 }
 
 /// Encodes an introduction without an extension.
@@ -93,6 +99,8 @@ pub fn encode_handshake(handshake: &Handshake) -> [u8; HANDSHAKE_BYTES] {
         Purpose::Hello => purpose::HELLO,
         Purpose::Control => purpose::CONTROL,
         Purpose::Join => purpose::JOIN,
+        Purpose::Follow => purpose::FOLLOW,
+        Purpose::Pass => purpose::PASS,
         Purpose::Welcome => purpose::WELCOME,
         Purpose::Refused(LinkRefusal::Version) => purpose::VERSION,
         Purpose::Refused(LinkRefusal::Cluster) => purpose::CLUSTER,
@@ -143,6 +151,8 @@ pub fn decode_handshake(bytes: &[u8; HANDSHAKE_BYTES]) -> Result<Handshake, Prot
         purpose::HELLO => Purpose::Hello,
         purpose::CONTROL => Purpose::Control,
         purpose::JOIN => Purpose::Join,
+        purpose::FOLLOW => Purpose::Follow,
+        purpose::PASS => Purpose::Pass,
         purpose::WELCOME => Purpose::Welcome,
         purpose::VERSION => Purpose::Refused(LinkRefusal::Version),
         purpose::CLUSTER => Purpose::Refused(LinkRefusal::Cluster),

@@ -162,6 +162,7 @@ impl RunningNode {
             password: NodePassword::new(config.password.clone()),
             wrong_passwords: WrongPasswords::default(),
             cluster,
+            mirror: None,
             mailboxes,
             loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
             http_stop: Notify::new(),
@@ -320,7 +321,7 @@ impl RunningNode {
     #[must_use]
     pub fn wait_until_ready(&self) -> bool {
         while !self.shared.is_told_to_stop() {
-            if self.shared.cluster.as_ref().is_none_or(|cluster| cluster.is_ready()) {
+            if self.shared.is_ready() {
                 return true;
             }
             machine::clock::pause(config::control::READY_PAUSE);

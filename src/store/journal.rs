@@ -194,6 +194,15 @@ impl Journal {
         self.listeners.fetch_or(LOG, Ordering::Release);
     }
 
+    /// Stops recording, or goes on with the next group. This is for a mirror, whose groups keep their numbers.
+    pub fn set_recording(&self, is_recording: bool) {
+        self.buckets.get_or_init(|| (0..KEY_BUCKETS).map(|_| AtomicU64::new(0)).collect());
+        match is_recording {
+            true => self.listeners.fetch_or(LOG, Ordering::SeqCst),
+            false => self.listeners.fetch_and(!LOG, Ordering::SeqCst),
+        };
+    }
+
     /// Stops recording. What is recorded meanwhile must still be taken, and count as saved.
     pub fn end(&self) {
         self.listeners.fetch_and(!LOG, Ordering::SeqCst);
@@ -416,11 +425,21 @@ impl Journal {
     /// Has the next answer of this thread wait until everything that was recorded before survives a loss of power.
     #[inline(never)]
     pub fn begin_synced_group(&self) {
+        self.await_next_group(|group| _ = self.synced_until.fetch_max(group, Ordering::Relaxed));
+    }
+
+    /// Has the next answer of this thread wait for a group that was not taken yet, even if nothing has changed.
+    #[inline(never)]
+    pub fn begin_group(&self) {
+        self.await_next_group(drop);
+    }
+
+    fn await_next_group(&self, before_taken: impl FnOnce(u64)) {
         let mut domain = lock(&self.domains[own_domain()]);
         // Without a record there would be no group.
         domain.records.push_nothing(self.removals.load(Ordering::Relaxed));
         let group = domain.group;
-        self.synced_until.fetch_max(group, Ordering::Relaxed);
+        before_taken(group);
         drop(domain);
         self.last.fetch_max(group, Ordering::Release);
         AWAITED.set(AWAITED.get().max(group));

@@ -261,7 +261,7 @@ impl TopologyLog {
             self.resume(now, out);
             return ChangeStatus::InProgress;
         }
-        let is_urgent = matches!(command, TopologyChange::Flushed { .. });
+        let is_urgent = matches!(command, TopologyChange::Flushed { .. } | TopologyChange::Mirror(_));
         self.propose(now, convert::command_bytes(&Change::Topology(command.clone())), is_urgent);
         self.resume(now, out);
         ChangeStatus::InProgress

@@ -44,7 +44,7 @@ impl TopologyLog {
     pub(super) fn keep_moving(&mut self) -> bool {
         let (term, last) = (self.raft.raft.term, self.raft.raft.raft_log.last_index());
         let proposed = self.moved.0 == term && self.applied() < self.moved.1;
-        if !self.leads() || proposed {
+        if !self.leads() || proposed || self.topology().mirror.is_some() {
             return false;
         }
         let topology = self.topology();

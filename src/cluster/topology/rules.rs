@@ -9,6 +9,7 @@ mod lineage;
 mod moves;
 mod plan;
 mod revoking;
+mod terms;
 mod users;
 mod zones;
 
@@ -17,8 +18,8 @@ use crate::cluster::topology::validate::is_time_of_a_stamp;
 use crate::config::topology::{NODES_MAX, VIRTUAL_NODES_MAX};
 use crate::message::settings::ClusterRow;
 use crate::message::topology::{
-    Denial, JoinRequest, Loss, Name, Node, NodeState, ProtocolVersions, RingMembers, Setting, Settings,
-    Topology, TopologyChange, UserChange, UserTable,
+    Denial, JoinRequest, Loss, MirrorChange, Name, Node, NodeState, ProtocolVersions, RingMembers, Setting,
+    Settings, Topology, TopologyChange, UserChange, UserTable,
 };
 use crate::types::{ClusterId, Epoch, INCARNATIONS_MAX, Incarnation, NodeNumber, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +66,7 @@ impl Topology {
             users: UserTable::default(),
             flush: Box::default(),
             lineages: BTreeMap::new(),
+            mirror: None,
         }
     }
 
@@ -130,6 +132,7 @@ impl Topology {
             TopologyChange::Flushed { node, .. } => self.flush.end_on(*node),
             TopologyChange::Recover { .. } if self.has(command) => {}
             TopologyChange::Recover { node, .. } => self.begin_recovery(*node),
+            TopologyChange::Mirror(change) => self.change_mirror(change),
         }
         self.lineages.retain(|node, _| self.nodes.contains_key(node));
         Ok(())
@@ -143,11 +146,13 @@ impl Topology {
         let latest = match command {
             TopologyChange::Recovered { latest, .. } | TopologyChange::Transferred { latest, .. } => *latest,
             TopologyChange::BoundStreamed { until, .. } => *until,
+            TopologyChange::Mirror(MirrorChange::Report { report, .. }) => report.time,
             _ => WallTime(0),
         };
         if !is_time_of_a_stamp(latest) {
             return Err(Denial::OutOfBounds(format!("no version is of the time {}", latest.0)));
         }
+        self.judge_layout(command)?;
         match command {
             _ if command.protocol() > self.protocol => Err(Denial::NeedsUpgrade(command.protocol())),
             TopologyChange::Join(join_request) => self.judge_entrance(join_request),
@@ -204,6 +209,7 @@ impl Topology {
             TopologyChange::UseProtocol(_) => Ok(()),
             TopologyChange::Users { .. } if self.has(command) => Ok(()),
             TopologyChange::Users { since, changes } => judge_users(&self.users, *since, changes),
+            TopologyChange::Mirror(change) => self.judge_in_mirror(change),
         }
     }
 
@@ -211,6 +217,8 @@ impl Topology {
     #[must_use]
     pub fn has(&self, command: &TopologyChange) -> bool {
         match command {
+            _ if self.judge_layout(command).is_err() => false,
+            TopologyChange::Mirror(change) => self.has_in_mirror(change),
             TopologyChange::Join(join_request) => self
                 .node_named(&join_request.name)
                 .is_some_and(|(_, node)| node.process_id == join_request.process_id),
@@ -355,7 +363,8 @@ impl Topology {
                     NodeState::Unassigned | NodeState::Joining | NodeState::Cancelled => {
                         NodeState::Unassigned
                     }
-                    NodeState::Active if keeps => NodeState::Active,
+                    // The members of a mirror tell each other what they have kept.
+                    NodeState::Active if keeps || self.mirror.is_some() => NodeState::Active,
                     NodeState::Active | NodeState::Recovering | NodeState::Revoked => NodeState::Recovering,
                 };
                 if node.state.owns() {
@@ -375,6 +384,7 @@ impl Topology {
             self.note_predecessor(number);
         }
         self.nodes.insert(number, node);
+        holder.iter().for_each(|(before, _)| self.rejoin_mirror(*before, number));
         if lost {
             self.lose_data(holder.map(|(number, _)| number), number);
         }
@@ -396,6 +406,7 @@ impl Topology {
             self.epoch.0 += 1;
             self.replicas_per_key = self.settings.replication_factor;
             self.nodes.values_mut().filter(|it| is_there(it)).for_each(|it| it.state = NodeState::Active);
+            self.open_mirror();
         }
     }
 

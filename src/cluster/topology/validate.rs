@@ -172,6 +172,7 @@ impl Topology {
             ("settings", (1..=NODES_MAX).contains(&self.settings.bootstrap_expect)),
             ("numbers", self.nodes.len() <= usize::from(NODES_MAX) && self.next_node.0 > 0),
             ("numbers", self.nodes.keys().all(|node| node.0 > 0 && *node < self.next_node)),
+            ("members", !self.has_faulty_mirror()),
             ("names", names.len() == self.nodes.len()),
             ("incarnations", self.next_incarnation.0 <= INCARNATIONS_MAX),
             ("incarnations", distinct(of(|node| u64::from(node.incarnation.0)))),

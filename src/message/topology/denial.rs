@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::message::endpoint::Endpoint;
-use crate::message::topology::{Name, ProtocolVersions};
+use crate::message::topology::{ClusterLayout, Name, ProtocolVersions};
 use crate::types::{Epoch, NodeNumber};
 
 /// Why a change of the topology was refused. Nothing was changed.
@@ -152,6 +152,9 @@ pub enum Denial {
     /// The command belongs to the version of the protocol that the cluster has just left.
     #[error("nothing was changed: the cluster has just completed its upgrade, try again")]
     JustUpgraded,
+    /// The change, given in words, has no meaning in a cluster of this layout.
+    #[error("nothing was changed: this cluster is a {0}, in which {1} has no meaning")]
+    OtherLayout(ClusterLayout, String),
 }
 
 impl Denial {

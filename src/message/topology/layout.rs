@@ -51,6 +51,7 @@ impl Serialize for Topology {
                 ProtocolVersions::V13 => parts.serialize_element(&(&self.flush, other_zone))?,
                 ProtocolVersions::V14 => parts.serialize_element(&self.lineages)?,
                 ProtocolVersions::V15 => parts.serialize_element(&self.flush.spaces)?,
+                ProtocolVersions::V18 => parts.serialize_element(&self.mirror)?,
                 _ => {}
             }
             self.settings.write(version, &mut parts)?;
@@ -86,6 +87,7 @@ impl<'de> Visitor<'de> for Parts {
                 }
                 ProtocolVersions::V14 => topology.lineages = parts.next_element()?.ok_or_else(missing)?,
                 ProtocolVersions::V15 => topology.flush.spaces = parts.next_element()?.ok_or_else(missing)?,
+                ProtocolVersions::V18 => topology.mirror = parts.next_element()?.ok_or_else(missing)?,
                 _ => {}
             }
             topology.settings.read(version, &mut parts)?;

@@ -1,6 +1,6 @@
 //! Versions of the protocol between nodes.
 //!
-//! Invariant: nodes speak only version 17 to each other. Stored metadata may have an earlier version, and keeps its
+//! Invariant: nodes speak only versions from 17 on to each other. Stored metadata may have an earlier version, and keeps its
 //! layout until every member has started with a program that knows a later one, or was removed. Until then the
 //! metadata log refuses the changes that the earlier layout cannot hold.
 
@@ -20,7 +20,7 @@ impl ProtocolVersions {
     pub const OLDEST_ON_LINKS: u8 = Self::V17;
 
     /// The versions of the metadata that this program can go on with.
-    pub const OWN: Self = Self { oldest: 12, newest: Self::V17 };
+    pub const OWN: Self = Self { oldest: 12, newest: Self::V18 };
 
     /// The version that adds flushes, changes of zones and the durability of a cluster to the metadata.
     pub const V13: u8 = 13;
@@ -33,6 +33,9 @@ impl ProtocolVersions {
 
     /// The version of release 0.5.0.
     pub const V17: u8 = 17;
+
+    /// The version that adds mirrors.
+    pub const V18: u8 = 18;
 
     /// Marks a process that metadata of versions 4 to 7 names. That process has ended, and its values are gone with it.
     pub const CONVERTED: Self = Self { oldest: 4, newest: Self::V17 };

@@ -171,6 +171,7 @@ impl Reader<'_> {
             users: self.users()?,
             flush: Box::default(),
             lineages: BTreeMap::new(),
+            mirror: None,
         })
     }
 

@@ -16,7 +16,8 @@ use crate::message::consensus::{Change, LogEntry, Metadata, PersistentState};
 use crate::message::endpoint::Endpoint;
 use crate::message::settings::ClusterRow;
 use crate::message::topology::{
-    Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange, UserTable,
+    ClusterLayout, Denial, JoinRequest, ProtocolVersions, Setting, Settings, Topology, TopologyChange,
+    UserTable,
 };
 use crate::server::machine::files;
 use crate::server::machine::sockets::Poll;
@@ -303,6 +304,7 @@ fn found_cluster(config: &ClusterConfig, founder: &JoinRequest) -> Result<Metada
     let cluster = ClusterId(fastrand::u64(1..));
     let mut topology = Topology::new(cluster, fastrand::u64(..), config.settings.clone());
     topology.users = config.users.clone();
+    topology.mirror = (config.layout == Some(ClusterLayout::Mirror)).then(Box::default);
     let number = topology.next_node;
     let persistent_state = PersistentState::founding(topology, founder.clone())?;
     tracing::info!(

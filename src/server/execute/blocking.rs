@@ -29,7 +29,7 @@ use crate::types::NodeNumber;
 impl Engine {
     /// The destination of notices for this worker.
     pub(crate) fn own_destination(&self) -> Destination {
-        let node = self.shared.cluster.as_ref().map_or(NodeNumber(0), |cluster| cluster.own.node);
+        let node = self.shared.ring().map_or(NodeNumber(0), |cluster| cluster.own.node);
         (node, self.publishing.worker as u16)
     }
 }

@@ -67,7 +67,7 @@ pub(crate) struct Engine {
     /// Notices about blocked clients, which the worker handles when it attends to channels.
     pub(crate) notices: Notices,
     pub(crate) tracker: Box<Tracker>,
-    /// Whether the node is standalone: then its store has all keys.
+    /// Whether the store has all keys, as on a standalone node and in a mirror.
     pub(crate) standalone: bool,
 }
 
@@ -75,7 +75,7 @@ impl Engine {
     pub(crate) fn new(shared: Arc<Shared>, clock: HybridClock, time: Clock) -> Self {
         Self {
             limits: shared.limits.clone(),
-            standalone: shared.cluster.is_none(),
+            standalone: shared.ring().is_none(),
             tracker: Box::new(Tracker::new(shared.mailboxes.len())),
             shared,
             clock,

@@ -84,7 +84,7 @@ impl Publishing {
                 shared.channels.note_dropped(1);
             }
         }
-        let awaited = shared.store.journal().awaited().filter(|_| shared.cluster.is_none());
+        let awaited = shared.store.journal().awaited().filter(|_| shared.ring().is_none());
         seeded_bug!(MessageSentBeforeSaved => let awaited = None);
         self.unwoken.extend(shared.channels.post(&route.workers, publication, awaited));
         self.set_due(true);

@@ -181,7 +181,7 @@ fn count(local: &mut Standalone<'_>, space: Space) -> Result<(), CommandError> {
 
 fn flush(local: &mut Standalone<'_>, spaces: Spaces) -> Result<(), CommandError> {
     let shared = &local.engine.shared;
-    if let Some(cluster) = &shared.cluster {
+    if let Some(cluster) = shared.ring() {
         let (node, requested_at) = (cluster.own.node, local.engine.time.now());
         let topology = &cluster.snapshot().topology;
         let incarnation = topology.nodes.get(&node).map(|own| own.incarnation);

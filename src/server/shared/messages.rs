@@ -31,6 +31,8 @@ pub(crate) enum PortKind {
 pub(crate) enum ToWorker {
     /// Serve this connection of the client at this address.
     Serve(TcpStream, PortKind, Option<SocketAddr>),
+    /// Serve a client that another member passes on. Its handshake was answered, and nothing further was read.
+    ServePassed(Box<Stream>),
     /// Add your data to a census.
     Collect(Arc<Census>),
     /// A census of yours is complete.

@@ -13,6 +13,7 @@ pub(crate) mod freeing;
 pub(crate) mod holds;
 pub(crate) mod key_samples;
 pub(crate) mod messages;
+pub(crate) mod mirror;
 pub(crate) mod monitors;
 pub(crate) mod programs;
 pub(crate) mod published_view;
@@ -85,6 +86,8 @@ pub(crate) struct Shared {
     pub(crate) identity: CurrentIdentity,
     /// The cluster, unless the node is standalone.
     pub(crate) cluster: Option<Arc<ClusterHandle>>,
+    /// The mirror, if that is the cluster's layout.
+    pub(crate) mirror: Option<mirror::MirrorHandle>,
     pub(crate) mailboxes: Box<[Mailbox<ToWorker>]>,
     /// Number of connections of each worker, including those that are being passed to it.
     pub(crate) loads: Box<[AtomicUsize]>,
@@ -115,9 +118,27 @@ impl Shared {
         }
     }
 
+    /// The cluster, if it is a ring. Otherwise the store has all keys, and commands run as on a standalone node.
+    pub(crate) fn ring(&self) -> Option<&ClusterHandle> {
+        self.cluster.as_deref().filter(|_| self.mirror.is_none())
+    }
+
+    /// Whether the node has all the data that it is to serve, so that another one may be restarted; or its cluster
+    /// still waits for its first nodes.
+    pub(crate) fn is_ready(&self) -> bool {
+        match (&self.cluster, &self.mirror) {
+            (None, _) => true,
+            (Some(cluster), None) => cluster.is_ready(),
+            (Some(cluster), Some(mirror)) => {
+                let snapshot = cluster.snapshot();
+                snapshot.admitted && (!snapshot.topology.open || mirror.status().is_ready)
+            }
+        }
+    }
+
     /// Whether commands about keys get -LOADING.
     pub(crate) fn is_loading(&self) -> bool {
-        self.cluster.as_ref().is_some_and(|cluster| cluster.is_loading())
+        self.ring().is_some_and(ClusterHandle::is_loading)
     }
 
     /// Whether the node stops, or serves only until a recovery does not need it any more.
@@ -166,9 +187,10 @@ impl Shared {
         }
         // Buffers have separate limits.
         let links = self.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
-        let buffers = (links + self.client_buffers.total()) as u64;
+        let buffers = (links + self.client_buffers.total()) as u64
+            + self.mirror.as_ref().map_or(0, |mirror| mirror.held_bytes.load(Ordering::Relaxed));
         let unused_bytes =
-            self.store.note_resident_bytes(grown_bytes.saturating_sub(buffers), self.cluster.is_some());
+            self.store.note_resident_bytes(grown_bytes.saturating_sub(buffers), self.ring().is_some());
         self.unused_bytes.store(unused_bytes, Ordering::Relaxed);
         Some((unused_bytes, self.store.memory_bytes_max().is_some_and(|max| grown_bytes >= max / 2)))
     }

@@ -277,6 +277,7 @@ impl Worker {
             ToWorker::Serve(socket, port, peer) => {
                 serve(self.index, engine, connections, self.poll.registry(), socket, port, peer);
             }
+            ToWorker::ServePassed(stream) => drop(stream),
             ToWorker::Collect(census) => self.queries_with_context().1.contribute(&census),
             ToWorker::Adopt(cluster_view) => {
                 peers.adopt(engine, &cluster_view);

@@ -112,6 +112,7 @@ pub(crate) fn lost_agreement(world: &World) -> Option<String> {
         | TopologyChange::Flush { .. }
         | TopologyChange::FlushSpaces { .. }
         | TopologyChange::Flushed { .. }
+        | TopologyChange::Mirror(_)
         | TopologyChange::ChangeZone { .. }
         | TopologyChange::Recover { .. } => false,
         // The setting or user may have been changed again.

@@ -322,6 +322,7 @@ impl Cluster {
             identity: None,
             zone: format!("zone{}", zones[node]).parse().expect("it is a name"),
             virtual_nodes: 4,
+            layout: None,
             settings,
             users: UserTable::default(),
             chosen: Vec::new(),

@@ -264,6 +264,11 @@ impl Topology {
             | TopologyChange::KeepsValues { incarnation, .. }
             | TopologyChange::FlushSpaces { incarnation, .. }
             | TopologyChange::Flush { incarnation, .. } => (*incarnation, self.epoch),
+            TopologyChange::Mirror(change) => {
+                let is_later = self.mirror.as_ref().is_some_and(|mirror| change.term() > Some(mirror.term));
+                return is_later
+                    || change.speaker().is_some_and(|it| it.incarnation >= self.next_incarnation);
+            }
             _ => return false,
         };
         incarnation >= self.next_incarnation || epoch > self.epoch

@@ -342,7 +342,7 @@ impl Link {
         match theirs.purpose {
             Purpose::Welcome => accept(&theirs, &wire.principal()).map_err(LinkError::Refused)?,
             Purpose::Refused(reason) => return Err(LinkError::Refused(reason)),
-            Purpose::Hello | Purpose::Control | Purpose::Join => return Err(LinkError::Misplaced),
+            _ => return Err(LinkError::Misplaced),
         }
         wire.socket().set_nodelay(true)?;
         let down = State::Down { until: now };

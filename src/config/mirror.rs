@@ -1,0 +1,64 @@
+//! Constants of the mirror layout.
+
+use std::time::Duration;
+
+/// Maximum number of members. Further nodes follow without counting.
+pub const MEMBERS_MAX: usize = 5;
+
+/// How often a primary sends a heartbeat.
+pub const BEAT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// For so long after it has sent a heartbeat that a majority answers, a primary answers reads by itself.
+pub const LEASE: Duration = Duration::from_millis(250);
+
+/// How long the next primary waits for that lease to end. The margin allows for clocks whose rates differ by a tenth.
+pub const LEASE_WAIT: Duration = Duration::from_millis(280);
+
+/// A follower that hears nothing of its primary for so long asks for another one.
+pub const PRIMARY_SILENCE_MAX: Duration = Duration::from_millis(500);
+
+/// A node that has no contact with a majority or with its primary for so long closes the connections of its clients,
+/// so that they try other nodes.
+pub const ISOLATION_MAX: Duration = Duration::from_secs(3);
+
+/// The pause before a follower connects to its primary again.
+pub const RECONNECT_PAUSE: Duration = Duration::from_millis(25);
+
+/// A term that has no primary after so long is sealed again, without wishes. A witness returns to its files then.
+pub const CHOICE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A change of the members whose term has not opened after so long is undone.
+pub const CHANGE_WAIT_MAX: Duration = Duration::from_secs(4);
+
+/// How long a primary that hands over waits for its clients and followers.
+pub const DRAIN_MAX: Duration = Duration::from_secs(2);
+
+/// How long a node that is told to stop waits for another one to become the primary.
+pub const STOP_HAND_OVER_MAX: Duration = Duration::from_secs(4);
+
+/// How long a term tries to open without a follower that needs a copy, before that follower gives up its store.
+pub const COPY_DELAY: Duration = Duration::from_millis(500);
+
+/// The bytes of recent groups that a member keeps, at most an eighth of its memory limit.
+pub const BACKLOG_BYTES: usize = 32 << 20;
+
+/// The backlog grows up to this size for a follower that is connected and behind. Then that follower needs a copy.
+pub const BEHIND_BYTES_MAX: usize = 256 << 20;
+
+/// While more bytes than these are not committed, a primary makes no further group, and its clients slow down.
+pub const UNCOMMITTED_BYTES_MAX: usize = 16 << 20;
+
+/// The same holds while more bytes than these wait for the own disk. A follower then reads no further group.
+pub const UNWRITTEN_BYTES_MAX: usize = 64 << 20;
+
+/// A stream gets further groups and pages only while fewer bytes than these wait for its socket.
+pub const QUEUED_BYTES_MAX: usize = 512 << 10;
+
+/// The approximate size of a page of a copy.
+pub const COPY_PAGE_BYTES: usize = 256 << 10;
+
+/// How often a primary has its followers compare the next shard.
+pub const DIGEST_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A digest covers the length of a value, and so many bytes at each of its ends.
+pub const DIGESTED_BYTES: usize = 2 << 10;

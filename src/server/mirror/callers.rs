@@ -1,0 +1,148 @@
+//! The connections that other nodes have opened to a mirror's member, until their handshake says what they are for.
+//!
+//! Invariant: their number and their time are bounded, and only the present process of a node gets a stream or may
+//! pass a client on.
+
+use std::io;
+
+use mio::{Interest, Token};
+use slab::Slab;
+
+use crate::config::link::{HANDSHAKE_TIMEOUT, INBOUND_MAX};
+use crate::protocol::addresses::decode_addresses;
+use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake};
+use crate::protocol::{Field, ProtocolError};
+use crate::server::machine::process::spares_files;
+use crate::server::machine::sockets::{Event, Registry, TcpListener};
+use crate::server::net::link::{LimitedLog, LinkError, Wire};
+use crate::server::net::stream::Stream;
+use crate::server::shared::cluster::ClusterHandle;
+use crate::server::shared::messages::ToControl;
+use crate::types::Timestamp;
+
+/// The token of the listeners. Those of callers follow it.
+pub(super) const LISTENERS: usize = 1 << 32;
+
+/// The first byte of a TLS connection (RFC 8446, section 5.1).
+const TLS_HANDSHAKE: u8 = 22;
+
+/// The name of the other end in log lines.
+const PEER: &str = "another node";
+
+/// A connection whose handshake was accepted and answered. It is not registered with any poll.
+pub(super) struct Welcomed {
+    pub(super) stream: Stream,
+    pub(super) theirs: Handshake,
+}
+
+pub(super) struct Callers {
+    listeners: Vec<TcpListener>,
+    /// Whether the kernel may have connections to accept.
+    accepting: bool,
+    waiting: Slab<(Wire, Timestamp)>,
+    limited_log: LimitedLog,
+}
+
+impl Callers {
+    pub(super) fn new(mut listeners: Vec<TcpListener>, registry: &Registry) -> io::Result<Self> {
+        for listener in &mut listeners {
+            registry.register(listener, Token(LISTENERS), Interest::READABLE)?;
+        }
+        Ok(Self { listeners, accepting: true, waiting: Slab::new(), limited_log: LimitedLog::default() })
+    }
+
+    pub(super) fn note(&mut self, event: &Event) {
+        match event.token().0 - LISTENERS {
+            0 => self.accepting = true,
+            after => self.waiting.get_mut(after - 1).into_iter().for_each(|(wire, _)| wire.note(event)),
+        }
+    }
+
+    /// Passes control links to the control thread, and returns the other connections that have become usable.
+    pub(super) fn attend(&mut self, now: Timestamp, registry: &Registry, cluster: &ClusterHandle) -> Vec<Welcomed> {
+        if std::mem::take(&mut self.accepting) {
+            (0..self.listeners.len()).for_each(|index| self.accept(index, now, registry, cluster));
+        }
+        let mut welcomed = Vec::new();
+        for slot in 0..if self.waiting.is_empty() { 0 } else { self.waiting.capacity() } {
+            let Some((wire, since)) = self.waiting.get_mut(slot) else { continue };
+            let peer = wire.peer();
+            let outcome = match introduction(wire, cluster) {
+                Ok(None) if now <= since.after(HANDSHAKE_TIMEOUT) => continue,
+                Ok(None) => Err(LinkError::NoHandshake),
+                Ok(Some(introduced)) => Ok(introduced),
+                Err(error) => Err(error),
+            };
+            let stream = self.waiting.remove(slot).0.into_stream().ok_or(LinkError::Hasty);
+            let handed = outcome.and_then(|(theirs, extension)| {
+                let mut stream = stream?;
+                registry.deregister(stream.socket())?;
+                if matches!(theirs.purpose, Purpose::Control | Purpose::Join) {
+                    // If the control thread is overloaded, the other end will try again.
+                    let addresses = decode_addresses(&extension).collect();
+                    let _ = cluster.control.send(ToControl::Serve(stream, theirs, addresses));
+                } else {
+                    welcomed.push(Welcomed { stream, theirs });
+                }
+                Ok(())
+            });
+            match handed {
+                // Both sides try often while a restarted node returns.
+                Ok(()) | Err(LinkError::Refused(LinkRefusal::OtherProcess | LinkRefusal::Node)) => {}
+                Err(error) if error.is_goodbye() => {}
+                Err(error) => self.limited_log.log(now, PEER, peer, &error),
+            }
+        }
+        welcomed
+    }
+
+    fn accept(&mut self, index: usize, now: Timestamp, registry: &Registry, cluster: &ClusterHandle) {
+        // After a failure, the next event starts another attempt.
+        while let Ok((mut socket, peer)) = self.listeners[index].accept() {
+            if !spares_files(&socket) {
+                self.limited_log.log(now, PEER, Some(peer), &"the limit of open files is too low");
+                continue;
+            }
+            if self.waiting.len() >= INBOUND_MAX {
+                self.limited_log.log(now, PEER, Some(peer), &LinkError::TooMany(INBOUND_MAX));
+                // The oldest one is closed, so that silent connections do not block nodes.
+                let oldest = self.waiting.iter().min_by_key(|(_, (_, since))| *since).map(|(slot, _)| slot);
+                oldest.into_iter().for_each(|slot| drop(self.waiting.remove(slot)));
+            }
+            let entry = self.waiting.vacant_entry();
+            let token = Token(LISTENERS + 1 + entry.key());
+            let registered = registry.register(&mut socket, token, Interest::READABLE | Interest::WRITABLE);
+            match registered.and_then(|()| Stream::accept(socket, cluster.identity.get())) {
+                Ok(stream) => _ = entry.insert((Wire::new(stream), now)),
+                Err(error) => self.limited_log.log(now, PEER, Some(peer), &error),
+            }
+        }
+    }
+}
+
+/// Reads the handshake with its extension, and answers it unless it is for the control thread.
+fn introduction(wire: &mut Wire, cluster: &ClusterHandle) -> Result<Option<(Handshake, Vec<u8>)>, LinkError> {
+    let ended = wire.receive();
+    let Some((bytes, extension)) = wire.take_handshake() else {
+        wire.flush()?;
+        return Ok(ended.map(|_| None)?);
+    };
+    let judged = match decode_handshake(&bytes) {
+        Ok(theirs) if matches!(theirs.purpose, Purpose::Control | Purpose::Join) => {
+            return Ok(Some((theirs, extension)));
+        }
+        Ok(theirs) if matches!(theirs.purpose, Purpose::Follow | Purpose::Pass) => {
+            cluster.accept(&theirs, &wire.principal()).map(|()| theirs)
+        }
+        Ok(_) => return Err(LinkError::Misplaced),
+        Err(_) if bytes[0] == TLS_HANDSHAKE => return Err(LinkError::Encrypted),
+        Err(ProtocolError { field: Field::ProtocolVersion, .. }) => Err(LinkRefusal::Version),
+        Err(error) => return Err(error.into()),
+    };
+    let purpose = judged.map_or_else(Purpose::Refused, |_| Purpose::Welcome);
+    wire.output().extend_from_slice(&encode_handshake(&Handshake { purpose, ..cluster.own }));
+    wire.flush()?;
+    let theirs = judged.map_err(LinkError::Refused)?;
+    wire.socket().set_nodelay(true)?;
+    Ok(Some((theirs, extension)))
+}

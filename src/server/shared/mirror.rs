@@ -1,0 +1,198 @@
+//! The state of a mirror that all threads of a node share.
+//!
+//! Invariant: only the thread `mirror` changes the role and the lease. It applies groups of another primary only when
+//! every worker has adopted a role in which it changes nothing.
+
+pub(crate) mod handover;
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::message::topology::{GroupPosition, MirrorChange, Standing};
+use crate::server::net::mailbox::Mailbox;
+use crate::server::shared::messages::ToWorker;
+use crate::types::{NodeNumber, ProcessId, Timestamp, WallTime};
+
+use handover::Handover;
+
+/// What the workers do with requests that need the primary.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum WorkerRole {
+    /// No primary is within reach, so they wait.
+    #[default]
+    Waits,
+    /// This node is the primary, and runs them.
+    Serves,
+    /// This node is handing over. It runs no further one, and sends the replies to those that it has run.
+    Drains,
+    /// They go to the primary.
+    Passes(PrimaryAddress),
+}
+
+/// Where a follower reaches its primary.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PrimaryAddress {
+    pub(crate) node: NodeNumber,
+    pub(crate) process_id: ProcessId,
+    /// Its address for other nodes.
+    pub(crate) peers: SocketAddr,
+}
+
+/// What a primary knows of a connected follower.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct FollowerStatus {
+    pub(crate) node: NodeNumber,
+    pub(crate) standing: Standing,
+    /// The last group that it holds, and the bytes of the later ones.
+    pub(crate) held: u64,
+    pub(crate) lag_bytes: u64,
+    /// How long ago the latest heartbeat that it has answered was sent.
+    pub(crate) lag_ms: u64,
+}
+
+/// The state of this node for operators, renewed with each heartbeat.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct MemberStatus {
+    pub(crate) standing: Standing,
+    pub(crate) position: GroupPosition,
+    /// Whether it is the primary of an open term, or a whole follower that hears its primary.
+    pub(crate) is_ready: bool,
+    /// On the primary, its followers.
+    pub(crate) followers: Vec<FollowerStatus>,
+}
+
+/// The shared state.
+pub(crate) struct MirrorHandle {
+    /// The role, and the number of its changes.
+    role: Mutex<WorkerRole>,
+    role_changes: AtomicU64,
+    /// The number of changes that each worker has carried out.
+    adopted: Box<[AtomicU64]>,
+    /// When the lease ends by the clock that counts suspension, and the latest time of the store that it covers.
+    lease_until_ns: AtomicU64,
+    lease_time_ms: AtomicU64,
+    /// Whether this follower's store is that of some position, so that it may answer reads at `one`.
+    pub(crate) is_readable: AtomicBool,
+    /// Whether a majority saves the groups of this primary.
+    pub(crate) is_durable: AtomicBool,
+    /// Whether a node that is told to stop has nothing more to hand over.
+    pub(crate) may_stop: AtomicBool,
+    /// The steps of the cluster's time since the process started.
+    pub(crate) clock_stepped_ms: AtomicI64,
+    /// Bytes of memory in the backlog and in the buffers of streams.
+    pub(crate) held_bytes: AtomicU64,
+    /// Whole copies that this node has received, repairs of its own groups, and differences from its primary.
+    pub(crate) copies: AtomicU64,
+    pub(crate) rewinds: AtomicU64,
+    pub(crate) differences: AtomicU64,
+    /// What this node wants of the topology log.
+    wish: Mutex<Option<MirrorChange>>,
+    status: Mutex<MemberStatus>,
+    pub(crate) handover: Handover,
+    mailbox: Mailbox<()>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl MirrorHandle {
+    pub(crate) fn new(workers: usize, mailbox: Mailbox<()>) -> Self {
+        let (standing, position) = (Standing::Forgetful, GroupPosition::default());
+        Self {
+            role: Mutex::default(),
+            role_changes: AtomicU64::new(0),
+            adopted: (0..workers).map(|_| AtomicU64::new(0)).collect(),
+            lease_until_ns: AtomicU64::new(0),
+            lease_time_ms: AtomicU64::new(0),
+            is_readable: AtomicBool::new(false),
+            is_durable: AtomicBool::new(false),
+            may_stop: AtomicBool::new(false),
+            clock_stepped_ms: AtomicI64::new(0),
+            held_bytes: AtomicU64::new(0),
+            copies: AtomicU64::new(0),
+            rewinds: AtomicU64::new(0),
+            differences: AtomicU64::new(0),
+            wish: Mutex::default(),
+            status: Mutex::new(MemberStatus { standing, position, is_ready: false, followers: Vec::new() }),
+            handover: Handover::default(),
+            mailbox,
+        }
+    }
+
+    /// Has the thread `mirror` take a turn.
+    pub(crate) fn wake(&self) {
+        // If the mailbox is full, the thread is awake.
+        let _ = self.mailbox.send(());
+    }
+
+    /// Whether that was asked for since the last call.
+    pub(crate) fn take_woken(&self) -> bool {
+        std::iter::from_fn(|| self.mailbox.receive()).count() > 0
+    }
+
+    /// How often the role has changed. Workers compare this in each turn.
+    #[inline]
+    pub(crate) fn role_changes(&self) -> u64 {
+        self.role_changes.load(Ordering::Acquire)
+    }
+
+    /// The role, with that number.
+    pub(crate) fn role(&self) -> (WorkerRole, u64) {
+        let role = lock(&self.role);
+        (*role, self.role_changes())
+    }
+
+    /// Changes the role, and wakes the workers. A worker may miss a role, but not [`WorkerRole::Waits`], which lasts
+    /// until [all have adopted](Self::is_adopted) it, and which lies between serving and passing clients on.
+    pub(crate) fn set_role(&self, new: WorkerRole, workers: &[Mailbox<ToWorker>]) {
+        let mut role = lock(&self.role);
+        *role = new;
+        self.role_changes.fetch_add(1, Ordering::AcqRel);
+        drop(role);
+        // A worker whose mailbox is full is awake.
+        workers.iter().for_each(|mailbox| _ = mailbox.send(ToWorker::Saved));
+    }
+
+    /// Records that a worker has carried out this change. Unless the role is [`WorkerRole::Serves`], it changes nothing
+    /// in the store any more, and holds no reply that tells of a change.
+    pub(crate) fn note_adopted(&self, worker: usize, change: u64) {
+        self.adopted[worker].store(change, Ordering::Release);
+        self.wake();
+    }
+
+    /// Whether all workers have carried out the last change.
+    pub(crate) fn is_adopted(&self) -> bool {
+        self.adopted.iter().all(|adopted| adopted.load(Ordering::Acquire) == self.role_changes())
+    }
+
+    /// Whether no other node can have become the primary by `now`, or will begin before the store's `time`.
+    #[inline]
+    pub(crate) fn has_lease(&self, now: Timestamp, time: WallTime) -> bool {
+        now.0 < self.lease_until_ns.load(Ordering::SeqCst)
+            && time.0 <= self.lease_time_ms.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_lease(&self, until: Timestamp, time: WallTime) {
+        self.lease_time_ms.store(time.0, Ordering::SeqCst);
+        self.lease_until_ns.store(until.0, Ordering::SeqCst);
+    }
+
+    pub(crate) fn wish(&self) -> Option<MirrorChange> {
+        *lock(&self.wish)
+    }
+
+    /// Returns whether the wish is a new one.
+    pub(crate) fn set_wish(&self, wish: Option<MirrorChange>) -> bool {
+        std::mem::replace(&mut *lock(&self.wish), wish) != wish
+    }
+
+    pub(crate) fn status(&self) -> MemberStatus {
+        lock(&self.status).clone()
+    }
+
+    pub(crate) fn set_status(&self, status: MemberStatus) {
+        *lock(&self.status) = status;
+    }
+}

@@ -1,0 +1,160 @@
+//! The queue through which the saver of a mirror's member gets its groups.
+//!
+//! Invariant: only the thread that numbers the groups of the mirror takes them from the journal, so each group on disk
+//! ends at a position and names it. The saver gets consecutive groups from the moment at which it has begun. The
+//! journal records changes while the node is the primary, or while the saver takes groups.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::config::store::DOMAINS;
+use crate::message::topology::GroupPosition;
+use crate::store::{Journal, Records};
+
+/// What the saver does with the files that it has left.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum LeftFiles {
+    /// It replaces them by a snapshot of the store.
+    #[default]
+    Replace,
+    /// The same, but they stay for the operator, because they may have writes that the store lacks.
+    KeepAside,
+    /// It keeps them, and writes nothing.
+    Keep,
+    /// It loads them into the store, which is empty.
+    Load,
+}
+
+#[derive(Default)]
+struct State {
+    is_primary: bool,
+    /// Whether the saver has a log that the next group continues.
+    is_taking: bool,
+    left_files: LeftFiles,
+    /// The last group that was taken from the journal, and the last one that is saved.
+    last: u64,
+    saved: u64,
+    queue: VecDeque<(u64, Records)>,
+    queued_bytes: usize,
+    /// The position of the files that were loaded, until it is taken.
+    loaded: Option<GroupPosition>,
+}
+
+#[derive(Default)]
+pub(crate) struct Handover(Mutex<State>);
+
+impl State {
+    fn switch_journal(&self, journal: &Journal) {
+        journal.set_recording(self.is_primary || self.is_taking);
+    }
+
+    fn stop_taking(&mut self, journal: &Journal) {
+        (self.is_taking, self.queued_bytes) = (false, 0);
+        self.queue.clear();
+        self.switch_journal(journal);
+    }
+}
+
+impl Handover {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_primary(&self, is_primary: bool, journal: &Journal) {
+        let mut state = self.lock();
+        state.is_primary = is_primary;
+        state.switch_journal(journal);
+    }
+
+    /// Takes the next group from the journal into `records`, and gives the saver what `to_save` makes of them. Returns
+    /// its number in the journal; `None` if nothing has changed.
+    pub(crate) fn cut(
+        &self,
+        journal: &Journal,
+        records: &mut [Records; DOMAINS],
+        to_save: impl FnOnce(u64, &mut [Records; DOMAINS], bool) -> Option<Records>,
+    ) -> Option<u64> {
+        let mut state = self.lock();
+        state.last = journal.take(records)?;
+        if let Some(group) = to_save(state.last, records, state.is_taking) {
+            state.queued_bytes += group.bytes();
+            let number = state.last;
+            state.queue.push_back((number, group));
+        }
+        records.iter_mut().for_each(Records::clear);
+        Some(state.last)
+    }
+
+    /// The last group of the journal that this node holds: it is saved, or nothing is.
+    pub(crate) fn held(&self) -> u64 {
+        let state = self.lock();
+        if state.is_taking { state.saved } else { state.last }
+    }
+
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.lock().queued_bytes
+    }
+
+    pub(crate) fn is_taking(&self) -> bool {
+        self.lock().is_taking
+    }
+
+    /// Has the saver leave its files as they are, because the store is about to be replaced.
+    pub(crate) fn leave_files(&self, journal: &Journal) {
+        // A running snapshot now waits for a group that it never gets, so it cannot end with cells of the new store.
+        journal.begin_group();
+        let mut state = self.lock();
+        state.left_files = LeftFiles::Keep;
+        state.stop_taking(journal);
+    }
+
+    pub(crate) fn left_files(&self) -> LeftFiles {
+        self.lock().left_files
+    }
+
+    pub(crate) fn set_left_files(&self, left_files: LeftFiles) {
+        self.lock().left_files = left_files;
+    }
+
+    /// Has the saver take the groups after those of files that it has loaded, which end with `group` at `position`.
+    pub(crate) fn continue_loaded(&self, group: u64, position: GroupPosition, journal: &Journal) {
+        let mut state = self.lock();
+        journal.take(&mut std::array::from_fn(|_| Records::default()));
+        journal.begin(group);
+        (state.is_taking, state.left_files) = (true, LeftFiles::Replace);
+        (state.last, state.saved, state.loaded) = (group, group, Some(position));
+    }
+
+    /// The position of the files that were loaded since the last call.
+    pub(crate) fn take_loaded(&self) -> Option<GroupPosition> {
+        self.lock().loaded.take()
+    }
+
+    /// Has the saver take the next groups for new files, unless the store is being replaced; returns the last group
+    /// before them.
+    pub(crate) fn begin_taking(&self, journal: &Journal) -> Option<u64> {
+        let mut state = self.lock();
+        if matches!(state.left_files, LeftFiles::Keep | LeftFiles::Load) {
+            return None;
+        }
+        (state.is_taking, state.saved, state.left_files) = (true, state.last, LeftFiles::Replace);
+        state.switch_journal(journal);
+        Some(state.last)
+    }
+
+    pub(crate) fn stop_taking(&self, journal: &Journal) {
+        self.lock().stop_taking(journal);
+    }
+
+    /// The next group for the saver.
+    pub(crate) fn take(&self) -> Option<(u64, Records)> {
+        let mut state = self.lock();
+        let (number, records) = state.queue.pop_front()?;
+        state.queued_bytes -= records.bytes();
+        Some((number, records))
+    }
+
+    pub(crate) fn set_saved(&self, group: u64) {
+        self.lock().saved = group;
+    }
+}
