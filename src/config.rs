@@ -19,6 +19,7 @@ mod memory;
 pub mod metrics;
 pub mod mirror;
 pub mod monitor;
+pub(crate) mod passing;
 pub mod process;
 pub mod program;
 pub mod script;

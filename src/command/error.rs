@@ -128,6 +128,11 @@ pub(crate) enum CommandError {
     TwiceInBatch,
     #[error("UNAVAILABLE nothing was changed: DURABLE needs a node that saves its values, with --durability")]
     NotDurable,
+    #[error(
+        "UNAVAILABLE nothing was changed: this node reaches no primary: try again or use another node, and look at \
+         annulus cluster status"
+    )]
+    NoPrimary,
     #[error("OOM command not allowed when used memory > 'maxmemory': remove keys or raise --memory-max")]
     OutOfMemory,
     #[error("OOM the disk is full, or slower than the writes: look at that of --data-dir")]
@@ -435,7 +440,7 @@ impl CommandError {
             Self::DoneInPart { .. } | Self::DoneAtReplicas { .. } | Self::Replicas(Failure::Unknown(_)) => {
                 ErrorKind::Unknown
             }
-            Self::NotDurable | Self::ScanEnded(_) => ErrorKind::Unavailable,
+            Self::NotDurable | Self::NoPrimary | Self::ScanEnded(_) => ErrorKind::Unavailable,
             Self::Replicas(Failure::Refused(cause)) => match cause.refusal() {
                 Refusal::OutOfMemory | Refusal::DeadCells => ErrorKind::OutOfMemory,
                 Refusal::Overloaded => ErrorKind::Overloaded,
@@ -456,7 +461,7 @@ impl CommandError {
             Self::ValueTooLarge => Refusal::ValueTooLarge,
             Self::AnswerTooLarge(_) => Refusal::AnswerTooLarge,
             Self::OutOfMemory | Self::DiskFull => Refusal::OutOfMemory,
-            Self::NotDurable | Self::Unknown | Self::ScanEnded(_) => Refusal::Unavailable,
+            Self::NotDurable | Self::NoPrimary | Self::Unknown | Self::ScanEnded(_) => Refusal::Unavailable,
             Self::Replicas(Failure::Refused(cause)) => cause.refusal(),
             Self::NoRequest(error) => error.refusal(),
             Self::NotAuthenticated => Refusal::AuthenticationRequired,

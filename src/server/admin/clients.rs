@@ -230,6 +230,14 @@ const CLIENT: Subcommands<Asked> = Subcommands::new(
     ],
 );
 
+/// Whether a subcommand of CLIENT uses the ids of clients, or tracks keys. In a mirror, the primary answers those.
+pub(crate) fn concerns_all_clients(arguments: &Arguments<'_>) -> bool {
+    matches!(
+        CLIENT.choose(arguments),
+        Ok(Asked::Id | Asked::Info | Asked::Kill | Asked::List | Asked::Tracking | Asked::Unblock)
+    )
+}
+
 pub(super) fn client(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     match CLIENT.choose(arguments)? {
         Asked::Id => reply::integer(context.out.bytes(), context.session.id as i64),

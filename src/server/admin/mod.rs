@@ -23,7 +23,7 @@ use crate::command::spec::NodeCommand;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
 
-pub(crate) use clients::answer_login;
+pub(crate) use clients::{answer_login, concerns_all_clients};
 
 /// Runs a command.
 pub(crate) fn run(

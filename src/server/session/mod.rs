@@ -2,6 +2,7 @@
 //!
 //! Invariant: a session ends with its connection, and only one worker uses it.
 
+pub(crate) mod binding;
 pub(crate) mod client_filter;
 pub(crate) mod last_write;
 pub(crate) mod monitoring;
@@ -18,6 +19,7 @@ use crate::command::spec::CommandId;
 use crate::command::users::{DEFAULT_USER, User};
 use crate::program::rights::{Caller, Origin};
 use crate::protocol::resp::RespVersion;
+use crate::server::session::binding::Binding;
 use crate::server::session::last_write::LastWrite;
 use crate::server::session::monitoring::Monitoring;
 use crate::server::session::password::Account;
@@ -103,6 +105,7 @@ pub(crate) struct Session {
     replies: Replies,
     /// Whether the node belongs to a cluster.
     replicated: bool,
+    binding: Binding,
     /// Its watches and its transaction, once it has had any.
     pub(crate) transaction: Option<Box<Transaction>>,
     stage: Stage,
@@ -147,6 +150,7 @@ impl Session {
             last_write: LastWrite::None,
             replies: Replies::All,
             replicated,
+            binding: Binding::Needless,
             transaction: None,
             stage: Stage::None,
             refuses_transaction: false,
@@ -336,7 +340,7 @@ impl Session {
     fn update_plain(&mut self) {
         let unguarded = self.replies == Replies::All && !self.refuses_transaction && self.tracking.is_none();
         let unguarded = unguarded && self.database == Space::DEFAULT && !self.is_subscriber();
-        let unguarded = unguarded && !self.is_monitored() && self.stage == Stage::None;
+        let unguarded = unguarded && !self.is_monitored() && self.stage == Stage::None && !self.is_gated();
         self.plain = self.authenticated && !self.replicated && !self.restricted && unguarded;
     }
 

@@ -7,7 +7,7 @@ use std::mem;
 use std::sync::{Arc, Weak};
 
 use crate::invariant::{assert_invariants, first_violation};
-use crate::types::KeyHash;
+use crate::types::{KeyHash, Timestamp};
 
 /// The state of a connection between two of its requests.
 #[derive(Default, Debug)]
@@ -18,6 +18,10 @@ pub(crate) enum Readiness {
     BehindReplies(Until),
     /// Its next request must wait until one of its held replies has left.
     BehindSaving,
+    /// Its next request has stopped at the gate of a mirror, and its worker is about to decide on it.
+    AtGate,
+    /// Its next request waits for a mirror's primary, until this time.
+    AwaitsPrimary(Timestamp),
     /// A request has left a pause to the worker.
     Paused(PauseEnd),
     /// The pause is that of a blocking command which has found nothing, so it can take any time.
@@ -52,6 +56,11 @@ impl Readiness {
 
     pub(crate) const fn is_blocked(&self) -> bool {
         matches!(self, Self::Blocked(_))
+    }
+
+    /// Whether the silence of its client is no reason for a timeout.
+    pub(crate) const fn excuses_silence(&self) -> bool {
+        matches!(self, Self::Blocked(_) | Self::AwaitsPrimary(_))
     }
 
     /// Begins a wait.

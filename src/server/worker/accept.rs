@@ -18,6 +18,7 @@ use crate::server::machine::process::spares_files_and_links;
 use crate::server::machine::sockets::{Registry, TcpListener, TcpStream};
 use crate::server::net::stream::Stream;
 use crate::server::net::unix::UnixListener;
+use crate::server::session::binding::Binding;
 use crate::server::session::{Protocol, Session};
 use crate::server::shared::messages::{PortKind, ToWorker};
 use crate::server::worker::connection::Connection;
@@ -202,7 +203,10 @@ pub(super) fn serve(
         }
     };
     let id = engine.shared.next_connection.fetch_add(1, Ordering::Relaxed);
-    let session = Session::new(id, engine.now, false, !engine.standalone);
+    let mut session = Session::new(id, engine.now, false, !engine.standalone);
+    if engine.shared.mirror.is_some() {
+        session.set_binding(Binding::Unbound);
+    }
     let mut connection = Connection::new(stream, peer, session, engine.now);
     connection.begin_session(&engine.shared);
     entry.insert(connection);

@@ -286,7 +286,10 @@ impl Connection {
         // A client that has closed its sending side may be gone, and its guess would delay the logins of others.
         let abandoned = self.awaits_login() && self.read_closed && longer(self.active_at, work::AFTER_CLOSE);
         // Nothing is read from a blocked client, and it is not idle.
-        first_byte_late || deaf || abandoned || (half_said || idle) && !self.session.readiness.is_blocked()
+        first_byte_late
+            || deaf
+            || abandoned
+            || (half_said || idle) && !self.session.readiness.excuses_silence()
     }
 
     /// The state for CLIENT LIST.

@@ -31,6 +31,7 @@ use crate::server::session::{ConnectionId, Presence, Protocol, Session};
 use crate::server::worker::blocking::BlockedClients;
 use crate::server::worker::channels::WorkerChannels;
 use crate::server::worker::connection::{BySession, Connection, Received};
+use crate::server::worker::primary::Primary;
 use crate::server::worker::saving::HeldReplies;
 use crate::server::worker::tracer::Tracer;
 use crate::tls::KEYS;
@@ -64,6 +65,7 @@ pub(super) struct Connections {
     /// Present while connections of this worker are traced.
     pub(super) tracer: Option<Box<Tracer>>,
     pub(super) deferred: Vec<WaitingProgram>,
+    pub(super) primary: Primary,
     /// Log lines about closed connections.
     pub(super) limited_log: LimitedLog,
 }
@@ -85,6 +87,7 @@ impl Connections {
             blocked: BlockedClients::default(),
             tracer: None,
             deferred: Vec::new(),
+            primary: Primary::default(),
             limited_log: LimitedLog::default(),
         }
     }

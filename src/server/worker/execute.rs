@@ -32,6 +32,7 @@ use crate::server::shared::users::refused;
 use crate::server::worker::batch::{Batch, Failure, Kind, Request};
 use crate::server::worker::connection::Connection;
 use crate::server::worker::connections::Connections;
+use crate::server::worker::primary::Verdict;
 use crate::server::worker::{dispatch, transactions};
 use crate::store::{LiveCell, is_long};
 use crate::types::{KeyHash, Level};
@@ -58,8 +59,13 @@ pub(super) fn prefetch_cell(engine: &Engine, request: &Request, here: bool) {
     }
 }
 
-/// The request must wait for earlier ones.
-pub(super) struct Later(Until);
+/// Why a request cannot run yet.
+pub(super) enum Later {
+    /// It must wait for earlier ones.
+    Replies(Until),
+    /// It has stopped at the gate of a mirror.
+    Gate,
+}
 
 /// The requests of one span while they run.
 pub(super) struct Ran<'b> {
@@ -115,8 +121,16 @@ impl Ran<'_> {
             let (replication, connection) = (replication.as_deref_mut(), &mut connections.slab[self.slot]);
             let (at, pause) =
                 self.run_from(first, engine, replication, connection, output, output_bytes_high);
-            let Some(pause) = pause else { return (at, None) };
-            let pause = connections.subscribe_at_once(engine, self.slot, pause, output);
+            let pause = match pause {
+                Some(pause) => connections.subscribe_at_once(engine, self.slot, pause, output),
+                None if at.is_some()
+                    && matches!(connection.session.readiness, Readiness::AtGate)
+                    && connections.admit(engine, self.slot) =>
+                {
+                    None
+                }
+                None => return (at, None),
+            };
             let (Some(at), None) = (at, &pause) else { return (at, pause) };
             first +=
                 self.batch.requests[first..self.requests.end].partition_point(|request| request.start < at);
@@ -171,9 +185,12 @@ impl Ran<'_> {
                 runs_short = false;
                 match self.run_guarded(engine, replication.as_deref_mut(), connection, output, request) {
                     Ok(pause) => pause,
-                    Err(Later(until)) => {
+                    Err(later) => {
                         engine.ends_turn = false;
-                        connection.session.readiness.wait(Readiness::BehindReplies(until));
+                        connection.session.readiness.wait(match later {
+                            Later::Replies(until) => Readiness::BehindReplies(until),
+                            Later::Gate => Readiness::AtGate,
+                        });
                         return (Some(request.start), None);
                     }
                 }
@@ -222,6 +239,13 @@ impl Ran<'_> {
         if connection.session.stage() == Stage::Replying {
             return Ok(transactions::reply_to_exec(engine, &mut connection.session, output));
         }
+        if connection.session.is_gated() {
+            match self.pass_gate(engine, &mut connection.session, output, request) {
+                Verdict::Runs => {}
+                Verdict::Stops => return Err(Later::Gate),
+                Verdict::Refused => return Ok(None),
+            }
+        }
         // As in Redis, commands about the connection itself still run.
         let in_transaction =
             connection.session.refuses_transaction() && !self.is_allowed_unauthenticated(request);
@@ -248,7 +272,7 @@ impl Ran<'_> {
             Dispatch::Local
         };
         if let Dispatch::Deferred(until) = begun {
-            return Err(Later(until));
+            return Err(Later::Replies(until));
         }
         connection.session.begin_command();
         let mark = output.mark();
@@ -266,9 +290,7 @@ impl Ran<'_> {
             transactions::queue(engine, &mut connection.session, output, id, &self.arguments(request));
             None
         } else if let Some(error) = barred {
-            connection.session.doom_transaction();
-            engine.recorder.error(ErrorKind::Command, None);
-            refuse(Dialect::Resp(connection.session.resp), "", &error, output.bytes());
+            refuse_barred(engine, &mut connection.session, output, &error);
             None
         } else if connection.session.is_authenticated() || self.is_allowed_unauthenticated(request) {
             self.run_one(engine, connection, output, request)
@@ -388,7 +410,7 @@ impl Ran<'_> {
         refuse(self.dialect(request, connection.session.resp), "", &error, output.bytes());
     }
 
-    fn dialect(&self, request: &Request, resp: RespVersion) -> Dialect {
+    pub(super) fn dialect(&self, request: &Request, resp: RespVersion) -> Dialect {
         match request.kind {
             Kind::Frame => native::dialect(&self.input[request.start..], &self.batch.frame_limits),
             _ => Dialect::Resp(resp),
@@ -455,6 +477,13 @@ impl Ran<'_> {
             }
         }
     }
+}
+
+/// Refuses a request that the mode of its session rules out.
+fn refuse_barred(engine: &mut Engine, session: &mut Session, output: &mut Output, error: &CommandError) {
+    session.doom_transaction();
+    engine.recorder.error(ErrorKind::Command, None);
+    refuse(Dialect::Resp(session.resp), "", error, output.bytes());
 }
 
 /// What the user of a session may not do of a command.

@@ -191,7 +191,7 @@ fn evict_excess(engine: &mut Engine) -> bool {
 /// What to free of expired cells.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Frees {
-    /// Nothing: the cluster's settings are not known yet.
+    /// Nothing: the cluster's settings are not known yet, or the node is not the primary of its mirror.
     Nothing,
     /// The values that expired up to this time: other nodes may still ask for the cells.
     Values { until: WallTime },

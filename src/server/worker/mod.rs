@@ -22,6 +22,7 @@ mod execute;
 mod housekeeping;
 mod intake;
 mod peers;
+mod primary;
 mod queries;
 mod sampling;
 mod saving;
@@ -139,6 +140,7 @@ impl Worker {
             self.peers.steer_clock(&mut self.engine);
             self.connections.begin_turn();
             self.connections.adopt_users(&self.engine);
+            self.attend_primary();
             self.connections.release_saved(&mut self.engine);
             for event in &events {
                 self.note(event);
@@ -186,8 +188,8 @@ impl Worker {
         if unfinished || self.acceptors.iter().any(|acceptor| acceptor.accepting) || !mailbox.is_empty() {
             return Duration::ZERO;
         }
-        let now = self.engine.now;
-        self.peers.idle_for(Duration::from_nanos(self.due_at.nanos_since(now)), now)
+        let (now, due_at) = (self.engine.now, self.due_at.min(self.connections.primary.next_at));
+        self.peers.idle_for(Duration::from_nanos(due_at.nanos_since(now)), now)
     }
 
     /// Records an I/O event.
@@ -322,6 +324,7 @@ impl Worker {
         self.attend_aside();
         let Self { engine, connections, peers, .. } = self;
         let frees = match peers.get_mut() {
+            None if engine.shared.mirror.is_some() && !connections.primary.serves() => Frees::Nothing,
             None => Frees::Cells,
             Some(replication) => match replication.frees_expired_at(engine.now, engine.clock.wall()) {
                 Some(until) => Frees::Values { until },

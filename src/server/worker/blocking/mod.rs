@@ -48,6 +48,10 @@ pub(super) struct BlockedClients {
 }
 
 impl BlockedClients {
+    pub(super) fn is_empty(&self) -> bool {
+        self.parked.is_empty()
+    }
+
     fn set_timer(&mut self, session: u64, timer: Option<Timestamp>) {
         let Some(parked) = self.parked.get_mut(&session) else { return };
         if let Some(earlier) = std::mem::replace(&mut parked.timer, timer) {

@@ -1,0 +1,42 @@
+//! A session's place in a mirror: whether its requests run on this node as on the primary.
+
+use crate::server::session::Session;
+use crate::types::Timestamp;
+
+/// Where the requests of a session run that need the primary.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Binding {
+    /// The node is no member of a mirror.
+    Needless,
+    /// None of them has run yet.
+    Unbound,
+    /// As [`Self::Unbound`], but one has waited in vain. Until this time, further ones are refused without a wait.
+    Refused(Timestamp),
+    /// They run here. The connection is closed when this node ceases to be the primary.
+    Bound,
+    /// They have run here, and the node is handing over, so that no further request runs.
+    Draining,
+}
+
+impl Session {
+    pub(crate) const fn binding(&self) -> Binding {
+        self.binding
+    }
+
+    pub(crate) fn set_binding(&mut self, binding: Binding) {
+        self.binding = binding;
+        self.update_plain();
+    }
+
+    /// Whether this node has run requests of the session as the primary of a mirror.
+    #[inline]
+    pub(crate) const fn is_bound_to_primary(&self) -> bool {
+        matches!(self.binding, Binding::Bound | Binding::Draining)
+    }
+
+    /// Whether each request must pass the gate of a mirror. Such a session is not plain.
+    #[inline]
+    pub(crate) const fn is_gated(&self) -> bool {
+        !matches!(self.binding, Binding::Needless | Binding::Bound)
+    }
+}

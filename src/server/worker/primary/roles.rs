@@ -1,0 +1,121 @@
+//! Carries out the role that the thread `mirror` has given to the workers.
+//!
+//! Invariant: a worker reports a role other than `Serves` as adopted only when it can change the store no more, and
+//! holds no reply. A role is adopted at the start of a turn, before any held reply is released.
+
+use std::sync::atomic::Ordering;
+
+use super::NEVER;
+use crate::config::passing::ADOPTION_INTERVAL;
+use crate::server::execute::engine::Engine;
+use crate::server::session::binding::Binding;
+use crate::server::session::readiness::Readiness;
+use crate::server::session::transaction::Stage;
+use crate::server::shared::mirror::WorkerRole;
+use crate::server::worker::Worker;
+use crate::server::worker::connections::Connections;
+use crate::server::worker::saving::HeldReplies;
+
+impl Worker {
+    /// Runs the part of a turn that only the member of a mirror has.
+    #[inline]
+    pub(in crate::server::worker) fn attend_primary(&mut self) {
+        let (shared, primary) = (&self.engine.shared, &self.connections.primary);
+        if let Some(mirror) = &shared.mirror
+            && (mirror.role_changes() != primary.change
+                || self.engine.now >= primary.next_at
+                || shared.stopping.load(Ordering::Relaxed))
+        {
+            self.follow_role(mirror.role());
+        }
+    }
+
+    #[cold]
+    fn follow_role(&mut self, (role, change): (WorkerRole, u64)) {
+        let Self { engine, connections, unfinished, .. } = self;
+        connections.primary.next_at = NEVER;
+        if change != connections.primary.change {
+            connections.adopt_role(engine, role, change);
+        }
+        if connections.primary.is_adopting {
+            let has_clients = role == WorkerRole::Drains && connections.drain_bound(engine);
+            let has_commands =
+                !unfinished.is_empty() || !connections.deferred.is_empty() || !connections.blocked.is_empty();
+            if role != WorkerRole::Serves && connections.primary.has_served && (has_clients || has_commands) {
+                connections.primary.attend_by(engine.now.after(ADOPTION_INTERVAL));
+            } else {
+                connections.finish_adoption(engine);
+            }
+        }
+        connections.attend_waiting(engine);
+    }
+}
+
+impl Connections {
+    fn adopt_role(&mut self, engine: &Engine, role: WorkerRole, change: u64) {
+        let primary = &mut self.primary;
+        (primary.role, primary.change, primary.is_adopting) = (role, change, true);
+        primary.has_served |= role == WorkerRole::Serves;
+        for slot in 0..self.slab.capacity() {
+            let Some(connection) = self.slab.get_mut(slot) else { continue };
+            // A connection that is half closed has all its replies, which a reset could still destroy.
+            if connection.half_closed_since.is_some() {
+                continue;
+            }
+            let session = &mut connection.session;
+            match (role, session.binding()) {
+                (WorkerRole::Waits | WorkerRole::Passes(_), _)
+                    if session.is_bound_to_primary() || connection.unsaved > 0 =>
+                {
+                    self.close(engine, slot);
+                }
+                (WorkerRole::Serves | WorkerRole::Passes(_), Binding::Refused(_)) => {
+                    session.set_binding(Binding::Unbound);
+                }
+                (WorkerRole::Serves, Binding::Draining) => session.set_binding(Binding::Bound),
+                (WorkerRole::Drains, Binding::Bound) => session.set_binding(Binding::Draining),
+                _ => {}
+            }
+        }
+    }
+
+    /// Has each bound connection close after its replies, unless a command of it is under way. Returns whether any has
+    /// not got all its replies yet.
+    fn drain_bound(&mut self, engine: &Engine) -> bool {
+        let mut has_clients = false;
+        for slot in 0..self.slab.capacity() {
+            let Some(connection) = self.slab.get_mut(slot) else { continue };
+            let session = &mut connection.session;
+            if !session.is_bound_to_primary() || connection.half_closed_since.is_some() {
+                continue;
+            }
+            has_clients = true;
+            let is_between_commands = match session.readiness {
+                Readiness::Ready | Readiness::BehindSaving => session.stage() != Stage::Replying,
+                // A try that is under way still decides the reply.
+                Readiness::Blocked(_) => true,
+                _ => false,
+            };
+            if is_between_commands && !std::mem::replace(&mut session.closing, true) {
+                if session.readiness.is_blocked() {
+                    self.blocked.stir(engine, session.id);
+                }
+                self.queue(slot);
+            }
+        }
+        has_clients
+    }
+
+    fn finish_adoption(&mut self, engine: &Engine) {
+        self.primary.is_adopting = false;
+        if matches!(self.primary.role, WorkerRole::Waits | WorkerRole::Passes(_)) {
+            self.primary.has_served = false;
+            // The groups that closed connections have waited for may never be committed, and must delay no other reply.
+            let _ = engine.shared.store.journal().take_awaited();
+            if self.slab.iter().all(|(_, connection)| connection.unsaved == 0) {
+                self.held = HeldReplies::default();
+            }
+        }
+        engine.shared.mirror.iter().for_each(|mirror| mirror.note_adopted(self.index, self.primary.change));
+    }
+}

@@ -1,0 +1,72 @@
+//! The connections whose next request has stopped at the gate: binds them, or has them wait for a primary.
+//!
+//! Invariant: a request waits for a bounded time, and is then refused without having run. The requests behind it are
+//! refused at once, so that a pipeline waits only once.
+
+use std::mem;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
+use crate::server::execute::engine::Engine;
+use crate::server::session::binding::Binding;
+use crate::server::session::readiness::Readiness;
+use crate::server::shared::Shared;
+use crate::server::worker::connection::BySession;
+use crate::server::worker::connections::Connections;
+use crate::types::Timestamp;
+
+/// How long a request waits for a primary.
+fn wait_max(shared: &Shared) -> Duration {
+    let timeout_ms =
+        shared.cluster.as_ref().map_or(0, |it| it.snapshot().topology.settings.operation_timeout_ms);
+    Duration::from_millis(timeout_ms.into()).max(WAIT_MIN)
+}
+
+impl Connections {
+    /// Decides on a connection whose request has just stopped at the gate. Returns whether the request can run now.
+    #[cold]
+    pub(in crate::server::worker) fn admit(&mut self, engine: &Engine, slot: usize) -> bool {
+        let connection = &mut self.slab[slot];
+        let session = &mut connection.session;
+        session.readiness = Readiness::Ready;
+        if session.binding() == Binding::Draining {
+            session.closing = true;
+            return false;
+        }
+        if self.primary.serves() {
+            session.set_binding(Binding::Bound);
+            return true;
+        }
+        let deadline = engine.now.after(wait_max(&engine.shared));
+        session.readiness.wait(Readiness::AwaitsPrimary(deadline));
+        self.primary.waiting.push(connection.id(slot));
+        self.primary.attend_by(deadline);
+        false
+    }
+
+    /// Ends the waits that can end.
+    pub(super) fn attend_waiting(&mut self, engine: &Engine) {
+        let is_stopping = engine.shared.stopping.load(Ordering::Relaxed);
+        for client in mem::take(&mut self.primary.waiting) {
+            let Some(connection) = self.slab.client_mut(client) else { continue };
+            let Readiness::AwaitsPrimary(deadline) = connection.session.readiness else { continue };
+            if self.primary.serves() || connection.session.closing {
+                self.end_wait(engine.now, client.slot, Binding::Unbound);
+            } else if engine.now >= deadline || is_stopping {
+                self.end_wait(engine.now, client.slot, Binding::Refused(engine.now.after(REFUSAL_PERIOD)));
+            } else {
+                self.primary.waiting.push(client);
+                self.primary.attend_by(deadline);
+            }
+        }
+    }
+
+    /// Has the request of a connection come to the gate again.
+    fn end_wait(&mut self, now: Timestamp, slot: usize, binding: Binding) {
+        let connection = &mut self.slab[slot];
+        (connection.session.readiness, connection.active_at) = (Readiness::Ready, now);
+        connection.session.set_binding(binding);
+        self.queue(slot);
+    }
+}
