@@ -423,4 +423,40 @@ pub enum SeededBug {
     MembersChangeAtOnce,
     /// A new primary begins before a time that the lease of the last one has covered.
     TimeOfLeaseForgotten,
+    /// A follower goes on taking the groups of a term that it knows to be sealed.
+    OldTermFollowed,
+    /// A follower's groups are taken for the primary's if their numbers are the same.
+    TermOfPositionIgnored,
+    /// A member with files counts for a group before it has saved it.
+    HeldBeforeSaved,
+    /// A primary commits groups of earlier terms that a majority holds.
+    EarlierGroupsCommit,
+    /// A primary commits what only it holds.
+    CommittedByPrimaryAlone,
+    /// A primary answers reads without a lease.
+    ReadWithoutLease,
+    /// A lease counts from the answer to a heartbeat.
+    LeaseFromAnswer,
+    /// A new primary does not wait for the lease of the last one.
+    LeaseNotWaitedOut,
+    /// A member that is not whole counts for groups.
+    WitnessCounts,
+    /// A member whose store is being replaced reports the position of that store.
+    WitnessForgetsPosition,
+    /// A member that has restarted without its groups takes itself for whole.
+    RestartedCounts,
+    /// A forgetful member is whole before it has caught up.
+    WholeBeforeCaughtUp,
+    /// A former primary keeps the cells of its uncommitted groups.
+    OwnGroupsKept,
+    /// A copy is complete without the group that was open after its last page.
+    CopyEndsWithLastPage,
+    /// A follower applies records of keys whose page of a copy has not come.
+    MissingKeysApplied,
+    /// The expiry of short values is not sent to the followers.
+    ExpiryNotMirrored,
+    /// A primary makes groups however much is not committed.
+    UncommittedUnbounded,
+    /// A primary hands over before its clients have their replies.
+    SealedBeforeDrained,
 }

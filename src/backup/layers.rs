@@ -61,7 +61,10 @@ impl<F: DiskFile> Layers<F> {
                     keys.extend(is_new.then(|| SavedKey::of(key, cell)).flatten());
                 }
                 Record::Dropped { key, .. } => _ = self.decided.insert(id_of(key)),
-                Record::Patched { .. } | Record::Removals(_) | Record::Cleared { .. } => {
+                Record::Patched { .. }
+                | Record::Removals(_)
+                | Record::Position { .. }
+                | Record::Cleared { .. } => {
                     return Err(CellFileError::Damaged(offset));
                 }
             }

@@ -13,6 +13,7 @@ pub mod forwarding;
 pub mod kept_values;
 pub mod link;
 pub mod membership;
+pub mod mirror;
 pub mod placement;
 pub mod rate_limit;
 pub mod recovery;

@@ -40,10 +40,12 @@ pub(super) enum Format {
     TypedRecords,
     /// A backup, or a part of an incremental one, that may have such records.
     TypedBackup,
+    /// Like [`Records`](Self::Records), with those of [`Generation::Positions`].
+    MirrorRecords,
 }
 
 impl Format {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Records,
         Self::Manifest,
         Self::Backup,
@@ -51,6 +53,7 @@ impl Format {
         Self::ExtendedBackup,
         Self::TypedRecords,
         Self::TypedBackup,
+        Self::MirrorRecords,
     ];
 
     /// The same kind of file, which can also hold records of this generation.
@@ -59,7 +62,12 @@ impl Format {
             (Self::Records, Generation::Databases) => Self::ExtendedRecords,
             (Self::Backup, Generation::Databases) => Self::ExtendedBackup,
             (Self::Records | Self::ExtendedRecords, Generation::Collections) => Self::TypedRecords,
-            (Self::Backup | Self::ExtendedBackup, Generation::Collections) => Self::TypedBackup,
+            (Self::Backup | Self::ExtendedBackup, Generation::Collections | Generation::Positions) => {
+                Self::TypedBackup
+            }
+            (Self::Records | Self::ExtendedRecords | Self::TypedRecords, Generation::Positions) => {
+                Self::MirrorRecords
+            }
             _ => self,
         }
     }
@@ -74,6 +82,7 @@ impl Format {
             Self::ExtendedBackup => b"ANNULUS5",
             Self::TypedRecords => b"ANNULUS6",
             Self::TypedBackup => b"ANNULUS7",
+            Self::MirrorRecords => b"ANNULUS8",
         }
     }
 }
@@ -197,7 +206,7 @@ impl<F: DiskFile> BlockFile<F> {
 
     /// Refuses a file that has another format than its place requires.
     pub(super) fn require(&self, format: Format) -> io::Result<()> {
-        if self.format.extended(Generation::Collections) == format.extended(Generation::Collections) {
+        if self.format.extended(Generation::Positions) == format.extended(Generation::Positions) {
             return Ok(());
         }
         let [found, wanted] = [self.format, format].map(|format| format.magic().escape_ascii());

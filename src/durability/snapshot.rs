@@ -121,6 +121,11 @@ impl<D: Disk> SnapshotWriter<D> {
             newest_snapshot(&self.disk).ok().filter(|last| last.hash_seed == self.manifest.hash_seed);
     }
 
+    /// Has it wait until the log has this group too.
+    pub const fn wait_for(&mut self, group: u64) {
+        self.last_group = group;
+    }
+
     /// Has the segments that it replaces kept, so that the commit log can overwrite them.
     pub const fn keep_spares(&mut self) {
         self.keeps_spares = true;

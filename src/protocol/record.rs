@@ -5,12 +5,14 @@
 use super::codec::{Reader, version_bytes, wire_length};
 use super::page::{cell, put_cell};
 use crate::message::peer::{Cell, Content};
+use crate::message::topology::GroupPosition;
 use crate::patch::Patch;
 use crate::protocol::Field;
 use crate::space::{Space, Spaces};
 use crate::types::{Stamp, Version, WallTime};
 
 /// The content numbers of records without a cell.
+const POSITION: u8 = 250;
 const PATCHED: u8 = 251;
 const FLUSHED: u8 = 252;
 const REMOVALS: u8 = 253;
@@ -27,6 +29,8 @@ pub enum Generation {
     Databases,
     /// Collections and patches too.
     Collections,
+    /// The positions of a mirror's groups too.
+    Positions,
 }
 
 /// A change of the store. Removals are numbered, because the records of a group are not in their order.
@@ -51,6 +55,13 @@ pub enum Record<'a> {
         expires_at: Option<WallTime>,
         /// The patch.
         patch: Patch<'a>,
+    },
+    /// After its group, the store of a mirror's member is at this position.
+    Position {
+        /// The position.
+        position: GroupPosition,
+        /// The time of the store.
+        time: WallTime,
     },
     /// The records that follow were made after this removal, and before the next one.
     Removals(u64),
@@ -79,6 +90,7 @@ impl<'a> Record<'a> {
     #[must_use]
     pub fn generation(&self) -> Generation {
         let is_second = match *self {
+            Record::Position { .. } => return Generation::Positions,
             Record::Patched { .. } => return Generation::Collections,
             Record::Stored { cell, .. } if cell.content.kind().is_collection() => {
                 return Generation::Collections;
@@ -100,7 +112,7 @@ impl<'a> Record<'a> {
 
     /// Appends the record without its value, which must follow and is returned.
     pub fn encode(&self, out: &mut Vec<u8>) -> &'a [u8] {
-        let bits;
+        let (bits, time_bytes);
         let (content, key, until, number) = match *self {
             Record::Stored { key, cell } => {
                 let value = cell.content.value();
@@ -113,6 +125,10 @@ impl<'a> Record<'a> {
                 out.extend_from_slice(&version_bytes(base));
                 let cell = Cell { version, content: Content::string(patch.bytes(), expires_at) };
                 return Record::Stored { key, cell }.encode(out);
+            }
+            Record::Position { position, time } => {
+                time_bytes = time.0.to_le_bytes();
+                (POSITION, &time_bytes[..], Stamp(position.term), position.number)
             }
             Record::Removals(number) => (REMOVALS, &[][..], Stamp(0), number),
             Record::Dropped { key, until, number } => (DROPPED, key, until, number),
@@ -135,7 +151,7 @@ impl<'a> Record<'a> {
     pub fn decode(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let mut reader = Reader::new(bytes);
         let content = *bytes.first()?;
-        if content < PATCHED {
+        if content < POSITION {
             let (key, cell) = cell(&mut reader).ok()?;
             return Some((Record::Stored { key, cell }, reader.rest()));
         }
@@ -151,6 +167,10 @@ impl<'a> Record<'a> {
         let (until, number) = (Stamp(reader.u64(Field::Version).ok()?), reader.u64(Field::Operands).ok()?);
         let key = reader.bytes(key_bytes, Field::Key).ok()?;
         let record = match content {
+            POSITION => Record::Position {
+                position: GroupPosition { term: until.0, number },
+                time: WallTime(u64::from_le_bytes(key.try_into().ok()?)),
+            },
             REMOVALS => Record::Removals(number),
             DROPPED => Record::Dropped { key, until, number },
             CLEARED => Record::Cleared { until, number, spaces: Spaces::ALL },
@@ -191,6 +211,7 @@ mod tests {
             stored(Content::Expired),
             stored(Content::Hollow { expires_at: WallTime(5) }),
             Record::Removals(7),
+            Record::Position { position: GroupPosition { term: 2, number: 3 }, time: WallTime(5) },
             Record::Dropped { key: b"", until: Stamp(8), number: 1 },
             Record::Dropped { key: b"key", until: Stamp(8), number: 2 },
             Record::Cleared { until: Stamp(u64::MAX), number: 3, spaces: Spaces::ALL },

@@ -18,6 +18,7 @@ mod execute;
 mod http;
 mod listeners;
 pub(crate) mod machine;
+mod mirror;
 mod net;
 mod preflight;
 mod replication;
@@ -71,6 +72,7 @@ pub use machine::process::raise_open_files_for;
 #[cfg(feature = "simulation")]
 pub use machine::simulated;
 use machine::{huge_pages, purge};
+use mirror::Mirroring;
 use net::link::LinkBuffers;
 pub(crate) use net::listener::try_address;
 #[doc(hidden)]
@@ -88,6 +90,7 @@ use shared::cluster::{ClusterHandle, ClusterSnapshot};
 use shared::freeing::Freeing;
 use shared::holds::Holds;
 use shared::messages::{ToControl, ToWorker};
+use shared::mirror::MirrorHandle;
 use shared::saving::Saving;
 use shared::users::{UserRegistry, UserTask};
 pub use start_error::StartError;
@@ -104,6 +107,8 @@ pub struct RunningNode {
     /// The workers, and the thread of the users.
     threads: Vec<JoinHandle<io::Result<()>>>,
     control: Option<JoinHandle<io::Result<Option<FinalBound>>>>,
+    /// The member of a mirror, and its thread. That ends after the workers, whose last replies wait for it.
+    mirror: Option<(Arc<Mirroring>, JoinHandle<io::Result<()>>)>,
     /// The thread that saves changes. It ends after the others.
     saver: Option<JoinHandle<io::Result<()>>>,
 }
@@ -129,6 +134,7 @@ impl RunningNode {
         let mailboxes = polls.iter().map(mailbox).collect::<io::Result<Box<[_]>>>()?;
         let (file, users) = users(config, membership.as_ref())?;
         let background = cluster.as_ref().map(|cluster| Arc::clone(&cluster.background));
+        let (mirror_poll, mirror) = mirror_of(cluster.as_deref(), count)?.unzip();
         let shared = Arc::new(Shared {
             store: Store::new(&StoreConfig {
                 hash_seed: hash_seed.unwrap_or(config.store.hash_seed),
@@ -162,7 +168,7 @@ impl RunningNode {
             password: NodePassword::new(config.password.clone()),
             wrong_passwords: WrongPasswords::default(),
             cluster,
-            mirror: None,
+            mirror,
             mailboxes,
             loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
             http_stop: Notify::new(),
@@ -171,13 +177,16 @@ impl RunningNode {
             next_slow_entry: AtomicU64::new(0),
         });
         let (time, threads) = (Clock::start(), Vec::with_capacity(count + 1));
-        let mut node = Self { shared, tls_address, http, threads, control: None, saver: None };
+        let mut node = Self { shared, tls_address, http, threads, control: None, mirror: None, saver: None };
         node.http.iter().for_each(|http| http.serve_node(Arc::clone(&node.shared), time));
         let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());
         node.load_values(config, has_replicas, time, &clients)?;
         let users = UserThread::new(Arc::clone(&node.shared), time, file);
         node.spawn("users", move || users.run())?;
         node.manage_memory(config)?;
+        if let Some(poll) = mirror_poll {
+            node.begin_mirror(time, poll, std::mem::take(&mut peer_listeners))?;
+        }
         for (index, (poll, ports)) in polls.into_iter().zip(among_workers(clients)).enumerate() {
             node.begin_worker(config, time, index, poll, ports, peer_listeners.pop())?;
         }
@@ -197,6 +206,9 @@ impl RunningNode {
         clients: &ClientPorts,
     ) -> Result<(), StartError> {
         let Some(directory) = data_dir(config).cloned() else { return Ok(()) };
+        if self.shared.mirror.is_some() {
+            self.shared.store.journal().prepare_mirror();
+        }
         let (shared, accepts_loss) = (Arc::clone(&self.shared), config.accepts_loss);
         let (saving, durability) = (&shared.saving, shared.saving.wanted());
         let opened = control::while_loading(clients, &saving.loaded_percent, || {
@@ -209,6 +221,14 @@ impl RunningNode {
         saving.is_loading.store(false, Ordering::Relaxed);
         self.saver =
             Some(self.thread("saver", move || disk::save_while_wanted(&shared, time, &directory, opened))?);
+        Ok(())
+    }
+
+    fn begin_mirror(&mut self, time: Clock, poll: Poll, listeners: Vec<TcpListener>) -> io::Result<()> {
+        let Some(cluster) = self.shared.cluster.clone() else { return Ok(()) };
+        let mirroring = Arc::new(Mirroring::new(Arc::clone(&self.shared), cluster, time));
+        let member = Arc::clone(&mirroring);
+        self.mirror = Some((mirroring, self.thread("mirror", move || member.run(poll, listeners))?));
         Ok(())
     }
 
@@ -225,7 +245,9 @@ impl RunningNode {
         let writer = WriterId::new(WriterId::STANDALONE, index as u32).expect("config.rs bounds the workers");
         let replication = peers.and_then(|listener| self.replication(config, listener, index as u32));
         let engine = Engine::new(Arc::clone(&self.shared), HybridClock::new(writer), time);
-        let worker = Worker::new(index, poll, ports, engine, replication, config.spin);
+        let mirroring = self.mirror.as_ref().map(|(mirroring, _)| Arc::clone(mirroring));
+        let worker =
+            Worker::new(index, poll, ports, engine, replication, config.spin).sending_with(mirroring);
         self.spawn(&format!("worker-{index}"), move || worker.run())
     }
 
@@ -349,9 +371,14 @@ impl RunningNode {
     fn join(&mut self) -> io::Result<()> {
         let workers: Vec<_> = self.threads.drain(..).map(outcome).collect();
         let bound = self.control.take().map_or(Ok(None), outcome);
+        let streamed = self.mirror.take().map_or(Ok(()), |(mirroring, thread)| {
+            mirroring.end();
+            outcome(thread)
+        });
         self.shared.saving.end();
         self.saver.take().map_or(Ok(()), outcome)?;
         let bound = bound?;
+        streamed?;
         workers.into_iter().collect::<io::Result<()>>()?;
         bound.into_iter().for_each(FinalBound::lower);
         Ok(())
@@ -365,7 +392,7 @@ fn outcome<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
 
 impl Drop for RunningNode {
     fn drop(&mut self) {
-        if !self.threads.is_empty() || self.saver.is_some() || self.http.is_some() {
+        if !self.threads.is_empty() || self.saver.is_some() || self.mirror.is_some() || self.http.is_some() {
             self.stopper().stop();
             // Callers that need the result use `stop` or `wait`.
             let _ = self.join();
@@ -420,6 +447,16 @@ fn meet(
     let (name, identity) = (cluster.name.clone(), cluster.identity.clone());
     let cluster = ClusterHandle::new(own, name, identity, known, mailbox, count, link_buffers);
     Ok((Some((Arc::new(cluster), beginning)), listeners))
+}
+
+/// The poll of the thread `mirror`, and what the other threads share with it, if the cluster is a mirror.
+fn mirror_of(cluster: Option<&ClusterHandle>, workers: usize) -> io::Result<Option<(Poll, MirrorHandle)>> {
+    if cluster.is_none_or(|cluster| cluster.snapshot().topology.mirror.is_none()) {
+        return Ok(None);
+    }
+    let poll = Poll::new()?;
+    let mailbox = Mailbox::new(1, Waker::new(poll.registry(), mirror::WAKER)?);
+    Ok(Some((poll, MirrorHandle::new(workers, mailbox))))
 }
 
 /// The directory of the node's files, if it has one.

@@ -123,6 +123,13 @@ impl Records {
         self.removals = Some(removals);
     }
 
+    /// These records, followed by all of `others`.
+    #[must_use]
+    pub fn joined(mut self, others: &[Self]) -> Self {
+        others.iter().for_each(|others| self.append(others));
+        self
+    }
+
     fn append(&mut self, others: &Self) {
         let start = self.short.len();
         self.short.extend_from_slice(&others.short);
@@ -178,6 +185,8 @@ pub struct Journal {
     /// All groups up to this one are saved.
     saved: AtomicU64,
     syncs_later: AtomicBool,
+    /// Whether every expiry is recorded, because other stores must remove the same cells.
+    records_expiry: AtomicBool,
     /// Up to this group, a change counts as saved only when it survives a loss of power.
     synced_until: AtomicU64,
 }
@@ -185,7 +194,9 @@ pub struct Journal {
 impl Journal {
     /// Begins to record changes; `saved` is the number of the last group in the commit log.
     pub fn begin(&self, saved: u64) {
-        self.buckets.get_or_init(|| (0..KEY_BUCKETS).map(|_| AtomicU64::new(0)).collect());
+        let buckets = self.buckets.get_or_init(|| (0..KEY_BUCKETS).map(|_| AtomicU64::new(0)).collect());
+        // A member of a mirror that returns to its files counts from an earlier group again.
+        buckets.iter().for_each(|bucket| _ = bucket.fetch_min(saved, Ordering::Relaxed));
         for domain in &self.domains {
             lock(domain).group = saved + 1;
         }
@@ -196,7 +207,6 @@ impl Journal {
 
     /// Stops recording, or goes on with the next group. This is for a mirror, whose groups keep their numbers.
     pub fn set_recording(&self, is_recording: bool) {
-        self.buckets.get_or_init(|| (0..KEY_BUCKETS).map(|_| AtomicU64::new(0)).collect());
         match is_recording {
             true => self.listeners.fetch_or(LOG, Ordering::SeqCst),
             false => self.listeners.fetch_and(!LOG, Ordering::SeqCst),
@@ -206,9 +216,25 @@ impl Journal {
     /// Stops recording. What is recorded meanwhile must still be taken, and count as saved.
     pub fn end(&self) {
         self.listeners.fetch_and(!LOG, Ordering::SeqCst);
+        self.forget_disk();
+    }
+
+    /// Ends the waits and refusals that are due to a disk.
+    pub fn forget_disk(&self) {
         for flag in [&self.syncs_later, &self.is_full, &self.is_behind, &self.is_crowded] {
             flag.store(false, Ordering::SeqCst);
         }
+    }
+
+    /// Prepares the journal of a mirror's member. It records the removal of every expired cell, once it is on.
+    pub fn prepare_mirror(&self) {
+        self.begin(0);
+        self.set_recording(false);
+        self.records_expiry.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn records_all_expiry(&self) -> bool {
+        self.records_expiry.load(Ordering::Relaxed)
     }
 
     /// Records whether the files lack what was stored before [`begin`](Self::begin).

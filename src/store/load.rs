@@ -1,11 +1,12 @@
-//! Fills a store from its snapshot and its commit log.
+//! Fills a store from its snapshot and its commit log, or from the groups of a mirror's primary.
 //!
 //! Invariant: of two cells of a key the one with the higher rank stays, as in a replica, so a snapshot may have later
 //! cells than the beginning of the log that follows it. A cell that was stored again after its removal stays, even if
 //! its version is the same. A patch applies only to the very value that it was made from; one without that base is
-//! damage, unless a later record replaces or removes its key. The memory limit holds again when all is loaded. No
-//! client is served meanwhile.
+//! damage, unless a later record replaces or removes its key. Nothing is refused for memory, and no client
+//! changes the store meanwhile.
 
+mod follow;
 mod lower;
 mod replace;
 
@@ -13,18 +14,33 @@ use std::collections::HashMap;
 
 use crate::cell_size::cell_bytes;
 use crate::cells::Source;
+use crate::config::turn::{CELLS_AHEAD, SLOTS_AHEAD};
 use crate::message::peer::{Cell as PeerCell, Content};
+use crate::message::topology::GroupPosition;
 use crate::patch::Difference;
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
 use crate::space::{Space, Spaces};
-use crate::store::Store;
 use crate::store::cell::{Cell, DeadCellKind};
 use crate::store::entry::Entry;
-use crate::store::memory::{Exchange, OutOfMemory, hollow_bytes};
+use crate::store::memory::{Exchange, hollow_bytes};
 use crate::store::peer_cell::rank;
 use crate::store::unresolved::is_unresolved;
-use crate::types::{KeyHash, Stamp, Version};
+use crate::store::{Garbage, Store};
+use crate::types::{KeyHash, Stamp, Token, Version};
+
+pub use follow::Followed;
+
+/// About the length of a short record.
+const RECORD_BYTES_USUAL: usize = 48;
+
+/// Why a store is loaded.
+enum Purpose {
+    /// Its node starts. The memory limit is lifted until all is loaded.
+    Starting { memory_bytes_max: Option<u64> },
+    /// It follows a primary. The keys from this token on are still to come, and flushes leave this garbage.
+    Following { missing_from: Option<Token>, garbage: Vec<Garbage> },
+}
 
 /// A store that is being loaded.
 pub struct Loader<'s> {
@@ -33,7 +49,9 @@ pub struct Loader<'s> {
     reserves: bool,
     /// It loads the shards whose numbers leave the first as the remainder of a division by the second.
     part: (usize, usize),
-    memory_bytes_max: Option<u64>,
+    purpose: Purpose,
+    /// The position that the last group has named.
+    position: GroupPosition,
     /// The highest stamp of all.
     latest: Stamp,
     /// The keys that have a patch without its base, each with the highest version of such a patch.
@@ -46,18 +64,50 @@ impl<'s> Loader<'s> {
     pub fn new(store: &'s Store, reserves: bool) -> Self {
         let memory_bytes_max = store.memory_bytes_max();
         store.set_memory_bytes_max(None);
-        Self { store, reserves, memory_bytes_max, latest: Stamp(0), part: (0, 1), unpatched: HashMap::new() }
+        Self { reserves, ..Self::for_purpose(store, Purpose::Starting { memory_bytes_max }) }
+    }
+
+    fn for_purpose(store: &'s Store, purpose: Purpose) -> Self {
+        let (position, unpatched) = (GroupPosition::default(), HashMap::new());
+        Self { store, reserves: false, purpose, position, latest: Stamp(0), part: (0, 1), unpatched }
+    }
+
+    /// The position of a mirror's member after the groups so far. It is the default unless the last group names one.
+    #[must_use]
+    pub const fn position(&self) -> GroupPosition {
+        self.position
     }
 
     /// Divides the shards among `count` loaders. Each must get all groups, and all must be finished after the last.
     pub fn divide(self, count: usize) -> impl Iterator<Item = Self> {
-        (0..count).map(move |index| Self { part: (index, count), unpatched: HashMap::new(), ..self })
+        let memory_bytes_max = self.limit_afterwards();
+        let purpose = move || Purpose::Starting { memory_bytes_max };
+        (0..count).map(move |index| Self {
+            part: (index, count),
+            unpatched: HashMap::new(),
+            purpose: purpose(),
+            ..self
+        })
     }
 
     /// The hash of a key in one of its shards.
     fn own_hash(&self, key: &[u8]) -> Option<KeyHash> {
-        Some(self.store.hash(key))
-            .filter(|hash| self.store.table.shard_of(hash.token()) % self.part.1 == self.part.0)
+        let hash = self.store.hash(key);
+        let is_own = match self.purpose {
+            Purpose::Starting { .. } => self.store.table.shard_of(hash.token()) % self.part.1 == self.part.0,
+            Purpose::Following { missing_from, .. } => {
+                seeded_bug!(MissingKeysApplied => return Some(hash));
+                missing_from.is_none_or(|missing| hash.token() < missing)
+            }
+        };
+        is_own.then_some(hash)
+    }
+
+    fn limit_afterwards(&self) -> Option<u64> {
+        match self.purpose {
+            Purpose::Starting { memory_bytes_max } => memory_bytes_max,
+            Purpose::Following { .. } => self.store.memory_bytes_max(),
+        }
     }
 
     /// Applies a page of a snapshot, to whichever shards; `None` if it is malformed.
@@ -79,6 +129,10 @@ impl<'s> Loader<'s> {
     pub fn apply(&mut self, group: &[u8]) -> Option<()> {
         // The last removal of each key, and of all keys of each space.
         let (mut dropped, mut cleared) = (HashMap::new(), [0; Spaces::PLACES]);
+        // Each change of an own key, with the last removal before it.
+        let (mut removals, mut changes) =
+            (0, Vec::with_capacity((group.len() / RECORD_BYTES_USUAL).min(1 << 12)));
+        self.position = GroupPosition::default();
         for record in Record::all(group) {
             match record? {
                 Record::Dropped { key, until, number } => {
@@ -90,26 +144,29 @@ impl<'s> Loader<'s> {
                     self.clear(until, spaces);
                     spaces.iter().map(Space::place).for_each(|at| cleared[at] = number.max(cleared[at]));
                 }
-                Record::Stored { .. } | Record::Patched { .. } | Record::Removals(_) => {}
+                record @ (Record::Stored { key, .. } | Record::Patched { key, .. }) => {
+                    let Some(hash) = self.own_hash(key) else { continue };
+                    if changes.len() < SLOTS_AHEAD {
+                        self.store.prefetch_slot(hash);
+                    }
+                    changes.push((hash, key, removals, record));
+                }
+                Record::Removals(number) => removals = number,
+                Record::Position { position, .. } => self.position = position,
             }
         }
-        let (mut removals, mut patches) = (0, Vec::new());
-        for record in Record::all(group).flatten() {
-            let key = match record {
-                Record::Stored { key, .. } | Record::Patched { key, .. } => key,
-                Record::Removals(number) => {
-                    removals = number;
-                    continue;
-                }
-                Record::Dropped { .. } | Record::Cleared { .. } => continue,
-            };
+        let mut patches = Vec::new();
+        for (index, &(hash, key, removals, ref record)) in changes.iter().enumerate() {
+            changes.get(index + SLOTS_AHEAD).into_iter().for_each(|ahead| self.store.prefetch_slot(ahead.0));
+            changes.get(index + CELLS_AHEAD).into_iter().for_each(|ahead| self.store.prefetch_cell(ahead.0));
             let cleared = cleared[Space::of(key).0.place()];
-            let last = dropped.get(key).map_or(cleared, |last| cleared.max(*last));
-            let Some(hash) = self.own_hash(key).filter(|_| removals >= last) else { continue };
+            if removals < dropped.get(key).map_or(cleared, |last| cleared.max(*last)) {
+                continue;
+            }
             self.store.table.notes.note_changed(self.store.table.shard_of(hash.token()));
             match record {
-                Record::Stored { cell, .. } => self.put(hash, key, &cell),
-                Record::Patched { version, .. } => patches.push((version, hash, record)),
+                Record::Stored { cell, .. } => self.put(hash, key, cell),
+                Record::Patched { version, .. } => patches.push((*version, hash, *record)),
                 _ => {}
             }
         }
@@ -148,7 +205,7 @@ impl<'s> Loader<'s> {
         if self.reserves {
             exchange = exchange.reserving(entry.cell(), key.len(), expires_at.is_some());
         }
-        store.memory.exchange(&exchange, Source::Repair).expect("there is no limit");
+        store.charge_beyond_limit(&exchange);
         Store::patch(entry, version, expires_at, Difference::Patch(patch));
     }
 
@@ -163,6 +220,11 @@ impl<'s> Loader<'s> {
     fn clear(&mut self, until: Stamp, spaces: Spaces) {
         self.latest = self.latest.max(until);
         self.unpatched.retain(|key, version| version.stamp > until || !spaces.contains(Space::of(key).0));
+        if let Purpose::Following { garbage, .. } = &mut self.purpose {
+            // Any later cell that the store has already is also in this group or a later one.
+            self.store.table.note_issued(self.latest);
+            return garbage.push(self.store.flush(spaces));
+        }
         for shard in (self.part.0..self.store.table.shards()).step_by(self.part.1) {
             if self.store.table.lacks(shard, None, spaces) {
                 continue;
@@ -178,23 +240,31 @@ impl<'s> Loader<'s> {
 
     /// Ends loading. New versions will be above all that were loaded or removed.
     pub fn finish(self) {
-        self.store.set_memory_bytes_max(self.memory_bytes_max);
+        self.store.set_memory_bytes_max(self.limit_afterwards());
         self.store.table.note_latest(self.latest);
     }
 
     fn put(&mut self, hash: KeyHash, key: &[u8], cell: &PeerCell<'_>) {
         self.latest = self.latest.max(cell.version.stamp);
         let store = self.store;
-        let entry = store.table.entry(hash, key);
+        let mut entry = store.table.entry(hash, key);
         if entry.cell().is_some_and(|present| rank(present) >= cell.rank()) {
             return;
         }
         entry.note_written();
+        if let (Content::Value { value, expires_at, value_type }, Some(present)) =
+            (cell.content, entry.cell_mut())
+            && !is_unresolved(key, expires_at)
+            && present.change_in_place(cell.version, expires_at, value_type, 0, value)
+        {
+            return entry.record_change();
+        }
         let new = cell_of(key, cell);
         if !new.is_dead() && is_unresolved(key, new.expires_at()) {
             store.unresolved.note_stored(key);
         }
-        let growth = store.charge_loaded(&entry, &new, self.reserves).expect("there is no limit");
+        let (exchange, growth) = exchange_for(&entry, &new, self.reserves);
+        store.charge_beyond_limit(&exchange);
         store.put_cell(entry, new, growth);
     }
 
@@ -227,15 +297,21 @@ fn cell_of(key: &[u8], cell: &PeerCell<'_>) -> Cell {
     }
 }
 
+/// The memory for a cell that is about to be put into `entry`, and the growth of the table in it.
+fn exchange_for(entry: &Entry<'_>, new: &Cell, reserves: bool) -> (Exchange, i64) {
+    let growth = entry.growth_bytes();
+    let exchange = Exchange::new(entry.cell(), new.charged_bytes(), new.is_dead(), growth);
+    (
+        if reserves { exchange.reserving(entry.cell(), new.key().len(), new.expires()) } else { exchange },
+        growth,
+    )
+}
+
 impl Store {
-    /// Charges the memory for a cell that is about to be put into `entry`; returns the growth of the table.
-    fn charge_loaded(&self, entry: &Entry<'_>, new: &Cell, reserves: bool) -> Result<i64, OutOfMemory> {
-        let growth = entry.growth_bytes();
-        let exchange = Exchange::new(entry.cell(), new.charged_bytes(), new.is_dead(), growth);
-        let exchange = match reserves {
-            true => exchange.reserving(entry.cell(), new.key().len(), new.expires()),
-            false => exchange,
-        };
-        self.memory.exchange(&exchange, Source::Repair).map(|()| growth)
+    /// Charges a change. Only a follower's store has a limit meanwhile, and that has no dead cells.
+    fn charge_beyond_limit(&self, exchange: &Exchange) {
+        if self.memory.exchange(exchange, Source::Repair).is_err() {
+            self.memory.charge_anyway(exchange.values_bytes());
+        }
     }
 }

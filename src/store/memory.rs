@@ -38,6 +38,8 @@ pub(super) struct Memory {
     /// The present limit: lower than the configured one while the allocator holds much unused memory.
     max: AtomicI64,
     max_set: AtomicI64,
+    /// The lowest limit of the other stores that must hold the same cells.
+    max_of_others: AtomicI64,
     /// The limit to which a replica evicts keys. It is lowered in place of `max`, so that no write is refused for that.
     max_wanted: AtomicI64,
     /// What was in use when the limit was lowered, or the least that was seen since.
@@ -179,6 +181,7 @@ impl Memory {
             spare: [const { CachePadded::new(AtomicI64::new(0)) }; DOMAINS],
             max: AtomicI64::new(signed(bytes_max)),
             max_set: AtomicI64::new(signed(bytes_max)),
+            max_of_others: AtomicI64::new(i64::MAX),
             max_wanted: AtomicI64::new(signed(bytes_max)),
             used_when_lowered: AtomicI64::new(0),
             used_when_disk_filled: AtomicI64::new(i64::MAX),
@@ -201,8 +204,20 @@ impl Memory {
     /// Sets the limit. Memory in use beyond it stays, and nothing is added.
     pub(super) fn set_bytes_max(&self, bytes_max: Option<u64>) {
         self.max_set.store(signed(bytes_max), Ordering::Relaxed);
-        self.max_wanted.store(signed(bytes_max), Ordering::Relaxed);
-        self.set_max(signed(bytes_max));
+        self.max_wanted.store(self.max_in_force(), Ordering::Relaxed);
+        self.set_max(self.max_in_force());
+    }
+
+    /// Keeps to the limit of other stores too.
+    pub(super) fn set_max_of_others(&self, bytes_max: Option<u64>) {
+        if self.max_of_others.swap(signed(bytes_max), Ordering::Relaxed) != signed(bytes_max) {
+            self.max_wanted.store(self.max_in_force(), Ordering::Relaxed);
+            self.set_max(self.max_in_force());
+        }
+    }
+
+    fn max_in_force(&self) -> i64 {
+        self.max_set.load(Ordering::Relaxed).min(self.max_of_others.load(Ordering::Relaxed))
     }
 
     fn set_max(&self, max: i64) {
@@ -245,7 +260,7 @@ impl Memory {
     /// writes until then.
     pub(super) fn note_resident_bytes(&self, bytes: u64, evicts_early: bool) -> u64 {
         let unused = bytes.saturating_sub(self.used_bytes()).saturating_sub(self.dead_bytes());
-        let max = self.max_set.load(Ordering::Relaxed);
+        let max = self.max_in_force();
         if max < i64::MAX {
             let resident_max =
                 (max / 100).saturating_mul(RESIDENT_PERCENT_MAX).saturating_add(RESIDENT_BYTES_FREE);

@@ -69,7 +69,7 @@ pub use evict::{Evictor, Pressure, Victim};
 #[cfg(feature = "simulation")]
 pub use journal::swap_thread_state;
 pub use journal::{Journal, Records};
-pub use load::Loader;
+pub use load::{Followed, Loader};
 pub use locked_shards::{Entitlement, LockedShards};
 pub use memory::OutOfMemory;
 pub use scan::{Around, ScannedPage, Scanner};
@@ -386,6 +386,11 @@ impl Store {
     /// Sets the memory limit. Memory in use beyond it stays, and nothing is added.
     pub fn set_memory_bytes_max(&self, bytes_max: Option<u64>) {
         self.memory.set_bytes_max(bytes_max);
+    }
+
+    /// Keeps also to the lowest limit of the other members of a mirror.
+    pub fn set_memory_ceiling(&self, bytes_max: Option<u64>) {
+        self.memory.set_max_of_others(bytes_max);
     }
 
     /// The limit of dead cells in bytes; `None`: no limit.

@@ -116,9 +116,11 @@ impl Store {
     }
 
     /// Records the removal of an expired cell if the log may end with a patch of it. A snapshot that lacks the cell
-    /// would otherwise leave that patch without a base.
+    /// would otherwise leave that patch without a base. A mirror records every one.
     fn note_expired(&self, cell: &Cell) {
-        if self.journal().is_on() && cell.value().len() > PATCHED_BYTES_ABOVE {
+        let is_needed = cell.value().len() > PATCHED_BYTES_ABOVE || self.journal().records_all_expiry();
+        seeded_bug!(ExpiryNotMirrored => let is_needed = cell.value().len() > PATCHED_BYTES_ABOVE);
+        if self.journal().is_on() && is_needed {
             self.journal().record_dropped(self.hash(cell.key()), cell.key(), cell.version().stamp);
         }
     }

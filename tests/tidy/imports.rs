@@ -72,7 +72,7 @@ const LAYERS: [(&str, &[&str]); 27] = [
 ];
 
 /// The same for the folders of `server`, the lowest first: each may import only such as stand before it.
-const SERVER_LAYERS: [(&str, &[&str]); 11] = [
+const SERVER_LAYERS: [(&str, &[&str]); 12] = [
     ("machine", &[]),
     ("net", &["machine"]),
     ("session", &[]),
@@ -81,9 +81,10 @@ const SERVER_LAYERS: [(&str, &[&str]); 11] = [
     ("admin", &["machine", "net", "session", "shared", "execute"]),
     ("replication", &["machine", "net", "session", "shared", "execute"]),
     ("disk", &["machine", "shared"]),
+    ("mirror", &["machine", "net", "shared"]),
     ("http", &["machine", "shared", "admin"]),
     ("control", &["machine", "net", "shared"]),
-    ("worker", &["machine", "net", "session", "shared", "execute", "admin", "replication"]),
+    ("worker", &["machine", "net", "session", "shared", "execute", "admin", "replication", "mirror"]),
 ];
 
 /// The module that imports nothing and that every layer may import, because any rule can have a seeded bug.

@@ -15,6 +15,8 @@ use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
 use crate::server::execute::query::Query;
 use crate::server::shared::census::Forget;
+use crate::server::shared::mirror::MirrorHandle;
+use crate::types::Level;
 
 const LATENCY_HELP: &[&str] = &[
     "LATENCY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -57,11 +59,23 @@ pub(super) fn time(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Res
 
 /// WAIT: replies at once with the number of replicas that have the connection's last write.
 pub(super) fn wait(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    integer(&arguments[1])?;
+    let wanted = integer(&arguments[1])?;
     match string::parse_integer(&arguments[2]) {
         None => return Err(CommandError::Timeout),
         Some(timeout_ms) if timeout_ms < 0 => return Err(CommandError::NegativeTimeout),
         Some(_) => {}
+    }
+    if let Some((in_step, members)) = context.engine.shared.mirror.as_ref().map(MirrorHandle::members_in_step)
+    {
+        // The reply follows those to the earlier writes, which a majority has.
+        let asks_all = in_step == members && wanted > members as i64 / 2;
+        let followers = if asks_all && context.engine.require_level(Level::All).is_ok() {
+            members - 1
+        } else {
+            members / 2
+        };
+        reply::integer(context.out.bytes(), followers as i64);
+        return Ok(());
     }
     let replicas = context.engine.shared.cluster.as_ref().map_or(0, |cluster| {
         let topology = &cluster.snapshot().topology;

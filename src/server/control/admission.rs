@@ -65,7 +65,8 @@ impl Admission {
         if saving.kept() == KeptValues::Nothing && !saving.mark(KeptValues::Nothing) {
             return Ok(());
         }
-        self.request.keeps_data = matches!(saving.kept(), KeptValues::All(_));
+        // A member of a mirror has made no promises, and reports what it has kept when it has joined.
+        self.request.keeps_data = matches!(saving.kept(), KeptValues::All(_)) && core.shared.mirror.is_none();
         if self.request.keeps_data && !clock_bound.is_fence_past(core, now) {
             return Ok(());
         }

@@ -64,7 +64,7 @@ impl ClockBound {
             self.lower(core)?;
             self.has_checked_values = false;
         }
-        if !std::mem::replace(&mut self.has_checked_values, true) {
+        if !std::mem::replace(&mut self.has_checked_values, true) && core.shared.mirror.is_none() {
             self.check_values(core);
         }
         Ok(())

@@ -16,7 +16,7 @@ use crate::config::control::{
     ENTRIES_MAX, ENTRY_INTERVAL, JOINING_MAX, JOINING_SILENCE_MAX, RETURN_INTERVAL, RETURNS_MAX,
 };
 use crate::message::control::{ClockMessage, ControlMessage};
-use crate::message::topology::{Denial, JoinRequest, Node, TopologyChange};
+use crate::message::topology::{Denial, JoinRequest, MirrorChange, Node, TopologyChange};
 use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, encode_handshake};
 use crate::server::control::clock_bound::judge_report;
 use crate::server::control::core::Core;
@@ -146,6 +146,13 @@ impl JoiningProcesses {
                 let is_reached =
                     logged == Some(join_request.peer_address) || self.has_answered(now, join_request);
                 Ok(is_reached && self.may_return(now, number, join_request.process_id))
+            }
+            TopologyChange::Mirror(MirrorChange::Report { process, report, .. }) => {
+                // The time may be that of a primary whose clock was ahead, and must not be refused for that.
+                judge_report(core, speaker, process.node, report.time.min(core.wall)).map(|()| true)
+            }
+            TopologyChange::Mirror(MirrorChange::Doubt { process, .. }) => {
+                judge_report(core, speaker, process.node, WallTime(0)).map(|()| true)
             }
             // Only the leader orders clock steps.
             TopologyChange::StepClocks { epoch, .. } => Err(Denial::ReportOutdated(*epoch)),

@@ -25,6 +25,7 @@ mod inspection;
 mod join;
 mod joining_processes;
 mod lines;
+mod mirroring;
 mod positions;
 mod publish;
 mod removal;
@@ -75,6 +76,7 @@ use gossip::{Gossip, Reach};
 use inspection::Inspection;
 use joining_processes::{JOINING_LINKS, JoiningProcesses, needs_no_number, was_just_admitted};
 use lines::Source;
+use mirroring::MirrorWishes;
 use publish::Publisher;
 use removal::Removal;
 pub(crate) use reports::OldValues;
@@ -110,6 +112,7 @@ pub(crate) struct Control {
     stopped: Stopped,
     unowned_cells: UnownedCells,
     flushing: Flushing,
+    mirror_wishes: MirrorWishes,
     next_tick_at: Timestamp,
     stop_at: Option<Timestamp>,
 }
@@ -147,6 +150,7 @@ impl Control {
             stopped: Stopped::default(),
             unowned_cells: UnownedCells::default(),
             flushing: Flushing::default(),
+            mirror_wishes: MirrorWishes::default(),
             next_tick_at: Timestamp::default(),
             stop_at: None,
         }
@@ -196,20 +200,11 @@ impl Control {
             self.flushing.attend(&self.core, &mut self.wanted, now);
             self.wanted.retry(&mut self.core, now)?;
             self.clock_bound.raise(&mut self.core, now)?;
-            self.reports.report_whole(&self.core, &mut self.clock_bound, &mut self.wanted, now);
-            self.reports.report_streamed(&self.core, &mut self.wanted, now);
-            self.reports.report_kept(&self.core, &mut self.wanted, now);
-            self.reports.ask_to_recover(
-                &self.core,
-                self.collecting.others_need_room(now),
-                &mut self.wanted,
-                now,
-            );
-            self.transfers.waits_for_clock = self.reports.whole.is_some_and(|it| self.core.wall <= it.latest);
-            self.collecting.attend(&mut self.core, &mut self.transfers, &mut self.wanted, now);
-            self.transfers.stop_if_free(&self.core, now);
+            match &Arc::clone(&self.core.shared).mirror {
+                Some(mirror) => self.mirror_wishes.attend(&mut self.core, mirror, now)?,
+                None => self.attend_ring(now),
+            }
             self.absences.attend(&self.core, &mut self.wanted, now);
-            self.unowned_cells.drop_some(&self.core, self.publisher.ring());
             self.publish(now)?;
             self.wanted.send_outcomes(&self.core.shared);
             self.send(now);
@@ -220,6 +215,18 @@ impl Control {
                 return Ok(FinalBound::of(self.core, &self.clock_bound));
             }
         }
+    }
+
+    /// Does what only the nodes of a ring need: their recoveries, rebalances and collections.
+    fn attend_ring(&mut self, now: Timestamp) {
+        self.reports.report_whole(&self.core, &mut self.clock_bound, &mut self.wanted, now);
+        self.reports.report_streamed(&self.core, &mut self.wanted, now);
+        self.reports.report_kept(&self.core, &mut self.wanted, now);
+        self.reports.ask_to_recover(&self.core, self.collecting.others_need_room(now), &mut self.wanted, now);
+        self.transfers.waits_for_clock = self.reports.whole.is_some_and(|it| self.core.wall <= it.latest);
+        self.collecting.attend(&mut self.core, &mut self.transfers, &mut self.wanted, now);
+        self.transfers.stop_if_free(&self.core, now);
+        self.unowned_cells.drop_some(&self.core, self.publisher.ring());
     }
 
     fn idle_for(&self) -> Duration {
@@ -391,6 +398,8 @@ impl Control {
             ChangeResponse::Denied(denial) if joins && from_leader && !core.admitted => {
                 return Err(io::Error::other(denial));
             }
+            // The wishes of a mirror's member need no answer.
+            ChangeResponse::Denied(_) if id == 0 && core.shared.mirror.is_some() => {}
             ChangeResponse::Denied(denial) if from_link && self.wanted.denied(id, &denial) => {}
             ChangeResponse::Done(topology) if from_link => {
                 self.removal.handle_topology(core, now, source, &topology);
@@ -446,10 +455,12 @@ impl Control {
         let state = topology.nodes.get(&own).map(|node| node.state);
         self.reports.recovers = core.admitted && state == Some(NodeState::Revoked);
         if let Some(state) = state.filter(|_| core.admitted) {
-            if self.reports.has_old_values(core) {
-                return Err(io::Error::other(OldValues));
+            if topology.mirror.is_none() {
+                if self.reports.has_old_values(core) {
+                    return Err(io::Error::other(OldValues));
+                }
+                self.reports.note_state(core, state);
             }
-            self.reports.note_state(core, state);
             core.shared.saving.set_of_cluster(topology.settings.durability);
         }
         self.publisher.renew(core, topology, addresses, self.clock_bound.fence, closes_clients);

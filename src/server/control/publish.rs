@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::cluster::replica::ReplicaRole;
@@ -61,7 +62,7 @@ impl Publisher {
     ) {
         let own = core.metadata.number;
         let node = topology.nodes.get(&own).filter(|_| core.admitted);
-        let serves = topology.open && node.is_some();
+        let serves = topology.open && node.is_some() && topology.mirror.is_none();
         if serves && self.ring().is_none_or(|(epoch, _)| *epoch != topology.epoch) {
             tracing::info!(
                 epoch = topology.epoch.0,
@@ -123,6 +124,10 @@ impl Publisher {
             suspected_or_dead: core.suspected_or_dead.clone(),
             admitted: core.admitted,
         });
+        if let Some(mirror) = &core.shared.mirror {
+            mirror.clock_stepped_ms.store(core.time.stepped_ms(), Ordering::Relaxed);
+            mirror.wake();
+        }
     }
 
     /// Logs new losses of data; returns whether there were any. Losses in the first topology happened before this

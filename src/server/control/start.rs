@@ -104,7 +104,8 @@ impl Beginning {
 
     /// Whether each key has replicas on other nodes too, as far as that is known.
     pub(crate) fn has_replicas(&self) -> bool {
-        self.metadata.persistent_state.latest_topology().ring().replicas() > 1
+        let topology = self.metadata.persistent_state.latest_topology();
+        topology.mirror.as_ref().map_or_else(|| topology.ring().replicas(), |mirror| mirror.members.len()) > 1
     }
 
     /// The strictest durability that the cluster may have, so that no values are left out that it has had saved.

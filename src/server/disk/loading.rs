@@ -13,6 +13,7 @@ use crate::config::durability::{LOAD_BATCH_BYTES, LOAD_BATCHES_MAX, LOADERS_MAX}
 use crate::durability::{
     Disk, LoadError, Loaded, Part, Replay, bytes_on_disk, check_patched, load_log, newest_snapshot, read_part,
 };
+use crate::message::topology::GroupPosition;
 use crate::protocol::record::Record;
 use crate::store::Loader;
 
@@ -75,12 +76,12 @@ fn load_parts(
 }
 
 /// Loads a store like [`load`](crate::durability::load), and finishes the loader. `progress` is told how many more
-/// bytes were read.
+/// bytes were read. Also returns the position, if the files are those of a mirror's member.
 pub(super) fn load_on_all_cores(
     disk: &(impl Disk + Sync),
     loader: Loader<'_>,
     mut progress: impl FnMut(usize) + Send,
-) -> Result<Loaded, LoadError> {
+) -> Result<(Loaded, GroupPosition), LoadError> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let mut loaders: Vec<Loader<'_>> = loader.divide(cores.min(LOADERS_MAX)).collect();
     let loaded = thread::scope(|scope| {
@@ -99,7 +100,7 @@ pub(super) fn load_on_all_cores(
         }
         load_log(disk, snapshot, &mut feed).inspect(|_| feed.hand_over())
     });
-    let loaded = loaded.and_then(|loaded| check_patched(&loaders).map(|()| loaded));
+    let loaded = loaded.and_then(|loaded| check_patched(&loaders).map(|()| (loaded, loaders[0].position())));
     loaders.into_iter().for_each(Loader::finish);
     loaded
 }

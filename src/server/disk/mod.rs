@@ -37,6 +37,7 @@ use crate::seeded_bug::seeded_bug;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::files::{VALUES, is_permanent};
 use crate::server::shared::Shared;
+use crate::server::shared::mirror::handover::LeftFiles;
 use crate::server::shared::saving::Doubt;
 use crate::store::Loader;
 
@@ -167,10 +168,10 @@ pub(crate) fn open(
     let begun = clock.now();
     let is_new = disk.names().map_err(failed)?.is_empty();
     let total = disk.bytes().map_err(failed)?;
-    let loader = Loader::new(store, process.is_some());
-    let loaded = loading::load_on_all_cores(&disk, loader, progress(clock, total, percent))
+    let loader = Loader::new(store, shared.ring().is_some());
+    let (loaded, position) = loading::load_on_all_cores(&disk, loader, progress(clock, total, percent))
         .inspect_err(|error| doubt_if_unsaved(&disk, error))
-        .or_else(|error| damage::go_on(error, &disk, shared, remedies))
+        .or_else(|error| damage::go_on(error, &disk, shared, remedies).map(|it| (it, Default::default())))
         .map_err(|source| ValuesError::Load { path: path.clone(), source })?;
     seeded_bug!(ExpiredDroppedAtLoad => store.sweep(&mut crate::store::Sweeper::new(0, 1), clock.wall(), usize::MAX));
     if !is_new {
@@ -197,11 +198,14 @@ pub(crate) fn open(
     let log = disk.reserve().spend(0, begin).map_err(failed)?;
     let begin = || Acknowledged::begin(&disk, &log, process.is_some());
     let acknowledged = disk.reserve().spend(0, begin).map_err(failed)?;
-    store.journal().begin(loaded.group);
+    match &shared.mirror {
+        Some(mirror) => mirror.handover.continue_loaded(loaded.group, position, store.journal()),
+        None => store.journal().begin(loaded.group),
+    }
     if durability == Durability::Interval {
         store.journal().set_syncs_later();
     }
-    if process.is_none()
+    if shared.ring().is_none()
         && let Some(resolved) = locks::resolve_locks(store)
     {
         tracing::warn!("{}: {resolved}", path.display());
@@ -231,6 +235,9 @@ fn note_member(disk: &Directory, shared: &Shared, kept: KeptValues, remedies: Re
     if disk.is_salvaged()? {
         let doubt = Doubt { is_damaged: true, accepts_loss: remedies.accepts_loss, ..Doubt::default() };
         shared.saving.set_doubt(doubt);
+    }
+    if shared.mirror.as_ref().is_some_and(|mirror| mirror.handover.left_files() == LeftFiles::Load) {
+        return Ok(true);
     }
     // Values without a mark are those of an unfinished recovery, which other nodes have too, or of a standalone node.
     let topology = &cluster.snapshot().topology;

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
-use crate::config::durability::{GATHERING_PAUSE, IDLE, RESERVE_BYTES_LEAST, SPACE_INTERVAL};
+use crate::config::durability::{CROWDED_BYTES, GATHERING_PAUSE, IDLE, RESERVE_BYTES_LEAST, SPACE_INTERVAL};
 use crate::config::store::DOMAINS;
 use crate::durability::is_full;
 use crate::server::disk::Opened;
@@ -80,7 +80,7 @@ impl Saver {
             self.shared.saving.set_sleeps(true);
             if !self.save()? && !self.shared.saving.ends() {
                 // A worker may have asked for something that was saved already.
-                self.shared.saving.answer(&self.shared.mailboxes);
+                self.answer(None);
                 threads::park_timeout(IDLE);
             }
             self.shared.saving.set_sleeps(false);
@@ -95,7 +95,10 @@ impl Saver {
     /// Whether nothing is to be saved any more. If so, no durable request is accepted from now on, although the setting
     /// may be raised again before the files are removed.
     fn is_unwanted(&self) -> bool {
-        let Shared { saving, store, .. } = &*self.shared;
+        let Shared { saving, store, mirror, .. } = &*self.shared;
+        if mirror.as_ref().is_some_and(|mirror| !mirror.handover.is_taking()) {
+            return true;
+        }
         if saving.wanted() != Durability::None {
             return false;
         }
@@ -119,30 +122,59 @@ impl Saver {
 
     /// Saves what has changed; returns whether there was anything.
     fn save(&mut self) -> io::Result<bool> {
-        let group = self.shared.store.journal().take(&mut self.records);
-        let mut bytes = 0;
-        if let Some(group) = group {
-            bytes = self.records.iter().map(Records::bytes).sum::<usize>() as u64;
-            self.write(group)?;
+        let (mut group, mut bytes, mut is_relied_on) = (None, 0, false);
+        while let Some(next) = self.take() {
+            bytes += self.records.iter().map(Records::bytes).sum::<usize>() as u64;
+            self.write(next)?;
             self.records.iter_mut().for_each(Records::clear);
+            is_relied_on |= self.shared.store.journal().is_relied_on(next);
+            group = Some(next);
+            // The groups that a mirror has made meanwhile share one sync.
+            if self.shared.mirror.is_none() || bytes > CROWDED_BYTES as u64 {
+                break;
+            }
         }
         self.attend_setting()?;
-        if self.durability == Durability::Always
-            || group.is_some_and(|group| self.shared.store.journal().is_relied_on(group))
-        {
+        is_relied_on |= group.is_some_and(|group| self.shared.store.journal().is_relied_on(group));
+        if self.durability == Durability::Always || is_relied_on {
             self.log.sync()?;
         } else {
             self.log.sync_beside()?;
         }
         self.acknowledged.note(&self.log.file)?;
-        if let Some(group) = group {
-            self.shared.store.journal().set_saved(group);
-            self.shared.saving.answer(&self.shared.mailboxes);
+        if group.is_some() {
+            self.answer(group);
             if self.durability == Durability::Always && self.gathering.pauses_after(bytes, self.clock.now()) {
                 pause(GATHERING_PAUSE);
             }
         }
         Ok(group.is_some())
+    }
+
+    /// Takes the next group.
+    fn take(&mut self) -> Option<u64> {
+        let Some(mirror) = &self.shared.mirror else {
+            return self.shared.store.journal().take(&mut self.records);
+        };
+        let (group, records) = mirror.handover.take()?;
+        self.records[0] = records;
+        Some(group)
+    }
+
+    /// Tells whoever waits that the groups up to `saved` are saved. In a mirror, replies wait for a majority.
+    fn answer(&self, saved: Option<u64>) {
+        let Shared { mirror, store, saving, mailboxes, .. } = &*self.shared;
+        match (mirror, saved) {
+            (Some(mirror), Some(group)) => {
+                mirror.handover.set_saved(group);
+                mirror.wake();
+            }
+            (Some(_), None) => {}
+            (None, _) => {
+                saved.into_iter().for_each(|group| store.journal().set_saved(group));
+                saving.answer(mailboxes);
+            }
+        }
     }
 
     /// Applies a changed setting. The mark on disk never promises more than writers can rely on.

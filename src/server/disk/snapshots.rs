@@ -218,6 +218,12 @@ impl Snapshots {
         let (sizes, seed) = (SnapshotSizes::of(&shared.store), fastrand::u64(..));
         let mut snapshot =
             SnapshotWriter::begin(disk, &shared.store, &mut self.manifest, segment, sizes, seed);
+        if let Some(mirror) = &shared.mirror {
+            // Only the log names the position, so a group must follow those that the snapshot replaces.
+            shared.store.journal().begin_group();
+            snapshot.wait_for(shared.store.journal().last());
+            mirror.wake();
+        }
         if space.is_tight {
             snapshot.free_space_early();
         }

@@ -19,15 +19,16 @@ use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
 use crate::config::durability::{IDLE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE};
 use crate::durability::{CommitLog, Loaded, Manifest, is_full};
-use crate::server::disk::Opened;
 use crate::server::disk::acknowledged::Acknowledged;
 use crate::server::disk::aside::OUTDATED;
 use crate::server::disk::files::Directory;
 use crate::server::disk::saver::Saver;
+use crate::server::disk::{Opened, Remedies};
 use crate::server::machine::clock::Clock;
 use crate::server::machine::files::VALUES;
 use crate::server::machine::threads;
 use crate::server::shared::Shared;
+use crate::server::shared::mirror::handover::{Handover, LeftFiles};
 use crate::store::Records;
 use crate::types::Timestamp;
 
@@ -48,16 +49,26 @@ pub(crate) fn save_while_wanted(
     };
     // Whether the store has everything that the files have, or what clients have made of it.
     let mut has_loaded = false;
-    while let Some(opened) =
-        opened.take().or_else(|| wait_until_wanted(shared, clock, &data_dir.join(VALUES), has_loaded))
+    while let Some(opened) = opened.take().or_else(|| wait_until_wanted(shared, clock, data_dir, has_loaded))
     {
         has_loaded = true;
         let files = opened.disk.clone();
         let saved =
             Saver::new(Arc::clone(shared), clock, opened).run().inspect_err(|error| doubt(&files, error));
         let Some(disk) = saved.map_err(failed)? else { break };
-        leave(&disk, shared).map_err(failed)?;
-        shared.store.journal().end();
+        let (journal, handover) = (shared.store.journal(), shared.mirror.as_ref().map(|it| &it.handover));
+        // A member of a mirror that gets a copy keeps its files until the copy is on disk.
+        if handover.is_none_or(Handover::is_taking) || shared.saving.wanted() == Durability::None {
+            leave(&disk, shared).map_err(failed)?;
+        }
+        match handover {
+            Some(handover) => {
+                handover.stop_taking(journal);
+                journal.forget_disk();
+                journal.set_partial(false);
+            }
+            None => journal.end(),
+        }
         shared.saving.forget_files();
         shared.saving.set_durability(Durability::None, clock.wall());
     }
@@ -102,18 +113,30 @@ pub(super) fn doubt(disk: &Directory, error: &io::Error) {
 }
 
 /// Waits until values are to be saved, and begins to record changes; `None` if the node stops before.
-fn wait_until_wanted(shared: &Shared, clock: Clock, path: &Path, has_loaded: bool) -> Option<Opened> {
+fn wait_until_wanted(shared: &Shared, clock: Clock, data_dir: &Path, has_loaded: bool) -> Option<Opened> {
+    let path = &data_dir.join(VALUES);
     let (saving, journal, mut try_at) = (&shared.saving, shared.store.journal(), Timestamp::default());
     while !saving.ends() {
         saving.set_sleeps(true);
         // Changes that were in progress when recording ended.
-        if let Some(group) = journal.take(&mut std::array::from_fn(|_| Records::default())) {
-            journal.set_saved(group);
+        if shared.mirror.is_none() {
+            if let Some(group) = journal.take(&mut std::array::from_fn(|_| Records::default())) {
+                journal.set_saved(group);
+            }
+            saving.answer(&shared.mailboxes);
         }
-        saving.answer(&shared.mailboxes);
-        if saving.wanted() != Durability::None && clock.now() >= try_at {
-            match begin(shared, path, has_loaded) {
-                Ok(opened) => return Some(opened),
+        let left_files = shared.mirror.as_ref().map_or(LeftFiles::Replace, |it| it.handover.left_files());
+        if left_files == LeftFiles::Load {
+            if let Some(opened) = load_again(shared, clock, data_dir) {
+                return Some(opened);
+            }
+        } else if saving.wanted() != Durability::None
+            && left_files != LeftFiles::Keep
+            && clock.now() >= try_at
+        {
+            match begin(shared, path, has_loaded && left_files == LeftFiles::Replace) {
+                Ok(Some(opened)) => return Some(opened),
+                Ok(None) => continue,
                 Err(error) => tracing::error!(
                     "cannot begin to save values in {}: {error}; the next try is in {} s",
                     path.display(),
@@ -129,7 +152,27 @@ fn wait_until_wanted(shared: &Shared, clock: Clock, path: &Path, has_loaded: boo
     None
 }
 
-fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Opened> {
+/// Loads the files that a member of a mirror has left for a copy that never came.
+fn load_again(shared: &Shared, clock: Clock, data_dir: &Path) -> Option<Opened> {
+    let (mirror, remedies) = (shared.mirror.as_ref()?, Remedies { has_replicas: true, accepts_loss: false });
+    let opened = super::open(data_dir, shared, remedies, clock).unwrap_or_else(|error| {
+        tracing::error!("cannot return to the saved values: {error}");
+        drop(shared.store.clear());
+        None
+    });
+    match opened {
+        Some(_) => {
+            shared.saving.set_durability(shared.saving.wanted(), clock.wall());
+            shared.saving.mark_again();
+        }
+        None => mirror.handover.note_nothing_loaded(),
+    }
+    mirror.wake();
+    opened
+}
+
+/// Begins new files; `None` if the store of a mirror's member has just been given up for a copy.
+fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Option<Opened>> {
     let disk = Directory::open(path)?.ok_or_else(|| io::Error::other("another process uses it"))?;
     disk.restore_previous()?;
     if disk.has_values()? && has_loaded {
@@ -143,15 +186,31 @@ fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Opened> {
     }
     disk.void()?;
     let journal = shared.store.journal();
-    let group = journal.saved();
-    let log = CommitLog::begin(disk.clone(), &Loaded { group, ..Loaded::default() }, fastrand::u64(..))?;
-    let acknowledged = Acknowledged::begin(&disk, &log, shared.cluster.is_some())?;
+    let handover = shared.mirror.as_ref().map(|mirror| &mirror.handover);
+    let Some(group) = handover.map_or(Some(journal.saved()), |it| it.begin_taking(journal)) else {
+        return Ok(None);
+    };
+    let begin_log = || {
+        let log = CommitLog::begin(disk.clone(), &Loaded { group, ..Loaded::default() }, fastrand::u64(..))?;
+        Acknowledged::begin(&disk, &log, shared.cluster.is_some()).map(|acknowledged| (log, acknowledged))
+    };
+    let (log, acknowledged) =
+        begin_log().inspect_err(|_| handover.iter().for_each(|it| it.stop_taking(journal)))?;
     journal.set_partial(true);
     journal.set_syncs_later();
-    journal.begin(group);
+    if handover.is_none() {
+        journal.begin(group);
+    }
     shared.saving.mark_again();
     tracing::info!("writing all values to {}: they are durable when that is done", path.display());
-    Ok(Opened { disk, log, acknowledged, snapshot: Manifest::default(), kept: KeptValues::Nothing, group })
+    Ok(Some(Opened {
+        disk,
+        log,
+        acknowledged,
+        snapshot: Manifest::default(),
+        kept: KeptValues::Nothing,
+        group,
+    }))
 }
 
 #[cfg(test)]

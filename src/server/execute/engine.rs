@@ -4,6 +4,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -17,6 +18,7 @@ use crate::command::spec::Spec;
 use crate::config::turn::TIMES_ALL_BELOW_US;
 use crate::config::{Durability, Limits, work};
 use crate::hybrid_clock::HybridClock;
+use crate::message::failure::{Cause, Failure};
 use crate::metrics::Recorder;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::client_waits::ClientWaits;
@@ -28,11 +30,12 @@ use crate::server::session::transaction::QueueLimit;
 use crate::server::shared::Shared;
 use crate::server::shared::census::Forget;
 use crate::server::shared::key_samples::KeySamples;
+use crate::server::shared::mirror::MirrorHandle;
 use crate::server::shared::slow_log::SlowLog;
 use crate::server::shared::waiters::notices::Notices;
 use crate::space::Space;
 use crate::store::Shareable;
-use crate::types::{KeyHash, Timestamp, WallTime};
+use crate::types::{KeyHash, Level, Timestamp, WallTime};
 
 /// The state of one worker.
 pub(crate) struct Engine {
@@ -69,6 +72,8 @@ pub(crate) struct Engine {
     pub(crate) tracker: Box<Tracker>,
     /// Whether the store has all keys, as on a standalone node and in a mirror.
     pub(crate) standalone: bool,
+    /// In a mirror, the strictest level that the running requests of a connection have named.
+    pub(crate) named_level: Option<Level>,
 }
 
 impl Engine {
@@ -76,6 +81,7 @@ impl Engine {
         Self {
             limits: shared.limits.clone(),
             standalone: shared.ring().is_none(),
+            named_level: None,
             tracker: Box::new(Tracker::new(shared.mailboxes.len())),
             shared,
             clock,
@@ -116,8 +122,11 @@ impl Engine {
     /// Reads the wall clock. In a cluster, the worker then replaces that time by the cluster's.
     #[inline]
     pub(crate) fn read_clock(&mut self) {
-        let Shared { time, store, .. } = &*self.shared;
-        self.clock.observe(if self.standalone { time.advance(store, self.time) } else { self.time.wall() });
+        self.clock.observe(if self.standalone {
+            self.shared.advance_time(self.time)
+        } else {
+            self.time.wall()
+        });
     }
 
     /// Adopts the time that other workers of a standalone node have reached, and returns the present time.
@@ -154,7 +163,27 @@ impl Engine {
     /// It saves nothing.
     pub(crate) fn check_durable(&self) -> Result<(), CommandError> {
         let saves = self.shared.saving.wanted() != Durability::None && self.shared.store.journal().is_whole();
+        let saves =
+            saves && self.shared.mirror.as_ref().is_none_or(|it| it.is_durable.load(Ordering::Relaxed));
         if saves { Ok(()) } else { Err(CommandError::NotDurable) }
+    }
+
+    /// In a mirror, has the reply to the running request wait for what its level needs beyond a majority and a lease.
+    ///
+    /// # Errors
+    /// The level is `all`, and a member is missing.
+    #[cold]
+    pub(crate) fn require_level(&mut self, level: Level) -> Result<(), CommandError> {
+        let Some((in_step, members)) = self.shared.mirror.as_ref().map(MirrorHandle::members_in_step) else {
+            return Ok(());
+        };
+        match level {
+            Level::All if in_step < members => return Err(Failure::Refused(Cause::TooFewReachable).into()),
+            Level::All => self.named_level = Some(level),
+            Level::Linearizable => _ = self.named_level.get_or_insert(level),
+            Level::One | Level::Quorum => {}
+        }
+        Ok(())
     }
 
     /// The limit of what a connection queues for its transaction. In a cluster, that travels as one request.

@@ -27,6 +27,18 @@ impl Clock {
         Timestamp(u64::try_from(instant().duration_since(self.origin).as_nanos()).unwrap_or(u64::MAX))
     }
 
+    /// Monotonic time that goes on while the machine is suspended, as that of a lease must. It has another origin
+    /// than [`now`](Self::now), and is never 0.
+    #[inline]
+    pub(crate) fn uptime(&self) -> Timestamp {
+        simulate!(_ => self.now().after(std::time::Duration::from_secs(3600)));
+        #[cfg(target_os = "linux")]
+        let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        #[cfg(not(target_os = "linux"))]
+        let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+        Timestamp(time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)
+    }
+
     /// Wall-clock time; a clock set before 1970 reads as 1970.
     #[inline]
     pub(crate) fn wall(&self) -> WallTime {

@@ -58,8 +58,17 @@ impl Callers {
         }
     }
 
+    pub(super) fn has_work(&self) -> bool {
+        self.accepting || !self.waiting.is_empty()
+    }
+
     /// Passes control links to the control thread, and returns the other connections that have become usable.
-    pub(super) fn attend(&mut self, now: Timestamp, registry: &Registry, cluster: &ClusterHandle) -> Vec<Welcomed> {
+    pub(super) fn attend(
+        &mut self,
+        now: Timestamp,
+        registry: &Registry,
+        cluster: &ClusterHandle,
+    ) -> Vec<Welcomed> {
         if std::mem::take(&mut self.accepting) {
             (0..self.listeners.len()).for_each(|index| self.accept(index, now, registry, cluster));
         }

@@ -6,7 +6,7 @@
 pub(crate) mod handover;
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::message::topology::{GroupPosition, MirrorChange, Standing};
@@ -86,6 +86,11 @@ pub(crate) struct MirrorHandle {
     pub(crate) copies: AtomicU64,
     pub(crate) rewinds: AtomicU64,
     pub(crate) differences: AtomicU64,
+    /// The last group of the journal that all members hold, and whether a reply waits for a later one.
+    held_by_all: AtomicU64,
+    awaits_all: AtomicBool,
+    /// How many members are whole and connected, times 256, plus the number of all members.
+    in_step: AtomicUsize,
     /// What this node wants of the topology log.
     wish: Mutex<Option<MirrorChange>>,
     status: Mutex<MemberStatus>,
@@ -114,6 +119,9 @@ impl MirrorHandle {
             copies: AtomicU64::new(0),
             rewinds: AtomicU64::new(0),
             differences: AtomicU64::new(0),
+            held_by_all: AtomicU64::new(0),
+            awaits_all: AtomicBool::new(false),
+            in_step: AtomicUsize::new(0),
             wish: Mutex::default(),
             status: Mutex::new(MemberStatus { standing, position, is_ready: false, followers: Vec::new() }),
             handover: Handover::default(),
@@ -127,9 +135,31 @@ impl MirrorHandle {
         let _ = self.mailbox.send(());
     }
 
-    /// Whether that was asked for since the last call.
-    pub(crate) fn take_woken(&self) -> bool {
-        std::iter::from_fn(|| self.mailbox.receive()).count() > 0
+    /// Lets the next call of [`wake`](Self::wake) take effect.
+    pub(crate) fn take_woken(&self) {
+        while self.mailbox.receive().is_some() {}
+    }
+
+    /// Whether all members hold this group of the journal. If not, the workers that wait are woken when they hold more.
+    pub(crate) fn is_held_by_all(&self, group: u64) -> bool {
+        self.awaits_all.store(true, Ordering::SeqCst);
+        group <= self.held_by_all.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether a worker must be told.
+    pub(crate) fn set_held_by_all(&self, group: u64) -> bool {
+        self.held_by_all.swap(group, Ordering::SeqCst) < group
+            && self.awaits_all.swap(false, Ordering::SeqCst)
+    }
+
+    /// On the primary, how many members are whole and connected, and how many there are.
+    pub(crate) fn members_in_step(&self) -> (usize, usize) {
+        let both = self.in_step.load(Ordering::Relaxed);
+        (both / 256, both % 256)
+    }
+
+    pub(crate) fn set_members_in_step(&self, in_step: usize, members: usize) {
+        self.in_step.store(in_step * 256 + members, Ordering::Relaxed);
     }
 
     /// How often the role has changed. Workers compare this in each turn.

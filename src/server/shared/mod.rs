@@ -38,13 +38,14 @@ use crate::config::{Limits, UnixConfig};
 use crate::message::address::Address;
 use crate::message::description::Cluster;
 use crate::message::topology::UserTable;
+use crate::server::machine::clock::Clock;
 use crate::server::machine::threads;
 use crate::server::net::link::LinkBuffers;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::session::password::{NodePassword, WrongPasswords};
 use crate::store::{Garbage, Store};
 use crate::tls::CurrentIdentity;
-use crate::types::Timestamp;
+use crate::types::{Timestamp, WallTime};
 
 use background::BackgroundBudget;
 use channels::Channels;
@@ -134,6 +135,16 @@ impl Shared {
                 snapshot.admitted && (!snapshot.topology.open || mirror.status().is_ready)
             }
         }
+    }
+
+    /// Advances the time of a store that has all keys, and returns it. A mirror goes by the time of its cluster.
+    #[inline]
+    pub(crate) fn advance_time(&self, clock: Clock) -> WallTime {
+        let Some((mirror, cluster)) = self.mirror.as_ref().zip(self.cluster.as_ref()) else {
+            return self.time.advance(&self.store, clock);
+        };
+        let wall = cluster.time.at(clock.now(), mirror.clock_stepped_ms.load(Ordering::Relaxed));
+        if wall > self.store.time() { self.store.advance_time(wall) } else { self.store.time() }
     }
 
     /// Whether commands about keys get -LOADING.

@@ -171,8 +171,13 @@ impl Saving {
 
     /// Has this worker woken when what it has recorded is saved.
     pub(crate) fn ask(&self, worker: usize) {
-        self.waiting[worker].store(true, Ordering::SeqCst);
+        self.note_waiting(worker);
         self.wake();
+    }
+
+    /// Has this worker woken by the next [answer](Self::answer).
+    pub(crate) fn note_waiting(&self, worker: usize) {
+        self.waiting[worker].store(true, Ordering::SeqCst);
     }
 
     /// Records what the process has loaded.

@@ -30,6 +30,10 @@ impl<T> UntilSaved<T> {
         self.0.iter().map(|(_, waiting)| waiting)
     }
 
+    pub(crate) fn first_group(&self) -> Option<u64> {
+        self.0.front().map(|(group, _)| *group)
+    }
+
     /// The group for which something that depends on `group` would wait if it came now.
     pub(crate) fn next_group(&self, group: u64) -> u64 {
         self.0.back().map_or(group, |(last, _)| group.max(*last))

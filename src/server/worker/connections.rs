@@ -30,11 +30,13 @@ use crate::server::session::readiness::PauseEnd;
 use crate::server::session::{ConnectionId, Presence, Protocol, Session};
 use crate::server::worker::blocking::BlockedClients;
 use crate::server::worker::channels::WorkerChannels;
+use crate::server::worker::confirming::Confirming;
 use crate::server::worker::connection::{BySession, Connection, Received};
 use crate::server::worker::primary::Primary;
 use crate::server::worker::saving::HeldReplies;
 use crate::server::worker::tracer::Tracer;
 use crate::tls::KEYS;
+use crate::types::Level;
 
 /// The connections of a worker.
 pub(super) struct Connections {
@@ -60,6 +62,7 @@ pub(super) struct Connections {
     written_bytes: usize,
     /// Those whose replies wait until changes are saved.
     pub(super) held: HeldReplies,
+    pub(super) confirming: Confirming,
     pub(super) channels: WorkerChannels,
     pub(super) blocked: BlockedClients,
     /// Present while connections of this worker are traced.
@@ -83,6 +86,7 @@ impl Connections {
             buffered_bytes: 0,
             written_bytes: 0,
             held: HeldReplies::default(),
+            confirming: Confirming::default(),
             channels: WorkerChannels::default(),
             blocked: BlockedClients::default(),
             tracer: None,
@@ -470,6 +474,11 @@ impl Connections {
         match end {
             PauseEnd::Replies => write(engine, &mut connection.session, &mut output),
             PauseEnd::Silent => write(engine, &mut connection.session, &mut Output::default()),
+        }
+        if connection.session.is_bound_to_primary() {
+            // The level that the request has named is not known any more.
+            engine.named_level = Some(Level::Linearizable);
+            self.confirming.confirm(engine, &connection.session, client.slot);
         }
         self.send(engine, client.slot, output);
         self.settle(engine, client.slot);

@@ -131,6 +131,7 @@ fn run_at_level(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<
     if !spec.fits(arguments.len()) {
         return Err(CommandError::Arity);
     }
+    context.engine.require_level(level)?;
     if durable {
         context.engine.check_durable()?;
         context.session.awaits_sync = true;

@@ -14,6 +14,7 @@ mod batch;
 mod blocking;
 mod changes;
 mod channels;
+mod confirming;
 mod connection;
 mod connections;
 mod deferred;
@@ -33,6 +34,7 @@ mod unfinished;
 
 use std::io;
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -41,6 +43,7 @@ use mio::Token;
 use crate::config::turn;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::{Event, Events, Poll};
+use crate::server::mirror::Mirroring;
 use crate::server::replication::Replication;
 use crate::server::shared::messages::ToWorker;
 use crate::types::Timestamp;
@@ -110,6 +113,12 @@ impl Worker {
         }
     }
 
+    /// Returns the worker of a node that may be the member of a mirror.
+    pub(crate) fn sending_with(mut self, mirroring: Option<Arc<Mirroring>>) -> Self {
+        self.connections.confirming.mirroring = mirroring;
+        self
+    }
+
     /// Runs until the node stops and all requests that were read are answered.
     ///
     /// # Errors
@@ -154,7 +163,7 @@ impl Worker {
             self.peers.attend(&mut self.engine, &mut self.connections, self.poll.registry());
             self.receive_messages();
             let answers = self.peers.get_mut().is_some_and(|replication| replication.awaits_saving());
-            self.connections.ask_to_save(&self.engine, answers);
+            self.connections.ask_to_save(&mut self.engine, answers);
             self.connections.bound_buffers(&mut self.engine);
             for acceptor in &mut self.acceptors {
                 acceptor.accept(&mut self.engine, &mut self.connections, self.poll.registry());

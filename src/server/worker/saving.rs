@@ -87,7 +87,8 @@ fn hold<'q>(
         // A long command makes further changes.
         session.awaits_sync = session.readiness.waits();
     }
-    *unsaved = queue.next_group(journal.take_awaited()?);
+    // Earlier replies may still wait for all members of a mirror, although their group is committed.
+    *unsaved = queue.next_group(journal.take_awaited()?).max(*unsaved);
     Some(
         queue.push(*unsaved, HeldTurn { client: ConnectionId { slot, session: session.id }, requests: None }),
     )
@@ -106,6 +107,7 @@ impl Connections {
     #[inline(never)]
     fn hold_and_time(&mut self, engine: &mut Engine, ran: &Ran<'_>, stopped_at: Option<usize>) {
         let logged = engine.slow_log.take_new(self.slab[ran.slot].peer);
+        self.confirming.confirm(engine, &self.slab[ran.slot].session, ran.slot);
         let HeldReplies { queue, counted, keys } = &mut self.held;
         let Some(held) = hold(queue, engine, &mut self.slab[ran.slot], ran.slot) else {
             return engine.recorder.note_sent();
@@ -172,29 +174,17 @@ impl Connections {
     /// Sends the replies that need not wait any more.
     #[inline]
     pub(super) fn release_saved(&mut self, engine: &mut Engine) {
-        while let Some((group, held)) = self.held.queue.pop_saved(engine.shared.store.journal()) {
-            self.release(engine, group, held);
+        while let Some((_, held)) = self.held.queue.pop_saved(engine.shared.store.journal()) {
+            self.release(engine, held);
         }
     }
 
     #[inline(never)]
-    fn release(&mut self, engine: &mut Engine, group: u64, HeldTurn { client, requests }: HeldTurn) {
+    fn release(&mut self, engine: &mut Engine, HeldTurn { client, requests }: HeldTurn) {
         if let Some(requests) = &requests {
             self.log_wait(engine, self.slab.client(client).map(|_| client.slot), requests);
         }
-        if let Some(connection) = self.slab.client_mut(client).filter(|it| it.unsaved > 0) {
-            // Its further groups that are saved leave in the same write.
-            let saved = engine.shared.store.journal().saved().max(group);
-            connection.output.iter_mut().for_each(|output| output.release(saved));
-            if connection.unsaved <= saved {
-                connection.unsaved = 0;
-            }
-            if matches!(connection.session.readiness, Readiness::BehindSaving) {
-                connection.session.readiness = Readiness::Ready;
-            }
-            self.write(engine, client.slot);
-            self.settle(engine, client.slot);
-        }
+        self.release_output(engine, client);
         let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
         let (ran_ns, disk_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
         if self.tracer.is_some() {
@@ -209,6 +199,21 @@ impl Connections {
             .counted
             .drain(..counted)
             .for_each(|requests| engine.recorder.record_held(requests, &timing));
+    }
+
+    /// Sends the replies of a connection whose groups are saved, in one write.
+    pub(super) fn release_output(&mut self, engine: &mut Engine, client: ConnectionId) {
+        let Some(connection) = self.slab.client_mut(client).filter(|it| it.unsaved > 0) else { return };
+        let saved = self.confirming.released(client, engine.shared.store.journal().saved());
+        connection.output.iter_mut().for_each(|output| output.release(saved));
+        if connection.unsaved <= saved {
+            connection.unsaved = 0;
+        }
+        if matches!(connection.session.readiness, Readiness::BehindSaving) {
+            connection.session.readiness = Readiness::Ready;
+        }
+        self.write(engine, client.slot);
+        self.settle(engine, client.slot);
     }
 
     /// Adds the wait to the slow log: to the entries of these requests, or as one entry for all of them.
@@ -231,8 +236,10 @@ impl Connections {
 
     /// Asks to be woken when changes are saved, if a reply waits for them, or `others` do.
     #[inline]
-    pub(super) fn ask_to_save(&self, engine: &Engine, others: bool) {
-        if !self.held.queue.is_empty() || others {
+    pub(super) fn ask_to_save(&mut self, engine: &mut Engine, others: bool) {
+        if self.confirming.mirroring.is_some() {
+            self.ask_to_commit(engine, self.held.queue.first_group());
+        } else if !self.held.queue.is_empty() || others {
             engine.shared.saving.ask(self.index);
         }
     }

@@ -3,10 +3,11 @@
 //! Invariant: a key is never without a cell, in memory or on disk. A loader keeps the higher version, so the journal
 //! gets the removal of the old cell, in one group with the new one.
 
+use crate::cells::Source;
 use crate::message::peer::Cell as PeerCell;
 use crate::store::Store;
 use crate::store::cell::Cell;
-use crate::store::load::cell_of;
+use crate::store::load::{cell_of, exchange_for};
 use crate::store::memory::OutOfMemory;
 use crate::store::peer_cell::describe;
 use crate::types::{Stamp, Version};
@@ -64,7 +65,8 @@ impl Store {
         let entry = self.table.entry(hash, key);
         let Some(present) = entry.cell().filter(|cell| cell.version().stamp > limit) else { return Ok(()) };
         let (until, new) = (present.version().stamp, new(present));
-        let growth = self.charge_loaded(&entry, &new, true)?;
+        let (exchange, growth) = exchange_for(&entry, &new, true);
+        self.memory.exchange(&exchange, Source::Repair)?;
         journal.begin_together();
         if journal.is_on() {
             journal.record_dropped(hash, key, until);

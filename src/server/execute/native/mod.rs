@@ -25,7 +25,7 @@ use crate::server::execute::reads::read_one;
 use crate::server::net::output::Output;
 use crate::server::session::Session;
 use crate::server::shared::users::LoginReply;
-use crate::types::{KeyHash, WallTime};
+use crate::types::{KeyHash, Level, WallTime};
 
 /// Answers the preamble of a connection.
 pub(crate) fn greet(session: &mut Session, out: &mut Output, input: &[u8]) {
@@ -58,6 +58,13 @@ pub(crate) fn execute(
 ) -> Option<Box<Pause>> {
     let Ok(Split::Frame(frame)) = split_frame(input, limits) else { return None };
     match decode_request(frame, limits) {
+        Ok(Envelope { id, level: Some(level @ (Level::All | Level::Linearizable)), request, .. })
+            if let Err(error) = engine.require_level(level) =>
+        {
+            engine.recorder.count(operation_of(&request));
+            fail(engine, out, Dialect::Native(id), operation_of(&request), &error);
+            None
+        }
         Ok(Envelope { id, request: Request::Get { key }, durable: false, .. }) => {
             get(engine, out, id, key, hash)
         }

@@ -125,6 +125,12 @@ impl Handover {
         (state.last, state.saved, state.loaded) = (group, group, Some(position));
     }
 
+    /// Records that the files could not be loaded, so the store continues no group.
+    pub(crate) fn note_nothing_loaded(&self) {
+        let mut state = self.lock();
+        (state.left_files, state.loaded) = (LeftFiles::Keep, Some(GroupPosition::default()));
+    }
+
     /// The position of the files that were loaded since the last call.
     pub(crate) fn take_loaded(&self) -> Option<GroupPosition> {
         self.lock().loaded.take()

@@ -69,10 +69,14 @@ impl Connections {
                 continue;
             }
             let mut inbox = engine.shared.channels.inbox(self.index);
-            self.channels.awaits_saving =
-                inbox.holds_back(self.channels.taken, engine.shared.store.journal().saved());
-            if self.channels.awaits_saving {
+            let mut holds_back =
+                || inbox.holds_back(self.channels.taken, engine.shared.store.journal().saved());
+            // The group may be saved just before the worker asks to be woken.
+            self.channels.awaits_saving = holds_back() && {
                 engine.shared.saving.ask(self.index);
+                holds_back()
+            };
+            if self.channels.awaits_saving {
                 break;
             }
             let was_congested = inbox.backlog.is_congested();

@@ -1,0 +1,152 @@
+//! The messages of the stream between the primary of a mirror and a follower.
+//!
+//! Invariant: a stream belongs to one term, and its messages take effect in their order. Records follow their head
+//! unchanged, so a member can send on a group that it has received.
+//!
+//! ```text
+//! length 8 | head, in postcard | records
+//! ```
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::message::topology::{GroupPosition, Standing};
+use crate::types::{Timestamp, WallTime};
+
+const LENGTH_BYTES: usize = 8;
+
+/// A heartbeat, which a follower's answer repeats.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Beat {
+    /// When it was sent, by the primary's clock that counts suspension.
+    pub sent: Timestamp,
+    /// The time of the primary's store.
+    pub time: WallTime,
+}
+
+/// What a primary sends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ToFollower {
+    /// The next group. Its first record is its position.
+    Group {
+        /// Whether a request of it is durable, so that it is held only when it is synced.
+        is_synced: bool,
+    },
+    /// A heartbeat.
+    Beat(Beat),
+    /// The groups that follow continue the follower's position.
+    Resume {
+        /// The primary's last group at this moment.
+        until: u64,
+    },
+    /// The follower has groups that the primary lacks, and must answer with [`ToPrimary::Keys`].
+    Rewind {
+        /// The last group that both have.
+        common: GroupPosition,
+    },
+    /// The present cells of those keys. The groups that follow continue the common position.
+    Cells {
+        /// The last group of which these cells may have changes.
+        until: u64,
+    },
+    /// The follower must empty its store. Pages follow, among the groups after this position.
+    Copy {
+        /// The primary's position.
+        after: GroupPosition,
+    },
+    /// The next cells of a copy, in the order of their tokens.
+    Page {
+        /// The first token that is still to come; `None` after the last page.
+        next: Option<u64>,
+        /// The last group of which these cells may have changes.
+        until: u64,
+    },
+    /// The digest of the cells with these tokens, after the groups so far.
+    Digest {
+        /// The first and the last token.
+        span: (u64, u64),
+        /// The digest.
+        digest: u64,
+    },
+}
+
+/// The groups that a member keeps.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct KeptGroups {
+    /// The number of the group before the first one.
+    pub after: u64,
+    /// The last position of each term from that group on, the latest first. Empty if the store continues no group.
+    pub ends: Vec<GroupPosition>,
+}
+
+/// The state of a follower.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FollowerState {
+    /// It counts only if it is whole.
+    pub standing: Standing,
+    /// The last group of this primary that it holds.
+    pub held: u64,
+    /// The last heartbeat that it has received.
+    pub beat: Beat,
+    /// Whether it has files that the next process will load, and whether their disk is full.
+    pub saves: bool,
+    /// See `saves`.
+    pub is_full: bool,
+    /// Its memory limit in bytes.
+    pub memory_bytes_max: Option<u64>,
+}
+
+/// What a follower sends.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ToPrimary {
+    /// The first message.
+    Hello {
+        /// The highest term that the follower knows.
+        term: u64,
+        /// Its groups.
+        kept: KeptGroups,
+    },
+    /// Its state, after each batch of messages.
+    State(FollowerState),
+    /// The keys that its own groups name, each as the record of a removal.
+    Keys,
+    /// Its own groups have a flush, so it needs a whole copy.
+    NeedsCopy,
+}
+
+/// Encodes a message whose records are `parts`.
+///
+/// # Panics
+/// If `head` is of a type that postcard cannot encode.
+#[must_use]
+pub fn encode_streamed(head: &impl Serialize, parts: &[&[u8]]) -> Vec<u8> {
+    let mut frame = Vec::with_capacity(64 + parts.iter().map(|part| part.len()).sum::<usize>());
+    frame.extend_from_slice(&[0; LENGTH_BYTES]);
+    let mut frame = postcard::to_extend(head, frame).expect("a vector has room");
+    parts.iter().for_each(|part| frame.extend_from_slice(part));
+    let length = (frame.len() - LENGTH_BYTES) as u64;
+    frame[..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
+    frame
+}
+
+/// The length of the first message of `bytes`; `None` if that is not known yet.
+#[must_use]
+pub fn streamed_bytes(bytes: &[u8]) -> Option<usize> {
+    let length = u64::from_le_bytes(*bytes.first_chunk()?);
+    Some(usize::try_from(length).unwrap_or(usize::MAX).saturating_add(LENGTH_BYTES))
+}
+
+/// The head and the records of a complete message; `None` if it is malformed.
+#[must_use]
+pub fn decode_streamed<Head: DeserializeOwned>(frame: &[u8]) -> Option<(Head, &[u8])> {
+    postcard::take_from_bytes(frame.get(LENGTH_BYTES..)?).ok()
+}
+
+#[test]
+fn a_message_has_the_documented_bytes_and_a_part_of_its_head_is_none() {
+    let frame = encode_streamed(&ToFollower::Page { next: Some(300), until: 7 }, &[b"ab", b"c"]);
+    assert_eq!(frame, b"\x08\0\0\0\0\0\0\0\x06\x01\xac\x02\x07abc");
+    assert_eq!((streamed_bytes(&frame[..7]), streamed_bytes(&frame[..8])), (None, Some(frame.len())));
+    assert_eq!(decode_streamed(&frame), Some((ToFollower::Page { next: Some(300), until: 7 }, &b"abc"[..])));
+    (0..13).for_each(|end| assert_eq!(decode_streamed::<ToFollower>(&frame[..end]), None, "{end}"));
+}

@@ -1,0 +1,178 @@
+//! The primary's end of the stream to one follower.
+//!
+//! Invariant: the follower gets every group after the position that it was told, in order. Cells are read only while no
+//! group can be made, and enter the stream before the group that is open then, so the groups that follow complete them.
+//! A copy therefore needs no backlog, and ends under any rate of writes that the follower can apply.
+
+use crate::config::mirror::{BEHIND_BYTES_MAX, COPY_PAGE_BYTES, QUEUED_BYTES_MAX};
+use crate::durability::SnapshotSizes;
+use crate::protocol::handshake::Handshake;
+use crate::protocol::mirror::{FollowerState, KeptGroups, ToFollower, ToPrimary, decode_streamed};
+use crate::protocol::record::Record;
+use crate::seeded_bug::seeded_bug;
+use crate::server::mirror::Host;
+use crate::server::mirror::history::History;
+use crate::server::mirror::link::StreamEnd;
+use crate::server::net::link::LinkError;
+use crate::store::Records;
+use crate::types::{NodeNumber, ProcessId, Timestamp, Token, TokenSpan};
+
+/// What a feed does next.
+#[derive(PartialEq, Eq, Debug)]
+enum Step {
+    AwaitsHello,
+    /// The follower has these groups, and knows this term.
+    Decides(u64, KeptGroups),
+    AwaitsKeys,
+    /// The follower has named the keys of its own groups, or needs a copy.
+    Repairs(Option<Vec<u8>>),
+    /// The pages from this token on are to be sent.
+    Copies(Token),
+    Streams,
+}
+
+pub(super) struct Feed {
+    pub(super) node: NodeNumber,
+    pub(super) process_id: ProcessId,
+    pub(super) end: StreamEnd,
+    step: Step,
+    /// The last group that the follower has, or was sent; `None` until that is decided.
+    sent: Option<u64>,
+    pub(super) state: Option<FollowerState>,
+    pub(super) heard_at: Timestamp,
+}
+
+impl Feed {
+    pub(super) const fn new(theirs: &Handshake, end: StreamEnd, now: Timestamp) -> Self {
+        let (node, process_id) = (theirs.node, theirs.process_id);
+        Self { node, process_id, end, step: Step::AwaitsHello, sent: None, state: None, heard_at: now }
+    }
+
+    /// The term that the follower has named, until it is answered.
+    pub(super) const fn term(&self) -> Option<u64> {
+        if let Step::Decides(term, _) = self.step { Some(term) } else { None }
+    }
+
+    pub(super) const fn sent(&self) -> Option<u64> {
+        self.sent
+    }
+
+    pub(super) const fn is_copying(&self) -> bool {
+        matches!(self.step, Step::Copies(_))
+    }
+
+    /// Whether the follower was sent all groups, so that what is queued next follows the last one.
+    pub(super) fn is_at_end(&self, history: &History) -> bool {
+        self.sent == Some(history.position().number) && matches!(self.step, Step::Copies(_) | Step::Streams)
+    }
+
+    /// Whether it can go on without an event.
+    pub(super) fn has_more(&self) -> bool {
+        self.end.is_readable() || self.is_copying() && self.end.queued_bytes() == 0
+    }
+
+    /// Reads the follower's messages.
+    pub(super) fn receive(&mut self, now: Timestamp) -> Result<(), LinkError> {
+        if self.end.receive()? {
+            self.heard_at = now;
+        }
+        while let Some(frame) = self.end.next_frame() {
+            match (decode_streamed(frame).ok_or(LinkError::Misplaced)?, &self.step) {
+                ((ToPrimary::Hello { term, kept }, _), Step::AwaitsHello) => {
+                    self.step = Step::Decides(term, kept)
+                }
+                (_, Step::AwaitsHello) => return Err(LinkError::Misplaced),
+                ((ToPrimary::State(state), _), _) => self.state = Some(state),
+                ((ToPrimary::Keys, keys), Step::AwaitsKeys) => self.step = Step::Repairs(Some(keys.to_vec())),
+                ((ToPrimary::NeedsCopy, _), Step::AwaitsKeys) => self.step = Step::Repairs(None),
+                _ => return Err(LinkError::Misplaced),
+            }
+        }
+        Ok(())
+    }
+
+    /// Brings the follower to a position of the primary, as far as that needs the store. Unless it `may_replace` what
+    /// the follower has, one with other groups waits.
+    pub(super) fn repair(&mut self, host: &Host, history: &History, may_replace: bool) {
+        let last = history.position();
+        match &self.step {
+            Step::Decides(_, kept) => match history.backlog.common(kept) {
+                Some(common) if kept.ends.first() == Some(&common) => {
+                    self.end.queue(&ToFollower::Resume { until: last.number }, &[]);
+                    (self.step, self.sent) = (Step::Streams, Some(common.number));
+                }
+                _ if !may_replace && !kept.ends.is_empty() => {}
+                Some(common) => {
+                    self.end.queue(&ToFollower::Rewind { common }, &[]);
+                    (self.step, self.sent) = (Step::AwaitsKeys, Some(common.number));
+                }
+                None => self.begin_copy(history),
+            },
+            Step::Repairs(keys) => match keys.as_deref().and_then(|keys| cells_of(host, keys)) {
+                Some(cells) => {
+                    self.queue_cells(host, &ToFollower::Cells { until: last.number + 1 }, &cells);
+                    self.step = Step::Streams;
+                }
+                None => self.begin_copy(history),
+            },
+            &Step::Copies(first) if self.is_at_end(history) && self.end.queued_bytes() < QUEUED_BYTES_MAX => {
+                let (store, mut page) = (&host.shared.store, Records::default());
+                let bytes = SnapshotSizes::of(store).page.max(COPY_PAGE_BYTES);
+                let (next, _) =
+                    store.record_page(TokenSpan { first, last: Token(u64::MAX) }, bytes, &mut page);
+                let until = last.number + 1;
+                seeded_bug!(CopyEndsWithLastPage => let until = last.number);
+                self.queue_cells(host, &ToFollower::Page { next: next.map(|next| next.0), until }, &page);
+                self.step = next.map_or(Step::Streams, Step::Copies);
+            }
+            _ => {}
+        }
+    }
+
+    fn begin_copy(&mut self, history: &History) {
+        let after = history.position();
+        self.end.queue(&ToFollower::Copy { after }, &[]);
+        (self.step, self.sent) = (Step::Copies(Token(0)), Some(after.number));
+    }
+
+    fn queue_cells(&mut self, host: &Host, head: &ToFollower, cells: &Records) {
+        let mut parts = Vec::new();
+        cells.add_parts(&mut parts);
+        self.end.queue(head, &parts);
+        // The follower waits for the open group, so there must be one.
+        if !matches!(head, ToFollower::Page { next: Some(_), .. }) {
+            host.journal().begin_group();
+        }
+    }
+
+    /// Sends further groups, as far as the socket takes them.
+    pub(super) fn send(&mut self, history: &History) -> Result<(), LinkError> {
+        let streams = matches!(self.step, Step::Copies(_) | Step::Streams);
+        let Some(sent) = self.sent.as_mut().filter(|_| streams) else { return Ok(self.end.flush()?) };
+        if !history.backlog.reaches_back_to(*sent) {
+            return Err(LinkError::Slow);
+        }
+        loop {
+            while self.end.queued_bytes() < QUEUED_BYTES_MAX
+                && let Some(frame) = history.backlog.frame(*sent + 1)
+            {
+                self.end.queue_frame(frame.clone());
+                *sent += 1;
+            }
+            self.end.flush()?;
+            if self.end.queued_bytes() > 0 || *sent >= history.position().number {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// The cells of the keys that a follower has named; `None` if they are malformed, or too much for one message.
+fn cells_of(host: &Host, keys: &[u8]) -> Option<Records> {
+    let mut cells = Records::default();
+    for record in Record::all(keys) {
+        let Record::Dropped { key, .. } = record? else { return None };
+        host.shared.store.record_key(key, &mut cells);
+    }
+    (cells.bytes() <= BEHIND_BYTES_MAX).then_some(cells)
+}

@@ -1,0 +1,223 @@
+//! The primary of one term: it makes groups, sends them, and lets replies leave when a majority holds them.
+//!
+//! Invariants: no group is made before the lease of an earlier primary has ended, and none after this node has learnt
+//! of a later term. Only a commit of this term releases replies. The bytes that are not committed are bounded.
+
+use std::sync::atomic::Ordering;
+
+use crate::cluster::mirror::Tally;
+use crate::config::mirror::{
+    BEAT_INTERVAL, BEHIND_BYTES_MAX, COPY_DELAY, DIGEST_INTERVAL, ISOLATION_MAX, LEASE_WAIT,
+    PRIMARY_SILENCE_MAX, QUEUED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
+};
+use crate::message::topology::{Mirror, Standing};
+use crate::protocol::mirror::{Beat, FollowerState, ToFollower};
+use crate::seeded_bug::seeded_bug;
+use crate::server::mirror::Host;
+use crate::server::mirror::feed::Feed;
+use crate::server::mirror::history::History;
+use crate::server::net::link::LinkError;
+use crate::server::shared::mirror::FollowerStatus;
+use crate::types::{NodeNumber, Timestamp};
+
+pub(super) struct Leading {
+    pub(super) term: u64,
+    /// When this node learnt that it was chosen.
+    chosen_at: Timestamp,
+    /// When it made the first group of the term.
+    begun_at: Option<Timestamp>,
+    tally: Tally,
+    /// The last committed group; `None` until the term has opened.
+    pub(super) committed: Option<u64>,
+    pub(super) feeds: Vec<Feed>,
+    beat: Beat,
+    digest_at: Timestamp,
+    next_shard: usize,
+}
+
+impl Leading {
+    pub(super) fn new(host: &Host, history: &mut History, mirror: &Mirror, now: Timestamp) -> Self {
+        history.remember(host);
+        history.followed.end(&host.shared.store);
+        host.mirror().handover.set_primary(true, host.journal());
+        Self {
+            term: mirror.term,
+            chosen_at: now,
+            begun_at: None,
+            tally: Tally::new(host.cluster.own.node, mirror.members.clone(), history.position().number + 1),
+            committed: None,
+            feeds: Vec::new(),
+            beat: Beat::default(),
+            digest_at: now.after(DIGEST_INTERVAL),
+            next_shard: fastrand::usize(..1 << 16),
+        }
+    }
+
+    /// Takes the stream of a follower, in place of an earlier one.
+    pub(super) fn add(&mut self, mut feed: Feed) {
+        self.feeds.retain(|other| other.node != feed.node);
+        feed.end.queue(&ToFollower::Beat(self.beat), &[]);
+        self.feeds.push(feed);
+    }
+
+    /// When it must be attended to without an event.
+    pub(super) fn due_at(&self, now: Timestamp) -> Timestamp {
+        let opens_at = self.begun_at.map_or(self.chosen_at.after(LEASE_WAIT), |_| Timestamp(u64::MAX));
+        if self.feeds.iter().any(Feed::has_more) {
+            now
+        } else {
+            opens_at.min(self.beat.sent.after(BEAT_INTERVAL))
+        }
+    }
+
+    /// Whether no majority has answered for so long that clients should look elsewhere.
+    pub(super) fn is_isolated(&self, now: Timestamp) -> bool {
+        now > self.tally.confirmed(self.beat).sent.max(self.chosen_at).after(ISOLATION_MAX)
+    }
+
+    /// The states of the followers that are whole and were heard just now.
+    pub(super) fn fit_followers(&self, now: Timestamp) -> impl Iterator<Item = (NodeNumber, FollowerState)> {
+        let states = self.feeds.iter().filter_map(|feed| Some((feed.node, feed.state?)));
+        states.filter(move |(_, state)| {
+            state.standing == Standing::Whole
+                && state.held > 0
+                && now <= state.beat.sent.after(PRIMARY_SILENCE_MAX)
+        })
+    }
+
+    pub(super) fn followers(&self, history: &History, now: Timestamp) -> Vec<FollowerStatus> {
+        let status = |feed: &Feed| {
+            let FollowerState { standing, held, beat, .. } = feed.state?;
+            let lag_ms = now.nanos_since(beat.sent) / 1_000_000;
+            Some(FollowerStatus {
+                node: feed.node,
+                standing,
+                held,
+                lag_bytes: history.backlog.bytes_after(held),
+                lag_ms,
+            })
+        };
+        self.feeds.iter().filter_map(status).collect()
+    }
+
+    /// A turn of the thread `mirror`.
+    pub(super) fn attend(&mut self, host: &Host, history: &mut History, mirror: &Mirror, now: Timestamp) {
+        let waits = mirror.waits_out_lease && now < self.chosen_at.after(LEASE_WAIT);
+        seeded_bug!(LeaseNotWaitedOut => let waits = false);
+        if self.begun_at.is_none() && !waits {
+            host.shared.store.advance_time(mirror.earliest_time());
+            host.journal().begin_group();
+            self.begun_at = Some(now);
+        }
+        // A follower gives up its store only for a term that has opened without it, or cannot open otherwise.
+        let may_replace =
+            self.committed.is_some() || self.begun_at.is_some_and(|at| now >= at.after(COPY_DELAY));
+        self.each_feed(|feed| {
+            feed.receive(now)?;
+            if now > feed.heard_at.after(20 * ISOLATION_MAX) { Err(LinkError::Silent) } else { Ok(()) }
+        });
+        for feed in &self.feeds {
+            let state = feed.state.filter(|state| state.held <= history.position().number);
+            seeded_bug!(LeaseFromAnswer => let state = state.map(|it| FollowerState {
+                beat: Beat { sent: feed.heard_at, ..it.beat }, ..it }));
+            state.into_iter().for_each(|state| self.tally.note(feed.node, state));
+        }
+        if now >= self.beat.sent.after(BEAT_INTERVAL) {
+            self.send_beat(host, mirror, now);
+        }
+        self.commit(host, history);
+        if self.committed.is_some() {
+            let (until, time) = self.tally.lease(self.beat);
+            host.mirror().set_lease(until, time);
+        }
+        if history.position().term < self.term {
+            self.send(host, history);
+        }
+        if history.position().term == self.term {
+            self.feeds.iter_mut().for_each(|feed| feed.repair(host, history, may_replace));
+        }
+        self.compare(host, history, now);
+        self.send(host, history);
+    }
+
+    fn send_beat(&mut self, host: &Host, mirror: &Mirror, now: Timestamp) {
+        self.beat = Beat { sent: now, time: host.advance_time() };
+        // Heartbeats do not pile up behind a socket that takes nothing.
+        for feed in self.feeds.iter_mut().filter(|feed| feed.end.queued_bytes() < 4 * QUEUED_BYTES_MAX) {
+            feed.end.queue(&ToFollower::Beat(self.beat), &[]);
+        }
+        self.tally.set_members(&mirror.members);
+        host.mirror().is_durable.store(self.tally.is_durable(host.saves()), Ordering::Relaxed);
+        host.shared.store.set_memory_ceiling(self.tally.memory_bytes_max());
+        let fit = self.fit_followers(now).filter(|(node, _)| mirror.members.contains(node)).count();
+        host.mirror().set_members_in_step(fit + 1, mirror.members.len());
+    }
+
+    /// Has the followers compare the next shard, if it is time to.
+    fn compare(&mut self, host: &Host, history: &mut History, now: Timestamp) {
+        if now < self.digest_at || self.feeds.is_empty() || !self.may_cut(host, history) {
+            return;
+        }
+        (self.digest_at, self.next_shard) = (now.after(DIGEST_INTERVAL), self.next_shard + 1);
+        let (span, digest) =
+            host.shared.store.digest_shard(self.next_shard, || _ = history.cut(host, self.term));
+        host.shared.saving.wake();
+        self.each_feed(|feed| {
+            feed.send(history)?;
+            if feed.is_at_end(history) {
+                feed.end.queue(&ToFollower::Digest { span: (span.first.0, span.last.0), digest }, &[]);
+            }
+            Ok(())
+        });
+    }
+
+    fn may_cut(&self, host: &Host, history: &History) -> bool {
+        // The groups of earlier terms do not count, because only a further group commits them.
+        let uncommitted_bytes = history.backlog.bytes_after(self.committed.unwrap_or(self.tally.first() - 1));
+        seeded_bug!(UncommittedUnbounded => let uncommitted_bytes = 0);
+        self.begun_at.is_some()
+            && uncommitted_bytes < UNCOMMITTED_BYTES_MAX as u64
+            && host.mirror().handover.queued_bytes() < UNWRITTEN_BYTES_MAX
+    }
+
+    /// Makes a group of what was recorded, and sends it. Workers call this too, when they end a turn.
+    pub(super) fn send(&mut self, host: &Host, history: &mut History) {
+        let has_cut = host.journal().last() > history.last_cut
+            && self.may_cut(host, history)
+            && history.cut(host, self.term);
+        self.each_feed(|feed| feed.send(history));
+        if has_cut {
+            host.shared.saving.wake();
+            self.commit(host, history);
+        }
+    }
+
+    fn commit(&mut self, host: &Host, history: &mut History) {
+        let held = history.held(host);
+        let Some(committed) = self.tally.committed(held) else { return };
+        // Every group of the journal is one of the mirror's.
+        let own_number = |number: u64| (history.last_cut + number).saturating_sub(history.position().number);
+        let is_news = host.mirror().set_held_by_all(own_number(self.tally.held_by_all(held)));
+        if Some(committed) > self.committed {
+            self.committed = Some(committed);
+            host.journal().set_saved(own_number(committed));
+            host.shared.saving.answer(&host.shared.mailboxes);
+        } else if is_news {
+            host.shared.saving.answer(&host.shared.mailboxes);
+        }
+        let slowest = self.feeds.iter().filter_map(Feed::sent).min().unwrap_or(u64::MAX);
+        history.trim(host, committed.min(slowest));
+        history.backlog.trim(BEHIND_BYTES_MAX as u64, committed);
+    }
+
+    /// Ends the streams for which `act` fails.
+    fn each_feed(&mut self, mut act: impl FnMut(&mut Feed) -> Result<(), LinkError>) {
+        self.feeds.retain_mut(|feed| {
+            let failed = act(feed).err();
+            failed.iter().for_each(
+                |error| tracing::warn!(node_number = feed.node.0, %error, "lost the stream to a follower"),
+            );
+            failed.is_none()
+        });
+    }
+}

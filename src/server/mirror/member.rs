@@ -1,0 +1,358 @@
+//! A member of a mirror: it takes the part that the topology log gives it, and tells that log what it needs to know.
+//!
+//! Invariants: a member that learns of a later term takes and makes no further group of an earlier one, and its lease
+//! is void, before it reports. A former primary applies no group of another one while its workers can still change the
+//! store, or hold replies. What they have changed after the seal becomes a group that no other node has: the first of
+//! the next term if this process is chosen again, and otherwise one that is undone.
+//!
+//! ```text
+//!              ┌────────► Leading ── seal ──► Sealed ── another primary ──► Deposed ──┐
+//! Starting ─► Idle ◄─┐       ▲── the same process ──┘                                 │
+//!              └─► Following ◄──────────────────── Idle ◄─────────────────────────────┘
+//! ```
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::config::mirror::{BEAT_INTERVAL, CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, ISOLATION_MAX};
+use crate::message::topology::{MemberProcess, MemberReport, Mirror, MirrorChange, Standing, Succession};
+use crate::seeded_bug::seeded_bug;
+use crate::server::machine::sockets::{Event, Registry};
+use crate::server::mirror::Host;
+use crate::server::mirror::feed::Feed;
+use crate::server::mirror::following::Following;
+use crate::server::mirror::history::{History, Replacement};
+use crate::server::mirror::leading::Leading;
+use crate::server::mirror::succession::{Abdication, change_of_members};
+use crate::server::shared::cluster::ClusterSnapshot;
+use crate::server::shared::messages::ToControl;
+use crate::server::shared::mirror::handover::LeftFiles;
+use crate::server::shared::mirror::{MemberStatus, PrimaryAddress, WorkerRole};
+use crate::types::{Timestamp, WallTime};
+
+enum Part {
+    /// The topology log does not have this process yet, so the highest term is not known.
+    Starting,
+    /// The term has no primary, or this node cannot follow it yet.
+    Idle,
+    Leading(Box<Leading>, Option<Abdication>),
+    /// It was the primary of this term, and may be chosen again. Its workers go on, and their replies wait.
+    Sealed(u64),
+    /// It was the primary of this term, and waits until its workers have stopped.
+    Deposed(u64),
+    Following(Box<Following>),
+}
+
+pub(super) struct Member {
+    part: Part,
+    history: History,
+    /// Streams of followers that have not named their term yet, or one that this node does not lead yet.
+    arrivals: Vec<Feed>,
+    /// The highest term that it knows, and since when.
+    term: (u64, Timestamp),
+    role: WorkerRole,
+    /// What it reports in that term.
+    report: Option<MemberReport>,
+    status_at: Timestamp,
+}
+
+impl Member {
+    pub(super) fn new(host: &Host) -> Self {
+        Self {
+            part: Part::Starting,
+            history: History::new(host),
+            arrivals: Vec::new(),
+            term: Default::default(),
+            role: WorkerRole::Waits,
+            report: None,
+            status_at: Timestamp::default(),
+        }
+    }
+
+    pub(super) fn add(&mut self, feed: Feed) {
+        self.arrivals.retain(|other| other.node != feed.node);
+        self.arrivals.push(feed);
+    }
+
+    pub(super) fn note(&mut self, event: &Event) {
+        self.arrivals.iter_mut().for_each(|feed| feed.end.note(event));
+        match &mut self.part {
+            Part::Leading(leading, _) => leading.feeds.iter_mut().for_each(|feed| feed.end.note(event)),
+            Part::Following(following) => following.note(event),
+            _ => {}
+        }
+    }
+
+    /// As the primary, sends what a worker has recorded.
+    pub(super) fn send(&mut self, host: &Host) {
+        if let Part::Leading(leading, _) = &mut self.part {
+            leading.send(host, &mut self.history);
+        }
+    }
+
+    /// Takes a turn; returns when the next one is due.
+    pub(super) fn attend(&mut self, host: &Host, registry: &Registry) -> Timestamp {
+        let snapshot = host.cluster.snapshot();
+        // A wait for a lease must begin after the choice was known.
+        let now = host.clock.uptime();
+        let process = snapshot.topology.process_of(host.cluster.own.node).filter(|_| snapshot.admitted);
+        let Some((mirror, process)) = snapshot.topology.mirror.as_deref().zip(process) else {
+            return self.retire(host, now);
+        };
+        self.history.attend_files(host);
+        self.adopt_term(host, mirror, now);
+        self.take_part(host, &snapshot, mirror, process, now);
+        self.greet_arrivals(&snapshot, now);
+        let due_at = match &mut self.part {
+            Part::Leading(leading, abdication) => {
+                leading.attend(host, &mut self.history, mirror, now);
+                *abdication = Abdication::wanted(*abdication, host, leading, mirror, now);
+                leading.due_at(now)
+            }
+            Part::Following(following) => {
+                following.attend(host, &mut self.history, registry, now);
+                following.due_at(host, now)
+            }
+            _ => Timestamp(u64::MAX),
+        };
+        if matches!(self.part, Part::Idle | Part::Following(_))
+            && self.history.stage() != Some(Replacement::Loading)
+        {
+            self.history.save_applied(host);
+            // No reply of a follower waits for a commit.
+            if host.journal().saved() != self.history.last_cut {
+                host.journal().set_saved(self.history.last_cut);
+                host.shared.saving.answer(&host.shared.mailboxes);
+            }
+        }
+        self.set_role(host, self.wanted_role(now));
+        if host.mirror().set_wish(self.wish(host, mirror, process, now)) {
+            // If the mailbox is full, the control thread is awake.
+            let _ = host.cluster.control.send(ToControl::Wake);
+        }
+        self.publish(host, now);
+        due_at.min(now.after(BEAT_INTERVAL))
+    }
+
+    /// Takes no part, before this process has joined or after it has lost its place.
+    fn retire(&mut self, host: &Host, now: Timestamp) -> Timestamp {
+        if !matches!(self.part, Part::Starting) {
+            self.end_term(host);
+            self.set_role(host, WorkerRole::Waits);
+        }
+        self.arrivals.clear();
+        host.mirror().may_stop.store(true, Ordering::Relaxed);
+        now.after(BEAT_INTERVAL)
+    }
+
+    fn adopt_term(&mut self, host: &Host, mirror: &Mirror, now: Timestamp) {
+        if matches!(self.part, Part::Starting) {
+            self.history.judge_loaded(host, mirror.term);
+            self.part = Part::Idle;
+        }
+        if mirror.term != self.term.0 {
+            (self.term, self.report) = ((mirror.term, now), None);
+            seeded_bug!(OldTermFollowed => if matches!(self.part, Part::Following(_)) && mirror.primary.is_none() { return });
+            self.end_term(host);
+        }
+        if mirror.primary.is_none() && now >= self.term.1.after(CHOICE_WAIT_MAX) {
+            self.history.return_to_files(host);
+        }
+    }
+
+    fn end_term(&mut self, host: &Host) {
+        host.mirror().set_lease(Timestamp::default(), WallTime::default());
+        match &mut self.part {
+            Part::Leading(leading, _) => self.part = Part::Sealed(leading.term),
+            Part::Following(following) => {
+                following.close(host, &mut self.history);
+                self.part = Part::Idle;
+            }
+            _ => {}
+        }
+    }
+
+    /// Begins to lead or to follow, once the term has a primary.
+    fn take_part(
+        &mut self,
+        host: &Host,
+        snapshot: &Arc<ClusterSnapshot>,
+        mirror: &Mirror,
+        process: MemberProcess,
+        now: Timestamp,
+    ) {
+        let chosen = mirror.primary.map(|reign| reign.process);
+        seeded_bug!(OldTermFollowed => if chosen.is_some()
+            && matches!(&self.part, Part::Following(it) if it.term != mirror.term) { self.end_term(host) });
+        if let Part::Sealed(term) = self.part
+            && chosen.is_some_and(|chosen| chosen != process)
+        {
+            tracing::warn!(term = mirror.term, "another node is the primary now");
+            self.set_role(host, WorkerRole::Waits);
+            self.part = Part::Deposed(term);
+        }
+        if let Part::Deposed(term) = self.part
+            && host.mirror().is_adopted()
+        {
+            self.history.cut(host, term);
+            host.shared.saving.wake();
+            host.mirror().handover.set_primary(false, host.journal());
+            host.shared.store.set_memory_ceiling(None);
+            self.part = Part::Idle;
+        }
+        let is_free = matches!(self.part, Part::Idle | Part::Sealed(_));
+        let Some(chosen) = chosen.filter(|_| is_free && self.history.stage() != Some(Replacement::Loading))
+        else {
+            return;
+        };
+        let node = &snapshot.topology.nodes[&chosen.node];
+        if chosen == process {
+            tracing::info!(term = mirror.term, "this node is the primary");
+            // A member that is chosen after a loss goes on with whatever its store has.
+            if self.history.witness.is_some() {
+                self.history.mend(host, LeftFiles::KeepAside);
+                self.history.witness = None;
+            }
+            self.part = Part::Leading(Box::new(Leading::new(host, &mut self.history, mirror, now)), None);
+        } else {
+            tracing::info!(term = mirror.term, primary = node.name.text(), "following the primary");
+            let address =
+                PrimaryAddress { node: chosen.node, process_id: node.process_id, peers: node.peer_address };
+            let is_after_loss = mirror.lost_in > self.history.reported_position().term;
+            self.part = Part::Following(Box::new(Following::new(mirror.term, address, is_after_loss, now)));
+        }
+    }
+
+    /// Gives the primary the streams of its term, and ends those that no term will take.
+    fn greet_arrivals(&mut self, snapshot: &ClusterSnapshot, now: Timestamp) {
+        let is_present = |feed: &Feed| {
+            snapshot.topology.nodes.get(&feed.node).is_some_and(|node| node.process_id == feed.process_id)
+        };
+        for mut feed in std::mem::take(&mut self.arrivals) {
+            let is_alive = feed.receive(now).is_ok() && now < feed.heard_at.after(ISOLATION_MAX);
+            match (&mut self.part, feed.term()) {
+                _ if !is_alive || !is_present(&feed) => {}
+                (Part::Leading(leading, _), Some(term)) if term == leading.term => leading.add(feed),
+                (_, Some(term)) if term < self.term.0 => {}
+                _ => self.arrivals.push(feed),
+            }
+        }
+        if let Part::Leading(leading, _) = &mut self.part {
+            leading.feeds.retain(is_present);
+        }
+    }
+
+    fn wanted_role(&self, now: Timestamp) -> WorkerRole {
+        let is_long = |since: Timestamp| now > since.after(ISOLATION_MAX);
+        match &self.part {
+            Part::Leading(leading, _) if leading.is_isolated(now) => WorkerRole::Waits,
+            Part::Leading(_, Some(_)) if self.role != WorkerRole::Waits => WorkerRole::Drains,
+            Part::Leading(leading, None) if leading.committed.is_some() => WorkerRole::Serves,
+            // A process that is chosen again goes on, and closes no connection.
+            Part::Leading(..) if self.role == WorkerRole::Serves => self.role,
+            Part::Sealed(_) | Part::Idle if !is_long(self.term.1) => self.role,
+            Part::Following(following) if !is_long(following.heard_at) => {
+                WorkerRole::Passes(following.primary)
+            }
+            _ => WorkerRole::Waits,
+        }
+    }
+
+    fn set_role(&mut self, host: &Host, role: WorkerRole) {
+        let may_change = self.role != WorkerRole::Waits || host.mirror().is_adopted();
+        if role != self.role && may_change {
+            if role == WorkerRole::Waits
+                && matches!(self.part, Part::Leading(..))
+                && self.role == WorkerRole::Serves
+            {
+                tracing::error!("no majority answers this primary: it closes the connections of its clients");
+            }
+            self.role = role;
+            host.mirror().set_role(role, &host.shared.mailboxes);
+            self.status_at = Timestamp::default();
+        }
+    }
+
+    /// What this node wants of the topology log now.
+    fn wish(
+        &mut self,
+        host: &Host,
+        mirror: &Mirror,
+        process: MemberProcess,
+        now: Timestamp,
+    ) -> Option<MirrorChange> {
+        let (term, is_member) = (mirror.term, mirror.members.contains(&process.node));
+        let has_lasted = |duration| is_member && now >= self.term.1.after(duration);
+        let seal = |toggles| Some(MirrorChange::Seal { term, succession: Succession::default(), toggles });
+        let is_settled =
+            self.history.stage() != Some(Replacement::Loading) && !matches!(self.part, Part::Deposed(_));
+        if mirror.awaits_report(process) && is_settled {
+            let (position, standing) = (self.history.reported_position(), self.history.standing());
+            self.report.take_if(|report| (report.position, report.standing) != (position, standing));
+            let report =
+                *self.report.get_or_insert(MemberReport { position, standing, time: host.advance_time() });
+            if mirror
+                .reports
+                .get(&process.node)
+                .is_none_or(|it| (it.position, it.standing) != (position, standing))
+            {
+                return Some(MirrorChange::Report { term, process, report });
+            }
+        }
+        let may_undo = mirror.changing.is_some() && has_lasted(CHANGE_WAIT_MAX);
+        match &self.part {
+            Part::Leading(leading, _) if leading.committed.is_none() => {
+                seal(mirror.changing).filter(|_| may_undo && !leading.feeds.iter().any(Feed::is_copying))
+            }
+            Part::Leading(..) if mirror.primary.is_some_and(|it| !it.is_open) => {
+                Some(MirrorChange::Opened { term })
+            }
+            Part::Leading(leading, Some(abdication)) => {
+                abdication.seal(host, leading, &self.history, mirror, now)
+            }
+            Part::Leading(leading, None) => change_of_members(host, leading, mirror, now),
+            Part::Following(following) => {
+                let doubts = following.doubts(now);
+                let is_news = is_member && doubts != mirror.doubts.contains(&process.node);
+                is_news.then_some(MirrorChange::Doubt { term, process, doubts })
+            }
+            _ if mirror.primary.is_some() => None,
+            _ if mirror.succession != Succession::default() && has_lasted(CHOICE_WAIT_MAX) => seal(None),
+            _ => seal(mirror.changing).filter(|_| may_undo),
+        }
+    }
+
+    /// Tells the other threads what operators and stopping need.
+    fn publish(&mut self, host: &Host, now: Timestamp) {
+        let (standing, position) = (self.history.standing(), self.history.position());
+        let (is_ready, stream_bytes) = match &self.part {
+            Part::Leading(leading, _) => (
+                self.role == WorkerRole::Serves,
+                leading.feeds.iter().map(|feed| feed.end.held_bytes()).sum(),
+            ),
+            Part::Following(it) => {
+                (standing == Standing::Whole && it.is_in_step() && !it.doubts(now), it.held_bytes())
+            }
+            _ => (false, 0),
+        };
+        host.set_readable(standing == Standing::Whole && matches!(self.role, WorkerRole::Passes(_)));
+        let hands_over = matches!(self.part, Part::Leading(_, Some(_)) | Part::Sealed(_) | Part::Deposed(_));
+        if !hands_over
+            && host.cluster.is_told_to_stop.load(Ordering::Relaxed)
+            && !host.mirror().may_stop.swap(true, Ordering::Relaxed)
+        {
+            let _ = host.cluster.control.send(ToControl::Wake);
+        }
+        if now >= self.status_at {
+            self.status_at = now.after(BEAT_INTERVAL / 2);
+            let followers = match &self.part {
+                Part::Leading(leading, _) => leading.followers(&self.history, now),
+                _ => Vec::new(),
+            };
+            host.mirror().set_status(MemberStatus { standing, position, is_ready, followers });
+            let bytes = self.history.backlog.bytes_after(0)
+                + (stream_bytes + host.mirror().handover.queued_bytes()) as u64;
+            host.mirror().held_bytes.store(bytes, Ordering::Relaxed);
+        }
+    }
+}

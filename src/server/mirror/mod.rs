@@ -1,0 +1,155 @@
+//! The thread `mirror`: it streams the primary's groups of changes to the followers, or applies them.
+//!
+//! Invariant: one thread at a time acts for the member. That is this one, except that a worker which ends a turn makes
+//! and sends the group itself if the member is free, so that a request wakes one thread less. No worker waits for it.
+//!
+//! ```text
+//! workers ─► journal ─► groups ─┬─► saver
+//!    ▲                          └─► streams ─► followers: store ─► journal ─► saver
+//!    └── committed ◄── a majority holds them ◄──────┘
+//! ```
+
+mod callers;
+mod feed;
+mod following;
+mod history;
+mod leading;
+mod link;
+mod member;
+mod succession;
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use mio::Token;
+
+use crate::config::Durability;
+use crate::protocol::handshake::Purpose;
+use crate::server::machine::clock::Clock;
+use crate::server::machine::sockets::{Events, Poll, TcpListener};
+use crate::server::shared::Shared;
+use crate::server::shared::cluster::ClusterHandle;
+use crate::server::shared::messages::ToWorker;
+use crate::server::shared::mirror::MirrorHandle;
+use crate::store::Journal;
+use crate::types::WallTime;
+
+use callers::{Callers, LISTENERS, Welcomed};
+use feed::Feed;
+use link::StreamEnd;
+use member::Member;
+
+pub(crate) const WAKER: Token = Token(0);
+
+/// The first token of the streams to followers, which are numbered by node.
+const FEEDS: usize = 1 << 16;
+
+/// The node in which a member acts.
+struct Host {
+    shared: Arc<Shared>,
+    cluster: Arc<ClusterHandle>,
+    clock: Clock,
+}
+
+impl Host {
+    fn mirror(&self) -> &MirrorHandle {
+        self.shared.mirror.as_ref().expect("only a mirror has members")
+    }
+
+    fn journal(&self) -> &Journal {
+        self.shared.store.journal()
+    }
+
+    /// Whether the next process will load what this one holds.
+    fn saves(&self) -> bool {
+        self.shared.saving.durability() != Durability::None && self.mirror().handover.is_taking()
+    }
+
+    fn advance_time(&self) -> WallTime {
+        self.shared.advance_time(self.clock)
+    }
+
+    fn set_readable(&self, is_readable: bool) {
+        if self.mirror().is_readable.load(Ordering::Relaxed) != is_readable {
+            self.mirror().is_readable.store(is_readable, Ordering::SeqCst);
+        }
+    }
+}
+
+/// A member, as its thread and the workers share it.
+pub(crate) struct Mirroring {
+    host: Host,
+    member: Mutex<Member>,
+    /// No worker waits for a commit any more.
+    ends: AtomicBool,
+}
+
+impl Mirroring {
+    /// The member of a node that has loaded its values.
+    pub(crate) fn new(shared: Arc<Shared>, cluster: Arc<ClusterHandle>, clock: Clock) -> Self {
+        let host = Host { shared, cluster, clock };
+        Self { member: Mutex::new(Member::new(&host)), host, ends: AtomicBool::new(false) }
+    }
+
+    /// Sends what was recorded to the followers, or has the thread do so.
+    pub(crate) fn send(&self) {
+        match self.member.try_lock() {
+            Ok(mut member) => member.send(&self.host),
+            Err(_) => self.host.mirror().wake(),
+        }
+    }
+
+    /// Has the thread end. The workers must have ended.
+    pub(crate) fn end(&self) {
+        self.ends.store(true, Ordering::SeqCst);
+        self.host.mirror().wake();
+    }
+
+    /// Runs the thread, which also accepts all connections of other nodes.
+    ///
+    /// # Errors
+    /// An error of polling.
+    pub(crate) fn run(&self, mut poll: Poll, listeners: Vec<TcpListener>) -> io::Result<()> {
+        let Self { host, .. } = self;
+        let (mut events, mut idle) = (Events::with_capacity(64), Duration::ZERO);
+        let mut callers = Callers::new(listeners, poll.registry())?;
+        while !self.ends.load(Ordering::SeqCst) {
+            match poll.poll(&mut events, Some(idle)) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                result => result?,
+            }
+            host.mirror().take_woken();
+            let mut member = self.member.lock().unwrap_or_else(PoisonError::into_inner);
+            for event in &events {
+                if event.token().0 >= LISTENERS { callers.note(event) } else { member.note(event) }
+            }
+            if callers.has_work() {
+                let now = host.clock.uptime();
+                for Welcomed { stream, theirs } in callers.attend(now, poll.registry(), &host.cluster) {
+                    let token = Token(FEEDS + usize::from(theirs.node.0));
+                    if theirs.purpose == Purpose::Pass {
+                        self.serve_passed(ToWorker::ServePassed(Box::new(stream)));
+                    } else if let Ok(end) = StreamEnd::new(stream, poll.registry(), token) {
+                        member.add(Feed::new(&theirs, end, now));
+                    }
+                }
+            }
+            let due_at = member.attend(host, poll.registry());
+            drop(member);
+            idle = Duration::from_nanos(due_at.nanos_since(host.clock.uptime()));
+        }
+        Ok(())
+    }
+
+    /// Gives a client that a follower passes on to the worker with the fewest.
+    fn serve_passed(&self, message: ToWorker) {
+        let Shared { loads, mailboxes, .. } = &*self.host.shared;
+        let least = (0..loads.len()).min_by_key(|worker| loads[*worker].load(Ordering::Relaxed)).unwrap_or(0);
+        loads[least].fetch_add(1, Ordering::Relaxed);
+        if mailboxes[least].send(message).is_err() {
+            loads[least].fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! What a primary wants of the topology log: that another member takes over, or that the members change.
+//!
+//! Invariant: a primary seals its own term only while enough members are whole and in step for the next one to open.
+//! Before it hands over, its clients get the replies to all that it has run.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use crate::config::mirror::{DRAIN_MAX, MEMBERS_MAX};
+use crate::message::topology::{Mirror, MirrorChange, Succession};
+use crate::seeded_bug::seeded_bug;
+use crate::server::mirror::Host;
+use crate::server::mirror::history::History;
+use crate::server::mirror::leading::Leading;
+use crate::types::{NodeNumber, Timestamp};
+
+/// A hand-over in progress.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Abdication {
+    heir: NodeNumber,
+    since: Timestamp,
+}
+
+/// Whether this node and its fit followers are a majority of these members.
+fn can_open(host: &Host, leading: &Leading, members: &BTreeSet<NodeNumber>, now: Timestamp) -> bool {
+    let fit = leading.fit_followers(now).map(|(node, _)| node).chain([host.cluster.own.node]);
+    fit.filter(|node| members.contains(node)).count() > members.len() / 2
+}
+
+fn toggled(members: &BTreeSet<NodeNumber>, node: NodeNumber) -> BTreeSet<NodeNumber> {
+    members.symmetric_difference(&[node].into()).copied().collect()
+}
+
+impl Abdication {
+    /// The hand-over that should be in progress now, if any; `present` is the one so far.
+    pub(super) fn wanted(
+        present: Option<Self>,
+        host: &Host,
+        leading: &Leading,
+        mirror: &Mirror,
+        now: Timestamp,
+    ) -> Option<Self> {
+        let own = host.cluster.own.node;
+        let leaves = mirror.leaving.contains(&own) && mirror.changing.is_none();
+        let must_go =
+            leaves || mirror.switch_over.is_some() || host.cluster.is_told_to_stop.load(Ordering::Relaxed);
+        let is_sick = host.journal().is_full();
+        if !must_go && !is_sick || leading.committed.is_none() {
+            return None;
+        }
+        let named = mirror.switch_over.and_then(|wishes| wishes.prefers);
+        let heirs = leading.fit_followers(now).filter(|(node, state)| {
+            let stays = mirror.members.contains(node) && !mirror.leaving.contains(node);
+            stays && named.is_none_or(|named| named == *node) && (must_go || state.saves && !state.is_full)
+        });
+        let is_present = |node| present.is_some_and(|present| present.heir == node);
+        let (heir, _) = heirs.max_by_key(|(node, state)| (is_present(*node), !state.is_full, state.held))?;
+        let members = if leaves { toggled(&mirror.members, own) } else { mirror.members.clone() };
+        can_open(host, leading, &members, now)
+            .then(|| Self { heir, since: present.map_or(now, |it| it.since) })
+    }
+
+    /// The seal, once the heir has everything.
+    pub(super) fn seal(
+        self,
+        host: &Host,
+        leading: &Leading,
+        history: &History,
+        mirror: &Mirror,
+        now: Timestamp,
+    ) -> Option<MirrorChange> {
+        let (own, last) = (host.cluster.own.node, history.position().number);
+        let is_drained = host.mirror().is_adopted()
+            && host.journal().last() <= history.last_cut
+            && leading.fit_followers(now).any(|(node, state)| node == self.heir && state.held == last);
+        seeded_bug!(SealedBeforeDrained => let is_drained = true);
+        let toggles = Some(own).filter(|own| mirror.leaving.contains(own) && mirror.changing.is_none());
+        let succession = Succession { prefers: Some(self.heir), avoids: Some(own) };
+        (is_drained || now >= self.since.after(DRAIN_MAX)).then_some(MirrorChange::Seal {
+            term: leading.term,
+            succession,
+            toggles,
+        })
+    }
+}
+
+/// The seal that gives a seat to a node with its copy, or takes that of another node which leaves.
+pub(super) fn change_of_members(
+    host: &Host,
+    leading: &Leading,
+    mirror: &Mirror,
+    now: Timestamp,
+) -> Option<MirrorChange> {
+    let own = host.cluster.own.node;
+    let has_seat = mirror.members.len() < MEMBERS_MAX;
+    let joining = leading.fit_followers(now).map(|(node, _)| node);
+    let joining =
+        joining.filter(|node| has_seat && !mirror.members.contains(node) && !mirror.leaving.contains(node));
+    let leaving = mirror.leaving.iter().copied().filter(|node| *node != own && mirror.members.contains(node));
+    let node =
+        joining.chain(leaving).find(|node| can_open(host, leading, &toggled(&mirror.members, *node), now))?;
+    let succession = Succession { prefers: Some(own), avoids: None };
+    let is_free = mirror.changing.is_none();
+    seeded_bug!(MembersChangeAtOnce => let is_free = true);
+    is_free.then_some(MirrorChange::Seal { term: leading.term, succession, toggles: Some(node) })
+}
