@@ -130,7 +130,7 @@ impl Member {
             // If the mailbox is full, the control thread is awake.
             let _ = host.cluster.control.send(ToControl::Wake);
         }
-        self.publish(host, now);
+        self.publish(host, mirror.awaits_report(process) && mirror.primary.is_some(), now);
         due_at.min(now.after(BEAT_INTERVAL))
     }
 
@@ -284,8 +284,7 @@ impl Member {
         let (term, is_member) = (mirror.term, mirror.members.contains(&process.node));
         let has_lasted = |duration| is_member && now >= self.term.1.after(duration);
         let seal = |toggles| Some(MirrorChange::Seal { term, succession: Succession::default(), toggles });
-        let is_settled =
-            self.history.stage() != Some(Replacement::Loading) && !matches!(self.part, Part::Deposed(_));
+        let is_settled = self.history.stage() != Some(Replacement::Loading);
         if mirror.awaits_report(process) && is_settled {
             let (position, standing) = (self.history.reported_position(), self.history.standing());
             self.report.take_if(|report| (report.position, report.standing) != (position, standing));
@@ -322,8 +321,9 @@ impl Member {
         }
     }
 
-    /// Tells the other threads what operators and stopping need.
-    fn publish(&mut self, host: &Host, now: Timestamp) {
+    /// Tells the other threads what operators and stopping need. A former primary that `owes_report` spares its successor
+    /// the wait for its lease by staying until the log has that.
+    fn publish(&mut self, host: &Host, owes_report: bool, now: Timestamp) {
         let (standing, position) = (self.history.standing(), self.history.position());
         let (is_ready, stream_bytes) = match &self.part {
             Part::Leading(leading, _) => (
@@ -338,6 +338,7 @@ impl Member {
         host.set_readable(standing == Standing::Whole && matches!(self.role, WorkerRole::Passes(_)));
         let hands_over = matches!(self.part, Part::Leading(_, Some(_)) | Part::Sealed(_) | Part::Deposed(_));
         if !hands_over
+            && !owes_report
             && host.cluster.is_told_to_stop.load(Ordering::Relaxed)
             && !host.mirror().may_stop.swap(true, Ordering::Relaxed)
         {

@@ -13,6 +13,7 @@ use annulus::config::{
     WorkerCount,
 };
 use annulus::message::description::Cluster as Description;
+use annulus::message::topology::ClusterLayout;
 use annulus::message::topology::UserTable;
 use annulus::message::{Outcome, Reply, Request};
 use annulus::server::simulated::Kernel;
@@ -37,6 +38,7 @@ pub(crate) struct Layout {
     pub(crate) nodes: usize,
     /// Whether there is one node, which belongs to no cluster.
     pub(crate) is_standalone: bool,
+    pub(crate) is_mirror: bool,
     pub(crate) workers: usize,
     pub(crate) replicas: u8,
     /// Without anti-entropy, replicas keep what a scenario has made them miss.
@@ -53,6 +55,7 @@ impl Default for Layout {
             zones: [0; OUTSIDE],
             nodes: 3,
             is_standalone: false,
+            is_mirror: false,
             workers: 1,
             replicas: 3,
             has_anti_entropy: true,
@@ -322,7 +325,7 @@ impl Cluster {
             identity: None,
             zone: format!("zone{}", zones[node]).parse().expect("it is a name"),
             virtual_nodes: 4,
-            layout: None,
+            layout: self.layout.is_mirror.then_some(ClusterLayout::Mirror),
             settings,
             users: UserTable::default(),
             chosen: Vec::new(),
