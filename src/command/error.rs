@@ -252,6 +252,8 @@ pub(crate) enum CommandError {
     ControlOverloaded,
     #[error("OVERLOADED read replies while you send")]
     RepliesUnread,
+    #[error("ERR max number of clients reached")]
+    TooManyClients,
     #[error("OVERLOADED too many bytes are buffered for clients, most of them for this one: try again later")]
     BuffersFull,
 }
@@ -468,7 +470,7 @@ impl CommandError {
             Self::WrongPassword => Refusal::AuthenticationFailed,
             Self::User(UserError::Forbidden(_)) => Refusal::NotPermitted,
             Self::NoCluster => Refusal::Standalone,
-            Self::RepliesUnread | Self::BuffersFull => Refusal::Overloaded,
+            Self::RepliesUnread | Self::TooManyClients | Self::BuffersFull => Refusal::Overloaded,
             _ => Refusal::BadRequest,
         }
     }

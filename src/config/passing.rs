@@ -10,3 +10,12 @@ pub(crate) const REFUSAL_PERIOD: Duration = Duration::from_secs(1);
 
 /// How often a worker that gives up serving checks whether its last commands have ended.
 pub(crate) const ADOPTION_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The pause after a worker has failed to open a connection to the primary.
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A former primary's replies are forwarded until it closes the connection, or has been silent for this long.
+pub(crate) const ENDING_SILENCE: Duration = Duration::from_millis(50);
+
+/// How often a worker checks for that silence.
+pub(crate) const ENDING_INTERVAL: Duration = Duration::from_millis(10);

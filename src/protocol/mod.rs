@@ -25,6 +25,7 @@ cfg_if::public! { if #[cfg(feature = "internals")] {
     #[cfg(feature = "node")] mod metadata;
     #[cfg(feature = "node")] mod mirror;
     #[cfg(feature = "node")] mod page;
+    #[cfg(feature = "node")] mod passed_session;
     #[cfg(feature = "node")] mod peer;
     mod preamble;
     #[cfg(feature = "node")] mod range_copy;

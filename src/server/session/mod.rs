@@ -6,6 +6,7 @@ pub(crate) mod binding;
 pub(crate) mod client_filter;
 pub(crate) mod last_write;
 pub(crate) mod monitoring;
+pub(crate) mod passed;
 pub(crate) mod password;
 pub(crate) mod readiness;
 pub(crate) mod subscriptions;

@@ -22,6 +22,10 @@ pub(crate) enum Readiness {
     AtGate,
     /// Its next request waits for a mirror's primary, until this time.
     AwaitsPrimary(Timestamp),
+    /// Its requests run on the primary, and this node only forwards bytes.
+    PassedOn,
+    /// A follower has opened it, and the session of the client has not been continued yet.
+    AwaitsSession,
     /// A request has left a pause to the worker.
     Paused(PauseEnd),
     /// The pause is that of a blocking command which has found nothing, so it can take any time.
@@ -60,7 +64,7 @@ impl Readiness {
 
     /// Whether the silence of its client is no reason for a timeout.
     pub(crate) const fn excuses_silence(&self) -> bool {
-        matches!(self, Self::Blocked(_) | Self::AwaitsPrimary(_))
+        matches!(self, Self::Blocked(_) | Self::AwaitsPrimary(_) | Self::PassedOn)
     }
 
     /// Begins a wait.

@@ -19,6 +19,7 @@ use crate::server::machine::sockets::{Registry, TcpListener, TcpStream};
 use crate::server::net::stream::Stream;
 use crate::server::net::unix::UnixListener;
 use crate::server::session::binding::Binding;
+use crate::server::session::readiness::Readiness;
 use crate::server::session::{Protocol, Session};
 use crate::server::shared::messages::{PortKind, ToWorker};
 use crate::server::worker::connection::Connection;
@@ -28,7 +29,7 @@ use crate::server::worker::{LISTENER, TLS_LISTENER, UNIX_LISTENER};
 /// The token of the connection in slot 0.
 pub(super) const FIRST_CONNECTION: usize = 4;
 
-const BOTH_WAYS: Interest = Interest::READABLE.add(Interest::WRITABLE);
+pub(super) const BOTH_WAYS: Interest = Interest::READABLE.add(Interest::WRITABLE);
 
 const REFUSAL: &[u8] = b"-ERR max number of clients reached\r\n";
 
@@ -228,13 +229,13 @@ pub(super) fn watch_congested(engine: &Engine, connections: &mut Connections, re
 }
 
 /// The machine of a client. Those of the Unix socket are on this one.
-fn host_of(peer: Option<SocketAddr>) -> IpAddr {
+pub(super) fn host_of(peer: Option<SocketAddr>) -> IpAddr {
     peer.map_or(Ipv4Addr::LOCALHOST.into(), |peer| peer.ip())
 }
 
 /// The number of connections that clients at this address may use, of `most` in total: some are reserved for clients on
 /// this machine.
-fn connections_max_for(most: usize, address: IpAddr) -> usize {
+pub(super) fn connections_max_for(most: usize, address: IpAddr) -> usize {
     if address.to_canonical().is_loopback() { most } else { most - LOOPBACK_CONNECTIONS.min(most / 8) }
 }
 
@@ -245,6 +246,7 @@ fn close_silent(engine: &mut Engine, connections: &mut Connections, address: IpA
     let silent = |connection: &Connection| {
         let session = &connection.session;
         connection.half_closed_since.is_none()
+            && !matches!(session.readiness, Readiness::AwaitsSession)
             && may_take_place(address, host_of(connection.peer))
             && (session.protocol == Protocol::Unknown || !session.is_authenticated())
     };

@@ -18,12 +18,14 @@ use crate::server::net::input::Input;
 use crate::server::net::output::Output;
 use crate::server::net::stream::{Read, Stream};
 use crate::server::replication::PendingReplies;
+use crate::server::session::passed::Credentials;
 use crate::server::session::password::Account;
 use crate::server::session::readiness::Readiness;
 use crate::server::session::transaction::Stage;
 use crate::server::session::{ConnectionId, Presence, Protocol, Session};
 use crate::server::shared::Shared;
 use crate::server::shared::users::{Refusal, Users};
+use crate::server::worker::primary::Passage;
 use crate::types::Timestamp;
 
 /// A connection.
@@ -34,6 +36,8 @@ pub(crate) struct Connection {
     pub(crate) session: Session,
     /// Requests that wait for replicas.
     pub(crate) pending_replies: Option<Box<PendingReplies>>,
+    /// Its part in passing a client on from a follower to the primary, if it has one.
+    pub(super) passage: Option<Box<Passage>>,
     /// Received bytes that were not executed.
     pub(crate) input: Input,
     /// Bytes that the socket did not accept.
@@ -106,6 +110,7 @@ impl Connection {
             peer,
             session,
             pending_replies: None,
+            passage: None,
             input: Input::default(),
             output: None,
             unsaved: 0,
@@ -130,13 +135,24 @@ impl Connection {
         ConnectionId { slot, session: self.session.id }
     }
 
+    /// How the client has connected, to this node or to the follower that has passed it on.
+    pub(super) fn credentials(&self) -> Credentials {
+        match self.passage.as_deref() {
+            Some(Passage::Arrived(credentials)) => credentials.clone(),
+            _ => Credentials {
+                is_encrypted: self.stream.is_encrypted(),
+                certificate_names: self.stream.client_names(),
+            },
+        }
+    }
+
     /// The user that a new connection of this client would be, and whether that needs no login. A certificate logs in
     /// only a user that it names, so that its rights never grow because a user was deleted.
     pub(super) fn first_user<'u>(&self, users: &'u Users, shared: &Shared) -> (&'u Arc<Account>, bool) {
-        let names = self.stream.client_names();
-        let named = names.iter().find_map(|name| users.get(name.as_bytes()));
+        let Credentials { is_encrypted, certificate_names } = self.credentials();
+        let named = certificate_names.iter().find_map(|name| users.get(name.as_bytes()));
         // The port with TLS may be open to all: it requires a certificate or a password.
-        let needs_no_login = named.is_some() || !self.stream.is_encrypted() && !shared.password.is_set();
+        let needs_no_login = named.is_some() || !is_encrypted && !shared.password.is_set();
         (named.unwrap_or(users.default_user()), needs_no_login)
     }
 

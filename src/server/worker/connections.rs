@@ -26,7 +26,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::net::input::Input;
 use crate::server::net::link::LimitedLog;
 use crate::server::net::output::Output;
-use crate::server::session::readiness::PauseEnd;
+use crate::server::session::readiness::{PauseEnd, Readiness};
 use crate::server::session::{ConnectionId, Presence, Protocol, Session};
 use crate::server::worker::blocking::BlockedClients;
 use crate::server::worker::channels::WorkerChannels;
@@ -122,6 +122,10 @@ impl Connections {
         let users = engine.shared.users.current();
         let is_monitored = engine.shared.monitors.are_present();
         for (slot, connection) in &mut self.slab {
+            // The primary knows who such a client is by now.
+            if matches!(connection.session.readiness, Readiness::PassedOn) {
+                continue;
+            }
             connection.session.set_monitored(is_monitored);
             let (first, trusted) = connection.first_user(&users, &engine.shared);
             let present = users.get(connection.session.user_name().as_bytes());
@@ -138,9 +142,11 @@ impl Connections {
                 None => connection.session.closing = true,
             }
         }
-        let closing = self.slab.iter().filter(|(_, connection)| connection.session.closing);
-        let closing: Vec<usize> = closing.map(|(slot, _)| slot).collect();
-        closing.into_iter().for_each(|slot| self.queue(slot));
+        let has_work =
+            |session: &Session| session.closing || matches!(session.readiness, Readiness::AwaitsSession);
+        let affected = self.slab.iter().filter(|(_, connection)| has_work(&connection.session));
+        let affected: Vec<usize> = affected.map(|(slot, _)| slot).collect();
+        affected.into_iter().for_each(|slot| self.queue(slot));
     }
 
     /// The output buffer of a connection, or a spare one.
@@ -241,9 +247,12 @@ impl Connections {
         }
     }
 
-    /// The same for a connection that is not read now. If its client is blocked, the event may be that it has left.
+    /// The same for a connection that runs no request now. If its client is blocked, the event may be that it has left.
     #[inline(never)]
-    pub(super) fn settle_waiting(&mut self, engine: &mut Engine, slot: usize) {
+    pub(super) fn settle_waiting(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+        if self.slab[slot].passage.is_some() {
+            self.attend_passage(engine, slot, space);
+        }
         let session = &self.slab[slot].session;
         if session.readiness.is_blocked() {
             self.blocked.stir(engine, session.id);
@@ -425,7 +434,11 @@ impl Connections {
             self.blocked.stir(engine, session.id);
         }
         // A client leaves out a certificate that this node could not verify, and then sees nothing but `NOAUTH`.
-        if stream.is_encrypted() && !session.is_authenticated() && session.protocol != Protocol::Unknown {
+        if stream.is_encrypted()
+            && connection.passage.is_none()
+            && !session.is_authenticated()
+            && session.protocol != Protocol::Unknown
+        {
             let why = match stream.is_certified() {
                 true => format!("its certificate names no enabled user, only {:?}", stream.client_names()),
                 false => format!(
@@ -500,8 +513,8 @@ impl Connections {
     }
 }
 
-/// Encodes the error that the node has no memory for a client's requests.
-fn refuse_connection(protocol: Protocol, error: &CommandError, out: &mut Vec<u8>) {
+/// Encodes the error that the node has no room for a client's requests.
+pub(super) fn refuse_connection(protocol: Protocol, error: &CommandError, out: &mut Vec<u8>) {
     let dialect = match protocol {
         Protocol::Native => Dialect::Native(RequestId(0)),
         Protocol::Resp | Protocol::Unknown => Dialect::Resp(RespVersion::Two),

@@ -89,7 +89,7 @@ impl Intake {
         let Some(connection) = connections.slab.get_mut(slot) else { return };
         if connection.session.readiness.waits() || connection.waiting_bytes() > 0 {
             if connection.session.readiness.waits() {
-                return connections.settle_waiting(engine, slot);
+                return connections.settle_waiting(engine, slot, space);
             }
             if connection.session.closing || connection.is_full(&engine.limits) {
                 return connections.read_ahead(engine, slot, space);

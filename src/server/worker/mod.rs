@@ -213,6 +213,7 @@ impl Worker {
                 let slot = token - FIRST_CONNECTION;
                 // The event belongs to another node, or to a connection that was closed meanwhile.
                 let Some(connection) = self.connections.slab.get_mut(slot) else {
+                    self.connections.note_passage(token, event);
                     return self.peers.note(token, event);
                 };
                 connection.readable |= event.is_readable();
@@ -288,7 +289,7 @@ impl Worker {
             ToWorker::Serve(socket, port, peer) => {
                 serve(self.index, engine, connections, self.poll.registry(), socket, port, peer);
             }
-            ToWorker::ServePassed(stream) => drop(stream),
+            ToWorker::ServePassed(stream) => connections.serve_passed(engine, self.poll.registry(), *stream),
             ToWorker::Collect(census) => self.queries_with_context().1.contribute(&census),
             ToWorker::Adopt(cluster_view) => {
                 peers.adopt(engine, &cluster_view);
@@ -355,6 +356,7 @@ impl Worker {
         let Self { engine, connections, .. } = self;
         if self.stop_at.is_none() {
             self.acceptors.iter_mut().for_each(|acceptor| acceptor.stop(self.poll.registry()));
+            connections.stop_passing(engine.now);
         }
         // The first call sets the deadline; later turns must not extend it.
         let late = engine.now >= *self.stop_at.get_or_insert(engine.now.after(turn::STOP_TIMEOUT));

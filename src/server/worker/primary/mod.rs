@@ -9,17 +9,41 @@
 //!                 └── new role ─┴─ Waits, Drains ──► refused after a timeout
 //! ```
 
+mod arriving;
+mod forwarding;
 mod gate;
+mod opening;
 mod roles;
 mod waiting;
 
+use crate::server::execute::engine::Engine;
+use crate::server::machine::sockets::Event;
+use crate::server::net::stream::Stream;
 use crate::server::session::ConnectionId;
+use crate::server::session::passed::Credentials;
+use crate::server::session::readiness::Readiness;
 use crate::server::shared::mirror::WorkerRole;
+use crate::server::worker::connections::Connections;
 use crate::types::Timestamp;
 
+use forwarding::Upstream;
 pub(super) use gate::Verdict;
+use opening::Opening;
 
 const NEVER: Timestamp = Timestamp(u64::MAX);
+
+/// The token of the connection to the primary for the client in slot 0. Those of links are far above.
+const PASSAGES: usize = 1 << 40;
+
+/// A connection's part in passing a client on.
+pub(super) enum Passage {
+    /// On a follower, while the client waits for the connection to the primary.
+    Opening(Box<Opening>),
+    /// On a follower, afterwards.
+    Open(Upstream),
+    /// On the primary, with what the follower has seen of the client.
+    Arrived(Credentials),
+}
 
 /// What a worker knows of the primary, and its clients that depend on it.
 pub(super) struct Primary {
@@ -32,6 +56,10 @@ pub(super) struct Primary {
     has_served: bool,
     /// The connections whose next request waits for a primary.
     waiting: Vec<ConnectionId>,
+    /// The clients whose passage this node is ending.
+    ending: Vec<ConnectionId>,
+    /// No connection to the primary is opened before this time, because one has failed.
+    retry_at: Timestamp,
     /// When the worker attends to all this without an event.
     pub(super) next_at: Timestamp,
 }
@@ -44,6 +72,8 @@ impl Default for Primary {
             is_adopting: false,
             has_served: false,
             waiting: Vec::new(),
+            ending: Vec::new(),
+            retry_at: Timestamp::default(),
             next_at: NEVER,
         }
     }
@@ -58,4 +88,48 @@ impl Primary {
     fn attend_by(&mut self, at: Timestamp) {
         self.next_at = self.next_at.min(at);
     }
+}
+
+impl Connections {
+    /// Records an I/O event, if it belongs to a connection to the primary.
+    #[inline(never)]
+    pub(super) fn note_passage(&mut self, token: usize, event: &Event) {
+        let Some(slot) = token.checked_sub(PASSAGES) else { return };
+        let Some(connection) = self.slab.get_mut(slot) else { return };
+        match connection.passage.as_deref_mut() {
+            Some(Passage::Opening(opening)) => opening.wire.note(event),
+            Some(Passage::Open(upstream)) => upstream.note(event),
+            Some(Passage::Arrived(_)) | None => return,
+        }
+        if !std::mem::replace(&mut connection.queued, true) {
+            self.active.push(slot);
+        }
+    }
+
+    /// Gives its turn to a connection that has a passage and runs no request. `space` is a buffer for one read.
+    pub(super) fn attend_passage(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+        self.greet_primary(engine, slot);
+        match self.slab[slot].session.readiness {
+            Readiness::PassedOn => self.forward(engine, slot, space),
+            Readiness::AwaitsSession => self.receive_session(engine, slot, space),
+            _ => {}
+        }
+    }
+
+    /// Ends all passages and waits, because the node stops.
+    pub(super) fn stop_passing(&mut self, now: Timestamp) {
+        self.end_passages(now, None);
+        self.primary.attend_by(now);
+    }
+}
+
+/// Lets a connection between nodes stay full for any time, as that of a client may: the primary does not read while a
+/// client is blocked. Keepalive still detects a machine that has vanished.
+fn tolerate_full_buffers(stream: &mut Stream) {
+    #[cfg(target_os = "linux")]
+    if let Some(socket) = crate::server::machine::sockets::real(stream.socket()) {
+        let _ = socket2::SockRef::from(socket).set_tcp_user_timeout(None);
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = stream;
 }

@@ -3,8 +3,6 @@
 //! Invariant: a worker reports a role other than `Serves` as adopted only when it can change the store no more, and
 //! holds no reply. A role is adopted at the start of a turn, before any held reply is released.
 
-use std::sync::atomic::Ordering;
-
 use super::NEVER;
 use crate::config::passing::ADOPTION_INTERVAL;
 use crate::server::execute::engine::Engine;
@@ -22,9 +20,7 @@ impl Worker {
     pub(in crate::server::worker) fn attend_primary(&mut self) {
         let (shared, primary) = (&self.engine.shared, &self.connections.primary);
         if let Some(mirror) = &shared.mirror
-            && (mirror.role_changes() != primary.change
-                || self.engine.now >= primary.next_at
-                || shared.stopping.load(Ordering::Relaxed))
+            && (mirror.role_changes() != primary.change || self.engine.now >= primary.next_at)
         {
             self.follow_role(mirror.role());
         }
@@ -32,7 +28,7 @@ impl Worker {
 
     #[cold]
     fn follow_role(&mut self, (role, change): (WorkerRole, u64)) {
-        let Self { engine, connections, unfinished, .. } = self;
+        let Self { engine, connections, unfinished, poll, .. } = self;
         connections.primary.next_at = NEVER;
         if change != connections.primary.change {
             connections.adopt_role(engine, role, change);
@@ -47,7 +43,8 @@ impl Worker {
                 connections.finish_adoption(engine);
             }
         }
-        connections.attend_waiting(engine);
+        connections.attend_waiting(engine, poll.registry());
+        connections.attend_ending(engine.now);
     }
 }
 
@@ -56,6 +53,10 @@ impl Connections {
         let primary = &mut self.primary;
         (primary.role, primary.change, primary.is_adopting) = (role, change, true);
         primary.has_served |= role == WorkerRole::Serves;
+        self.end_passages(
+            engine.now,
+            if let WorkerRole::Passes(primary) = role { Some(primary) } else { None },
+        );
         for slot in 0..self.slab.capacity() {
             let Some(connection) = self.slab.get_mut(slot) else { continue };
             // A connection that is half closed has all its replies, which a reset could still destroy.

@@ -1,4 +1,5 @@
-//! The connections whose next request has stopped at the gate: binds them, or has them wait for a primary.
+//! The connections whose next request has stopped at the gate: binds them, or has them wait for a primary
+//! or for their passage to it.
 //!
 //! Invariant: a request waits for a bounded time, and is then refused without having run. The requests behind it are
 //! refused at once, so that a pipeline waits only once.
@@ -7,11 +8,14 @@ use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::Passage;
 use crate::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
 use crate::server::execute::engine::Engine;
+use crate::server::machine::sockets::Registry;
 use crate::server::session::binding::Binding;
 use crate::server::session::readiness::Readiness;
 use crate::server::shared::Shared;
+use crate::server::shared::mirror::WorkerRole;
 use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
 use crate::types::Timestamp;
@@ -41,16 +45,23 @@ impl Connections {
         let deadline = engine.now.after(wait_max(&engine.shared));
         session.readiness.wait(Readiness::AwaitsPrimary(deadline));
         self.primary.waiting.push(connection.id(slot));
-        self.primary.attend_by(deadline);
+        let passes = matches!(self.primary.role, WorkerRole::Passes(_));
+        let is_due = passes || engine.shared.stopping.load(Ordering::Relaxed);
+        self.primary.attend_by(if is_due { engine.now } else { deadline });
         false
     }
 
-    /// Ends the waits that can end.
-    pub(super) fn attend_waiting(&mut self, engine: &Engine) {
+    /// Ends the waits that can end, and opens the passages that are due.
+    pub(super) fn attend_waiting(&mut self, engine: &Engine, registry: &Registry) {
         let is_stopping = engine.shared.stopping.load(Ordering::Relaxed);
         for client in mem::take(&mut self.primary.waiting) {
             let Some(connection) = self.slab.client_mut(client) else { continue };
             let Readiness::AwaitsPrimary(deadline) = connection.session.readiness else { continue };
+            // A client is passed on only once. It reconnects, and its follower then knows the new primary.
+            connection.session.closing |= matches!(
+                (self.primary.role, connection.passage.as_deref()),
+                (WorkerRole::Passes(_), Some(Passage::Arrived(_)))
+            );
             if self.primary.serves() || connection.session.closing {
                 self.end_wait(engine.now, client.slot, Binding::Unbound);
             } else if engine.now >= deadline || is_stopping {
@@ -58,6 +69,9 @@ impl Connections {
             } else {
                 self.primary.waiting.push(client);
                 self.primary.attend_by(deadline);
+                if let WorkerRole::Passes(primary) = self.primary.role {
+                    self.open_passage(engine, registry, client.slot, primary);
+                }
             }
         }
     }
@@ -67,6 +81,7 @@ impl Connections {
         let connection = &mut self.slab[slot];
         (connection.session.readiness, connection.active_at) = (Readiness::Ready, now);
         connection.session.set_binding(binding);
+        connection.passage.take_if(|passage| matches!(**passage, Passage::Opening(_)));
         self.queue(slot);
     }
 }

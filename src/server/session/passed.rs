@@ -1,0 +1,68 @@
+//! Converts a session to the message with which a follower passes its client on to the primary, and back.
+//!
+//! Invariant: the message has all the state that commands can give to a session which is not bound.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::protocol::passed_session::{PassedSession, WantedReplies};
+use crate::server::session::password::Account;
+use crate::server::session::{Protocol, Replies, Session};
+
+/// How a client has connected, which decides who it is without a login.
+#[derive(Clone, Debug)]
+pub(crate) struct Credentials {
+    pub(crate) is_encrypted: bool,
+    /// The names in its certificate, the most specific first.
+    pub(crate) certificate_names: Vec<String>,
+}
+
+impl Session {
+    /// The message for a session that is authenticated, and between two commands.
+    pub(crate) fn to_passed<'s>(
+        &'s self,
+        peer: Option<SocketAddr>,
+        credentials: &'s Credentials,
+        users_revision: u64,
+    ) -> PassedSession<'s> {
+        PassedSession {
+            resp: (self.protocol != Protocol::Native).then_some(self.resp),
+            level: self.context.level,
+            database: self.database,
+            replies: match self.replies {
+                Replies::All => WantedReplies::All,
+                Replies::SkipNext | Replies::SkipThis => WantedReplies::AllButNext,
+                Replies::None => WantedReplies::None,
+            },
+            is_encrypted: credentials.is_encrypted,
+            misses_watch: self.transaction.as_ref().is_some_and(|transaction| transaction.misses_watch),
+            users_revision,
+            user_created_at: self.user.as_ref().map_or(0, |account| account.created_at),
+            user: self.user_name(),
+            name: &self.name,
+            library_name: &self.library_name,
+            library_version: &self.library_version,
+            peer,
+            certificate_names: credentials.certificate_names.iter().map(String::as_str).collect(),
+        }
+    }
+
+    /// Continues a session that a follower has passed on, as the user with this account.
+    pub(crate) fn continue_passed(&mut self, passed: &PassedSession<'_>, account: Arc<Account>) {
+        self.protocol = if passed.resp.is_some() { Protocol::Resp } else { Protocol::Native };
+        self.resp = passed.resp.unwrap_or(self.resp);
+        (self.context.level, self.database) = (passed.level, passed.database);
+        self.replies = match passed.replies {
+            WantedReplies::All => Replies::All,
+            WantedReplies::AllButNext => Replies::SkipNext,
+            WantedReplies::None => Replies::None,
+        };
+        if passed.misses_watch {
+            self.transaction.get_or_insert_default().misses_watch = true;
+        }
+        self.name = passed.name.into();
+        (self.library_name, self.library_version) =
+            (passed.library_name.into(), passed.library_version.into());
+        self.log_in(account);
+    }
+}

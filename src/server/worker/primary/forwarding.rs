@@ -1,0 +1,216 @@
+//! Forwards the bytes of a follower's client to the primary, and those of the primary to the client.
+//!
+//! Invariant: each byte is sent at most once and in order, and none is interpreted. A side is read only when the other
+//! has taken all its earlier bytes, so each direction buffers one read, and neither waits for the other. Whatever ends a
+//! passage, the client first gets what the primary has sent.
+
+use std::io::{ErrorKind, IoSlice, Write};
+use std::mem;
+use std::sync::atomic::Ordering;
+
+use super::{Passage, tolerate_full_buffers};
+use crate::config::passing::{ENDING_INTERVAL, ENDING_SILENCE};
+use crate::config::turn::WRITTEN_BYTES;
+use crate::server::execute::engine::Engine;
+use crate::server::machine::sockets::Event;
+use crate::server::net::input::Input;
+use crate::server::net::stream::{Read, Stream};
+use crate::server::session::readiness::Readiness;
+use crate::server::shared::mirror::PrimaryAddress;
+use crate::server::worker::connection::{BySession, Connection, Received};
+use crate::server::worker::connections::Connections;
+use crate::types::Timestamp;
+
+/// The state of the direction towards the primary.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Sending {
+    Open,
+    /// No further byte of the client is sent, and the primary has yet to learn that.
+    Closing,
+    Closed,
+}
+
+/// A follower's connection to the primary for one client.
+pub(in crate::server::worker) struct Upstream {
+    stream: Stream,
+    primary: PrimaryAddress,
+    /// The unsent part of the encoded session, which precedes the client's bytes.
+    session: Vec<u8>,
+    sending: Sending,
+    /// Whether the socket may have bytes to read.
+    readable: bool,
+    /// Whether the primary has closed, so that a short read does not mean that the socket is empty.
+    read_closed: bool,
+    /// If this node ends the passage, since when the primary has been silent.
+    silent_since: Option<Timestamp>,
+}
+
+impl Upstream {
+    pub(super) fn new(mut stream: Stream, primary: PrimaryAddress, session: Vec<u8>) -> Self {
+        tolerate_full_buffers(&mut stream);
+        let sending = Sending::Open;
+        Self { stream, primary, session, sending, readable: false, read_closed: false, silent_since: None }
+    }
+
+    pub(super) fn note(&mut self, event: &Event) {
+        self.readable |= event.is_readable() || event.is_error();
+        self.read_closed |= event.is_read_closed();
+    }
+
+    /// Writes until the socket is full, and returns how many of `bytes` are done with.
+    fn send(&mut self, bytes: &[u8]) -> usize {
+        let mut sent = 0;
+        while self.sending == Sending::Open && (sent < bytes.len() || !self.session.is_empty()) {
+            // TLS encrypts all that it is given.
+            let part = &bytes[sent..bytes.len().min(sent + WRITTEN_BYTES)];
+            match self.stream.write_vectored(&[IoSlice::new(&self.session), IoSlice::new(part)]) {
+                Ok(count @ 1..) => {
+                    let of_session = count.min(self.session.len());
+                    self.session.drain(..of_session);
+                    sent += count - of_session;
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return sent,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                // The replies that have arrived can still be read.
+                _ => (self.sending, self.readable) = (Sending::Closed, true),
+            }
+        }
+        bytes.len()
+    }
+
+    /// Forwards what is left of the client's bytes, and then those of one read. Returns whether more can be read.
+    fn forward_requests(&mut self, engine: &mut Engine, client: &mut Connection, space: &mut [u8]) -> bool {
+        if self.stream.unsent_bytes() > 0 && self.stream.flush().is_err() {
+            (self.sending, self.readable) = (Sending::Closed, true);
+        }
+        if !client.input.is_empty() {
+            match self.send(client.input.bytes()) {
+                sent if sent == client.input.len() => client.input = Input::default(),
+                sent => client.input.use_up(sent),
+            }
+        }
+        if self.takes_more(client) {
+            match client.receive(space) {
+                Received::Bytes(count) => {
+                    engine.recorder.totals.bytes_read += count as u64;
+                    client.input.extend(&space[self.send(&space[..count])..count]);
+                }
+                Received::Failed(_) => client.broken = true,
+            }
+        }
+        if client.finished && client.input.is_empty() {
+            self.stop_sending();
+        }
+        if self.sending == Sending::Closing && self.stream.unsent_bytes() == 0 {
+            self.sending = Sending::Closed;
+            self.readable |= self.stream.shut_down().is_err();
+        }
+        self.takes_more(client)
+    }
+
+    fn takes_more(&self, client: &Connection) -> bool {
+        client.readable && client.input.is_empty() && self.sending == Sending::Open
+    }
+
+    fn stop_sending(&mut self) {
+        if self.sending == Sending::Open {
+            self.sending = Sending::Closing;
+        }
+    }
+
+    /// Reads once, and returns the number of bytes; `None` if no more will come.
+    fn receive(&mut self, now: Timestamp, space: &mut [u8]) -> Option<usize> {
+        match self.stream.read(space) {
+            Ok(Read { bytes: bytes @ 1.., is_full }) => {
+                self.readable = is_full || self.read_closed;
+                self.silent_since = self.silent_since.map(|_| now);
+                Some(bytes)
+            }
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                self.readable = error.kind() == ErrorKind::Interrupted;
+                Some(0)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether this node ends the passage, and waits no longer for the primary to close. A node that stops waits as
+    /// long as it can, because its primary is well and holds replies until they are committed.
+    fn is_given_up(&self, engine: &Engine) -> bool {
+        self.silent_since.is_some_and(|since| engine.now >= since.after(ENDING_SILENCE))
+            && !self.readable
+            && !engine.shared.stopping.load(Ordering::Relaxed)
+    }
+}
+
+impl Connections {
+    /// Gives a client that is passed on its turn.
+    pub(super) fn forward(&mut self, engine: &mut Engine, slot: usize, space: &mut [u8]) {
+        let Some(mut passage) = self.slab[slot].passage.take() else { return };
+        let Passage::Open(upstream) = &mut *passage else {
+            unreachable!("a client is passed on by an open passage")
+        };
+        let has_requests = upstream.forward_requests(engine, &mut self.slab[slot], space);
+        let is_open = self.forward_replies(engine, slot, upstream, space) && !upstream.is_given_up(engine);
+        let client = &mut self.slab[slot];
+        if !is_open {
+            (client.session.readiness, client.session.closing) = (Readiness::Ready, true);
+            client.input = Input::default();
+            return;
+        }
+        let has_replies = upstream.readable && client.waiting_bytes() == 0;
+        client.passage = Some(passage);
+        if has_requests || has_replies {
+            self.queue(slot);
+        }
+    }
+
+    /// Forwards the bytes of one read, if the client has taken the earlier ones. Returns whether more may come.
+    fn forward_replies(
+        &mut self,
+        engine: &mut Engine,
+        slot: usize,
+        upstream: &mut Upstream,
+        space: &mut [u8],
+    ) -> bool {
+        if !upstream.readable || self.slab[slot].waiting_bytes() > 0 {
+            return true;
+        }
+        let Some(count) = upstream.receive(engine.now, space) else { return false };
+        if count > 0 {
+            let mut output = self.take_output(slot);
+            output.bytes().extend_from_slice(&space[..count]);
+            self.slab[slot].active_at = engine.now;
+            self.send_unless_held(engine, slot, output);
+        }
+        true
+    }
+
+    /// Begins to end all passages but those to the primary `kept`. The primary answers what it has got, and closes.
+    pub(super) fn end_passages(&mut self, now: Timestamp, kept: Option<PrimaryAddress>) {
+        for (slot, connection) in &mut self.slab {
+            match connection.passage.as_deref_mut() {
+                Some(Passage::Opening(opening)) if Some(opening.primary) != kept => connection.passage = None,
+                Some(Passage::Open(upstream))
+                    if Some(upstream.primary) != kept && upstream.silent_since.is_none() =>
+                {
+                    upstream.stop_sending();
+                    upstream.silent_since = Some(now);
+                    self.primary.ending.push(connection.id(slot));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Gives a turn to the passages that this node ends, since a silent primary causes no event.
+    pub(super) fn attend_ending(&mut self, now: Timestamp) {
+        for client in mem::take(&mut self.primary.ending) {
+            if self.slab.client(client).is_some_and(|connection| connection.passage.is_some()) {
+                self.queue(client.slot);
+                self.primary.ending.push(client);
+                self.primary.attend_by(now.after(ENDING_INTERVAL));
+            }
+        }
+    }
+}

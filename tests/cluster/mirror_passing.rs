@@ -1,0 +1,405 @@
+//! Clients of a mirror's followers: they see one server, and no request of theirs runs twice.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use annulus::client::Operations;
+use annulus::tls::authority::{Authority, Holder, Validity};
+use annulus::types::Level;
+use rustix::process::Signal;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use support::harness::{Client, DEADLINE, Reply, request, wait_until};
+
+use crate::cluster::nodes::{Cluster, name, new_directory};
+
+const VALIDITY: Validity = Validity { from: Duration::ZERO, until: Duration::from_secs(1 << 33) };
+
+/// A mirror of three whose nodes all serve.
+struct Mirror {
+    cluster: Cluster,
+    primary: usize,
+    follower: usize,
+    other: usize,
+}
+
+impl Mirror {
+    fn start(more: &[&str]) -> Self {
+        let cluster = Cluster::start_with_options(3, &[&["--layout", "mirror"], more].concat());
+        (0..3).for_each(|node| wait_until_served(&cluster, node));
+        let is_whole = |node| cluster.resp(node).info_text("mirror_standing").as_deref() == Some("whole");
+        wait_until("all members are whole", || (0..3).all(is_whole));
+        let primary = (0..3).find(|node| cluster.resp(*node).info("mirror_is_primary") == 1).unwrap();
+        Self { cluster, primary, follower: (primary + 1) % 3, other: (primary + 2) % 3 }
+    }
+
+    fn direct(&self) -> Client {
+        self.cluster.resp(self.primary)
+    }
+
+    fn passed(&self) -> Client {
+        self.cluster.resp(self.follower)
+    }
+
+    /// A client of this node that is blocked on the list `jobs`.
+    fn blocked(&self, node: usize) -> Client {
+        let (mut client, before) = (self.cluster.resp(node), self.direct().info("blocked_clients"));
+        client.send(&line("BLPOP jobs 0"));
+        wait_until("it is blocked", || self.direct().info("blocked_clients") == before + 1);
+        client
+    }
+}
+
+fn wait_until_served(cluster: &Cluster, node: usize) {
+    wait_until("it serves", || {
+        let mut client = cluster.resp(node);
+        client.try_send(&line("SET probe 1")) && client.next_reply() == Some(Reply::ok())
+    });
+}
+
+fn line(words: &str) -> Vec<u8> {
+    request(&words.split(' ').collect::<Vec<_>>())
+}
+
+fn lines(all: &[&str]) -> Vec<u8> {
+    all.iter().flat_map(|words| line(words)).collect()
+}
+
+#[track_caller]
+fn call(client: &mut Client, words: &str) -> Reply {
+    client.send(&line(words));
+    client.reply()
+}
+
+#[track_caller]
+fn text(reply: Reply) -> String {
+    let Reply::Bulk(bytes) = reply else { panic!("no text: {reply:?}") };
+    String::from_utf8(bytes).unwrap()
+}
+
+#[track_caller]
+fn number(reply: Reply) -> i64 {
+    let Reply::Integer(number) = reply else { panic!("no number: {reply:?}") };
+    number
+}
+
+#[test]
+fn a_session_goes_to_the_primary_with_its_first_request_about_keys() {
+    let mirror = Mirror::start(&[]);
+    let (mut client, mut direct) = (mirror.passed(), mirror.direct());
+    client.send(&lines(&[
+        "HELLO 3 SETNAME app",
+        "CLIENT SETINFO LIB-NAME lib",
+        "SELECT 3",
+        "CONSISTENCY all",
+    ]));
+    (0..4).for_each(|_| _ = client.reply());
+    assert_eq!(client.info("mirror_is_primary"), 0, "an operator asks this node");
+    client.send(&lines(&["PING", "CLIENT REPLY SKIP", "SET key value", "GET absent", "CONSISTENCY"]));
+    assert_eq!(client.bytes(19), b"+PONG\r\n_\r\n$3\r\nall\r\n");
+    assert_eq!(client.info("mirror_is_primary"), 1);
+    assert_eq!(
+        (call(&mut direct, "SELECT 3"), call(&mut direct, "GET key")),
+        (Reply::ok(), Reply::bulk("value"))
+    );
+    let id = number(call(&mut client, "CLIENT ID"));
+    let listed = text(call(&mut mirror.cluster.resp(mirror.other), &format!("CLIENT LIST ID {id}")));
+    let address = format!(" addr={} ", client.stream.local_addr().unwrap());
+    for field in [&address, " name=app ", " db=3 ", " resp=3 ", " lib-name=lib "] {
+        assert!(listed.contains(field), "{field} is not in {listed}");
+    }
+    assert_eq!(call(&mut direct, &format!("CLIENT KILL ID {id}")), Reply::Integer(1));
+    assert_eq!(client.rest(), b"");
+
+    let mut native = mirror.cluster.native(mirror.follower, Level::Quorum);
+    let version = native.put(b"native", b"1").unwrap();
+    assert_eq!(native.get(b"native").unwrap().unwrap().version, version);
+    assert_eq!(call(&mut mirror.direct(), "GET native"), Reply::bulk("1"));
+
+    let mut reader = mirror.passed();
+    wait_until("the follower has it", || call(&mut reader, "AT one GET native") == Reply::bulk("1"));
+    assert_eq!(reader.info("mirror_is_primary"), 0, "a read at one stays on the follower");
+}
+
+#[test]
+fn the_primarys_limit_of_connections_counts_the_clients_of_followers() {
+    let mirror = Mirror::start(&[]);
+    let mut direct = mirror.direct();
+    wait_until("the others have left", || direct.info("connected_clients") == 1);
+    assert_eq!(call(&mut direct, "CONFIG SET maxclients 2"), Reply::ok());
+    let (mut first, mut second) = (mirror.passed(), mirror.passed());
+    assert_eq!(call(&mut first, "INCR counter"), Reply::Integer(1));
+    assert_eq!(call(&mut second, "INCR counter").error(), "ERR max number of clients reached");
+    assert_eq!((second.rest(), call(&mut first, "GET counter")), (Vec::new(), Reply::bulk("1")));
+}
+
+/// A client of a port with TLS, whose replies have one line each.
+struct TlsClient(BufReader<StreamOwned<ClientConnection, TcpStream>>);
+
+impl TlsClient {
+    fn connect(address: SocketAddr, ca: &str, presents: Option<(String, String)>) -> Self {
+        let mut trusted = RootCertStore::empty();
+        trusted.add(CertificateDer::from_pem_slice(ca.as_bytes()).unwrap()).unwrap();
+        #[expect(deprecated, reason = "it is the provider that nodes use")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let config = config.unwrap().with_root_certificates(trusted);
+        let config = match presents {
+            None => config.with_no_client_auth(),
+            Some((certificate, key)) => {
+                let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap();
+                let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
+                config.with_client_auth_cert(vec![certificate], key).unwrap()
+            }
+        };
+        let socket = TcpStream::connect(address).unwrap();
+        socket.set_read_timeout(Some(DEADLINE)).unwrap();
+        let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
+        Self(BufReader::new(StreamOwned::new(session, socket)))
+    }
+
+    /// The reply, or the content of a bulk string; empty if the connection has ended.
+    fn call(&mut self, words: &str) -> String {
+        let _ = self.0.get_mut().write_all(&line(words));
+        let mut reply = String::new();
+        if self.0.read_line(&mut reply).is_ok() && reply.starts_with('$') {
+            reply.clear();
+            self.0.read_line(&mut reply).unwrap();
+        }
+        reply.trim_end().into()
+    }
+}
+
+/// Writes a certificate for each of three nodes into `directory`; returns the authority with its certificate.
+fn certify_nodes(directory: &Path) -> (Authority, String) {
+    let (ca, key) = Authority::generate(VALIDITY);
+    let authority = Authority::from_pem(&ca, &key).unwrap();
+    let write = |file: String, content: &str| {
+        std::fs::write(directory.join(&file), content).unwrap();
+        std::fs::set_permissions(directory.join(file), std::fs::Permissions::from_mode(0o600)).unwrap();
+    };
+    std::fs::create_dir_all(directory).unwrap();
+    write("ca.pem".into(), &ca);
+    for node in (0..3).map(name) {
+        let (certificate, key) =
+            authority.issue(&[node.clone(), "localhost".into()], Holder::Node, VALIDITY).unwrap();
+        write(format!("{node}.pem"), &certificate);
+        write(format!("{node}.key"), &key);
+    }
+    (authority, ca)
+}
+
+#[test]
+fn a_client_keeps_its_user_and_never_gets_one_from_its_followers_certificate() {
+    let directory = new_directory();
+    let (authority, ca) = certify_nodes(&directory);
+    let [cert, key, trusted] =
+        ["%.pem", "%.key", "ca.pem"].map(|file| directory.join(file).display().to_string());
+    let mut mirror = Mirror::start(&["--tls-cert", &cert, "--tls-key", &key, "--tls-ca", &trusted]);
+    let (follower, mut direct) = (mirror.follower, mirror.direct());
+    let address = SocketAddr::new(mirror.cluster.peers_at(follower).ip(), 7440);
+    mirror.cluster.nodes[follower].signal(Signal::TERM);
+    mirror.cluster.nodes[follower].exit();
+    mirror.cluster.nodes[follower] =
+        mirror.cluster.start_node(follower, 0, &["--tls-listen", &address.to_string()]);
+    let powerful = format!("{} on allkeys allcommands", name(follower));
+    for rules in [&powerful, "certified on ~c:* allcommands", "app on >secret ~app:* allcommands"] {
+        assert_eq!(call(&mut direct, &format!("ACL SETUSER {rules}")), Reply::ok());
+    }
+    wait_until_served(&mirror.cluster, follower);
+    let mut guest = TlsClient::connect(address, &ca, None);
+    wait_until("the follower knows the users", || guest.call("AUTH app secret") == "+OK");
+
+    let long = "v".repeat(8 << 20);
+    assert_eq!(guest.call(&format!("SET app:1 {long}")), "+OK");
+    assert!(guest.call("GET app:1") == long && guest.call("GET c:1").starts_with("-NOPERM"));
+    assert_eq!(guest.call("RESET"), "+RESET");
+    assert!(guest.call("GET app:1").starts_with("-NOAUTH"));
+
+    let certificate = authority.issue(&["certified".into()], Holder::Client, VALIDITY).unwrap();
+    let mut certified = TlsClient::connect(address, &ca, Some(certificate));
+    let replies =
+        ["AUTH app secret", "SET app:1 1", "RESET", "ACL WHOAMI"].map(|words| certified.call(words));
+    assert_eq!(replies, ["+OK", "+OK", "+RESET", "certified"]);
+
+    let mut plain = mirror.passed();
+    plain.send(&lines(&["AUTH app secret", "SET app:2 1", "RESET", "ACL WHOAMI"]));
+    assert_eq!([(); 4].map(|()| plain.reply())[3], Reply::bulk("default"));
+    assert_eq!(call(&mut direct, "ACL DELUSER app"), Reply::Integer(1));
+    wait_until("the follower knows it", || call(&mut mirror.passed(), "ACL GETUSER app") == Reply::Null);
+    assert_eq!(
+        (call(&mut plain, "GET app:2"), certified.call("SET c:1 1")),
+        (Reply::bulk("1"), "+OK".into())
+    );
+    assert_eq!(call(&mut direct, "ACL DELUSER certified"), Reply::Integer(1));
+    assert_eq!(certified.call("GET c:1"), "");
+    std::fs::remove_dir_all(directory).unwrap();
+}
+
+#[test]
+fn long_pipelines_and_values_pass_in_order_and_a_slow_reader_costs_the_follower_no_memory() {
+    let mirror = Mirror::start(&[]);
+    let mut client = mirror.passed();
+    client.send(&line("INCR counter").repeat(200_000));
+    client.finish();
+    (1..=200_000).for_each(|count| assert_eq!(client.reply(), Reply::Integer(count)));
+    assert_eq!(client.rest(), b"");
+
+    let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(4 << 20).collect();
+    let mut slow = Client::narrow(mirror.cluster.nodes[mirror.follower].address);
+    assert_eq!(slow.call(&[b"SET", b"big", &value[..]]), Reply::ok());
+    slow.send(&line("GET big").repeat(16));
+    let buffered = |mut client: Client| client.info("buffered_bytes");
+    wait_until("the primary has to keep the replies", || buffered(mirror.direct()) > 1 << 20);
+    assert!(buffered(mirror.passed()) < 1 << 20);
+    (0..16).for_each(|_| assert!(slow.reply() == Reply::bulk(&value)));
+}
+
+#[test]
+fn messages_invalidations_and_blocking_pops_cross_followers() {
+    let mirror = Mirror::start(&[]);
+    let (mut listener, mut other) = (mirror.passed(), mirror.cluster.resp(mirror.other));
+    let id = number(call(&mut listener, "CLIENT ID"));
+    call(&mut listener, "SUBSCRIBE __redis__:invalidate");
+    call(&mut listener, "SUBSCRIBE news");
+    assert_eq!(call(&mut other, &format!("CLIENT TRACKING ON REDIRECT {id}")), Reply::ok());
+    assert_eq!(call(&mut other, "PUBLISH news hello"), Reply::Integer(1));
+    assert_eq!(listener.reply(), Reply::List(["message", "news", "hello"].map(Reply::bulk).into()));
+    assert_eq!(
+        (call(&mut other, "GET key"), call(&mut mirror.direct(), "SET key 1")),
+        (Reply::Null, Reply::ok())
+    );
+    assert!(
+        matches!(listener.reply(), Reply::List(items) if items[2] == Reply::List(vec![Reply::bulk("key")]))
+    );
+
+    drop(mirror.blocked(mirror.follower));
+    wait_until("a client that has left is not blocked", || mirror.direct().info("blocked_clients") == 0);
+    let mut taker = mirror.blocked(mirror.follower);
+    assert_eq!(call(&mut other, "RPUSH jobs first"), Reply::Integer(1));
+    assert_eq!(taker.reply(), Reply::List(["jobs", "first"].map(Reply::bulk).into()));
+}
+
+#[test]
+fn a_failover_closes_passed_connections_and_repeats_no_request() {
+    for signal in [Signal::KILL, Signal::STOP] {
+        let mirror = Mirror::start(&[]);
+        let (mut client, mut unbound, mut blocked) =
+            (mirror.passed(), mirror.passed(), mirror.blocked(mirror.other));
+        assert_eq!(call(&mut client, "INCR counter"), Reply::Integer(1));
+        assert_eq!(call(&mut unbound, "SELECT 0"), Reply::ok());
+        mirror.cluster.nodes[mirror.primary].signal(Signal::STOP);
+        let state = format!("/proc/{}/stat", mirror.cluster.nodes[mirror.primary].child.id());
+        wait_until("it stands still", || {
+            std::fs::read_to_string(&state).map_or(true, |stat| stat.contains(") T "))
+        });
+        client.send(&line("INCR counter"));
+        unbound.send(&line("INCRBY counter 10"));
+        mirror.cluster.nodes[mirror.primary].signal(signal);
+        assert_eq!((client.rest(), blocked.rest()), (Vec::new(), Vec::new()));
+        // A busy machine may take longer than a request waits.
+        let mut reply = unbound.reply();
+        wait_until("a client that was not passed on keeps its connection", || {
+            if matches!(&reply, Reply::Error(text) if text.starts_with("UNAVAILABLE")) {
+                reply = call(&mut unbound, "INCRBY counter 10");
+            }
+            !matches!(reply, Reply::Error(_))
+        });
+        assert_eq!(reply, Reply::Integer(11));
+    }
+}
+
+#[test]
+fn without_a_primary_a_pipeline_waits_once_and_is_refused_and_an_operator_is_answered() {
+    let mirror = Mirror::start(&[]);
+    let signal =
+        |signal| [mirror.primary, mirror.other].map(|node| mirror.cluster.nodes[node].signal(signal));
+    signal(Signal::STOP);
+    let (mut client, mut watcher, started) = (mirror.passed(), mirror.passed(), Instant::now());
+    watcher.send(&line("WATCH key"));
+    client.send(&[line("INCR key").repeat(1000), lines(&["PING", "MULTI"])].concat());
+    assert_eq!(mirror.passed().info("mirror_is_primary"), 0);
+    (0..1000).for_each(|_| assert!(client.reply().error().starts_with("UNAVAILABLE nothing was changed")));
+    assert!((3..9).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
+    assert_eq!(client.reply(), Reply::Simple("PONG".into()));
+    assert!(
+        [client.reply(), watcher.reply()]
+            .map(Reply::error)
+            .iter()
+            .all(|text| text.starts_with("UNAVAILABLE"))
+    );
+    signal(Signal::CONT);
+    wait_until_served(&mirror.cluster, mirror.follower);
+    call(&mut client, "INCR key").error();
+    assert!(call(&mut client, "EXEC").error().starts_with("EXECABORT"));
+    wait_until("the refusals have ended", || !matches!(call(&mut watcher, "GET key"), Reply::Error(_)));
+    watcher.send(&lines(&["MULTI", "INCR key", "EXEC", "GET key"]));
+    let [.., executed, value] = [(); 4].map(|()| watcher.reply());
+    assert!(!matches!(executed, Reply::List(_)) && value == Reply::Null, "{executed:?}, {value:?}");
+}
+
+/// Pops through the node `through` in pipelines, and stops the node `stopped` meanwhile. Every element must have
+/// reached a client, or still be in its list.
+fn pop_while_stopping(mirror: &mut Mirror, through: usize, stopped: usize) {
+    const ELEMENTS: usize = 60_000;
+    let mut direct = mirror.direct();
+    for first in (0..ELEMENTS).step_by(1000) {
+        let elements: Vec<String> = (first..first + 1000).map(|element| element.to_string()).collect();
+        call(&mut direct, &format!("RPUSH queue {}", elements.join(" ")));
+    }
+    let mut blocked = mirror.blocked(through);
+    let pop = |mut client: Client, words: &[&str]| {
+        let (mut popped, pipeline) = (Vec::new(), lines(words).repeat(10));
+        for _ in 0..2 {
+            client.send(&pipeline);
+        }
+        for count in 1.. {
+            match client.next_reply() {
+                Some(Reply::Bulk(element)) => popped.push(element),
+                Some(Reply::List(mut items)) => popped.extend(items.pop().map(|it| text(it).into_bytes())),
+                Some(_) => {}
+                None => break,
+            }
+            if count % (10 * words.len()) == 0 {
+                client.try_send(&pipeline);
+            }
+        }
+        popped
+    };
+    let kinds: [&[&str]; 3] = [&["LPOP queue"], &["BLPOP queue 0"], &["MULTI", "LPOP queue", "EXEC"]];
+    let popped: Vec<Vec<u8>> = thread::scope(|scope| {
+        let poppers = kinds.map(|words| (mirror.cluster.resp(through), words));
+        let poppers = poppers.map(|(client, words)| scope.spawn(move || pop(client, words)));
+        wait_until("they pop", || number(call(&mut direct, "LLEN queue")) < ELEMENTS as i64 - 1000);
+        mirror.cluster.nodes[stopped].signal(Signal::TERM);
+        poppers.into_iter().flat_map(|popper| popper.join().unwrap()).collect()
+    });
+    assert_eq!((mirror.cluster.nodes[stopped].exit().0, blocked.rest()), (Some(0), Vec::new()));
+    wait_until_served(&mirror.cluster, mirror.other);
+    let left = number(call(&mut mirror.cluster.resp(mirror.other), "LLEN queue")) as usize;
+    assert!(left > 0, "the list was empty before the node stopped");
+    assert_eq!((popped.len() + left, popped.iter().collect::<BTreeSet<_>>().len()), (ELEMENTS, popped.len()));
+}
+
+#[test]
+fn a_follower_that_stops_loses_no_popped_element() {
+    let mut mirror = Mirror::start(&[]);
+    let follower = mirror.follower;
+    pop_while_stopping(&mut mirror, follower, follower);
+}
+
+#[test]
+fn a_primary_that_stops_loses_no_popped_element() {
+    for is_direct in [true, false] {
+        let mut mirror = Mirror::start(&[]);
+        let (primary, follower) = (mirror.primary, mirror.follower);
+        pop_while_stopping(&mut mirror, if is_direct { primary } else { follower }, primary);
+    }
+}
