@@ -21,6 +21,7 @@ use annulus::protocol::handshake::{HANDSHAKE_BYTES, decode_handshake, encode_han
 use annulus::protocol::metadata::{decode_metadata, encode_metadata, seal};
 use annulus::protocol::page::{PageWriter, encode_fetch, encode_list};
 use annulus::protocol::page::{begin_inventory, encode_digests, encode_range_request};
+use annulus::protocol::passed_session::{decode_session, encode_session};
 use annulus::protocol::peer::{
     PeerMessage, decode_peer, encode_answer, encode_heartbeat, encode_last_acceptance, encode_proposal,
     encode_replica_request,
@@ -282,6 +283,13 @@ pub fn openings(bytes: &[u8]) {
         && let Ok(handshake) = decode_handshake(opening)
     {
         assert_eq!(decode_handshake(&encode_handshake(&handshake)), Ok(handshake));
+    }
+    // Random bytes rarely begin with their own length.
+    for bytes in [bytes, &[&(bytes.len() as u32).to_le_bytes(), bytes].concat()] {
+        if let Ok(Some((session, _))) = decode_session(bytes) {
+            let again = encode_session(&session);
+            assert_eq!(decode_session(&again), Ok(Some((session, again.len()))));
+        }
     }
 }
 
