@@ -24,6 +24,8 @@ pub(crate) enum Nodes {
     All,
     Durable,
     InCluster,
+    /// Nodes of a cluster whose layout is the ring.
+    InRing,
 }
 
 /// Declares the types that have a field for each row, and [`NODE_ROWS`]. The comment of a row is the help of its flag.
@@ -153,12 +155,12 @@ node_settings! {
     /// Maximum number of keys that a transaction or script uses in a cluster. Give all nodes the same.
     program_keys_max: usize {
         name: "program-keys-max", unit: Unit::Count, bounds: 1..=4 << 20, default: 256 << 10,
-        flag_before: Some("buffered-max"), redis: Some(("program-keys-max", Nodes::InCluster)),
+        flag_before: Some("buffered-max"), redis: Some(("program-keys-max", Nodes::InRing)),
     }
     /// Seconds between two comparisons of the replicas of a cluster, which repair cells and drop tombstones.
     anti_entropy_interval: Duration {
         name: "anti-entropy-interval", unit: SECONDS, bounds: 1..=24 * 60 * 60, default: 60,
-        flag_before: Some("buffered-max"), redis: Some(("anti-entropy-interval", Nodes::InCluster)),
+        flag_before: Some("buffered-max"), redis: Some(("anti-entropy-interval", Nodes::InRing)),
     }
     /// Seconds after which a cluster removes a dead node, and the others receive its keys; 0 means never.
     remove_dead_after: Option<Duration> {

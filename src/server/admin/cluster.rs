@@ -122,6 +122,8 @@ pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         Asked::Pause | Asked::Resume => return ring::pause(context, asked == Asked::Pause),
         _ => {}
     }
+    // A client that finds slots would treat a mirror as Redis Cluster, and refuse commands with several keys.
+    context.engine.shared.ring().ok_or(CommandError::NoCluster)?;
     let described = context.engine.shared.described(context.engine.now);
     let described = described.ok_or(CommandError::NoCluster)?;
     let version = context.session.resp;

@@ -37,7 +37,8 @@ fn help() -> String {
         let rows = NODE_ROWS.iter().filter_map(|row| row.redis.filter(|(_, of)| *of == nodes));
         rows.map(|(name, _)| name).collect::<Vec<_>>().join(", ")
     };
-    let [all, durable, in_cluster] = [Nodes::All, Nodes::Durable, Nodes::InCluster].map(names);
+    let [all, durable, in_cluster, in_ring] =
+        [Nodes::All, Nodes::Durable, Nodes::InCluster, Nodes::InRing].map(names);
     let of_cluster = CLUSTER_ROWS.iter().map(|row| row.redis_name).collect::<Vec<_>>().join(", ");
     format!(
         "CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
@@ -46,7 +47,7 @@ GET <pattern> [<pattern> ...]
 SET <parameter> <value> [<parameter> <value> ...]
     Set maxmemory, maxmemory-policy, loglevel, durability, appendonly, appendfsync,
     {all};
-    with durability also {durable}; in a cluster also maxmemory-dead, {in_cluster}.
+    with durability also {durable}; in a cluster also {in_cluster}; in a ring also maxmemory-dead, {in_ring}.
 SET <cluster parameter> <value> [FORCE]
     Set {of_cluster}
     for all nodes of the cluster. The answer tells the outcome. FORCE sets the replication factor though a node
@@ -317,7 +318,10 @@ fn settings(engine: &Engine) -> Vec<(&'static str, String)> {
     }
     if let Some(cluster) = &shared.cluster {
         settings.extend(of_node(Nodes::InCluster));
-        settings.push(("maxmemory-dead", shared.store.dead_bytes_max().unwrap_or(0).to_string()));
+        if shared.ring().is_some() {
+            settings.extend(of_node(Nodes::InRing));
+            settings.push(("maxmemory-dead", shared.store.dead_bytes_max().unwrap_or(0).to_string()));
+        }
         let (agreed, first) = (cluster.snapshot().topology.settings.described(), settings.len());
         settings.extend(CLUSTER_ROWS.iter().map(|it| (it.redis_name, it.row.unit.text((it.get)(&agreed)))));
         settings[first..].sort();

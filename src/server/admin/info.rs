@@ -138,9 +138,9 @@ fn line(text: &mut String, name: &str, value: impl std::fmt::Display) {
     }
 }
 
-/// The mode that clients are told.
+/// The mode that clients are told. A mirror is one server for them.
 pub(super) fn mode(engine: &Engine) -> &'static str {
-    if engine.shared.cluster.is_some() { "cluster" } else { "standalone" }
+    if engine.shared.ring().is_some() { "cluster" } else { "standalone" }
 }
 
 fn server(text: &mut String, engine: &Engine, _merged: &Recorder) {
@@ -400,7 +400,7 @@ fn replication(text: &mut String, engine: &Engine, merged: &Recorder) {
 
 fn cluster(text: &mut String, engine: &Engine, merged: &Recorder) {
     // For clients of Redis Cluster; none is ever redirected.
-    line(text, "cluster_enabled", u8::from(engine.shared.cluster.is_some()));
+    line(text, "cluster_enabled", u8::from(engine.shared.ring().is_some()));
     let Some(cluster) = engine.shared.described(engine.now) else { return };
     let own = cluster.nodes.iter().find(|node| node.name == cluster.reported_by);
     line(text, "cluster_id", &cluster.id);

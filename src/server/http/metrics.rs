@@ -202,7 +202,7 @@ fn encode_as_redis(shared: &Shared, now: Timestamp, merged: &Recorder) -> String
         ("expired_keys", totals.expired),
         ("evicted_keys", store.evictor().evicted()),
         ("connected_slaves", 0),
-        ("cluster_enabled", shared.cluster.is_some().into()),
+        ("cluster_enabled", shared.ring().is_some().into()),
     ] {
         samples.add(name, value);
     }
@@ -263,5 +263,5 @@ static REDIS_FAMILIES: [Family; 28] = [
     counter("cpu_sys_seconds", "CPU time of the process in the kernel, in seconds."),
     counter("cpu_user_seconds", "CPU time of the process outside the kernel, in seconds."),
     gauge("connected_slaves", "Always 0: nodes have no replicas in the sense of Redis."),
-    gauge("cluster_enabled", "1 if the node is part of a cluster, else 0."),
+    gauge("cluster_enabled", "1 if the node is part of a ring, else 0."),
 ];
