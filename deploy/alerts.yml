@@ -72,6 +72,42 @@ groups:
           summary: "Acknowledged writes of {{ $labels.job }} may be lost."
           action: Every node has logged an ERROR with the epoch and the share of the keys.
 
+      # Mirrors.
+      - alert: AnnulusPrimaryMissing
+        expr: max by (job) (annulus_health_problem{problem="no_primary"}) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no primary: requests are not served."
+          action: "Start the members that are missing; `annulus cluster status` names them."
+      - alert: AnnulusFollowerNotWhole
+        expr: max by (job) (annulus_health_problem{problem="follower_not_whole"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node of {{ $labels.job }} lacks keys, and counts toward no majority."
+          action: "`annulus cluster status` names the node; its log says how its copy goes."
+      - alert: AnnulusFollowerLags
+        expr: max by (job) (annulus_health_problem{problem="follower_lagging"}) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A follower of {{ $labels.job }} does not keep up with the primary."
+          action: "`annulus cluster status` names it. Look at its machine and its network."
+      - alert: AnnulusMembersEven
+        expr: max by (job) (annulus_health_problem{problem="members_even"}) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has an even number of members."
+          action: "They survive no more failures than one member fewer. Add a node, or let one leave."
+      - alert: AnnulusFollowerDiffered
+        expr: max by (job) (annulus_health_problem{problem="follower_differed"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "A follower of {{ $labels.job }} had other keys than its primary."
+          action: "It gets a new copy. This is a bug or a fault of the machine: report it, with that node's log."
+
       # Keys that move.
       - alert: AnnulusRebalanceStuck
         expr: max by (job) (annulus_rebalance_pending_nodes) > 0 and sum by (job) (increase(annulus_recovery_pages_total[10m])) == 0 unless max by (job) (annulus_rebalance_paused) == 1

@@ -17,9 +17,12 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// The location of keys in a cluster; `None` if the description does not contain it.
+    /// The location of keys in a cluster; `None` if the description does not contain it, as that of a mirror.
     #[must_use]
     pub fn of(cluster: &Cluster) -> Option<Self> {
+        if cluster.mirror.is_some() {
+            return None;
+        }
         // The numbers only have to differ between zones.
         let zone = |name: &str| cluster.nodes.iter().position(|node| node.zone == name).unwrap_or(0) as u16;
         let owners = cluster.nodes.iter().filter(|node| node.owns());
@@ -71,7 +74,8 @@ mod explained {
         let node = |number: &NodeNumber| cluster.nodes.iter().find(|node| node.number == number.0);
         let nodes = || list.iter().filter_map(node);
         // The first replica that is alive and not recovering, as in the coordinator.
-        let proposer = nodes().find(|node| in_quorum(node)).map(|node| node.number);
+        let proposer =
+            nodes().find(|node| cluster.mirror.is_none() && in_quorum(node)).map(|node| node.number);
         let replica = |node: &'c ClusterNode| ReplicaLocation {
             node: &node.name,
             zone: &node.zone,

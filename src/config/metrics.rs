@@ -65,6 +65,12 @@ pub const LOSS_SHOWN_FOR: Duration = Duration::from_secs(3600);
 /// The cells that a node may lack without counting as behind; writes under way make replicas differ by a few.
 pub const BEHIND_CELLS_MAX: u64 = 1000;
 
+/// A follower of a mirror lags if the latest heartbeat that it has answered is older than this, in milliseconds.
+pub const FOLLOWER_LAG_MS_MAX: u64 = 1000;
+
+/// It also lags if it lacks more bytes of changes than these.
+pub const FOLLOWER_LAG_BYTES_MAX: u64 = 32 << 20;
+
 /// The share of a node's memory that a change of the ring may fill. The rest allows for the error of the estimate.
 pub const FILLED_SHARE_MAX: f64 = 0.95;
 

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::message::consensus;
+use crate::message::description::MemberDescription;
 use crate::message::description::survey::NodeReport;
 use crate::message::topology::{Denial, Topology, TopologyChange};
 use crate::types::{NodeNumber, ProcessId, Timestamp, Version, WallTime};
@@ -95,6 +96,15 @@ pub enum ControlMessage {
     },
     /// What the sender needs of the others; repeated while there is anything.
     Needs(Needs),
+    /// The answer of a mirror's node to [`FindReport`](Self::FindReport).
+    MemberFound {
+        /// The id of the request.
+        id: u32,
+        /// The state of the node.
+        report: Box<NodeReport>,
+        /// Its part in the mirror.
+        member: Box<MemberDescription>,
+    },
 }
 
 /// What a node needs of the others.

@@ -4,6 +4,7 @@
 //! because many JSON parsers use doubles.
 
 mod aliases;
+mod mirror;
 #[cfg(feature = "node")]
 pub mod survey;
 
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::message::endpoint::Endpoint;
 
 pub use crate::message::settings::ClusterSettings;
+pub use mirror::{FollowerDescription, MemberDescription, MirrorDescription};
 /// Deprecated: the earlier names of these types.
 pub use {ClusterNode as Node, ClusterSettings as Settings, RebalanceDescription as Movement};
 
@@ -61,6 +63,32 @@ pub struct Cluster {
     /// The anti-entropy rounds that the node drives which sends the description.
     #[serde(default)]
     pub rounds: RoundsDescription,
+    /// The state of the mirror; `None` if the layout is the ring.
+    #[serde(default)]
+    pub mirror: Option<MirrorDescription>,
+}
+
+impl Cluster {
+    /// The name of its layout: `ring` or `mirror`. JSON has it as the field `layout`.
+    #[must_use]
+    pub const fn layout(&self) -> &'static str {
+        if self.mirror.is_some() { "mirror" } else { "ring" }
+    }
+
+    /// The primary, if the cluster is a mirror whose term has opened.
+    #[must_use]
+    pub fn primary(&self) -> Option<&ClusterNode> {
+        let name = self.mirror.as_ref()?.primary.as_ref()?;
+        self.nodes.iter().find(|node| node.name == *name)
+    }
+
+    /// Whether the node that sends the description takes `node` for alive and not for recovering, and in a ring has a
+    /// link to it.
+    #[cfg(feature = "node")]
+    pub(crate) fn can_use(&self, node: &ClusterNode) -> bool {
+        let is_linked = node.links > 0 || self.mirror.is_some();
+        node.is_alive() && is_linked && !["recovering", "revoked"].contains(&node.state.as_str())
+    }
 }
 
 /// What anti-entropy rounds have found.
@@ -144,7 +172,8 @@ pub struct ClusterNode {
     /// Number of its virtual nodes.
     pub virtual_nodes: u16,
     /// Its state in the topology log: unassigned, cancelled, joining, active, recovering or
-    /// revoked.
+    /// revoked. In a mirror, the members are active; a member says of itself that it is recovering while it is not
+    /// whole, and waiting while it has no primary.
     pub state: String,
     /// Its state according to gossip: alive, suspected or dead.
     pub liveness: String,
@@ -165,12 +194,6 @@ impl ClusterNode {
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.liveness == "alive"
-    }
-
-    /// Whether the node that sends the description has a link to it, and takes it for alive and not for recovering.
-    #[cfg(feature = "node")]
-    pub(crate) fn is_usable(&self) -> bool {
-        self.is_alive() && self.links > 0 && !["recovering", "revoked"].contains(&self.state.as_str())
     }
 
     /// Whether it owns a part of the ring.

@@ -61,6 +61,7 @@ control_messages! {
     77 ReportFound(id) { report: found } Postcard,
     78 TimedRequest(id) { command: change, until: deadline } Postcard,
     79 Needs { 0: needs } Postcard,
+    80 MemberFound(id) { report: found, member: part } Postcard,
 }
 
 /// Decodes a frame.
@@ -124,6 +125,12 @@ fn messages_for_operators_have_these_bytes() {
         (ControlMessage::SlowFound { id: 7, entries: Vec::new() }, 74, 7, b"\0"),
         (ControlMessage::FindReport { id: 7 }, 76, 7, b""),
         (ControlMessage::ReportFound { id: 7, report: Box::default() }, 77, 7, &[0; 24]),
+        (
+            ControlMessage::MemberFound { id: 7, report: Box::default(), member: Box::default() },
+            80,
+            7,
+            &[0; 33],
+        ),
         (ControlMessage::KeyFound { id: 7, copy: None }, 71, 7, b"\0"),
         (ControlMessage::KeyFound { id: 7, copy }, 71, 7, b"\x01\x80\x02\x09\0\x03\x01\x05"),
     ] {

@@ -31,3 +31,12 @@ tests:
     promql_expr_test:
       - {expr: 'count(ALERTS{alertname="AnnulusFailing"})', eval_time: 1m, exp_samples: []}
       - {expr: 'count(ALERTS{problem="disk_full", alertstate="firing"})', eval_time: 5m, exp_samples: [{value: 1}]}
+  - name: a failover is no alert, and a mirror that stays without a primary is one
+    interval: 15s
+    input_series:
+      - {series: 'annulus_health_problem{job="annulus", problem="no_primary"}', values: 0x3 1 0x7 1x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="AnnulusPrimaryMissing", alertstate="firing"})', eval_time: 2m, exp_samples: []}
+      - expr: 'count(ALERTS{alertname="AnnulusPrimaryMissing", alertstate="firing"})'
+        eval_time: 5m
+        exp_samples: [{value: 1}]

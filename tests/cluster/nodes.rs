@@ -105,8 +105,11 @@ impl Cluster {
     ) -> Self {
         let (workers_told, expected) = (workers.to_string(), count.to_string());
         let factor = count.min(3).to_string();
-        let options =
-            ["--workers", &workers_told, "--bootstrap-expect", &expected, "--replication-factor", &factor];
+        let is_mirror = more.contains(&"mirror");
+        let mut options = vec!["--workers", &workers_told, "--bootstrap-expect", &expected];
+        if !is_mirror {
+            options.extend(["--replication-factor", &factor]);
+        }
         let mut cluster = Self {
             nodes: Vec::new(),
             directory: new_directory(),
@@ -120,7 +123,7 @@ impl Cluster {
         }
         let voters = [1, 1, 1, 3, 3, 5][count.min(5)];
         for node in 0..count {
-            wait_until("all are linked", || cluster.links(node) == (count as u64 - 1) * workers);
+            wait_until("all are linked", || is_mirror || cluster.links(node) == (count as u64 - 1) * workers);
             wait_until("it is open", || cluster.state(node) == "active");
             wait_until("the right number votes", || {
                 let votes = |other: &usize| cluster.described(node, *other).get("votes") == "1";

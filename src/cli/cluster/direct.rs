@@ -21,13 +21,19 @@ pub(super) fn survey(cluster: Cluster, asked: Option<Address>, options: &ClientO
         };
         let theirs = Client::connect_to(&addresses, options.clone()).ok()?.cluster().ok()??;
         let is_it = theirs.id == cluster.id && theirs.reported_by == node.name;
-        is_it.then(|| (node.name.clone(), report(theirs, &info(&addresses, options).unwrap_or_default())))
+        let member = theirs.mirror.as_ref().map(|mirror| mirror.own.clone());
+        is_it.then(|| {
+            (node.name.clone(), report(theirs, &info(&addresses, options).unwrap_or_default()), member)
+        })
     };
-    let reports = std::thread::scope(|scope| {
+    let answers: Vec<_> = std::thread::scope(|scope| {
         let asking: Vec<_> = cluster.nodes.iter().map(|node| scope.spawn(|| ask(node))).collect();
         asking.into_iter().filter_map(|thread| thread.join().expect("asking does not panic")).collect()
     });
-    Survey { cluster, reports, asked_all: true }
+    let members =
+        answers.iter().filter_map(|(name, _, member)| Some((name.clone(), member.clone()?))).collect();
+    let reports = answers.into_iter().map(|(name, report, _)| (name, report)).collect();
+    Survey { cluster, reports, members, asked_all: true }
 }
 
 /// The fields of INFO.
@@ -82,7 +88,7 @@ fn report(cluster: Cluster, info: &BTreeMap<String, String>) -> NodeReport {
         recovery_permille: number("recovery_permille"),
         recovery_left_seconds: number("recovery_left_seconds"),
         loss_seconds_ago: None,
-        misses: others.iter().filter(|node| !node.is_usable()).map(|node| node.name.clone()).collect(),
+        misses: others.iter().filter(|node| !cluster.can_use(node)).map(|node| node.name.clone()).collect(),
         rounds: cluster.rounds,
     }
 }

@@ -32,7 +32,12 @@ pub(super) fn print_status(target: &Target, check: bool) -> Result<ExitCode, Cli
 
 /// The status by one node's description alone, for a cluster that has just been started.
 pub(crate) fn status(cluster: &Cluster) -> String {
-    overview(&Survey { cluster: cluster.clone(), reports: BTreeMap::new(), asked_all: false })
+    overview(&Survey {
+        cluster: cluster.clone(),
+        reports: BTreeMap::new(),
+        members: BTreeMap::new(),
+        asked_all: false,
+    })
 }
 
 /// The verdict, a table of the nodes, the problems, and what to do.
@@ -44,14 +49,24 @@ pub(super) fn overview(survey: &Survey) -> String {
         Some(Severity::Critical) => health.verdict.into(),
         Some(Severity::Warning) | None => format!("open, {}", health.verdict),
     };
+    let mirror = cluster.mirror.as_ref().map_or_else(String::new, |mirror| {
+        format!(
+            "mirror with primary {} in term {}, ",
+            mirror.primary.as_deref().unwrap_or("none"),
+            mirror.term
+        )
+    });
     let mut text = format!(
-        "cluster {}: {state}, epoch {}, leader {leader} in term {}, reported by {}\n\n{}",
+        "cluster {}: {state}, {mirror}epoch {}, leader {leader} in term {}, reported by {}\n\n{}",
         cluster.id,
         cluster.epoch,
         cluster.term,
         cluster.reported_by,
         nodes(survey)
     );
+    if cluster.mirror.is_some() {
+        text += &format!("\n{}", members(survey));
+    }
     if !health.problems.is_empty() {
         text.push('\n');
     }
@@ -83,9 +98,31 @@ fn nodes(survey: &Survey) -> String {
     table::<12>(&places.into_iter().zip(contents).map(join).collect::<Vec<_>>())
 }
 
+/// The part of each node in a mirror. The primary measures the lag of its followers.
+fn members(survey: &Survey) -> String {
+    let mut rows = vec![["NODE", "ROLE", "STANDING", "POSITION", "LAG", "LACKS"].map(String::from)];
+    for node in &survey.cluster.nodes {
+        let (member, follower) = (survey.members.get(&node.name), survey.follower(&node.name));
+        let cells = [
+            Some(node.name.clone()),
+            Some(survey.role_of(node).to_owned()),
+            member.map(|member| member.standing.clone()),
+            member.map(|member| format!("{}.{}", member.position_term, member.position)),
+            follower.map(|follower| format!("{}ms", follower.lag_ms)),
+            follower.map(|follower| size(follower.lag_bytes)),
+        ];
+        rows.push(cells.map(|cell| cell.unwrap_or_else(|| "-".into())));
+    }
+    let change = survey.moving().map_or_else(String::new, |change| format!("\n{change}\n"));
+    table(&rows) + &change
+}
+
+fn size(bytes: u64) -> String {
+    ByteSize(bytes).display().iec().to_string().replace(' ', "")
+}
+
 /// What a node holds. No cell has a space, so that scripts can split the line.
 fn figures(report: &NodeReport) -> [String; 5] {
-    let size = |bytes| ByteSize(bytes).display().iec().to_string().replace(' ', "");
     let memory = match report.memory_bytes.max {
         0 => size(report.memory_bytes.used),
         max => format!("{}/{}", size(report.memory_bytes.used), size(max)),
@@ -178,7 +215,7 @@ fn put_off(cluster: &Cluster) -> String {
     let is_missing = |node: &&ClusterNode| node.owns() && (node.liveness == "dead" || node.state != "active");
     let mut missing = cluster.nodes.iter().filter(is_missing).peekable();
     let mut text = String::new();
-    if !cluster.open || replicas == factor || missing.peek().is_none() {
+    if !cluster.open || cluster.mirror.is_some() || replicas == factor || missing.peek().is_none() {
         return text;
     }
     let _ = writeln!(

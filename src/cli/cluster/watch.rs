@@ -54,7 +54,14 @@ fn facts(survey: &Survey) -> Facts<'_> {
         (("", "losses"), cluster.losses.to_string()),
         (("", "pending_nodes"), rebalance.map(|rebalance| rebalance.pending.join(" ")).unwrap_or_default()),
     ]);
+    if let Some(mirror) = &cluster.mirror {
+        facts.insert(("", "primary"), mirror.primary.clone().unwrap_or_default());
+        facts.insert(("", "mirror_term"), mirror.term.to_string());
+    }
     for node in &cluster.nodes {
+        facts.extend(
+            survey.members.get(&node.name).map(|it| ((&*node.name, "standing"), it.standing.clone())),
+        );
         facts.insert((&node.name, "state"), survey.state_of(node).to_owned());
         facts.insert((&node.name, "liveness"), node.liveness.clone());
         facts.insert((&node.name, "incarnation"), node.incarnation.to_string());

@@ -13,6 +13,7 @@ use crate::config::metrics::{
     AT_LIMIT_SHARE, CLOCK_OFFSET_MS_MAX, LOSS_SHOWN_FOR, NEAR_LIMIT_SHARE, SNAPSHOT_ROOM_FACTOR,
 };
 use crate::message::description::survey::{NodeReport, Survey, Usage};
+use crate::message::description::{ClusterNode, MemberDescription};
 
 /// How bad a problem is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
@@ -80,6 +81,31 @@ const APART: ProblemKind = warning("nodes_apart", "If this lasts, look at the ne
 const PAUSED: ProblemKind = warning("rebalance_paused", "`annulus cluster resume` continues it.");
 const LOST: ProblemKind =
     warning("writes_lost", "The log of every node names the epoch and the share of the keys.");
+const NO_PRIMARY: ProblemKind = critical(
+    "no_primary",
+    "A failover takes about a second. If this lasts, start the members that are missing. If they are gone for good, \
+     see `annulus cluster recover --help`.",
+);
+const NO_MAJORITY: ProblemKind = ProblemKind {
+    advice: "Requests wait until most members follow the primary: start the others.",
+    ..NO_QUORUM
+};
+const NOT_WHOLE: ProblemKind = warning(
+    "follower_not_whole",
+    "Such a node counts toward no majority until the primary has sent it the rest.",
+);
+const LAGGING: ProblemKind = warning(
+    "follower_lagging",
+    "Writes wait for it if another member fails: look at its machine and its network.",
+);
+const EVEN: ProblemKind = warning(
+    "members_even",
+    "They survive no more failures than one member fewer: add a node, or let one leave.",
+);
+const DIFFERING: ProblemKind = warning(
+    "follower_differed",
+    "Such a node gets a new copy. This is a bug or a fault of the machine: please report it, with that node's log.",
+);
 
 /// A problem of single nodes: its kind, its text before their names, and whether a report shows it.
 type NodeCheck = (ProblemKind, &'static str, fn(&NodeReport) -> bool);
@@ -156,7 +182,8 @@ fn is_near_limit(usage: Usage) -> bool {
 /// All kinds of problems.
 pub fn kinds() -> impl Iterator<Item = ProblemKind> {
     let of_cluster = [NOT_OPEN, NO_QUORUM, NO_LEADER, DEAD, SILENT, NOT_SERVING, BEHIND, APART, PAUSED, LOST];
-    of_cluster.into_iter().chain(NODE_CHECKS.map(|(kind, ..)| kind))
+    let of_mirror = [NO_PRIMARY, NOT_WHOLE, LAGGING, EVEN, DIFFERING];
+    of_cluster.into_iter().chain(of_mirror).chain(NODE_CHECKS.map(|(kind, ..)| kind))
 }
 
 /// Something that is wrong.
@@ -231,11 +258,17 @@ impl Survey {
             add(NOT_OPEN, "The cluster waits for more nodes", Vec::new());
         } else if without_quorum > 0.0 {
             let missing = self.names(|node| node.owns() && !self.serves(node));
-            add(
-                self.lack_of_quorum(),
-                &format!("{} of all keys cannot be written", percent(without_quorum)),
-                missing,
-            );
+            if cluster.mirror.is_none() {
+                let summary = format!("{} of all keys cannot be written", percent(without_quorum));
+                add(self.lack_of_quorum(), &summary, missing);
+            } else if self.serving_primary().is_none() {
+                add(NO_PRIMARY, "The mirror has no primary", missing);
+            } else {
+                add(NO_MAJORITY, "Most members do not follow the primary", missing);
+            }
+        }
+        if let Some(mirror) = cluster.mirror.as_ref().filter(|it| cluster.open && it.members.len() % 2 == 0) {
+            add(EVEN, &format!("The mirror has {} members", mirror.members.len()), Vec::new());
         }
         if cluster.leader.is_none() {
             add(NO_LEADER, "The cluster has no leader", Vec::new());
@@ -280,7 +313,9 @@ impl Survey {
         };
         add(DEAD, silent(true), "is dead", "are dead");
         add(SILENT, silent(false), "does not answer", "do not answer");
-        for state in ["stopping", "starting", "recovering", "revoked"] {
+        let is_mirror = self.cluster.mirror.is_some();
+        let of_ring: &[&str] = if is_mirror { &[] } else { &["recovering", "revoked"] };
+        for &state in ["stopping", "starting"].iter().chain(of_ring) {
             let nodes = self.names(|node| self.state_of(node) == state);
             add(NOT_SERVING, nodes, &format!("is {state}"), &format!("are {state}"));
         }
@@ -294,6 +329,20 @@ impl Survey {
             self.state_of(node) == "active" && !(node.is_alive() && self.missed_by(node).is_empty())
         });
         add(APART, apart, "is not reached by all nodes", "are not reached by all nodes");
+        let members = |holds: &dyn Fn(&ClusterNode, &MemberDescription) -> bool| {
+            self.names(|node| self.members.get(&node.name).is_some_and(|member| holds(node, member)))
+        };
+        let differed = members(&|_, member| member.differences > 0);
+        add(DIFFERING, differed, "had other keys than the primary", "had other keys than the primary");
+        let lacking = members(&|_, member| self.cluster.open && !member.is_whole());
+        add(NOT_WHOLE, lacking, "does not have all keys yet", "do not have all keys yet");
+        if let Some(primary) = self.serving_primary() {
+            let cut_off =
+                members(&|node, member| node != primary && member.is_whole() && !self.follows(node));
+            add(LAGGING, cut_off, "does not follow the primary", "do not follow the primary");
+            let lagging = members(&|node, _| self.follows(node) && self.lags(node));
+            add(LAGGING, lagging, "lags behind the primary", "lag behind the primary");
+        }
         problems
     }
 }

@@ -4,6 +4,7 @@
 //! Invariant: these are pure functions of a [`Survey`], so the command line, the console and the metrics agree.
 
 pub mod health;
+mod mirror;
 mod readiness;
 pub mod room;
 #[cfg(test)]
@@ -40,9 +41,13 @@ impl Survey {
         node.is_alive() && self.state_of(node) == "active"
     }
 
-    /// The share of the ring, 0 to 1, of which less than a majority of the replicas serves.
+    /// The share of the ring, 0 to 1, of which less than a majority of the replicas serves. A mirror serves all keys or
+    /// none.
     #[must_use]
     pub fn without_quorum(&self) -> f64 {
+        if let Some(mirror) = &self.cluster.mirror {
+            return if self.commits(mirror) { 0.0 } else { 1.0 };
+        }
         let serving = self.numbers(|node| self.serves(node));
         let placement = Placement::of(&self.cluster);
         placement.map_or(1.0, |placement| placement.share_where(|list| lacks_majority(list, &serving)))
@@ -56,6 +61,13 @@ impl Survey {
             shown["topology_state"] = json!(node.state);
             shown["state"] = json!(self.state_of(node));
             shown["report"] = json!(self.reports.get(&node.name));
+            if self.cluster.mirror.is_some() {
+                let follower = self.follower(&node.name);
+                shown["role"] = json!(self.role_of(node));
+                shown["member"] = json!(self.members.get(&node.name));
+                shown["lag_ms"] = json!(follower.map(|follower| follower.lag_ms));
+                shown["lag_bytes"] = json!(follower.map(|follower| follower.lag_bytes));
+            }
         }
         value
     }

@@ -15,8 +15,10 @@ impl Survey {
         let cluster = &self.cluster;
         let mut reasons = self.unknown(names);
         for node in cluster.nodes.iter().filter(|node| names.is_empty() || names.contains(&node.name)) {
-            // A node whose joining was cancelled stays as it is until an operator decides.
-            if !names.is_empty() || self.state_of(node) != "cancelled" {
+            if let Some(mirror) = &cluster.mirror {
+                reasons.extend(self.why_unsettled(mirror, node));
+            } else if !names.is_empty() || self.state_of(node) != "cancelled" {
+                // A node whose joining was cancelled stays as it is until an operator decides.
                 reasons.extend(self.why_unusable(node, &[]));
             }
             let report = self.reports.get(&node.name);
@@ -40,7 +42,7 @@ impl Survey {
         let cluster = &self.cluster;
         let mut reasons = self.unknown(names);
         reasons.extend(self.undecided());
-        if cluster.rebalance.is_some() {
+        if cluster.rebalance.is_some() || cluster.mirror.is_some() {
             reasons.extend(self.moving());
         }
         let stops = |node: &ClusterNode| names.contains(&node.name);
@@ -56,9 +58,16 @@ impl Survey {
             placement
                 .share_where(|list| list.iter().any(|it| stopped.contains(it)) && lacks_majority(list, &left))
         });
-        if at_risk > 0.0 {
-            reasons
-                .push(format!("{} of the keys would have no majority of their replicas", percent(at_risk)));
+        let members =
+            self.numbers(|node| cluster.mirror.as_ref().is_some_and(|it| it.members.contains(&node.name)));
+        let lack = if members.iter().any(|it| stopped.contains(it)) && lacks_majority(&members, &left) {
+            Some("the mirror would have no majority of its members".to_owned())
+        } else {
+            (at_risk > 0.0)
+                .then(|| format!("{} of the keys would have no majority of their replicas", percent(at_risk)))
+        };
+        if let Some(lack) = lack {
+            reasons.push(lack);
             reasons
                 .extend(cluster.nodes.iter().filter(|node| node.owns() && !stops(node)).filter_map(why_not));
         }
@@ -82,10 +91,13 @@ impl Survey {
             .then(|| format!("the epoch of {} is not {}", nodes.join(", "), self.cluster.epoch))
     }
 
-    /// What keeps the ring from staying as it is.
+    /// What keeps the ring, or the members and the primary of a mirror, from staying as they are.
     #[must_use]
     pub fn moving(&self) -> Option<String> {
         let cluster = &self.cluster;
+        if let Some(mirror) = &cluster.mirror {
+            return Self::changes_of(mirror).next();
+        }
         let joining = self.names(|node| node.state == "unassigned" && node.liveness != "dead");
         let what = match &cluster.rebalance {
             Some(rebalance) => format!("keys are to move to {}", rebalance.pending.join(", ")),
@@ -117,6 +129,9 @@ impl Survey {
 
     /// Why some node, other than those that are `ignored`, cannot count on `node`.
     fn why_unusable(&self, node: &ClusterNode, ignored: &[String]) -> Option<String> {
+        if self.cluster.mirror.is_some() {
+            return self.why_out_of_step(node);
+        }
         let (name, state) = (&node.name, self.state_of(node));
         if state != "active" {
             return Some(format!("{name} is {state}"));

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::health::kinds;
-use crate::message::description::RingPlan;
 use crate::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
+use crate::message::description::{FollowerDescription, MemberDescription, MirrorDescription, RingPlan};
 
 /// A healthy cluster of `count` nodes and so many replicas of each key.
 fn survey(count: u16, replicas: u8) -> Survey {
@@ -30,7 +30,7 @@ fn survey(count: u16, replicas: u8) -> Survey {
         (format!("n{number}"), report)
     };
     let cluster = serde_json::from_value(cluster).expect("it is a whole description");
-    Survey { cluster, reports: (1..=count).map(report).collect(), asked_all: true }
+    Survey { cluster, reports: (1..=count).map(report).collect(), members: [].into(), asked_all: true }
 }
 
 fn report<'s>(survey: &'s mut Survey, name: &str) -> &'s mut NodeReport {
@@ -131,4 +131,70 @@ fn the_reference_lists_every_kind_of_problem() {
         let row = format!("| `{}` | {} |", kind.problem, <&str>::from(kind.severity));
         assert!(page.contains(&row), "docs/reference/metrics.md lacks {row}");
     }
+}
+
+/// A healthy mirror of `count` members, whose primary is `n1`.
+fn mirror(count: u16) -> Survey {
+    let mut survey = survey(count, 3);
+    let members: Vec<String> = survey.reports.keys().cloned().collect();
+    let whole =
+        MemberDescription { is_ready: true, standing: "whole".into(), ..MemberDescription::default() };
+    let follower = |name: &String| FollowerDescription {
+        name: name.clone(),
+        standing: "whole".into(),
+        ..Default::default()
+    };
+    survey.members = members.iter().map(|name| (name.clone(), whole.clone())).collect();
+    let followers = members[1..].iter().map(follower).collect();
+    *member(&mut survey, "n1") = MemberDescription { is_primary: true, followers, ..whole };
+    survey.cluster.replicas = count as u8;
+    survey.cluster.nodes.iter_mut().for_each(|node| node.links = 0);
+    survey.cluster.mirror =
+        Some(MirrorDescription { primary: Some("n1".into()), members, ..Default::default() });
+    survey
+}
+
+fn member<'s>(survey: &'s mut Survey, name: &str) -> &'s mut MemberDescription {
+    survey.members.get_mut(name).expect("it has answered")
+}
+
+#[test]
+fn no_member_of_three_may_stop_while_another_is_out_of_step_in_any_way() {
+    type Trouble = (&'static str, fn(&mut Survey));
+    let troubles: [Trouble; 7] = [
+        ("node_unreachable", |survey| _ = (survey.reports.remove("n2"), survey.members.remove("n2"))),
+        ("node_not_serving", |survey| report(survey, "n2").state = "stopping".into()),
+        ("follower_not_whole", |survey| member(survey, "n2").standing = "forgetful".into()),
+        ("follower_lagging", |survey| member(survey, "n2").is_ready = false),
+        ("follower_lagging", |survey| _ = member(survey, "n1").followers.remove(0)),
+        ("follower_lagging", |survey| member(survey, "n1").followers[0].lag_ms = 2000),
+        ("follower_lagging", |survey| member(survey, "n1").followers[0].lag_bytes = 1 << 30),
+    ];
+    let n1 = ["n1".to_owned()];
+    for healthy in [mirror(3), mirror(5)] {
+        assert_eq!(problems(&healthy), [""; 0]);
+        assert_eq!([healthy.unsettled(&[]), healthy.objections_to_stop(&n1)].concat(), [""; 0]);
+    }
+    for (problem, trouble) in troubles {
+        let (mut three, mut five) = (mirror(3), mirror(5));
+        trouble(&mut three);
+        trouble(&mut five);
+        assert_eq!(problems(&three), [problem]);
+        assert!(three.objections_to_stop(&n1).iter().any(|it| it.contains("n2")), "{problem}");
+        assert!(three.unsettled(&[]).iter().any(|it| it.contains("n2")), "{problem}");
+        assert_eq!(three.objections_to_stop(&["n2".into()]), [""; 0], "{problem}");
+        assert_eq!(five.objections_to_stop(&n1), [""; 0], "{problem}");
+    }
+    assert!(!mirror(1).objections_to_stop(&n1).is_empty());
+}
+
+#[test]
+fn a_mirror_fails_without_a_primary_and_warns_of_even_members_and_differences() {
+    assert_eq!(problems(&mirror(4)), ["members_even"]);
+    let mut survey = mirror(3);
+    member(&mut survey, "n3").differences = 1;
+    assert_eq!(problems(&survey), ["follower_differed"]);
+    member(&mut survey, "n1").is_primary = false;
+    assert_eq!((problems(&survey)[0], survey.health().verdict), ("no_primary", "failing"));
+    assert!(!survey.objections_to_stop(&["n3".into()]).is_empty());
 }

@@ -1,4 +1,4 @@
-//! The former names of fields of a cluster's description.
+//! The fields of a cluster's description that repeat others: their former names, and the name of the layout.
 //!
 //! Invariant: JSON has each field under its present and its former name, because programs that know only the former
 //! names refuse a description without them. Only the present names are read.
@@ -11,6 +11,7 @@ use super::{Cluster, ClusterNode, LossDescription};
 struct ClusterWithAliases<'c> {
     #[serde(flatten, with = "Cluster")]
     present: &'c Cluster,
+    layout: &'c str,
     told_by: &'c str,
     copies: u8,
     movement: Option<Movement<'c>>,
@@ -41,6 +42,7 @@ impl Serialize for Cluster {
         });
         ClusterWithAliases {
             present: self,
+            layout: self.layout(),
             told_by: &self.reported_by,
             copies: self.replicas,
             movement,

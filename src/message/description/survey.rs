@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::message::description::{Cluster, RoundsDescription};
+use crate::message::description::{Cluster, MemberDescription, RoundsDescription};
 use crate::types::Durability;
 
 /// A cluster as one node knows it, and the answers that this node got from all nodes.
@@ -17,6 +17,9 @@ pub struct Survey {
     pub cluster: Cluster,
     /// The reports of the nodes that answered, by their names.
     pub reports: BTreeMap<String, NodeReport>,
+    /// In a mirror, what these nodes say of their part in it.
+    #[serde(default)]
+    pub members: BTreeMap<String, MemberDescription>,
     /// Whether every node was asked.
     pub asked_all: bool,
 }

@@ -10,7 +10,9 @@ use crate::command::Reply;
 use crate::command::counted::operation_name;
 use crate::command::error::small_letters;
 use crate::config::{Durability, work};
-use crate::message::description::{ClusterNode, ReplicaSetDescription, RoundsDescription};
+use crate::message::description::{
+    ClusterNode, FollowerDescription, MirrorDescription, ReplicaSetDescription, RoundsDescription,
+};
 use crate::message::{self, Counter, OperationStats, Outcome, RequestId, Stats};
 use crate::metrics::{ErrorKind, Histograms, Latencies, Recorder, Stage};
 use crate::protocol::client::encode_response;
@@ -23,6 +25,7 @@ use crate::server::machine::memory;
 use crate::server::machine::process::CpuTime;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterTime;
+use crate::server::shared::description::own_state;
 use crate::server::shared::description::survey::durability_in_effect;
 use crate::space::{Space, Spaces};
 use crate::types::Timestamp;
@@ -406,7 +409,9 @@ fn cluster(text: &mut String, engine: &Engine, merged: &Recorder) {
     line(text, "cluster_id", &cluster.id);
     line(text, "node", own.map_or(0, |node| node.number));
     line(text, "node_name", &cluster.reported_by);
-    line(text, "node_state", engine.shared.cluster.as_ref().map_or("", |cluster| cluster.state()));
+    line(text, "node_state", engine.shared.cluster.as_ref().map_or("", |it| own_state(&engine.shared, it)));
+    line(text, "layout", cluster.layout());
+    cluster.mirror.iter().for_each(|described| mirror(text, described));
     line(text, "leader", cluster.leader.as_deref().unwrap_or(""));
     line(text, "term", cluster.term);
     line(text, "leader_known_for_ms", cluster.leader_known_for_ms);
@@ -442,6 +447,25 @@ fn cluster(text: &mut String, engine: &Engine, merged: &Recorder) {
     line(text, "peer_buffered_bytes", buffered);
     let events = engine.shared.cluster.iter().flat_map(|cluster| cluster.events.named());
     events.for_each(|(name, count)| line(text, name, count));
+}
+
+fn mirror(text: &mut String, mirror: &MirrorDescription) {
+    let own = &mirror.own;
+    line(text, "mirror_primary", mirror.primary.as_deref().unwrap_or(""));
+    line(text, "mirror_term", mirror.term);
+    line(text, "mirror_members", mirror.members.len());
+    line(text, "mirror_is_primary", u8::from(own.is_primary));
+    line(text, "mirror_standing", &own.standing);
+    line(text, "mirror_position_term", own.position_term);
+    line(text, "mirror_position", own.position);
+    line(text, "mirror_copies", own.copies);
+    line(text, "mirror_rewinds", own.rewinds);
+    line(text, "mirror_differences", own.differences);
+    for FollowerDescription { name, standing, position, lag_bytes, lag_ms } in &own.followers {
+        let described =
+            format!("standing={standing},position={position},lag_bytes={lag_bytes},lag_ms={lag_ms}");
+        line(text, &format!("follower_{name}"), described);
+    }
 }
 
 fn rounds(text: &mut String, rounds: &RoundsDescription) {

@@ -16,6 +16,7 @@ use crate::message::topology::NodeState;
 use crate::server::control::core::Core;
 use crate::server::control::lines::Source;
 use crate::server::shared::census::{Census, ClusterSearch, Sought, Wanted, copy_of};
+use crate::server::shared::description::mirror::describe_member;
 use crate::server::shared::description::survey::own_report;
 use crate::server::shared::messages::ToWorker;
 use crate::types::{NodeNumber, Timestamp};
@@ -70,11 +71,16 @@ impl Inspection {
             ControlMessage::FindSlow { id } => _ = self.slow_requests.insert(from, id),
             ControlMessage::FindReport { id } => {
                 let report = Box::new(own_report(&core.shared, core.clock.now()));
-                core.lines.send_message(source, &ControlMessage::ReportFound { id, report });
+                let answer = match describe_member(&core.shared).map(Box::new) {
+                    Some(member) => ControlMessage::MemberFound { id, report, member },
+                    None => ControlMessage::ReportFound { id, report },
+                };
+                core.lines.send_message(source, &answer);
             }
             ControlMessage::KeyFound { id, .. }
             | ControlMessage::SlowFound { id, .. }
-            | ControlMessage::ReportFound { id, .. } => {
+            | ControlMessage::ReportFound { id, .. }
+            | ControlMessage::MemberFound { id, .. } => {
                 if let Some(search) = self.searches.get(&id).and_then(Weak::upgrade) {
                     add_answer(core, &search, from, Some(message));
                 }

@@ -19,8 +19,8 @@ use crate::cluster::placement::{Placement, replicas};
 use crate::command::counted::operation_name;
 use crate::config::metrics::{KEYS_SHOWN, WATCH_INTERVAL, WATCH_WINDOW, WATCHER_TIMEOUT, WATCHERS_MAX};
 use crate::message::control::{ControlMessage, CopyState, KeyCopy};
-use crate::message::description::ClusterNode;
 use crate::message::description::survey::Survey;
+use crate::message::description::{Cluster, ClusterNode};
 use crate::metrics::Histograms;
 use crate::metrics::Recorder;
 use crate::server::admin::info::stats_counters;
@@ -230,9 +230,9 @@ pub(super) async fn locate(shared: &Shared, now: Timestamp, wall: WallTime, key:
     let here = copy_of(&shared.store, key);
     let mut placed = Value::Null;
     if let (Some(cluster), Some(handle)) = (shared.described(now), &shared.cluster)
-        && let Some(placement) = Placement::of(&cluster)
+        && let Some(list) = holders(&cluster, key)
     {
-        let (own, list) = (handle.own.node, placement.ring.preference_list(placement.token(key)));
+        let (own, list) = (handle.own.node, &list[..]);
         let others = list.iter().copied().filter(|node| *node != own).collect();
         let copy = |(node, answer)| {
             if let ControlMessage::KeyFound { copy, .. } = answer { Some((node, copy)) } else { None }
@@ -248,6 +248,15 @@ pub(super) async fn locate(shared: &Shared, now: Timestamp, wall: WallTime, key:
     }
     let token = format!("{:016x}", shared.store.hash(key).token().0);
     json!({ "token": token, "here": here.map(|copy| describe(&copy)), "replicas": placed, "at_ms": wall.0 })
+}
+
+/// The nodes that store a key: its replicas, or all nodes of a mirror with the primary first.
+fn holders(cluster: &Cluster, key: &[u8]) -> Option<Vec<NodeNumber>> {
+    if cluster.mirror.is_none() {
+        return Placement::of(cluster).map(|it| it.ring.preference_list(it.token(key)).to_vec());
+    }
+    let followers = cluster.nodes.iter().filter(|node| Some(*node) != cluster.primary());
+    Some(cluster.primary().into_iter().chain(followers).map(|node| NodeNumber(node.number)).collect())
 }
 
 fn describe(KeyCopy { version, state, expires_at }: &KeyCopy) -> Value {

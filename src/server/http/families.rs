@@ -36,7 +36,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Family {
 }
 
 /// All metrics, in the order of `/metrics`.
-pub(super) static FAMILIES: [Family; 121] = [
+pub(super) static FAMILIES: [Family; 132] = [
     gauge("build_info", "Always 1; the label `version` is the version of the node."),
     gauge("uptime_seconds", "Seconds since the node started."),
     gauge("ready", "1 if requests can succeed through this node, as `/readyz` says, else 0."),
@@ -145,6 +145,23 @@ pub(super) static FAMILIES: [Family; 121] = [
     gauge("losses", "How often keys became available again although acknowledged writes may be missing."),
     gauge("rebalance_pending_nodes", "Nodes that a rebalance waits for."),
     gauge("rebalance_paused", "1 while rebalances are paused, else 0."),
+    gauge("mirror_primary", "1 if this node runs the requests of its mirror as the primary, else 0."),
+    gauge("mirror_primary_known", "1 if this node knows a primary that has opened the present term, else 0."),
+    gauge("mirror_term", "Term of the mirror; it rises with each change of the primary or of the members."),
+    gauge("mirror_members", "Nodes that count toward a majority of the mirror."),
+    gauge("mirror_standing", "1 for the present standing of this node, 0 for the others."),
+    gauge("mirror_position", "Number of the last group of changes that this node has."),
+    gauge(
+        "mirror_follower_lag_bytes",
+        "On the primary, bytes of changes that each connected follower lacks.",
+    ),
+    gauge(
+        "mirror_follower_lag_seconds",
+        "On the primary, age of the last heartbeat that each follower has answered.",
+    ),
+    counter("mirror_copies", "Copies of all keys that this node has received from a primary."),
+    counter("mirror_rewinds", "How often this node has undone changes that were never committed."),
+    counter("mirror_differences", "How often the keys of this node differed from those of its primary."),
     gauge("clock_offset_seconds", "Seconds by which the machine's clock is ahead of the cluster's time."),
     gauge("recovery_ratio", "Share of the data, 0 to 1, that the latest recovery of this node has received."),
     gauge("recovery_cells", "Cells that the latest recovery or rebalance has received."),

@@ -2,12 +2,13 @@
 //!
 //! Invariant: a node is live while all its event loops run, whatever its cluster does: a restart would not help it. It
 //! is ready while it is active, its cluster is open and a majority of the nodes that own keys is alive. Some keys may
-//! still lack a quorum.
+//! still lack a quorum. A node of a mirror is ready while it is the primary, or a whole follower that hears it.
 
 use hyper::{Response, StatusCode};
 
 use super::{Body, text};
 use crate::server::shared::Shared;
+use crate::server::shared::mirror::WorkerRole;
 use crate::types::Timestamp;
 use std::sync::atomic::Ordering;
 
@@ -42,7 +43,14 @@ pub(super) fn started(shared: &Shared) -> Checks {
 /// Whether the node can serve requests.
 pub(super) fn ready(shared: &Shared, now: Timestamp) -> Checks {
     let mut checks = vec![("not-stopping", !shared.is_told_to_stop())];
-    if let Some(cluster) = shared.described(now) {
+    let Some(cluster) = shared.described(now) else { return Checks(checks) };
+    if let Some(mirror) = &cluster.mirror {
+        checks.extend([
+            ("open", cluster.open),
+            ("whole", mirror.own.is_whole()),
+            ("has-primary", mirror.own.is_ready),
+        ]);
+    } else {
         let own = cluster.nodes.iter().find(|node| node.name == cluster.reported_by);
         let owners = cluster.nodes.iter().filter(|node| node.owns());
         let alive = owners.clone().filter(|node| node.is_alive()).count();
@@ -53,6 +61,14 @@ pub(super) fn ready(shared: &Shared, now: Timestamp) -> Checks {
         ]);
     }
     Checks(checks)
+}
+
+/// Whether the node runs requests itself. In a mirror only the primary does.
+pub(super) fn primary(shared: &Shared, now: Timestamp) -> Checks {
+    match &shared.mirror {
+        Some(mirror) => Checks(vec![("primary", mirror.role().0 == WorkerRole::Serves)]),
+        None => ready(shared, now),
+    }
 }
 
 impl Checks {

@@ -8,7 +8,7 @@ use super::health;
 use crate::cluster::placement::Placement;
 use crate::cluster::survey::health::{Health, kinds};
 use crate::command::counted::operation_name;
-use crate::message::description::{Cluster, RoundsDescription};
+use crate::message::description::{Cluster, MirrorDescription, RoundsDescription};
 use crate::metrics::{ErrorKind, Recorder, Stage};
 use crate::server::admin::info::stats_counters;
 use crate::server::machine::clock::Clock;
@@ -28,6 +28,8 @@ const ERROR_PREFIX: &str = "errors_";
 const LIVENESS: [&str; 3] = ["alive", "suspected", "dead"];
 const STATES: [&str; 7] =
     ["unassigned", "cancelled", "joining", "recovering", "revoked", "starting", "active"];
+const MIRROR_STATES: [&str; 5] = ["unassigned", "recovering", "waiting", "starting", "active"];
+const STANDINGS: [&str; 3] = ["whole", "witness", "forgetful"];
 
 /// The answer to a scrape, from the merged data of all workers.
 pub(super) async fn scrape(shared: &Shared, clock: &Clock, merged: &Recorder, redis_names: bool) -> String {
@@ -98,7 +100,7 @@ fn add_health(samples: &mut Samples, health: &Health) {
     samples.add("health", health.worst().map_or(0, |severity| severity as u64));
     for kind in kinds() {
         let labels = vec![("problem", kind.problem.into()), ("severity", <&str>::from(kind.severity).into())];
-        let is_present = health.problems.iter().any(|problem| problem.kind == kind);
+        let is_present = health.problems.iter().any(|problem| problem.kind.problem == kind.problem);
         samples.add_labelled("health_problem", labels, Value::Whole(is_present.into()));
     }
 }
@@ -157,15 +159,20 @@ fn add_cluster(samples: &mut Samples, handle: &ClusterHandle, cluster: &Cluster)
     let pending = cluster.rebalance.as_ref().map_or(0, |rebalance| rebalance.pending.len());
     samples.add("rebalance_pending_nodes", pending as u64);
     samples.add("rebalance_paused", cluster.paused.into());
-    let without_quorum =
-        Placement::of(cluster).map_or(1.0, |placement| placement.without_quorum(&cluster.nodes));
     let mut ratio = |name, value| samples.add_labelled(name, Labels::new(), Value::Fraction(value));
     ratio("clock_offset_seconds", handle.time.machine_ahead_ms() as f64 / 1000.0);
-    ratio("ring_without_quorum_ratio", without_quorum);
+    let states: &[&str] = if let Some(mirror) = &cluster.mirror {
+        add_mirror(samples, mirror);
+        &MIRROR_STATES
+    } else {
+        let without_quorum = Placement::of(cluster).map_or(1.0, |it| it.without_quorum(&cluster.nodes));
+        ratio("ring_without_quorum_ratio", without_quorum);
+        &STATES
+    };
     for node in &cluster.nodes {
         let kinds = [
             ("node_liveness", "liveness", &LIVENESS[..], &node.liveness),
-            ("node_state", "state", &STATES, &node.state),
+            ("node_state", "state", states, &node.state),
         ];
         for (name, label, all, present) in kinds {
             for value in all {
@@ -173,6 +180,28 @@ fn add_cluster(samples: &mut Samples, handle: &ClusterHandle, cluster: &Cluster)
                 samples.add_labelled(name, labels, Value::Whole((value == present).into()));
             }
         }
+    }
+}
+
+/// The mirror as this node sees it.
+fn add_mirror(samples: &mut Samples, mirror: &MirrorDescription) {
+    let own = &mirror.own;
+    samples.add("mirror_primary", own.is_primary.into());
+    samples.add("mirror_primary_known", mirror.primary.is_some().into());
+    samples.add("mirror_term", mirror.term);
+    samples.add("mirror_members", mirror.members.len() as u64);
+    samples.add("mirror_position", own.position);
+    samples.add("mirror_copies", own.copies);
+    samples.add("mirror_rewinds", own.rewinds);
+    samples.add("mirror_differences", own.differences);
+    for standing in STANDINGS {
+        let is_present = Value::Whole((standing == own.standing).into());
+        samples.add_labelled("mirror_standing", vec![("standing", standing.to_owned())], is_present);
+    }
+    for follower in &own.followers {
+        let mut add = |name, value| samples.add_labelled(name, vec![("node", follower.name.clone())], value);
+        add("mirror_follower_lag_bytes", Value::Whole(follower.lag_bytes));
+        add("mirror_follower_lag_seconds", Value::Fraction(follower.lag_ms as f64 / 1000.0));
     }
 }
 

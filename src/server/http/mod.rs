@@ -204,6 +204,7 @@ impl Endpoint {
             "/livez" => health::live(collect(&self.shared.mailboxes, Wanted::default()).await.is_some())
                 .answer(has("verbose")),
             "/readyz" => health::ready(&self.shared, self.clock.now()).answer(has("verbose")),
+            "/primaryz" => health::primary(&self.shared, self.clock.now()).answer(has("verbose")),
             "/startupz" => health::started(&self.shared).answer(has("verbose")),
             "/" => {
                 let (page, policy) = console::page();
@@ -223,7 +224,8 @@ impl Endpoint {
             },
             _ => text(
                 StatusCode::NOT_FOUND,
-                "try / in a browser, /metrics, /debug, /livez, /readyz?verbose or /startupz\n".into(),
+                "try / in a browser, /metrics, /debug, /livez, /readyz?verbose, /primaryz or /startupz\n"
+                    .into(),
             ),
         }
     }

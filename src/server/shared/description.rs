@@ -1,5 +1,6 @@
 //! Describes the cluster for clients and operators.
 
+pub(crate) mod mirror;
 pub(crate) mod survey;
 
 use std::collections::BTreeMap;
@@ -12,12 +13,18 @@ use crate::config::anti_entropy::DESCRIBED_SETS_MAX;
 use crate::message::description::{
     Cluster, ClusterNode, LossDescription, RebalanceDescription, ReplicaSetDescription, RoundsDescription,
 };
+use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::store::Store;
 use crate::types::{NodeNumber, Timestamp};
 
+/// The name of this node's state in its cluster.
+pub(crate) fn own_state(shared: &Shared, cluster: &ClusterHandle) -> &'static str {
+    shared.mirror.as_ref().map_or_else(|| cluster.state(), |mirror| mirror::own_state(cluster, mirror))
+}
+
 /// The description of the cluster at `now`.
-pub(crate) fn describe(cluster: &ClusterHandle, now: Timestamp) -> Cluster {
+pub(crate) fn describe(shared: &Shared, cluster: &ClusterHandle, now: Timestamp) -> Cluster {
     let snapshot = cluster.snapshot();
     let topology = &snapshot.topology;
     let name = |number: NodeNumber| topology.nodes.get(&number).map(|node| node.name.text().to_owned());
@@ -28,7 +35,11 @@ pub(crate) fn describe(cluster: &ClusterHandle, now: Timestamp) -> Cluster {
         zone: topology.zones.get(usize::from(node.zone.0)).map(ToString::to_string).unwrap_or_default(),
         virtual_nodes: node.virtual_nodes,
         // In the log this node may already be active while its workers do not serve yet.
-        state: if number == cluster.own.node { cluster.state().to_owned() } else { node.state.to_string() },
+        state: if number == cluster.own.node {
+            own_state(shared, cluster).to_owned()
+        } else {
+            node.state.to_string()
+        },
         liveness: liveness(snapshot.suspected_or_dead.get(&number).copied()),
         votes: snapshot.voter_set.voters.contains(&number),
         incarnation: node.incarnation.0,
@@ -65,12 +76,13 @@ pub(crate) fn describe(cluster: &ClusterHandle, now: Timestamp) -> Cluster {
             .greatest_loss
             .as_ref()
             .map(|loss| LossDescription { epoch: loss.epoch.0, permille: loss.permille }),
-        replicas: topology.replicas_per_key,
+        replicas: topology.mirror.as_ref().map_or(topology.replicas_per_key, |it| it.members.len() as u8),
         settings: topology.settings.described(),
         rebalance,
         paused: topology.paused,
         nodes: nodes.collect(),
         rounds: cluster.rounds.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+        mirror: mirror::describe_mirror(shared, topology),
     }
 }
 

@@ -187,7 +187,7 @@ impl Shared {
 
     /// A description of the cluster at `now`; `None` if the node is standalone.
     pub(crate) fn described(&self, now: Timestamp) -> Option<Cluster> {
-        self.cluster.as_ref().map(|cluster| description::describe(cluster, now))
+        self.cluster.as_ref().map(|cluster| description::describe(self, cluster, now))
     }
 
     /// Records the number of resident bytes since the start; returns how many of them are unused, and whether they are

@@ -9,7 +9,7 @@ use crate::message::description::Cluster;
 use crate::message::topology::Topology;
 use crate::server::control::core::Core;
 use crate::server::shared::cluster::ClusterSnapshot;
-use crate::server::shared::description::describe;
+use crate::server::shared::description::{describe, own_state};
 use crate::server::shared::events::audit::AuditedChange;
 use crate::server::shared::events::history::Tone;
 use crate::types::{NodeNumber, Timestamp};
@@ -43,12 +43,13 @@ impl Chronicle {
         // The state of this node itself also changes when its workers begin to serve.
         let is_known = |(seen, cluster): &(Arc<ClusterSnapshot>, Cluster)| {
             let own = cluster.nodes.iter().find(|node| node.name == cluster.reported_by);
-            Arc::ptr_eq(seen, &snapshot) && own.is_none_or(|own| own.state == core.cluster.state())
+            Arc::ptr_eq(seen, &snapshot)
+                && own.is_none_or(|own| own.state == own_state(&core.shared, &core.cluster))
         };
         if self.seen.as_ref().is_some_and(is_known) {
             return;
         }
-        let (cluster, wall) = (describe(&core.cluster, now), core.clock.wall());
+        let (cluster, wall) = (describe(&core.shared, &core.cluster, now), core.clock.wall());
         let (losses, next_node) = self.known.get_or_insert_with(|| {
             let stored = core.metadata.persistent_state.latest_topology();
             (stored.losses, stored.next_node)

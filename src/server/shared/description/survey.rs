@@ -10,11 +10,12 @@ use crate::cluster::survey::health::Health;
 use crate::config::Durability;
 use crate::config::metrics::COLLECTION_TIMEOUT;
 use crate::message::control::ControlMessage;
+use crate::message::description::ClusterNode;
 use crate::message::description::survey::{DiskReport, NodeReport, Survey, Usage};
 use crate::server::shared::Shared;
 use crate::server::shared::census::{ClusterSearch, Sought};
 use crate::server::shared::cluster::ClusterHandle;
-use crate::server::shared::description::describe;
+use crate::server::shared::description::{describe, own_state};
 use crate::types::{NodeNumber, Timestamp};
 
 /// A survey that waits for the answers of the other nodes.
@@ -46,16 +47,21 @@ impl Surveying {
 
     /// The survey, with the answers that have come.
     pub(crate) fn finish(&self, shared: &Shared, now: Timestamp) -> Survey {
-        let cluster = describe(&self.cluster, now);
+        let cluster = describe(shared, &self.cluster, now);
         let mut answers = self.search.as_ref().map(|search| search.found()).unwrap_or_default();
         let mut reports = BTreeMap::from([(cluster.reported_by.clone(), own_report(shared, now))]);
+        let own = cluster.mirror.iter().map(|mirror| (cluster.reported_by.clone(), mirror.own.clone()));
+        let mut members: BTreeMap<_, _> = own.collect();
         for node in &cluster.nodes {
-            if let Some(ControlMessage::ReportFound { report, .. }) = answers.remove(&NodeNumber(node.number))
-            {
-                reports.insert(node.name.clone(), *report);
-            }
+            let (report, member) = match answers.remove(&NodeNumber(node.number)) {
+                Some(ControlMessage::ReportFound { report, .. }) => (report, None),
+                Some(ControlMessage::MemberFound { report, member, .. }) => (report, Some(member)),
+                _ => continue,
+            };
+            reports.insert(node.name.clone(), *report);
+            members.extend(member.map(|member| (node.name.clone(), *member)));
         }
-        Survey { cluster, reports, asked_all: self.search.is_some() }
+        Survey { cluster, reports, members, asked_all: self.search.is_some() }
     }
 }
 
@@ -102,7 +108,7 @@ pub(crate) fn own_report(shared: &Shared, now: Timestamp) -> NodeReport {
         ..NodeReport::default()
     };
     if let Some(cluster) = &shared.cluster {
-        add_membership(&mut report, cluster, now);
+        add_membership(&mut report, shared, cluster, now);
     }
     if shared.is_told_to_stop() {
         report.state = "stopping".into();
@@ -117,16 +123,18 @@ pub(crate) fn durability_in_effect(shared: &Shared) -> Durability {
     if begins { Durability::None } else { shared.saving.durability() }
 }
 
-fn add_membership(report: &mut NodeReport, handle: &ClusterHandle, now: Timestamp) {
-    let cluster = describe(handle, now);
+fn add_membership(report: &mut NodeReport, shared: &Shared, handle: &ClusterHandle, now: Timestamp) {
+    let cluster = describe(shared, handle, now);
+    // The workers of a mirror have no links.
+    let reaches = |node: &ClusterNode| cluster.mirror.is_some() || handle.reaches(NodeNumber(node.number));
     for node in &cluster.nodes {
         if node.name == cluster.reported_by {
             report.incarnation = node.incarnation;
-        } else if !node.is_usable() || !handle.reaches(NodeNumber(node.number)) {
+        } else if !cluster.can_use(node) || !reaches(node) {
             report.misses.push(node.name.clone());
         }
     }
-    report.state = handle.state().into();
+    report.state = own_state(shared, handle).into();
     report.epoch = cluster.epoch;
     report.clock_offset_ms = handle.time.machine_ahead_ms();
     report.recovery_permille = handle.events.recovery_permille().into();

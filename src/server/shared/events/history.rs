@@ -81,6 +81,15 @@ impl History {
             ),
             None => self.add_about(EventKind::Election, at, Tone::Bad, "No node leads."),
         }
+        if let (Some(before), Some(after)) = (&before.mirror, &after.mirror)
+            && before.primary != after.primary
+        {
+            let (tone, text) = match &after.primary {
+                Some(primary) => (Tone::Good, format!("{primary} is the primary in term {}.", after.term)),
+                None => (Tone::Warn, "No node is the primary.".to_owned()),
+            };
+            self.add_about(EventKind::Election, at, tone, text);
+        }
         let since = |cluster: &Cluster| cluster.rebalance.as_ref().map(|rebalance| rebalance.since);
         let moves_otherwise = since(before) != since(after);
         for (happened, tone, text) in [
