@@ -21,7 +21,9 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::client::{Client, ClientOptions, Operations};
 use crate::config::local::{LOG_LINES_SHOWN, OPENS_WITHIN, PAUSE, STOPS_WITHIN};
+use crate::config::mirror::MEMBERS_MAX;
 use crate::message::description::Cluster;
+use crate::message::topology::ClusterLayout;
 
 /// The addresses of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +45,9 @@ pub struct Plan {
     pub places: Vec<LocalAddresses>,
     /// The nodes' names, without the number.
     pub prefix: &'static str,
-    /// Replication factor.
+    /// The layout of the cluster.
+    pub layout: ClusterLayout,
+    /// Replication factor of a ring.
     pub replication_factor: u8,
     /// Event loops per node.
     pub workers: usize,
@@ -185,15 +189,17 @@ impl Nodes {
         let LocalAddresses { clients, peers, advertised } = self.plan.places[node];
         let name = self.name(node);
         let factor = self.plan.replication_factor;
-        let bootstrap_expect = self.count().min(usize::from(factor));
         let mut command = Command::new(&self.plan.program);
         command.args(["node", "--id", &name, "--listen", &clients.to_string()]);
         command.args(["--peer-listen", &peers.to_string(), "--workers", &self.plan.workers.to_string()]);
         if advertised != peers {
             command.args(["--peer-advertise", &advertised.to_string()]);
         }
-        command.args(["--replication-factor", &factor.to_string()]);
-        command.args(["--bootstrap-expect", &bootstrap_expect.to_string()]);
+        let (option, value, replicas) = match self.plan.layout {
+            ClusterLayout::Ring => ("--replication-factor", factor.to_string(), usize::from(factor)),
+            layout @ ClusterLayout::Mirror => ("--layout", layout.to_string(), MEMBERS_MAX),
+        };
+        command.args([option, &value, "--bootstrap-expect", &self.count().min(replicas).to_string()]);
         command.arg("--data-dir").arg(self.directory.join(&name));
         if node > 0 {
             command.args(["--join", &self.plan.places[0].advertised.to_string()]);
@@ -275,7 +281,8 @@ impl Nodes {
         };
         let whole = |cluster: &Cluster| {
             let settled = cluster.open && cluster.rebalance.is_none() && cluster.leader.is_some();
-            settled && names.iter().all(|name| counts(cluster, name))
+            let has_primary = cluster.mirror.is_none() || cluster.primary().is_some();
+            settled && has_primary && names.iter().all(|name| counts(cluster, name))
         };
         told.iter().all(whole).then(|| told.into_iter().next()).flatten()
     }

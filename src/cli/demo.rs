@@ -1,5 +1,5 @@
 //! The `demo` command: runs a cluster of three processes and shows writes, reads, a crash, a recovery, an election,
-//! metrics and a clean stop.
+//! metrics and a clean stop. For a mirror it shows a failover and the return of the former primary.
 //!
 //! Invariant: each step is verified before it is printed. The first failed one ends the demonstration.
 
@@ -16,6 +16,7 @@ use crate::config::local::{DEMO_NODES, DEMO_WITHIN};
 use crate::local::{LocalAddresses, Nodes, Plan, ask, free_addresses, workers_each};
 use crate::message::OperationStats;
 use crate::message::description::{Cluster, ClusterNode};
+use crate::message::topology::ClusterLayout;
 use crate::types::Level;
 
 /// Keys, values, and the node that each is written through.
@@ -33,6 +34,10 @@ const LATECOMER: (&str, &str) = ("user:1006", "Eve Wilson");
 /// Options of the `demo` command.
 #[derive(Args, Debug)]
 pub struct Demo {
+    /// Layout of the cluster.
+    #[arg(long, value_enum, default_value_t)]
+    layout: ClusterLayout,
+
     /// Print each line as JSON.
     #[arg(long)]
     json: bool,
@@ -57,12 +62,13 @@ impl Demo {
             program: std::env::current_exe()?,
             places: addresses.chunks_exact(2).map(place).collect(),
             prefix: "node",
+            layout: self.layout,
             replication_factor: DEMO_NODES as u8,
             workers: workers_each(DEMO_NODES),
             directory: None,
         };
         let mut play = Play { json: self.json, nodes: Nodes::new(plan)? };
-        let steps: [Step; 9] = [
+        let of_ring: [Step; 9] = [
             ("start", Play::start),
             ("write", Play::write),
             ("read", Play::read),
@@ -73,6 +79,18 @@ impl Demo {
             ("metrics", Play::metrics),
             ("stop", Play::stop),
         ];
+        let of_mirror: [Step; 6] = [
+            ("start", Play::start),
+            ("write", Play::write),
+            ("read", Play::read),
+            ("fail over", Play::fail_over),
+            ("follow again", Play::follow_again),
+            ("stop", Play::stop),
+        ];
+        let steps: &[Step] = match self.layout {
+            ClusterLayout::Ring => &of_ring,
+            ClusterLayout::Mirror => &of_mirror,
+        };
         for (name, step) in steps {
             if let Err(why) = step(&mut play) {
                 let logs = play.nodes.logs();
@@ -116,9 +134,15 @@ impl Play {
             self.tell(&format!("started {name} ({address}), which {joins}"))?;
         }
         let cluster = self.nodes.wait_until_whole().map_err(|failure| failure.to_string())?;
-        let leader = cluster.leader.ok_or("there is no leader")?;
+        let leader = cluster.leader.as_ref().ok_or("there is no leader")?;
         let known: Vec<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
         expect("nodes", &DEMO_NODES, &known.len())?;
+        if let Some(primary) = cluster.primary() {
+            return self.tell(&format!(
+                "the mirror serves clients through any node; {} is its primary",
+                primary.name
+            ));
+        }
         self.tell(&format!("the cluster serves clients; {leader} leads in term {}", cluster.term))
     }
 
@@ -218,6 +242,49 @@ impl Play {
         let next = (place + 1) % DEMO_NODES;
         let (key, value, _) = PEOPLE[0];
         self.read_from(next, key, value)
+    }
+
+    fn fail_over(&mut self) -> Result<(), Unverified> {
+        let before = self.wait_for(0, "there is a primary", |cluster| cluster.primary().is_some())?;
+        let old = before.primary().map(|node| node.name.clone()).unwrap_or_default();
+        let place =
+            (0..DEMO_NODES).find(|&node| self.nodes.name(node) == old).ok_or("the primary is unknown")?;
+        self.nodes.kill(place).map_err(|failure| failure.to_string())?;
+        let (killed, next) = (clock::now(), (place + 1) % DEMO_NODES);
+        self.tell(&format!("killed the primary, {old} (SIGKILL)"))?;
+        let has_other = |cluster: &Cluster| cluster.primary().is_some_and(|node| node.name != old);
+        for node in [next, (next + 1) % DEMO_NODES] {
+            let mirror =
+                self.wait_for(node, "another node is the primary", has_other)?.mirror.unwrap_or_default();
+            let (name, new, took) =
+                (self.nodes.name(node), mirror.primary.unwrap_or_default(), killed.elapsed());
+            self.tell(&format!("{name}: {new} is the primary, {} ms after the kill", took.as_millis()))?;
+        }
+        for (key, value, _) in PEOPLE {
+            self.read_from(next, key, value)?;
+        }
+        let ((key, value), name) = (LATECOMER, self.nodes.name(next));
+        let version = self.client(next)?.put(key.as_bytes(), value.as_bytes());
+        let version = version.map_err(|error| format!("{key} through {name}: {error}"))?;
+        self.tell(&format!(
+            "wrote {key} = {value} through {name}, version {version}: two of three members have it"
+        ))
+    }
+
+    fn follow_again(&mut self) -> Result<(), Unverified> {
+        let place = (0..DEMO_NODES).find(|&node| !self.nodes.runs(node)).ok_or("no node is down")?;
+        let name = self.nodes.name(place);
+        self.nodes.start(place).map_err(|failure| failure.to_string())?;
+        self.tell(&format!("started {name} again: it is empty, and counts only when it has its keys back"))?;
+        self.wait_for(place, "it follows", |cluster| {
+            cluster.mirror.as_ref().is_some_and(|it| it.own.is_ready)
+        })?;
+        let mut client = self.client(place)?;
+        let stats = client.stats().map_err(|error| error.to_string())?;
+        let keys = stats.counters.iter().find(|counter| counter.name == "keys").map(|counter| counter.value);
+        expect(&format!("keys on {name}"), &Some(PEOPLE.len() as u64 + 1), &keys)?;
+        self.tell(&format!("{name} follows the new primary, and has all {} keys", PEOPLE.len() + 1))?;
+        self.read_from(place, LATECOMER.0, LATECOMER.1)
     }
 
     fn metrics(&mut self) -> Result<(), Unverified> {

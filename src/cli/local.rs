@@ -15,10 +15,13 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::clock::pause;
 use super::cluster::status;
+use super::options::OptionsError;
 use super::output::CliError;
 use super::output::print;
 use crate::config::local::TICK_INTERVAL;
+use crate::config::mirror::MEMBERS_MAX;
 use crate::local::{LocalAddresses, Nodes, Plan, workers_each};
+use crate::message::topology::{ClusterLayout, Settings};
 
 /// Options of the `local` command.
 #[derive(Args, Debug)]
@@ -27,9 +30,13 @@ pub struct Local {
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=16))]
     nodes: u16,
 
-    /// Replication factor; lower if there are fewer nodes.
-    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
-    replication_factor: u8,
+    /// Layout of the cluster; a mirror has at most five nodes.
+    #[arg(long, value_enum, default_value_t)]
+    layout: ClusterLayout,
+
+    /// Replication factor of a ring; lower if there are fewer nodes [default: 3].
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=9))]
+    replication_factor: Option<u8>,
 
     /// Port of the first node for clients; the other nodes use the following ones.
     #[arg(long, value_name = "PORT", default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1..=65_000))]
@@ -53,7 +60,24 @@ pub struct Local {
 }
 
 impl Local {
+    fn check_layout(&self) -> Result<(), CliError> {
+        let why = match self.layout {
+            ClusterLayout::Mirror if self.replication_factor.is_some() => {
+                OptionsError::OnlyForRings("--replication-factor").to_string()
+            }
+            ClusterLayout::Mirror if usize::from(self.nodes) > MEMBERS_MAX => {
+                format!(
+                    "--nodes {}: a mirror has at most {MEMBERS_MAX} members, so give 1, 3 or 5",
+                    self.nodes
+                )
+            }
+            ClusterLayout::Mirror | ClusterLayout::Ring => return Ok(()),
+        };
+        Err(CliError::Usage(why))
+    }
+
     pub(super) fn run(&self) -> Result<ExitCode, CliError> {
+        self.check_layout()?;
         let stop = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register(signal, Arc::clone(&stop))?;
@@ -67,7 +91,8 @@ impl Local {
             program: std::env::current_exe()?,
             places: (0..self.nodes).map(place).collect(),
             prefix: "n",
-            replication_factor: self.replication_factor,
+            layout: self.layout,
+            replication_factor: self.replication_factor.unwrap_or(Settings::new(0).replication_factor),
             workers: self.workers.map_or_else(|| workers_each(self.nodes.into()), usize::from),
             directory: self.directory.clone(),
         };

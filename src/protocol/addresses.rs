@@ -2,10 +2,12 @@
 //! topology log is found through any node that it connects to.
 //!
 //! Invariant: each record contains its length. Decoding skips unknown records and stops at a truncated one. An address
-//! is unverified: the node connects to it, and the other end identifies itself.
+//! is unverified: the node connects to it, and the other end identifies itself. A joining process gets no addresses, but a
+//! record that tells whether the cluster is a mirror.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use crate::message::topology::ClusterLayout;
 use crate::types::NodeNumber;
 
 /// A node and its address for other nodes.
@@ -15,6 +17,23 @@ pub type NodeAddress = (NodeNumber, SocketAddr);
 mod kind {
     pub(super) const IPV4: u8 = 4;
     pub(super) const IPV6: u8 = 6;
+    pub(super) const MIRROR: u8 = 16;
+}
+
+/// The extension that tells a joining process the layout. That of a ring is empty, as in releases without mirrors.
+#[must_use]
+pub const fn encode_layout(layout: ClusterLayout) -> &'static [u8] {
+    match layout {
+        ClusterLayout::Ring => &[],
+        ClusterLayout::Mirror => &[kind::MIRROR, 0],
+    }
+}
+
+/// The layout that such an extension tells.
+#[must_use]
+pub fn decode_layout(extension: &[u8]) -> ClusterLayout {
+    let is_mirror = records(extension).any(|(kind, _)| kind == kind::MIRROR);
+    if is_mirror { ClusterLayout::Mirror } else { ClusterLayout::Ring }
 }
 
 /// Appends an address record.
@@ -33,14 +52,18 @@ pub fn encode_address((node, address): NodeAddress, out: &mut Vec<u8>) {
 
 /// Decodes the addresses in an extension.
 pub fn decode_addresses(extension: &[u8]) -> impl Iterator<Item = NodeAddress> {
+    records(extension).filter_map(|(kind, record)| decode_record(kind, record))
+}
+
+/// The kind and the content of each record.
+fn records(extension: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     let mut rest = extension;
     std::iter::from_fn(move || {
         let (head, body) = rest.split_first_chunk::<2>()?;
         let (record, others) = body.split_at_checked(usize::from(head[1]))?;
         rest = others;
-        Some(decode_record(head[0], record))
+        Some((head[0], record))
     })
-    .flatten()
 }
 
 fn decode_record(kind: u8, record: &[u8]) -> Option<NodeAddress> {
@@ -70,5 +93,8 @@ mod tests {
         encode_address(addresses[1], &mut bytes);
         bytes.extend([6, 20, 1, 0]);
         assert_eq!(decode_addresses(&bytes).collect::<Vec<_>>(), addresses);
+        assert_eq!(decode_layout(&bytes), ClusterLayout::Ring);
+        assert_eq!(encode_layout(ClusterLayout::Mirror), [16, 0]);
+        assert_eq!(decode_layout(&[99, 1, 16, 16, 0]), ClusterLayout::Mirror);
     }
 }

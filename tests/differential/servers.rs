@@ -109,6 +109,7 @@ impl Server {
             program: env!("CARGO_BIN_EXE_annulus").into(),
             places: (0..3).map(place).collect(),
             prefix: "n",
+            layout: annulus::message::topology::ClusterLayout::Ring,
             replication_factor: 3,
             workers: 2,
             directory: Some(directory),

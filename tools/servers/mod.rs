@@ -149,8 +149,16 @@ impl Setup {
         let places: Vec<_> = addresses.chunks_exact(3).enumerate().map(place).collect();
         let targets = addresses.chunks_exact(3).map(|three| three[if self.tls { 2 } else { 0 }]).collect();
         let (program, workers) = (self.program.clone(), self.workers);
-        let plan =
-            Plan { program, places: places.clone(), prefix: "n", replication_factor: 3, workers, directory };
+        let layout = annulus::message::topology::ClusterLayout::Ring;
+        let plan = Plan {
+            program,
+            places: places.clone(),
+            prefix: "n",
+            layout,
+            replication_factor: 3,
+            workers,
+            directory,
+        };
         let nodes = Nodes::new(plan)?;
         let names = (0..self.count).map(|node| nodes.name(node));
         let tls = self.tls.then(|| TlsFiles::create(nodes.directory(), names)).transpose()?;

@@ -5,10 +5,12 @@
 use std::net::{Ipv6Addr, SocketAddr};
 
 use super::{Options, OptionsError};
+use crate::cli::values::Whole;
+use crate::config::mirror::MEMBERS_MAX;
 use crate::config::{Durability, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 use crate::message::endpoint::Endpoint;
 use crate::message::settings::CLUSTER_ROWS;
-use crate::message::topology::Name;
+use crate::message::topology::{ClusterLayout, Name};
 
 impl Options {
     /// The errors of all combinations.
@@ -85,7 +87,23 @@ impl Options {
         }
         let without_port = self.seeds().filter(|name| !has_port(name));
         errors.extend(without_port.map(|name| OptionsError::NoPort(name.to_owned())));
+        if self.layout == Some(ClusterLayout::Mirror) {
+            errors.extend(self.only_for_rings().map(OptionsError::OnlyForRings));
+            let expected = self.bootstrap_expect.map(Whole::get::<u16>);
+            errors.extend(
+                expected.filter(|it| usize::from(*it) > MEMBERS_MAX).map(OptionsError::TooManyMembers),
+            );
+        }
         errors
+    }
+
+    /// The options that were given but have no effect in a mirror.
+    fn only_for_rings(&self) -> impl Iterator<Item = &'static str> {
+        let rows = ["--replication-factor", "--anti-entropy-interval", "--program-keys-max"];
+        let rows = rows.map(|option| (self.rows.contains_key(option.trim_start_matches('-')), option));
+        let given =
+            [(self.virtual_nodes.is_some(), "--virtual-nodes"), (self.dead_max.is_some(), "--dead-max")];
+        rows.into_iter().chain(given).filter_map(|(given, option)| given.then_some(option))
     }
 
     /// The options that were given but have no effect on a standalone node.
@@ -100,6 +118,7 @@ impl Options {
             (self.peer_advertise.is_some(), "--peer-advertise"),
             (self.advertise.is_some(), "--advertise"),
             (self.bootstrap_expect.is_some(), "--bootstrap-expect"),
+            (self.layout.is_some(), "--layout"),
             (self.zone.is_some(), "--zone"),
             (self.dead_max.is_some(), "--dead-max"),
             (self.virtual_nodes.is_some(), "--virtual-nodes"),

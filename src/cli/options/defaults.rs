@@ -11,6 +11,7 @@ use crate::config::{
 };
 use crate::message::settings::Settings;
 use crate::message::settings::row::Unit;
+use crate::message::topology::ClusterLayout;
 
 /// The options that have a default, with its value on this machine.
 pub(crate) fn defaults() -> Value {
@@ -33,6 +34,7 @@ pub(crate) fn defaults() -> Value {
         "advertise": LISTEN_DEFAULT,
         "durability": Durability::default(),
         "bootstrap-expect": Settings::new(0).replication_factor,
+        "layout": ClusterLayout::default(),
         "zone": ZONE_DEFAULT,
         "virtual-nodes": VIRTUAL_NODES_DEFAULT,
         "log-format": LogFormat::default(),

@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 
 use crate::config::PASSWORD_BYTES_MAX;
+use crate::config::mirror::MEMBERS_MAX;
 use crate::message::topology::Name;
 use crate::tls::authority::SECRET_BYTES_MIN;
 
@@ -26,6 +27,15 @@ pub enum OptionsError {
     /// An option for cluster nodes was given for a standalone one.
     #[error("{0} is for a node of a cluster: name this node with --id")]
     NeedsId(&'static str),
+    /// An option for rings was given for a mirror.
+    #[error("{0} has no meaning with --layout mirror, in which every member has every key: leave it out")]
+    OnlyForRings(&'static str),
+    /// A mirror would wait for more nodes than it has seats.
+    #[error(
+        "--bootstrap-expect {0}: a mirror has at most {MEMBERS_MAX} members, so give 1, 3 or 5; further nodes may join \
+         later as spares"
+    )]
+    TooManyMembers(u16),
     /// Others would connect to an address that does not work.
     #[error(
         "no other machine can connect to {listens} {address}: give an address that it can connect to with {advertises}"
@@ -123,6 +133,8 @@ impl OptionsError {
             Self::Exposed(_) => vec!["--listen", "--password-file", "--insecure"],
             Self::PeersExposed(_) => vec!["--peer-listen", "--cluster-secret-file", "--tls-cert"],
             Self::NeedsId(option) => vec![option, "--id"],
+            Self::OnlyForRings(option) => vec![option, "--layout"],
+            Self::TooManyMembers(_) => vec!["--bootstrap-expect", "--layout"],
             Self::NotAddressable { listens, advertises, .. } => vec![listens, advertises],
             Self::SamePort { option, other, .. } => vec![option, other],
             Self::NoPort(_) => vec!["--join"],

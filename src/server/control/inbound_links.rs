@@ -12,6 +12,7 @@ use crate::config::control::{INBOUND_MAX, JOINER_FRAME_BYTES_MAX, JOINER_TIME_MA
 use crate::config::wire::CONTROL_BYTES_MAX;
 use crate::message::control::ControlMessage;
 use crate::protocol::FrameLimits;
+use crate::protocol::addresses::encode_layout;
 use crate::protocol::control::decode_control;
 use crate::protocol::handshake::{Handshake, Purpose, encode_extended};
 use crate::server::machine::sockets::{Event, Registry};
@@ -89,8 +90,12 @@ impl InboundLinks {
         let _ = stream.socket().set_nodelay(true);
         let mut wire = Wire::new(stream);
         // Only nodes get the addresses of the others.
-        let addresses = if node.is_some() && judged.is_ok() { addresses } else { &[] };
-        wire.output().extend(encode_extended(&Handshake { purpose, ..cluster.own }, addresses));
+        let extension = match judged {
+            Ok(()) if node.is_some() => addresses,
+            Ok(()) => encode_layout(cluster.snapshot().topology.layout()),
+            Err(_) => &[],
+        };
+        wire.output().extend(encode_extended(&Handshake { purpose, ..cluster.own }, extension));
         let sent = wire.flush();
         if let Err(refusal) = judged {
             self.limited_log.log(now, &peer_label(Some(theirs.node)), wire.peer(), &refusal);

@@ -23,6 +23,7 @@ use crate::config::wire::CONTROL_BYTES_MAX;
 use crate::message::control::{ChangeResponse, ControlMessage};
 use crate::message::topology::{Denial, JoinRequest, Topology, TopologyChange};
 use crate::protocol::FrameLimits;
+use crate::protocol::addresses::decode_layout;
 use crate::protocol::control::{decode_control, encode_control};
 use crate::protocol::frame::{Split, split_frame};
 use crate::protocol::handshake::{Handshake, Purpose};
@@ -260,7 +261,7 @@ impl Applicant<'_> {
         let own =
             Handshake { purpose: Purpose::Join, cluster: ClusterId(0), node: NodeNumber(0), process_id };
         stream.write_all(&encode_ranked(&own, self.competes.then_some(self.callers.rank)))?;
-        let (theirs, addresses) = read_handshake(stream).map_err(|error| match error.kind() {
+        let (theirs, extension) = read_handshake(stream).map_err(|error| match error.kind() {
             ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => io::Error::other(
                 "no node answers: --join takes addresses of --peer-listen, and nodes need the same \
                  --cluster-secret-file",
@@ -269,13 +270,20 @@ impl Applicant<'_> {
         })?;
         match theirs.purpose {
             Purpose::Welcome if theirs.node == NodeNumber(0) => {
-                return Ok(SeedAnswer::Waits(theirs.process_id, rank_in(&addresses).unwrap_or(address)));
+                return Ok(SeedAnswer::Waits(theirs.process_id, rank_in(&extension).unwrap_or(address)));
             }
             Purpose::Welcome => {
                 self.callers.heard().note_member(Member { address, expects_node_here: false });
             }
             Purpose::Refused(reason) => return Err(io::Error::other(reason)),
             _ => return Err(io::Error::other("it is no node")),
+        }
+        let layout = decode_layout(&extension);
+        if let Some(given) = self.config.layout.filter(|given| *given != layout) {
+            let why = format!(
+                "it is a {layout}, and this node has --layout {given}: give --layout {layout}, or leave the option out"
+            );
+            return Ok(SeedAnswer::Response(Box::new(ChangeResponse::Denied(Denial::OutOfBounds(why)))));
         }
         let (command, mut request) = (Box::new(TopologyChange::Join(self.join_request.clone())), Vec::new());
         encode_control(&ControlMessage::Request { id: 0, command }, &mut request);

@@ -53,6 +53,17 @@ pub enum BeginError {
         /// The name of that node.
         found: String,
     },
+    /// The metadata belongs to a cluster of another layout than `--layout` names.
+    #[error(
+        "the metadata in {directory} are of a {found}, and the layout of a cluster never changes: give --layout \
+         {found}, or another --data-dir"
+    )]
+    OtherLayout {
+        /// The directory.
+        directory: String,
+        /// The layout of that cluster.
+        found: ClusterLayout,
+    },
     /// The metadata cannot be written.
     #[error("cannot write the metadata to {directory}: {source}")]
     Write {
@@ -86,7 +97,7 @@ impl BeginError {
     #[must_use]
     pub fn is_permanent(&self) -> bool {
         match self {
-            Self::OtherNode { .. } | Self::NoPlace(_) | Self::Denied(_) => true,
+            Self::OtherNode { .. } | Self::OtherLayout { .. } | Self::NoPlace(_) | Self::Denied(_) => true,
             // The standard library gives the errors of the resolver no kinds.
             Self::Advertised { source, .. } => !source.to_string().contains("Temporary failure"),
             Self::File(error) => error.is_permanent(),
@@ -173,12 +184,16 @@ pub(crate) fn check(config: &ClusterConfig, found: Option<&Metadata>) -> Result<
     peer_address(config, config.peer_listen, found).map(drop)
 }
 
-/// Refuses the metadata of another node, and that of a node which has lost its place.
+/// Refuses the metadata of another node or layout, and that of a node which has lost its place.
 fn check_metadata(config: &ClusterConfig, found: Option<&Metadata>) -> Result<(), BeginError> {
     let Some(metadata) = found.filter(|found| !gives_up(config, found)) else { return Ok(()) };
     if metadata.name != config.name {
         let directory = config.data_dir.display().to_string();
         return Err(BeginError::OtherNode { directory, found: metadata.name.to_string() });
+    }
+    let found = metadata.persistent_state.snapshot.topology.layout();
+    if config.layout.is_some_and(|given| given != found) {
+        return Err(BeginError::OtherLayout { directory: config.data_dir.display().to_string(), found });
     }
     match mark::read(&config.data_dir, metadata) {
         Some(reason) => Err(BeginError::NoPlace(reason.explain(&config.name, &config.data_dir))),

@@ -91,13 +91,14 @@ impl Callers<'_> {
     fn introduce(&self, socket: BlockingStream, now: Timestamp) -> io::Result<()> {
         block_for(&socket, PROBE_TIMEOUT)?;
         let stream = &mut *accept_blocking(socket, self.identity)?;
-        let (theirs, addresses) = read_handshake(stream)?;
+        let (theirs, extension) = read_handshake(stream)?;
+        let addresses: Vec<NodeAddress> = decode_addresses(&extension).collect();
         if let Some(member) = Member::calling(&theirs, &addresses, self.own) {
             self.heard().note_member(member);
         } else if theirs.purpose == Purpose::Join {
             let (mut heard, id) = (self.heard(), theirs.process_id.0.get());
             if heard.askers.len() < usize::from(NODES_MAX) || heard.askers.contains_key(&id) {
-                heard.askers.insert(id, (now, rank_in(&addresses)));
+                heard.askers.insert(id, (now, rank_in(&extension)));
             }
         }
         let (node, process_id) = (NodeNumber(0), self.process_id);
@@ -114,16 +115,16 @@ pub(super) fn encode_ranked(handshake: &Handshake, rank: Option<SocketAddr>) -> 
     encode_extended(handshake, &extension)
 }
 
-/// The rank among the addresses of a handshake.
-pub(super) fn rank_in(addresses: &[NodeAddress]) -> Option<SocketAddr> {
-    addresses.iter().find(|(node, _)| *node == NodeNumber(0)).map(|&(_, rank)| rank)
+/// The rank in the extension of a handshake.
+pub(super) fn rank_in(extension: &[u8]) -> Option<SocketAddr> {
+    decode_addresses(extension).find(|(node, _)| *node == NodeNumber(0)).map(|(_, rank)| rank)
 }
 
-/// Reads a handshake, and the addresses in its extension.
-pub(super) fn read_handshake(stream: &mut dyn Blocking) -> io::Result<(Handshake, Vec<NodeAddress>)> {
+/// Reads a handshake, and its extension.
+pub(super) fn read_handshake(stream: &mut dyn Blocking) -> io::Result<(Handshake, Vec<u8>)> {
     let (mut bytes, mut extension) = ([0; HANDSHAKE_BYTES], Vec::new());
     stream.read_exact(&mut bytes)?;
     stream.take(extension_bytes(&bytes) as u64).read_to_end(&mut extension)?;
     let handshake = decode_handshake(&bytes).map_err(io::Error::other)?;
-    Ok((handshake, decode_addresses(&extension).collect()))
+    Ok((handshake, extension))
 }
