@@ -6,6 +6,7 @@ mod changes;
 mod differences;
 mod direct;
 mod force;
+mod mirror;
 mod operator;
 mod placement;
 mod rounds;
@@ -68,6 +69,16 @@ pub enum ClusterCommand {
         #[command(flatten)]
         waiting: Waiting,
     },
+    /// Has the primary of a mirror hand over to another member, and waits until that one serves.
+    #[command(after_help = "Examples:\n  annulus cluster switch-over\n  annulus cluster switch-over n2")]
+    #[command(mut_arg("timeout", |timeout| wait::timeout_of_waiting(timeout).default_value("30")))]
+    SwitchOver {
+        /// Name of the next primary [default: a follower that has the latest changes].
+        node: Option<String>,
+        /// Which node to ask.
+        #[command(flatten)]
+        target: Target,
+    },
     /// Shows how keys are distributed over the nodes.
     #[command(after_help = "Example:\n  annulus cluster ring")]
     Ring {
@@ -121,7 +132,8 @@ Examples:
     ///
     /// Restarted nodes wait for all other replicas of their keys that may still have the data. If those nodes are
     /// permanently lost, this command gives up the data that only they had. It is counted as a loss, and a dead node
-    /// that returns starts without data.
+    /// that returns starts without data. A mirror that waits for dead members makes the live one with the latest
+    /// changes its primary.
     ///
     /// If most of the voters are permanently lost, no leader can be elected, and this cannot help. Then stop the nodes
     /// that are left, and make one of them a new cluster with --force-new-cluster.
@@ -251,6 +263,7 @@ impl ClusterCommand {
             Self::Status { check, target } => status::print_status(target, *check),
             Self::Wait { nodes, target } => wait::settled(target, nodes),
             Self::OkToStop { nodes, waiting } => wait::ok_to_stop(waiting, nodes),
+            Self::SwitchOver { node, target } => mirror::switch_over(target, node.as_deref()),
             Self::Ring { target } => placement::ring(target),
             Self::Explain { key, database, target } => {
                 placement::explain(&database.key(key.as_bytes(), target)?, target)
@@ -298,15 +311,20 @@ impl ClusterCommand {
 }
 
 fn print_settings(target: &Target) -> Result<ExitCode, CliError> {
-    let settings = describe(target)?.settings;
+    let Cluster { settings, mirror, .. } = describe(target)?;
+    let rows = CLUSTER_ROWS.iter().filter(|it| mirror.is_none() || it.row.name != "replication-factor");
     let line = |ClusterRow { row, get, .. }: &ClusterRow| {
         format!("{} {}", row.name, in_words(get(&settings), row.unit))
     };
-    print(target.json, &settings, || CLUSTER_ROWS.iter().map(line).collect::<Vec<_>>().join("\n"))
+    print(target.json, &settings, || rows.map(line).collect::<Vec<_>>().join("\n"))
 }
 
 /// Takes nodes out of the cluster with the subcommand `verb`.
 fn depart(options: &RingOptions, verb: &str, nodes: &[String]) -> Result<ExitCode, CliError> {
+    let mut operator = options.waiting.operator()?;
+    if operator.describe()?.mirror.is_some() {
+        return mirror::depart(&mut operator, &options.waiting, verb, nodes);
+    }
     let words: Vec<&str> = [verb].into_iter().chain(nodes.iter().map(String::as_str)).collect();
     let then = format!("the cluster is without {}", nodes.join(", "));
     changes::start(options, &words, &then, |cluster| {
@@ -328,6 +346,10 @@ fn find<'c>(cluster: &'c Cluster, name: &str) -> Result<&'c ClusterNode, CliErro
 }
 
 fn placement(cluster: &Cluster) -> Result<Placement, CliError> {
+    if cluster.mirror.is_some() {
+        let why = "this cluster is a mirror, in which every member has every key: `annulus cluster status` shows them";
+        return Err(CliError::NotDone(why.into()));
+    }
     Placement::of(cluster)
         .ok_or_else(|| CliError::NotDone("no node owns anything yet: the cluster is not open".into()))
 }

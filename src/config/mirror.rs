@@ -5,6 +5,9 @@ use std::time::Duration;
 /// Maximum number of members. Further nodes follow without counting.
 pub const MEMBERS_MAX: usize = 5;
 
+/// `--remove-dead-after` leaves at least so many members, the fewest that survive a failure.
+pub const MEMBERS_KEPT: usize = 3;
+
 /// How often a primary sends a heartbeat.
 pub const BEAT_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -36,7 +36,7 @@ pub struct RingOptions {
     force: bool,
 
     #[command(flatten)]
-    waiting: Waiting,
+    pub(super) waiting: Waiting,
 }
 
 /// Starts a change of the ring, after which `is_made` holds; `then` says so in words.
@@ -76,10 +76,10 @@ fn cancelled() -> CliError {
 }
 
 /// Waits until `pending` finds nothing to wait for, and all nodes are in one epoch.
-fn complete(
+pub(super) fn complete(
     operator: &mut Operator,
     target: &Target,
-    pending: impl Fn(&Survey) -> Result<Vec<String>, CliError>,
+    mut pending: impl FnMut(&Survey) -> Result<Vec<String>, CliError>,
 ) -> Result<(), CliError> {
     let mut is_cancelled = false;
     let waited = wait::until(operator, target, SILENCE_MAX, |survey| {
@@ -104,7 +104,7 @@ pub(super) fn rebalance(options: &RingOptions) -> Result<ExitCode, CliError> {
     };
     let cluster = options.waiting.operator()?.describe()?;
     // A rebalance under way may be about to make them unequal: then the node says that one runs at a time.
-    if !are_equal(&cluster) || cluster.rebalance.is_some() {
+    if !are_equal(&cluster) || cluster.rebalance.is_some() || cluster.mirror.is_some() {
         return start(options, &["REBALANCE"], "all nodes have equal shares", are_equal);
     }
     print(options.waiting.target.json, &json!({ "started": false }), || {

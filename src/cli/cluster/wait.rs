@@ -50,7 +50,7 @@ impl Waiting {
 }
 
 /// An operator for a command whose `--timeout` is that of the whole wait: a silent node must not take all of it.
-fn patient_operator(target: &Target) -> Result<Operator, CliError> {
+pub(super) fn patient_operator(target: &Target) -> Result<Operator, CliError> {
     let mut target = target.clone();
     if target.timeout() > ANSWERS_WITHIN {
         target.timeout = ANSWERS_WITHIN.as_secs().to_string().parse().expect("it is a valid timeout");

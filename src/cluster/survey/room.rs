@@ -44,7 +44,8 @@ impl Topology {
     #[must_use]
     pub fn plan_that_needs_room(&self, command: &TopologyChange) -> Option<RingPlan> {
         // During a rebalance the leader refuses another one, and says why. A setting waits for its turn.
-        if !self.open || self.rebalance.is_some() && !matches!(command, TopologyChange::Set(_)) {
+        let is_ring = self.open && self.mirror.is_none();
+        if !is_ring || self.rebalance.is_some() && !matches!(command, TopologyChange::Set(_)) {
             return None;
         }
         let plan = self.plan(&self.members_after(command)?, &BTreeSet::new());

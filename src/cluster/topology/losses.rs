@@ -66,6 +66,7 @@ impl TopologyLog {
         let mut topology = applied.topology.clone();
         topology.epoch.0 += u64::from(SURVIVOR_SKIPS);
         topology.next_incarnation.0 += SURVIVOR_SKIPS;
+        topology.skip_terms(SURVIVOR_SKIPS.into());
         let (index, term) = (applied.index, self.raft.raft.term + 1);
         let voter_set = VoterSet { voters: vec![self.own], ..VoterSet::default() };
         let snapshot = Snapshot { index, term: applied.term, voter_set, topology };
@@ -108,6 +109,7 @@ impl Metadata {
         topology.forces_factor = false;
         topology.epoch.0 += u64::from(SURVIVOR_SKIPS);
         topology.next_incarnation.0 += SURVIVOR_SKIPS;
+        topology.skip_terms(SURVIVOR_SKIPS.into());
         let index = entries.last().map_or(snapshot.index, |entry| entry.index).max(1);
         let voter_set = VoterSet { voters: vec![self.number], ..VoterSet::default() };
         let term = term + 1;

@@ -25,7 +25,7 @@ mod upgrade;
 pub(crate) mod validate;
 mod voters;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft::eraftpb;
 use raft::{INVALID_ID, ProgressState, RawNode, SnapshotStatus, StateRole};
@@ -37,7 +37,7 @@ use crate::config::topology::{
     UNCOMMITTED_BYTES_MAX, UNCOMMITTED_ENTRIES_MAX,
 };
 use crate::message::consensus::{Change, Message, MessageKind, PersistentState, Term, VoterSet};
-use crate::message::topology::{Denial, Topology, TopologyChange};
+use crate::message::topology::{Denial, MirrorChange, Topology, TopologyChange};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
 
@@ -77,6 +77,8 @@ pub struct TopologyLog {
     moved: (Term, u64),
     /// The rebalance whose last pending node has reported to this leader: it ends once no leaving node votes.
     ending: Option<Epoch>,
+    /// The nodes of a mirror that this leader has been asked to let leave, and until when each request stands.
+    departing: BTreeMap<NodeNumber, Timestamp>,
     /// See [`Self::clocks_at_least`].
     clocks_at_least: WallTime,
     unconfirmed: Vec<Unconfirmed>,
@@ -123,6 +125,7 @@ impl TopologyLog {
             proposals: RateLimit::new(PROPOSALS_MAX, PROPOSAL_INTERVAL, now),
             moved: (0, 0),
             ending: None,
+            departing: BTreeMap::new(),
             clocks_at_least: WallTime(0),
             unconfirmed: Vec::new(),
         };
@@ -257,7 +260,12 @@ impl TopologyLog {
             // The node repeats its report until then.
             return ChangeStatus::InProgress;
         }
-        if matches!(command, TopologyChange::Transferred { .. }) && self.must_take_votes() {
+        let must_take_votes = match command {
+            TopologyChange::Transferred { .. } => self.must_take_votes(),
+            TopologyChange::Mirror(MirrorChange::Leave { node }) => self.must_take_vote_of(now, *node),
+            _ => false,
+        };
+        if must_take_votes {
             self.resume(now, out);
             return ChangeStatus::InProgress;
         }
@@ -359,6 +367,7 @@ impl TopologyLog {
         let (applied, epoch) = (self.applied(), self.topology().epoch);
         let before = Before { applied, epoch, leadership: self.leadership };
         self.carry_out(out);
+        self.departing.retain(|_, until| now < *until);
         let has_proposed = self.keep_voters() | self.keep_moving() | self.pass_on(now);
         if has_proposed | self.raise_protocol() | self.propose_confirmed(now) {
             self.carry_out(out);

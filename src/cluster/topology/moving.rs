@@ -4,9 +4,10 @@
 //! majority of the voters, and a leader. The rules of the topology are in `rules`.
 
 use super::{TopologyLog, convert};
+use crate::config::control::REQUEST_STANDS_FOR;
 use crate::config::topology::TRANSFER_INTERVAL;
 use crate::message::consensus::{Change, VoterSet};
-use crate::message::topology::{Denial, RingMembers, Setting, TopologyChange};
+use crate::message::topology::{Denial, MirrorChange, RingMembers, Setting, TopologyChange};
 use crate::seeded_bug::seeded_bug;
 use crate::types::{NodeNumber, Timestamp};
 
@@ -30,7 +31,14 @@ impl TopologyLog {
             TopologyChange::ChangeZone { node, zone, .. } if topology.judge(command).is_ok() => {
                 topology.denies_move(&topology.members_with_zone(*node, zone), &self.dead)
             }
-            TopologyChange::Revoke { nodes } => nodes.iter().find_map(alive),
+            TopologyChange::Revoke { nodes } => nodes
+                .iter()
+                .find_map(alive)
+                .or_else(|| topology.judge_majority(nodes, true, &self.dead).err()),
+            // A dead member that goes only makes the majority easier to reach.
+            TopologyChange::Mirror(MirrorChange::Leave { node }) if !self.dead.contains(node) => {
+                topology.judge_majority(&[*node].into(), false, &self.dead).err()
+            }
             TopologyChange::RevokeReplica { node, .. } => {
                 alive(node).or_else(|| topology.judge_revocation(command, &self.dead).err())
             }
@@ -90,13 +98,28 @@ impl TopologyLog {
         may_be_last && votes
     }
 
+    /// As the leader, whether the departure of a mirror's node has to wait, because that node still votes. Its vote is
+    /// taken while the request is being repeated.
+    pub(super) fn must_take_vote_of(&mut self, now: Timestamp, node: NodeNumber) -> bool {
+        self.departing.insert(node, now.after(REQUEST_STANDS_FOR));
+        let VoterSet { voters, voters_outgoing, .. } = self.voter_set();
+        voters.contains(&node) || !voters_outgoing.is_empty() || self.raft.raft.has_pending_conf()
+    }
+
+    /// Whether a node may vote as far as a mirror is concerned.
+    pub(super) fn keeps_vote(&self, node: NodeNumber) -> bool {
+        self.topology().may_vote(node) && !self.departing.contains_key(&node)
+    }
+
     /// A leader that leaves the cluster passes leadership to a node that stays. Returns whether it does.
     ///
     /// Until the heir leads, nothing is added to the log. So if it does not, because it has taken over from another
     /// leader just before, the next attempt waits until it may again.
     pub(super) fn pass_on(&mut self, now: Timestamp) -> bool {
         let topology = self.topology();
-        let stays = |node: &NodeNumber| topology.nodes.contains_key(node) && !topology.is_leaving(*node);
+        let stays = |node: &NodeNumber| {
+            topology.nodes.contains_key(node) && !topology.is_leaving(*node) && self.keeps_vote(*node)
+        };
         if !self.leads() || stays(&self.own) || now < self.passes_on_again {
             return false;
         }

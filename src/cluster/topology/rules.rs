@@ -103,6 +103,7 @@ impl Topology {
             }
             TopologyChange::PauseRebalances(paused) => self.pause(*paused),
             TopologyChange::UseProtocol(version) => self.protocol = self.protocol.max(*version),
+            TopologyChange::Revoke { nodes } if self.mirror.is_some() => self.give_up_members(nodes),
             TopologyChange::Revoke { nodes } => self.revoke(nodes),
             TopologyChange::RevokeReplica { node, .. } | TopologyChange::LeaveOut { node, .. } => {
                 self.revoke(&[*node].into());
@@ -251,6 +252,9 @@ impl Topology {
                 self.paused == *paused && (*paused || !self.keeps_out())
             }
             TopologyChange::UseProtocol(version) => self.protocol >= *version,
+            TopologyChange::Revoke { nodes } if let Some(mirror) = &self.mirror => {
+                mirror.primary_node().is_some_and(|primary| !nodes.contains(&primary))
+            }
             TopologyChange::Revoke { nodes } => self.are_revoked(nodes.iter()),
             TopologyChange::RevokeReplica { node, .. } | TopologyChange::LeaveOut { node, .. } => {
                 self.are_revoked([*node].iter())

@@ -2,7 +2,8 @@
 //!
 //! Invariant: there are 1, 3 or 5 voters, and their number changes in one step. A dead voter is replaced once there is
 //! a live learner with an up-to-date log, not before. Live voters stay voters unless that spreads the voters less
-//! evenly over the zones than a learner would. Every node is a learner before it votes.
+//! evenly over the zones than a learner would. Every node is a learner before it votes. Of a mirror only
+//! the members vote.
 
 use std::collections::BTreeMap;
 
@@ -28,8 +29,9 @@ impl TopologyLog {
             let caught_up =
                 progress.is_some_and(|progress| progress.matched + 1 >= committed && progress.recent_active);
             let alive = node == self.own || !self.dead.contains(&node);
-            let leaves = ends && self.topology().is_leaving(node);
-            let zone = present.zone;
+            let leaves = ends && self.topology().is_leaving(node) || !self.keeps_vote(node);
+            // A mirror needs most of its members whatever their zones, so fewer voters would survive nothing more.
+            let zone = if self.topology().mirror.is_some() { Zone(0) } else { present.zone };
             seeded_bug!(VotersIgnoreZones => let zone = Zone(0));
             (node, VoterHealth { alive, caught_up, leaves, zone })
         };

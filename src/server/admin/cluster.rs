@@ -6,7 +6,7 @@ use crate::cluster::membership::Liveness;
 use crate::command::error::{CommandError, WrongWord};
 use crate::command::subcommand::{ANY, Subcommands};
 use crate::message::description::Cluster;
-use crate::message::topology::TopologyChange;
+use crate::message::topology::{Denial, TopologyChange};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::admin::{cells, ring, slots};
@@ -51,6 +51,8 @@ const HELP: &[&str] = &[
     "    Return the same in another form.",
     "STATUS",
     "    Ask all nodes for their states, and return these with the health of the cluster, as JSON.",
+    "SWITCH-OVER [<node>]",
+    "    Have the primary of a mirror hand over to this member, or to any other. STATUS shows when it has.",
     "WEIGHT <node> <virtual-nodes> [FORCE]",
     "    Change the number of virtual nodes of a node, and so its share of the keys.",
     "ZONE <node> <zone> [FORCE]",
@@ -76,6 +78,7 @@ enum Asked {
     Shards,
     Slots,
     Status,
+    SwitchOver,
 }
 
 const CLUSTER: Subcommands<Asked> = Subcommands::new(
@@ -98,6 +101,7 @@ const CLUSTER: Subcommands<Asked> = Subcommands::new(
         ("shards", 2..=2, Asked::Shards),
         ("slots", 2..=2, Asked::Slots),
         ("status", 2..=2, Asked::Status),
+        ("switch-over", 2..=3, Asked::SwitchOver),
         ("weight", ANY, Asked::Change),
         ("zone", ANY, Asked::Change),
     ],
@@ -117,6 +121,7 @@ pub(super) fn cluster(context: &mut Context<'_>, arguments: &Arguments<'_>) -> R
         Asked::Cells => return cells::cells(context, arguments),
         Asked::Recover => return recover(context, arguments),
         Asked::Change => return ring::change(context, arguments),
+        Asked::SwitchOver => return ring::switch_over(context, arguments),
         Asked::Plan => return ring::plan(context, arguments),
         Asked::Cancel => return ring::cancel(context),
         Asked::Pause | Asked::Resume => return ring::pause(context, asked == Asked::Pause),
@@ -166,6 +171,11 @@ fn recover(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
     let all: BTreeMap<&str, NodeNumber> = all.map(|(number, node)| (node.name.text(), *number)).collect();
     if all.is_empty() {
         return Err(CommandError::NoDeadNode);
+    }
+    let primary = snapshot.topology.mirror.as_ref().and_then(|mirror| mirror.primary_node());
+    if primary.is_some_and(|primary| !dead(&primary)) {
+        let why = "nothing was changed: the mirror has a primary, so it needs no data of dead nodes";
+        return Err(CommandError::Denied(Denial::OutOfBounds(why.into())));
     }
     let names = all.keys().copied().collect::<Vec<_>>().join(" ");
     if arguments.len() < 5 {

@@ -1,5 +1,5 @@
 //! The subcommands of CLUSTER that change the ring: nodes leave, are removed or get another weight, and rebalances are
-//! planned, paused and cancelled.
+//! planned, paused and cancelled. A mirror lets nodes leave too, and has its primary hand over.
 //!
 //! Invariant: a change becomes one command for the leader, whose answer is the reply. The ring is only read here.
 
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::cluster::membership::Liveness;
 use crate::cluster::topology::rules::RingChange;
 use crate::command::error::CommandError;
-use crate::message::topology::{Topology, TopologyChange};
+use crate::message::topology::{ClusterLayout, Denial, Topology, TopologyChange};
 use crate::protocol::resp::reply;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
@@ -45,6 +45,23 @@ fn known(context: &Context<'_>) -> Result<(Topology, BTreeSet<NodeNumber>), Comm
     Ok((snapshot.topology.clone(), dead.map(|(&number, _)| number).collect()))
 }
 
+/// The same for a subcommand that only a ring has; `what` names it in the refusal.
+fn known_ring(context: &Context<'_>, what: &str) -> Result<(Topology, BTreeSet<NodeNumber>), CommandError> {
+    let (topology, dead) = known(context)?;
+    match topology.layout() {
+        ClusterLayout::Ring => Ok((topology, dead)),
+        layout @ ClusterLayout::Mirror => Err(CommandError::Denied(Denial::OtherLayout(layout, what.into()))),
+    }
+}
+
+/// CLUSTER SWITCH-OVER. Its reply tells that the primary will hand over, not that it has.
+pub(super) fn switch_over(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    let ((topology, dead), to) = (known(context)?, arguments.get(2).map(String::from_utf8_lossy));
+    let command = topology.switch_over(to.as_deref(), &dead).map_err(CommandError::Denied)?;
+    context.ask(Pause::ChangeTopology(command));
+    Ok(())
+}
+
 /// CLUSTER LEAVE, REMOVE, WEIGHT, REBALANCE and ZONE.
 pub(super) fn change(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let (topology, dead) = known(context)?;
@@ -62,7 +79,7 @@ pub(super) fn change(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Re
 /// CLUSTER PLAN: what a change would do, as JSON.
 pub(super) fn plan(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let change = parse(arguments, 2, arguments.len())?;
-    let (topology, dead) = known(context)?;
+    let (topology, dead) = known_ring(context, "the plan of a rebalance")?;
     let command = topology.command_for(&change, &dead).map_err(CommandError::Denied)?;
     let next = topology.members_after(&command).unwrap_or_else(|| topology.members());
     let plan = serde_json::to_string(&topology.plan(&next, &dead)).expect("names and numbers are valid JSON");
@@ -72,7 +89,7 @@ pub(super) fn plan(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
 
 /// CLUSTER PAUSE and RESUME.
 pub(super) fn pause(context: &mut Context<'_>, pauses: bool) -> Result<(), CommandError> {
-    known(context)?;
+    known_ring(context, "a pause of rebalances")?;
     context.ask(Pause::ChangeTopology(TopologyChange::PauseRebalances(pauses)));
     Ok(())
 }
@@ -80,7 +97,7 @@ pub(super) fn pause(context: &mut Context<'_>, pauses: bool) -> Result<(), Comma
 /// CLUSTER CANCEL. What the leader would start again by itself is prevented: joining nodes stay without keys, and the
 /// replication factor is set back.
 pub(super) fn cancel(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let (topology, _) = known(context)?;
+    let (topology, _) = known_ring(context, "the cancellation of a rebalance")?;
     let command = topology.cancellation().ok_or(CommandError::NothingMoves)?;
     context.ask(Pause::ChangeTopology(command));
     Ok(())

@@ -2,14 +2,16 @@
 //!
 //! Invariant: only the leader removes nodes, and by the same command as an operator: it is refused while the other
 //! replicas cannot do without them. As many nodes stay as a key has replicas, and they must have room for the keys.
-//! Every node measures how long others have been dead, so the time does not begin anew with each leader.
+//! Every node measures how long others have been dead, so the time does not begin anew with each leader. A mirror
+//! keeps three members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::cluster::topology::rules::RingChange;
 use crate::config::control::{ABSENCE_CHECK_INTERVAL, ABSENCE_RETRY_PAUSE};
-use crate::message::topology::{Node, Topology, TopologyChange};
+use crate::config::mirror::MEMBERS_KEPT;
+use crate::message::topology::{MirrorChange, Node, Topology, TopologyChange};
 use crate::server::control::asking::Wanted;
 use crate::server::control::core::Core;
 use crate::server::shared::description::survey::Surveying;
@@ -64,7 +66,7 @@ impl Absences {
     }
 
     /// The nodes that have been dead for longer than `limit`, and the command that removes them: one that owns no keys,
-    /// or all others together, because keys cannot move to a dead node.
+    /// or all others together, because keys cannot move to a dead node. A mirror removes one node at a time.
     fn removal(
         &self,
         topology: &Topology,
@@ -77,6 +79,16 @@ impl Absences {
         }
         let owners = topology.nodes.values().filter(|node| node.state.owns()).count();
         let due = self.since.iter().filter(|(_, since)| now >= since.after(limit));
+        if let Some(mirror) = &topology.mirror {
+            let has_enough = mirror.members.difference(&mirror.leaving).count() > MEMBERS_KEPT;
+            let may_go = |node: &NodeNumber| {
+                !mirror.leaving.contains(node) && (has_enough || !mirror.members.contains(node))
+            };
+            let mut gone = due.map(|(node, _)| *node).filter(may_go);
+            let (node, name) =
+                gone.find_map(|node| Some((node, topology.nodes.get(&node)?.name.to_string())))?;
+            return Some((vec![name], TopologyChange::Mirror(MirrorChange::Leave { node })));
+        }
         let due = due.filter_map(|(node, _)| topology.nodes.get(node));
         let (mut gone, idle): (Vec<&Node>, Vec<&Node>) = due.partition(|node| node.state.owns());
         if let Some(node) = idle.first() {

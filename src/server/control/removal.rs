@@ -149,7 +149,8 @@ impl Removal {
     fn lose_place(&mut self, core: &Core) {
         let (own, snapshot) = (core.metadata.number, core.cluster.snapshot());
         let owned_nothing = snapshot.topology.nodes.get(&own).is_some_and(|node| node.state.is_idle());
-        let has_left = self.served && (owned_nothing || snapshot.topology.is_leaving(own));
+        let was_leaving = snapshot.topology.is_leaving(own) || !snapshot.topology.may_vote(own);
+        let has_left = self.served && (owned_nothing || was_leaving);
         self.lost = Some(if has_left { Reason::Left } else { Reason::Removed });
     }
 }

@@ -9,7 +9,7 @@ use crate::command::{CommandError, Dialect};
 use crate::message::description::RingPlan;
 use crate::message::description::survey::Survey;
 use crate::message::settings::ClusterRow;
-use crate::message::topology::{Denial, RingMembers, TopologyChange};
+use crate::message::topology::{Denial, MirrorChange, RingMembers, TopologyChange};
 use crate::protocol::resp::{RespVersion, reply};
 use crate::server::execute::engine::Engine;
 use crate::server::shared::cluster::ClusterSnapshot;
@@ -177,7 +177,12 @@ fn in_words(snapshot: &ClusterSnapshot, command: &TopologyChange) -> String {
             let (ClusterRow { row, .. }, number) = setting.parts();
             format!("settings {} {}", row.name, row.unit.text(number))
         }
-        TopologyChange::Remove { node } => departure(snapshot, *node),
+        TopologyChange::Remove { node } | TopologyChange::Mirror(MirrorChange::Leave { node }) => {
+            departure(snapshot, *node)
+        }
+        TopologyChange::Mirror(MirrorChange::SwitchOver { to, .. }) => {
+            to.as_ref().map_or_else(|| "switch-over".into(), |to| format!("switch-over {}", name(to)))
+        }
         TopologyChange::Rebalance { next, .. } => ring_in_words(snapshot, next),
         TopologyChange::ChangeZone { node, zone, .. } => format!("zone {} {zone}", name(node)),
         TopologyChange::CancelRebalance { .. } => "cancel".into(),

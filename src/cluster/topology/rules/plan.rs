@@ -1,14 +1,17 @@
 //! Changes of the ring that operators request, and what each would do.
 //!
-//! Invariant: a request becomes one command with the members of the next ring, whatever the change is. Nothing is
-//! changed here. Which nodes are dead is an argument, because the topology does not know it.
+//! Invariant: a request becomes one command with the members of the next ring, whatever the change is. A mirror
+//! has departures and switch-overs instead. Nothing is changed here. Which nodes are dead is an argument, because the
+//! topology does not know it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::ring::{lacks, share};
 use crate::cluster::topology::rules::{judge_setting, judge_virtual_nodes};
 use crate::message::description::RingPlan;
-use crate::message::topology::{Denial, Name, Node, RingMembers, Setting, Topology, TopologyChange};
+use crate::message::topology::{
+    Denial, MirrorChange, Name, Node, RingMembers, Setting, Topology, TopologyChange,
+};
 use crate::types::NodeNumber;
 
 /// A change of the ring.
@@ -38,16 +41,14 @@ impl Topology {
         change: &RingChange,
         dead: &BTreeSet<NodeNumber>,
     ) -> Result<TopologyChange, Denial> {
+        if self.mirror.is_some() {
+            return self.command_in_mirror(change, dead);
+        }
         let mut next = self.members();
         match change {
             RingChange::Leave(names) | RingChange::Remove(names) => {
                 for name in names {
-                    let (number, node) = self.known(name)?;
-                    match (change, dead.contains(&number)) {
-                        (RingChange::Leave(_), true) => return Err(Denial::IsDead(node.name.clone())),
-                        (RingChange::Remove(_), false) => return Err(Denial::IsAlive(node.name.clone())),
-                        _ => {}
-                    }
+                    let (number, node) = self.departing(change, name, dead)?;
                     match names.len() {
                         1 if node.state.is_idle() => return Ok(TopologyChange::Remove { node: number }),
                         2.. if node.state.is_idle() => return Err(Denial::OwnsNothing(node.name.clone())),
@@ -82,6 +83,60 @@ impl Topology {
             }
         }
         Ok(TopologyChange::Rebalance { epoch: self.epoch, next })
+    }
+
+    /// The same for a mirror, which only lets nodes go, one at a time.
+    fn command_in_mirror(
+        &self,
+        change: &RingChange,
+        dead: &BTreeSet<NodeNumber>,
+    ) -> Result<TopologyChange, Denial> {
+        let what = match change {
+            RingChange::Leave(names) | RingChange::Remove(names) => {
+                let [name] = &names[..] else {
+                    let why =
+                        "nothing was changed: the members of a mirror change one at a time, so name one node";
+                    return Err(Denial::OutOfBounds(why.into()));
+                };
+                let (node, _) = self.departing(change, name, dead)?;
+                return Ok(TopologyChange::Mirror(MirrorChange::Leave { node }));
+            }
+            RingChange::Weight(..) => "the weight of a node",
+            RingChange::EqualWeights => "a rebalance",
+            RingChange::Zone(..) => "a change of a node's zone",
+            RingChange::Replicas(_) => "the replication factor",
+        };
+        Err(Denial::OtherLayout(self.layout(), what.into()))
+    }
+
+    /// The command that has the primary of a mirror hand over to the node of this name, or to any other member.
+    pub(crate) fn switch_over(
+        &self,
+        to: Option<&str>,
+        dead: &BTreeSet<NodeNumber>,
+    ) -> Result<TopologyChange, Denial> {
+        let other_layout = || Denial::OtherLayout(self.layout(), "a switch-over".into());
+        let term = self.mirror.as_ref().ok_or_else(other_layout)?.term;
+        let to = to.map(|name| self.known(name)).transpose()?;
+        if let Some((_, node)) = to.filter(|(number, _)| dead.contains(number)) {
+            return Err(Denial::OutOfBounds(format!("nothing was changed: {} is dead", node.name)));
+        }
+        Ok(TopologyChange::Mirror(MirrorChange::SwitchOver { term, to: to.map(|(number, _)| number) }))
+    }
+
+    /// The node of this name, which must be alive to leave and dead to be removed.
+    fn departing(
+        &self,
+        change: &RingChange,
+        name: &str,
+        dead: &BTreeSet<NodeNumber>,
+    ) -> Result<(NodeNumber, &Node), Denial> {
+        let (number, node) = self.known(name)?;
+        match (change, dead.contains(&number)) {
+            (RingChange::Leave(_), true) => Err(Denial::IsDead(node.name.clone())),
+            (RingChange::Remove(_), false) => Err(Denial::IsAlive(node.name.clone())),
+            _ => Ok((number, node)),
+        }
     }
 
     /// The command that ends the present rebalance, and keeps the leader from starting it again: joining nodes stay

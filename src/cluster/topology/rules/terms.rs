@@ -114,11 +114,15 @@ impl Mirror {
         self.told().filter(|(node, report)| allowed(*node, report)).max_by_key(rank).map(|(node, _)| node)
     }
 
-    fn choice(&self) -> Option<Choice> {
+    /// The outcome of the reports. The members that are `given_up` are neither awaited nor chosen.
+    fn choice(&self, given_up: &BTreeSet<NodeNumber>) -> Option<Choice> {
         let Succession { prefers, avoids } = self.succession;
-        let have_all_told = self.told().count() == self.members.len();
+        let have_all_told = self.members.difference(given_up).all(|node| self.reports.contains_key(node));
+        let best = |allowed: &dyn Fn(NodeNumber, &MemberReport) -> bool| {
+            self.best(|node, report| !given_up.contains(&node) && allowed(node, report))
+        };
         let eligible = |allowed: &dyn Fn(NodeNumber) -> bool| {
-            self.best(|node, report| allowed(node) && self.is_eligible(report))
+            best(&|node, report| allowed(node) && self.is_eligible(report))
         };
         let wished = eligible(&|node| Some(node) != avoids && prefers.is_none_or(|prefers| prefers == node));
         if wished.is_some() || !have_all_told {
@@ -128,7 +132,7 @@ impl Mirror {
             return Some(Choice::Safe(node));
         }
         // A witness with files returns to them, and reports again.
-        let best = self.best(|_, report| report.standing != Standing::Witness { has_files: false })?;
+        let best = best(&|_, report| report.standing != Standing::Witness { has_files: false })?;
         (!matches!(self.reports[&best].standing, Standing::Witness { .. })).then_some(Choice::Best(best))
     }
 
@@ -181,6 +185,7 @@ impl Topology {
             TopologyChange::Set(Setting::ReplicationFactor(_))
             | TopologyChange::SetForced(Setting::ReplicationFactor(_)) => self.mirror.is_none(),
             TopologyChange::Join(_)
+            | TopologyChange::Revoke { .. }
             | TopologyChange::Set(_)
             | TopologyChange::SetForced(_)
             | TopologyChange::StepClocks { .. }
@@ -253,7 +258,62 @@ impl Topology {
             }
             MirrorChange::Leave { node } => _ = mirror.leaving.insert(node),
         }
-        self.settle_mirror();
+        self.settle_mirror(&BTreeSet::new());
+    }
+
+    /// Chooses a primary without these dead nodes, as if they had reported that they know nothing. That needs the
+    /// reports of all other members, so the request is repeated until there is a primary.
+    pub(super) fn give_up_members(&mut self, nodes: &BTreeSet<NodeNumber>) {
+        let Some(mirror) = &mut self.mirror else { return };
+        if mirror.primary_node().is_some_and(|primary| nodes.contains(&primary)) {
+            mirror.seal(Succession::default());
+        }
+        self.settle_mirror(nodes);
+    }
+
+    /// Whether a node of a mirror may vote in the topology log: a member that stays, or any node before the opening.
+    /// Every node of a ring may.
+    pub(crate) fn may_vote(&self, node: NodeNumber) -> bool {
+        let mirror = self.mirror.as_ref().filter(|_| self.open);
+        mirror.is_none_or(|mirror| mirror.members.contains(&node) && !mirror.leaving.contains(&node))
+    }
+
+    /// Refuses to go on without the members that are `gone` if no term could open then, because most of the members
+    /// are `dead`. With `keep_seats` those that are gone stay members.
+    pub(crate) fn judge_majority(
+        &self,
+        gone: &BTreeSet<NodeNumber>,
+        keep_seats: bool,
+        dead: &BTreeSet<NodeNumber>,
+    ) -> Result<(), Denial> {
+        let Some(mirror) = self.mirror.as_ref().filter(|it| !it.members.is_disjoint(gone)) else {
+            return Ok(());
+        };
+        let stays = |node: &&NodeNumber| keep_seats || !gone.contains(node) && !mirror.leaving.contains(node);
+        let (missing, alive): (Vec<_>, Vec<_>) =
+            mirror.members.iter().filter(stays).partition(|it| dead.contains(it));
+        if missing.is_empty() || alive.len() > missing.len() {
+            return Ok(());
+        }
+        let names: Vec<&str> =
+            missing.iter().map(|node: &&NodeNumber| self.nodes[*node].name.text()).collect();
+        Err(Denial::OutOfBounds(format!(
+            "nothing was changed, because the mirror would have no majority without {}: start, replace or remove \
+             what is dead first",
+            names.join(", ")
+        )))
+    }
+
+    /// Begins a term beyond those that a lost part of the log may have assigned, among the nodes that are left.
+    pub(crate) fn skip_terms(&mut self, terms: u64) {
+        let Some(mirror) = self.mirror.as_mut().filter(|_| self.open) else { return };
+        mirror.term += terms;
+        mirror.seal(Succession::default());
+        if !mirror.members.iter().all(|node| self.nodes.contains_key(node)) || mirror.members.is_empty() {
+            mirror.members = self.nodes.keys().copied().take(MEMBERS_MAX).collect();
+            (mirror.leaving, mirror.changing) = (BTreeSet::new(), None);
+        }
+        mirror.leaving.retain(|node| self.nodes.contains_key(node));
     }
 
     /// Begins the first term, with the nodes that open the cluster.
@@ -261,7 +321,7 @@ impl Topology {
         if let Some(mirror) = &mut self.mirror {
             (mirror.term, mirror.members) = (1, self.nodes.keys().copied().take(MEMBERS_MAX).collect());
         }
-        self.settle_mirror();
+        self.settle_mirror(&BTreeSet::new());
     }
 
     /// Gives the seat of the node `before` to its next process, which is the node `now`.
@@ -285,7 +345,7 @@ impl Topology {
     }
 
     /// Chooses the primary if the reports allow it, and removes the leaving nodes that no term needs any more.
-    fn settle_mirror(&mut self) {
+    fn settle_mirror(&mut self, given_up: &BTreeSet<NodeNumber>) {
         let Some(mirror) = &mut self.mirror else { return };
         let is_free = |node: &NodeNumber| !mirror.members.contains(node) && mirror.changing != Some(*node);
         let gone: BTreeSet<NodeNumber> = mirror.leaving.iter().copied().filter(is_free).collect();
@@ -295,7 +355,7 @@ impl Topology {
             node.state =
                 if mirror.members.contains(number) { NodeState::Active } else { NodeState::Unassigned };
         }
-        let Some(choice) = mirror.choice().filter(|_| mirror.primary.is_none()) else { return };
+        let Some(choice) = mirror.choice(given_up).filter(|_| mirror.primary.is_none()) else { return };
         let (Choice::Safe(node) | Choice::Best(node)) = choice;
         let process = MemberProcess { node, incarnation: self.nodes[&node].incarnation };
         mirror.primary = Some(Reign { process, is_open: false });

@@ -1,0 +1,114 @@
+//! Commands that change the primary or the members of a mirror.
+//!
+//! Invariant: a node's `OK` only means that the topology log has the request. Success is reported when a survey shows
+//! the outcome, or, for a departure without `--wait`, in words that say that it has begun.
+
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::changes::complete;
+use super::find;
+use super::operator::Operator;
+use super::wait::{Waiting, patient_operator};
+use crate::cli::output::{CliError, print};
+use crate::cli::target::Target;
+use crate::message::description::survey::Survey;
+use crate::message::topology::{ClusterLayout, Denial};
+
+/// `cluster switch-over`.
+pub(super) fn switch_over(target: &Target, to: Option<&str>) -> Result<ExitCode, CliError> {
+    let mut operator = patient_operator(target)?;
+    let before = operator.survey()?;
+    let other_layout =
+        || CliError::NotDone(Denial::OtherLayout(ClusterLayout::Ring, "a switch-over".into()).to_string());
+    let first_term = before.cluster.mirror.as_ref().ok_or_else(other_layout)?.term;
+    let old =
+        before.serving_primary().ok_or_else(|| refused("the mirror has no primary at present"))?.name.clone();
+    if to == Some(&old) {
+        let value = json!({ "switched": false, "primary": old, "term": first_term });
+        return print(target.json, &value, || format!("{old} is the primary already"));
+    }
+    check_heirs(&before, to)?;
+    match operator.change(&[&["CLUSTER", "SWITCH-OVER"], to.as_slice()].concat()) {
+        // The primary may have closed the connection while it handed over. The surveys tell.
+        Ok(()) | Err(CliError::Unknown(_)) => {}
+        Err(error) => return Err(error),
+    }
+    let mut outcome = (String::new(), first_term);
+    complete(&mut operator, target, |survey| {
+        let term = survey.cluster.mirror.as_ref().map_or(0, |mirror| mirror.term);
+        match survey.serving_primary() {
+            _ if term <= first_term => Ok(vec![format!("{old} is handing over")]),
+            None => Ok(vec!["the next primary has not opened its term".into()]),
+            Some(primary) => {
+                outcome = (primary.name.clone(), term);
+                Ok(Vec::new())
+            }
+        }
+    })?;
+    let (new, term) = outcome;
+    match to {
+        _ if new == old => {
+            Err(CliError::NotDone(format!("{old} is still the primary: no other member took over")))
+        }
+        Some(to) if to != new => {
+            Err(CliError::Part(format!("{old} has handed over, but to {new} instead of {to}")))
+        }
+        _ => print(target.json, &json!({ "switched": true, "primary": new, "term": term }), || {
+            format!("{new} is the primary in term {term}, instead of {old}")
+        }),
+    }
+}
+
+fn refused(why: &str) -> CliError {
+    CliError::NotDone(format!("nothing was changed: {why}"))
+}
+
+/// Refuses a switch-over that would only interrupt clients, because no member that may take over is able to.
+fn check_heirs(survey: &Survey, to: Option<&str>) -> Result<(), CliError> {
+    if let Some(to) = to {
+        return survey.why_out_of_step(find(&survey.cluster, to)?).map_or(Ok(()), |why| Err(refused(&why)));
+    }
+    let followers = survey.cluster.nodes.iter().filter(|node| survey.role_of(node) == "follower");
+    match followers.map(|node| survey.why_out_of_step(node)).collect::<Option<Vec<String>>>() {
+        Some(reasons) if !reasons.is_empty() => Err(refused(&reasons.join("; "))),
+        _ => Ok(()),
+    }
+}
+
+/// Takes nodes out of a mirror with the subcommand `verb`, one after the other.
+pub(super) fn depart(
+    operator: &mut Operator,
+    waiting: &Waiting,
+    verb: &str,
+    nodes: &[String],
+) -> Result<ExitCode, CliError> {
+    let (target, cluster) = (&waiting.target, operator.describe()?);
+    nodes.iter().try_for_each(|node| find(&cluster, node).map(drop))?;
+    for (place, node) in nodes.iter().enumerate() {
+        // The node that is asked may be one of those that leave.
+        let asked = operator
+            .describe()
+            .map_err(CliError::from)
+            .and_then(|_| operator.change(&["CLUSTER", verb, node]));
+        asked.map_err(|error| match error {
+            CliError::NotDone(why) if place > 0 => CliError::Part(format!(
+                "the cluster lets {} go, but not {node}: {why}",
+                nodes[..place].join(", ")
+            )),
+            error => error,
+        })?;
+    }
+    let then = format!("the cluster is without {}", nodes.join(", "));
+    if !waiting.wait {
+        return print(target.json, &json!({ "started": true }), || {
+            format!("the members change, then {then}; `annulus cluster status` shows the progress")
+        });
+    }
+    complete(operator, target, |survey| {
+        let present = survey.cluster.nodes.iter().filter(|node| nodes.contains(&node.name));
+        Ok(present.map(|node| format!("{} is leaving", node.name)).collect())
+    })?;
+    print(target.json, &json!({ "started": true, "done": true }), || then)
+}
