@@ -47,6 +47,12 @@ pub enum CellOrigin {
 }
 
 impl CellOrigin {
+    /// Whether it is a node of a mirror, which has all keys and cannot be merged with others.
+    #[must_use]
+    pub fn is_of_mirror(&self) -> bool {
+        self.member().is_some_and(|member| member.latest.mirror.is_some())
+    }
+
     fn member(&self) -> Option<&MemberOrigin> {
         if let Self::Member(member) = self { Some(member) } else { None }
     }
@@ -84,6 +90,8 @@ struct NewestCell {
 pub struct Merge {
     /// The newest topology, its ring, and the next ring of a rebalance.
     newest: Option<(Topology, Ring, Option<Ring>)>,
+    /// The topology instead, if the source is a node of a mirror.
+    mirror: Option<Topology>,
     /// The standing of each source, and its number if it is a node of that topology.
     sources: Vec<(Standing, Option<NodeNumber>)>,
     /// The databases whose last flush each source has missed.
@@ -118,12 +126,20 @@ impl Merge {
     /// # Errors
     /// [`DifferentClusters`].
     pub fn new(origins: &[CellOrigin]) -> Result<Self, DifferentClusters> {
+        if let [origin @ CellOrigin::Member(member)] = origins
+            && origin.is_of_mirror()
+        {
+            // The ring of a mirror's topology says nothing about its keys, so the node counts as a standalone one.
+            let alone = Self::new(&[CellOrigin::Alone { snapshot: None }])?;
+            return Ok(Self { mirror: Some(member.committed.clone()), ..alone });
+        }
         let members = || origins.iter().enumerate().filter_map(|(index, it)| Some((index, it.member()?)));
         // `--force-new-cluster` keeps the hash seed, changes the id and skips epochs. The old cluster has the keys.
         let Some((first, oldest)) = members().min_by_key(|(_, member)| member.latest.epoch) else {
             let sources = origins.iter().map(|origin| (standing_alone(origin, origins), None)).collect();
             return Ok(Self {
                 newest: None,
+                mirror: None,
                 sources,
                 missed: vec![Spaces::default(); origins.len()],
                 cells: HashMap::new(),
@@ -153,6 +169,7 @@ impl Merge {
             sources: origins.iter().zip(&missed).map(source).collect(),
             missed,
             newest: Some((newest.clone(), newest.ring(), newest.next_ring())),
+            mirror: None,
             cells: HashMap::new(),
         })
     }
@@ -202,7 +219,7 @@ impl Merge {
     /// Ends the merge. Keys that have expired by `now` are left out.
     #[must_use]
     pub fn finish(self, now: WallTime) -> MergedKeys {
-        let Self { newest, sources, mut cells, .. } = self;
+        let Self { newest, mirror, sources, mut cells, .. } = self;
         let unlocked_keys = settle_locks(&mut cells, newest.is_none());
         // The cell of a script that was only evaluated expires.
         let scripts = cells.extract_if(|key, _| Space::of(key).0 == Space::SCRIPTS);
@@ -242,7 +259,7 @@ impl Merge {
             missing_permille: permille(&|read, _| read == 0),
             uncertain_permille: permille(&|read, all| read > 0 && all - read > all / 2),
             standings: sources.iter().map(|(standing, _)| *standing).collect(),
-            topology: newest.map(|(topology, ..)| topology),
+            topology: newest.map(|(topology, ..)| topology).or(mirror),
         }
     }
 }

@@ -1,5 +1,5 @@
 //! A client for a cluster: it knows several addresses, sends a request to a node that has the key, and uses another
-//! node if one fails.
+//! node if one fails. In a mirror it sends every request to the primary.
 //!
 //! Invariant: a request is repeated only if it was certainly not applied, or if it changes nothing. Otherwise the error
 //! is returned, because only the caller knows whether a repetition is safe.
@@ -26,7 +26,10 @@ use crate::types::{Level, NodeNumber};
 /// The cached state of the cluster.
 #[derive(Debug)]
 struct Map {
-    placement: Placement,
+    /// Where the keys of a ring are; `None` for a mirror.
+    placement: Option<Placement>,
+    /// The primary of a mirror, if it has one.
+    primary: Option<Address>,
     addresses: BTreeMap<NodeNumber, Address>,
 }
 
@@ -42,6 +45,8 @@ pub struct ClusterClient {
     is_map_forbidden: bool,
     /// When the state of the cluster was last requested.
     asked: Instant,
+    /// Whether the primary of a mirror has failed to answer since then, or another node had to.
+    doubts_primary: bool,
     /// Nodes that did not answer, and when that was found.
     silent: BTreeMap<Address, Instant>,
 }
@@ -87,8 +92,17 @@ impl ClusterClient {
 
     pub(crate) fn connect_to(seeds: Vec<Address>, options: ClientOptions) -> Result<Self, Error> {
         let (clients, silent, asked) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
-        let mut client =
-            Self { seeds, options, level: None, clients, map: None, is_map_forbidden: false, asked, silent };
+        let mut client = Self {
+            seeds,
+            options,
+            level: None,
+            clients,
+            map: None,
+            is_map_forbidden: false,
+            asked,
+            doubts_primary: false,
+            silent,
+        };
         client.learn()?;
         Ok(client)
     }
@@ -119,7 +133,7 @@ impl ClusterClient {
             self.note_answer(address, told.as_ref().err());
             match told {
                 Ok(cluster) => {
-                    self.map = cluster.as_ref().and_then(Map::of);
+                    (self.map, self.doubts_primary) = (cluster.as_ref().and_then(Map::of), false);
                     return Ok(());
                 }
                 Err(Error::Refused { reason: Refusal::NotPermitted, .. }) => {
@@ -136,6 +150,15 @@ impl ClusterClient {
             let source = std::io::Error::new(std::io::ErrorKind::InvalidInput, "no address was given");
             Error::unreached(None, source)
         }))
+    }
+
+    /// Requests the state of the cluster if it is old, or if the primary may have changed. Meanwhile a follower passes
+    /// requests on.
+    fn renew(&mut self) {
+        if self.asked.elapsed() > if self.doubts_primary { PAUSE_MAX } else { KNOWLEDGE_LASTS } {
+            // On an error, the cached state remains in use.
+            let _ = self.learn();
+        }
     }
 
     /// All known addresses except these: connected ones first, and those that did not answer lately last.
@@ -158,8 +181,9 @@ impl ClusterClient {
     }
 
     /// Addresses with a lower rank are tried first. A Unix socket was named because it is to be used.
-    fn rank(&self, address: &Address) -> (bool, bool) {
-        (self.is_silent(address), !address.is_unix())
+    fn rank(&self, address: &Address) -> (bool, bool, bool) {
+        let is_primary = self.map.as_ref().is_some_and(|map| map.primary == Some(*address));
+        (self.is_silent(address), !address.is_unix(), !is_primary)
     }
 
     fn is_silent(&self, address: &Address) -> bool {
@@ -169,9 +193,9 @@ impl ClusterClient {
     /// The nodes to try, in order: owners of the key, then the others.
     fn candidates(&self, key: Option<&[u8]>) -> Vec<Address> {
         let mut candidates = Vec::new();
-        if let (Some(map), Some(key)) = (&self.map, key) {
-            let list = map.placement.ring.preference_list(map.placement.token(key));
-            candidates.extend(list.iter().filter_map(|node| map.addresses.get(node)).copied());
+        if let (Some(Map { placement: Some(placement), addresses, .. }), Some(key)) = (&self.map, key) {
+            let list = placement.ring.preference_list(placement.token(key));
+            candidates.extend(list.iter().filter_map(|node| addresses.get(node)).copied());
         }
         candidates.extend(self.others(&candidates));
         candidates.sort_by_key(|address| self.rank(address));
@@ -185,6 +209,7 @@ impl ClusterClient {
             !client.is_connected() || (now.duration_since(*used) > UNUSED_MAX && client.is_stale())
         });
         if stale {
+            self.doubts_primary |= self.map.as_ref().is_some_and(|map| map.primary == Some(address));
             self.clients.remove(&address);
         }
         if !self.clients.contains_key(&address) {
@@ -205,6 +230,9 @@ impl ClusterClient {
         requests: &[Request<'_>],
         mut each: impl FnMut(usize, Result<Reply<'_>, Error>) -> ControlFlow<()>,
     ) {
+        if self.doubts_primary {
+            self.renew();
+        }
         let mut left: Vec<usize> = (0..requests.len()).collect();
         for address in self.others(&[]) {
             // What is too large is refused below.
@@ -242,6 +270,11 @@ impl ClusterClient {
 
     /// Records whether a node answers. One that did not is asked last for a while.
     fn note_answer(&mut self, address: Address, error: Option<&Error>) {
+        if let Some(Map { placement: None, primary, .. }) = &self.map {
+            // A primary that is deposed closes its connections, and then passes new ones on to its successor.
+            let has_answered = error.is_none_or(|error| matches!(error, Error::Refused { .. }));
+            self.doubts_primary |= !(has_answered && (*primary == Some(address) || address.is_unix()));
+        }
         match error {
             Some(Error::Connect { .. } | Error::TimedOut) => {
                 _ = self.silent.insert(address, Instant::now());
@@ -256,10 +289,7 @@ impl ClusterClient {
         let deadline = Instant::now() + self.options.retry_for;
         let mut pause = PAUSE_MIN;
         loop {
-            if self.asked.elapsed() > KNOWLEDGE_LASTS {
-                // On an error, the cached state remains in use.
-                let _ = self.learn();
-            }
+            self.renew();
             let mut failed = None;
             for address in self.candidates(request.key()) {
                 // Nodes that did not answer lately come last, and each of them may take a whole timeout.
@@ -304,8 +334,11 @@ impl Map {
         let alive = cluster.nodes.iter().filter(|node| node.is_alive());
         // A node whose name cannot be resolved is left out: others accept its requests.
         let address = |node: &ClusterNode| node.clients.to_socket_addrs().ok()?.next().map(Address::Tcp);
-        let addresses = alive.filter_map(|node| Some((NodeNumber(node.number), address(node)?))).collect();
-        Some(Self { placement: Placement::of(cluster)?, addresses })
+        let addresses: BTreeMap<_, _> =
+            alive.filter_map(|node| Some((NodeNumber(node.number), address(node)?))).collect();
+        let primary = cluster.primary().and_then(|node| addresses.get(&NodeNumber(node.number))).copied();
+        let placement = if cluster.mirror.is_some() { None } else { Some(Placement::of(cluster)?) };
+        Some(Self { placement, primary, addresses })
     }
 }
 

@@ -14,7 +14,7 @@ use crate::backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergedKe
 use crate::cli::clock::wall_time;
 use crate::cli::output::{CliError, note};
 use crate::cli::target::Target;
-use crate::client::{ClientOptions, CommandClient, CommandReply};
+use crate::client::{Client, ClientOptions, CommandClient, CommandReply, Operations};
 use crate::config::control::CLOCK_BOUND_AHEAD;
 use crate::message::address::Address;
 use crate::message::description::Cluster;
@@ -59,6 +59,9 @@ pub(super) fn remarks(merged: &MergedKeys, names: &[String]) -> String {
     if outdated_keys > 0 {
         text += &format!("\n{outdated_keys} keys that only outdated replicas have count as removed");
     }
+    if merged.topology.as_ref().is_some_and(|topology| topology.mirror.is_some()) {
+        text += "\nthis is one node of a mirror: the last writes may be missing, or may not have been acknowledged";
+    }
     if uncertain_permille > 0 {
         let share = share(uncertain_permille);
         text +=
@@ -79,6 +82,7 @@ fn begin(origins: &[CellOrigin], names: &[String]) -> Result<Merge, CliError> {
 
 /// A node that answers.
 struct Survivor {
+    address: Address,
     client: CommandClient,
     number: NodeNumber,
     has_values: bool,
@@ -97,7 +101,7 @@ impl Survivor {
         let state = state.filter(|(_, _, topology)| topology.fault().is_none());
         let (number, has_values, topology) =
             state.ok_or("its reply is not understood: use the node's release")?;
-        Ok(Self { client, number, has_values, topology })
+        Ok(Self { address, client, number, has_values, topology })
     }
 
     fn origin(&self) -> CellOrigin {
@@ -136,6 +140,25 @@ impl Survivor {
     }
 }
 
+/// Keeps only the node of a mirror that has the latest changes. A mirror has no tombstones, so a merge with an older
+/// node would bring removed keys back.
+fn keep_latest(nodes: &mut BTreeMap<NodeNumber, Survivor>, options: &ClientOptions) -> Result<(), CliError> {
+    let position = |node: &Survivor| {
+        let own = Client::connect_to(&[node.address], options.clone()).ok()?.cluster().ok()??.mirror?.own;
+        // A witness is in the middle of a copy.
+        (own.standing != "witness" && own.position_term > 0).then_some((
+            own.position_term,
+            own.position,
+            node.number,
+        ))
+    };
+    let nothing =
+        || CliError::NotDone("no node that answers has a complete copy of the mirror's keys".into());
+    let (.., latest) = nodes.values().filter_map(position).max().ok_or_else(nothing)?;
+    nodes.retain(|number, _| *number == latest);
+    Ok(())
+}
+
 /// Merges what the nodes of a cluster hold that still answer, and returns their names too.
 pub(super) fn read_nodes(
     cluster: &Cluster,
@@ -167,6 +190,9 @@ pub(super) fn read_nodes(
     }
     if !target.json {
         failures.iter().for_each(|failure| note(failure));
+    }
+    if cluster.mirror.is_some() {
+        keep_latest(&mut nodes, &options)?;
     }
     let name = |node: &Survivor| {
         node.topology
@@ -229,6 +255,11 @@ pub(super) fn read_directories(
     let names: Vec<String> = directories.iter().map(|path| path.display().to_string()).collect();
     let origins =
         directories.iter().map(|path| origin_of(path, accepts_loss)).collect::<Result<Vec<_>, _>>()?;
+    if directories.len() > 1 && origins.iter().any(CellOrigin::is_of_mirror) {
+        let why = "the members of a mirror keep no record of removed keys, so their directories cannot be merged: name \
+                   only that of the last primary";
+        return Err(CliError::NotDone(why.into()));
+    }
     let (mut merge, mut cells) = (begin(&origins, &names)?, 0);
     let are_alone = origins.iter().all(|origin| matches!(origin, CellOrigin::Alone { .. }));
     let failed = |error: ValuesError| CliError::NotDone(error.to_string());
