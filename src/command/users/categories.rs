@@ -161,6 +161,7 @@ const SUBCOMMANDS: &[(&str, Categories, &[&str])] = &[
             "remove",
             "resume",
             "status",
+            "switch-over",
             "weight",
             "zone",
         ],

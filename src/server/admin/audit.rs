@@ -11,8 +11,8 @@ use crate::server::shared::slow_log::excerpt;
 
 type Command = fn(&mut Context<'_>, &Arguments<'_>) -> Result<(), CommandError>;
 
-const CHANGES_OF_CLUSTER: [&str; 9] =
-    ["cancel", "leave", "pause", "rebalance", "recover", "remove", "resume", "weight", "zone"];
+const CHANGES_OF_CLUSTER: [&str; 10] =
+    ["cancel", "leave", "pause", "rebalance", "recover", "remove", "resume", "switch-over", "weight", "zone"];
 
 /// Runs CLUSTER.
 pub(super) fn cluster(

@@ -10,7 +10,7 @@ use crate::cluster::ring::{lacks, share};
 use crate::cluster::topology::rules::{judge_setting, judge_virtual_nodes};
 use crate::message::description::RingPlan;
 use crate::message::topology::{
-    Denial, MirrorChange, Name, Node, RingMembers, Setting, Topology, TopologyChange,
+    Denial, Mirror, MirrorChange, Name, Node, RingMembers, Setting, Topology, TopologyChange,
 };
 use crate::types::NodeNumber;
 
@@ -99,6 +99,15 @@ impl Topology {
                     return Err(Denial::OutOfBounds(why.into()));
                 };
                 let (node, _) = self.departing(change, name, dead)?;
+                let is_stuck = |mirror: &Mirror| {
+                    mirror.members.contains(&node)
+                        && mirror.primary_node().is_none_or(|it| dead.contains(&it))
+                };
+                if self.mirror.as_deref().is_some_and(is_stuck) {
+                    let why = "nothing was changed: the primary changes the members, and the mirror has none at \
+                               present. Start or replace the dead members, see `annulus cluster status`";
+                    return Err(Denial::OutOfBounds(why.into()));
+                }
                 return Ok(TopologyChange::Mirror(MirrorChange::Leave { node }));
             }
             RingChange::Weight(..) => "the weight of a node",
