@@ -43,6 +43,7 @@ mod options;
 mod page;
 mod plan;
 mod pool;
+mod primary;
 pub(crate) mod process;
 mod random;
 mod rates;

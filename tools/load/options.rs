@@ -104,6 +104,10 @@ pub(crate) struct ServerOptions {
         value_name = "HOST:PORT"
     )]
     pub(crate) targets: Vec<String>,
+    /// Ask the targets, which are nodes of a mirror, for their primary, and connect to that; with --keep-going also to
+    /// its successors.
+    #[arg(long)]
+    pub(crate) primary: bool,
     /// Protocol.
     #[arg(long, value_enum, default_value_t = Protocol::Resp)]
     pub(crate) protocol: Protocol,

@@ -13,6 +13,7 @@ use crate::load::dialect::Dialect;
 use crate::load::distribution::Stream;
 use crate::load::explain::Explainer;
 use crate::load::greeting::connect;
+use crate::load::primary::PrimaryFinder;
 use crate::load::settings::Settings;
 
 /// Pause between two attempts.
@@ -63,8 +64,11 @@ impl<D: Dialect> Reconnector<D> {
         while !over.load(Ordering::Relaxed) {
             self.waiting.extend(self.missing.recv_timeout(PAUSE));
             self.waiting.extend(self.missing.try_iter());
+            let finder = settings.primary.as_ref().filter(|_| !self.waiting.is_empty());
+            let primary = finder.and_then(PrimaryFinder::find);
             for missing in std::mem::take(&mut self.waiting) {
                 let server = &settings.targets[missing.target];
+                let address = primary.unwrap_or(server.address);
                 let made = if over.load(Ordering::Relaxed) {
                     None
                 } else {
@@ -72,7 +76,7 @@ impl<D: Dialect> Reconnector<D> {
                     let (password, follower) = (password.as_deref(), explainer.of(missing.target));
                     let open = || {
                         let mut dialect = self.dialect.clone();
-                        connect(&server.name, server.address, &mut dialect, password, tls.as_ref(), follower)
+                        connect(&server.name, address, &mut dialect, password, tls.as_ref(), follower)
                             .map(|(socket, tap)| (socket, tap, dialect))
                     };
                     match follower {

@@ -20,6 +20,7 @@ use crate::load::keys::{KeyText, TooNarrow};
 use crate::load::mix::{Mix, Operation, Workload};
 use crate::load::objective::{ErrorsMax, Objective};
 use crate::load::options::{ObjectiveOptions, RunOptions, ServerOptions, WorkOptions};
+use crate::load::primary::PrimaryFinder;
 use crate::load::rates::Rates;
 use crate::load::replay::{Preloading, Replay, Speed};
 use crate::load::schedule::Arrivals;
@@ -63,6 +64,8 @@ pub(crate) struct Settings {
     /// The command line for the report, with the options of `--config`.
     pub(crate) arguments: Vec<String>,
     pub(crate) targets: Vec<Target>,
+    /// With `--primary`, finds the address that replaces that of the only target after a failover.
+    pub(crate) primary: Option<PrimaryFinder>,
     pub(crate) protocol: Protocol,
     pub(crate) level: Option<Level>,
     pub(crate) wait: Option<u8>,
@@ -277,7 +280,7 @@ impl RunOptions {
     /// The settings of this load for `servers`.
     pub(crate) fn settings_for(&self, servers: &ServerOptions) -> Result<Settings, Refused> {
         let Self { sending, length, work, search, output, .. } = self;
-        let (targets, Login { user, password, tls }) = servers.resolve()?;
+        let (targets, primary, Login { user, password, tls }) = servers.resolve()?;
         self.check_together(servers)?;
         let Pace { duration, until, mean, rates } = self.pace()?;
         let replay = self.recording()?;
@@ -312,6 +315,7 @@ impl RunOptions {
             is_program: true,
             arguments: Vec::new(),
             targets,
+            primary,
             protocol: servers.protocol,
             level: servers.level,
             wait: servers.wait,
@@ -349,12 +353,16 @@ impl RunOptions {
 }
 
 impl ServerOptions {
-    fn resolve(&self) -> Result<(Vec<Target>, Login), Refused> {
+    fn resolve(&self) -> Result<(Vec<Target>, Option<PrimaryFinder>, Login), Refused> {
         let (targets, login) = resolve(&self.targets, &self.login).map_err(Refused::Targets)?;
         if login.password.is_some() && self.protocol == Protocol::Memcached {
             return Err(Refused::NoPasswords);
         }
-        Ok((targets, login))
+        if !self.primary {
+            return Ok((targets, None, login));
+        }
+        let (finder, primary) = PrimaryFinder::start(&targets, &login).map_err(Refused::Targets)?;
+        Ok((vec![primary], Some(finder), login))
     }
 }
 

@@ -22,6 +22,7 @@ use std::{env, fs, io};
 
 use annulus::cli::Durability;
 use annulus::local::{LocalAddresses, LocalError, Nodes, Plan, free_addresses};
+use annulus::message::topology::ClusterLayout;
 use thiserror::Error;
 
 pub use self::software::Software;
@@ -55,6 +56,8 @@ pub struct Setup {
     pub program: PathBuf,
     /// The number of processes. One node is standalone; several are a cluster with up to three copies of each key.
     pub count: usize,
+    /// The layout of a cluster of Annulus.
+    pub layout: ClusterLayout,
     /// The threads with which each process serves.
     pub workers: usize,
     /// What is saved. A standalone node has a data directory only if this is given.
@@ -103,6 +106,7 @@ impl Setup {
             software,
             program: program.into(),
             count,
+            layout: ClusterLayout::Ring,
             workers: 1,
             durability: None,
             tls: false,
@@ -149,12 +153,11 @@ impl Setup {
         let places: Vec<_> = addresses.chunks_exact(3).enumerate().map(place).collect();
         let targets = addresses.chunks_exact(3).map(|three| three[if self.tls { 2 } else { 0 }]).collect();
         let (program, workers) = (self.program.clone(), self.workers);
-        let layout = annulus::message::topology::ClusterLayout::Ring;
         let plan = Plan {
             program,
             places: places.clone(),
             prefix: "n",
-            layout,
+            layout: self.layout,
             replication_factor: 3,
             workers,
             directory,

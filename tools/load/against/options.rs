@@ -77,6 +77,7 @@ impl RunOptions {
         }
         let servers = ServerOptions {
             targets: options.against.clone(),
+            primary: false,
             protocol: options.against_protocol.unwrap_or(self.servers.protocol),
             level: options.against_level.or(self.servers.level),
             server_pids: options.against_pid.clone(),

@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use annulus::config::ClientTls;
+use annulus::message::topology::ClusterLayout;
 use annulus::tls::Identity;
 use annulus::tls::authority::{Authority, Holder, Validity};
+use annulus_tools::servers::{Servers, Setup};
 use rustix::process::Signal;
 use serde_json::Value;
-use support::harness::{Client, Reply, node};
+use support::harness::{Client, Reply, node, program};
 
 use crate::load::processes::{Baseline, complaint, is_done, load, report, send, wait_until};
 
@@ -128,6 +130,27 @@ fn a_run_that_keeps_going_leaves_the_dead_target_out() {
         );
         assert!(report["failure"].is_null());
     }
+}
+
+#[test]
+fn a_run_goes_to_the_primary_of_a_mirror_and_to_its_successor() {
+    let setup = Setup { layout: ClusterLayout::Mirror, ..Setup::annulus(program("annulus"), 3) };
+    let mut nodes = setup.start().unwrap();
+    let info = |nodes: &Servers, node: usize, field: &str| Client::connect(nodes.address(node)).info(field);
+    let first = (0..3).find(|node| info(&nodes, *node, "mirror_is_primary") == 1).unwrap();
+    let (target, primary) = (nodes.address((first + 1) % 3).to_string(), nodes.address(first).to_string());
+    let arguments = ["--primary", "--keep-going", "--duration", "5s", "--rate", "200", "--connections", "6"];
+    let output = std::thread::scope(|scope| {
+        let run = scope.spawn(|| load(&target, &arguments));
+        wait_until("the load has begun", || info(&nodes, first, "keyspace_misses") > 20);
+        nodes.kill(first).unwrap();
+        let is_served = |node: usize| info(&nodes, node, "keyspace_misses") > 20;
+        wait_until("the successor has the load", || (0..3).filter(|node| *node != first).any(is_served));
+        run.join().unwrap()
+    });
+    assert_eq!((output.status.code(), &report(&output)["load"]["target"]), (Some(4), &primary.into()));
+    let alone = Baseline::node(&[]);
+    assert!(complaint(&load(&alone.address, &["--primary"])).contains("is no node of a mirror"));
 }
 
 #[test]
