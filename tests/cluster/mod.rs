@@ -29,6 +29,7 @@ mod machine_clocks;
 mod memory;
 mod messages;
 mod metrics;
+mod mirror_operations;
 mod moves;
 mod mutated;
 pub(crate) mod nodes;

@@ -15,7 +15,7 @@ use crate::cluster::moves::{fill, kill_and_wait};
 use crate::cluster::nodes::Cluster;
 
 /// Runs `annulus cluster`; returns its exit code and all that it has printed.
-fn run_at(target: SocketAddr, line: &str) -> (i32, String) {
+pub(crate) fn run_at(target: SocketAddr, line: &str) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_annulus"));
     command.arg("cluster").args(line.split(' ')).args(["--target", &target.to_string()]);
     let output = command.output().unwrap();
@@ -27,17 +27,17 @@ fn run(cluster: &Cluster, node: usize, line: &str) -> (i32, String) {
 }
 
 #[track_caller]
-fn exits(cluster: &Cluster, node: usize, line: &str, code: i32) -> String {
+pub(crate) fn exits(cluster: &Cluster, node: usize, line: &str, code: i32) -> String {
     let (exited, said) = run(cluster, node, line);
     assert_eq!(exited, code, "{line}: {said}");
     said
 }
 
-fn status(cluster: &Cluster, node: usize) -> Value {
+pub(crate) fn status(cluster: &Cluster, node: usize) -> Value {
     serde_json::from_str(&exits(cluster, node, "status --json", 0)).unwrap()
 }
 
-fn problems(health: &Value) -> Vec<&str> {
+pub(crate) fn problems(health: &Value) -> Vec<&str> {
     health["problems"]
         .as_array()
         .unwrap()
@@ -47,7 +47,7 @@ fn problems(health: &Value) -> Vec<&str> {
 }
 
 /// The reply of a node's HTTP endpoint.
-fn get(cluster: &Cluster, node: usize, path: &str) -> String {
+pub(crate) fn get(cluster: &Cluster, node: usize, path: &str) -> String {
     let log = cluster.log(node);
     let address = log.rsplit("http://").next().and_then(|rest| rest.split('/').next()).unwrap();
     let mut stream = TcpStream::connect(address).unwrap();

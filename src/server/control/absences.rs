@@ -106,6 +106,7 @@ impl Absences {
 mod tests {
     use super::*;
     use crate::cluster::topology::rules::tests::{join, join_request, topology};
+    use crate::message::topology::Mirror;
 
     const LIMIT: Duration = Duration::from_secs(60);
 
@@ -138,5 +139,23 @@ mod tests {
         absences.note(&BTreeSet::new(), at(91));
         absences.note(&dead, at(92));
         assert!(removed(&absences, &five, 100).is_empty(), "they were back meanwhile");
+    }
+
+    #[test]
+    fn a_mirror_removes_spare_nodes_and_keeps_three_members() {
+        let (dead, mut absences) = (BTreeSet::from([2, 4].map(NodeNumber)), Absences::default());
+        absences.note(&dead, Timestamp(1));
+        let removed = |members: &[u16], leaving: &[u16]| {
+            let set = |nodes: &[u16]| nodes.iter().copied().map(NodeNumber).collect();
+            let mirror = Mirror { members: set(members), leaving: set(leaving), ..Mirror::default() };
+            let topology = Topology { mirror: Some(Box::new(mirror)), ..cluster(5) };
+            absences
+                .removal(&topology, &dead, LIMIT, Timestamp(1).after(LIMIT))
+                .map(|(names, _)| names.concat())
+        };
+        assert_eq!(removed(&[1, 2, 3, 4, 5], &[]).as_deref(), Some("n2"));
+        assert_eq!(removed(&[1, 2, 3, 4, 5], &[2]).as_deref(), Some("n4"));
+        assert_eq!(removed(&[1, 2, 3], &[]).as_deref(), Some("n4"));
+        assert_eq!([removed(&[1, 2, 3, 4], &[2]), removed(&[1, 2, 4], &[])], [None, None]);
     }
 }

@@ -1,5 +1,6 @@
 //! The effect of each command on a topology, and the commands that are denied.
 
+mod mirror_changes;
 mod ring_changes;
 
 use super::*;
