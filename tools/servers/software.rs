@@ -144,8 +144,10 @@ impl Servers {
             Software::Annulus if self.count() > 1 => {
                 // A node that has just joined may still lack a link to another one.
                 let others = running.clone().count().saturating_sub(1);
-                let is_linked =
-                    |cluster: Cluster| cluster.nodes.iter().filter(|other| other.links > 0).count() >= others;
+                let is_linked = |cluster: Cluster| {
+                    cluster.mirror.is_some()
+                        || cluster.nodes.iter().filter(|other| other.links > 0).count() >= others
+                };
                 self.whole().is_some() && running.all(|node| self.describe(node).is_some_and(is_linked))
             }
             Software::Redis if self.count() > 1 => {
