@@ -2,8 +2,8 @@
 //! topology log is found through any node that it connects to.
 //!
 //! Invariant: each record contains its length. Decoding skips unknown records and stops at a truncated one. An address
-//! is unverified: the node connects to it, and the other end identifies itself. A joining process gets no addresses, but a
-//! record that tells whether the cluster is a mirror.
+//! is unverified: the node connects to it, and the other end identifies itself. A joining process gets no addresses,
+//! but a record that tells whether the cluster is a mirror.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
