@@ -29,6 +29,8 @@ mod machine_clocks;
 mod memory;
 mod messages;
 mod metrics;
+mod mirror_operations;
+mod mirror_passing;
 mod moves;
 mod mutated;
 pub(crate) mod nodes;
