@@ -24,6 +24,9 @@ pub const PRIMARY_SILENCE_MAX: Duration = Duration::from_millis(500);
 /// so that they try other nodes.
 pub const ISOLATION_MAX: Duration = Duration::from_secs(3);
 
+/// A primary hands over if one of its workers has stood still for so much longer than a program may run.
+pub const WORKER_STUCK_MIN: Duration = Duration::from_secs(10);
+
 /// The pause before a follower connects to its primary again.
 pub const RECONNECT_PAUSE: Duration = Duration::from_millis(25);
 

@@ -18,7 +18,7 @@ const LENGTH_BYTES: usize = 8;
 /// A heartbeat, which a follower's answer repeats.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Beat {
-    /// When it was sent, by the primary's clock that counts suspension.
+    /// When it was sent, by the primary's monotonic clock.
     pub sent: Timestamp,
     /// The time of the primary's store.
     pub time: WallTime,

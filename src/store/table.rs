@@ -255,7 +255,20 @@ impl Table {
         visit: impl FnOnce(&mut dyn Iterator<Item = (Token, &Cell)>) + 't,
     ) {
         self.let_others_run();
-        let shard = self.lock(index).read();
+        self.visit_locked(&self.lock(index).read(), visit);
+    }
+
+    /// The same, unless the shard is being written; returns whether it was visited.
+    pub(super) fn try_for_each(
+        &self,
+        index: usize,
+        visit: impl FnOnce(&mut dyn Iterator<Item = (Token, &Cell)>),
+    ) -> bool {
+        self.let_others_run();
+        self.lock(index).try_read().map(|shard| self.visit_locked(&shard, visit)).is_some()
+    }
+
+    fn visit_locked(&self, shard: &Shard, visit: impl FnOnce(&mut dyn Iterator<Item = (Token, &Cell)>)) {
         self.journal.note_all_seen();
         // SAFETY: the table is neither changed nor dropped while the shared lock is held, which outlives `visit`.
         let cells = unsafe { shard.iter().map(|bucket| &bucket.as_ref().0) };

@@ -31,7 +31,7 @@ pub(super) fn consistency(context: &mut Context<'_>, arguments: &Arguments<'_>) 
     match arguments.len() {
         1 => reply::bulk(context.out.bytes(), context.session.context.level.name().as_bytes()),
         2 => {
-            context.session.context.level = level_named(&arguments[1])?;
+            context.session.set_level(level_named(&arguments[1])?);
             reply::ok(context.out.bytes());
         }
         _ => return Err(CommandError::Arity),

@@ -174,9 +174,8 @@ impl Engine {
     /// The level is `all`, and a member is missing.
     #[cold]
     pub(crate) fn require_level(&mut self, level: Level) -> Result<(), CommandError> {
-        let Some((in_step, members)) = self.shared.mirror.as_ref().map(MirrorHandle::members_in_step) else {
-            return Ok(());
-        };
+        let mirror = self.shared.mirror.as_ref().filter(|_| self.shared.store.journal().is_on());
+        let Some((in_step, members)) = mirror.map(MirrorHandle::members_in_step) else { return Ok(()) };
         match level {
             Level::All if in_step < members => return Err(Failure::Refused(Cause::TooFewReachable).into()),
             Level::All => self.named_level = Some(level),
@@ -184,6 +183,13 @@ impl Engine {
             Level::One | Level::Quorum => {}
         }
         Ok(())
+    }
+
+    /// In a mirror, has the next output wait for all changes so far, because it tells of some of them.
+    pub(crate) fn await_changes_in_mirror(&self) {
+        if self.shared.mirror.is_some() {
+            self.shared.store.journal().note_all_seen();
+        }
     }
 
     /// The limit of what a connection queues for its transaction. In a cluster, that travels as one request.

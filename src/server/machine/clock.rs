@@ -28,10 +28,10 @@ impl Clock {
     }
 
     /// Monotonic time that goes on while the machine is suspended, as that of a lease must. It has another origin
-    /// than [`now`](Self::now), and is never 0.
+    /// than [`now`](Self::now).
     #[inline]
     pub(crate) fn uptime(&self) -> Timestamp {
-        simulate!(_ => self.now().after(std::time::Duration::from_secs(3600)));
+        simulate!(_ => self.now());
         #[cfg(target_os = "linux")]
         let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
         #[cfg(not(target_os = "linux"))]

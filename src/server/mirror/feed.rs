@@ -4,8 +4,9 @@
 //! group can be made, and enter the stream before the group that is open then, so the groups that follow complete them.
 //! A copy therefore needs no backlog, and ends under any rate of writes that the follower can apply.
 
+use std::time::Duration;
+
 use crate::config::mirror::{BEHIND_BYTES_MAX, COPY_PAGE_BYTES, QUEUED_BYTES_MAX};
-use crate::durability::SnapshotSizes;
 use crate::protocol::handshake::Handshake;
 use crate::protocol::mirror::{FollowerState, KeptGroups, ToFollower, ToPrimary, decode_streamed};
 use crate::protocol::record::Record;
@@ -15,7 +16,7 @@ use crate::server::mirror::history::History;
 use crate::server::mirror::link::StreamEnd;
 use crate::server::net::link::LinkError;
 use crate::store::Records;
-use crate::types::{NodeNumber, ProcessId, Timestamp, Token, TokenSpan};
+use crate::types::{NodeNumber, ProcessId, Timestamp, Token};
 
 /// What a feed does next.
 #[derive(PartialEq, Eq, Debug)]
@@ -36,6 +37,8 @@ pub(super) struct Feed {
     pub(super) process_id: ProcessId,
     pub(super) end: StreamEnd,
     step: Step,
+    /// Whether the next shard of a copy was locked just now.
+    is_hindered: bool,
     /// The last group that the follower has, or was sent; `None` until that is decided.
     sent: Option<u64>,
     pub(super) state: Option<FollowerState>,
@@ -45,7 +48,16 @@ pub(super) struct Feed {
 impl Feed {
     pub(super) const fn new(theirs: &Handshake, end: StreamEnd, now: Timestamp) -> Self {
         let (node, process_id) = (theirs.node, theirs.process_id);
-        Self { node, process_id, end, step: Step::AwaitsHello, sent: None, state: None, heard_at: now }
+        Self {
+            node,
+            process_id,
+            end,
+            step: Step::AwaitsHello,
+            is_hindered: false,
+            sent: None,
+            state: None,
+            heard_at: now,
+        }
     }
 
     /// The term that the follower has named, until it is answered.
@@ -66,9 +78,11 @@ impl Feed {
         self.sent == Some(history.position().number) && matches!(self.step, Step::Copies(_) | Step::Streams)
     }
 
-    /// Whether it can go on without an event.
-    pub(super) fn has_more(&self) -> bool {
-        self.end.is_readable() || self.is_copying() && self.end.queued_bytes() == 0
+    /// How soon it can go on without an event, if at all.
+    pub(super) fn pause(&self) -> Option<Duration> {
+        let copies = self.is_copying() && self.end.queued_bytes() == 0;
+        let is_hindered = self.is_hindered && !self.end.is_readable();
+        (self.end.is_readable() || copies).then(|| Duration::from_millis(is_hindered.into()))
     }
 
     /// Reads the follower's messages.
@@ -116,10 +130,13 @@ impl Feed {
                 None => self.begin_copy(history),
             },
             &Step::Copies(first) if self.is_at_end(history) && self.end.queued_bytes() < QUEUED_BYTES_MAX => {
-                let (store, mut page) = (&host.shared.store, Records::default());
-                let bytes = SnapshotSizes::of(store).page.max(COPY_PAGE_BYTES);
-                let (next, _) =
-                    store.record_page(TokenSpan { first, last: Token(u64::MAX) }, bytes, &mut page);
+                // Waiting for a shard that a long script holds would stop the heartbeats.
+                let mut page = Records::default();
+                let next = host.shared.store.record_shards(first, COPY_PAGE_BYTES, &mut page);
+                self.is_hindered = next == Some(first);
+                if self.is_hindered {
+                    return;
+                }
                 let until = last.number + 1;
                 seeded_bug!(CopyEndsWithLastPage => let until = last.number);
                 self.queue_cells(host, &ToFollower::Page { next: next.map(|next| next.0), until }, &page);

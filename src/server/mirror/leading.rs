@@ -3,11 +3,12 @@
 //! Invariants: no group is made before the lease of an earlier primary has ended, and none after this node has learnt
 //! of a later term. Only a commit of this term releases replies. The bytes that are not committed are bounded.
 
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use crate::cluster::mirror::Tally;
 use crate::config::mirror::{
-    BEAT_INTERVAL, BEHIND_BYTES_MAX, COPY_DELAY, DIGEST_INTERVAL, ISOLATION_MAX, LEASE_WAIT,
+    BEAT_INTERVAL, BEHIND_BYTES_MAX, COPY_DELAY, DIGEST_INTERVAL, ISOLATION_MAX, LEASE, LEASE_WAIT,
     PRIMARY_SILENCE_MAX, QUEUED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
 };
 use crate::message::topology::{Mirror, Standing};
@@ -17,7 +18,7 @@ use crate::server::mirror::Host;
 use crate::server::mirror::feed::Feed;
 use crate::server::mirror::history::History;
 use crate::server::net::link::LinkError;
-use crate::server::shared::mirror::FollowerStatus;
+use crate::server::shared::mirror::{FollowerStatus, Lease};
 use crate::types::{NodeNumber, Timestamp};
 
 pub(super) struct Leading {
@@ -31,6 +32,8 @@ pub(super) struct Leading {
     pub(super) committed: Option<u64>,
     pub(super) feeds: Vec<Feed>,
     beat: Beat,
+    /// When the leases of the latest heartbeats end, by the monotonic clock and by the uptime.
+    lease_ends: VecDeque<(Timestamp, Timestamp)>,
     digest_at: Timestamp,
     next_shard: usize,
 }
@@ -48,6 +51,7 @@ impl Leading {
             committed: None,
             feeds: Vec::new(),
             beat: Beat::default(),
+            lease_ends: VecDeque::new(),
             digest_at: now.after(DIGEST_INTERVAL),
             next_shard: fastrand::usize(..1 << 16),
         }
@@ -63,11 +67,8 @@ impl Leading {
     /// When it must be attended to without an event.
     pub(super) fn due_at(&self, now: Timestamp) -> Timestamp {
         let opens_at = self.begun_at.map_or(self.chosen_at.after(LEASE_WAIT), |_| Timestamp(u64::MAX));
-        if self.feeds.iter().any(Feed::has_more) {
-            now
-        } else {
-            opens_at.min(self.beat.sent.after(BEAT_INTERVAL))
-        }
+        let feeds = self.feeds.iter().filter_map(Feed::pause).map(|pause| now.after(pause));
+        feeds.fold(opens_at.min(self.beat.sent.after(BEAT_INTERVAL)), Ord::min)
     }
 
     /// Whether no majority has answered for so long that clients should look elsewhere.
@@ -119,7 +120,7 @@ impl Leading {
         for feed in &self.feeds {
             let state = feed.state.filter(|state| state.held <= history.position().number);
             seeded_bug!(LeaseFromAnswer => let state = state.map(|it| FollowerState {
-                beat: Beat { sent: feed.heard_at, ..it.beat }, ..it }));
+                beat: Beat { sent: self.beat.sent.min(feed.heard_at), ..it.beat }, ..it }));
             state.into_iter().for_each(|state| self.tally.note(feed.node, state));
         }
         if now >= self.beat.sent.after(BEAT_INTERVAL) {
@@ -128,7 +129,12 @@ impl Leading {
         self.commit(host, history);
         if self.committed.is_some() {
             let (until, time) = self.tally.lease(self.beat);
-            host.mirror().set_lease(until, time);
+            let beat = self.lease_ends.iter().find(|(end, _)| *end <= until);
+            host.mirror().set_lease(beat.map_or(Lease::default(), |&(_, until_uptime)| Lease {
+                until,
+                until_uptime,
+                time,
+            }));
         }
         if history.position().term < self.term {
             self.send(host, history);
@@ -142,6 +148,8 @@ impl Leading {
 
     fn send_beat(&mut self, host: &Host, mirror: &Mirror, now: Timestamp) {
         self.beat = Beat { sent: now, time: host.advance_time() };
+        self.lease_ends.retain(|(end, _)| *end > now);
+        self.lease_ends.push_front((now.after(LEASE), host.clock.uptime().after(LEASE)));
         // Heartbeats do not pile up behind a socket that takes nothing.
         for feed in self.feeds.iter_mut().filter(|feed| feed.end.queued_bytes() < 4 * QUEUED_BYTES_MAX) {
             feed.end.queue(&ToFollower::Beat(self.beat), &[]);
@@ -159,8 +167,8 @@ impl Leading {
             return;
         }
         (self.digest_at, self.next_shard) = (now.after(DIGEST_INTERVAL), self.next_shard + 1);
-        let (span, digest) =
-            host.shared.store.digest_shard(self.next_shard, || _ = history.cut(host, self.term));
+        let cut = || _ = history.cut(host, self.term);
+        let Some((span, digest)) = host.shared.store.digest_shard(self.next_shard, cut) else { return };
         host.shared.saving.wake();
         self.each_feed(|feed| {
             feed.send(history)?;

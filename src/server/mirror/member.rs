@@ -27,8 +27,8 @@ use crate::server::mirror::succession::{Abdication, change_of_members};
 use crate::server::shared::cluster::ClusterSnapshot;
 use crate::server::shared::messages::ToControl;
 use crate::server::shared::mirror::handover::LeftFiles;
-use crate::server::shared::mirror::{MemberStatus, PrimaryAddress, WorkerRole};
-use crate::types::{Timestamp, WallTime};
+use crate::server::shared::mirror::{Lease, MemberStatus, PrimaryAddress, WorkerRole};
+use crate::types::Timestamp;
 
 enum Part {
     /// The topology log does not have this process yet, so the highest term is not known.
@@ -94,7 +94,7 @@ impl Member {
     pub(super) fn attend(&mut self, host: &Host, registry: &Registry) -> Timestamp {
         let snapshot = host.cluster.snapshot();
         // A wait for a lease must begin after the choice was known.
-        let now = host.clock.uptime();
+        let now = host.clock.now();
         let process = snapshot.topology.process_of(host.cluster.own.node).filter(|_| snapshot.admitted);
         let Some((mirror, process)) = snapshot.topology.mirror.as_deref().zip(process) else {
             return self.retire(host, now);
@@ -161,7 +161,7 @@ impl Member {
     }
 
     fn end_term(&mut self, host: &Host) {
-        host.mirror().set_lease(Timestamp::default(), WallTime::default());
+        host.mirror().set_lease(Lease::default());
         match &mut self.part {
             Part::Leading(leading, _) => self.part = Part::Sealed(leading.term),
             Part::Following(following) => {
@@ -198,6 +198,7 @@ impl Member {
             host.shared.saving.wake();
             host.mirror().handover.set_primary(false, host.journal());
             host.shared.store.set_memory_ceiling(None);
+            host.mirror().set_members_in_step(0, 0);
             self.part = Part::Idle;
         }
         let is_free = matches!(self.part, Part::Idle | Part::Sealed(_));

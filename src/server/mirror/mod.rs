@@ -126,7 +126,7 @@ impl Mirroring {
                 if event.token().0 >= LISTENERS { callers.note(event) } else { member.note(event) }
             }
             if callers.has_work() {
-                let now = host.clock.uptime();
+                let now = host.clock.now();
                 for Welcomed { stream, theirs } in callers.attend(now, poll.registry(), &host.cluster) {
                     let token = Token(FEEDS + usize::from(theirs.node.0));
                     if theirs.purpose == Purpose::Pass {
@@ -138,7 +138,7 @@ impl Mirroring {
             }
             let due_at = member.attend(host, poll.registry());
             drop(member);
-            idle = Duration::from_nanos(due_at.nanos_since(host.clock.uptime()));
+            idle = Duration::from_nanos(due_at.nanos_since(host.clock.now()));
         }
         Ok(())
     }

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use crate::config::mirror::{DRAIN_MAX, MEMBERS_MAX};
+use crate::config::mirror::{DRAIN_MAX, MEMBERS_MAX, WORKER_STUCK_MIN};
 use crate::message::topology::{Mirror, MirrorChange, Succession};
 use crate::seeded_bug::seeded_bug;
 use crate::server::mirror::Host;
@@ -44,6 +45,9 @@ impl Abdication {
         let leaves = mirror.leaving.contains(&own) && mirror.changing.is_none();
         let must_go =
             leaves || mirror.switch_over.is_some() || host.cluster.is_told_to_stop.load(Ordering::Relaxed);
+        let stuck_after = host.shared.settings.program_time_max().saturating_add(WORKER_STUCK_MIN);
+        let must_go =
+            must_go || Duration::from_nanos(now.nanos_since(host.mirror().oldest_turn())) > stuck_after;
         let is_sick = host.journal().is_full();
         if !must_go && !is_sick || leading.committed.is_none() {
             return None;

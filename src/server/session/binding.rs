@@ -1,7 +1,7 @@
 //! A session's place in a mirror: whether its requests run on this node as on the primary.
 
 use crate::server::session::Session;
-use crate::types::Timestamp;
+use crate::types::{Level, Timestamp};
 
 /// Where the requests of a session run that need the primary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +37,11 @@ impl Session {
     /// Whether each request must pass the gate of a mirror. Such a session is not plain.
     #[inline]
     pub(crate) const fn is_gated(&self) -> bool {
-        !matches!(self.binding, Binding::Needless | Binding::Bound)
+        match self.binding {
+            Binding::Needless => false,
+            // Its requests are refused while a member is missing.
+            Binding::Bound => matches!(self.context.level, Level::All),
+            _ => true,
+        }
     }
 }

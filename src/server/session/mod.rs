@@ -256,6 +256,11 @@ impl Session {
         if self.stage == Stage::None { Origin::Client } else { Origin::Transaction }
     }
 
+    pub(crate) fn set_level(&mut self, level: Level) {
+        self.context.level = level;
+        self.update_plain();
+    }
+
     pub(crate) fn select(&mut self, database: Space) {
         self.database = database;
         self.update_plain();
@@ -355,7 +360,7 @@ impl Session {
         // The reply to RESET itself may have to be skipped.
         self.set_replies(if self.replies == Replies::SkipThis { self.replies } else { Replies::All });
         self.resp = RespVersion::Two;
-        self.context.level = Level::default();
+        self.set_level(Level::default());
         self.name = Box::default();
         self.monitoring.is_monitor = false;
     }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::message::topology::{GroupPosition, MirrorChange, Standing};
+use crate::server::machine::clock::Clock;
 use crate::server::net::mailbox::Mailbox;
 use crate::server::shared::messages::ToWorker;
 use crate::types::{NodeNumber, ProcessId, Timestamp, WallTime};
@@ -37,6 +38,16 @@ pub(crate) struct PrimaryAddress {
     pub(crate) process_id: ProcessId,
     /// Its address for other nodes.
     pub(crate) peers: SocketAddr,
+}
+
+/// How long a primary may answer reads by itself. The default has ended.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Lease {
+    /// Its end by the monotonic clock, and by the one that goes on while the machine is suspended.
+    pub(crate) until: Timestamp,
+    pub(crate) until_uptime: Timestamp,
+    /// The latest time of the store that it covers.
+    pub(crate) time: WallTime,
 }
 
 /// What a primary knows of a connected follower.
@@ -69,8 +80,11 @@ pub(crate) struct MirrorHandle {
     role_changes: AtomicU64,
     /// The number of changes that each worker has carried out.
     adopted: Box<[AtomicU64]>,
-    /// When the lease ends by the clock that counts suspension, and the latest time of the store that it covers.
+    /// When each worker has last done its housekeeping, in nanoseconds since the start.
+    turned_at: Box<[AtomicU64]>,
+    /// The parts of the [`Lease`].
     lease_until_ns: AtomicU64,
+    lease_uptime_ns: AtomicU64,
     lease_time_ms: AtomicU64,
     /// Whether this follower's store is that of some position, so that it may answer reads at `one`.
     pub(crate) is_readable: AtomicBool,
@@ -109,7 +123,9 @@ impl MirrorHandle {
             role: Mutex::default(),
             role_changes: AtomicU64::new(0),
             adopted: (0..workers).map(|_| AtomicU64::new(0)).collect(),
+            turned_at: (0..workers).map(|_| AtomicU64::new(0)).collect(),
             lease_until_ns: AtomicU64::new(0),
+            lease_uptime_ns: AtomicU64::new(0),
             lease_time_ms: AtomicU64::new(0),
             is_readable: AtomicBool::new(false),
             is_durable: AtomicBool::new(false),
@@ -197,15 +213,26 @@ impl MirrorHandle {
         self.adopted.iter().all(|adopted| adopted.load(Ordering::Acquire) == self.role_changes())
     }
 
-    /// Whether no other node can have become the primary by `now`, or will begin before the store's `time`.
+    pub(crate) fn note_turn(&self, worker: usize, now: Timestamp) {
+        self.turned_at[worker].store(now.0, Ordering::Relaxed);
+    }
+
+    /// When the worker that has been silent for the longest time was last heard of.
+    pub(crate) fn oldest_turn(&self) -> Timestamp {
+        Timestamp(self.turned_at.iter().map(|at| at.load(Ordering::Relaxed)).min().unwrap_or(0))
+    }
+
+    /// Whether no other node can have become the primary by now, or will begin before the store's `time`.
     #[inline]
-    pub(crate) fn has_lease(&self, now: Timestamp, time: WallTime) -> bool {
-        now.0 < self.lease_until_ns.load(Ordering::SeqCst)
+    pub(crate) fn has_lease(&self, clock: Clock, time: WallTime) -> bool {
+        clock.now().0 < self.lease_until_ns.load(Ordering::SeqCst)
+            && clock.uptime().0 < self.lease_uptime_ns.load(Ordering::SeqCst)
             && time.0 <= self.lease_time_ms.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn set_lease(&self, until: Timestamp, time: WallTime) {
+    pub(crate) fn set_lease(&self, Lease { until, until_uptime, time }: Lease) {
         self.lease_time_ms.store(time.0, Ordering::SeqCst);
+        self.lease_uptime_ns.store(until_uptime.0, Ordering::SeqCst);
         self.lease_until_ns.store(until.0, Ordering::SeqCst);
     }
 

@@ -45,14 +45,14 @@ impl SlowLog {
         self.added - own.count() as u64..self.added
     }
 
-    /// Adds the wait for the disk to those of these entries that are still there.
-    pub(crate) fn add_disk(&mut self, numbers: Range<u64>, disk_us: u64) {
+    /// Adds a wait, and the `note` that describes it, to those of these entries that are still there.
+    pub(crate) fn add_wait(&mut self, numbers: Range<u64>, wait_us: u64, note: impl Fn(u64) -> Vec<u8>) {
         let first = self.added - self.entries.len() as u64;
         for number in numbers.start.max(first)..numbers.end {
             let entry = &mut self.entries[(number - first) as usize];
             self.held_bytes -= entry.held_bytes();
-            entry.duration_us += disk_us;
-            entry.arguments.push(disk_note(disk_us));
+            entry.duration_us += wait_us;
+            entry.arguments.push(note(wait_us));
             self.held_bytes += entry.held_bytes();
         }
     }
@@ -74,6 +74,11 @@ impl SlowLog {
 /// The last argument of an entry whose reply has waited for the disk. Clients of Redis expect no further field.
 pub(crate) fn disk_note(disk_us: u64) -> Vec<u8> {
     format!("... (disk: {disk_us} us)").into_bytes()
+}
+
+/// The same in a mirror, whose replies wait for a majority of the members and their disks.
+pub(crate) fn followers_note(wait_us: u64) -> Vec<u8> {
+    format!("... (followers: {wait_us} us)").into_bytes()
 }
 
 /// The arguments of a command, truncated for an entry.

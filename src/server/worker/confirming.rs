@@ -41,9 +41,10 @@ impl Confirming {
             return;
         };
         let (store, levels) = (&engine.shared.store, [named, Some(session.context.level)]);
-        let has_lease = || mirror.has_lease(engine.time.uptime(), store.time());
+        let has_lease = || mirror.has_lease(engine.time, store.time());
         seeded_bug!(ReadWithoutLease => return);
-        if levels.contains(&Some(Level::All)) {
+        // The gate names the level of a session at `all` for those of its requests that need the primary.
+        if named == Some(Level::All) {
             store.journal().begin_group();
             let (client, until) = (ConnectionId { slot, session: session.id }, engine.now.after(WAIT_MIN));
             self.for_all.push(ForAll { client, group: store.journal().last(), until });

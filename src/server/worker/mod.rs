@@ -341,6 +341,7 @@ impl Worker {
                 None => Frees::Nothing,
             },
         };
+        engine.shared.mirror.iter().for_each(|mirror| mirror.note_turn(self.index, engine.now));
         self.housekeeping.keep(engine, connections, frees);
         connections.renew_waiters(engine, peers.get_mut().as_deref());
         self.acceptors.iter_mut().for_each(Acceptor::try_again);

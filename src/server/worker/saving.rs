@@ -19,7 +19,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::execute::native;
 use crate::server::session::ConnectionId;
 use crate::server::session::readiness::Readiness;
-use crate::server::shared::slow_log::{disk_note, shown};
+use crate::server::shared::slow_log::{disk_note, followers_note, shown};
 use crate::server::shared::until_saved::UntilSaved;
 use crate::server::worker::batch::{Kind, Request};
 use crate::server::worker::connection::{BySession, Connection};
@@ -186,7 +186,9 @@ impl Connections {
         }
         self.release_output(engine, client);
         let Some(Waiting { read_at, held_at, counted, .. }) = requests else { return };
-        let (ran_ns, disk_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
+        let (ran_ns, waited_ns) = (held_at.nanos_since(read_at), engine.now.nanos_since(held_at));
+        // In a mirror the wait is one for other replicas.
+        let disk_ns = if engine.shared.mirror.is_some() { 0 } else { waited_ns };
         if self.tracer.is_some() {
             self.trace_step(
                 client,
@@ -194,7 +196,13 @@ impl Connections {
             );
         }
         let flush_ns = engine.time.now().nanos_since(engine.now);
-        let timing = Timing { queue_ns: 0, local_ns: ran_ns, replicas_ns: ran_ns, disk_ns, flush_ns };
+        let timing = Timing {
+            queue_ns: 0,
+            local_ns: ran_ns,
+            replicas_ns: ran_ns + waited_ns - disk_ns,
+            disk_ns,
+            flush_ns,
+        };
         self.held
             .counted
             .drain(..counted)
@@ -219,7 +227,8 @@ impl Connections {
     /// Adds the wait to the slow log: to the entries of these requests, or as one entry for all of them.
     fn log_wait(&mut self, engine: &mut Engine, slot: Option<usize>, requests: &Waiting) {
         let disk_us = engine.now.nanos_since(requests.held_at) / 1000;
-        engine.slow_log.add_disk(requests.logged.clone(), disk_us);
+        let note = if engine.shared.mirror.is_some() { followers_note } else { disk_note };
+        engine.slow_log.add_wait(requests.logged.clone(), disk_us, note);
         let Some((operation, key_bytes)) = requests.about else { return };
         let key = self.held.keys.drain(..key_bytes.min(SLOW_ARGUMENT_BYTES_MAX));
         let Some(client) = slot.filter(|_| requests.logged.is_empty()).map(|slot| &self.slab[slot]) else {
@@ -227,7 +236,7 @@ impl Connections {
         };
         let words = || {
             let (name, key) = (operation_name(operation.into()), shown(&key.collect::<Vec<u8>>(), key_bytes));
-            [name.into(), key, disk_note(disk_us)].into_iter().filter(|word| !word.is_empty()).collect()
+            [name.into(), key, note(disk_us)].into_iter().filter(|word| !word.is_empty()).collect()
         };
         engine.peer = client.peer;
         log_if_slow(engine, &client.session, operation, disk_us, words);

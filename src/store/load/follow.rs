@@ -77,14 +77,33 @@ impl Store {
     }
 
     /// The tokens and the digest of a shard, whose number is taken modulo the number of shards. `while_locked` runs
-    /// before any of its cells can change.
-    pub fn digest_shard(&self, shard: usize, while_locked: impl FnOnce()) -> (TokenSpan, u64) {
+    /// before any of its cells can change. `None` if the shard is being written, which may take long.
+    pub fn digest_shard(&self, shard: usize, while_locked: impl FnOnce()) -> Option<(TokenSpan, u64)> {
         let (shard, mut digest) = (shard % self.table.shards(), 0);
-        self.table.for_each(shard, |cells| {
+        let is_read = self.table.try_for_each(shard, |cells| {
             while_locked();
             digest = cells.fold(0, |digest, (token, cell)| and_cell(digest, token, cell));
         });
-        (TokenSpan { first: self.table.first_token(shard), last: self.table.last_token(shard) }, digest)
+        is_read.then(|| {
+            (TokenSpan { first: self.table.first_token(shard), last: self.table.last_token(shard) }, digest)
+        })
+    }
+
+    /// Adds the cells from `first` on to `records`, a whole shard at a time, until these have `bytes_max` bytes or a
+    /// shard is being written. Returns the first token that was not read; `None` at the end of the ring.
+    pub fn record_shards(&self, first: Token, bytes_max: usize, records: &mut Records) -> Option<Token> {
+        let unread = (self.table.shard_of(first)..self.table.shards()).find(|shard| {
+            records.bytes() >= bytes_max
+                || !self.table.try_for_each(*shard, |cells| {
+                    for (_, cell) in cells {
+                        records.push_shared(
+                            &Record::Stored { key: cell.key(), cell: describe(cell) },
+                            cell.shareable(),
+                        );
+                    }
+                })
+        });
+        unread.map(|shard| self.table.first_token(shard))
     }
 
     /// The same digest for any tokens, in a store that does not change meanwhile.

@@ -32,7 +32,7 @@ pub(crate) fn greet(session: &mut Session, out: &mut Output, input: &[u8]) {
     let preamble = input.first_chunk::<PREAMBLE_BYTES>().expect("it was parsed as one");
     let greeting = match decode_preamble(*preamble) {
         Ok(preamble) => {
-            session.context.level = preamble.level.unwrap_or_default();
+            session.set_level(preamble.level.unwrap_or_default());
             Some(Greeting::Welcome { authentication_required: !session.is_authenticated() })
         }
         Err(ProtocolError { field: Field::ProtocolVersion, .. }) => {

@@ -109,6 +109,11 @@ impl Connections {
         }
         for slot in mem::take(&mut self.channels.deliveries.written) {
             if let Some(output) = self.slab.get_mut(slot).and_then(|connection| connection.output.take()) {
+                let is_tracking = self.slab[slot].session.tracking().is_some();
+                if is_tracking || self.channels.tracking.is_recipient(slot) {
+                    engine.await_changes_in_mirror();
+                    self.hold(engine, slot);
+                }
                 self.send_unless_held(engine, slot, output);
                 self.settle(engine, slot);
             }

@@ -72,23 +72,26 @@ impl Ran<'_> {
         match (need, session.binding()) {
             (Need::Nothing, _) => Verdict::Runs,
             (Need::AnyStore, _) if is_readable => Verdict::Runs,
+            (_, Binding::Bound) => match engine.require_level(level) {
+                Ok(()) => Verdict::Runs,
+                Err(error) => self.refuse_at_gate(engine, session, output, request, error),
+            },
             (_, Binding::Refused(until)) if engine.now < until => {
-                self.refuse_without_primary(engine, session, output, request);
-                Verdict::Refused
+                self.refuse_at_gate(engine, session, output, request, CommandError::NoPrimary)
             }
             _ => Verdict::Stops,
         }
     }
 
     #[cold]
-    fn refuse_without_primary(
+    fn refuse_at_gate(
         &self,
         engine: &mut Engine,
         session: &mut Session,
         output: &mut Output,
         request: &Request,
-    ) {
-        let mut error = CommandError::NoPrimary;
+        mut error: CommandError,
+    ) -> Verdict {
         engine.recorder.error(error.kind(), None);
         if let Kind::Command(id) = request.kind {
             let arguments = self.arguments(request);
@@ -100,6 +103,7 @@ impl Ran<'_> {
         if session.end_command() {
             refuse(self.dialect(request, session.resp), "", &error, output.bytes());
         }
+        Verdict::Refused
     }
 }
 

@@ -101,7 +101,10 @@ pub(super) fn release(engine: &mut Engine, slot: usize, session: &mut Session, o
         return;
     };
     let (held, out) = (mem::take(&mut client.held), output.bytes());
-    let Some(recipient) = client.recipient.clone() else { return encode(&held, session, false, out) };
+    let Some(recipient) = client.recipient.clone() else {
+        engine.await_changes_in_mirror();
+        return encode(&held, session, false, out);
+    };
     if recipient.is_gone.load(Ordering::Relaxed) {
         let takes_pushes = session.resp == RespVersion::Three && !session.closing;
         let Some(tracking) = session.tracking_mut() else { return };

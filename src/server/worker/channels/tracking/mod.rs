@@ -35,6 +35,11 @@ pub(super) struct WorkerTracking {
 }
 
 impl WorkerTracking {
+    /// Whether other clients redirect their invalidations to this connection.
+    pub(super) fn is_recipient(&self, slot: usize) -> bool {
+        self.recipients.contains_key(&slot)
+    }
+
     /// Has all workers search for the recipient that a query names; returns the query if it names none.
     pub(super) fn search(&mut self, engine: &Engine, mut asked: ChannelRequest) -> Option<ChannelRequest> {
         let ChannelQuery::Track(tracking, search) = &mut asked.query else { return Some(asked) };
