@@ -11,10 +11,10 @@ use crate::cluster::moves::{assert_full, fill, kill_and_wait};
 use crate::cluster::nodes::{Cluster, joining, name};
 use crate::cluster::operating::{exits, get, problems, status};
 
-const KEYS: usize = 200;
+pub(super) const KEYS: usize = 200;
 
 /// A mirror that has settled, with keys.
-fn mirror(count: usize, more: &[&str]) -> Cluster {
+pub(super) fn mirror(count: usize, more: &[&str]) -> Cluster {
     let cluster = Cluster::start_with_options(count, &[&["--layout", "mirror"], more].concat());
     settle(&cluster, 0);
     fill(&mut cluster.resp(primary(&cluster, 0)), KEYS, 10);
@@ -22,12 +22,12 @@ fn mirror(count: usize, more: &[&str]) -> Cluster {
 }
 
 #[track_caller]
-fn settle(cluster: &Cluster, node: usize) {
+pub(super) fn settle(cluster: &Cluster, node: usize) {
     exits(cluster, node, "wait --timeout 30", 0);
 }
 
 /// The primary as a node knows it, once there is one.
-fn primary(cluster: &Cluster, node: usize) -> usize {
+pub(super) fn primary(cluster: &Cluster, node: usize) -> usize {
     let mut found = None;
     wait_until("there is a primary", || {
         let primary = cluster.resp(node).info_text("mirror_primary");
@@ -38,13 +38,13 @@ fn primary(cluster: &Cluster, node: usize) -> usize {
 }
 
 /// The primary of three nodes, and the two others.
-fn roles(cluster: &Cluster) -> [usize; 3] {
+pub(super) fn roles(cluster: &Cluster) -> [usize; 3] {
     let primary = primary(cluster, 0);
     [0, 1, 2].map(|after| (primary + after) % 3)
 }
 
 #[track_caller]
-fn has_all_keys(cluster: &Cluster, node: usize) {
+pub(super) fn has_all_keys(cluster: &Cluster, node: usize) {
     assert_full(&mut cluster.resp(primary(cluster, node)), KEYS, 10);
 }
 

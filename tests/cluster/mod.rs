@@ -29,6 +29,7 @@ mod machine_clocks;
 mod memory;
 mod messages;
 mod metrics;
+mod mirror_data;
 mod mirror_operations;
 mod mirror_passing;
 mod moves;

@@ -1,0 +1,166 @@
+//! The keys of a mirror under failovers, restarts and copies, and what its levels wait for.
+
+use std::thread;
+
+use annulus::client::Operations;
+use annulus::types::Level;
+use rustix::process::Signal;
+use support::harness::{Client, Reply, request, wait_until};
+
+use crate::cluster::mirror_operations::{has_all_keys, mirror, primary, roles, settle};
+use crate::cluster::nodes::Cluster;
+
+fn call(client: &mut Client, line: &str) -> Reply {
+    client.call(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// The sum of a field of INFO over all nodes.
+fn total(cluster: &Cluster, field: &str) -> u64 {
+    (0..cluster.nodes.len()).map(|node| cluster.resp(node).info(field)).sum()
+}
+
+/// Waits until the own store of each node answers this read as the primary does.
+#[track_caller]
+fn agree(cluster: &Cluster, read: &str) {
+    let expected = call(&mut cluster.resp(0), read);
+    for node in 0..cluster.nodes.len() {
+        wait_until(read, || call(&mut cluster.resp(node), &format!("AT one {read}")) == expected);
+    }
+}
+
+/// Increments a counter through a node until the connection ends; returns the last value that was acknowledged.
+fn count_until_closed(mut client: Client) -> i64 {
+    let mut last = 0;
+    while client.try_send(&request(&["INCR", "counter"]))
+        && let Some(Reply::Integer(value)) = client.next_reply()
+    {
+        assert!(last == 0 || value == last + 1, "{value} follows {last}");
+        last = value;
+    }
+    last
+}
+
+#[test]
+fn a_killed_primary_takes_no_acknowledged_write_with_it() {
+    for durability in ["none", "interval", "always"] {
+        let mut cluster = mirror(3, &["--durability", durability]);
+        for _ in 0..2 {
+            let [old, follower, _] = roles(&cluster);
+            let (client, mut watcher) = (cluster.resp(old), cluster.resp(old));
+            call(&mut watcher, "SET counter 0");
+            let counting = thread::spawn(move || count_until_closed(client));
+            wait_until("it counts", || matches!(call(&mut watcher, "STRLEN counter"), Reply::Integer(2..)));
+            cluster.nodes[old].signal(Signal::KILL);
+            let acknowledged = counting.join().unwrap();
+            let found = call(&mut cluster.resp(follower), "INCRBY counter 0");
+            assert!(
+                [acknowledged, acknowledged + 1].map(Reply::Integer).contains(&found),
+                "{found:?}, {acknowledged}"
+            );
+            cluster.nodes[old].exit();
+            cluster.restart(old);
+            settle(&cluster, old);
+            agree(&cluster, "GET counter");
+        }
+        has_all_keys(&cluster, 0);
+        assert_eq!(total(&cluster, "mirror_differences"), 0);
+    }
+}
+
+#[test]
+fn a_primary_that_was_stalled_undoes_its_own_writes_without_a_copy() {
+    let cluster = mirror(3, &[]);
+    let [old, follower, _] = roles(&cluster);
+    let (mut stalled, copies) = (cluster.resp(old), total(&cluster, "mirror_copies"));
+    call(&mut stalled, "MSET changed before removed before");
+    cluster.nodes[old].signal(Signal::STOP);
+    stalled.send(
+        &[request(&["MSET", "changed", "lost", "added", "lost"]), request(&["DEL", "removed"])].concat(),
+    );
+    wait_until("another node is the primary", || primary(&cluster, follower) != old);
+    assert_eq!(call(&mut cluster.resp(follower), "SET later kept"), Reply::ok());
+    cluster.nodes[old].signal(Signal::CONT);
+    assert_eq!(stalled.next_reply(), None, "a write that no other member has is acknowledged");
+    settle(&cluster, old);
+    let kept =
+        Reply::List(vec![Reply::bulk("before"), Reply::Null, Reply::bulk("before"), Reply::bulk("kept")]);
+    assert_eq!(call(&mut cluster.resp(old), "MGET changed added removed later"), kept);
+    agree(&cluster, "MGET changed added removed later");
+    assert_eq!(total(&cluster, "mirror_copies"), copies);
+}
+
+#[test]
+fn a_copy_beside_writes_of_all_kinds_ends_with_the_same_store() {
+    let mut cluster = mirror(3, &["--durability", "interval"]);
+    let mut writer = cluster.resp(primary(&cluster, 0));
+    let script = "for i = 1, 20000 do redis.call('SET', 'bulk' .. i, string.rep('v', 500)) end";
+    assert_eq!(writer.call(&["EVAL", script, "0"]), Reply::Null);
+    cluster.add(3, &[]);
+    let mut round = 0;
+    while cluster.resp(3).info_text("mirror_standing").as_deref() != Some("whole") {
+        round += 1;
+        let lines = [
+            format!("RPUSH list{} {round:0200}", round % 7),
+            format!("HSET hash {round} {round:0100}"),
+            format!("DEL bulk{}", round * 13),
+            format!("SET brief{round} v PX 20"),
+            format!("APPEND bulk{} {round:02000}", round % 50),
+        ];
+        // The new member's seal may close no connection.
+        lines.iter().for_each(|line| assert!(!matches!(call(&mut writer, line), Reply::Error(_)), "{line}"));
+    }
+    wait_until("it is a member", || cluster.resp(3).info("mirror_members") == 4);
+    wait_until("the brief keys are gone", || call(&mut writer, "KEYS brief*") == Reply::List(Vec::new()));
+    for read in ["HGETALL hash", "LRANGE list1 0 -1", "MGET bulk1 bulk13 bulk26 bulk20000"] {
+        agree(&cluster, read);
+    }
+    wait_until("all have as many keys", || {
+        (0..4).all(|node| call(&mut cluster.resp(node), "AT one DBSIZE") == call(&mut writer, "DBSIZE"))
+    });
+    assert_eq!(total(&cluster, "mirror_differences"), 0);
+}
+
+#[test]
+fn all_members_that_die_at_once_come_back_whole_from_their_files() {
+    let mut cluster = mirror(3, &["--durability", "always"]);
+    let mut client = cluster.resp(0);
+    let script = client.call(&["SCRIPT", "LOAD", "return 7"]);
+    let Reply::Bulk(hash) = script else { panic!("{script:?}") };
+    for line in ["SELECT 3", "SET gone v", "FLUSHDB", "SET kept v"] {
+        assert_eq!(call(&mut client, line), Reply::ok());
+    }
+    cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
+    cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+    (0..3).for_each(|node| cluster.restart(node));
+    settle(&cluster, 0);
+    has_all_keys(&cluster, 0);
+    let mut client = cluster.resp(1);
+    assert_eq!(client.call(&[&b"EVALSHA"[..], &hash, b"0"]), Reply::Integer(7));
+    call(&mut client, "SELECT 3");
+    assert_eq!(call(&mut client, "KEYS *"), Reply::List(vec![Reply::bulk("kept")]));
+    assert!(!(0..3).any(|node| cluster.log(node).contains("may be lost")));
+}
+
+#[test]
+fn the_level_all_needs_every_member_and_wait_counts_the_followers() {
+    let cluster = mirror(3, &[]);
+    let [primary, follower, _] = roles(&cluster);
+    let (mut client, mut strict) = (cluster.resp(primary), cluster.resp(primary));
+    let mut native = cluster.native(primary, Level::All);
+    call(&mut strict, "CONSISTENCY all");
+    wait_until("all are in step", || call(&mut client, "WAIT 2 0") == Reply::Integer(2));
+    assert_eq!(call(&mut strict, "SET k 1"), Reply::ok());
+    assert_eq!(call(&mut cluster.resp(follower), "AT one GET k"), Reply::bulk("1"));
+    assert!(call(&mut client, "AT quorum DURABLE SET k 2").error().contains("durab"));
+    cluster.nodes[follower].signal(Signal::KILL);
+    wait_until("all is refused", || {
+        let mut client = cluster.resp(primary);
+        client.send(&request(&["AT", "all", "GET", "k"]));
+        matches!(client.next_reply(), Some(Reply::Error(_)))
+    });
+    assert!(call(&mut strict, "SET k 2").error().starts_with("UNAVAILABLE"));
+    assert!(native.get(b"k").is_err());
+    assert_eq!(call(&mut strict, "CONSISTENCY quorum"), Reply::ok());
+    assert_eq!(call(&mut client, "AT linearizable GET k"), Reply::bulk("1"));
+    assert_eq!(call(&mut client, "WAIT 2 0"), Reply::Integer(1));
+}
