@@ -258,7 +258,7 @@ fn long_pipelines_and_values_pass_in_order_and_a_slow_reader_costs_the_follower_
     slow.send(&line("GET big").repeat(16));
     let buffered = |mut client: Client| client.info("buffered_bytes");
     wait_until("the primary has to keep the replies", || buffered(mirror.direct()) > 1 << 20);
-    assert!(buffered(mirror.passed()) < 1 << 20);
+    (0..100).for_each(|_| assert!(buffered(mirror.passed()) < 1 << 20));
     (0..16).for_each(|_| assert!(slow.reply() == Reply::bulk(&value)));
 }
 
@@ -343,6 +343,28 @@ fn without_a_primary_a_pipeline_waits_once_and_is_refused_and_an_operator_is_ans
     watcher.send(&lines(&["MULTI", "INCR key", "EXEC", "GET key"]));
     let [.., executed, value] = [(); 4].map(|()| watcher.reply());
     assert!(!matches!(executed, Reply::List(_)) && value == Reply::Null, "{executed:?}, {value:?}");
+}
+
+#[test]
+fn a_primary_without_a_majority_answers_an_operator_while_it_removes_expired_keys() {
+    let mirror = Mirror::start(&[]);
+    let (mut writer, mut operators) = (mirror.direct(), [(); 4].map(|()| mirror.direct()));
+    for key in 1..=200 {
+        assert_eq!(call(&mut writer, &format!("SET {key} value PX {}", 20 * key)), Reply::ok());
+    }
+    [mirror.follower, mirror.other].iter().for_each(|node| mirror.cluster.nodes[*node].signal(Signal::STOP));
+    writer.send(&line("INCR counter"));
+    thread::scope(|scope| {
+        let unanswered = scope.spawn(move || writer.rest());
+        wait_until("the primary gives up", || {
+            for operator in &mut operators {
+                assert_eq!(call(operator, "PING"), Reply::Simple("PONG".into()));
+                operator.info("connected_clients");
+            }
+            unanswered.is_finished()
+        });
+        assert_eq!(unanswered.join().unwrap(), b"");
+    });
 }
 
 /// Pops through the node `through` in pipelines, and stops the node `stopped` meanwhile. Every element must have

@@ -178,6 +178,7 @@ impl Connections {
     /// Writes `output` to a connection, and keeps the unsent rest.
     #[inline]
     pub(super) fn send(&mut self, engine: &mut Engine, slot: usize, output: Box<Output>) {
+        self.spare_unbound(engine, slot);
         self.hold(engine, slot);
         self.send_unless_held(engine, slot, output);
     }

@@ -234,6 +234,7 @@ impl Intake {
         if let Some(pause) = pause {
             self.asked.push(begin_pause(engine, slot, connection, *pause));
         }
+        connections.spare_unbound(engine, slot);
         connections.hold_requests(engine, &ran, stopped_at);
         let connection = &mut connections.slab[slot];
         let rest = stopped_at.unwrap_or(consumed);

@@ -20,6 +20,7 @@ use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::Event;
 use crate::server::net::stream::Stream;
 use crate::server::session::ConnectionId;
+use crate::server::session::binding::Binding;
 use crate::server::session::passed::Credentials;
 use crate::server::session::readiness::Readiness;
 use crate::server::shared::mirror::WorkerRole;
@@ -113,6 +114,15 @@ impl Connections {
             Readiness::PassedOn => self.forward(engine, slot, space),
             Readiness::AwaitsSession => self.receive_session(engine, slot, space),
             _ => {}
+        }
+    }
+
+    /// Keeps the replies of an unbound session from waiting for changes that this thread has made for others, such as
+    /// the removal of expired keys. A primary without a majority would never commit those.
+    #[inline]
+    pub(super) fn spare_unbound(&self, engine: &Engine, slot: usize) {
+        if matches!(self.slab[slot].session.binding(), Binding::Unbound | Binding::Refused(_)) {
+            let _ = engine.shared.store.journal().take_awaited();
         }
     }
 
