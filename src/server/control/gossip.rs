@@ -88,9 +88,10 @@ impl Reach {
         Self { connectivity: Connectivity::new(own), next_at: Timestamp::default() }
     }
 
-    /// Checks from time to time which live nodes the workers reach, and reports those that they miss.
+    /// Checks from time to time which live nodes the workers reach, and reports those that they miss. The workers of a
+    /// mirror have no links.
     pub(super) fn attend(&mut self, core: &mut Core, now: Timestamp) {
-        if now < self.next_at || !core.admitted {
+        if now < self.next_at || !core.admitted || core.shared.mirror.is_some() {
             return;
         }
         self.next_at = now.after(REACH_INTERVAL);
