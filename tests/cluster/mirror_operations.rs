@@ -1,10 +1,10 @@
 //! What clients and operators are told about a mirror, and the commands that change its primary and its members.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use annulus::client::{ClusterClient, Operations};
 use rustix::process::Signal;
-use support::harness::{Reply, wait_until};
+use support::harness::{Client, Process, Reply, wait_until};
 
 use crate::cli::annulus;
 use crate::cluster::moves::{assert_full, fill, kill_and_wait};
@@ -50,7 +50,7 @@ fn has_all_keys(cluster: &Cluster, node: usize) {
 
 /// The exit code and the errors of a node that must not start.
 fn refusal(command: &mut Command) -> (Option<i32>, String) {
-    let output = command.stderr(std::process::Stdio::piped()).output().unwrap();
+    let output = command.stderr(Stdio::piped()).output().unwrap();
     (output.status.code(), String::from_utf8(output.stderr).unwrap())
 }
 
@@ -100,6 +100,7 @@ fn the_status_the_routes_and_the_metrics_name_the_primary_and_what_is_missing() 
     assert_eq!(get(&cluster, second, "/key?key=key:1").matches("\"answers\": true").count(), 3);
     exits(&cluster, second, &format!("ok-to-stop {}", name(first)), 0);
     exits(&cluster, second, "ok-to-stop n1 n2", 3);
+    assert!(!cluster.log(first).contains("do not reach each other"), "only the workers of a ring have links");
 
     kill_and_wait(&mut cluster, first, second);
     wait_until("another one is the primary", || {
@@ -130,7 +131,7 @@ fn a_node_of_the_other_layout_is_refused_and_one_without_a_layout_adopts_it() {
     assert!(exits(&ring, 0, "switch-over", 1).contains("this cluster is a ring"));
     assert!(get(&ring, 0, "/primaryz").contains(" 200 "));
     let (seed, directory) = (cluster.peer(0), cluster.directory.join("n2"));
-    cluster.nodes.push(support::harness::Process::spawn(&mut joining(seed, &directory)));
+    cluster.nodes.push(Process::spawn(joining(seed, &directory).stderr(Stdio::null())));
     exits(&cluster, 0, "wait n2 --timeout 30", 0);
     assert_eq!(problems(&status(&cluster, 1)["health"]), ["members_even"]);
     cluster.nodes[1].signal(Signal::TERM);
@@ -257,6 +258,59 @@ fn a_mirror_that_waits_for_a_dead_member_goes_on_when_its_loss_is_accepted() {
 }
 
 #[test]
+fn a_sixth_node_is_a_spare_that_does_not_vote_and_takes_a_seat_that_is_free() {
+    let mut cluster = Cluster::start_with_options(5, &["--layout", "mirror"]);
+    cluster.add(5, &[]);
+    exits(&cluster, 5, "wait --timeout 30", 0);
+    let spare = status(&cluster, 0)["nodes"][5].clone();
+    assert_eq!((&spare["role"], &spare["votes"]), (&"spare".into(), &false.into()));
+    exits(&cluster, 0, "ok-to-stop n1 n2 n6", 0);
+    exits(&cluster, 0, "ok-to-stop n1 n2 n3", 3);
+    exits(&cluster, 0, "leave n1 n2 n3 --wait --timeout 60", 0);
+    (0..3).for_each(|node| assert_eq!(cluster.nodes[node].exit().0, Some(0)));
+    wait_until("three members vote", || {
+        let shown = status(&cluster, 5);
+        problems(&shown["health"]).is_empty() && (0..3).all(|node| shown["nodes"][node]["votes"] == true)
+    });
+}
+
+#[test]
+fn the_directory_of_one_member_is_restored_or_becomes_a_new_mirror() {
+    let mut cluster = mirror(3, &["--durability", "interval"]);
+    let [first, second, _] = roles(&cluster);
+    cluster.nodes.iter().for_each(|node| node.signal(Signal::KILL));
+    cluster.nodes.iter_mut().for_each(|node| _ = node.exit());
+    let [own, other] = [first, second].map(|node| cluster.directory.join(name(node)).display().to_string());
+    let empty = Process::start(&[]);
+    let target = empty.address.to_string();
+    let merged = annulus(&["restore", &own, &other, "--target", &target]);
+    assert!(String::from_utf8_lossy(&merged.stderr).contains("cannot be merged"), "{merged:?}");
+    let restored = annulus(&["restore", &own, "--target", &target]);
+    assert!(restored.status.success(), "{restored:?}");
+    assert_full(&mut Client::connect(empty.address), KEYS, 10);
+    assert!(
+        annulus(&["cluster", "recover", "--force-new-cluster", "--yes", "--data-dir", &own]).status.success()
+    );
+    cluster.restart(first);
+    settle(&cluster, first);
+    has_all_keys(&cluster, first);
+    assert_eq!(cluster.resp(first).info("mirror_members"), 1);
+}
+
+#[test]
+fn the_settings_of_the_cluster_hold_in_a_mirror() {
+    let cluster = mirror(3, &[]);
+    exits(&cluster, 0, "settings value-max 1KiB --wait", 0);
+    exits(&cluster, 0, "settings durability interval --wait --timeout 30", 0);
+    for node in 0..3 {
+        let mut client = cluster.resp(node);
+        assert_eq!(client.info_text("durability").as_deref(), Some("interval"));
+        assert_eq!(client.call(&["SET", "k", &"v".repeat(1024)]), Reply::ok());
+        assert!(matches!(client.call(&["APPEND", "k", "v"]), Reply::Error(_)), "through {node}");
+    }
+}
+
+#[test]
 fn the_cluster_client_goes_to_the_primary_and_to_its_successor() {
     let mut cluster = mirror(3, &[]);
     let [first, second, third] = roles(&cluster);
@@ -272,11 +326,11 @@ fn the_cluster_client_goes_to_the_primary_and_to_its_successor() {
     settle(&cluster, first);
     exits(&cluster, first, &format!("switch-over {}", name(third)), 0);
     exits(&cluster, first, "wait --timeout 30", 0);
-    // The client asks for the primary at most four times a second.
-    (0..3).for_each(|_| {
+    for _ in 0..3 {
+        // The client asks for the primary at most four times a second.
         std::thread::sleep(std::time::Duration::from_millis(150));
         writes_without(&cluster, &[]);
-    });
+    }
     assert!(writes_without(&cluster, &[first]));
     settle(&cluster, third);
     kill_and_wait(&mut cluster, third, first);
