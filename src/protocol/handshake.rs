@@ -184,7 +184,14 @@ mod tests {
     fn an_introduction_comes_back_as_it_was_and_what_is_none_is_refused() {
         let refusals =
             [LinkRefusal::Version, LinkRefusal::Cluster, LinkRefusal::Node, LinkRefusal::OtherProcess];
-        let said = [Purpose::Hello, Purpose::Control, Purpose::Join, Purpose::Welcome];
+        let said = [
+            Purpose::Hello,
+            Purpose::Control,
+            Purpose::Join,
+            Purpose::Follow,
+            Purpose::Pass,
+            Purpose::Welcome,
+        ];
         let purposes = said.into_iter().chain(refusals.map(Purpose::Refused));
         for purpose in purposes {
             let handshake = Handshake {

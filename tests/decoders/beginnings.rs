@@ -11,7 +11,10 @@ use annulus::message::peer::{
     Cell, Content, OperationId, Promise, ReplicaRefusal, ReplicaRequest, ReplicaResponse, ReplicaResult,
     ReplicaTask, Room, Supersession,
 };
-use annulus::message::topology::{Denial, JoinRequest, ProtocolVersions, Setting, Topology, TopologyChange};
+use annulus::message::topology::{
+    ClusterLayout, Denial, GroupPosition, JoinRequest, MemberProcess, MemberReport, MirrorChange,
+    ProtocolVersions, Setting, Standing, Succession, Topology, TopologyChange,
+};
 use annulus::message::{Condition, Envelope, ExpiryChange, Outcome, Refusal, Reply, Request, RequestId};
 use annulus::protocol::chunk::chunk_head;
 use annulus::protocol::client::{RequestBatchWriter, encode_request, encode_response};
@@ -35,7 +38,13 @@ pub(crate) fn inputs() -> Vec<(&'static str, Vec<Vec<u8>>)> {
         ("peer_chunks", chunks()),
         ("gossip", gossip()),
         ("control", control()),
-        ("metadata", vec![metadata()]),
+        (
+            "metadata",
+            vec![
+                metadata(a_snapshot(ClusterLayout::Ring), entries()),
+                metadata(a_snapshot(ClusterLayout::Mirror), entries_of_mirror()),
+            ],
+        ),
         ("openings", openings()),
         ("glob_pattern", patterns()),
         ("numbers", numbers()),
@@ -101,8 +110,9 @@ fn gossip() -> Vec<Vec<u8>> {
     inputs
 }
 
-fn a_snapshot() -> Snapshot {
-    let topology = Topology::new(ClusterId(7), 8, annulus::config::settings(3, Some(1)));
+fn a_snapshot(layout: ClusterLayout) -> Snapshot {
+    let mut topology = Topology::new(ClusterId(7), 8, annulus::config::settings(3, Some(1)));
+    topology.mirror = (layout == ClusterLayout::Mirror).then(Box::default);
     let founded = PersistentState::founding(
         topology,
         JoinRequest { previous_number: None, replaces: false, ..an_entrance() },
@@ -143,15 +153,30 @@ fn entries() -> Vec<LogEntry> {
     (2..).zip(changes).map(entry).collect()
 }
 
-fn metadata() -> Vec<u8> {
+fn entries_of_mirror() -> Vec<LogEntry> {
+    let (term, node) = (1, NodeNumber(1));
+    let process = MemberProcess { node, incarnation: Incarnation(1) };
+    let (position, standing) = (GroupPosition { term, number: 9 }, Standing::Witness { has_files: true });
+    let changes = [
+        MirrorChange::Report {
+            term,
+            process,
+            report: MemberReport { position, standing, time: WallTime(5) },
+        },
+        MirrorChange::Opened { term },
+        MirrorChange::Doubt { term, process, doubts: true },
+        MirrorChange::SwitchOver { term, to: Some(node) },
+        MirrorChange::Seal { term, succession: Succession::default(), toggles: Some(NodeNumber(2)) },
+        MirrorChange::Leave { node },
+    ];
+    let changes = changes.map(|change| Change::Topology(TopologyChange::Mirror(change)));
+    (2..).zip(changes).map(|(index, change)| LogEntry { term: 2, index, change }).collect()
+}
+
+fn metadata(snapshot: Snapshot, entries: Vec<LogEntry>) -> Vec<u8> {
     let name = "n1".parse().expect("a name");
-    let persistent_state = PersistentState {
-        term: 2,
-        vote: Some(NodeNumber(1)),
-        commit: 3,
-        snapshot: a_snapshot(),
-        entries: entries(),
-    };
+    let persistent_state =
+        PersistentState { term: 2, vote: Some(NodeNumber(1)), commit: 3, snapshot, entries };
     let whole = encode_metadata(
         &Metadata { name, number: NodeNumber(1), clock_bound: WallTime(5), persistent_state },
         1,
@@ -184,19 +209,26 @@ fn control() -> Vec<Vec<u8>> {
     let clocks = ClockReadings { machine: WallTime(2), in_use: Some(WallTime(3)) };
     let time = ClockMessage { asked_at: Timestamp(1), clocks: Some(clocks) };
     let denied = ChangeResponse::Denied(Denial::NameTaken("n1".parse().expect("a name")));
+    let other_layout = Denial::OtherLayout(ClusterLayout::Mirror, "a rebalance".into());
     let said = [
         ControlMessage::Gossip(vec![1, 2, 3]),
         message(MessageKind::Append, entries(), None),
-        message(MessageKind::Snapshot, vec![], Some(a_snapshot())),
+        message(MessageKind::Snapshot, vec![], Some(a_snapshot(ClusterLayout::Ring))),
+        message(MessageKind::Append, entries_of_mirror(), None),
+        message(MessageKind::Snapshot, vec![], Some(a_snapshot(ClusterLayout::Mirror))),
         message(MessageKind::Vote, vec![], None),
         ControlMessage::Request { id: 0, command: Box::new(TopologyChange::Join(an_entrance())) },
         ControlMessage::Request { id: 0, command: Box::new(TopologyChange::Remove { node: NodeNumber(2) }) },
-        ControlMessage::Response { id: 0, response: Box::new(ChangeResponse::Done(a_snapshot().topology)) },
+        ControlMessage::Response {
+            id: 0,
+            response: Box::new(ChangeResponse::Done(a_snapshot(ClusterLayout::Ring).topology)),
+        },
         ControlMessage::Response {
             id: 0,
             response: Box::new(ChangeResponse::NotLeader("127.0.0.1:7500".parse().expect("an address"))),
         },
         ControlMessage::Response { id: 0, response: Box::new(denied) },
+        ControlMessage::Response { id: 0, response: Box::new(ChangeResponse::Denied(other_layout)) },
         ControlMessage::Time(time),
         ControlMessage::Received { permille: 300 },
         ControlMessage::FindKey { id: 1, key: b"key".to_vec() },
@@ -356,6 +388,8 @@ fn openings() -> Vec<Vec<u8>> {
         encode_greeting(Greeting::Welcome { authentication_required: true }).to_vec(),
         encode_greeting(Greeting::VersionUnsupported { spoken: 1 }).to_vec(),
         handshake(Purpose::Hello),
+        handshake(Purpose::Follow),
+        handshake(Purpose::Pass),
         handshake(Purpose::Welcome),
         handshake(Purpose::Refused(LinkRefusal::OtherProcess)),
     ]

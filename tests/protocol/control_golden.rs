@@ -1,14 +1,17 @@
-//! Pins the bytes of control messages and of a node's metadata, as `peer_golden` does for messages about keys.
+//! Pins the bytes of control messages, of handshakes and of a node's metadata, as `peer_golden` does for messages
+//! about keys.
 
 use annulus::message::consensus::{
     Change, LogEntry, Message, MessageKind as RaftKind, Metadata, PersistentState, Role, Snapshot, VoterSet,
 };
 use annulus::message::control::{ChangeResponse, ClockMessage, ClockReadings, ControlMessage, Needs};
 use annulus::message::topology::{
-    Denial, JoinRequest, Lineage, NodeState, ProtocolVersions, Rebalance, RingMembers, Setting, Settings,
-    Topology, TopologyChange,
+    ClusterLayout, Denial, GroupPosition, JoinRequest, Lineage, MemberProcess, MemberReport, Mirror,
+    MirrorChange, NodeState, ProtocolVersions, Rebalance, Reign, RingMembers, Setting, Settings, Standing,
+    Succession, Topology, TopologyChange,
 };
 use annulus::protocol::control::{decode_control, encode_control};
+use annulus::protocol::handshake::{Handshake, Purpose, decode_handshake, encode_handshake};
 use annulus::protocol::metadata::{decode_metadata, encode_metadata};
 use annulus::types::{ClusterId, Epoch, Incarnation, NodeNumber, ProcessId, Timestamp, WallTime, Zone};
 
@@ -259,4 +262,100 @@ fn what_version_15_adds() {
     let bytes = postcard::to_stdvec(&topology).expect("it can be written");
     assert!(hex(&bytes).ends_with("01 03 03 01 01 00"), "{}", hex(&bytes));
     assert_eq!(postcard::from_bytes(&bytes), Ok(topology));
+}
+
+#[test]
+fn the_changes_that_version_18_adds() {
+    let mirror_change_is = |change, golden| change_is(TopologyChange::Mirror(change), golden);
+    let (term, node) = (5, NodeNumber(2));
+    let process = MemberProcess { node, incarnation: Incarnation(4) };
+    let succession = Succession { prefers: Some(node), avoids: None };
+    mirror_change_is(
+        MirrorChange::Seal { term, succession, toggles: Some(NodeNumber(3)) },
+        "10 00 00 00 42 00 00 00 00 00 00 00 16 00 05 01 02 00 01 03",
+    );
+    for (standing, golden) in [
+        (Standing::Whole, "11 00 00 00 42 00 00 00 00 00 00 00 16 01 05 02 04 03 09 00 07"),
+        (
+            Standing::Witness { has_files: true },
+            "12 00 00 00 42 00 00 00 00 00 00 00 16 01 05 02 04 03 09 01 01 07",
+        ),
+        (Standing::Forgetful, "11 00 00 00 42 00 00 00 00 00 00 00 16 01 05 02 04 03 09 02 07"),
+    ] {
+        let report =
+            MemberReport { position: GroupPosition { term: 3, number: 9 }, standing, time: WallTime(7) };
+        mirror_change_is(MirrorChange::Report { term, process, report }, golden);
+    }
+    mirror_change_is(MirrorChange::Opened { term }, "0B 00 00 00 42 00 00 00 00 00 00 00 16 02 05");
+    mirror_change_is(
+        MirrorChange::Doubt { term, process, doubts: true },
+        "0E 00 00 00 42 00 00 00 00 00 00 00 16 03 05 02 04 01",
+    );
+    mirror_change_is(
+        MirrorChange::SwitchOver { term, to: Some(node) },
+        "0D 00 00 00 42 00 00 00 00 00 00 00 16 04 05 01 02",
+    );
+    mirror_change_is(MirrorChange::Leave { node }, "0B 00 00 00 42 00 00 00 00 00 00 00 16 05 02");
+    let denied = ChangeResponse::Denied(Denial::OtherLayout(ClusterLayout::Mirror, "x".into()));
+    control_is(
+        ControlMessage::Response { id: 7, response: Box::new(denied) },
+        "0D 00 00 00 43 00 00 00 07 00 00 00 03 20 01 01 78",
+    );
+}
+
+#[test]
+fn the_state_that_version_18_adds() {
+    let bytes_of = |topology: &Topology| {
+        let bytes = postcard::to_stdvec(topology).expect("it can be written");
+        assert_eq!(postcard::from_bytes(&bytes).as_ref(), Ok(topology));
+        hex(&bytes)
+    };
+    // Only the first byte, the version, differs in what version 17 has too.
+    let earlier = bytes_of(&Topology { protocol: 17, ..topology() }).replacen("11", "12", 1);
+    assert_eq!(bytes_of(&Topology { protocol: 18, ..topology() }), format!("{earlier} 00"));
+    let [one, two, three] = [1, 2, 3].map(NodeNumber);
+    let reign =
+        |node, is_open| Reign { process: MemberProcess { node, incarnation: Incarnation(4) }, is_open };
+    let position = GroupPosition { term: 3, number: 9 };
+    let mirror = Mirror {
+        term: 5,
+        members: [one, two].into(),
+        primary: Some(reign(one, false)),
+        last_primary: Some(reign(two, true)),
+        waits_out_lease: true,
+        succession: Succession { prefers: None, avoids: Some(two) },
+        reports: [(one, MemberReport { position, standing: Standing::Whole, time: WallTime(7) })].into(),
+        doubts: [two].into(),
+        switch_over: Some(Succession { prefers: Some(two), avoids: None }),
+        changing: Some(three),
+        leaving: [three].into(),
+        has_opened: true,
+        lost_in: 2,
+    };
+    let golden = "01 05 02 01 02 01 01 04 00 01 02 04 01 01 00 01 02 01 01 03 09 00 07 01 02 01 01 02 00 01 03 01 03 \
+                  01 02";
+    let topology = Topology { protocol: 18, mirror: Some(Box::new(mirror)), ..topology() };
+    assert_eq!(bytes_of(&topology), format!("{earlier} {golden}"));
+}
+
+#[test]
+fn handshakes() {
+    let process_id = ProcessId(0x0102.try_into().expect("not zero"));
+    for (purpose, number) in [
+        (Purpose::Hello, "00"),
+        (Purpose::Welcome, "01"),
+        (Purpose::Control, "06"),
+        (Purpose::Join, "07"),
+        (Purpose::Follow, "09"),
+        (Purpose::Pass, "0A"),
+    ] {
+        let handshake = Handshake { purpose, cluster: ClusterId(7), node: NodeNumber(3), process_id };
+        let mut bytes = encode_handshake(&handshake);
+        let rest = "03 00 07 00 00 00 00 00 00 00 02 01 00 00 00 00 00 00 11 00 00 00 00 00 00 00";
+        assert_eq!(hex(&bytes), format!("8B 41 4E 50 12 {number} {rest}"));
+        assert_eq!(decode_handshake(&bytes), Ok(handshake));
+        // Release 0.5 speaks the versions 12 to 17.
+        (bytes[4], bytes[24]) = (17, 12);
+        assert_eq!(decode_handshake(&bytes), Ok(handshake));
+    }
 }

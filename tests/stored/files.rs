@@ -198,6 +198,11 @@ fn the_files_of_protocol_17_open() {
 }
 
 #[test]
+fn the_files_of_protocol_18_open() {
+    opens("protocol-18", 18, Stores::Collections);
+}
+
+#[test]
 fn the_files_of_release_0_5_0_open() {
     opens("0.5.0", 17, Stores::Collections);
 }

@@ -1,8 +1,8 @@
 //! Versions of the protocol between nodes.
 //!
-//! Invariant: nodes speak only versions from 17 on to each other. Stored metadata may have an earlier version, and keeps its
-//! layout until every member has started with a program that knows a later one, or was removed. Until then the
-//! metadata log refuses the changes that the earlier layout cannot hold.
+//! Invariant: nodes speak only versions from 17 on to each other. Stored metadata may have an earlier version, and
+//! keeps its layout until every member has started with a program that knows a later one, or was removed. Until then
+//! the metadata log refuses the changes that the earlier layout cannot hold.
 
 use serde::{Deserialize, Serialize};
 
