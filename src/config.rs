@@ -23,6 +23,7 @@ pub(crate) mod passing;
 pub mod process;
 pub mod program;
 pub mod script;
+pub mod sentinel;
 pub(crate) mod settings;
 pub mod streaming;
 pub mod topology;
@@ -295,6 +296,8 @@ pub struct Config {
     pub unix: Option<UnixConfig>,
     /// The HTTP endpoint.
     pub http: Option<HttpConfig>,
+    /// The port for clients of Redis Sentinel.
+    pub sentinel: Option<sentinel::SentinelConfig>,
     /// When memory is backed by huge pages.
     pub huge_pages: HugePages,
     /// Whether the process runs only this node, so that its resident memory can be attributed to it.
@@ -320,6 +323,7 @@ impl Default for Config {
             tls: None,
             unix: None,
             http: None,
+            sentinel: None,
             data_dir: None,
             durability: Durability::default(),
             accepts_loss: false,

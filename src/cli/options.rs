@@ -127,6 +127,23 @@ pub struct Options {
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_address)]
     tls_listen: Option<SocketAddr>,
 
+    /// Address for clients of Redis Sentinel, which ask it where to connect. Only loopback without
+    /// --sentinel-password-file.
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_address)]
+    sentinel_listen: Option<SocketAddr>,
+
+    /// Name of the service that those clients ask for [default: mymaster].
+    #[arg(long, value_name = "NAME")]
+    sentinel_name: Option<Name>,
+
+    /// File with the password of --sentinel-listen. The passwords of users are not accepted there.
+    #[arg(long, value_name = "FILE")]
+    sentinel_password_file: Option<PathBuf>,
+
+    /// Use TLS on --sentinel-listen, and send its clients to --tls-listen, which --advertise names in a cluster.
+    #[arg(long)]
+    sentinel_tls: bool,
+
     /// Private key of --tls-cert in PEM format.
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
@@ -300,15 +317,16 @@ impl Options {
         let identity = self.identity();
         let tls = identity.clone().and_then(|identity| self.client_tls(identity));
         let (http, cluster) = (self.http(), identity.and_then(|identity| self.cluster(identity)));
-        let mut errors = self.contradictions();
+        let (sentinel, mut errors) = (self.sentinel(), self.contradictions());
         let failed = [password.as_ref().err(), memory_bytes_max.as_ref().err(), tls.as_ref().err()];
-        for error in failed.into_iter().chain([http.as_ref().err(), cluster.as_ref().err()]).flatten() {
+        let others = [http.as_ref().err(), sentinel.as_ref().err(), cluster.as_ref().err()];
+        for error in failed.into_iter().chain(others).flatten() {
             if !errors.contains(error) {
                 errors.push(error.clone());
             }
         }
-        let (Ok(password), Ok(memory_bytes_max), Ok(tls), Ok(http), Ok(cluster), true) =
-            (password, memory_bytes_max, tls, http, cluster, errors.is_empty())
+        let (Ok(password), Ok(memory_bytes_max), Ok(tls), Ok(http), Ok(sentinel), Ok(cluster), true) =
+            (password, memory_bytes_max, tls, http, sentinel, cluster, errors.is_empty())
         else {
             return Err(errors);
         };
@@ -329,6 +347,7 @@ impl Options {
             tls,
             unix: self.unix().expect("its error is a contradiction"),
             http,
+            sentinel,
             data_dir: self.data_dir.clone().filter(|_| cluster.is_none()),
             durability: self.durability.unwrap_or_default(),
             accepts_loss: self.accept_loss,

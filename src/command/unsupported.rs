@@ -37,7 +37,7 @@ const FAMILIES: Families = &[
     ),
     (
         "nodes are equal and replicate among themselves",
-        &["failover", "psync", "replconf", "replicaof", "role", "slaveof", "sync"],
+        &["failover", "psync", "replconf", "replicaof", "slaveof", "sync"],
     ),
     ("modules are not offered", &["module"]),
     ("it is not offered: annulus is stopped by SIGTERM", &["shutdown"]),

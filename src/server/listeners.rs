@@ -7,6 +7,7 @@ use super::control::waiting::ClientPorts;
 use super::http::HttpPort;
 use super::net::listener;
 use super::net::unix::UnixListener;
+use super::sentinel::SentinelPort;
 use super::start_error::StartError;
 use super::worker::Listener;
 use crate::config::{ClientTls, Config, UnixConfig};
@@ -61,4 +62,16 @@ pub(super) fn listen_for_http(
     let failed = |source| StartError::Listen { option: "--http-listen", address: http.listen, source };
     let listener = listener::bind_first(http.listen).map_err(failed)?;
     Ok(Some(HttpPort::open(listener, http, Arc::clone(&clients.status))?))
+}
+
+/// Opens the port for clients of Sentinel, if there is one. The addresses are those of the node's ports for clients.
+pub(super) fn listen_for_sentinel(
+    config: &Config,
+    plain: SocketAddr,
+    tls: Option<SocketAddr>,
+) -> Result<Option<SentinelPort>, StartError> {
+    let Some(sentinel) = &config.sentinel else { return Ok(None) };
+    let (mut listeners, address) = listen("--sentinel-listen", sentinel.listen, 1)?;
+    let data_port = tls.filter(|_| sentinel.uses_tls).unwrap_or(plain);
+    Ok(Some(SentinelPort::open(listeners.remove(0), address, config, sentinel, data_port)?))
 }

@@ -22,6 +22,7 @@ mod mirror;
 mod net;
 mod preflight;
 mod replication;
+mod sentinel;
 mod session;
 mod shared;
 mod start_error;
@@ -65,7 +66,7 @@ pub use disk::{
 pub use embedded::EmbeddedNode;
 use execute::engine::Engine;
 use http::HttpPort;
-use listeners::{among_workers, listen, listen_for_clients, listen_for_http};
+use listeners::{among_workers, listen, listen_for_clients, listen_for_http, listen_for_sentinel};
 use machine::clock::Clock;
 pub use machine::log_level::{log_level, set_log_level};
 pub use machine::process::raise_open_files_for;
@@ -82,6 +83,7 @@ pub use net::sync as mailbox_parts;
 pub(crate) use net::unix::try_path;
 pub(crate) use preflight::check_directory;
 use replication::Replication;
+use sentinel::SentinelPort;
 use session::password::{NodePassword, WrongPasswords};
 use shared::Shared;
 use shared::aside::Helpers;
@@ -104,6 +106,7 @@ pub struct RunningNode {
     shared: Arc<Shared>,
     tls_address: Option<SocketAddr>,
     http: Option<HttpPort>,
+    sentinel: Option<SentinelPort>,
     /// The workers, and the thread of the users.
     threads: Vec<JoinHandle<io::Result<()>>>,
     control: Option<JoinHandle<io::Result<Option<FinalBound>>>>,
@@ -122,8 +125,10 @@ impl RunningNode {
         let count = config.workers.get();
         let (clients, address, tls_address) = listen_for_clients(config)?;
         let http = listen_for_http(config, &clients)?;
+        let sentinel = listen_for_sentinel(config, address, tls_address)?;
         let (membership, mut peer_listeners) = meet(config, address, &clients)?;
         let cluster = membership.as_ref().map(|(cluster, _)| Arc::clone(cluster));
+        sentinel.iter().zip(&cluster).for_each(|(port, cluster)| port.serve_cluster(cluster));
         let limits = &limits_in(config, cluster.as_deref());
         let hash_seed = cluster.as_ref().map(|cluster| cluster.snapshot().topology.hash_seed);
         let hash_seed = hash_seed.or_else(|| disk::saved_hash_seed(data_dir(config)?));
@@ -177,7 +182,8 @@ impl RunningNode {
             next_slow_entry: AtomicU64::new(0),
         });
         let (time, threads) = (Clock::start(), Vec::with_capacity(count + 1));
-        let mut node = Self { shared, tls_address, http, threads, control: None, mirror: None, saver: None };
+        let mut node =
+            Self { shared, tls_address, http, sentinel, threads, control: None, mirror: None, saver: None };
         node.http.iter().for_each(|http| http.serve_node(Arc::clone(&node.shared), time));
         let has_replicas = membership.as_ref().is_some_and(|(_, beginning)| beginning.has_replicas());
         node.load_values(config, has_replicas, time, &clients)?;
@@ -328,6 +334,12 @@ impl RunningNode {
     pub fn token_setter(&self) -> impl Fn(Box<str>) + Send + 'static {
         let set = self.http.as_ref().map(HttpPort::token_setter);
         move |token| set.iter().for_each(|set| set(token.clone()))
+    }
+
+    /// Returns a function that changes the password of the Sentinel port, if that has one.
+    pub fn sentinel_password_setter(&self) -> impl Fn(Password) + Send + 'static {
+        let set = self.sentinel.as_ref().map(SentinelPort::password_setter);
+        move |password| set.iter().for_each(|set| set(password.clone()))
     }
 
     /// Calls `report` at this interval, as long as all event loops and the control thread turn.

@@ -40,6 +40,7 @@ mod power;
 mod programs;
 mod restarts;
 mod rolling;
+mod sentinel;
 mod serving;
 mod sickness;
 mod strangers;

@@ -83,6 +83,7 @@ const SERVER_LAYERS: [(&str, &[&str]); 12] = [
     ("disk", &["machine", "shared"]),
     ("mirror", &["machine", "net", "shared"]),
     ("http", &["machine", "shared", "admin"]),
+    ("sentinel", &["machine", "net", "session", "shared", "admin"]),
     ("control", &["machine", "net", "shared"]),
     ("worker", &["machine", "net", "session", "shared", "execute", "admin", "replication", "mirror"]),
 ];

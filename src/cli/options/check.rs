@@ -56,7 +56,7 @@ impl Options {
         found.extend(self.identity().ok().flatten().and_then(|identity| self.check_certificate(&identity)));
         found.extend(self.check_secrets());
         found.extend(self.check_access());
-        if self.id.is_some() {
+        if self.id.is_some() || self.sentinel_listen.is_some() {
             found.extend(self.check_advertised());
         }
         found
@@ -127,6 +127,11 @@ impl Options {
                 "--http-token-file",
                 &self.http_token_file,
                 self.token().ok().flatten().map(|it| it.as_bytes().to_vec()),
+            ),
+            (
+                "--sentinel-password-file",
+                &self.sentinel_password_file,
+                self.sentinel_password().ok().flatten().map(|it| it.bytes().to_vec()),
             ),
             ("--cluster-secret-file", &self.cluster_secret_file, None),
             ("--tls-key", &self.tls_key, None),

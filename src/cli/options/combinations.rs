@@ -20,6 +20,7 @@ impl Options {
         let mut errors = Vec::from_iter(is_exposed.then_some(OptionsError::Exposed(listen)));
         errors.extend(self.shared_ports());
         errors.extend(self.unix().err());
+        errors.extend(self.contradictions_of_sentinel());
         match &self.id {
             Some(name) => errors.extend(self.contradictions_of_member(name)),
             None => {
@@ -38,6 +39,7 @@ impl Options {
             ("--peer-listen", self.id.as_ref().map(|_| self.peer_listen.unwrap_or(PEER_LISTEN_DEFAULT))),
             ("--tls-listen", self.tls_listen),
             ("--http-listen", self.http_listen),
+            ("--sentinel-listen", self.sentinel_listen),
         ];
         addresses.into_iter().filter_map(|(option, address)| Some((option, address?)))
     }
@@ -56,6 +58,31 @@ impl Options {
             let (other, _) = self.addresses().take(place).find(|(_, other)| clashes(*other))?;
             Some(OptionsError::SamePort { option, address, other })
         })
+    }
+
+    /// The errors of the options for clients of Sentinel.
+    fn contradictions_of_sentinel(&self) -> Vec<OptionsError> {
+        let Some(listen) = self.sentinel_listen else {
+            let given = [
+                (self.sentinel_name.is_some(), "--sentinel-name"),
+                (self.sentinel_password_file.is_some(), "--sentinel-password-file"),
+                (self.sentinel_tls, "--sentinel-tls"),
+            ];
+            let given = given.into_iter().filter(|(is_given, _)| *is_given);
+            return given.map(|(_, option)| OptionsError::Needs(option, "--sentinel-listen")).collect();
+        };
+        let is_exposed =
+            !listen.ip().is_loopback() && !self.insecure && self.sentinel_password_file.is_none();
+        let lacks_address = self.id.is_some() && self.advertise.is_none();
+        let errors = [
+            (is_exposed, OptionsError::SentinelExposed(listen)),
+            (
+                self.sentinel_tls && self.tls_listen.is_none(),
+                OptionsError::Needs("--sentinel-tls", "--tls-listen"),
+            ),
+            (self.sentinel_tls && lacks_address, OptionsError::TlsNotAdvertised),
+        ];
+        errors.into_iter().filter_map(|(applies, error)| applies.then_some(error)).collect()
     }
 
     /// The errors of a node that belongs to a cluster.
@@ -116,7 +143,7 @@ impl Options {
             (self.cluster_secret_file.is_some(), "--cluster-secret-file"),
             (self.peer_listen.is_some(), "--peer-listen"),
             (self.peer_advertise.is_some(), "--peer-advertise"),
-            (self.advertise.is_some(), "--advertise"),
+            (self.advertise.is_some() && self.sentinel_listen.is_none(), "--advertise"),
             (self.bootstrap_expect.is_some(), "--bootstrap-expect"),
             (self.layout.is_some(), "--layout"),
             (self.zone.is_some(), "--zone"),

@@ -7,7 +7,7 @@ use crate::cli::values::in_words;
 use crate::config::{
     DEAD_SHARE_DEFAULT, Durability, Eviction, HugePages, LISTEN_DEFAULT, LogLevel, PEER_LISTEN_DEFAULT,
     SHARDS_DEFAULT, UNIX_PERMISSIONS_DEFAULT, VALUE_BYTES_MAX_DEFAULT, VIRTUAL_NODES_DEFAULT, WorkerCount,
-    ZONE_DEFAULT,
+    ZONE_DEFAULT, sentinel,
 };
 use crate::message::settings::Settings;
 use crate::message::settings::row::Unit;
@@ -29,6 +29,7 @@ pub(crate) fn defaults() -> Value {
         "buffered-max": size(Options::default().limits().buffered_bytes_max as u64),
         "shards": SHARDS_DEFAULT,
         "huge-pages": HugePages::default(),
+        "sentinel-name": sentinel::NAME_DEFAULT,
         "peer-listen": PEER_LISTEN_DEFAULT,
         "peer-advertise": PEER_LISTEN_DEFAULT,
         "advertise": LISTEN_DEFAULT,
@@ -58,6 +59,9 @@ pub(crate) fn examples() -> Value {
         "http-listen": "127.0.0.1:7480",
         "http-token-file": "/etc/annulus/http-token",
         "tls-listen": "127.0.0.1:7443",
+        "sentinel-listen": "127.0.0.1:26379",
+        "sentinel-password-file": "/etc/annulus/sentinel-password",
+        "sentinel-tls": true,
         "tls-key": "/etc/annulus/n1.key",
         "tls-ca": "/etc/annulus/ca.pem",
         "tls-client-ca": "/etc/annulus/client-ca.pem",

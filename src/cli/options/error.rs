@@ -119,10 +119,22 @@ pub enum OptionsError {
     IncompleteIdentity(&'static str),
     /// The password file contains no valid password.
     #[error(
-        "--password-file {0} must hold 1 to {PASSWORD_BYTES_MAX} bytes and one line: \
+        "{0} {1} must hold 1 to {PASSWORD_BYTES_MAX} bytes and one line: \
          `head -c 24 /dev/urandom | base64` makes one"
     )]
-    Password(String),
+    Password(&'static str, String),
+    /// Anyone could learn the addresses of the nodes, and take the connections of the Sentinel port.
+    #[error(
+        "--sentinel-listen {0} can be reached from other machines and there is no password: listen on 127.0.0.1, \
+         name a --sentinel-password-file, or add --insecure if only trusted machines can reach it"
+    )]
+    SentinelExposed(SocketAddr),
+    /// The first option has no effect, or a wrong one, without the second.
+    #[error("{0} needs {1}")]
+    Needs(&'static str, &'static str),
+    /// Clients with TLS would be sent to the port without it.
+    #[error("--sentinel-tls in a cluster needs --advertise with the host and the port of --tls-listen")]
+    TlsNotAdvertised,
 }
 
 impl OptionsError {
@@ -149,7 +161,10 @@ impl OptionsError {
             Self::MetricsExposed(_) => vec!["--http-listen", "--http-token-file"],
             Self::NeedsCertificate(option) => vec![option, "--tls-cert"],
             Self::IncompleteIdentity(_) => vec!["--tls-cert", "--tls-key", "--tls-ca"],
-            Self::Password(_) => vec!["--password-file"],
+            Self::Password(option, _) => vec![option],
+            Self::SentinelExposed(_) => vec!["--sentinel-listen", "--sentinel-password-file", "--insecure"],
+            Self::Needs(option, needed) => vec![option, needed],
+            Self::TlsNotAdvertised => vec!["--sentinel-tls", "--advertise"],
         }
     }
 }

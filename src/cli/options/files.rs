@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use super::{Options, OptionsError, input};
+use crate::config::sentinel::{NAME_DEFAULT, SentinelConfig};
 use crate::config::{ClientTls, HttpConfig, Password};
 use crate::tls::authority::Secret;
 use crate::tls::{Identity, IdentityError, KEYS, TlsOptions};
@@ -45,6 +46,25 @@ impl Options {
             .ok_or_else(|| unusable(OPTION, path, &"it must contain one line"))
     }
 
+    /// The port for clients of Sentinel, if one is configured.
+    pub(super) fn sentinel(&self) -> Result<Option<SentinelConfig>, OptionsError> {
+        let Some(listen) = self.sentinel_listen else { return Ok(None) };
+        let name = self.sentinel_name.clone().or_else(|| NAME_DEFAULT.parse().ok());
+        Ok(Some(SentinelConfig {
+            listen,
+            name: name.expect("the default is a name"),
+            password: self.sentinel_password()?,
+            uses_tls: self.sentinel_tls,
+            advertise: self.advertise.clone(),
+        }))
+    }
+
+    /// Reads the password of the Sentinel port; `None` if it needs none.
+    pub(super) fn sentinel_password(&self) -> Result<Option<Password>, OptionsError> {
+        let read = |path| password_of("--sentinel-password-file", path);
+        self.sentinel_password_file.as_deref().map(read).transpose()
+    }
+
     /// Reads the identity of the node from its files; `None` if none is configured.
     ///
     /// # Errors
@@ -76,8 +96,12 @@ impl Options {
 /// # Errors
 /// [`OptionsError`].
 pub fn password(path: &Path) -> Result<Password, OptionsError> {
-    let password = only_secret("--password-file", path)?.and_then(|line| Password::new(&line));
-    password.ok_or(OptionsError::Password(path.display().to_string()))
+    password_of("--password-file", path)
+}
+
+fn password_of(option: &'static str, path: &Path) -> Result<Password, OptionsError> {
+    let password = only_secret(option, path)?.and_then(|line| Password::new(&line));
+    password.ok_or(OptionsError::Password(option, path.display().to_string()))
 }
 
 /// What a secret contains that a person who reads its file does not see, and so does not type.

@@ -17,6 +17,7 @@ use crate::tls::Identity;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Secret {
     Password,
+    SentinelPassword,
     Token,
     Identity,
 }
@@ -25,6 +26,7 @@ impl Secret {
     const fn name(self) -> &'static str {
         match self {
             Self::Password => "the password",
+            Self::SentinelPassword => "the Sentinel password",
             Self::Token => "the HTTP token",
             Self::Identity => "this node's identity",
         }
@@ -51,6 +53,7 @@ fn contents(paths: &[PathBuf]) -> Contents {
 /// What replaces the secrets that only a running node has.
 struct Setters {
     password: Box<dyn Fn(Password) + Send>,
+    sentinel_password: Box<dyn Fn(Password) + Send>,
     token: Box<dyn Fn(Box<str>) + Send>,
 }
 
@@ -69,6 +72,7 @@ impl Renewal {
         let Options { cluster_secret_file, tls_cert, tls_key, tls_ca, tls_client_ca, .. } = options;
         let files = [
             (Secret::Password, vec![&options.password_file]),
+            (Secret::SentinelPassword, vec![&options.sentinel_password_file]),
             (Secret::Token, vec![&options.http_token_file]),
             (Secret::Identity, vec![cluster_secret_file, tls_cert, tls_key, tls_ca, tls_client_ca]),
         ];
@@ -91,10 +95,11 @@ impl Renewal {
         self.identity = of_cluster.or_else(|| config.tls.as_ref().map(|tls| tls.identity.clone()));
     }
 
-    /// Renews the password and the token too from now on.
+    /// Renews the passwords and the token too from now on.
     pub(crate) fn begin_serving(&mut self, node: &RunningNode) {
         self.node = Some(Setters {
             password: Box::new(node.password_setter()),
+            sentinel_password: Box::new(node.sentinel_password_setter()),
             token: Box::new(node.token_setter()),
         });
     }
@@ -133,6 +138,7 @@ impl Renewal {
                 (_, Secret::Password) => {
                     tracing::info!("SIGHUP: read the password file again; clients that are connected stay");
                 }
+                (_, Secret::SentinelPassword) => tracing::info!("SIGHUP: read the Sentinel password again"),
                 (_, Secret::Token) => tracing::info!("SIGHUP: read the HTTP token again"),
                 (_, Secret::Identity) => {
                     tracing::info!("SIGHUP: read this node's identity again; links that are up stay");
@@ -146,8 +152,13 @@ impl Renewal {
         let options = &self.options;
         match (secret, &self.node) {
             (Secret::Password, Some(node)) => options.password()?.into_iter().for_each(&node.password),
+            (Secret::SentinelPassword, Some(node)) => {
+                options.sentinel_password()?.into_iter().for_each(&node.sentinel_password)
+            }
             (Secret::Token, Some(node)) => options.token()?.into_iter().for_each(&node.token),
-            (Secret::Password | Secret::Token, None) => return Err("the node does not serve yet".into()),
+            (Secret::Password | Secret::SentinelPassword | Secret::Token, None) => {
+                return Err("the node does not serve yet".into());
+            }
             (Secret::Identity, _) => {
                 let Some(renewed) = options.identity()? else { return Ok(()) };
                 match options.check_certificate(&renewed) {

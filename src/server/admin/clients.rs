@@ -127,31 +127,49 @@ pub(crate) fn answer_login(engine: &Engine, session: &mut Session, out: &mut Vec
     }
 }
 
-pub(super) fn hello(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
-    let mut version = context.session.resp;
-    if let Some(text) = arguments.get(1) {
-        version = match string::parse_integer(text) {
-            Some(2) => RespVersion::Two,
-            Some(3) => RespVersion::Three,
-            Some(_) => return Err(CommandError::ProtocolVersion),
-            None => return Err(CommandError::NoProtocolVersion),
-        };
-    }
-    let (mut name, mut credentials) = (None, None);
-    let mut index = 2;
-    while let Some(option) = arguments.get(index) {
-        match capitals(option).as_slice() {
-            b"AUTH" if arguments.len() > index + 2 => {
-                credentials = Some((&arguments[index + 1], &arguments[index + 2]));
-                index += 3;
-            }
-            b"SETNAME" if arguments.len() > index + 1 => {
-                name = Some(checked_name(&arguments[index + 1], "Client names")?);
-                index += 2;
-            }
-            _ => return Err(CommandError::word(WrongWord::HelloOption, option)),
+/// The arguments of HELLO.
+pub(crate) struct HelloOptions<'a> {
+    pub(crate) version: RespVersion,
+    pub(crate) name: Option<Box<[u8]>>,
+    /// The user and the password.
+    pub(crate) credentials: Option<(&'a [u8], &'a [u8])>,
+}
+
+impl<'a> HelloOptions<'a> {
+    /// Parses the request of a connection that speaks `version`.
+    pub(crate) fn parse(
+        arguments: &'a Arguments<'_>,
+        mut version: RespVersion,
+    ) -> Result<Self, CommandError> {
+        if let Some(text) = arguments.get(1) {
+            version = match string::parse_integer(text) {
+                Some(2) => RespVersion::Two,
+                Some(3) => RespVersion::Three,
+                Some(_) => return Err(CommandError::ProtocolVersion),
+                None => return Err(CommandError::NoProtocolVersion),
+            };
         }
+        let (mut name, mut credentials) = (None, None);
+        let mut index = 2;
+        while let Some(option) = arguments.get(index) {
+            match capitals(option).as_slice() {
+                b"AUTH" if arguments.len() > index + 2 => {
+                    credentials = Some((&arguments[index + 1], &arguments[index + 2]));
+                    index += 3;
+                }
+                b"SETNAME" if arguments.len() > index + 1 => {
+                    name = Some(checked_name(&arguments[index + 1], "Client names")?);
+                    index += 2;
+                }
+                _ => return Err(CommandError::word(WrongWord::HelloOption, option)),
+            }
+        }
+        Ok(Self { version, name, credentials })
     }
+}
+
+pub(super) fn hello(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    let HelloOptions { version, name, credentials } = HelloOptions::parse(arguments, context.session.resp)?;
     let reply = LoginReply::Hello { version, name };
     match credentials {
         Some((user, password)) => log_in(context, user, password, reply),
@@ -174,7 +192,7 @@ fn greeting(engine: &Engine, session: &Session) -> Reply<'static> {
 }
 
 /// Checks that a name has no spaces, control characters or anything else that would break a line of CLIENT INFO.
-fn checked_name(name: &[u8], what: &'static str) -> Result<Box<[u8]>, CommandError> {
+pub(crate) fn checked_name(name: &[u8], what: &'static str) -> Result<Box<[u8]>, CommandError> {
     if !name.iter().all(|byte| (b'!'..=b'~').contains(byte)) {
         return Err(CommandError::NameCharacters(what));
     }

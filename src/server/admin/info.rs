@@ -31,7 +31,7 @@ use crate::space::{Space, Spaces};
 use crate::types::Timestamp;
 
 /// The Redis version whose commands are supported. Clients use it to choose their commands.
-pub(super) const COMPATIBLE_VERSION: &str = "7.2.0";
+pub(crate) const COMPATIBLE_VERSION: &str = "7.2.0";
 
 pub(super) fn ask(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), CommandError> {
     let sections = arguments.iter_from(1, 1).take(32);

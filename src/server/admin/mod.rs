@@ -23,7 +23,7 @@ use crate::command::spec::NodeCommand;
 use crate::protocol::resp::request::Arguments;
 use crate::server::execute::context::Context;
 
-pub(crate) use clients::{answer_login, concerns_all_clients};
+pub(crate) use clients::{HelloOptions, answer_login, checked_name, concerns_all_clients};
 
 /// Runs a command.
 pub(crate) fn run(
@@ -49,6 +49,7 @@ pub(crate) fn run(
         NodeCommand::Quit => clients::quit(context, arguments),
         NodeCommand::Readonly => node::any_node_serves(context, arguments),
         NodeCommand::Reset => clients::reset(context, arguments),
+        NodeCommand::Role => node::role(context, arguments),
         NodeCommand::Select => clients::select(context, arguments),
         NodeCommand::Slowlog => node::slowlog(context, arguments),
         NodeCommand::Time => node::time(context, arguments),

@@ -1,4 +1,4 @@
-//! Commands about the node: TIME, WAIT, READONLY, READWRITE, LATENCY and SLOWLOG.
+//! Commands about the node: TIME, WAIT, ROLE, READONLY, READWRITE, LATENCY and SLOWLOG.
 
 use std::sync::PoisonError;
 
@@ -82,6 +82,12 @@ pub(super) fn wait(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Resu
         context.session.last_write.replicas(topology.nodes.len().min(usize::from(topology.replicas_per_key)))
     });
     reply::integer(context.out.bytes(), replicas as i64);
+    Ok(())
+}
+
+/// ROLE: every node takes writes, and has neither an offset nor replicas of the kind that Redis lists.
+pub(super) fn role(context: &mut Context<'_>, _arguments: &Arguments<'_>) -> Result<(), CommandError> {
+    context.reply(&Reply::array([Reply::text("master"), Reply::Integer(0), Reply::array([])]));
     Ok(())
 }
 

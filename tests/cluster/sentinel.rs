@@ -1,0 +1,384 @@
+//! The port for clients of Redis Sentinel: its replies, its guards, and the node that it names while nodes fail.
+//!
+//! The expected bytes and errors are those of the Sentinel of Valkey 9.1, except where a comment says otherwise.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use annulus::tls::authority::{Authority, Holder, Validity};
+use rustix::process::Signal;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use support::harness::{Client, Process, Reply, request, wait_until};
+
+use crate::cluster::nodes::{Cluster, joining, new_directory};
+
+const LISTEN: [&str; 2] = ["--sentinel-listen", "127.0.0.1:0"];
+const SENTINEL: &str = "listening for clients of Sentinel on ";
+
+/// The address after the last `words` in a log.
+fn logged_address(log: &str, words: &str) -> Option<SocketAddr> {
+    log.rsplit_once(words)?.1.split([',', '\n']).next()?.parse().ok()
+}
+
+/// A directory for the files and the log of one node.
+struct Home(PathBuf);
+
+impl Home {
+    fn new() -> Self {
+        let directory = new_directory();
+        fs::create_dir_all(&directory).unwrap();
+        Self(directory)
+    }
+
+    fn write(&self, name: &str, text: &str) -> String {
+        fs::write(self.0.join(name), text).unwrap();
+        self.0.join(name).to_str().unwrap().to_owned()
+    }
+
+    fn log(&self) -> File {
+        File::create(self.0.join("log")).unwrap()
+    }
+
+    fn address(&self, words: &str) -> SocketAddr {
+        let find = || logged_address(&fs::read_to_string(self.0.join("log")).unwrap(), words);
+        wait_until(words, || find().is_some());
+        find().unwrap()
+    }
+
+    /// Starts a standalone node; returns it with the address of its Sentinel port.
+    fn start(&self, options: &[&str]) -> (Process, SocketAddr) {
+        let node = Process::start_logging(&[&LISTEN, options].concat(), self.log().into());
+        (node, self.address(SENTINEL))
+    }
+}
+
+impl Drop for Home {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+fn sentinel_of(cluster: &Cluster, node: usize) -> Client {
+    Client::connect(logged_address(&cluster.log(node), SENTINEL).unwrap())
+}
+
+fn ask(client: &mut Client, command: &str) -> Reply {
+    client.call(&command.split(' ').collect::<Vec<_>>())
+}
+
+/// Asserts the bytes of the replies to a command. In `expected`, a bar stands for CR LF.
+#[track_caller]
+fn assert_bytes(client: &mut Client, command: &str, expected: &str) {
+    client.send(&request(&command.split(' ').collect::<Vec<_>>()));
+    let received = client.bytes(expected.replace('|', "\r\n").len());
+    assert_eq!(String::from_utf8(received).unwrap().replace("\r\n", "|"), expected, "{command}");
+}
+
+fn list(reply: Reply) -> Vec<Reply> {
+    let Reply::List(items) = reply else { panic!("no list: {reply:?}") };
+    items
+}
+
+fn texts(reply: Reply) -> Vec<String> {
+    let text = |item| match item {
+        Reply::Bulk(bytes) => String::from_utf8(bytes).unwrap(),
+        other => panic!("no text: {other:?}"),
+    };
+    list(reply).into_iter().map(text).collect()
+}
+
+fn fields(reply: Reply) -> BTreeMap<String, String> {
+    texts(reply).chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
+}
+
+/// The address that a Sentinel names, if any.
+fn named(sentinel: &mut Client) -> Option<SocketAddr> {
+    let reply = ask(sentinel, "SENTINEL get-master-addr-by-name mymaster");
+    (reply != Reply::Null).then(|| texts(reply).join(":").parse().unwrap())
+}
+
+/// Waits until the Sentinels of these nodes name the same one of them; returns that node.
+#[track_caller]
+fn agreed(cluster: &Cluster, nodes: &[usize]) -> usize {
+    let mut sentinels: Vec<Client> = nodes.iter().map(|node| sentinel_of(cluster, *node)).collect();
+    let mut found = None;
+    wait_until("all name the same node", || {
+        let told: Vec<_> = sentinels.iter_mut().map(named).collect();
+        found = nodes.iter().find(|node| told.iter().all(|it| *it == Some(cluster.nodes[**node].address)));
+        found.is_some()
+    });
+    *found.unwrap()
+}
+
+fn subscriber(cluster: &Cluster, node: usize) -> Client {
+    let mut client = sentinel_of(cluster, node);
+    assert_bytes(&mut client, "SUBSCRIBE +switch-master", "*3|$9|subscribe|$14|+switch-master|:1|");
+    client
+}
+
+/// Reads messages until one names `new`. Each must begin at the address at which the one before it has ended.
+#[track_caller]
+fn assert_switches(subscriber: &mut Client, mut old: SocketAddr, new: SocketAddr) {
+    while old != new {
+        let message = texts(subscriber.reply());
+        assert_eq!(message[message.len() - 2], "+switch-master");
+        let words: Vec<&str> = message.last().unwrap().split(' ').collect();
+        assert_eq!(words[..3].join(":"), format!("mymaster:{old}"));
+        old = words[3..].join(":").parse().unwrap();
+    }
+}
+
+fn assert_is_master(client: &mut Client) {
+    assert_bytes(client, "ROLE", "*3|$6|master|:0|*0|");
+}
+
+#[test]
+fn a_standalone_node_names_itself_in_both_versions_of_the_protocol() {
+    let home = Home::new();
+    let (node, address) = home.start(&["--sentinel-name", "jobs"]);
+    let (mut client, port) = (Client::connect(address), node.address.port().to_string());
+    let own = format!("*2|$9|127.0.0.1|${}|{port}|", port.len());
+    for (version, null, map) in [("2", "*-1|", "*20|"), ("3", "_|", "%10|")] {
+        let greeting = list(client.call(&["HELLO", version]));
+        assert_eq!(greeting[8..10], ["mode", "sentinel"].map(Reply::bulk));
+        assert_bytes(&mut client, "SENTINEL get-master-addr-by-name jobs", &own);
+        assert_bytes(&mut client, "sentinel GET-PRIMARY-ADDR-BY-NAME jobs", &own);
+        assert_bytes(&mut client, "SENTINEL get-master-addr-by-name mymaster", null);
+        assert_bytes(&mut client, "SENTINEL replicas jobs", "*0|");
+        assert_bytes(&mut client, "SENTINEL sentinels jobs", "*0|");
+        assert_bytes(&mut client, "ROLE", "*2|$8|sentinel|*1|$4|jobs|");
+        assert_bytes(&mut client, "SENTINEL masters", &format!("*1|{map}"));
+        let words = Reply::List((0..20).map(|_| client.reply()).collect());
+        let master = fields(ask(&mut client, "SENTINEL master jobs"));
+        assert_eq!(fields(words), master);
+        let shown = ["name", "ip", "port", "flags", "num-other-sentinels"].map(|name| master[name].as_str());
+        assert_eq!(shown, ["jobs", "127.0.0.1", &port, "master", "0"]);
+        assert_eq!(ask(&mut client, "SENTINEL myid"), Reply::bulk(&master["runid"]));
+        assert_eq!(master["runid"].len(), 40);
+    }
+    let listed = format!("name=jobs,status=ok,address={},slaves=0,sentinels=1", node.address);
+    assert_eq!(client.info_text("master0"), Some(listed));
+    assert_eq!(client.info_text("redis_mode").as_deref(), Some("sentinel"));
+    assert_is_master(&mut Client::connect(node.address));
+
+    let (_node, address) = home.start(&["--advertise", "db.example:6379"]);
+    let command = "SENTINEL get-master-addr-by-name mymaster";
+    assert_bytes(&mut Client::connect(address), command, "*2|$10|db.example|$4|6379|");
+}
+
+#[test]
+fn other_requests_are_answered_as_by_sentinel_or_refused_in_words() {
+    let home = Home::new();
+    let (_node, address) = home.start(&[]);
+    let mut client = Client::connect(address);
+    for (command, expected) in [
+        ("PING", "+PONG"),
+        ("PING a b", "-ERR wrong number of arguments for 'ping' command"),
+        ("CLIENT GETNAME", "$-1"),
+        ("CLIENT SETNAME worker", "+OK"),
+        ("CLIENT GETNAME", "$6\r\nworker"),
+        ("CLIENT SETINFO LIB-NAME redis-py", "+OK"),
+        ("CLIENT ID", ":1"),
+        ("CLIENT foo", "-ERR unknown subcommand 'foo'. Try CLIENT HELP."),
+        ("AUTH default any", "+OK"),
+        ("AUTH a b c", "-ERR syntax error"),
+        ("HELLO 4", "-NOPROTO unsupported protocol version"),
+        ("SENTINEL", "-ERR wrong number of arguments for 'sentinel' command"),
+        ("SENTINEL master", "-ERR wrong number of arguments for 'sentinel|master' command"),
+        ("SENTINEL foo", "-ERR unknown subcommand 'foo'. Try SENTINEL HELP."),
+        ("SENTINEL slaves other", "-ERR No such master with that name"),
+        (
+            "SENTINEL ckquorum mymaster",
+            "+OK 1 usable Sentinels. Quorum and failover authorization can be reached",
+        ),
+    ] {
+        client.send(format!("{command}\r\n").as_bytes());
+        let expected = format!("{expected}\r\n");
+        assert_eq!(String::from_utf8(client.bytes(expected.len())).unwrap(), expected, "{command}");
+    }
+    // These reasons are Annulus's own.
+    for (command, words) in
+        [("GET key", "only tells where to connect"), ("SENTINEL failover mymaster", "switch-over")]
+    {
+        assert!(ask(&mut client, command).error().contains(words), "{command}");
+    }
+    client.send(b"QUIT\r\nPING\r\n");
+    assert_eq!(client.rest(), b"+OK\r\n");
+}
+
+#[test]
+fn subscriptions_are_confirmed_and_bounded() {
+    let home = Home::new();
+    let (_node, address) = home.start(&[]);
+    let mut client = Client::connect(address);
+    assert_bytes(&mut client, "SUBSCRIBE a b", "*3|$9|subscribe|$1|a|:1|*3|$9|subscribe|$1|b|:2|");
+    assert_bytes(&mut client, "PSUBSCRIBE *", "*3|$10|psubscribe|$1|*|:3|");
+    assert_bytes(&mut client, "PING", "*2|$4|pong|$0||");
+    assert!(ask(&mut client, "ROLE").error().starts_with("ERR Can't execute 'role': only"));
+    let many: Vec<String> = (0..62).map(|number| number.to_string()).collect();
+    for names in [many.join(" "), "x".repeat(129)] {
+        assert!(ask(&mut client, &format!("SUBSCRIBE {names}")).error().contains("64 subscriptions"));
+    }
+    assert_bytes(&mut client, "UNSUBSCRIBE", "*3|$11|unsubscribe|$1|a|:2|*3|$11|unsubscribe|$1|b|:1|");
+    assert_bytes(&mut client, "UNSUBSCRIBE", "*3|$11|unsubscribe|$-1|:1|");
+    assert_bytes(&mut client, "PUNSUBSCRIBE *", "*3|$12|punsubscribe|$1|*|:0|");
+    ask(&mut client, "HELLO 3");
+    assert_bytes(&mut client, "SUBSCRIBE a", ">3|$9|subscribe|$1|a|:1|");
+    assert_bytes(&mut client, "PING", "+PONG|");
+    assert_bytes(&mut client, "ROLE", "*2|$8|sentinel|*1|$8|mymaster|");
+}
+
+#[test]
+fn the_port_has_a_password_of_its_own_that_is_slow_to_guess_and_can_be_renewed() {
+    let home = Home::new();
+    let (own, data) = (home.write("own", "watch\n"), home.write("data", "keys\n"));
+    let (node, address) = home.start(&["--sentinel-password-file", &own, "--password-file", &data]);
+    let mut client = Client::connect(address);
+    for command in ["PING", "SENTINEL masters", "SUBSCRIBE +switch-master", "INFO", "HELLO 3"] {
+        assert!(ask(&mut client, command).error().starts_with("NOAUTH"), "{command}");
+    }
+    let begun = Instant::now();
+    client.send(b"AUTH keys\r\nHELLO 3 AUTH other watch\r\nPING\r\n");
+    for code in ["WRONGPASS", "WRONGPASS", "NOAUTH"] {
+        assert!(client.reply().error().starts_with(code));
+    }
+    assert!(begun.elapsed() >= Duration::from_secs(1), "each wrong password takes half a second");
+    assert_eq!(ask(&mut client, "AUTH watch"), Reply::ok());
+    assert!(ask(&mut Client::connect(node.address), "AUTH watch").error().starts_with("WRONGPASS"));
+
+    home.write("own", "renewed\n");
+    node.signal(Signal::HUP);
+    let mut later = Client::connect(address);
+    wait_until("it is renewed", || matches!(ask(&mut later, "HELLO 3 AUTH default renewed"), Reply::List(_)));
+    assert_eq!([&mut client, &mut later].map(named), [Some(node.address); 2]);
+}
+
+#[test]
+fn options_that_expose_the_port_or_have_no_effect_are_refused() {
+    let home = Home::new();
+    let (data, empty) = (home.write("data", "keys\n"), home.write("empty", ""));
+    let local = LISTEN.join(" ");
+    for (options, expected) in [
+        (format!("--sentinel-listen 0.0.0.0:0 --password-file {data}"), "name a --sentinel-password-file"),
+        (format!("{local} --sentinel-password-file {empty}"), "empty must hold 1 to"),
+        ("--sentinel-name jobs".into(), "--sentinel-name needs --sentinel-listen"),
+        (format!("{local} --sentinel-tls"), "--sentinel-tls needs --tls-listen"),
+        (format!("{local} --sentinel-tls --id n1 --data-dir {empty}.d"), "needs --advertise"),
+        ("--listen 127.0.0.1:7400 --sentinel-listen 127.0.0.1:7400".into(), "--listen has the same port"),
+    ] {
+        let arguments: Vec<&str> = options.split(' ').chain(["--stop-at-eof"]).collect();
+        let output = Process::command(&arguments).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success() && error.contains(expected), "{options}: {error}");
+    }
+}
+
+#[test]
+fn connections_requests_and_waits_are_bounded() {
+    let home = Home::new();
+    let (node, address) = home.start(&["--connections-max", "2"]);
+    let served = || {
+        let mut client = Client::connect(address);
+        assert_eq!(named(&mut client), Some(node.address));
+        client
+    };
+    let (mut first, mut silent) = (served(), Client::connect(address));
+    let mut second = served();
+    assert_eq!(silent.rest(), b"", "a silent connection gives way");
+    assert_eq!(Client::connect(address).rest(), b"-ERR max number of clients reached\r\n");
+    first.send(b"*2\r\n$4\r\nPING\r\n$5000\r\n");
+    second.send(&[b'x'; 4096]);
+    for client in [&mut first, &mut second] {
+        assert!(client.reply().error().starts_with("ERR Protocol error"));
+        assert_eq!(client.rest(), b"");
+    }
+
+    let (node, address) = home.start(&["--first-byte-timeout", "1", "--stalled-timeout", "1"]);
+    let [mut idle, mut silent, mut partial] = [(); 3].map(|()| Client::connect(address));
+    assert_eq!(named(&mut idle), Some(node.address));
+    partial.send(b"PING\r\n*1\r\n");
+    let mut deaf = Client::narrow(address);
+    let requests = b"SENTINEL HELP\r\n".repeat(1000);
+    wait_until("a client that reads nothing is closed", || !deaf.try_send(&requests));
+    assert_eq!((silent.rest(), partial.rest()), (Vec::new(), b"+PONG\r\n".to_vec()));
+    idle.send(&b"PING\r\n".repeat(5000));
+    assert!(idle.bytes(7 * 5000) == b"+PONG\r\n".repeat(5000), "an idle client stays, and may pipeline");
+}
+
+#[test]
+fn clients_with_tls_are_sent_to_the_port_with_tls() {
+    let home = Home::new();
+    let validity = Validity { from: Duration::ZERO, until: Duration::from_secs(4_102_444_800) };
+    let (ca, key) = Authority::generate(validity);
+    let authority = Authority::from_pem(&ca, &key).unwrap();
+    let (certificate, key) = authority.issue(&["localhost".into()], Holder::Node, validity).unwrap();
+    let files = [("cert", &certificate), ("key", &key), ("ca", &ca)];
+    let files = files.map(|(name, text)| format!("--tls-{name}={}", home.write(name, text)));
+    let (_node, address) =
+        home.start(&["--sentinel-tls", "--tls-listen", "127.0.0.1:0", &files[0], &files[1], &files[2]]);
+    let mut trusted = RootCertStore::empty();
+    trusted.add(CertificateDer::from_pem_slice(ca.as_bytes()).unwrap()).unwrap();
+    #[expect(deprecated, reason = "it is the provider that nodes use")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+    let config = config.with_root_certificates(trusted).with_no_client_auth();
+    let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
+    let socket = TcpStream::connect(address).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    let (mut stream, mut replies) = (StreamOwned::new(session, socket), String::new());
+    // The requests take several reads.
+    let requests = "SENTINEL get-master-addr-by-name mymaster\r\n".repeat(300) + "QUIT\r\n";
+    stream.write_all(requests.as_bytes()).unwrap();
+    stream.read_to_string(&mut replies).unwrap();
+    let port = home.address("listening for clients with TLS on ").port().to_string();
+    let expected = format!("*2\r\n$9\r\n127.0.0.1\r\n${}\r\n{port}\r\n", port.len()).repeat(300) + "+OK\r\n";
+    assert!(replies == expected, "{replies:.100}");
+}
+
+#[test]
+fn a_node_that_has_not_joined_answers_and_names_no_master() {
+    let (home, silent_seed) = (Home::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut command = joining(silent_seed.local_addr().unwrap(), &home.0.join("n2"));
+    let child = command.args(LISTEN).stderr(home.log()).spawn().unwrap();
+    let _node = Process { child, address: silent_seed.local_addr().unwrap() };
+    let mut client = Client::connect(home.address(SENTINEL));
+    assert_eq!(named(&mut client), None);
+    assert_bytes(&mut client, "SENTINEL masters", "*0|");
+    assert!(ask(&mut client, "SENTINEL master mymaster").error().contains("starting"));
+}
+
+#[test]
+fn a_ring_names_a_node_that_serves_until_it_dies() {
+    let mut cluster = Cluster::start_with_options(3, &LISTEN);
+    assert_eq!(agreed(&cluster, &[0, 1, 2]), 0);
+    assert_is_master(&mut cluster.resp(0));
+    let (mut by_name, mut by_pattern) = (subscriber(&cluster, 1), sentinel_of(&cluster, 2));
+    ask(&mut by_pattern, "HELLO 3");
+    assert_bytes(&mut by_pattern, "PSUBSCRIBE +sw*", ">3|$10|psubscribe|$4|+sw*|:1|");
+    cluster.nodes[0].signal(Signal::KILL);
+    cluster.nodes[0].exit();
+    for subscriber in [&mut by_name, &mut by_pattern] {
+        assert_switches(subscriber, cluster.nodes[0].address, cluster.nodes[1].address);
+    }
+    let others = list(ask(&mut sentinel_of(&cluster, 1), "SENTINEL replicas mymaster"));
+    let dead = fields(others[0].clone());
+    assert_eq!([&dead["name"], &dead["flags"]], [&cluster.nodes[0].address.to_string(), "s_down,slave"]);
+    assert_eq!(others.len(), 2);
+    cluster.restart(0);
+    assert_eq!(agreed(&cluster, &[0, 1, 2]), 1, "no client moves back");
+
+    [0, 2].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::KILL));
+    let mut alone = sentinel_of(&cluster, 1);
+    wait_until("a node without a majority names none", || named(&mut alone).is_none());
+    assert_eq!(
+        ask(&mut alone, "SENTINEL ckquorum mymaster").error(),
+        "NOQUORUM this node reaches only 1 of 3 nodes"
+    );
+}
