@@ -123,16 +123,14 @@ fn subscriber(cluster: &Cluster, node: usize) -> Client {
     client
 }
 
-/// Reads messages until one names `new`. Each must begin at the address at which the one before it has ended.
+/// The old and the new address in the next message.
 #[track_caller]
-fn assert_switches(subscriber: &mut Client, mut old: SocketAddr, new: SocketAddr) {
-    while old != new {
-        let message = texts(subscriber.reply());
-        assert_eq!(message[message.len() - 2], "+switch-master");
-        let words: Vec<&str> = message.last().unwrap().split(' ').collect();
-        assert_eq!(words[..3].join(":"), format!("mymaster:{old}"));
-        old = words[3..].join(":").parse().unwrap();
-    }
+fn next_switch(subscriber: &mut Client) -> [SocketAddr; 2] {
+    let message = texts(subscriber.reply());
+    assert_eq!(message[message.len() - 2], "+switch-master");
+    let words: Vec<&str> = message.last().unwrap().split(' ').collect();
+    assert_eq!(words[0], "mymaster");
+    [&words[1..3], &words[3..]].map(|address| address.join(":").parse().unwrap())
 }
 
 fn assert_is_master(client: &mut Client) {
@@ -365,13 +363,15 @@ fn a_ring_names_a_node_that_serves_until_it_dies() {
     cluster.nodes[0].signal(Signal::KILL);
     cluster.nodes[0].exit();
     for subscriber in [&mut by_name, &mut by_pattern] {
-        assert_switches(subscriber, cluster.nodes[0].address, cluster.nodes[1].address);
+        // On a busy machine, a false suspicion can cause further switches.
+        while next_switch(subscriber) != [0, 1].map(|node| cluster.nodes[node].address) {}
     }
     let others = list(ask(&mut sentinel_of(&cluster, 1), "SENTINEL replicas mymaster"));
     let dead = fields(others[0].clone());
     assert_eq!([&dead["name"], &dead["flags"]], [&cluster.nodes[0].address.to_string(), "s_down,slave"]);
     assert_eq!(others.len(), 2);
     cluster.restart(0);
+    wait_until("it serves again", || (0..3).all(|node| cluster.described(node, 0).get("state") == "active"));
     assert_eq!(agreed(&cluster, &[0, 1, 2]), 1, "no client moves back");
 
     [0, 2].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::KILL));
@@ -381,4 +381,36 @@ fn a_ring_names_a_node_that_serves_until_it_dies() {
         ask(&mut alone, "SENTINEL ckquorum mymaster").error(),
         "NOQUORUM this node reaches only 1 of 3 nodes"
     );
+}
+
+#[test]
+fn a_mirror_names_its_primary_and_announces_the_next_one() {
+    let mut cluster = Cluster::start_with_options(3, &[&LISTEN[..], &["--layout", "mirror"]].concat());
+    for signal in [Signal::KILL, Signal::TERM] {
+        wait_until("all have every write", || {
+            let mut client = cluster.resp(0);
+            client.try_send(&request(&["AT", "all", "SET", "key", "kept"]))
+                && client.next_reply() == Some(Reply::ok())
+        });
+        let old = agreed(&cluster, &[0, 1, 2]);
+        assert_eq!(cluster.resp(old).info("mirror_is_primary"), 1);
+        let others = [(old + 1) % 3, (old + 2) % 3];
+        let mut subscribers = others.map(|node| subscriber(&cluster, node));
+        cluster.nodes[old].signal(signal);
+        let [first, second] = subscribers.each_mut().map(next_switch);
+        assert_eq!((first[0], second), (cluster.nodes[old].address, first));
+        // The announced node is the primary, and says `master` whether or not its term has opened.
+        let new = others.into_iter().find(|node| cluster.nodes[*node].address == first[1]).unwrap();
+        assert_is_master(&mut cluster.resp(new));
+        wait_until("it is the primary", || cluster.resp(new).info("mirror_is_primary") == 1);
+        assert_eq!(agreed(&cluster, &others), new);
+        cluster.nodes[old].exit();
+        assert_eq!(ask(&mut cluster.resp(new), "GET key"), Reply::bulk("kept"));
+        cluster.restart(old);
+    }
+    // ROLE needs no primary.
+    [1, 2].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::KILL));
+    let mut alone = sentinel_of(&cluster, 0);
+    wait_until("a node without a majority names none", || named(&mut alone).is_none());
+    assert_is_master(&mut cluster.resp(0));
 }

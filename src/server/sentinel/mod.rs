@@ -37,7 +37,7 @@ use crate::types::Timestamp;
 
 use commands::{Facts, SentinelSession};
 use connection::{Next, SentinelConnection};
-use service::{NoMaster, Service};
+use service::{NoMaster, Server, Service};
 
 /// The token of the listener and of the waker. That of a connection is its id, and ids begin with 1.
 const PORT: Token = Token(0);
@@ -138,7 +138,7 @@ enum Subject {
         /// The snapshot that `service` was derived from.
         seen: Option<Arc<ClusterSnapshot>>,
         service: Result<Service, NoMaster>,
-        /// The address that was last named. It outlasts the times in which none is known.
+        /// The address of the last master. It outlasts the times without a primary.
         named: Option<Endpoint>,
     },
 }
@@ -231,7 +231,10 @@ impl Sentinel {
             return;
         }
         *service = Service::of_cluster(seen.insert(snapshot));
-        let Ok(new) = service.as_ref().map(|service| &service.master.address) else { return };
+        // Clients close their connections at each message, so one about an interim node would fail requests twice.
+        let Ok(Service { master: Server { address: new, .. }, is_interim: false, .. }) = &*service else {
+            return;
+        };
         let Some(old) = named.replace(new.clone()).filter(|old| old != new) else { return };
         tracing::info!("clients of Sentinel are sent to {new} instead of {old}");
         let message = format!("{} {} {} {} {}", self.name, old.host(), old.port(), new.host(), new.port());

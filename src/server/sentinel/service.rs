@@ -24,6 +24,8 @@ pub(super) struct Server {
 pub(super) struct Service {
     /// The node that clients are sent to.
     pub(super) master: Server,
+    /// Whether that node only stands in until a mirror has chosen its next primary.
+    pub(super) is_interim: bool,
     pub(super) others: Vec<Server>,
     /// The term of a mirror, or the epoch of a ring.
     epoch: u64,
@@ -58,7 +60,13 @@ impl Service {
     /// The service of a standalone node.
     pub(super) fn standalone(address: Endpoint, id: &str) -> Self {
         let master = Server { address, id: id.to_owned(), is_alive: true };
-        Self { master, others: Vec::new(), epoch: 0, quorum: Quorum { members: 1, usable: 1 } }
+        Self {
+            master,
+            is_interim: false,
+            others: Vec::new(),
+            epoch: 0,
+            quorum: Quorum { members: 1, usable: 1 },
+        }
     }
 
     /// The service of a cluster.
@@ -96,6 +104,7 @@ impl Service {
         let chosen = topology.nodes.iter().min_by_key(rank).expect("a majority of the members is usable");
         Ok(Self {
             master: server(chosen),
+            is_interim: mirror.is_some_and(|mirror| mirror.primary.is_none()),
             others: topology.nodes.iter().filter(|(number, _)| *number != chosen.0).map(server).collect(),
             epoch: mirror.map_or(topology.epoch.0, |mirror| mirror.term),
             quorum,
@@ -221,6 +230,11 @@ mod tests {
         assert_eq!(named(&mirror(None, Some(2))), Ok(2));
         assert_eq!(named(&with(mirror(None, Some(1)), Liveness::Suspected, &[1])), Ok(2));
         assert_eq!(named(&mirror(None, Some(9))), Ok(1), "the last primary has left the cluster");
+        let is_interim = |snapshot| Service::of_cluster(&snapshot).unwrap().is_interim;
+        assert_eq!(
+            [mirror(None, Some(2)), mirror(Some(3), Some(2)), ring()].map(is_interim),
+            [true, false, false]
+        );
     }
 
     #[test]
