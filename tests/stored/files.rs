@@ -203,6 +203,31 @@ fn the_files_of_protocol_18_open() {
 }
 
 #[test]
+fn the_mirror_of_protocol_18_opens_whole() {
+    let sample = Sample::copy("protocol-18/mirror");
+    let stored = metadata(&sample.directory, 1).persistent_state.latest_topology();
+    let term = stored.mirror.expect("it is a mirror").term;
+    assert!(term > 1, "it has had several primaries");
+    for node in ["n1", "n2", "n3"] {
+        let files = fs::read_dir(sample.directory.join(node).join("values")).unwrap();
+        let mut contents = files.map(|file| fs::read(file.unwrap().path()).unwrap());
+        assert!(contents.any(|bytes| bytes.get(40..48) == Some(b"ANNULUS8")), "{node}");
+    }
+    let nodes = [1, 2, 3].map(|node| sample.start_member(node));
+    for node in &nodes {
+        wait_until("all have every write", || {
+            let mut client = Client::connect(node.address);
+            client.try_send(b"AT all SET new value\r\n") && client.next_reply() == Some(Reply::ok())
+        });
+        assert_contents(node, Stores::Collections);
+        let mut client = Client::connect(node.address);
+        // Otherwise the primary would hide that a follower has not read its files.
+        assert_eq!((client.info("mirror_copies"), client.info("losses")), (0, 0));
+        assert_eq!(client.call(&["AT", "one", "GET", "restarted"]), Reply::bulk("all"));
+    }
+}
+
+#[test]
 fn the_files_of_release_0_5_0_open() {
     opens("0.5.0", 17, Stores::Collections);
 }
