@@ -1,6 +1,7 @@
 //! The threads of a node. Every wait for another thread goes through this file, so that the simulator can run all of
 //! them on one.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 #[cfg(not(feature = "simulation"))]
 pub(crate) use std::thread::{JoinHandle, Thread, current};
@@ -23,6 +24,18 @@ pub(crate) fn spawn<T: Send + 'static>(
 pub(crate) fn park_timeout(timeout: Duration) {
     simulate!(kernel => kernel.park(timeout));
     thread::park_timeout(timeout);
+}
+
+/// Takes a lock whose holder may be calling the system, and may lose its core there.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    simulate!(kernel => loop {
+        match mutex.try_lock() {
+            Ok(guard) => break guard,
+            Err(std::sync::TryLockError::Poisoned(error)) => break error.into_inner(),
+            Err(std::sync::TryLockError::WouldBlock) => kernel.sleep(Duration::from_micros(200)),
+        }
+    });
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs `main`, and each of `helpers` on a thread of its own. Returns when all have ended.

@@ -20,7 +20,7 @@ mod succession;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mio::Token;
@@ -29,6 +29,7 @@ use crate::config::Durability;
 use crate::protocol::handshake::Purpose;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::sockets::{Events, Poll, TcpListener};
+use crate::server::machine::threads;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
@@ -121,7 +122,7 @@ impl Mirroring {
                 result => result?,
             }
             host.mirror().take_woken();
-            let mut member = self.member.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut member = threads::lock(&self.member);
             for event in &events {
                 if event.token().0 >= LISTENERS { callers.note(event) } else { member.note(event) }
             }
