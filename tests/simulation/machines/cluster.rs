@@ -236,11 +236,11 @@ impl Cluster {
             let is_well = |node: &&annulus::ClusterNode| {
                 node.state == "active"
                     && node.is_alive()
-                    && (node.links > 0 || node.name == cluster.reported_by)
+                    && (node.links > 0 || node.name == cluster.reported_by || self.layout.is_mirror)
             };
             cluster.nodes.iter().filter(is_well).count() == members.len()
                 && cluster.nodes.len() == members.len()
-                && cluster.replicas == cluster.settings.replication_factor
+                && (cluster.replicas == cluster.settings.replication_factor || self.layout.is_mirror)
                 && cluster.leader.is_some()
                 && cluster.rebalance.is_none()
         };

@@ -73,7 +73,7 @@ faults! {
 
 impl Fault {
     /// Whether a node then lacks writes that it has acknowledged; `None` if the fault leaves processes and data alone.
-    fn loses_data(self, durability: Durability) -> Option<bool> {
+    pub(crate) fn loses_data(self, durability: Durability) -> Option<bool> {
         match self {
             Self::Kill | Self::Stop => Some(durability == Durability::None),
             Self::PowerLoss | Self::SyncFails | Self::Blackout => Some(durability != Durability::Always),
@@ -93,11 +93,12 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    /// Lets a fault hit a node for a random time. Returns `false` if it is not possible at present.
+    /// Lets a fault hit a node for a random time. Returns `false` if it is not possible at present, or needs
+    /// `clients` and there are none.
     pub(crate) fn inject(
         &self,
         cluster: &Cluster,
-        clients: &Clients,
+        clients: Option<&Clients>,
         fault: Fault,
         node: MachineId,
     ) -> Verdict<bool> {
@@ -105,7 +106,7 @@ impl Faults {
         let Some(loses_data) = fault.loses_data(cluster.layout.durability) else {
             tracing::info!("{fault:?} hits n{node} for {lasts_ms} ms");
             return match fault {
-                Fault::Flush => Ok(clients.flush(node)),
+                Fault::Flush => Ok(clients.is_some_and(|clients| clients.flush(node))),
                 Fault::Leave if !may_retire(cluster) => Ok(false),
                 Fault::Leave => operator::retire(cluster, node, "LEAVE").map(|()| true),
                 _ => Ok(disturb(cluster, fault, node, lasts_ms)),
@@ -113,7 +114,9 @@ impl Faults {
         };
         let victims = if fault == Fault::Blackout { cluster.members() } else { vec![node] };
         let is_possible = match fault {
-            Fault::Blackout => cluster.layout.durability == Durability::Always || clients.are_durable,
+            Fault::Blackout => {
+                cluster.layout.durability == Durability::Always || clients.is_some_and(|it| it.are_durable)
+            }
             _ => true,
         };
         if !is_possible || !self.take(cluster, &victims, loses_data) {
@@ -154,9 +157,10 @@ impl Faults {
     }
 }
 
-/// Whether a node may leave or be removed: one in a run, and three stay.
+/// Whether a node may leave or be removed: one in a run, and of a ring three stay.
 fn may_retire(cluster: &Cluster) -> bool {
-    cluster.retiring.get().is_none() && cluster.layout.nodes > 3
+    cluster.retiring.get().is_none()
+        && (cluster.layout.nodes > 3 || cluster.layout.is_mirror && cluster.len() > 1)
 }
 
 /// Lets a fault happen that ends no process. Returns `false` if it is not possible at present.

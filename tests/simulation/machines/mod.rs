@@ -2,8 +2,8 @@
 //! start, the workers, the control thread and the saver.
 //!
 //! `system`, `cluster`, `connection`, `clients`, `transactions`, `queue`, `collections`, `faults`, `traps` and
-//! `operator` are the machinery, and `invariants` judges a run. `scenarios` has the tests of clusters, and `standalone`
-//! those of one node.
+//! `operator` are the machinery, and `invariants` judges a run. `scenarios` has the tests of clusters, `mirror` the
+//! random runs of mirrors, and `standalone` those of one node.
 
 mod clients;
 mod cluster;
@@ -11,6 +11,7 @@ mod collections;
 mod connection;
 mod faults;
 mod invariants;
+mod mirror;
 mod operator;
 mod queue;
 mod scenarios;

@@ -132,7 +132,7 @@ fn inject_faults(cluster: &Rc<Cluster>, clients: &Rc<Clients>, count: &Rc<RefCel
         let mut kinds = if place == 0 { &[Fault::Kill, Fault::PowerLoss] } else { Fault::ALL };
         for _ in 0..3 {
             let fault = *fastrand::choice(kinds).expect("there are some");
-            if faults.inject(cluster, &clients, fault, cluster.any_member())? {
+            if faults.inject(cluster, Some(&clients), fault, cluster.any_member())? {
                 count.borrow_mut().faults[fault as usize] += 1;
                 break;
             }

@@ -24,13 +24,13 @@ fn interrupt(cluster: &Rc<Cluster>, change: Fault) -> Verdict {
     let (own, victim) = (Rc::clone(&clients), (leader + 2 * fastrand::usize(..2)) % 4);
     let verdicts = cluster.at_once(2, move |cluster, place| {
         if place == 0 {
-            return faults.inject(cluster, &own, change, (leader + 1) % 4);
+            return faults.inject(cluster, Some(&own), change, (leader + 1) % 4);
         }
         let has_begun = || cluster.describe(victim).is_some_and(|it| it.epoch > epoch);
         // A change may be refused or cancelled.
         (0..500).take_while(|_| !has_begun()).for_each(|_| cluster.sleep_ms(10));
         cluster.sleep_ms(fastrand::u64(..1 << fastrand::u32(..10)));
-        faults.inject(cluster, &own, Fault::Kill, victim)
+        faults.inject(cluster, Some(&own), Fault::Kill, victim)
     });
     verdicts.into_iter().collect::<Verdict<Vec<bool>>>()?;
     operator::heal(cluster)?;

@@ -44,7 +44,18 @@ pub(crate) struct Machine {
     /// Its threads lose their cores at one in so many locks of shards and calls on sockets; never if this is 0.
     pub(crate) preemption_odds: u32,
     pub(crate) clock_error_ms: i64,
+    /// From this time on, its clocks run faster by so many thousandths. It is set only once.
+    pub(crate) drift: (Duration, i64),
     pub(crate) disk: Disk,
+}
+
+impl Machine {
+    /// What its clocks have counted when so much time has passed.
+    fn counted(&self, elapsed: Duration) -> Duration {
+        let (since, permille) = self.drift;
+        let gained_ns = elapsed.saturating_sub(since).as_nanos() as i64 * permille / 1_000;
+        Duration::from_nanos((elapsed.as_nanos() as u64).saturating_add_signed(gained_ns))
+    }
 }
 
 /// What faults change.
@@ -160,14 +171,15 @@ impl System {
 
 impl Kernel for System {
     fn now(&self) -> Instant {
-        let agenda = &mut self.state.borrow_mut().agenda;
+        let State { machines, agenda, .. } = &mut *self.state.borrow_mut();
         agenda.now += READING;
-        self.origin + agenda.now
+        self.origin + machines[self.machine()].counted(agenda.now)
     }
 
     fn wall(&self) -> SystemTime {
-        let error_ms = self.state.borrow().machines[self.machine()].clock_error_ms;
-        let ms = ((START + self.elapsed()).as_millis() as u64).saturating_add_signed(error_ms);
+        let machine = &self.state.borrow().machines[self.machine()];
+        let counted = START + machine.counted(self.elapsed());
+        let ms = (counted.as_millis() as u64).saturating_add_signed(machine.clock_error_ms);
         UNIX_EPOCH + Duration::from_millis(ms)
     }
 

@@ -109,11 +109,13 @@ pub(crate) struct Network {
     pub(crate) cuts: [[u8; OUTSIDE + 1]; OUTSIDE + 1],
     /// The longest time that a segment from a machine takes.
     pub(crate) delay_max: [Duration; OUTSIDE + 1],
+    /// What a segment between two nodes takes besides.
+    pub(crate) distance: Duration,
     /// A hash of the beginning of everything that was sent, and of its time.
     pub(crate) digest: u64,
     pub(crate) filter: Option<Filter>,
     /// The bytes that a connection holds in one direction.
-    window_bytes: usize,
+    pub(crate) window_bytes: usize,
     sockets: Vec<Socket>,
     listeners: BTreeMap<SocketAddr, Vec<Handle>>,
     polls: Vec<Poll>,
@@ -126,6 +128,7 @@ impl Network {
         Self {
             cuts: Default::default(),
             delay_max: [Duration::from_micros(300); OUTSIDE + 1],
+            distance: Duration::ZERO,
             digest: 0,
             filter: None,
             window_bytes: 1 << fastrand::u32(11..20),
@@ -389,7 +392,8 @@ impl Network {
     fn send(&mut self, socket: Handle, segment: Segment, around: &mut Around<'_>) {
         let own = &mut self.sockets[socket];
         let delay_ns = fastrand::u64(20_000..=self.delay_max[own.machine].as_nanos() as u64);
-        let due = around.agenda.now + Duration::from_nanos(delay_ns);
+        let is_far = own.machine != OUTSIDE && own.address.is_some_and(|to| machine_of(to) != OUTSIDE);
+        let due = around.agenda.now + Duration::from_nanos(delay_ns) + self.distance * u32::from(is_far);
         if own.sent.is_empty() {
             around.agenda.plan(due, Due::Segments(socket));
         }

@@ -131,6 +131,13 @@ impl System {
         self.running.set(caller);
     }
 
+    /// Lets one of the threads of a machine stand still.
+    pub(crate) fn hold_any_thread(&self, machine: MachineId, time: Duration) {
+        let threads = &mut self.threads.borrow_mut().0;
+        let alive: Vec<_> = threads.iter_mut().filter(|it| it.machine == machine && !it.has_ended).collect();
+        fastrand::choice(alive).into_iter().for_each(|thread| thread.held_until = self.elapsed() + time);
+    }
+
     /// Lets a thread go on until it waits again, unless its wait has ended before.
     pub(super) fn resume(&self, thread: Handle, wait: u64) {
         let (mut coroutine, local) = {
