@@ -1,8 +1,8 @@
 //! How the topology log assigns the terms of a mirror.
 //!
 //! Invariants: a term has at most one primary, which is one process. The primary has the highest position of some
-//! majority whose members take no group of an earlier term any more, so it has every committed group. The members
-//! differ by at most one node from those of the last term that is known to have opened.
+//! members that meet every majority and take no group of an earlier term any more, so it has every committed group. The
+//! members differ by at most one node from those of the last term that is known to have opened.
 //!
 //! ```text
 //! open ── Seal, doubts of a majority, or a restart of the primary ──► sealed ── reports ──► chosen ── Opened ──► open
@@ -86,14 +86,13 @@ impl Mirror {
         }
     }
 
-    /// Whether a majority of the members has reported positions up to that of this report.
-    fn is_eligible(&self, report: &MemberReport) -> bool {
+    /// Whether the `needed` number of members has reported positions up to that of this report.
+    fn is_eligible(&self, report: &MemberReport, needed: usize) -> bool {
         let counts = |other: &&MemberReport| {
             seeded_bug!(ForgetfulReports => return other.position <= report.position);
             seeded_bug!(NumberBeforeTerm => return other.position.number <= report.position.number);
             other.standing != Standing::Forgetful && other.position <= report.position
         };
-        let needed = self.majority();
         seeded_bug!(MinorityReports => let needed = needed - 1);
         let is_whole = report.standing == Standing::Whole;
         seeded_bug!(WitnessChosen => let is_whole = report.standing != Standing::Forgetful);
@@ -122,13 +121,18 @@ impl Mirror {
             self.best(|node, report| !given_up.contains(&node) && allowed(node, report))
         };
         let eligible = |allowed: &dyn Fn(NodeNumber) -> bool| {
-            best(&|node, report| allowed(node) && self.is_eligible(report))
+            best(&|node, report| allowed(node) && self.is_eligible(report, self.majority()))
         };
         let wished = eligible(&|node| Some(node) != avoids && prefers.is_none_or(|prefers| prefers == node));
         if wished.is_some() || !have_all_told {
             return wished.map(Choice::Safe);
         }
         if let Some(node) = eligible(&|node| Some(node) != avoids).or_else(|| eligible(&|_| true)) {
+            return Some(Choice::Safe(node));
+        }
+        // Half of an even number of members also meet every majority, unless that was one of other members.
+        let half = self.members.len().div_ceil(2);
+        if let Some(node) = best(&|_, report| self.changing.is_none() && self.is_eligible(report, half)) {
             return Some(Choice::Safe(node));
         }
         // A witness with files returns to them, and reports again.

@@ -82,3 +82,22 @@ fn the_last_node_of_a_mirror_becomes_its_only_member() {
     report(&mut topology, 2, Standing::Whole, 7);
     assert_eq!((state(&topology).primary_node(), state(&topology).term), (Some(NodeNumber(2)), 102));
 }
+
+fn toggle(topology: &mut Topology, node: u16) {
+    let (term, toggles) = (state(topology).term, Some(NodeNumber(node)));
+    let seal = MirrorChange::Seal { term, succession: Succession::default(), toggles };
+    topology.apply(&TopologyChange::Mirror(seal)).unwrap();
+}
+
+#[test]
+fn one_whole_member_of_two_has_every_committed_group() {
+    let mut topology = mirror();
+    toggle(&mut topology, 3);
+    (1..=2).for_each(|node| report(&mut topology, node, Standing::Whole, 7));
+    topology.apply(&TopologyChange::Mirror(MirrorChange::Opened { term: 2 })).unwrap();
+    let seal = MirrorChange::Seal { term: 2, succession: Succession::default(), toggles: None };
+    topology.apply(&TopologyChange::Mirror(seal)).unwrap();
+    report(&mut topology, 1, Standing::Forgetful, 0);
+    report(&mut topology, 2, Standing::Whole, 8);
+    assert_eq!((state(&topology).primary_node(), topology.losses), (Some(NodeNumber(2)), 0));
+}
