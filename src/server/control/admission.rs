@@ -4,6 +4,7 @@
 //! it will claim.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
 use crate::cluster::kept_values::KeptValues;
 use crate::cluster::topology::ChangeStatus;
@@ -66,6 +67,9 @@ impl Admission {
             return Ok(());
         }
         // A member of a mirror has made no promises, and reports what it has kept when it has joined.
+        if let Some(mirror) = &core.shared.mirror {
+            mirror.earlier_time_ms.store(clock_bound.fence.0, Ordering::SeqCst);
+        }
         self.request.keeps_data = matches!(saving.kept(), KeptValues::All(_)) && core.shared.mirror.is_none();
         if self.request.keeps_data && !clock_bound.is_fence_past(core, now) {
             return Ok(());

@@ -53,6 +53,8 @@ pub(super) struct Member {
     role: WorkerRole,
     /// What it reports in that term.
     report: Option<MemberReport>,
+    /// Whether it has logged that its report waits for its clock.
+    has_logged_wait: bool,
     status_at: Timestamp,
 }
 
@@ -65,6 +67,7 @@ impl Member {
             term: Default::default(),
             role: WorkerRole::Waits,
             report: None,
+            has_logged_wait: false,
             status_at: Timestamp::default(),
         }
     }
@@ -99,6 +102,7 @@ impl Member {
         let Some((mirror, process)) = snapshot.topology.mirror.as_deref().zip(process) else {
             return self.retire(host, now);
         };
+        host.cluster.want_clock_bound(host.shared.store.time());
         self.history.attend_files(host);
         self.adopt_term(host, mirror, now);
         self.take_part(host, &snapshot, mirror, process, now);
@@ -111,6 +115,9 @@ impl Member {
             }
             Part::Following(following) => {
                 following.attend(host, &mut self.history, registry, now);
+                if following.is_in_step() {
+                    host.mirror().earlier_time_ms.store(0, Ordering::Relaxed);
+                }
                 following.due_at(host, now)
             }
             _ => Timestamp(u64::MAX),
@@ -285,7 +292,7 @@ impl Member {
         let has_lasted = |duration| is_member && now >= self.term.1.after(duration);
         let seal = |toggles| Some(MirrorChange::Seal { term, succession: Succession::default(), toggles });
         let is_settled = self.history.stage() != Some(Replacement::Loading);
-        if mirror.awaits_report(process) && is_settled {
+        if mirror.awaits_report(process) && is_settled && !self.waits_for_clock(host) {
             let (position, standing) = (self.history.reported_position(), self.history.standing());
             self.report.take_if(|report| (report.position, report.standing) != (position, standing));
             let report =
@@ -319,6 +326,21 @@ impl Member {
             _ if mirror.succession != Succession::default() && has_lasted(CHOICE_WAIT_MAX) => seal(None),
             _ => seal(mirror.changing).filter(|_| may_undo),
         }
+    }
+
+    /// Whether a report would count, and could name a time before that of a heartbeat which an earlier process has
+    /// answered. Heartbeats are not saved, and the clocks may have been set back since.
+    fn waits_for_clock(&mut self, host: &Host) -> bool {
+        let earlier_ms = host.mirror().earlier_time_ms.load(Ordering::SeqCst);
+        let left_ms = earlier_ms.saturating_sub(host.advance_time().0);
+        let waits = left_ms > 0 && self.history.standing() != Standing::Forgetful;
+        if waits && left_ms > 1_000 && !std::mem::replace(&mut self.has_logged_wait, true) {
+            tracing::info!(
+                "this node helps to choose a primary in {:.1} s, when its clock has passed the time of its last process",
+                left_ms as f64 / 1e3
+            );
+        }
+        waits
     }
 
     /// Tells the other threads what operators and stopping need. A former primary that `owes_report` spares its successor

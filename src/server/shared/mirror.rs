@@ -80,6 +80,8 @@ pub(crate) struct MirrorHandle {
     pub(crate) may_stop: AtomicBool,
     /// The steps of the cluster's time since the process started.
     pub(crate) clock_stepped_ms: AtomicI64,
+    /// A time up to which earlier processes of this node may have let a primary count, until that no longer matters.
+    pub(crate) earlier_time_ms: AtomicU64,
     /// Bytes of memory in the backlog and in the buffers of streams.
     pub(crate) held_bytes: AtomicU64,
     /// Whole copies that this node has received, repairs of its own groups, and differences from its primary.
@@ -115,6 +117,7 @@ impl MirrorHandle {
             is_durable: AtomicBool::new(false),
             may_stop: AtomicBool::new(false),
             clock_stepped_ms: AtomicI64::new(0),
+            earlier_time_ms: AtomicU64::new(0),
             held_bytes: AtomicU64::new(0),
             copies: AtomicU64::new(0),
             rewinds: AtomicU64::new(0),
