@@ -27,18 +27,14 @@ pub(super) struct Ledger {
     violation: RefCell<Option<String>>,
 }
 
-fn connect(cluster: &Cluster, node: MachineId) -> Option<Connection> {
-    let mut open = Connection::resp(&cluster.system, node).ok()?;
-    (open.call(&["SELECT", "1"]).ok()? == Reply::ok()).then_some(open)
-}
-
 impl Ledger {
     /// Writes or reads through one node, until the run `stops`.
     pub(super) fn keep(&self, cluster: &Cluster, node: MachineId, writes: bool, stops: &Cell<bool>) {
         let mut held = None;
         while !stops.get() {
             cluster.sleep_ms(fastrand::u64(..if held.is_some() { 100 } else { 200 }));
-            let connect = || (node < cluster.len()).then(|| connect(cluster, node)).flatten();
+            let connect =
+                || (node < cluster.len()).then(|| Connection::resp(&cluster.system, node).ok()).flatten();
             let Some(mut open) = held.take().or_else(connect) else { continue };
             let is_open = if writes { self.append(&mut open) } else { self.read(&mut open) };
             held = is_open.map(|()| open);
@@ -94,7 +90,7 @@ impl Ledger {
 
     /// Reads the ledger, and returns the number of its entries.
     pub(super) fn judge(&self, cluster: &Cluster) -> Verdict<u64> {
-        let read = connect(cluster, cluster.any_member()).and_then(|mut it| it.call(&["GET", "ledger"]).ok());
+        let read = cluster.call(cluster.any_member(), &["GET", "ledger"]);
         let Some(Reply::Bulk(bytes)) = read else { return Err(format!("the ledger is {read:?}")) };
         self.note_length(bytes.len() as i64, self.length.get());
         self.violation.take().map_or(Ok(()), Err)?;

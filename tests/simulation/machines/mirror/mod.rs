@@ -1,9 +1,11 @@
 //! Mirrors of random layouts under random faults are one server: the history of their clients is strictly serializable.
 //!
 //! Invariant: only one member at a time loses data, so a mirror must heal without a counted loss, and all its stores
-//! must then be equal. `clients` and `ledger` send the requests, `hits` has the faults, and `stores` compares.
+//! must then be equal. `clients` send the requests of `histories` and `ledger`, `hits` has the faults, and `stores`
+//! compares.
 
 mod clients;
+mod histories;
 mod hits;
 mod ledger;
 mod round_trips;
@@ -127,7 +129,7 @@ fn heal(cluster: &Cluster) -> Verdict<Vec<Description>> {
 
 fn suffer(cluster: &Rc<Cluster>) -> Verdict<Count> {
     vary_machines(cluster);
-    let (clients, count) = (Clients::start(cluster)?, Rc::new(RefCell::new(Count::default())));
+    let (clients, count) = (Clients::start(cluster), Rc::new(RefCell::new(Count::default())));
     inject_faults(cluster, &count)?;
     tracing::info!("all faults have ended");
     heal(cluster)?;

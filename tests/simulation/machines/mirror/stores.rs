@@ -7,18 +7,19 @@ use std::io;
 
 use support::harness::Reply;
 
+use super::histories::{FIRST_DATABASE, HISTORIES};
 use crate::machines::cluster::{Cluster, Verdict};
 use crate::machines::connection::Connection;
 use crate::machines::system::MachineId;
 
 /// The value and the expiry time of each key, by its database and name.
-type Contents = BTreeMap<(&'static str, String), [Reply; 2]>;
+type Contents = BTreeMap<(usize, String), [Reply; 2]>;
 
 /// Leaves out the keys that expire soon, because each node judges that by its own clock.
 fn contents(cluster: &Cluster, node: MachineId) -> io::Result<Contents> {
     let (mut open, mut contents) = (Connection::resp(&cluster.system, node)?, Contents::new());
-    for database in ["0", "1", "2"] {
-        open.call(&["SELECT", database])?;
+    for database in 0..FIRST_DATABASE + HISTORIES {
+        open.call(&["SELECT", &database.to_string()])?;
         let keys = match open.call(&["AT", "ONE", "KEYS", "*"])? {
             Reply::List(keys) => keys,
             other => return Err(io::Error::other(format!("its keys are {other:?}"))),
