@@ -135,6 +135,10 @@ impl Mirror {
         if let Some(node) = best(&|_, report| self.changing.is_none() && self.is_eligible(report, half)) {
             return Some(Choice::Safe(node));
         }
+        // A node whose seat was just taken may have what the others lack, and gets it back when the change is undone.
+        if self.changing.is_some_and(|node| !self.members.contains(&node) && !given_up.contains(&node)) {
+            return None;
+        }
         // A witness with files returns to them, and reports again.
         let best = best(&|_, report| report.standing != Standing::Witness { has_files: false })?;
         (!matches!(self.reports[&best].standing, Standing::Witness { .. })).then_some(Choice::Best(best))

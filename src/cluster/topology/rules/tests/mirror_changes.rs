@@ -101,3 +101,16 @@ fn one_whole_member_of_two_has_every_committed_group() {
     report(&mut topology, 2, Standing::Whole, 8);
     assert_eq!((state(&topology).primary_node(), topology.losses), (Some(NodeNumber(2)), 0));
 }
+
+#[test]
+fn a_departure_that_has_not_opened_is_undone_before_a_loss_is_accepted() {
+    let mut topology = mirror();
+    for _ in 0..2 {
+        toggle(&mut topology, 3);
+        report(&mut topology, 1, Standing::Forgetful, 0);
+        report(&mut topology, 2, Standing::Whole, 7);
+        assert_eq!(state(&topology).primary, None);
+    }
+    report(&mut topology, 3, Standing::Whole, 8);
+    assert_eq!((state(&topology).primary_node(), topology.losses), (Some(NodeNumber(3)), 0));
+}
