@@ -281,8 +281,9 @@ impl Nodes {
         };
         let whole = |cluster: &Cluster| {
             let settled = cluster.open && cluster.rebalance.is_none() && cluster.leader.is_some();
-            let has_primary = cluster.mirror.is_none() || cluster.primary().is_some();
-            settled && has_primary && names.iter().all(|name| counts(cluster, name))
+            let is_ready =
+                cluster.mirror.as_ref().is_none_or(|it| it.own.is_ready && cluster.primary().is_some());
+            settled && is_ready && names.iter().all(|name| counts(cluster, name))
         };
         told.iter().all(whole).then(|| told.into_iter().next()).flatten()
     }

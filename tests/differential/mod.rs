@@ -126,6 +126,11 @@ fn every_reply_with_collections_through_a_cluster_is_that_of_valkey() {
     compare_collections(Server::cluster, COMMANDS_WITH_COLLECTIONS_CLUSTERED, offered);
 }
 
+#[test]
+fn every_reply_through_a_mirror_is_that_of_valkey() {
+    compare_collections(Server::mirror, COMMANDS_WITH_COLLECTIONS_CLUSTERED, is_in_valkey);
+}
+
 fn compare_collections(start: fn() -> Server, count: usize, offered: Offered) {
     if !support::needs::Need::Valkey.is_met() {
         return;

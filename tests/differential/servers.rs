@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use support::needs::Need;
 
 use annulus::local::{LocalAddresses, Nodes, Plan, free_addresses};
+use annulus::message::topology::ClusterLayout;
 
 /// How long anything may take.
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -96,6 +97,22 @@ impl Server {
 
     /// Starts three nodes of Annulus, each of which keeps every key.
     pub(crate) fn cluster() -> Self {
+        Self::three(ClusterLayout::Ring)
+    }
+
+    /// Starts a mirror, with the limits that redis-server has. Its first node is the primary, so the connections of one
+    /// version of RESP go there, and those of the other through a follower.
+    pub(crate) fn mirror() -> Self {
+        let server = Self::three(ClusterLayout::Mirror);
+        let words = ["CONFIG", "SET", "cluster-value-max", "536870912"].map(|word| word.as_bytes().to_vec());
+        // Each node has the setting when it has answered.
+        for version in [2, 3] {
+            assert_eq!(Connection::open(&server, version).ask(&words), b"+OK\r\n");
+        }
+        server
+    }
+
+    fn three(layout: ClusterLayout) -> Self {
         let addresses = free_addresses(6).expect("there are free ports");
         let place = |node: usize| {
             let peers = addresses[3 + node];
@@ -109,7 +126,7 @@ impl Server {
             program: env!("CARGO_BIN_EXE_annulus").into(),
             places: (0..3).map(place).collect(),
             prefix: "n",
-            layout: annulus::message::topology::ClusterLayout::Ring,
+            layout,
             replication_factor: 3,
             workers: 2,
             directory: Some(directory),

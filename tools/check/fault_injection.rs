@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use annulus::local::{LocalError, ask};
+use annulus::message::topology::ClusterLayout;
 use annulus_tools::servers::{Servers, StartError};
 use rustix::process::Signal;
 
@@ -40,6 +41,8 @@ enum Kind {
     Reset,
     /// Keys are to be kept in another number of copies.
     Factor,
+    /// In a mirror, which has no such number, a node is to become the primary.
+    SwitchOver,
 }
 
 impl Kind {
@@ -80,6 +83,8 @@ impl<'n> FaultInjection<'n> {
     /// Injects one fault, and ends it.
     pub(crate) fn make(&mut self) -> Result<(), StartError> {
         let kind = Kind::ALL[self.random.usize(..Kind::ALL.len())];
+        let is_mirror = self.nodes.setup().layout == ClusterLayout::Mirror;
+        let kind = if kind == Kind::Factor && is_mirror { Kind::SwitchOver } else { kind };
         let node = self.random.usize(..self.nodes.count());
         *self.made.entry(format!("{kind:?}").to_lowercase()).or_default() += 1;
         match kind {
@@ -109,6 +114,8 @@ impl<'n> FaultInjection<'n> {
             }
             Kind::Reset => self.passages.reset(node),
             Kind::Factor => self.change_factor(node)?,
+            // It is refused while there is no primary.
+            Kind::SwitchOver => _ = self.nodes.ask(node, &["CLUSTER", "SWITCH-OVER", &self.nodes.name(node)]),
         }
         self.passages.open();
         self.hold(0, 500);

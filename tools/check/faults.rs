@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Instant;
 
 use annulus::local::{ask, free_addresses};
+use annulus::message::topology::ClusterLayout;
 use annulus_tools::servers::{Servers, Setup, beside_us};
 use annulus_tools::targets::Login;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -59,7 +60,8 @@ fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResul
     let directory = scratch(options.keep.as_deref(), seed);
     let passages = Arc::new(Passages::new(options.nodes.into()));
     let (count, workers) = (options.nodes.into(), options.workers.into());
-    let (mut nodes, proxies) = start(options.program.as_deref(), count, workers, &directory, &passages)?;
+    let (mut nodes, proxies) =
+        start(options.program.as_deref(), options.layout, count, workers, &directory, &passages)?;
     let load = Load {
         targets: (0..nodes.count()).map(|node| nodes.address(node).into()).collect(),
         login: Login::default(),
@@ -172,6 +174,7 @@ pub(crate) fn scratch(keep: Option<&Path>, seed: u64) -> PathBuf {
 /// Starts the nodes one after the other, each behind its proxy, and waits until they are a cluster.
 pub(crate) fn start(
     program: Option<&Path>,
+    layout: ClusterLayout,
     count: usize,
     workers: usize,
     directory: &Path,
@@ -181,7 +184,7 @@ pub(crate) fn start(
     let listeners = advertised.iter().map(TcpListener::bind).collect::<Result<Vec<_>, _>>()?;
     let setup = Setup::annulus(program.map_or_else(|| beside_us("annulus"), Path::to_owned), count);
     let mut nodes =
-        Setup { workers, advertised, directory: Some(directory.to_owned()), ..setup }.prepare()?;
+        Setup { layout, workers, advertised, directory: Some(directory.to_owned()), ..setup }.prepare()?;
     let proxy = |(node, listener)| Proxy::start(listener, nodes.peer_address(node), node, passages);
     let proxies = listeners.into_iter().enumerate().map(proxy).collect::<Result<_, _>>()?;
     nodes.start_all()?;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use annulus::cli::{OutOfBounds, Seconds};
+use annulus::message::topology::ClusterLayout;
 use annulus_tools::quantities::count;
 use annulus_tools::targets::LoginOptions;
 use annulus_tools::value_bytes;
@@ -159,6 +160,10 @@ pub(crate) struct FaultsOptions {
     /// File to which each run appends its result, as a line of JSON.
     #[arg(long, value_name = "FILE")]
     pub(crate) results: Option<PathBuf>,
+
+    /// Layout of each cluster.
+    #[arg(long, value_name = "LAYOUT", default_value = "ring")]
+    pub(crate) layout: ClusterLayout,
 
     /// Nodes of each cluster.
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=7))]

@@ -224,7 +224,21 @@ impl Servers {
                 self.wait_until(|servers| servers.has_joined(node))?;
             }
         }
-        self.wait_until(Self::are_ready)
+        self.wait_until(Self::are_ready)?;
+        self.wait_until(Self::leads_first)
+    }
+
+    /// Whether the first server, which gets the loads, is no follower of a mirror. If it is, asks for a switch-over.
+    fn leads_first(&self) -> bool {
+        if self.setup.software != Software::Annulus || self.setup.layout == ClusterLayout::Ring {
+            return true;
+        }
+        let is_primary = self.whole().and_then(|cluster| cluster.mirror).is_some_and(|it| it.own.is_primary);
+        if !is_primary {
+            // A refusal is followed by another try.
+            let _ = self.ask(0, &["CLUSTER", "SWITCH-OVER", &self.name(0)]);
+        }
+        is_primary
     }
 
     fn has_joined(&self, node: usize) -> bool {

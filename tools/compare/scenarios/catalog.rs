@@ -53,6 +53,8 @@ pub(super) const SCENARIOS: &[Scenario] = {
             "CPU time of three nodes for the shapes of requests that are hardest for a cluster"),
         Scenario::new("main-rows", VALKEY, Procedure(headline::main_rows),
             "CPU time, latency and memory for the most common requests, with what is required and what is wanted"),
+        Scenario::new("mirror", VALKEY, Procedure(super::mirror::costs),
+            "CPU time of a mirror of three for the most common requests, and the time of one connection's write"),
         Scenario::new("sweep", VALKEY, Procedure(sweep::on_one_node),
             "CPU time of one node for every command, by connections x pipeline and on one hot key"),
         Scenario::new("cluster-sweep", VALKEY, Procedure(sweep::on_three_nodes),

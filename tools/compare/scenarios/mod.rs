@@ -17,6 +17,7 @@ mod generators;
 mod headline;
 mod latency;
 mod load;
+mod mirror;
 mod resident;
 mod rows;
 mod saving;

@@ -4,6 +4,7 @@
 //! counted.
 
 use annulus::cli::Durability;
+use annulus::message::topology::ClusterLayout;
 use annulus_tools::servers::Setup;
 
 use super::findings::Heading;
@@ -20,10 +21,11 @@ pub(super) struct Deployment {
     /// One server; or so many nodes, beside a primary with its asynchronous replicas.
     pub(super) nodes: usize,
     pub(super) durability: Option<Durability>,
+    pub(super) layout: ClusterLayout,
 }
 
-pub(super) const ONE: Deployment = Deployment { nodes: 1, durability: None };
-pub(super) const THREE: Deployment = Deployment { nodes: 3, durability: None };
+pub(super) const ONE: Deployment = Deployment { nodes: 1, durability: None, layout: ClusterLayout::Ring };
+pub(super) const THREE: Deployment = Deployment { nodes: 3, ..ONE };
 
 #[derive(Clone, Debug)]
 pub(super) struct Row {
@@ -62,8 +64,8 @@ impl Row {
 pub(super) fn measure(rows: &[Row], run: &mut Run<'_>) -> Fallible<()> {
     let rows: Vec<&Row> = rows.iter().filter(|row| run.wants(&row.name)).collect();
     for rows in rows.chunk_by(|row, next| row.servers == next.servers) {
-        let Deployment { nodes, durability } = rows[0].servers;
-        let mut started = run.start(nodes, |setup| Setup { durability, ..setup })?;
+        let Deployment { nodes, durability, layout } = rows[0].servers;
+        let mut started = run.start(nodes, |setup| Setup { durability, layout, ..setup })?;
         for rows in rows.chunk_by(|row, next| row.prepare == next.prepare) {
             for Started { peer, servers } in &started {
                 for load in &rows[0].prepare {

@@ -95,7 +95,7 @@ pub(super) fn saved_writes(run: &Run<'_>) -> Vec<Row> {
         for pipeline in [1, 16, 64] {
             let name = format!("nodes {nodes}, {}, pipeline {pipeline}", durability.name());
             let load = Load::generator(&format!("{} -P {pipeline}", writes(run)));
-            rows.push(Row::new(name, Deployment { nodes, durability: Some(durability) }, load));
+            rows.push(Row::new(name, Deployment { nodes, durability: Some(durability), ..ONE }, load));
         }
     }
     rows

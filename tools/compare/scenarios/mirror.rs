@@ -1,0 +1,64 @@
+//! The scenario of a mirror: three members beside a primary with two asynchronous replicas.
+//!
+//! Invariant: the load goes to the primary, and the CPU time is that of all three processes.
+
+use annulus::message::topology::ClusterLayout;
+use annulus_tools::servers::Setup;
+
+use super::Run;
+use super::findings::Heading;
+use super::load::{Benchmark, Load, generate};
+use super::rows::{self, Deployment, Row, THREE};
+use super::tables::{KEYS, transfer};
+use crate::Fallible;
+
+const MIRROR: Deployment = Deployment { layout: ClusterLayout::Mirror, ..THREE };
+
+/// The name and the command of each request, with its goal and what is wanted at pipeline 16. `None` is a script.
+const REQUESTS: [(&str, Option<&str>, [f64; 2]); 5] = [
+    ("SET", Some("SET key:__rand_int__ __data__"), [0.6, 0.4]),
+    ("GET", Some("GET key:__rand_int__"), [0.75, 0.6]),
+    ("INCR", Some("INCR counter:__rand_int__"), [0.75, 0.5]),
+    ("HSET in small hashes", Some("HSET hash:__rand_int__ field __data__"), [0.9, 0.6]),
+    ("a script on two keys", None, [0.75, 0.5]),
+];
+
+pub(super) fn costs(run: &mut Run<'_>) -> Fallible<()> {
+    let (keys, mut rows) = (run.scaled(KEYS), Vec::new());
+    for (name, command, pipelined) in REQUESTS {
+        let load = |options: &str, requests| {
+            let options = format!("-c 50 -r {keys} {options}");
+            Load::Benchmark(command.map_or_else(
+                || transfer(options.clone(), requests),
+                |command| Benchmark::new(options.clone(), command, requests),
+            ))
+        };
+        let writes =
+            Benchmark::new(format!("-r {keys} --sequential -P 16"), "SET key:__rand_int__ __data__", keys);
+        let prepare = vec![Load::Benchmark(writes), load("--sequential -P 16", keys)];
+        for (pipeline, requests, [goal, wanted]) in [(1, 80_000, [1.0, 0.8]), (16, 400_000, pipelined)] {
+            let name = format!("mirror, {name}, pipeline {pipeline}");
+            let row = Row::new(name, MIRROR, load(&format!("-P {pipeline}"), run.scaled(requests)));
+            rows.push(Row { prepare: prepare.clone(), goal: Some(goal), wanted: Some(wanted), ..row });
+        }
+    }
+    rows::measure(&rows, run)?;
+    one_connection(run)
+}
+
+/// The time of a write that a replica has: the peer needs `WAIT 1` for that.
+fn one_connection(run: &mut Run<'_>) -> Fallible<()> {
+    let heading =
+        Heading { goal: Some(1.0), ..Heading::new("mirror, one connection's SET, beside WAIT 1", "us") };
+    if !run.wants(&heading.name) {
+        return Ok(());
+    }
+    let requests = run.scaled(10_000);
+    let mut started = run.start(3, |setup| Setup { layout: ClusterLayout::Mirror, ..setup })?;
+    run.in_turns([heading], &mut started, |subject| {
+        let wait = if subject.is_annulus() { "" } else { "--wait 1" };
+        let phase =
+            generate(&subject.servers, &format!("-c 1 -P 1 --read-ratio 0 --requests {requests} {wait}"))?;
+        Ok([1e6 / phase.operations_per_second])
+    })
+}
