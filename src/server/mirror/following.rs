@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use mio::{Interest, Token};
 
-use crate::config::mirror::{PRIMARY_SILENCE_MAX, RECONNECT_PAUSE, UNWRITTEN_BYTES_MAX};
+use crate::config::mirror::{BEAT_INTERVAL, PRIMARY_SILENCE_MAX, RECONNECT_PAUSE, UNWRITTEN_BYTES_MAX};
 use crate::message::topology::GroupPosition;
 use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake};
 use crate::protocol::mirror::{Beat, FollowerState, ToFollower, ToPrimary, decode_streamed, encode_streamed};
@@ -72,6 +72,8 @@ pub(super) struct Following {
     connection: Connection,
     /// When the primary was last heard, or was first looked for.
     pub(super) heard_at: Timestamp,
+    /// When this node last attended to the stream.
+    attended_at: Timestamp,
     /// Whether its address has refused a connection since.
     is_refused: bool,
 }
@@ -79,7 +81,7 @@ pub(super) struct Following {
 impl Following {
     pub(super) const fn new(term: u64, primary: PrimaryAddress, is_after_loss: bool, now: Timestamp) -> Self {
         let connection = Connection::Down { until: now };
-        Self { term, primary, is_after_loss, connection, heard_at: now, is_refused: false }
+        Self { term, primary, is_after_loss, connection, heard_at: now, attended_at: now, is_refused: false }
     }
 
     pub(super) fn note(&mut self, event: &Event) {
@@ -115,6 +117,9 @@ impl Following {
     }
 
     pub(super) fn attend(&mut self, host: &Host, history: &mut History, registry: &Registry, now: Timestamp) {
+        // While this node was not running, the whole machine may have stood still, and the primary with it.
+        let late_ns = now.nanos_since(std::mem::replace(&mut self.attended_at, now).after(2 * BEAT_INTERVAL));
+        self.heard_at = Timestamp(self.heard_at.0 + late_ns).min(now);
         let attended = match &self.connection {
             Connection::Down { until } if now < *until => Ok(()),
             Connection::Down { .. } => self.connect(host, registry, now),
