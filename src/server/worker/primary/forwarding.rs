@@ -1,8 +1,8 @@
 //! Forwards the bytes of a follower's client to the primary, and those of the primary to the client.
 //!
 //! Invariant: each byte is sent at most once and in order, and none is interpreted. A side is read only when the other
-//! has taken all its earlier bytes, so each direction buffers one read, and neither waits for the other. Whatever ends a
-//! passage, the client first gets what the primary has sent.
+//! has taken all its earlier bytes, so each direction buffers one read, and neither waits for the other. Whatever ends
+//! a passage, the client first gets what the primary has sent.
 
 use std::io::{ErrorKind, IoSlice, Write};
 use std::mem;
