@@ -20,7 +20,7 @@ mod succession;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mio::Token;
@@ -29,6 +29,7 @@ use crate::config::Durability;
 use crate::protocol::handshake::Purpose;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::sockets::{Events, Poll, TcpListener};
+use crate::server::machine::threads;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
@@ -121,12 +122,12 @@ impl Mirroring {
                 result => result?,
             }
             host.mirror().take_woken();
-            let mut member = self.member.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut member = threads::lock(&self.member);
             for event in &events {
                 if event.token().0 >= LISTENERS { callers.note(event) } else { member.note(event) }
             }
             if callers.has_work() {
-                let now = host.clock.uptime();
+                let now = host.clock.now();
                 for Welcomed { stream, theirs } in callers.attend(now, poll.registry(), &host.cluster) {
                     let token = Token(FEEDS + usize::from(theirs.node.0));
                     if theirs.purpose == Purpose::Pass {
@@ -138,7 +139,7 @@ impl Mirroring {
             }
             let due_at = member.attend(host, poll.registry());
             drop(member);
-            idle = Duration::from_nanos(due_at.nanos_since(host.clock.uptime()));
+            idle = Duration::from_nanos(due_at.nanos_since(host.clock.now()));
         }
         Ok(())
     }
