@@ -64,7 +64,7 @@ pub(super) fn overview(survey: &Survey) -> String {
         cluster.reported_by,
         nodes(survey)
     );
-    if cluster.mirror.is_some() {
+    if !survey.members.is_empty() {
         text += &format!("\n{}", members(survey));
     }
     if !health.problems.is_empty() {
