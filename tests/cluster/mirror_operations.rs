@@ -50,7 +50,11 @@ pub(super) fn has_all_keys(cluster: &Cluster, node: usize) {
 
 /// The exit code and the errors of a node that must not start.
 fn refusal(command: &mut Command) -> (Option<i32>, String) {
-    let output = command.stderr(Stdio::piped()).output().unwrap();
+    // A node that starts after all ends with this test, which holds its standard input.
+    let command = command.arg("--stop-at-eof").stdin(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    wait_until("the node is refused", || child.try_wait().unwrap().is_some());
+    let output = child.wait_with_output().unwrap();
     (output.status.code(), String::from_utf8(output.stderr).unwrap())
 }
 
