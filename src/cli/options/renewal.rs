@@ -153,7 +153,7 @@ impl Renewal {
         match (secret, &self.node) {
             (Secret::Password, Some(node)) => options.password()?.into_iter().for_each(&node.password),
             (Secret::SentinelPassword, Some(node)) => {
-                options.sentinel_password()?.into_iter().for_each(&node.sentinel_password)
+                options.sentinel_password()?.into_iter().for_each(&node.sentinel_password);
             }
             (Secret::Token, Some(node)) => options.token()?.into_iter().for_each(&node.token),
             (Secret::Password | Secret::SentinelPassword | Secret::Token, None) => {
