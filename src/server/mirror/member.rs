@@ -148,7 +148,9 @@ impl Member {
             self.set_role(host, WorkerRole::Waits);
         }
         self.arrivals.clear();
-        host.mirror().may_stop.store(true, Ordering::Relaxed);
+        if host.cluster.is_told_to_stop.load(Ordering::Relaxed) {
+            host.mirror().may_stop.store(true, Ordering::Relaxed);
+        }
         now.after(BEAT_INTERVAL)
     }
 

@@ -9,6 +9,7 @@ mod histories;
 mod hits;
 mod ledger;
 mod round_trips;
+mod stops;
 mod stores;
 
 use std::cell::RefCell;
