@@ -109,12 +109,21 @@ impl Clients {
     fn fill(&self) {
         let (is_small, mut held) = (self.cluster.layout.memory_bytes_max.is_some(), None);
         let is_cache = self.cluster.layout.eviction != Eviction::Never;
-        while !self.stops.get() {
-            self.cluster.sleep_ms(fastrand::u64(..if is_small { 60 } else { 400 }));
+        // In some runs a copy has several pages.
+        let is_many = is_cache || !is_small && fastrand::bool();
+        for written in (0..).take_while(|_| !self.stops.get()) {
+            let pause_ms = if is_many && written < 120 {
+                2
+            } else if is_small {
+                60
+            } else {
+                400
+            };
+            self.cluster.sleep_ms(fastrand::u64(..pause_ms));
             let Some(mut open) = held.take().or_else(|| self.connect()) else { continue };
             let (kind, lasts_ms) =
                 if fastrand::u8(..4) == 0 { ("brief", "300") } else { ("long", "86400000") };
-            let key = format!("{kind}:{}", fastrand::u8(..if is_cache { 120 } else { 30 }));
+            let key = format!("{kind}:{}", fastrand::u8(..if is_many { 160 } else { 30 }));
             let value = fastrand::alphabetic().to_string().repeat(fastrand::usize(1..12_000));
             let is_open =
                 open.call(&["SELECT", "1"]).and_then(|_| open.call(&["SET", &key, &value, "PX", lasts_ms]));
