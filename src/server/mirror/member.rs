@@ -292,7 +292,8 @@ impl Member {
         now: Timestamp,
     ) -> Option<MirrorChange> {
         let (term, is_member) = (mirror.term, mirror.members.contains(&process.node));
-        let has_lasted = |duration| is_member && now >= self.term.1.after(duration);
+        let since = self.term.1;
+        let has_lasted = |duration| is_member && now >= since.after(duration);
         let seal = |toggles| Some(MirrorChange::Seal { term, succession: Succession::default(), toggles });
         let is_settled = self.history.stage() != Some(Replacement::Loading);
         if mirror.awaits_report(process) && is_settled && !self.waits_for_clock(host) {
