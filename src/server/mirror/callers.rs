@@ -18,6 +18,8 @@ use crate::server::net::link::{LimitedLog, LinkError, Wire};
 use crate::server::net::stream::Stream;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToControl;
+use crate::server::mirror::Host;
+use crate::server::shared::mirror::WorkerRole;
 use crate::types::Timestamp;
 
 /// The token of the listeners. Those of callers follow it.
@@ -67,8 +69,9 @@ impl Callers {
         &mut self,
         now: Timestamp,
         registry: &Registry,
-        cluster: &ClusterHandle,
+        host: &Host,
     ) -> Vec<Welcomed> {
+        let cluster = &*host.cluster;
         if std::mem::take(&mut self.accepting) {
             (0..self.listeners.len()).for_each(|index| self.accept(index, now, registry, cluster));
         }
@@ -76,7 +79,7 @@ impl Callers {
         for slot in 0..if self.waiting.is_empty() { 0 } else { self.waiting.capacity() } {
             let Some((wire, since)) = self.waiting.get_mut(slot) else { continue };
             let peer = wire.peer();
-            let outcome = match introduction(wire, cluster) {
+            let outcome = match introduction(wire, host) {
                 Ok(None) if now <= since.after(HANDSHAKE_TIMEOUT) => continue,
                 Ok(None) => Err(LinkError::NoHandshake),
                 Ok(Some(introduced)) => Ok(introduced),
@@ -130,7 +133,8 @@ impl Callers {
 }
 
 /// Reads the handshake with its extension, and answers it unless it is for the control thread.
-fn introduction(wire: &mut Wire, cluster: &ClusterHandle) -> Result<Option<(Handshake, Vec<u8>)>, LinkError> {
+fn introduction(wire: &mut Wire, host: &Host) -> Result<Option<(Handshake, Vec<u8>)>, LinkError> {
+    let cluster = &*host.cluster;
     let ended = wire.receive();
     let Some((bytes, extension)) = wire.take_handshake() else {
         wire.flush()?;
@@ -139,6 +143,10 @@ fn introduction(wire: &mut Wire, cluster: &ClusterHandle) -> Result<Option<(Hand
     let judged = match decode_handshake(&bytes) {
         Ok(theirs) if matches!(theirs.purpose, Purpose::Control | Purpose::Join) => {
             return Ok(Some((theirs, extension)));
+        }
+        // The client then stays with its follower, which tries again and may know the next primary by then.
+        Ok(theirs) if theirs.purpose == Purpose::Pass && host.mirror().role().0 != WorkerRole::Serves => {
+            Err(LinkRefusal::OtherProcess)
         }
         Ok(theirs) if matches!(theirs.purpose, Purpose::Follow | Purpose::Pass) => {
             cluster.accept(&theirs, &wire.principal()).map(|()| theirs)

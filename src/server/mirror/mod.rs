@@ -128,7 +128,7 @@ impl Mirroring {
             }
             if callers.has_work() {
                 let now = host.clock.now();
-                for Welcomed { stream, theirs } in callers.attend(now, poll.registry(), &host.cluster) {
+                for Welcomed { stream, theirs } in callers.attend(now, poll.registry(), host) {
                     let token = Token(FEEDS + usize::from(theirs.node.0));
                     if theirs.purpose == Purpose::Pass {
                         self.serve_passed(ToWorker::ServePassed(Box::new(stream)));
