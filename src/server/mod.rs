@@ -129,58 +129,14 @@ impl RunningNode {
         let (membership, mut peer_listeners) = meet(config, address, &clients)?;
         let cluster = membership.as_ref().map(|(cluster, _)| Arc::clone(cluster));
         sentinel.iter().zip(&cluster).for_each(|(port, cluster)| port.serve_cluster(cluster));
-        let limits = &limits_in(config, cluster.as_deref());
-        let hash_seed = cluster.as_ref().map(|cluster| cluster.snapshot().topology.hash_seed);
-        let hash_seed = hash_seed.or_else(|| disk::saved_hash_seed(data_dir(config)?));
         let polls = (0..count).map(|_| Poll::new()).collect::<io::Result<Vec<_>>>()?;
         let mailbox = |poll: &Poll| {
             Waker::new(poll.registry(), WAKER).map(|waker| Mailbox::new(turn::MAILBOX_MESSAGES, waker))
         };
         let mailboxes = polls.iter().map(mailbox).collect::<io::Result<Box<[_]>>>()?;
         let (file, users) = users(config, membership.as_ref())?;
-        let background = cluster.as_ref().map(|cluster| Arc::clone(&cluster.background));
         let (mirror_poll, mirror) = mirror_of(cluster.as_deref(), count)?.unzip();
-        let shared = Arc::new(Shared {
-            store: Store::new(&StoreConfig {
-                hash_seed: hash_seed.unwrap_or(config.store.hash_seed),
-                ..config.store.clone()
-            })
-            .with_promises_max(config.promises_max()),
-            limits: Limits {
-                // Here this is the share of one worker. A worker that holds no more never closes connections.
-                buffered_bytes_max: limits.buffered_bytes_max / count,
-                ..limits.clone()
-            },
-            settings: NodeSettings::new(limits),
-            address,
-            unix: config.unix,
-            unused_bytes: AtomicU64::new(0),
-            programs: Default::default(),
-            freeing: Freeing::new(count),
-            helpers: Helpers::new(count),
-            holds: Holds::default(),
-            saving: saving(config, membership.as_ref()),
-            background: background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count))),
-            client_buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
-            identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
-            channels: shared::channels::Channels::new(count),
-            waiters: shared::waiters::Waiters::default(),
-            time: Default::default(),
-            traces: shared::traces::Traces::default(),
-            tracking: shared::tracking::SharedTracking::new(count),
-            monitors: shared::monitors::Monitors::default(),
-            users,
-            password: NodePassword::new(config.password.clone()),
-            wrong_passwords: WrongPasswords::default(),
-            cluster,
-            mirror,
-            mailboxes,
-            loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
-            http_stop: Notify::new(),
-            stopping: AtomicBool::new(false),
-            next_connection: AtomicU64::new(1),
-            next_slow_entry: AtomicU64::new(0),
-        });
+        let shared = Arc::new(share(config, address, membership.as_ref(), mirror, mailboxes, users));
         let (time, threads) = (Clock::start(), Vec::with_capacity(count + 1));
         let mut node =
             Self { shared, tls_address, http, sentinel, threads, control: None, mirror: None, saver: None };
@@ -394,6 +350,63 @@ impl RunningNode {
         workers.into_iter().collect::<io::Result<()>>()?;
         bound.into_iter().for_each(FinalBound::lower);
         Ok(())
+    }
+}
+
+/// The state that the threads of a starting node share.
+fn share(
+    config: &Config,
+    address: SocketAddr,
+    membership: Option<&Membership>,
+    mirror: Option<MirrorHandle>,
+    mailboxes: Box<[Mailbox<ToWorker>]>,
+    users: UserRegistry,
+) -> Shared {
+    let (count, cluster) = (config.workers.get(), membership.map(|(cluster, _)| Arc::clone(cluster)));
+    let limits = &limits_in(config, cluster.as_deref());
+    let hash_seed = cluster.as_ref().map(|cluster| cluster.snapshot().topology.hash_seed);
+    let hash_seed = hash_seed.or_else(|| disk::saved_hash_seed(data_dir(config)?));
+    let background = cluster.as_ref().map(|cluster| Arc::clone(&cluster.background));
+    Shared {
+        store: Store::new(&StoreConfig {
+            hash_seed: hash_seed.unwrap_or(config.store.hash_seed),
+            ..config.store.clone()
+        })
+        .with_promises_max(config.promises_max()),
+        limits: Limits {
+            // Here this is the share of one worker. A worker that holds no more never closes connections.
+            buffered_bytes_max: limits.buffered_bytes_max / count,
+            ..limits.clone()
+        },
+        settings: NodeSettings::new(limits),
+        address,
+        unix: config.unix,
+        unused_bytes: AtomicU64::new(0),
+        programs: Default::default(),
+        freeing: Freeing::new(count),
+        helpers: Helpers::new(count),
+        holds: Holds::default(),
+        saving: saving(config, membership),
+        background: background.unwrap_or_else(|| Arc::new(BackgroundBudget::new(count))),
+        client_buffers: LinkBuffers::new(limits.buffered_bytes_max, count),
+        identity: CurrentIdentity::new(config.tls.as_ref().map(|tls| tls.identity.clone())),
+        channels: shared::channels::Channels::new(count),
+        waiters: shared::waiters::Waiters::default(),
+        time: Default::default(),
+        traces: shared::traces::Traces::default(),
+        tracking: shared::tracking::SharedTracking::new(count),
+        monitors: shared::monitors::Monitors::default(),
+        users,
+        password: NodePassword::new(config.password.clone()),
+        wrong_passwords: WrongPasswords::default(),
+        cluster,
+        mirror,
+        mailboxes,
+        loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
+        http_stop: Notify::new(),
+        stopping: AtomicBool::new(false),
+        next_connection: AtomicU64::new(1),
+        next_slow_entry: AtomicU64::new(0),
     }
 }
 

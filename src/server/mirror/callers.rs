@@ -14,11 +14,11 @@ use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handsha
 use crate::protocol::{Field, ProtocolError};
 use crate::server::machine::process::spares_files;
 use crate::server::machine::sockets::{Event, Registry, TcpListener};
+use crate::server::mirror::Host;
 use crate::server::net::link::{LimitedLog, LinkError, Wire};
 use crate::server::net::stream::Stream;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToControl;
-use crate::server::mirror::Host;
 use crate::server::shared::mirror::WorkerRole;
 use crate::types::Timestamp;
 
@@ -65,12 +65,7 @@ impl Callers {
     }
 
     /// Passes control links to the control thread, and returns the other connections that have become usable.
-    pub(super) fn attend(
-        &mut self,
-        now: Timestamp,
-        registry: &Registry,
-        host: &Host,
-    ) -> Vec<Welcomed> {
+    pub(super) fn attend(&mut self, now: Timestamp, registry: &Registry, host: &Host) -> Vec<Welcomed> {
         let cluster = &*host.cluster;
         if std::mem::take(&mut self.accepting) {
             (0..self.listeners.len()).for_each(|index| self.accept(index, now, registry, cluster));
