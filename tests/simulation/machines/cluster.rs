@@ -12,7 +12,7 @@ use annulus::config::{
     self, ClusterConfig, Config, CoordinatorConfig, Durability, Eviction, Limits, ShardCount, StoreConfig,
     WorkerCount,
 };
-use annulus::message::description::Cluster as Description;
+use annulus::message::description::{Cluster as Description, MirrorDescription};
 use annulus::message::topology::ClusterLayout;
 use annulus::message::topology::UserTable;
 use annulus::message::{Outcome, Reply, Request};
@@ -226,7 +226,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether every node says that all are active, alive and linked, and that no keys move.
+    /// Whether every node says that all are active, alive and linked, and that no keys move. The nodes of a mirror have
+    /// no links, and must each be its primary or a whole follower.
     pub(crate) fn is_healthy(&self) -> bool {
         if self.layout.is_standalone {
             return self.call(0, &["EXISTS", "probe"]) == Some(harness::Reply::Integer(0));
@@ -234,13 +235,14 @@ impl Cluster {
         let members = self.members();
         let is_healthy = |cluster: Description| {
             let is_well = |node: &&annulus::ClusterNode| {
-                node.state == "active"
-                    && node.is_alive()
-                    && (node.links > 0 || node.name == cluster.reported_by)
+                let is_linked = node.links > 0 || node.name == cluster.reported_by || self.layout.is_mirror;
+                node.state == "active" && node.is_alive() && is_linked
             };
+            let is_ready = |it: &MirrorDescription| it.primary.is_some() && it.own.is_ready;
             cluster.nodes.iter().filter(is_well).count() == members.len()
                 && cluster.nodes.len() == members.len()
-                && cluster.replicas == cluster.settings.replication_factor
+                && (self.layout.is_mirror || cluster.replicas == cluster.settings.replication_factor)
+                && cluster.mirror.as_ref().is_none_or(is_ready)
                 && cluster.leader.is_some()
                 && cluster.rebalance.is_none()
         };
