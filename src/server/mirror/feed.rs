@@ -38,6 +38,8 @@ pub(super) struct Feed {
     step: Step,
     /// The last group that the follower has, or was sent; `None` until that is decided.
     sent: Option<u64>,
+    /// The group that completes the cells which it was sent.
+    completed_by: u64,
     pub(super) state: Option<FollowerState>,
     pub(super) heard_at: Timestamp,
 }
@@ -45,7 +47,16 @@ pub(super) struct Feed {
 impl Feed {
     pub(super) const fn new(theirs: &Handshake, end: StreamEnd, now: Timestamp) -> Self {
         let (node, process_id) = (theirs.node, theirs.process_id);
-        Self { node, process_id, end, step: Step::AwaitsHello, sent: None, state: None, heard_at: now }
+        Self {
+            node,
+            process_id,
+            end,
+            step: Step::AwaitsHello,
+            sent: None,
+            completed_by: 0,
+            state: None,
+            heard_at: now,
+        }
     }
 
     /// The term that the follower has named, until it is answered.
@@ -64,6 +75,11 @@ impl Feed {
     /// Whether the follower was sent all groups, so that what is queued next follows the last one.
     pub(super) fn is_at_end(&self, history: &History) -> bool {
         self.sent == Some(history.position().number) && matches!(self.step, Step::Copies(_) | Step::Streams)
+    }
+
+    /// Whether the follower cannot become whole before the primary makes its next group.
+    pub(super) fn needs_open_group(&self, history: &History) -> bool {
+        self.completed_by > history.position().number
     }
 
     /// Whether it can go on without an event.
@@ -110,7 +126,7 @@ impl Feed {
             },
             Step::Repairs(keys) => match keys.as_deref().and_then(|keys| cells_of(host, keys)) {
                 Some(cells) => {
-                    self.queue_cells(host, &ToFollower::Cells { until: last.number + 1 }, &cells);
+                    self.queue_cells(host, history, &ToFollower::Cells { until: last.number + 1 }, &cells);
                     self.step = Step::Streams;
                 }
                 None => self.begin_copy(history),
@@ -122,7 +138,12 @@ impl Feed {
                     store.record_page(TokenSpan { first, last: Token(u64::MAX) }, bytes, &mut page);
                 let until = last.number + 1;
                 seeded_bug!(CopyEndsWithLastPage => let until = last.number);
-                self.queue_cells(host, &ToFollower::Page { next: next.map(|next| next.0), until }, &page);
+                self.queue_cells(
+                    host,
+                    history,
+                    &ToFollower::Page { next: next.map(|next| next.0), until },
+                    &page,
+                );
                 self.step = next.map_or(Step::Streams, Step::Copies);
             }
             _ => {}
@@ -135,13 +156,14 @@ impl Feed {
         (self.step, self.sent) = (Step::Copies(Token(0)), Some(after.number));
     }
 
-    fn queue_cells(&mut self, host: &Host, head: &ToFollower, cells: &Records) {
+    fn queue_cells(&mut self, host: &Host, history: &History, head: &ToFollower, cells: &Records) {
         let mut parts = Vec::new();
         cells.add_parts(&mut parts);
         self.end.queue(head, &parts);
         // The follower waits for the open group, so there must be one.
         if !matches!(head, ToFollower::Page { next: Some(_), .. }) {
             host.journal().begin_group();
+            self.completed_by = history.position().number + 1;
         }
     }
 

@@ -175,8 +175,10 @@ impl Leading {
         // The groups of earlier terms do not count, because only a further group commits them.
         let uncommitted_bytes = history.backlog.bytes_after(self.committed.unwrap_or(self.tally.first() - 1));
         seeded_bug!(UncommittedUnbounded => let uncommitted_bytes = 0);
+        // The next commit may need a follower that counts only when it has the open group.
+        let is_needed = || self.feeds.iter().any(|feed| feed.needs_open_group(history));
         self.begun_at.is_some()
-            && uncommitted_bytes < UNCOMMITTED_BYTES_MAX as u64
+            && (uncommitted_bytes < UNCOMMITTED_BYTES_MAX as u64 || is_needed())
             && host.mirror().handover.queued_bytes() < UNWRITTEN_BYTES_MAX
     }
 
