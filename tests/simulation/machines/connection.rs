@@ -70,6 +70,11 @@ impl Connection {
         }
     }
 
+    /// Sets how long it waits for a reply.
+    pub(crate) fn set_patience_ms(&self, ms: u64) {
+        self.system.set_timeout(self.socket, Duration::from_millis(ms));
+    }
+
     /// Sends a native request, and passes its outcome to `read`.
     pub(crate) fn ask<R>(
         &mut self,

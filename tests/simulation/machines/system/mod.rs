@@ -18,7 +18,7 @@ use annulus::server::simulated::{Event, Handle, Kernel, install};
 use mio::Token;
 
 pub(crate) use disk::Disk;
-pub(crate) use network::{Fate, Network, address_of};
+pub(crate) use network::{Fate, Network, Way, address_of};
 use threads::{Agenda, Due, Threads};
 
 /// The index of a machine.

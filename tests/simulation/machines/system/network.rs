@@ -18,6 +18,9 @@ use super::{Machine, MachineId, OUTSIDE};
 /// How long a sender tries before its connection fails.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(25);
 
+/// The length of [`Way::opening`].
+const OPENING_BYTES: usize = 64;
+
 /// The address of a port of a machine.
 pub(crate) fn address_of(machine: MachineId, port: u16) -> SocketAddr {
     ([192, 0, 2, machine as u8 + 1], port).into()
@@ -59,6 +62,21 @@ pub(crate) enum Fate {
 /// Decides the fate of what one node writes to another.
 pub(crate) type Filter = Box<dyn FnMut(MachineId, MachineId, &[u8]) -> Fate>;
 
+/// One direction of a connection.
+pub(crate) struct Way<'n> {
+    pub(crate) from: MachineId,
+    pub(crate) to: MachineId,
+    pub(crate) sender: Handle,
+    pub(crate) is_from_caller: bool,
+    /// The number of bytes that have arrived.
+    pub(crate) arrived_bytes: usize,
+    /// The first bytes that have arrived from the end which has opened the connection.
+    pub(crate) opening: &'n [u8],
+}
+
+/// Decides how many of the next bytes of a way arrive now. The end of a connection has no bytes, and waits for `None`.
+pub(crate) type Gate = Box<dyn FnMut(&Way<'_>, &[u8]) -> Option<usize>>;
+
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Phase {
     #[default]
@@ -81,6 +99,9 @@ struct Socket {
     /// The bytes that the other end has not read yet, and whether a write was refused or cut short because of them.
     unread_bytes: usize,
     is_blocked: bool,
+    /// The number of its bytes that have arrived, and the first of them.
+    arrived_bytes: usize,
+    opening: Vec<u8>,
     received: VecDeque<u8>,
     has_received_end: bool,
     connections: VecDeque<Handle>,
@@ -112,6 +133,7 @@ pub(crate) struct Network {
     /// A hash of the beginning of everything that was sent, and of its time.
     pub(crate) digest: u64,
     pub(crate) filter: Option<Filter>,
+    pub(crate) gate: Option<Gate>,
     /// The bytes that a connection holds in one direction.
     window_bytes: usize,
     sockets: Vec<Socket>,
@@ -128,6 +150,7 @@ impl Network {
             delay_max: [Duration::from_micros(300); OUTSIDE + 1],
             digest: 0,
             filter: None,
+            gate: None,
             window_bytes: 1 << fastrand::u32(11..20),
             sockets: Vec::new(),
             listeners: BTreeMap::new(),
@@ -154,6 +177,36 @@ impl Network {
             own.sent.retain(|(_, segment)| !matches!(segment, Segment::Barrier));
             around.agenda.plan(around.agenda.now, Due::Segments(socket));
         }
+    }
+
+    /// Asks the gate again about everything that waits.
+    pub(crate) fn try_gate(&mut self, around: &mut Around<'_>) {
+        for (socket, _) in self.sockets.iter().enumerate().filter(|(_, own)| !own.sent.is_empty()) {
+            around.agenda.plan(around.agenda.now, Due::Segments(socket));
+        }
+    }
+
+    /// Takes the next segment of a socket, or as much of it as the gate lets pass.
+    fn take_passing(&mut self, sender: Handle, to: MachineId) -> Option<Segment> {
+        let Socket { machine: from, peer, arrived_bytes, ref sent, .. } = self.sockets[sender];
+        let bytes = match &sent.front()?.1 {
+            Segment::Bytes(bytes) => Some(&bytes[..]),
+            Segment::End | Segment::Reset => Some(&[][..]),
+            Segment::Connect | Segment::Accept | Segment::Barrier => None,
+        };
+        if let (Some(gate), Some(peer), Some(bytes)) = (&mut self.gate, peer, bytes) {
+            let opening = &self.sockets[sender.min(peer)].opening;
+            let count = gate(
+                &Way { from, to, sender, is_from_caller: sender < peer, arrived_bytes, opening },
+                bytes,
+            )?;
+            if let Some((_, Segment::Bytes(bytes))) = self.sockets[sender].sent.front_mut()
+                && count < bytes.len()
+            {
+                return (count > 0).then(|| Segment::Bytes(bytes.drain(..count).collect()));
+            }
+        }
+        self.sockets[sender].sent.pop_front().map(|(_, segment)| segment)
     }
 
     /// Asks the filter about `bytes` that are about to be sent, and does what it says.
@@ -340,7 +393,7 @@ impl Network {
             if due > now {
                 return around.agenda.plan(due, Due::Segments(socket));
             } else if self.cuts[*machine][to] == 0 && !around.machines[to].is_off {
-                let (_, segment) = sent.pop_front().expect("it was there");
+                let Some(segment) = self.take_passing(socket, to) else { return };
                 self.receive(socket, segment, around);
             } else if now < due + UNCONFIRMED_MAX {
                 let retry = Duration::from_millis(fastrand::u64(20..300));
@@ -355,6 +408,10 @@ impl Network {
     /// The other end of `sender` receives a segment.
     fn receive(&mut self, sender: Handle, segment: Segment, around: &mut Around<'_>) {
         let Some(receiver) = self.sockets[sender].peer else { return self.admit(sender, around) };
+        if let (Segment::Bytes(bytes), own) = (&segment, &mut self.sockets[sender]) {
+            own.arrived_bytes += bytes.len();
+            own.opening.extend(bytes.iter().take(OPENING_BYTES - own.opening.len()));
+        }
         let own = &mut self.sockets[receiver];
         match (segment, own.phase) {
             (Segment::Reset, _) => return self.fail(receiver, ErrorKind::ConnectionReset),
