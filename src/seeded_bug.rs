@@ -459,4 +459,14 @@ pub enum SeededBug {
     UncommittedUnbounded,
     /// A primary hands over before its clients have their replies.
     SealedBeforeDrained,
+    /// A process takes part in a mirror before its own join is in its topology log.
+    ActsBeforeJoined,
+    /// A follower holds the group of a durable request without syncing it.
+    DurableGroupNotSynced,
+    /// A follower sends a client's first requests again if the primary has not answered them.
+    PassedRequestRepeated,
+    /// A primary ignores the memory limits of its followers.
+    LimitsOfFollowersIgnored,
+    /// A primary with too much that is not committed does not make the group that completes a follower's copy.
+    CopyWaitsForCommit,
 }

@@ -79,6 +79,7 @@ impl Feed {
 
     /// Whether the follower cannot become whole before the primary makes its next group.
     pub(super) fn needs_open_group(&self, history: &History) -> bool {
+        seeded_bug!(CopyWaitsForCommit => return false);
         self.completed_by > history.position().number
     }
 

@@ -303,6 +303,7 @@ impl Receiver {
             }
             (ToFollower::Group { is_synced }, Phase::Copies(_) | Phase::CatchesUp(_) | Phase::Follows) => {
                 self.apply(host, history, term, frame, records)?;
+                seeded_bug!(DurableGroupNotSynced => let is_synced = false);
                 if is_synced && host.journal().is_on() {
                     host.journal().begin_synced_group();
                 }

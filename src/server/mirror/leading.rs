@@ -119,7 +119,7 @@ impl Leading {
         for feed in &self.feeds {
             let state = feed.state.filter(|state| state.held <= history.position().number);
             seeded_bug!(LeaseFromAnswer => let state = state.map(|it| FollowerState {
-                beat: Beat { sent: feed.heard_at, ..it.beat }, ..it }));
+                beat: Beat { sent: feed.heard_at, ..self.beat }, ..it }));
             state.into_iter().for_each(|state| self.tally.note(feed.node, state));
         }
         if now >= self.beat.sent.after(BEAT_INTERVAL) {
@@ -149,6 +149,7 @@ impl Leading {
         self.tally.set_members(&mirror.members);
         host.mirror().is_durable.store(self.tally.is_durable(host.saves()), Ordering::Relaxed);
         host.shared.store.set_memory_ceiling(self.tally.memory_bytes_max());
+        seeded_bug!(LimitsOfFollowersIgnored => host.shared.store.set_memory_ceiling(None));
         let fit = self.fit_followers(now).filter(|(node, _)| mirror.members.contains(node)).count();
         host.mirror().set_members_in_step(fit + 1, mirror.members.len());
     }

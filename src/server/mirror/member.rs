@@ -96,6 +96,7 @@ impl Member {
         // A wait for a lease must begin after the choice was known.
         let now = host.clock.uptime();
         let process = snapshot.topology.process_of(host.cluster.own.node).filter(|_| snapshot.admitted);
+        seeded_bug!(ActsBeforeJoined => let process = snapshot.topology.process_of(host.cluster.own.node));
         let Some((mirror, process)) = snapshot.topology.mirror.as_deref().zip(process) else {
             return self.retire(host, now);
         };
@@ -152,7 +153,7 @@ impl Member {
         }
         if mirror.term != self.term.0 {
             (self.term, self.report) = ((mirror.term, now), None);
-            seeded_bug!(OldTermFollowed => if matches!(self.part, Part::Following(_)) && mirror.primary.is_none() { return });
+            seeded_bug!(OldTermFollowed => if matches!(&self.part, Part::Following(it) if it.is_in_step()) { return });
             self.end_term(host);
         }
         if mirror.primary.is_none() && now >= self.term.1.after(CHOICE_WAIT_MAX) {
@@ -182,8 +183,8 @@ impl Member {
         now: Timestamp,
     ) {
         let chosen = mirror.primary.map(|reign| reign.process);
-        seeded_bug!(OldTermFollowed => if chosen.is_some()
-            && matches!(&self.part, Part::Following(it) if it.term != mirror.term) { self.end_term(host) });
+        seeded_bug!(OldTermFollowed => if matches!(&self.part, Part::Following(it)
+            if it.term != mirror.term && !it.is_in_step()) { self.end_term(host) });
         if let Part::Sealed(term) = self.part
             && chosen.is_some_and(|chosen| chosen != process)
         {

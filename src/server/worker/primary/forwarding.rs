@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use super::{Passage, tolerate_full_buffers};
 use crate::config::passing::{ENDING_INTERVAL, ENDING_SILENCE};
 use crate::config::turn::WRITTEN_BYTES;
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::Event;
 use crate::server::net::input::Input;
@@ -84,6 +85,8 @@ impl Upstream {
             (self.sending, self.readable) = (Sending::Closed, true);
         }
         if !client.input.is_empty() {
+            seeded_bug!(PassedRequestRepeated =>
+                return !self.session.is_empty() && self.send(client.input.bytes()) > 0);
             match self.send(client.input.bytes()) {
                 sent if sent == client.input.len() => client.input = Input::default(),
                 sent => client.input.use_up(sent),
@@ -154,6 +157,10 @@ impl Connections {
         let is_open = self.forward_replies(engine, slot, upstream, space) && !upstream.is_given_up(engine);
         let client = &mut self.slab[slot];
         if !is_open {
+            seeded_bug!(PassedRequestRepeated => if !client.input.is_empty() {
+                client.session.readiness = Readiness::Ready;
+                return self.queue(slot);
+            });
             (client.session.readiness, client.session.closing) = (Readiness::Ready, true);
             client.input = Input::default();
             return;
@@ -178,6 +185,7 @@ impl Connections {
         }
         let Some(count) = upstream.receive(engine.now, space) else { return false };
         if count > 0 {
+            seeded_bug!(PassedRequestRepeated => self.slab[slot].input = Input::default());
             let mut output = self.take_output(slot);
             output.bytes().extend_from_slice(&space[..count]);
             self.slab[slot].active_at = engine.now;

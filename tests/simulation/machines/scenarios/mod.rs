@@ -11,6 +11,7 @@ mod large_commands;
 mod levels;
 mod losses;
 mod messages;
+mod mirror;
 mod patches;
 mod pipelines;
 mod power;

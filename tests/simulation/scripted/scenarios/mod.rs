@@ -19,6 +19,7 @@ mod rejoining;
 mod repeats;
 
 mod streamed;
+mod terms;
 mod transfers;
 mod votes;
 mod writes;
