@@ -8,7 +8,10 @@ use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
 use super::stalls::{Stalled, Stalls};
-use super::{LOST, crash, has_write, losses, mirror, name, roles, successor, tries_write, watch, write};
+use super::{
+    LOST, crash, has_write, losses, mirror, name, post, reply_within, roles, successor, tries_write, watch,
+    write,
+};
 use crate::machines::cluster::{Cluster, Verdict};
 use crate::machines::scenarios::{Scenario, ensure};
 use crate::machines::system::MachineId;
@@ -75,10 +78,28 @@ fn restart_the_primary(cluster: &Rc<Cluster>) -> Verdict {
 fn a_primary_that_restarts_without_its_groups_neither_leads_nor_counts() {
     Scenario(mirror(Durability::None), restart_the_primary)
         .holds()
-        .finds(SeededBug::TermResumed, LOST)
         .finds(SeededBug::ForgetfulReports, LOST)
         .finds(SeededBug::RestartedCounts, LOST)
         .finds(SeededBug::ActsBeforeJoined, LOST);
+}
+
+/// The primary and then a follower restart without their groups, while the third member is out of reach.
+fn restart_a_majority(cluster: &Rc<Cluster>) -> Verdict {
+    let ([primary, follower, away], stalls) = (roles(cluster)?, Stalls::new(cluster));
+    cluster.served(primary, &["AT", "ALL", "SET", "key", "new"])?;
+    stalls.isolate(away);
+    for node in [primary, follower] {
+        cluster.start(node);
+        cluster.sleep_ms(4_000);
+    }
+    ensure(reply_within(post(cluster, primary, &["GET", "key"])?, 100) != Some(Reply::Null), LOST)?;
+    stalls.end_all();
+    ensure(has_write(cluster, primary)?, LOST)
+}
+
+#[test]
+fn a_primary_that_restarts_does_not_resume_its_term() {
+    Scenario(mirror(Durability::None), restart_a_majority).holds().finds(SeededBug::TermResumed, LOST);
 }
 
 /// Two members have a write. The follower loses it with its power, and the primary is cut off before it has sent the
