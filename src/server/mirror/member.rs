@@ -149,7 +149,9 @@ impl Member {
             self.set_role(host, WorkerRole::Waits);
         }
         self.arrivals.clear();
-        host.mirror().may_stop.store(true, Ordering::Relaxed);
+        if host.cluster.is_told_to_stop.load(Ordering::Relaxed) {
+            host.mirror().may_stop.store(true, Ordering::Relaxed);
+        }
         now.after(BEAT_INTERVAL)
     }
 
@@ -291,7 +293,8 @@ impl Member {
         now: Timestamp,
     ) -> Option<MirrorChange> {
         let (term, is_member) = (mirror.term, mirror.members.contains(&process.node));
-        let has_lasted = |duration| is_member && now >= self.term.1.after(duration);
+        let since = self.term.1;
+        let has_lasted = |duration| is_member && now >= since.after(duration);
         let seal = |toggles| Some(MirrorChange::Seal { term, succession: Succession::default(), toggles });
         let is_settled = self.history.stage() != Some(Replacement::Loading);
         if mirror.awaits_report(process) && is_settled && !self.waits_for_clock(host) {
