@@ -120,7 +120,7 @@ impl Leading {
         for feed in &self.feeds {
             let state = feed.state.filter(|state| state.held <= history.position().number);
             seeded_bug!(LeaseFromAnswer => let state = state.map(|it| FollowerState {
-                beat: Beat { sent: self.beat.sent.min(feed.heard_at), ..it.beat }, ..it }));
+                beat: Beat { sent: feed.heard_at, ..self.beat }, ..it }));
             state.into_iter().for_each(|state| self.tally.note(feed.node, state));
         }
         if now >= self.beat.sent.after(BEAT_INTERVAL) {
@@ -157,6 +157,7 @@ impl Leading {
         self.tally.set_members(&mirror.members);
         host.mirror().is_durable.store(self.tally.is_durable(host.saves()), Ordering::Relaxed);
         host.shared.store.set_memory_ceiling(self.tally.memory_bytes_max());
+        seeded_bug!(LimitsOfFollowersIgnored => host.shared.store.set_memory_ceiling(None));
         let fit = self.fit_followers(now).filter(|(node, _)| mirror.members.contains(node)).count();
         host.mirror().set_members_in_step(fit + 1, mirror.members.len());
     }
@@ -183,8 +184,10 @@ impl Leading {
         // The groups of earlier terms do not count, because only a further group commits them.
         let uncommitted_bytes = history.backlog.bytes_after(self.committed.unwrap_or(self.tally.first() - 1));
         seeded_bug!(UncommittedUnbounded => let uncommitted_bytes = 0);
+        // The next commit may need a follower that counts only when it has the open group.
+        let is_needed = || self.feeds.iter().any(|feed| feed.needs_open_group(history));
         self.begun_at.is_some()
-            && uncommitted_bytes < UNCOMMITTED_BYTES_MAX as u64
+            && (uncommitted_bytes < UNCOMMITTED_BYTES_MAX as u64 || is_needed())
             && host.mirror().handover.queued_bytes() < UNWRITTEN_BYTES_MAX
     }
 
