@@ -86,8 +86,10 @@ pub(super) fn depart(
 ) -> Result<ExitCode, CliError> {
     let (target, cluster) = (&waiting.target, operator.describe()?);
     nodes.iter().try_for_each(|node| find(&cluster, node).map(drop))?;
+    // The node that is asked may be one of those that leave, so it goes last.
+    let mut nodes = nodes.to_vec();
+    nodes.sort_by_key(|node| *node == cluster.reported_by);
     for (place, node) in nodes.iter().enumerate() {
-        // The node that is asked may be one of those that leave.
         let asked = operator
             .describe()
             .map_err(CliError::from)
