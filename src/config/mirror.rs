@@ -17,6 +17,12 @@ pub const LEASE: Duration = Duration::from_millis(250);
 /// How long the next primary waits for that lease to end. The margin allows for clocks whose rates differ by a tenth.
 pub const LEASE_WAIT: Duration = Duration::from_millis(280);
 
+/// If a group is committed within this time, the followers are near, and the primary sends fewer messages, …
+pub const NEAR_ROUND_TRIP: Duration = Duration::from_micros(150);
+
+/// … for which a group may wait this long.
+pub const PACED_DELAY_MAX: Duration = Duration::from_millis(1);
+
 /// A follower that hears nothing of its primary for so long asks for another one.
 pub const PRIMARY_SILENCE_MAX: Duration = Duration::from_millis(500);
 

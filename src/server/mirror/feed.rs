@@ -45,6 +45,8 @@ pub(super) struct Feed {
     completed_by: u64,
     pub(super) state: Option<FollowerState>,
     pub(super) heard_at: Timestamp,
+    /// Whether it gets each group at once, also while the primary saves messages.
+    pub(super) is_prompt: bool,
 }
 
 impl Feed {
@@ -60,6 +62,7 @@ impl Feed {
             completed_by: 0,
             state: None,
             heard_at: now,
+            is_prompt: true,
         }
     }
 

@@ -3,10 +3,11 @@
 //! Invariants: no group is made before the lease of an earlier primary has ended, and none after this node has learnt
 //! of a later term. Only a commit of this term releases replies. The bytes that are not committed are bounded.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::mirror::Tally;
+use crate::cluster::mirror::{Pacing, Tally};
 use crate::config::mirror::{
     BEAT_INTERVAL, BEHIND_BYTES_MAX, COPY_DELAY, DIGEST_INTERVAL, ISOLATION_MAX, LEASE, LEASE_WAIT,
     PRIMARY_SILENCE_MAX, QUEUED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
@@ -21,6 +22,13 @@ use crate::server::net::link::LinkError;
 use crate::server::shared::mirror::{FollowerStatus, Lease};
 use crate::types::{NodeNumber, Timestamp};
 
+/// The followers that are sent their groups.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Audience {
+    All,
+    Prompt,
+}
+
 pub(super) struct Leading {
     pub(super) term: u64,
     /// When this node learnt that it was chosen.
@@ -28,6 +36,7 @@ pub(super) struct Leading {
     /// When it made the first group of the term.
     begun_at: Option<Timestamp>,
     tally: Tally,
+    pacing: Pacing,
     /// The last committed group; `None` until the term has opened.
     pub(super) committed: Option<u64>,
     pub(super) feeds: Vec<Feed>,
@@ -48,6 +57,7 @@ impl Leading {
             chosen_at: now,
             begun_at: None,
             tally: Tally::new(host.cluster.own.node, mirror.members.clone(), history.position().number + 1),
+            pacing: Pacing::default(),
             committed: None,
             feeds: Vec::new(),
             beat: Beat::default(),
@@ -68,7 +78,7 @@ impl Leading {
     pub(super) fn due_at(&self, now: Timestamp) -> Timestamp {
         let opens_at = self.begun_at.map_or(self.chosen_at.after(LEASE_WAIT), |_| Timestamp(u64::MAX));
         let feeds = self.feeds.iter().filter_map(Feed::pause).map(|pause| now.after(pause));
-        feeds.fold(opens_at.min(self.beat.sent.after(BEAT_INTERVAL)), Ord::min)
+        feeds.chain(self.pacing.flush_at()).fold(opens_at.min(self.beat.sent.after(BEAT_INTERVAL)), Ord::min)
     }
 
     /// Whether no majority has answered for so long that clients should look elsewhere.
@@ -137,13 +147,31 @@ impl Leading {
             }));
         }
         if history.position().term < self.term {
-            self.send(host, history);
+            self.send_to(host, history, Audience::All);
         }
         if history.position().term == self.term {
             self.feeds.iter_mut().for_each(|feed| feed.repair(host, history, may_replace));
         }
         self.compare(host, history, now);
-        self.send(host, history);
+        let flushes = self.pacing.flushes(history.position().number, now);
+        if flushes {
+            self.choose_prompt(mirror);
+        }
+        self.send_to(host, history, if flushes { Audience::All } else { Audience::Prompt });
+    }
+
+    /// Chooses the followers that get each group at once: those that are not whole yet, and of the other members as
+    /// many as a majority needs, the most advanced first.
+    fn choose_prompt(&mut self, mirror: &Mirror) {
+        let whole =
+            |feed: &Feed| feed.state.filter(|state| state.standing == Standing::Whole && state.held > 0);
+        self.feeds.sort_by_key(|feed| Reverse(whole(feed).map(|state| state.held)));
+        let mut needed = mirror.majority() - 1;
+        for feed in &mut self.feeds {
+            let counts = needed > 0 && whole(feed).is_some() && mirror.members.contains(&feed.node);
+            feed.is_prompt = counts || whole(feed).is_none();
+            needed -= usize::from(counts);
+        }
     }
 
     fn send_beat(&mut self, host: &Host, mirror: &Mirror, now: Timestamp) {
@@ -193,10 +221,23 @@ impl Leading {
 
     /// Makes a group of what was recorded, and sends it. Workers call this too, when they end a turn.
     pub(super) fn send(&mut self, host: &Host, history: &mut History) {
+        let audience = if self.pacing.flush_at().is_some() { Audience::Prompt } else { Audience::All };
+        self.send_to(host, history, audience);
+    }
+
+    fn send_to(&mut self, host: &Host, history: &mut History, audience: Audience) {
+        let now = host.clock.now();
+        // The thread must wake by itself, in case the commit does not come.
+        let defers = self.pacing.flush_at().is_some() && self.pacing.defers(now);
         let has_cut = host.journal().last() > history.last_cut
+            && !defers
             && self.may_cut(host, history)
             && history.cut(host, self.term);
-        self.each_feed(|feed| feed.send(history));
+        if has_cut {
+            self.pacing.note_made(history.position().number, now);
+        }
+        let is_for_all = audience == Audience::All || host.mirror().awaits_all();
+        self.each_feed(|feed| if is_for_all || feed.is_prompt { feed.send(history) } else { Ok(()) });
         if has_cut {
             host.shared.saving.wake();
             self.commit(host, history);
@@ -211,6 +252,7 @@ impl Leading {
         let is_news = host.mirror().set_held_by_all(own_number(self.tally.held_by_all(held)));
         if Some(committed) > self.committed {
             self.committed = Some(committed);
+            self.pacing.note_committed(committed, host.clock.now());
             host.journal().set_saved(own_number(committed));
             host.shared.saving.answer(&host.shared.mailboxes);
         } else if is_news {

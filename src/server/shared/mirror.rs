@@ -165,6 +165,10 @@ impl MirrorHandle {
         group <= self.held_by_all.load(Ordering::SeqCst)
     }
 
+    pub(crate) fn awaits_all(&self) -> bool {
+        self.awaits_all.load(Ordering::Relaxed)
+    }
+
     /// Returns whether a worker must be told.
     pub(crate) fn set_held_by_all(&self, group: u64) -> bool {
         self.held_by_all.swap(group, Ordering::SeqCst) < group

@@ -1,0 +1,79 @@
+//! Decides when a primary whose followers answer very quickly makes its groups, and sends them beyond a majority.
+//!
+//! On such a network a message costs more CPU time than it takes to travel. Requests that arrive during a commit
+//! therefore share the next group, and the followers that the majority does not need get several groups at once.
+//!
+//! Invariant: with a slower network or disk nothing is delayed, so a write there takes one round trip. No group is kept
+//! from a follower unless the thread `mirror` is about to wake by itself.
+
+use crate::config::mirror::{BEAT_INTERVAL, NEAR_ROUND_TRIP, PACED_DELAY_MAX};
+use crate::types::Timestamp;
+
+/// The state of one term.
+#[derive(Default)]
+pub struct Pacing {
+    /// The oldest group whose commit is being timed, and when it was made.
+    timed: Option<(u64, Timestamp)>,
+    /// Until when the followers count as near, because a commit was quick.
+    near_until: Timestamp,
+    /// When all followers get the groups that only a majority has got.
+    flush_at: Option<Timestamp>,
+    /// The last group when they last did.
+    last_flushed: u64,
+}
+
+impl Pacing {
+    /// Records that a group was made.
+    pub fn note_made(&mut self, group: u64, now: Timestamp) {
+        self.timed.get_or_insert((group, now));
+    }
+
+    /// Records a commit.
+    pub fn note_committed(&mut self, group: u64, now: Timestamp) {
+        let timed = self.timed.take_if(|(timed, _)| *timed <= group);
+        if timed.is_some_and(|(_, made_at)| now < made_at.after(NEAR_ROUND_TRIP)) {
+            self.near_until = now.after(BEAT_INTERVAL);
+        }
+    }
+
+    /// Whether the next group waits for a commit that is about to come.
+    #[must_use]
+    pub fn defers(&self, now: Timestamp) -> bool {
+        now < self.near_until && self.timed.is_some_and(|(_, made_at)| now < made_at.after(PACED_DELAY_MAX))
+    }
+
+    /// When all followers get their groups; `None` if they get them at once.
+    #[must_use]
+    pub const fn flush_at(&self) -> Option<Timestamp> {
+        self.flush_at
+    }
+
+    /// Begins a turn of the thread `mirror`, whose last group is `last`. Returns whether all followers get their groups
+    /// in this turn.
+    pub fn flushes(&mut self, last: u64, now: Timestamp) -> bool {
+        if self.flush_at.is_some_and(|at| now < at) {
+            return false;
+        }
+        let is_busy = std::mem::replace(&mut self.last_flushed, last) < last && now < self.near_until;
+        self.flush_at = is_busy.then(|| now.after(PACED_DELAY_MAX));
+        true
+    }
+}
+
+#[test]
+fn only_quick_commits_delay_anything_and_only_for_a_moment() {
+    let at = |us: u64| Timestamp(1_000 * us);
+    let mut pacing = Pacing::default();
+    for (group, round_trip_us, is_paced) in [(1, 1_000, false), (2, 50, true)] {
+        let made_at = 100_000 * group;
+        pacing.note_made(2 * group, at(made_at));
+        pacing.note_committed(2 * group, at(made_at + round_trip_us));
+        assert!(!pacing.defers(at(made_at + round_trip_us)), "nothing is in flight");
+        pacing.note_made(2 * group + 1, at(made_at + 2_000));
+        assert_eq!([2_010, 4_000].map(|us| pacing.defers(at(made_at + us))), [is_paced, false]);
+        assert!(pacing.flushes(2 * group + 1, at(made_at + 2_000)));
+        assert_eq!(pacing.flushes(2 * group + 1, at(made_at + 2_500)), !is_paced);
+        pacing.note_committed(2 * group + 1, at(made_at + 4_000));
+        assert!(pacing.flushes(2 * group + 1, at(made_at + 4_000)) && pacing.flush_at().is_none());
+    }
+}
