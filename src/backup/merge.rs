@@ -64,7 +64,7 @@ pub struct DifferentClusters(pub usize, pub usize);
 
 /// How far the cells of a source can be trusted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum MergeStanding {
     /// It has every write and every removal that it has acknowledged.
     UpToDate,
     /// Its cells count, but it may lack some: it was recovering, its files are damaged, or it has missed the flush of
@@ -93,7 +93,7 @@ pub struct Merge {
     /// The topology instead, if the source is a node of a mirror.
     mirror: Option<Topology>,
     /// The standing of each source, and its number if it is a node of that topology.
-    sources: Vec<(Standing, Option<NodeNumber>)>,
+    sources: Vec<(MergeStanding, Option<NodeNumber>)>,
     /// The databases whose last flush each source has missed.
     missed: Vec<Spaces>,
     cells: HashMap<Vec<u8>, NewestCell>,
@@ -107,7 +107,7 @@ pub struct MergedKeys {
     /// The newest topology; `None` for standalone nodes.
     pub topology: Option<Topology>,
     /// The standing of each source.
-    pub standings: Vec<Standing>,
+    pub standings: Vec<MergeStanding>,
     /// Number of keys that only outdated sources have, and that count as removed.
     pub outdated_keys: u64,
     /// Number of locked keys that keep their values from before, because no source has a commit for them.
@@ -158,12 +158,14 @@ impl Merge {
         let missed: Vec<Spaces> =
             origins.iter().map(|origin| origin.member().map(missed_by).unwrap_or_default()).collect();
         let source = |(origin, missed): (&CellOrigin, &Spaces)| match origin.member() {
-            Some(_) if *missed == Spaces::DATABASES => (Standing::Flushed, None),
+            Some(_) if *missed == Spaces::DATABASES => (MergeStanding::Flushed, None),
             Some(member) if is_of_cluster(&member) => match standing_in(newest, member, &all) {
-                Standing::UpToDate if !missed.is_empty() => (Standing::Incomplete, Some(member.number)),
+                MergeStanding::UpToDate if !missed.is_empty() => {
+                    (MergeStanding::Incomplete, Some(member.number))
+                }
                 standing => (standing, Some(member.number)),
             },
-            _ => (Standing::Incomplete, None),
+            _ => (MergeStanding::Incomplete, None),
         };
         Ok(Self {
             sources: origins.iter().zip(&missed).map(source).collect(),
@@ -177,8 +179,8 @@ impl Merge {
     /// Notes that a source may lack cells that its node has acknowledged.
     pub fn note_incomplete(&mut self, source: usize) {
         let (standing, _) = &mut self.sources[source];
-        if *standing == Standing::UpToDate {
-            *standing = Standing::Incomplete;
+        if *standing == MergeStanding::UpToDate {
+            *standing = MergeStanding::Incomplete;
         }
     }
 
@@ -189,7 +191,7 @@ impl Merge {
             return;
         }
         let is_doubtful = match (self.sources[source], &self.newest) {
-            ((Standing::Outdated, _), _) => true,
+            ((MergeStanding::Outdated, _), _) => true,
             ((_, Some(node)), Some((topology, ring, next))) => {
                 let token = KeyHash::of(key, topology.hash_seed).token();
                 !next.iter().chain([ring]).any(|ring| ring.preference_list(token).contains(&node))
@@ -224,13 +226,13 @@ impl Merge {
         // The cell of a script that was only evaluated expires.
         let scripts = cells.extract_if(|key, _| Space::of(key).0 == Space::SCRIPTS);
         let scripts = scripts.filter(|(_, cell)| matches!(cell.value, Some((_, None, _)))).count() as u64;
-        let is_up_to_date = |node: &&NodeNumber| sources.contains(&(Standing::UpToDate, Some(**node)));
+        let is_up_to_date = |node: &&NodeNumber| sources.contains(&(MergeStanding::UpToDate, Some(**node)));
         let replicas = |list: &[NodeNumber]| list.iter().filter(is_up_to_date).count();
         let is_covered = |key: &[u8]| match &newest {
             Some((topology, ring, _)) => {
                 replicas(ring.preference_list(KeyHash::of(key, topology.hash_seed).token())) > 0
             }
-            None => sources.contains(&(Standing::UpToDate, None)),
+            None => sources.contains(&(MergeStanding::UpToDate, None)),
         };
         let (mut keys, mut outdated_keys) = (Vec::new(), 0);
         for (key, NewestCell { rank, value, is_doubtful }) in cells {
@@ -276,35 +278,35 @@ fn has_missed(newest: &Flush, database: Space, member: &MemberOrigin, all: &[&Me
 }
 
 /// The standing of a node, apart from flushes.
-fn standing_in(newest: &Topology, member: &MemberOrigin, all: &[&MemberOrigin]) -> Standing {
+fn standing_in(newest: &Topology, member: &MemberOrigin, all: &[&MemberOrigin]) -> MergeStanding {
     let nodes = (newest.nodes.get(&member.number), member.latest.nodes.get(&member.number));
-    let (Some(last), Some(own)) = nodes else { return Standing::Outdated };
+    let (Some(last), Some(own)) = nodes else { return MergeStanding::Outdated };
     let is_later_copy =
         |other: &&MemberOrigin| other.number == member.number && other.clock_bound > member.clock_bound;
     // Another process of the node has joined since these files were written.
     if own.incarnation < last.incarnation || all.iter().any(is_later_copy) {
-        return Standing::Outdated;
+        return MergeStanding::Outdated;
     }
     match (last.state, own.state) {
-        (NodeState::Active, NodeState::Active) => Standing::UpToDate,
+        (NodeState::Active, NodeState::Active) => MergeStanding::UpToDate,
         (NodeState::Active | NodeState::Recovering, NodeState::Recovering)
-        | (NodeState::Active | NodeState::Joining, NodeState::Joining) => Standing::Incomplete,
+        | (NodeState::Active | NodeState::Joining, NodeState::Joining) => MergeStanding::Incomplete,
         // The revocation is only in this node's log, and was never committed.
-        (NodeState::Active, _) if member.committed.epoch == newest.epoch => Standing::UpToDate,
-        _ => Standing::Outdated,
+        (NodeState::Active, _) if member.committed.epoch == newest.epoch => MergeStanding::UpToDate,
+        _ => MergeStanding::Outdated,
     }
 }
 
 /// The standing of a standalone node. Its log names the keys that it has removed, but a snapshot does not, so a copy
 /// from before that snapshot is outdated.
-fn standing_alone(origin: &CellOrigin, all: &[CellOrigin]) -> Standing {
+fn standing_alone(origin: &CellOrigin, all: &[CellOrigin]) -> MergeStanding {
     let is_later = |other: &CellOrigin| match (origin, other) {
         (CellOrigin::Alone { snapshot: Some(own) }, CellOrigin::Alone { snapshot: Some(other) }) => {
             own.0 == other.0 && own.1 < other.1
         }
         _ => false,
     };
-    if all.iter().any(is_later) { Standing::Outdated } else { Standing::UpToDate }
+    if all.iter().any(is_later) { MergeStanding::Outdated } else { MergeStanding::UpToDate }
 }
 
 /// Resolves the locks and drops the records. Returns the number of locked keys without a record.

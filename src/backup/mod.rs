@@ -36,7 +36,7 @@ pub use file::{
     BEGINNING_BYTES, FileEntry, Found, KeyFile, KeyFileError, LeftOut, PassedOver, check_beginning,
 };
 pub use incremental::{Earlier, back_up_changes, is_incremental, open_incremental};
-pub use merge::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergedKeys, Standing};
+pub use merge::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
 pub use rdb::{RdbError, RdbReader};
 pub use restore::{
     Existing, KEYS_AT_ONCE, Limit, RestoreError, Restored, Restorer, count_absent, find_absent,

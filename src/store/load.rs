@@ -29,7 +29,12 @@ use crate::store::unresolved::is_unresolved;
 use crate::store::{Garbage, Store};
 use crate::types::{KeyHash, Stamp, Token, Version};
 
-pub use follow::Followed;
+/// What a follower's loader remembers from one batch of groups to the next.
+#[derive(Default)]
+pub struct Followed {
+    latest: Stamp,
+    unpatched: HashMap<Box<[u8]>, Version>,
+}
 
 /// About the length of a short record.
 const RECORD_BYTES_USUAL: usize = 48;

@@ -86,8 +86,10 @@ fn text(reply: Reply) -> String {
 
 #[track_caller]
 fn number(reply: Reply) -> i64 {
-    let Reply::Integer(number) = reply else { panic!("no number: {reply:?}") };
-    number
+    match reply {
+        Reply::Integer(number) => number,
+        other => panic!("no number: {other:?}"),
+    }
 }
 
 #[test]

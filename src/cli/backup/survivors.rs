@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::progress::Progress;
 use super::source::{KeySource, each_cell, unreadable};
 use super::users::read_user_file;
-use crate::backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergedKeys, Standing};
+use crate::backup::{CellOrigin, DifferentClusters, MemberOrigin, Merge, MergeStanding, MergedKeys};
 use crate::cli::clock::wall_time;
 use crate::cli::output::{CliError, note};
 use crate::cli::target::Target;
@@ -39,10 +39,10 @@ pub(super) fn remarks(merged: &MergedKeys, names: &[String]) -> String {
     let mut text = format!("\nread {}", names.join(", "));
     for (name, standing) in names.iter().zip(&merged.standings) {
         let remark = match standing {
-            Standing::UpToDate => continue,
-            Standing::Incomplete => "may lack keys that it had acknowledged",
-            Standing::Outdated => "is outdated",
-            Standing::Flushed => "has missed a FLUSHALL, and was left out",
+            MergeStanding::UpToDate => continue,
+            MergeStanding::Incomplete => "may lack keys that it had acknowledged",
+            MergeStanding::Outdated => "is outdated",
+            MergeStanding::Flushed => "has missed a FLUSHALL, and was left out",
         };
         text += &format!("\n{name} {remark}");
     }

@@ -16,7 +16,7 @@ const GROUP_OVERHEAD_BYTES: u64 = 160;
 
 /// The groups.
 #[derive(Default)]
-pub struct Backlog {
+pub struct GroupBacklog {
     /// The position before the first group.
     base: GroupPosition,
     /// Each message, with the bytes of all groups up to it.
@@ -27,7 +27,7 @@ pub struct Backlog {
     ends: VecDeque<GroupPosition>,
 }
 
-impl Backlog {
+impl GroupBacklog {
     /// The backlog of a store at this position.
     #[must_use]
     pub fn at(base: GroupPosition) -> Self {
@@ -138,8 +138,8 @@ mod tests {
     }
 
     /// A backlog with one group of 40 bytes for each of these terms.
-    fn of(terms: &[u64]) -> Backlog {
-        let mut backlog = Backlog::at(GroupPosition::default());
+    fn of(terms: &[u64]) -> GroupBacklog {
+        let mut backlog = GroupBacklog::at(GroupPosition::default());
         (1..).zip(terms).for_each(|(number, term)| backlog.push(at(*term, number), vec![0; 40].into()));
         backlog
     }
@@ -158,7 +158,7 @@ mod tests {
         ] {
             assert_eq!(primary.common(&of(terms).kept()), common, "{terms:?}");
         }
-        let restarted = Backlog::at(at(1, 3));
+        let restarted = GroupBacklog::at(at(1, 3));
         assert_eq!(primary.common(&restarted.kept()), None, "it cannot name the keys of its third group");
     }
 

@@ -6,6 +6,6 @@ mod backlog;
 mod pacing;
 mod tally;
 
-pub use backlog::Backlog;
+pub use backlog::GroupBacklog;
 pub use pacing::Pacing;
 pub use tally::Tally;

@@ -14,7 +14,7 @@ use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handsha
 use crate::protocol::{Field, ProtocolError};
 use crate::server::machine::process::spares_files;
 use crate::server::machine::sockets::{Event, Registry, TcpListener};
-use crate::server::mirror::Host;
+use crate::server::mirror::host::Host;
 use crate::server::net::link::{LimitedLog, LinkError, Wire};
 use crate::server::net::stream::Stream;
 use crate::server::shared::cluster::ClusterHandle;

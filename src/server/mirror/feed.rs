@@ -11,8 +11,8 @@ use crate::protocol::handshake::Handshake;
 use crate::protocol::mirror::{FollowerState, KeptGroups, ToFollower, ToPrimary, decode_streamed};
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
-use crate::server::mirror::Host;
 use crate::server::mirror::history::History;
+use crate::server::mirror::host::Host;
 use crate::server::mirror::link::StreamEnd;
 use crate::server::net::link::LinkError;
 use crate::store::Records;
@@ -105,7 +105,7 @@ impl Feed {
         while let Some(frame) = self.end.next_frame() {
             match (decode_streamed(frame).ok_or(LinkError::Misplaced)?, &self.step) {
                 ((ToPrimary::Hello { term, kept }, _), Step::AwaitsHello) => {
-                    self.step = Step::Decides(term, kept)
+                    self.step = Step::Decides(term, kept);
                 }
                 (_, Step::AwaitsHello) => return Err(LinkError::Misplaced),
                 ((ToPrimary::State(state), _), _) => self.state = Some(state),

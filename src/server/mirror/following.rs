@@ -16,8 +16,8 @@ use crate::protocol::mirror::{Beat, FollowerState, ToFollower, ToPrimary, decode
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::sockets::{Event, Registry, TcpStream};
-use crate::server::mirror::Host;
 use crate::server::mirror::history::{History, Replacement};
+use crate::server::mirror::host::Host;
 use crate::server::mirror::link::StreamEnd;
 use crate::server::net::link::{LinkError, Wire};
 use crate::server::net::stream::Stream;
@@ -315,7 +315,7 @@ impl Receiver {
             }
             (ToFollower::Resume { until }, Phase::Begun) => self.phase = Phase::CatchesUp(until),
             (ToFollower::Rewind { common }, Phase::Begun) if history.backlog.has(common) => {
-                answers.push(encode_keys(own_keys(history, common)));
+                answers.push(encode_keys(own_keys(history, common).as_deref()));
                 self.phase = Phase::Rewinds(common);
             }
             (ToFollower::Cells { until }, Phase::Rewinds(common)) => {
@@ -394,9 +394,11 @@ impl Receiver {
 }
 
 /// The answer to a rewind.
-fn encode_keys(keys: Option<Vec<Box<[u8]>>>) -> Bytes {
+fn encode_keys(keys: Option<&[Box<[u8]>]>) -> Bytes {
     let (mut records, mut parts) = (Records::default(), Vec::new());
-    keys.iter().flatten().for_each(|key| records.push(&Record::Dropped { key, until: Stamp(0), number: 0 }));
+    keys.into_iter()
+        .flatten()
+        .for_each(|key| records.push(&Record::Dropped { key, until: Stamp(0), number: 0 }));
     records.add_parts(&mut parts);
     let head = if keys.is_some() { ToPrimary::Keys } else { ToPrimary::NeedsCopy };
     encode_streamed(&head, &parts).into()

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cluster::kept_values::{KeptValues, Owners};
-use crate::cluster::mirror::Backlog;
+use crate::cluster::mirror::GroupBacklog;
 use crate::config::Durability;
 use crate::config::mirror::BACKLOG_BYTES;
 use crate::config::store::DOMAINS;
@@ -17,7 +17,7 @@ use crate::message::topology::{GroupPosition, Standing};
 use crate::protocol::mirror::{ToFollower, encode_streamed};
 use crate::protocol::record::Record;
 use crate::seeded_bug::seeded_bug;
-use crate::server::mirror::Host;
+use crate::server::mirror::host::Host;
 use crate::server::shared::Shared;
 use crate::server::shared::mirror::handover::LeftFiles;
 use crate::store::{Followed, Records};
@@ -47,7 +47,7 @@ pub(super) struct Witness {
 }
 
 pub(super) struct History {
-    pub(super) backlog: Backlog,
+    pub(super) backlog: GroupBacklog,
     pub(super) followed: Followed,
     is_forgetful: bool,
     /// The group with which it ceases to be forgetful, once it holds that.
@@ -66,7 +66,7 @@ impl History {
     pub(super) fn new(host: &Host) -> Self {
         let position = host.mirror().handover.take_loaded().unwrap_or_default();
         Self {
-            backlog: Backlog::at(position),
+            backlog: GroupBacklog::at(position),
             followed: Followed::default(),
             is_forgetful: true,
             remembers_with: None,
@@ -186,7 +186,7 @@ impl History {
     }
 
     fn begin_at(&mut self, position: GroupPosition) {
-        (self.backlog, self.held) = (Backlog::at(position), 0);
+        (self.backlog, self.held) = (GroupBacklog::at(position), 0);
         self.unheld.clear();
     }
 

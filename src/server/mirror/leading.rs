@@ -15,9 +15,9 @@ use crate::config::mirror::{
 use crate::message::topology::{Mirror, Standing};
 use crate::protocol::mirror::{Beat, FollowerState, ToFollower};
 use crate::seeded_bug::seeded_bug;
-use crate::server::mirror::Host;
 use crate::server::mirror::feed::Feed;
 use crate::server::mirror::history::History;
+use crate::server::mirror::host::Host;
 use crate::server::net::link::LinkError;
 use crate::server::shared::mirror::{FollowerStatus, Lease};
 use crate::types::{NodeNumber, Timestamp};

@@ -1,7 +1,7 @@
 //! One end of the stream between a primary and a follower: a socket, and the messages in its buffers.
 //!
-//! Invariant: messages leave in the order in which they were queued, and a long one is not copied for that. A read takes
-//! a bounded number of bytes, and the buffer grows only with bytes that have arrived.
+//! Invariant: messages leave in the order in which they were queued, and a long one is not copied for that. A read
+//! takes a bounded number of bytes, and the buffer grows only with bytes that have arrived.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};

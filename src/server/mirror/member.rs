@@ -18,10 +18,10 @@ use crate::config::mirror::{BEAT_INTERVAL, CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, ISO
 use crate::message::topology::{MemberProcess, MemberReport, Mirror, MirrorChange, Standing, Succession};
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::sockets::{Event, Registry};
-use crate::server::mirror::Host;
 use crate::server::mirror::feed::Feed;
 use crate::server::mirror::following::Following;
 use crate::server::mirror::history::{History, Replacement};
+use crate::server::mirror::host::Host;
 use crate::server::mirror::leading::Leading;
 use crate::server::mirror::succession::{Abdication, change_of_members};
 use crate::server::shared::cluster::ClusterSnapshot;
@@ -341,15 +341,15 @@ impl Member {
         let waits = left_ms > 0 && self.history.standing() != Standing::Forgetful;
         if waits && left_ms > 1_000 && !std::mem::replace(&mut self.has_logged_wait, true) {
             tracing::info!(
-                "this node helps to choose a primary in {:.1} s, when its clock has passed the time of its last process",
+                "this node helps to choose a primary in {:.1} s, when its clock has passed that of its last process",
                 left_ms as f64 / 1e3
             );
         }
         waits
     }
 
-    /// Tells the other threads what operators and stopping need. A former primary that `owes_report` spares its successor
-    /// the wait for its lease by staying until the log has that.
+    /// Tells the other threads what operators and stopping need. A former primary that `owes_report` spares its
+    /// successor the wait for its lease by staying until the log has that.
     fn publish(&mut self, host: &Host, owes_report: bool, now: Timestamp) {
         let (standing, position) = (self.history.standing(), self.history.position());
         let (is_ready, stream_bytes) = match &self.part {

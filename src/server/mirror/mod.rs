@@ -13,6 +13,7 @@ mod callers;
 mod feed;
 mod following;
 mod history;
+mod host;
 mod leading;
 mod link;
 mod member;
@@ -25,7 +26,6 @@ use std::time::Duration;
 
 use mio::Token;
 
-use crate::config::Durability;
 use crate::protocol::handshake::Purpose;
 use crate::server::machine::clock::Clock;
 use crate::server::machine::sockets::{Events, Poll, TcpListener};
@@ -33,12 +33,10 @@ use crate::server::machine::threads;
 use crate::server::shared::Shared;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::messages::ToWorker;
-use crate::server::shared::mirror::MirrorHandle;
-use crate::store::Journal;
-use crate::types::WallTime;
 
 use callers::{Callers, LISTENERS, Welcomed};
 use feed::Feed;
+use host::Host;
 use link::StreamEnd;
 use member::Member;
 
@@ -46,38 +44,6 @@ pub(crate) const WAKER: Token = Token(0);
 
 /// The first token of the streams to followers, which are numbered by node.
 const FEEDS: usize = 1 << 16;
-
-/// The node in which a member acts.
-struct Host {
-    shared: Arc<Shared>,
-    cluster: Arc<ClusterHandle>,
-    clock: Clock,
-}
-
-impl Host {
-    fn mirror(&self) -> &MirrorHandle {
-        self.shared.mirror.as_ref().expect("only a mirror has members")
-    }
-
-    fn journal(&self) -> &Journal {
-        self.shared.store.journal()
-    }
-
-    /// Whether the next process will load what this one holds.
-    fn saves(&self) -> bool {
-        self.shared.saving.durability() != Durability::None && self.mirror().handover.is_taking()
-    }
-
-    fn advance_time(&self) -> WallTime {
-        self.shared.advance_time(self.clock)
-    }
-
-    fn set_readable(&self, is_readable: bool) {
-        if self.mirror().is_readable.load(Ordering::Relaxed) != is_readable {
-            self.mirror().is_readable.store(is_readable, Ordering::SeqCst);
-        }
-    }
-}
 
 /// A member, as its thread and the workers share it.
 pub(crate) struct Mirroring {

@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::config::mirror::{DRAIN_MAX, MEMBERS_MAX, WORKER_STUCK_MIN};
 use crate::message::topology::{Mirror, MirrorChange, Succession};
 use crate::seeded_bug::seeded_bug;
-use crate::server::mirror::Host;
 use crate::server::mirror::history::History;
+use crate::server::mirror::host::Host;
 use crate::server::mirror::leading::Leading;
 use crate::types::{NodeNumber, Timestamp};
 

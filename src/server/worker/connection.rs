@@ -25,7 +25,7 @@ use crate::server::session::transaction::Stage;
 use crate::server::session::{ConnectionId, Presence, Protocol, Session};
 use crate::server::shared::Shared;
 use crate::server::shared::users::{Refusal, Users};
-use crate::server::worker::primary::Passage;
+use crate::server::worker::passage::Passage;
 use crate::types::Timestamp;
 
 /// A connection.

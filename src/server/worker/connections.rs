@@ -32,7 +32,7 @@ use crate::server::worker::blocking::BlockedClients;
 use crate::server::worker::channels::WorkerChannels;
 use crate::server::worker::confirming::Confirming;
 use crate::server::worker::connection::{BySession, Connection, Received};
-use crate::server::worker::primary::Primary;
+use crate::server::worker::passage::Primary;
 use crate::server::worker::saving::HeldReplies;
 use crate::server::worker::tracer::Tracer;
 use crate::tls::KEYS;

@@ -2,25 +2,16 @@
 //!
 //! Invariant: a follower refuses nothing for memory, and its journal gets every change.
 
-use std::collections::HashMap;
-
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::config::mirror::DIGESTED_BYTES;
 use crate::protocol::record::Record;
 use crate::store::cell::Cell;
 use crate::store::compare::hash_of;
-use crate::store::load::{Loader, Purpose};
+use crate::store::load::{Followed, Loader, Purpose};
 use crate::store::peer_cell::describe;
 use crate::store::{Garbage, Records, Store};
-use crate::types::{KeyHash, Stamp, Token, TokenSpan, Version};
-
-/// What a follower's loader remembers from one batch of groups to the next.
-#[derive(Default)]
-pub struct Followed {
-    latest: Stamp,
-    unpatched: HashMap<Box<[u8]>, Version>,
-}
+use crate::types::{KeyHash, Token, TokenSpan};
 
 impl<'s> Loader<'s> {
     /// Goes on applying the groups of a primary. Records of keys from the token `missing_from` on are skipped, because

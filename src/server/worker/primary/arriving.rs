@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use mio::Token;
 
-use super::{Passage, tolerate_full_buffers};
+use super::tolerate_full_buffers;
 use crate::command::CommandError;
 use crate::command::users::DEFAULT_USER;
 use crate::protocol::passed_session::decode_session;
@@ -22,6 +22,7 @@ use crate::server::session::readiness::Readiness;
 use crate::server::worker::accept::{BOTH_WAYS, FIRST_CONNECTION, connections_max_for, host_of};
 use crate::server::worker::connection::{Connection, Received};
 use crate::server::worker::connections::{Connections, refuse_connection};
+use crate::server::worker::passage::Passage;
 
 impl Connections {
     /// Serves the connection of a follower, which was welcomed and is counted for this worker.

@@ -8,7 +8,7 @@ use std::io::{ErrorKind, IoSlice, Write};
 use std::mem;
 use std::sync::atomic::Ordering;
 
-use super::{Passage, tolerate_full_buffers};
+use super::tolerate_full_buffers;
 use crate::config::passing::{ENDING_INTERVAL, ENDING_SILENCE};
 use crate::config::turn::WRITTEN_BYTES;
 use crate::seeded_bug::seeded_bug;
@@ -20,31 +20,8 @@ use crate::server::session::readiness::Readiness;
 use crate::server::shared::mirror::PrimaryAddress;
 use crate::server::worker::connection::{BySession, Connection, Received};
 use crate::server::worker::connections::Connections;
+use crate::server::worker::passage::{Passage, Sending, Upstream};
 use crate::types::Timestamp;
-
-/// The state of the direction towards the primary.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Sending {
-    Open,
-    /// No further byte of the client is sent, and the primary has yet to learn that.
-    Closing,
-    Closed,
-}
-
-/// A follower's connection to the primary for one client.
-pub(in crate::server::worker) struct Upstream {
-    stream: Stream,
-    primary: PrimaryAddress,
-    /// The unsent part of the encoded session, which precedes the client's bytes.
-    session: Vec<u8>,
-    sending: Sending,
-    /// Whether the socket may have bytes to read.
-    readable: bool,
-    /// Whether the primary has closed, so that a short read does not mean that the socket is empty.
-    read_closed: bool,
-    /// If this node ends the passage, since when the primary has been silent.
-    silent_since: Option<Timestamp>,
-}
 
 impl Upstream {
     pub(super) fn new(mut stream: Stream, primary: PrimaryAddress, session: Vec<u8>) -> Self {

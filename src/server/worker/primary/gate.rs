@@ -18,7 +18,7 @@ use crate::server::admin::{self, unknown};
 use crate::server::execute::engine::Engine;
 use crate::server::net::output::Output;
 use crate::server::session::Session;
-use crate::server::session::binding::Binding;
+use crate::server::session::binding::{Binding, Verdict};
 use crate::server::worker::batch::{Kind, Request};
 use crate::server::worker::execute::Ran;
 use crate::server::worker::transactions;
@@ -31,17 +31,6 @@ enum Need {
     /// A store that may be behind.
     AnyStore,
     Primary,
-}
-
-/// What becomes of a request at the gate.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::server::worker) enum Verdict {
-    /// It goes on to the usual checks.
-    Runs,
-    /// It stays in the input, and the worker's role decides.
-    Stops,
-    /// It was refused.
-    Refused,
 }
 
 impl Ran<'_> {

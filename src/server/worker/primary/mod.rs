@@ -1,7 +1,7 @@
 //! The clients of a mirror's member: which of their requests need the primary, and how they get there.
 //!
 //! Invariant: a request that needs the primary runs only in a bound session, and sessions are bound only while the
-//! worker's role is [`WorkerRole::Serves`]. Until then the request stays in its connection's input.
+//! worker's role is `Serves`. Until then the request stays in its connection's input.
 //!
 //! ```text
 //! unbound ─► needs the primary ─┬─ Serves ─────────► bound ─► closed when the role ends
@@ -10,6 +10,7 @@
 //! ```
 
 mod arriving;
+mod committing;
 mod forwarding;
 mod gate;
 mod opening;
@@ -19,77 +20,14 @@ mod waiting;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::Event;
 use crate::server::net::stream::Stream;
-use crate::server::session::ConnectionId;
 use crate::server::session::binding::Binding;
-use crate::server::session::passed::Credentials;
 use crate::server::session::readiness::Readiness;
-use crate::server::shared::mirror::WorkerRole;
 use crate::server::worker::connections::Connections;
+use crate::server::worker::passage::Passage;
 use crate::types::Timestamp;
-
-use forwarding::Upstream;
-pub(super) use gate::Verdict;
-use opening::Opening;
-
-const NEVER: Timestamp = Timestamp(u64::MAX);
 
 /// The token of the connection to the primary for the client in slot 0. Those of links are far above.
 const PASSAGES: usize = 1 << 40;
-
-/// A connection's part in passing a client on.
-pub(super) enum Passage {
-    /// On a follower, while the client waits for the connection to the primary.
-    Opening(Box<Opening>),
-    /// On a follower, afterwards.
-    Open(Upstream),
-    /// On the primary, with what the follower has seen of the client.
-    Arrived(Credentials),
-}
-
-/// What a worker knows of the primary, and its clients that depend on it.
-pub(super) struct Primary {
-    /// The role that the worker acts on, and the number of the change that brought it.
-    role: WorkerRole,
-    change: u64,
-    /// Whether the worker has yet to report that it has carried out this change.
-    is_adopting: bool,
-    /// Whether commands of bound sessions may be under way.
-    has_served: bool,
-    /// The connections whose next request waits for a primary.
-    waiting: Vec<ConnectionId>,
-    /// The clients whose passage this node is ending.
-    ending: Vec<ConnectionId>,
-    /// No connection to the primary is opened before this time, because one has failed.
-    retry_at: Timestamp,
-    /// When the worker attends to all this without an event.
-    pub(super) next_at: Timestamp,
-}
-
-impl Default for Primary {
-    fn default() -> Self {
-        Self {
-            role: WorkerRole::default(),
-            change: 0,
-            is_adopting: false,
-            has_served: false,
-            waiting: Vec::new(),
-            ending: Vec::new(),
-            retry_at: Timestamp::default(),
-            next_at: NEVER,
-        }
-    }
-}
-
-impl Primary {
-    /// Whether this worker may change the store on its own account.
-    pub(super) fn serves(&self) -> bool {
-        self.role == WorkerRole::Serves
-    }
-
-    fn attend_by(&mut self, at: Timestamp) {
-        self.next_at = self.next_at.min(at);
-    }
-}
 
 impl Connections {
     /// Records an I/O event, if it belongs to a connection to the primary.

@@ -8,8 +8,7 @@ use std::sync::atomic::Ordering;
 
 use mio::{Interest, Token};
 
-use super::forwarding::Upstream;
-use super::{PASSAGES, Passage};
+use super::PASSAGES;
 use crate::config::link::HANDSHAKE_TIMEOUT;
 use crate::config::passing::RETRY_INTERVAL;
 use crate::protocol::handshake::{Handshake, LinkRefusal, Purpose, decode_handshake, encode_handshake};
@@ -23,15 +22,8 @@ use crate::server::session::readiness::Readiness;
 use crate::server::shared::cluster::ClusterHandle;
 use crate::server::shared::mirror::PrimaryAddress;
 use crate::server::worker::connections::Connections;
+use crate::server::worker::passage::{Opening, Passage, Upstream};
 use crate::types::Timestamp;
-
-/// A connection to the primary whose handshake is not answered yet.
-pub(in crate::server::worker) struct Opening {
-    pub(super) wire: Wire,
-    pub(super) primary: PrimaryAddress,
-    /// When it is given up.
-    pub(super) deadline: Timestamp,
-}
 
 impl Opening {
     fn begin(

@@ -3,7 +3,6 @@
 //! Invariant: a worker reports a role other than `Serves` as adopted only when it can change the store no more, and
 //! holds no reply. A role is adopted at the start of a turn, before any held reply is released.
 
-use super::NEVER;
 use crate::config::passing::ADOPTION_INTERVAL;
 use crate::server::execute::engine::Engine;
 use crate::server::session::binding::Binding;
@@ -12,6 +11,7 @@ use crate::server::session::transaction::Stage;
 use crate::server::shared::mirror::WorkerRole;
 use crate::server::worker::Worker;
 use crate::server::worker::connections::Connections;
+use crate::server::worker::passage::NEVER;
 use crate::server::worker::saving::HeldReplies;
 
 impl Worker {

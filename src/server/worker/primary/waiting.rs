@@ -8,7 +8,6 @@ use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Passage;
 use crate::config::passing::{REFUSAL_PERIOD, WAIT_MIN};
 use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::Registry;
@@ -18,6 +17,7 @@ use crate::server::shared::Shared;
 use crate::server::shared::mirror::WorkerRole;
 use crate::server::worker::connection::BySession;
 use crate::server::worker::connections::Connections;
+use crate::server::worker::passage::Passage;
 use crate::types::Timestamp;
 
 /// How long a request waits for a primary.

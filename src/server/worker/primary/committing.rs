@@ -1,0 +1,51 @@
+//! Has the groups sent that a worker's replies wait for, and ends the waits for all members.
+//!
+//! Invariant: a worker asks to be woken before it looks at what is committed, so it misses no commit.
+
+use crate::server::execute::engine::Engine;
+use crate::server::shared::messages::ToWorker;
+use crate::server::worker::confirming::{Confirming, ForAll};
+use crate::server::worker::connection::BySession;
+use crate::server::worker::connections::Connections;
+
+impl Connections {
+    /// Has the groups sent that replies wait for, and asks to be woken when they are committed. `first` is the first of
+    /// those groups.
+    #[inline(never)]
+    pub(in crate::server::worker) fn ask_to_commit(&mut self, engine: &mut Engine, first: Option<u64>) {
+        if first.is_none() && self.confirming.for_all.is_empty() {
+            return;
+        }
+        let Confirming { mirroring, sent, .. } = &mut self.confirming;
+        let journal = engine.shared.store.journal();
+        engine.shared.saving.note_waiting(self.index);
+        if std::mem::replace(sent, journal.last()) != *sent {
+            mirroring.iter().for_each(|mirroring| mirroring.send());
+        }
+        if first.is_some_and(|first| first <= journal.saved()) {
+            // If the mailbox is full, the worker does not sleep either.
+            let _ = engine.shared.mailboxes[self.index].send(ToWorker::Saved);
+        }
+        self.release_for_all(engine);
+    }
+
+    fn release_for_all(&mut self, engine: &mut Engine) {
+        let is_held =
+            |group| engine.shared.mirror.as_ref().is_some_and(|mirror| mirror.is_held_by_all(group));
+        let held = self.confirming.for_all.partition_point(|waiting| is_held(waiting.group));
+        let due = self.confirming.for_all.partition_point(|waiting| waiting.until <= engine.now).max(held);
+        let mut ended: Vec<ForAll> = self.confirming.for_all.drain(..due).collect();
+        // These are closed first, because they no longer hold back the replies of their connections.
+        for ForAll { client, .. } in ended.drain(held..) {
+            if self.slab.client(client).is_some() {
+                self.note_cut(
+                    engine,
+                    client.slot,
+                    "not all members have confirmed its requests at the level all",
+                );
+                self.close(engine, client.slot);
+            }
+        }
+        ended.into_iter().for_each(|waiting| self.release_output(engine, waiting.client));
+    }
+}
