@@ -89,7 +89,7 @@ impl Snapshot<'_> {
     /// Makes the claim exclusive, and returns a time that no earlier reader of its keys has passed.
     fn fix_time(&mut self) -> WallTime {
         self.shared.store.exclude_readers(self.claim);
-        *self.timing.fixed_at.insert(self.shared.time.advance(&self.shared.store, self.clock))
+        *self.timing.fixed_at.insert(self.shared.advance_time(self.clock))
     }
 }
 
@@ -211,7 +211,7 @@ impl Evaluated {
             shared,
             clock,
             claim,
-            now: shared.time.advance(store, clock),
+            now: shared.advance_time(clock),
             live: HashTable::new(),
             held_bytes: 0,
             hashes: Some(Vec::new()),

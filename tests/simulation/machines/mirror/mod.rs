@@ -5,6 +5,7 @@
 //! compares.
 
 mod clients;
+mod clocks;
 mod histories;
 mod hits;
 mod ledger;
