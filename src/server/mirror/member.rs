@@ -340,7 +340,7 @@ impl Member {
         let waits = left_ms > 0 && self.history.standing() != Standing::Forgetful;
         if waits && left_ms > 1_000 && !std::mem::replace(&mut self.has_logged_wait, true) {
             tracing::info!(
-                "this node helps to choose a primary in {:.1} s, when its clock has passed the time of its last process",
+                "this node helps to choose a primary in {:.1} s, when its clock has passed that of its last process",
                 left_ms as f64 / 1e3
             );
         }

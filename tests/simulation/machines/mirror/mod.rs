@@ -2,7 +2,7 @@
 //!
 //! Invariant: only one member at a time loses data, so a mirror must heal without a counted loss, and all its stores
 //! must then be equal. `clients` send the requests of `histories` and `ledger`, `hits` has the faults, and `stores`
-//! compares.
+//! compares. `clocks`, `round_trips` and `stops` are tests of their own.
 
 mod clients;
 mod clocks;
