@@ -72,7 +72,7 @@ const LAYERS: [(&str, &[&str]); 27] = [
 ];
 
 /// The same for the folders of `server`, the lowest first: each may import only such as stand before it.
-const SERVER_LAYERS: [(&str, &[&str]); 12] = [
+const SERVER_LAYERS: [(&str, &[&str]); 13] = [
     ("machine", &[]),
     ("net", &["machine"]),
     ("session", &[]),
