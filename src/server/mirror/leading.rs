@@ -3,10 +3,11 @@
 //! Invariants: no group is made before the lease of an earlier primary has ended, and none after this node has learnt
 //! of a later term. Only a commit of this term releases replies. The bytes that are not committed are bounded.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::mirror::Tally;
+use crate::cluster::mirror::{Pacing, Tally};
 use crate::config::mirror::{
     BEAT_INTERVAL, BEHIND_BYTES_MAX, COPY_DELAY, DIGEST_INTERVAL, ISOLATION_MAX, LEASE, LEASE_WAIT,
     PRIMARY_SILENCE_MAX, QUEUED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNWRITTEN_BYTES_MAX,
@@ -14,12 +15,19 @@ use crate::config::mirror::{
 use crate::message::topology::{Mirror, Standing};
 use crate::protocol::mirror::{Beat, FollowerState, ToFollower};
 use crate::seeded_bug::seeded_bug;
-use crate::server::mirror::Host;
 use crate::server::mirror::feed::Feed;
 use crate::server::mirror::history::History;
+use crate::server::mirror::host::Host;
 use crate::server::net::link::LinkError;
 use crate::server::shared::mirror::{FollowerStatus, Lease};
 use crate::types::{NodeNumber, Timestamp};
+
+/// The followers that are sent their groups.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Audience {
+    All,
+    Prompt,
+}
 
 pub(super) struct Leading {
     pub(super) term: u64,
@@ -28,6 +36,7 @@ pub(super) struct Leading {
     /// When it made the first group of the term.
     begun_at: Option<Timestamp>,
     tally: Tally,
+    pacing: Pacing,
     /// The last committed group; `None` until the term has opened.
     pub(super) committed: Option<u64>,
     pub(super) feeds: Vec<Feed>,
@@ -48,6 +57,7 @@ impl Leading {
             chosen_at: now,
             begun_at: None,
             tally: Tally::new(host.cluster.own.node, mirror.members.clone(), history.position().number + 1),
+            pacing: Pacing::default(),
             committed: None,
             feeds: Vec::new(),
             beat: Beat::default(),
@@ -68,7 +78,7 @@ impl Leading {
     pub(super) fn due_at(&self, now: Timestamp) -> Timestamp {
         let opens_at = self.begun_at.map_or(self.chosen_at.after(LEASE_WAIT), |_| Timestamp(u64::MAX));
         let feeds = self.feeds.iter().filter_map(Feed::pause).map(|pause| now.after(pause));
-        feeds.fold(opens_at.min(self.beat.sent.after(BEAT_INTERVAL)), Ord::min)
+        feeds.chain(self.pacing.flush_at()).fold(opens_at.min(self.beat.sent.after(BEAT_INTERVAL)), Ord::min)
     }
 
     /// Whether no majority has answered for so long that clients should look elsewhere.
@@ -120,7 +130,7 @@ impl Leading {
         for feed in &self.feeds {
             let state = feed.state.filter(|state| state.held <= history.position().number);
             seeded_bug!(LeaseFromAnswer => let state = state.map(|it| FollowerState {
-                beat: Beat { sent: self.beat.sent.min(feed.heard_at), ..it.beat }, ..it }));
+                beat: Beat { sent: feed.heard_at, ..self.beat }, ..it }));
             state.into_iter().for_each(|state| self.tally.note(feed.node, state));
         }
         if now >= self.beat.sent.after(BEAT_INTERVAL) {
@@ -137,13 +147,31 @@ impl Leading {
             }));
         }
         if history.position().term < self.term {
-            self.send(host, history);
+            self.send_to(host, history, Audience::All);
         }
         if history.position().term == self.term {
             self.feeds.iter_mut().for_each(|feed| feed.repair(host, history, may_replace));
         }
         self.compare(host, history, now);
-        self.send(host, history);
+        let flushes = self.pacing.flushes(history.position().number, now);
+        if flushes {
+            self.choose_prompt(mirror);
+        }
+        self.send_to(host, history, if flushes { Audience::All } else { Audience::Prompt });
+    }
+
+    /// Chooses the followers that get each group at once: those that are not whole yet, and of the other members as
+    /// many as a majority needs, the most advanced first.
+    fn choose_prompt(&mut self, mirror: &Mirror) {
+        let whole =
+            |feed: &Feed| feed.state.filter(|state| state.standing == Standing::Whole && state.held > 0);
+        self.feeds.sort_by_key(|feed| Reverse(whole(feed).map(|state| state.held)));
+        let mut needed = mirror.majority() - 1;
+        for feed in &mut self.feeds {
+            let counts = needed > 0 && whole(feed).is_some() && mirror.members.contains(&feed.node);
+            feed.is_prompt = counts || whole(feed).is_none();
+            needed -= usize::from(counts);
+        }
     }
 
     fn send_beat(&mut self, host: &Host, mirror: &Mirror, now: Timestamp) {
@@ -157,6 +185,7 @@ impl Leading {
         self.tally.set_members(&mirror.members);
         host.mirror().is_durable.store(self.tally.is_durable(host.saves()), Ordering::Relaxed);
         host.shared.store.set_memory_ceiling(self.tally.memory_bytes_max());
+        seeded_bug!(LimitsOfFollowersIgnored => host.shared.store.set_memory_ceiling(None));
         let fit = self.fit_followers(now).filter(|(node, _)| mirror.members.contains(node)).count();
         host.mirror().set_members_in_step(fit + 1, mirror.members.len());
     }
@@ -183,17 +212,32 @@ impl Leading {
         // The groups of earlier terms do not count, because only a further group commits them.
         let uncommitted_bytes = history.backlog.bytes_after(self.committed.unwrap_or(self.tally.first() - 1));
         seeded_bug!(UncommittedUnbounded => let uncommitted_bytes = 0);
+        // The next commit may need a follower that counts only when it has the open group.
+        let is_needed = || self.feeds.iter().any(|feed| feed.needs_open_group(history));
         self.begun_at.is_some()
-            && uncommitted_bytes < UNCOMMITTED_BYTES_MAX as u64
+            && (uncommitted_bytes < UNCOMMITTED_BYTES_MAX as u64 || is_needed())
             && host.mirror().handover.queued_bytes() < UNWRITTEN_BYTES_MAX
     }
 
     /// Makes a group of what was recorded, and sends it. Workers call this too, when they end a turn.
     pub(super) fn send(&mut self, host: &Host, history: &mut History) {
+        let audience = if self.pacing.flush_at().is_some() { Audience::Prompt } else { Audience::All };
+        self.send_to(host, history, audience);
+    }
+
+    fn send_to(&mut self, host: &Host, history: &mut History, audience: Audience) {
+        let now = host.clock.now();
+        // The thread must wake by itself, in case the commit does not come.
+        let defers = self.pacing.flush_at().is_some() && self.pacing.defers(now);
         let has_cut = host.journal().last() > history.last_cut
+            && !defers
             && self.may_cut(host, history)
             && history.cut(host, self.term);
-        self.each_feed(|feed| feed.send(history));
+        if has_cut {
+            self.pacing.note_made(history.position().number, now);
+        }
+        let is_for_all = audience == Audience::All || host.mirror().awaits_all();
+        self.each_feed(|feed| if is_for_all || feed.is_prompt { feed.send(history) } else { Ok(()) });
         if has_cut {
             host.shared.saving.wake();
             self.commit(host, history);
@@ -208,6 +252,7 @@ impl Leading {
         let is_news = host.mirror().set_held_by_all(own_number(self.tally.held_by_all(held)));
         if Some(committed) > self.committed {
             self.committed = Some(committed);
+            self.pacing.note_committed(committed, host.clock.now());
             host.journal().set_saved(own_number(committed));
             host.shared.saving.answer(&host.shared.mailboxes);
         } else if is_news {

@@ -18,10 +18,10 @@ use crate::config::mirror::{BEAT_INTERVAL, CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, ISO
 use crate::message::topology::{MemberProcess, MemberReport, Mirror, MirrorChange, Standing, Succession};
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::sockets::{Event, Registry};
-use crate::server::mirror::Host;
 use crate::server::mirror::feed::Feed;
 use crate::server::mirror::following::Following;
 use crate::server::mirror::history::{History, Replacement};
+use crate::server::mirror::host::Host;
 use crate::server::mirror::leading::Leading;
 use crate::server::mirror::succession::{Abdication, change_of_members};
 use crate::server::shared::cluster::ClusterSnapshot;
@@ -99,6 +99,7 @@ impl Member {
         // A wait for a lease must begin after the choice was known.
         let now = host.clock.now();
         let process = snapshot.topology.process_of(host.cluster.own.node).filter(|_| snapshot.admitted);
+        seeded_bug!(ActsBeforeJoined => let process = snapshot.topology.process_of(host.cluster.own.node));
         let Some((mirror, process)) = snapshot.topology.mirror.as_deref().zip(process) else {
             return self.retire(host, now);
         };
@@ -161,7 +162,7 @@ impl Member {
         }
         if mirror.term != self.term.0 {
             (self.term, self.report) = ((mirror.term, now), None);
-            seeded_bug!(OldTermFollowed => if matches!(self.part, Part::Following(_)) && mirror.primary.is_none() { return });
+            seeded_bug!(OldTermFollowed => if matches!(&self.part, Part::Following(it) if it.is_in_step()) { return });
             self.end_term(host);
         }
         if mirror.primary.is_none() && now >= self.term.1.after(CHOICE_WAIT_MAX) {
@@ -191,8 +192,8 @@ impl Member {
         now: Timestamp,
     ) {
         let chosen = mirror.primary.map(|reign| reign.process);
-        seeded_bug!(OldTermFollowed => if chosen.is_some()
-            && matches!(&self.part, Part::Following(it) if it.term != mirror.term) { self.end_term(host) });
+        seeded_bug!(OldTermFollowed => if matches!(&self.part, Part::Following(it)
+            if it.term != mirror.term && !it.is_in_step()) { self.end_term(host) });
         if let Part::Sealed(term) = self.part
             && chosen.is_some_and(|chosen| chosen != process)
         {
@@ -340,15 +341,15 @@ impl Member {
         let waits = left_ms > 0 && self.history.standing() != Standing::Forgetful;
         if waits && left_ms > 1_000 && !std::mem::replace(&mut self.has_logged_wait, true) {
             tracing::info!(
-                "this node helps to choose a primary in {:.1} s, when its clock has passed the time of its last process",
+                "this node helps to choose a primary in {:.1} s, when its clock has passed that of its last process",
                 left_ms as f64 / 1e3
             );
         }
         waits
     }
 
-    /// Tells the other threads what operators and stopping need. A former primary that `owes_report` spares its successor
-    /// the wait for its lease by staying until the log has that.
+    /// Tells the other threads what operators and stopping need. A former primary that `owes_report` spares its
+    /// successor the wait for its lease by staying until the log has that.
     fn publish(&mut self, host: &Host, owes_report: bool, now: Timestamp) {
         let (standing, position) = (self.history.standing(), self.history.position());
         let (is_ready, stream_bytes) = match &self.part {

@@ -8,9 +8,10 @@ use std::io::{ErrorKind, IoSlice, Write};
 use std::mem;
 use std::sync::atomic::Ordering;
 
-use super::{Passage, tolerate_full_buffers};
+use super::tolerate_full_buffers;
 use crate::config::passing::{ENDING_INTERVAL, ENDING_SILENCE};
 use crate::config::turn::WRITTEN_BYTES;
+use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
 use crate::server::machine::sockets::Event;
 use crate::server::net::input::Input;
@@ -19,31 +20,8 @@ use crate::server::session::readiness::Readiness;
 use crate::server::shared::mirror::PrimaryAddress;
 use crate::server::worker::connection::{BySession, Connection, Received};
 use crate::server::worker::connections::Connections;
+use crate::server::worker::passage::{Passage, Sending, Upstream};
 use crate::types::Timestamp;
-
-/// The state of the direction towards the primary.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Sending {
-    Open,
-    /// No further byte of the client is sent, and the primary has yet to learn that.
-    Closing,
-    Closed,
-}
-
-/// A follower's connection to the primary for one client.
-pub(in crate::server::worker) struct Upstream {
-    stream: Stream,
-    primary: PrimaryAddress,
-    /// The unsent part of the encoded session, which precedes the client's bytes.
-    session: Vec<u8>,
-    sending: Sending,
-    /// Whether the socket may have bytes to read.
-    readable: bool,
-    /// Whether the primary has closed, so that a short read does not mean that the socket is empty.
-    read_closed: bool,
-    /// If this node ends the passage, since when the primary has been silent.
-    silent_since: Option<Timestamp>,
-}
 
 impl Upstream {
     pub(super) fn new(mut stream: Stream, primary: PrimaryAddress, session: Vec<u8>) -> Self {
@@ -84,6 +62,8 @@ impl Upstream {
             (self.sending, self.readable) = (Sending::Closed, true);
         }
         if !client.input.is_empty() {
+            seeded_bug!(PassedRequestRepeated =>
+                return !self.session.is_empty() && self.send(client.input.bytes()) > 0);
             match self.send(client.input.bytes()) {
                 sent if sent == client.input.len() => client.input = Input::default(),
                 sent => client.input.use_up(sent),
@@ -154,6 +134,10 @@ impl Connections {
         let is_open = self.forward_replies(engine, slot, upstream, space) && !upstream.is_given_up(engine);
         let client = &mut self.slab[slot];
         if !is_open {
+            seeded_bug!(PassedRequestRepeated => if !client.input.is_empty() {
+                client.session.readiness = Readiness::Ready;
+                return self.queue(slot);
+            });
             (client.session.readiness, client.session.closing) = (Readiness::Ready, true);
             client.input = Input::default();
             return;
@@ -178,6 +162,7 @@ impl Connections {
         }
         let Some(count) = upstream.receive(engine.now, space) else { return false };
         if count > 0 {
+            seeded_bug!(PassedRequestRepeated => self.slab[slot].input = Input::default());
             let mut output = self.take_output(slot);
             output.bytes().extend_from_slice(&space[..count]);
             self.slab[slot].active_at = engine.now;
