@@ -258,7 +258,7 @@ fn a_mirror_that_waits_for_a_dead_member_goes_on_when_its_loss_is_accepted() {
     exits(&cluster, third, &format!("wait {} {} --timeout 30", name(second), name(third)), 0);
     has_all_keys(&cluster, third);
     assert_eq!(cluster.resp(third).info("losses"), 1);
-    assert!(exits(&cluster, third, &line, 1).contains("the mirror has a primary"));
+    assert!(exits(&cluster, third, &line, 1).contains("the primary lives"));
 }
 
 #[test]

@@ -72,7 +72,7 @@ const NO_QUORUM_WHILE_RECOVERING: ProblemKind = ProblemKind {
 const NO_LEADER: ProblemKind =
     critical("no_leader", "Nodes cannot join or return until most voters reach each other.");
 const DEAD: ProblemKind =
-    warning("node_dead", "Keys have fewer replicas until a dead node is back or replaced.");
+    warning("node_dead", "Keys have fewer copies until a dead node is back or replaced.");
 const SILENT: ProblemKind = warning("node_unreachable", "A node that stays silent is declared dead.");
 const NOT_SERVING: ProblemKind = warning("node_not_serving", "Such a node counts toward no quorum.");
 const BEHIND: ProblemKind =
@@ -262,7 +262,7 @@ impl Survey {
                 let summary = format!("{} of all keys cannot be written", percent(without_quorum));
                 add(self.lack_of_quorum(), &summary, missing);
             } else if self.serving_primary().is_none() {
-                add(NO_PRIMARY, "The mirror has no primary", missing);
+                add(NO_PRIMARY, "The mirror has no primary that serves", missing);
             } else {
                 add(NO_MAJORITY, "Most members do not follow the primary", missing);
             }

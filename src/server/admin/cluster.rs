@@ -174,7 +174,7 @@ fn recover(context: &mut Context<'_>, arguments: &Arguments<'_>) -> Result<(), C
     }
     let primary = snapshot.topology.mirror.as_ref().and_then(|mirror| mirror.primary_node());
     if primary.is_some_and(|primary| !dead(&primary)) {
-        let why = "nothing was changed: the mirror has a primary, so it needs no data of dead nodes";
+        let why = "nothing was changed: the primary lives and lacks nothing; start or replace the dead nodes";
         return Err(CommandError::Denied(Denial::OutOfBounds(why.into())));
     }
     let names = all.keys().copied().collect::<Vec<_>>().join(" ");
