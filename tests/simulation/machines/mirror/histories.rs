@@ -15,11 +15,11 @@ use crate::machines::connection::Connection;
 use crate::seeds::number_in_environment;
 
 /// The most histories of a run, and the database of the first one.
-pub(super) const HISTORIES: usize = 8;
+pub(super) const HISTORIES: usize = 12;
 pub(super) const FIRST_DATABASE: usize = 2;
 
 /// The pipelines of a history.
-const PIPELINES: usize = 32;
+const PIPELINES: usize = 20;
 
 /// The history whose database a connection has selected, and its number as a client there.
 pub(super) type Seat = Option<(usize, u32)>;
