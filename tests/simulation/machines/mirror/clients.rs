@@ -86,7 +86,7 @@ impl Clients {
             // As many real clients do, it sees first whether a new connection leads to a primary.
             let connect = || {
                 let mut open = self.connect()?;
-                let is_served = fastrand::u8(..4) == 0 || open.call(&["TIME"]).is_ok_and(is_no_error);
+                let is_served = fastrand::u8(..4) == 0 || matches!(open.call(&["TIME"]), Ok(Reply::List(_)));
                 is_served.then_some((open, None))
             };
             let Some((mut open, mut seat)) = held.take().or_else(connect) else { continue };
@@ -174,8 +174,4 @@ impl Clients {
         count.requests = self.histories.judge()?;
         Ok(())
     }
-}
-
-fn is_no_error(reply: Reply) -> bool {
-    !matches!(reply, Reply::Error(_))
 }
