@@ -93,6 +93,8 @@ impl System {
     pub(crate) fn start(&self, machine: MachineId, run: impl FnOnce() + 'static) -> Handle {
         let (thread, threads) = (self.threads.borrow().0.len(), std::ptr::from_ref(&self.threads));
         let stack = DefaultStack::new(STACK_BYTES).expect("there is memory for a stack");
+        // A coroutine takes only a small closure, and that of a node has its whole configuration.
+        let run = Box::new(run);
         let coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<(), ()>, ()| {
             // SAFETY: only the system resumes its coroutines, and it is in an `Rc`, so it is alive and has not moved.
             unsafe { &*threads }.borrow_mut().0[thread].yielder = yielder;
