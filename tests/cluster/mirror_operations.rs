@@ -149,6 +149,7 @@ fn options_that_do_not_fit_a_mirror_are_refused() {
     for (line, words) in [
         ("node --layout mirror", "--layout is for a node of a cluster"),
         ("node --id n1 --layout mirror --replication-factor 3", "--replication-factor has no meaning"),
+        ("node --id n1 --layout mirror --bootstrap-expect 3 --replication-factor 2", "has no meaning"),
         ("node --id n1 --layout mirror --virtual-nodes 8", "--virtual-nodes has no meaning"),
         ("node --id n1 --layout mirror --anti-entropy-interval 8", "--anti-entropy-interval has no meaning"),
         ("node --id n1 --layout mirror --bootstrap-expect 6", "at most 5 members"),
@@ -159,6 +160,12 @@ fn options_that_do_not_fit_a_mirror_are_refused() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(2) && said.contains(words), "{line}: {said}");
     }
+}
+
+#[test]
+fn a_replication_factor_may_repeat_the_number_of_members() {
+    let cluster = mirror(5, &["--replication-factor", "5"]);
+    has_all_keys(&cluster, 4);
 }
 
 #[test]

@@ -124,13 +124,17 @@ impl Options {
         errors
     }
 
-    /// The options that were given but have no effect in a mirror.
+    /// The options that were given but have no effect in a mirror. A factor that repeats the number of members is true.
     fn only_for_rings(&self) -> impl Iterator<Item = &'static str> {
-        let rows = ["--replication-factor", "--anti-entropy-interval", "--program-keys-max"];
-        let rows = rows.map(|option| (self.rows.contains_key(option.trim_start_matches('-')), option));
-        let given =
-            [(self.virtual_nodes.is_some(), "--virtual-nodes"), (self.dead_max.is_some(), "--dead-max")];
-        rows.into_iter().chain(given).filter_map(|(given, option)| given.then_some(option))
+        let (factor, members) = (self.rows.get("replication-factor"), self.bootstrap_expect.map(Whole::get));
+        let given = [
+            (factor.is_some_and(|factor| Some(*factor) != members), "--replication-factor"),
+            (self.rows.contains_key("anti-entropy-interval"), "--anti-entropy-interval"),
+            (self.rows.contains_key("program-keys-max"), "--program-keys-max"),
+            (self.virtual_nodes.is_some(), "--virtual-nodes"),
+            (self.dead_max.is_some(), "--dead-max"),
+        ];
+        given.into_iter().filter_map(|(given, option)| given.then_some(option))
     }
 
     /// The options that were given but have no effect on a standalone node.
