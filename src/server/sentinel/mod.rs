@@ -267,7 +267,7 @@ impl Sentinel {
         socket.set_nodelay(true)?;
         let interest = Interest::READABLE | Interest::WRITABLE;
         self.poll.registry().register(&mut socket, Token(self.last_id), interest)?;
-        let local = real(&socket).map_or(Ok(self.address), mio::net::TcpStream::local_addr)?;
+        let local = if let Some(real) = real(&socket) { real.local_addr()? } else { self.address };
         let stream = match self.identity.clone() {
             Some(identity) => Stream::serve(socket, identity)?,
             None => Stream::open(socket),
