@@ -104,6 +104,8 @@ impl Cluster {
             format!("annulus-simulated-{}-{}", std::process::id(), CLUSTERS.fetch_add(1, Ordering::Relaxed));
         let memory = Path::new("/dev/shm");
         let root = if memory.is_dir() { memory.into() } else { std::env::temp_dir() }.join(name);
+        // A run that was killed leaves its files, and its process id comes again.
+        let _ = std::fs::remove_dir_all(&root);
         let cluster =
             Rc::new(Self { system, layout, processes: Rc::default(), retiring: Cell::default(), root });
         (0..cluster.layout.nodes).for_each(|node| cluster.start(node));

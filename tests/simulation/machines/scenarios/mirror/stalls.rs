@@ -12,7 +12,7 @@ use annulus::protocol::record::Record;
 use annulus::server::simulated::Handle;
 
 use crate::machines::cluster::Cluster;
-use crate::machines::system::{MachineId, OUTSIDE, System, Way};
+use crate::machines::system::{MachineId, Network, OUTSIDE, System, Way};
 
 /// So many bytes of a message are enough to tell what it is.
 const HEAD_BYTES: usize = 96;
@@ -103,7 +103,7 @@ impl Stalls {
 
     fn keep(&self, stays: impl Fn(&(MachineId, MachineId, Stalled)) -> bool) {
         self.rules.stalled.borrow_mut().retain(stays);
-        self.system.with_network(|network, around| network.try_gate(around));
+        self.system.with_network(Network::try_gate);
     }
 }
 
