@@ -57,8 +57,8 @@ fn one_connection(run: &mut Run<'_>) -> Fallible<()> {
     let mut started = run.start(3, |setup| Setup { layout: ClusterLayout::Mirror, ..setup })?;
     run.in_turns([heading], &mut started, |subject| {
         let wait = if subject.is_annulus() { "" } else { "--wait 1" };
-        let phase =
-            generate(&subject.servers, &format!("-c 1 -P 1 --read-ratio 0 --requests {requests} {wait}"))?;
+        let load = format!("--connections 1 -P 1 --read-ratio 0 --requests {requests} {wait}");
+        let phase = generate(&subject.servers, &load)?;
         Ok([1e6 / phase.operations_per_second])
     })
 }
