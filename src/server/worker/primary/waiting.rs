@@ -2,7 +2,7 @@
 //! or for their passage to it.
 //!
 //! Invariant: a request waits for a bounded time, and is then refused without having run. The requests behind it are
-//! refused at once, so that a pipeline waits only once.
+//! refused at once, so that a pipeline waits only once. A node that stops closes the connection instead.
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -62,9 +62,11 @@ impl Connections {
                 (self.primary.role, connection.passage.as_deref()),
                 (WorkerRole::Passes(_), Some(Passage::Arrived(_)))
             );
+            // Libraries take an error for the command's result, but look for another node when a connection ends.
+            connection.session.closing |= is_stopping && !self.primary.serves();
             if self.primary.serves() || connection.session.closing {
                 self.end_wait(engine.now, client.slot, Binding::Unbound);
-            } else if engine.now >= deadline || is_stopping {
+            } else if engine.now >= deadline {
                 self.end_wait(engine.now, client.slot, Binding::Refused(engine.now.after(REFUSAL_PERIOD)));
             } else {
                 self.primary.waiting.push(client);
