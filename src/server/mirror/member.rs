@@ -95,6 +95,8 @@ impl Member {
 
     /// Takes a turn; returns when the next one is due.
     pub(super) fn attend(&mut self, host: &Host, registry: &Registry) -> Timestamp {
+        // This is read first, so that a primary has tried to hand over before it may stop.
+        let is_told_to_stop = host.cluster.is_told_to_stop.load(Ordering::Relaxed);
         let snapshot = host.cluster.snapshot();
         // A wait for a lease must begin after the choice was known.
         let now = host.clock.now();
@@ -134,11 +136,18 @@ impl Member {
             }
         }
         self.set_role(host, self.wanted_role(now));
-        if host.mirror().set_wish(self.wish(host, mirror, process, now)) {
+        let wish = self.wish(host, mirror, process, now);
+        if let (Some(MirrorChange::Seal { .. }), Part::Leading(_, Some(abdication))) = (wish, &mut self.part)
+        {
+            abdication.note_asked(now);
+        }
+        if host.mirror().set_wish(wish) {
             // If the mailbox is full, the control thread is awake.
             let _ = host.cluster.control.send(ToControl::Wake);
         }
-        self.publish(host, mirror.awaits_report(process) && mirror.primary.is_some(), now);
+        // A former primary spares its successor the wait for its lease by staying until the log has its report.
+        let owes_report = mirror.awaits_report(process) && mirror.primary.is_some();
+        self.publish(host, is_told_to_stop && !owes_report, now);
         due_at.min(now.after(BEAT_INTERVAL))
     }
 
@@ -348,9 +357,8 @@ impl Member {
         waits
     }
 
-    /// Tells the other threads what operators and stopping need. A former primary that `owes_report` spares its
-    /// successor the wait for its lease by staying until the log has that.
-    fn publish(&mut self, host: &Host, owes_report: bool, now: Timestamp) {
+    /// Tells the other threads what operators and stopping need.
+    fn publish(&mut self, host: &Host, wants_to_stop: bool, now: Timestamp) {
         let (standing, position) = (self.history.standing(), self.history.position());
         let (is_ready, stream_bytes) = match &self.part {
             Part::Leading(leading, _) => (
@@ -364,11 +372,7 @@ impl Member {
         };
         host.set_readable(standing == Standing::Whole && matches!(self.role, WorkerRole::Passes(_)));
         let hands_over = matches!(self.part, Part::Leading(_, Some(_)) | Part::Sealed(_) | Part::Deposed(_));
-        if !hands_over
-            && !owes_report
-            && host.cluster.is_told_to_stop.load(Ordering::Relaxed)
-            && !host.mirror().may_stop.swap(true, Ordering::Relaxed)
-        {
+        if !hands_over && wants_to_stop && !host.mirror().may_stop.swap(true, Ordering::Relaxed) {
             let _ = host.cluster.control.send(ToControl::Wake);
         }
         if now >= self.status_at {

@@ -20,6 +20,8 @@ use crate::types::{NodeNumber, Timestamp};
 pub(super) struct Abdication {
     heir: NodeNumber,
     since: Timestamp,
+    /// When the seal was first asked for.
+    asked_at: Option<Timestamp>,
 }
 
 /// Whether this node and its fit followers are a majority of these members.
@@ -41,6 +43,10 @@ impl Abdication {
         mirror: &Mirror,
         now: Timestamp,
     ) -> Option<Self> {
+        // The followers may learn of the seal first, and close their streams. Requests that ran then would be lost.
+        if present.and_then(|it| it.asked_at).is_some_and(|asked_at| now < asked_at.after(DRAIN_MAX)) {
+            return present;
+        }
         let own = host.cluster.own.node;
         let leaves = mirror.leaving.contains(&own) && mirror.changing.is_none();
         let must_go =
@@ -60,8 +66,16 @@ impl Abdication {
         let is_present = |node| present.is_some_and(|present| present.heir == node);
         let (heir, _) = heirs.max_by_key(|(node, state)| (is_present(*node), !state.is_full, state.held))?;
         let members = if leaves { toggled(&mirror.members, own) } else { mirror.members.clone() };
-        can_open(host, leading, &members, now)
-            .then(|| Self { heir, since: present.map_or(now, |it| it.since) })
+        can_open(host, leading, &members, now).then(|| Self {
+            heir,
+            since: present.map_or(now, |it| it.since),
+            asked_at: None,
+        })
+    }
+
+    /// Records that the log is asked for a seal, which cannot be taken back.
+    pub(super) fn note_asked(&mut self, now: Timestamp) {
+        self.asked_at.get_or_insert(now);
     }
 
     /// The seal, once the heir has everything.
