@@ -101,6 +101,12 @@ fn the_status_the_routes_and_the_metrics_name_the_primary_and_what_is_missing() 
     );
     let metrics = get(&cluster, first, "/metrics");
     assert!(metrics.contains("annulus_mirror_follower_lag_seconds{") && !metrics.contains("annulus_ring_"));
+    for text in [include_str!("../../docs/reference/metrics.md"), include_str!("../../deploy/alerts.yml")] {
+        let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+        for name in words.filter(|it| it.starts_with("annulus_mirror_") && !it.ends_with('_')) {
+            assert!(metrics.lines().any(|line| line.starts_with(name)), "{name} is missing: {metrics}");
+        }
+    }
     assert_eq!(get(&cluster, second, "/key?key=key:1").matches("\"answers\": true").count(), 3);
     exits(&cluster, second, &format!("ok-to-stop {}", name(first)), 0);
     exits(&cluster, second, "ok-to-stop n1 n2", 3);

@@ -117,8 +117,8 @@ class Node:
 def check_metrics(nodes):
     """All metrics of the reference are there, and a strict parser takes them."""
     names = re.findall(r"^\| `(annulus_\w+)` \| (\w+) \|", (ROOT / "docs/reference/metrics.md").read_text(), re.M)
-    # These have series only with TLS, and while a comparison waits.
-    at_times = re.compile("certificate|replica_set_waiting")
+    # These have series only with TLS, while a comparison waits, and in a mirror.
+    at_times = re.compile("certificate|replica_set_waiting|^annulus_mirror_")
     expected = {(name.removesuffix("_total"), kind) for name, kind in names if not at_times.search(name)}
     text = eventually("replicas were compared", lambda: get(nodes[0].http, "/metrics"),
                       lambda text: "agreed_age_seconds{" in text and "behind_cells{" in text)
@@ -189,7 +189,7 @@ def check_expressions(prometheus):
     rules = eventually("rules are loaded", prometheus.rules)
     for name, rule in rules.items():
         check(f"{name} can be evaluated", prometheus.query(rule["query"]) is not None, True)
-        for metric in set(re.findall(r"annulus_\w+", rule["query"])) - {"annulus_certificate_expiry_timestamp_seconds"}:
+        for metric in set(re.findall(r"annulus_(?!certificate_|mirror_)\w+", rule["query"])):
             check(f"{metric} of {name} exists", bool(prometheus.query(metric)), True)
     return {name: rule["query"] for name, rule in rules.items()}
 
