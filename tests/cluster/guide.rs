@@ -181,6 +181,8 @@ fn monitor(site: &mut Site) {
     zones.sort_unstable();
     assert_eq!(zones, ["a", "b", "c"].map(Some));
     site.run("cluster ok-to-stop n1 n2", 3);
+    // A ring has no primary.
+    site.run("cluster switch-over", 1);
 }
 
 fn change_settings(site: &mut Site) {
