@@ -353,6 +353,7 @@ pub(super) const ROWS: &[Row] = &[
     row(Keyless, NONE, "PING"),
     row(Keyless, NONE, "ECHO {value}"),
     row(Keyless, NONE, "TIME"),
+    row(Keyless, NONE, "ROLE"),
     row(Keyless, NONE, "SELECT 0"),
     row(Keyless, NONE, "HELLO 2"),
     row(Keyless, NONE, "RESET"),
