@@ -45,6 +45,10 @@ impl Wire for Connection {
     fn receive(&mut self) -> Option<Reply> {
         self.reply().ok()
     }
+
+    fn may_refuse(&self) -> bool {
+        self.system.state.borrow().machines.iter().any(|machine| machine.disk.has_lacked_space)
+    }
 }
 
 impl Connection {

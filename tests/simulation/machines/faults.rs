@@ -240,9 +240,13 @@ fn restart(cluster: &Cluster, fault: Fault, nodes: &[MachineId], down_ms: u64) -
             Fault::PowerLoss | Fault::Blackout => cluster.cut_power(node),
             Fault::SyncFails => {
                 cluster.machine(node, |machine| machine.disk.fails_next_sync = true);
-                cluster.wait_until("a node whose sync has failed has stopped", || {
+                let has_stopped = cluster.wait_until("a node whose sync has failed has stopped", || {
                     cluster.ending(node).is_some()
-                })?;
+                });
+                // A replacement that cannot join yet has nothing to sync.
+                if cluster.directory(node).join("metadata").exists() {
+                    has_stopped?;
+                }
                 cluster.machine(node, |machine| machine.disk.fails_next_sync = false);
             }
             _ => {}

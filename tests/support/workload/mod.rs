@@ -28,6 +28,10 @@ pub trait Wire {
     fn send(&mut self, commands: &[Vec<String>]) -> bool;
     /// Waits for the next reply or message. Returns `None` if the connection has broken.
     fn receive(&mut self) -> Option<Reply>;
+    /// Whether the server has had a reason to refuse writes and go on with the next requests, such as a full disk.
+    fn may_refuse(&self) -> bool {
+        false
+    }
 }
 
 impl Wire for Client {
@@ -53,6 +57,8 @@ struct Pipeline {
     client: u32,
     began: u64,
     exchanges: Vec<Exchange>,
+    /// Whether a reply that was lost may have been a refusal.
+    may_hide_refusals: bool,
 }
 
 /// Everything that the clients have seen.
@@ -120,7 +126,7 @@ impl Workload {
 
     /// A line for each request: its client, when it was sent and answered, and its replies.
     pub fn describe(&self) -> Vec<String> {
-        let lines = |Pipeline { client, began, exchanges }: &Pipeline| {
+        let lines = |Pipeline { client, began, exchanges, .. }: &Pipeline| {
             let line = |it: &Exchange| format!("client {client}, {began} to {:?}: {it}", it.ended);
             exchanges.iter().map(line).collect::<Vec<_>>()
         };
@@ -147,7 +153,12 @@ impl Workload {
             exchanges.push(Exchange { request, replies, ended: is_open.then(|| self.now()) });
         }
         let is_served = exchanges.iter().all(|exchange| matches!(exchange.ending(), Ending::Done(_)));
-        self.record().pipelines.push(Pipeline { client, began, exchanges });
+        self.record().pipelines.push(Pipeline {
+            client,
+            began,
+            exchanges,
+            may_hide_refusals: wire.may_refuse(),
+        });
         is_served
     }
 }

@@ -256,9 +256,10 @@ impl<'r> History<'r> {
             for index in (first..first + pipeline.exchanges.len()).rev() {
                 let (transaction, (exchange, is_conditional)) =
                     (&self.transactions[index], self.sources[index]);
+                let is_implied = later.is_some() && !is_conditional && !pipeline.may_hide_refusals;
                 let has_run = match (transaction.ending, exchange.ended) {
                     (Ending::Done(_), _) => true,
-                    (_, None) => transaction.steps.iter().any(was_read) || later.is_some() && !is_conditional,
+                    (_, None) => transaction.steps.iter().any(was_read) || is_implied,
                     (_, Some(_)) => false,
                 };
                 if has_run && let Some(later) = later.replace(index) {

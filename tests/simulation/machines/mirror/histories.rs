@@ -52,6 +52,10 @@ impl Wire for OfHistory<'_> {
     fn receive(&mut self) -> Option<Reply> {
         self.1.receive()
     }
+
+    fn may_refuse(&self) -> bool {
+        self.1.may_refuse()
+    }
 }
 
 fn select(open: &mut Connection, history: usize) -> bool {

@@ -31,6 +31,8 @@ struct Replaced {
 #[derive(Default)]
 pub(crate) struct Disk {
     pub(crate) is_full: bool,
+    /// Whether its node has ever found it so.
+    pub(crate) has_lacked_space: bool,
     /// No sync ends before this time; if there is a `stalled_name`, no sync of a file whose name begins with it.
     pub(crate) stalled_until: Duration,
     pub(crate) stalled_name: &'static str,
@@ -49,6 +51,7 @@ impl Disk {
     pub(super) fn before_write(&mut self, file: &File, offset: u64, length: usize) -> io::Result<()> {
         let (inode, file_bytes) = file.metadata().map(|found| (found.ino(), found.len()))?;
         if self.is_full && offset + length as u64 > file_bytes.next_multiple_of(BLOCK_BYTES) {
+            self.has_lacked_space = true;
             return Err(Errno::NOSPC.into());
         }
         let mut bytes = vec![0; length.min(file_bytes.saturating_sub(offset) as usize)];

@@ -297,7 +297,10 @@ impl Kernel for System {
     }
 
     fn free_bytes(&self) -> u64 {
-        self.with_disk(|disk| if disk.is_full { 0 } else { 1 << 36 })
+        self.with_disk(|disk| {
+            disk.has_lacked_space |= disk.is_full;
+            if disk.is_full { 0 } else { 1 << 36 }
+        })
     }
 
     fn boot_id(&self) -> String {
