@@ -469,4 +469,6 @@ pub enum SeededBug {
     LimitsOfFollowersIgnored,
     /// A primary with too much that is not committed does not make the group that completes a follower's copy.
     CopyWaitsForCommit,
+    /// A primary without a lease delivers messages.
+    MessageWithoutLease,
 }

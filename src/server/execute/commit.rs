@@ -289,7 +289,7 @@ impl Pass<'_> {
         publishing.set_due(publishing.is_due() || !notices.is_empty());
         if !outcome.effects.is_empty() {
             post_and_unlock(shared, shards, order, program, || {
-                publishing.post_effects(shared, budget, &mut outcome.effects);
+                publishing.post_effects(shared, *time, budget, &mut outcome.effects);
             });
         }
         Ok(None)

@@ -23,6 +23,7 @@ use crate::message::peer::{Publication, Subscription};
 use crate::program::Effect;
 use crate::seeded_bug::seeded_bug;
 use crate::server::execute::engine::Engine;
+use crate::server::machine::clock::Clock;
 use crate::server::session::tracking::Tracking;
 use crate::server::shared::Shared;
 use crate::server::shared::channels::Route;
@@ -78,11 +79,17 @@ impl Publishing {
     }
 
     /// Queues a message for the workers and nodes of its route. The caller holds the order of the node's messages.
-    fn post(&mut self, shared: &Shared, route: &Route, publication: &Publication) {
+    fn post(&mut self, shared: &Shared, clock: Clock, route: &Route, publication: &Publication) {
         for node in &route.nodes {
             if !self.streams.get_mut(node).is_some_and(|stream| stream.backlog.push(publication)) {
                 shared.channels.note_dropped(1);
             }
+        }
+        // The subscribers of a former primary have missed the messages of its successor, so they get no further one.
+        let is_unsure = shared.mirror.as_ref().is_some_and(|it| !it.has_lease(clock, shared.store.time()));
+        seeded_bug!(MessageWithoutLease => let is_unsure = false);
+        if is_unsure {
+            shared.store.journal().begin_group();
         }
         let awaited = shared.store.journal().awaited().filter(|_| shared.ring().is_none());
         seeded_bug!(MessageSentBeforeSaved => let awaited = None);
@@ -95,6 +102,7 @@ impl Publishing {
     pub(crate) fn post_effects(
         &mut self,
         shared: &Shared,
+        clock: Clock,
         budget: &mut Budget,
         effects: &mut Vec<(usize, Effect)>,
     ) {
@@ -103,7 +111,7 @@ impl Publishing {
             shared.channels.counts.published.fetch_add(1, Ordering::Relaxed);
             let route = shared.channels.route(channel, *sharded, budget);
             if route.has_receivers() {
-                self.post(shared, &route, &Publication::new(channel, message, *sharded));
+                self.post(shared, clock, &route, &Publication::new(channel, message, *sharded));
                 budget.charge(message.len() / BYTES_PER_STEP);
                 self.reached.extend(&route.workers);
             }
@@ -143,7 +151,7 @@ impl Engine {
         let publication = Publication::new(channel, message, sharded);
         let mut order = channels.in_order();
         *order = self.shared.time.latest(&self.shared.store);
-        self.publishing.post(&self.shared, route, &publication);
+        self.publishing.post(&self.shared, self.time, route, &publication);
         drop(order);
         self.wake_receivers();
         self.charge_bytes(publication.bytes.len());

@@ -42,6 +42,24 @@ fn a_lease_counts_from_the_sending_of_a_heartbeat() {
         .finds(SeededBug::LeaseFromAnswer, STALE);
 }
 
+/// A subscriber stays with a primary that was cut off, and misses a message of its successor.
+fn publish_on_a_former_primary(cluster: &Rc<Cluster>) -> Verdict {
+    let ([primary, followers @ ..], stalls) = (roles(cluster)?, Stalls::new(cluster));
+    let mut subscriber = post(cluster, primary, &["SUBSCRIBE", "channel"])?;
+    ensure(subscriber.reply().is_ok(), "a subscription is not served")?;
+    stalls.isolate(primary);
+    cluster.served(successor(cluster, &followers)?, &["PUBLISH", "channel", "first"])?;
+    let _publisher = post(cluster, primary, &["PUBLISH", "channel", "second"])?;
+    ensure(reply_within(subscriber, 100).is_none(), "a subscriber has a gap in its messages")
+}
+
+#[test]
+fn a_primary_without_a_lease_delivers_no_message() {
+    Scenario(mirror(Durability::None), publish_on_a_former_primary)
+        .holds()
+        .finds(SeededBug::MessageWithoutLease, "a gap");
+}
+
 /// Seals the term of a primary that has a fresh lease and does not learn of the seal. One follower hears it again,
 /// but withdraws its doubt only after that of the heir. Returns the primary and the heir.
 fn seal_unnoticed(cluster: &Cluster) -> Verdict<(Stalls, [MachineId; 2])> {
