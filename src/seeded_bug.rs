@@ -469,6 +469,8 @@ pub enum SeededBug {
     LimitsOfFollowersIgnored,
     /// A primary with too much that is not committed does not make the group that completes a follower's copy.
     CopyWaitsForCommit,
+    /// A switch-over to a member that cannot take over waits for it forever.
+    SwitchOverNeverEnds,
     /// A primary without a lease delivers messages.
     MessageWithoutLease,
 }

@@ -39,7 +39,7 @@ pub const RECONNECT_PAUSE: Duration = Duration::from_millis(25);
 /// A term that has no primary after so long is sealed again, without wishes. A witness returns to its files then.
 pub const CHOICE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// A change of the members whose term has not opened after so long is undone.
+/// A change of the members whose term has not opened after so long is undone, and a switch-over without an heir ends.
 pub const CHANGE_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// How long a primary that hands over waits for its clients and followers.

@@ -40,6 +40,8 @@ pub(super) struct Leading {
     /// The last committed group; `None` until the term has opened.
     pub(super) committed: Option<u64>,
     pub(super) feeds: Vec<Feed>,
+    /// When it learnt that an operator wants another primary.
+    pub(super) switch_asked_at: Option<Timestamp>,
     beat: Beat,
     /// When the leases of the latest heartbeats end, by the monotonic clock and by the uptime.
     lease_ends: VecDeque<(Timestamp, Timestamp)>,
@@ -60,6 +62,7 @@ impl Leading {
             pacing: Pacing::default(),
             committed: None,
             feeds: Vec::new(),
+            switch_asked_at: None,
             beat: Beat::default(),
             lease_ends: VecDeque::new(),
             digest_at: now.after(DIGEST_INTERVAL),
@@ -120,6 +123,7 @@ impl Leading {
             host.journal().begin_group();
             self.begun_at = Some(now);
         }
+        self.switch_asked_at = mirror.switch_over.and(self.switch_asked_at.or(Some(now)));
         // A follower gives up its store only for a term that has opened without it, or cannot open otherwise.
         let may_replace =
             self.committed.is_some() || self.begun_at.is_some_and(|at| now >= at.after(COPY_DELAY));

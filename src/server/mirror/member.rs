@@ -23,7 +23,7 @@ use crate::server::mirror::following::Following;
 use crate::server::mirror::history::{History, Replacement};
 use crate::server::mirror::host::Host;
 use crate::server::mirror::leading::Leading;
-use crate::server::mirror::succession::{Abdication, change_of_members};
+use crate::server::mirror::succession::{Abdication, change_of_members, end_of_switch_over};
 use crate::server::shared::cluster::ClusterSnapshot;
 use crate::server::shared::messages::ToControl;
 use crate::server::shared::mirror::handover::LeftFiles;
@@ -330,7 +330,8 @@ impl Member {
             Part::Leading(leading, Some(abdication)) => {
                 abdication.seal(host, leading, &self.history, mirror, now)
             }
-            Part::Leading(leading, None) => change_of_members(host, leading, mirror, now),
+            Part::Leading(leading, None) => change_of_members(host, leading, mirror, now)
+                .or_else(|| end_of_switch_over(host, leading, mirror, now)),
             Part::Following(following) => {
                 let doubts = following.doubts(now);
                 let is_news = is_member && doubts != mirror.doubts.contains(&process.node);

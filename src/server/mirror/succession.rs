@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::config::mirror::{DRAIN_MAX, MEMBERS_MAX, WORKER_STUCK_MIN};
+use crate::config::mirror::{CHANGE_WAIT_MAX, DRAIN_MAX, MEMBERS_MAX, WORKER_STUCK_MIN};
 use crate::message::topology::{Mirror, MirrorChange, Succession};
 use crate::seeded_bug::seeded_bug;
 use crate::server::mirror::history::History;
@@ -49,22 +49,22 @@ impl Abdication {
         }
         let own = host.cluster.own.node;
         let leaves = mirror.leaving.contains(&own) && mirror.changing.is_none();
-        let must_go =
-            leaves || mirror.switch_over.is_some() || host.cluster.is_told_to_stop.load(Ordering::Relaxed);
         let stuck_after = host.shared.settings.program_time_max().saturating_add(WORKER_STUCK_MIN);
-        let must_go =
-            must_go || Duration::from_nanos(now.nanos_since(host.mirror().oldest_turn())) > stuck_after;
+        let is_stuck = Duration::from_nanos(now.nanos_since(host.mirror().oldest_turn())) > stuck_after;
+        let must_go = leaves || is_stuck || host.cluster.is_told_to_stop.load(Ordering::Relaxed);
         let is_sick = host.journal().is_full();
-        if !must_go && !is_sick || leading.committed.is_none() {
+        if !must_go && !is_sick && mirror.switch_over.is_none() || leading.committed.is_none() {
             return None;
         }
-        let named = mirror.switch_over.and_then(|wishes| wishes.prefers);
+        let is_named =
+            |node| mirror.switch_over.is_some_and(|it| it.prefers.is_none_or(|named| named == node));
         let heirs = leading.fit_followers(now).filter(|(node, state)| {
             let stays = mirror.members.contains(node) && !mirror.leaving.contains(node);
-            stays && named.is_none_or(|named| named == *node) && (must_go || state.saves && !state.is_full)
+            stays && (must_go || is_named(*node) || is_sick && state.saves && !state.is_full)
         });
         let is_present = |node| present.is_some_and(|present| present.heir == node);
-        let (heir, _) = heirs.max_by_key(|(node, state)| (is_present(*node), !state.is_full, state.held))?;
+        let (heir, _) = heirs
+            .max_by_key(|(node, state)| (is_named(*node), is_present(*node), !state.is_full, state.held))?;
         let members = if leaves { toggled(&mirror.members, own) } else { mirror.members.clone() };
         can_open(host, leading, &members, now).then(|| Self {
             heir,
@@ -100,6 +100,20 @@ impl Abdication {
             toggles,
         })
     }
+}
+
+/// The seal that ends a switch-over for which no heir was fit in time. It must not surprise clients hours later.
+pub(super) fn end_of_switch_over(
+    host: &Host,
+    leading: &Leading,
+    mirror: &Mirror,
+    now: Timestamp,
+) -> Option<MirrorChange> {
+    seeded_bug!(SwitchOverNeverEnds => return None);
+    let is_overdue = leading.switch_asked_at.is_some_and(|at| now >= at.after(CHANGE_WAIT_MAX));
+    let succession = Succession { prefers: Some(host.cluster.own.node), avoids: None };
+    let seal = MirrorChange::Seal { term: leading.term, succession, toggles: None };
+    (is_overdue && can_open(host, leading, &mirror.members, now)).then_some(seal)
 }
 
 /// The seal that gives a seat to a node with its copy, or takes that of another node which leaves.

@@ -8,10 +8,10 @@ use support::harness::Reply;
 
 use super::stalls::{Stalled, Stalls};
 use super::{
-    LOST, crash, described, has_write, mirror, post, reply_within, roles, stores_agree, successor, watch,
-    write,
+    LOST, crash, described, has_write, member, mirror, post, reply_within, roles, stores_agree, successor,
+    watch, write,
 };
-use crate::machines::cluster::{Cluster, Verdict};
+use crate::machines::cluster::{Cluster, Verdict, name};
 use crate::machines::scenarios::{Scenario, ensure, keys};
 
 /// The followers have a pop, and their answers are late, when the primary is told to hand over.
@@ -33,6 +33,42 @@ fn a_primary_answers_what_it_has_run_before_it_hands_over() {
     Scenario(mirror(Durability::None), switch_over_during_a_pop)
         .holds()
         .finds(SeededBug::SealedBeforeDrained, "an element is lost");
+}
+
+/// An operator names an heir that has just died, and that returns much later.
+fn switch_over_to_a_dead_member(cluster: &Rc<Cluster>) -> Verdict {
+    let [primary, _, dead] = roles(cluster)?;
+    crash(cluster, dead);
+    cluster.sleep_ms(600);
+    cluster.served(primary, &["CLUSTER", "SWITCH-OVER", &name(dead)])?;
+    let mut client = post(cluster, primary, &["SET", "key", "new"])?;
+    ensure(client.reply().ok() == Some(Reply::ok()), "a write is not served")?;
+    cluster.sleep_ms(5_000);
+    cluster.start(dead);
+    stores_agree(cluster)?;
+    let is_served = client.call(&["GET", "key"]).ok() == Some(Reply::bulk("new"));
+    ensure(is_served && member(cluster, primary).is_primary, "the primary has changed by surprise")
+}
+
+#[test]
+fn a_switch_over_ends_if_its_heir_cannot_take_over() {
+    Scenario(mirror(Durability::None), switch_over_to_a_dead_member)
+        .holds()
+        .finds(SeededBug::SwitchOverNeverEnds, "by surprise");
+}
+
+#[test]
+fn a_primary_that_stops_hands_over_although_a_switch_over_names_a_dead_member() {
+    let stop = |cluster: &Rc<Cluster>| {
+        let [primary, follower, dead] = roles(cluster)?;
+        crash(cluster, dead);
+        cluster.sleep_ms(600);
+        cluster.served(primary, &["CLUSTER", "SWITCH-OVER", &name(dead)])?;
+        let term = described(cluster, follower).term;
+        cluster.stop(primary)?;
+        ensure(described(cluster, follower).term > term, "it has not handed over")
+    };
+    Scenario(mirror(Durability::Always), stop).holds();
 }
 
 /// A follower restarts with little memory, and clients write more than that.
