@@ -32,6 +32,13 @@ impl Host {
         self.shared.saving.durability() != Durability::None && self.mirror().handover.is_taking()
     }
 
+    /// Has the saver write the groups that were cut for it, if any.
+    pub(super) fn wake_saver(&self) {
+        if self.mirror().handover.is_taking() {
+            self.shared.saving.wake();
+        }
+    }
+
     pub(super) fn advance_time(&self) -> WallTime {
         self.shared.advance_time(self.clock)
     }

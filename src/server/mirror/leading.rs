@@ -202,7 +202,7 @@ impl Leading {
         (self.digest_at, self.next_shard) = (now.after(DIGEST_INTERVAL), self.next_shard + 1);
         let cut = || _ = history.cut(host, self.term);
         let Some((span, digest)) = host.shared.store.digest_shard(self.next_shard, cut) else { return };
-        host.shared.saving.wake();
+        host.wake_saver();
         self.each_feed(|feed| {
             feed.send(history)?;
             if feed.is_at_end(history) {
@@ -243,7 +243,7 @@ impl Leading {
         let is_for_all = audience == Audience::All || host.mirror().awaits_all();
         self.each_feed(|feed| if is_for_all || feed.is_prompt { feed.send(history) } else { Ok(()) });
         if has_cut {
-            host.shared.saving.wake();
+            host.wake_saver();
             self.commit(host, history);
         }
     }

@@ -214,9 +214,10 @@ impl Member {
             && host.mirror().is_adopted()
         {
             self.history.cut(host, term);
-            host.shared.saving.wake();
+            host.wake_saver();
             host.mirror().handover.set_primary(false, host.journal());
             host.shared.store.set_memory_ceiling(None);
+            host.journal().set_followers_full(false);
             host.mirror().set_members_in_step(0, 0);
             self.part = Part::Idle;
         }
