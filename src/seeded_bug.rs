@@ -473,4 +473,6 @@ pub enum SeededBug {
     SwitchOverNeverEnds,
     /// A primary without a lease delivers messages.
     MessageWithoutLease,
+    /// A primary takes values although a majority needs followers whose disks are full.
+    DisksOfFollowersIgnored,
 }

@@ -158,6 +158,10 @@ const FEED: u8 = 2;
 const USES: u8 = 4;
 const CLAIMS: u8 = 8;
 
+/// The disk of this node, and those of followers without which a mirror's primary has no majority.
+const OWN_DISK: u8 = 1;
+const NEEDED_DISKS: u8 = 2;
+
 /// The journal of a store.
 #[derive(Default)]
 pub struct Journal {
@@ -168,8 +172,8 @@ pub struct Journal {
     is_partial: AtomicBool,
     /// Meanwhile, the keys that were recorded whole in the place of a patch, so that their next patches have a base.
     based: Mutex<HashSet<KeyHash>>,
-    /// The disk is full: values of clients are refused.
-    is_full: AtomicBool,
+    /// Which disks are full, of [`OWN_DISK`] and [`NEEDED_DISKS`]: values of clients are refused.
+    full_disks: AtomicU8,
     /// The disk is slower than the writes, which would take ever more memory: values of clients are refused until what
     /// was recorded is being saved.
     is_behind: AtomicBool,
@@ -221,7 +225,8 @@ impl Journal {
 
     /// Ends the waits and refusals that are due to a disk.
     pub fn forget_disk(&self) {
-        for flag in [&self.syncs_later, &self.is_full, &self.is_behind, &self.is_crowded] {
+        self.set_full(false);
+        for flag in [&self.syncs_later, &self.is_behind, &self.is_crowded] {
             flag.store(false, Ordering::SeqCst);
         }
     }
@@ -320,13 +325,28 @@ impl Journal {
 
     /// Records whether the disk is full; returns whether it was.
     pub fn set_full(&self, is_full: bool) -> bool {
-        self.is_full.swap(is_full, Ordering::Relaxed)
+        self.note_disks(OWN_DISK, is_full)
+    }
+
+    /// The same for the disks of followers that a majority needs.
+    pub(crate) fn set_followers_full(&self, are_full: bool) -> bool {
+        self.note_disks(NEEDED_DISKS, are_full)
+    }
+
+    fn note_disks(&self, disks: u8, are_full: bool) -> bool {
+        let were_full = self.full_disks.load(Ordering::Relaxed) & disks != 0;
+        match (were_full, are_full) {
+            (false, true) => _ = self.full_disks.fetch_or(disks, Ordering::Relaxed),
+            (true, false) => _ = self.full_disks.fetch_and(!disks, Ordering::Relaxed),
+            _ => {}
+        }
+        were_full
     }
 
     /// Whether the disk is full.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.is_full.load(Ordering::Relaxed)
+        self.full_disks.load(Ordering::Relaxed) & OWN_DISK != 0
     }
 
     /// Whether the disk is slower than the writes.
@@ -338,7 +358,8 @@ impl Journal {
     /// Refuses new values while the disk is full or too slow. Removals go on.
     #[inline]
     pub(super) fn check_space(&self) -> Result<(), OutOfMemory> {
-        if self.is_full() || self.is_behind() { Err(OutOfMemory::Disk) } else { Ok(()) }
+        let is_any_full = self.full_disks.load(Ordering::Relaxed) != 0;
+        if is_any_full || self.is_behind() { Err(OutOfMemory::Disk) } else { Ok(()) }
     }
 
     /// Records a stored cell, under the lock of the key's shard.

@@ -84,6 +84,12 @@ impl Tally {
         saves && self.of_majority(1, |state| state.saves.into()) > 0
     }
 
+    /// Whether the disk of another member was full when that member was last heard.
+    #[must_use]
+    pub fn has_full_disk(&self) -> bool {
+        self.states.iter().any(|(node, state)| state.is_full && self.members.contains(node))
+    }
+
     /// The lowest memory limit of the other members.
     #[must_use]
     pub fn memory_bytes_max(&self) -> Option<u64> {

@@ -140,6 +140,7 @@ impl Leading {
         if now >= self.beat.sent.after(BEAT_INTERVAL) {
             self.send_beat(host, mirror, now);
         }
+        self.heed_disks(host, mirror, now);
         self.commit(host, history);
         if self.committed.is_some() {
             let (until, time) = self.tally.lease(self.beat);
@@ -162,6 +163,20 @@ impl Leading {
             self.choose_prompt(mirror);
         }
         self.send_to(host, history, if flushes { Audience::All } else { Audience::Prompt });
+    }
+
+    /// Refuses values while a majority needs a follower whose disk is full. They would use up the space that it keeps for
+    /// removals, and then every request would wait.
+    fn heed_disks(&self, host: &Host, mirror: &Mirror, now: Timestamp) {
+        let with_room =
+            || self.fit_followers(now).filter(|(node, it)| !it.is_full && mirror.members.contains(node));
+        let are_full = self.tally.has_full_disk() && with_room().count() + 1 < mirror.majority();
+        seeded_bug!(DisksOfFollowersIgnored => let are_full = false);
+        match (host.journal().set_followers_full(are_full), are_full) {
+            (false, true) => tracing::error!("too few members have space on their disks: values are refused"),
+            (true, false) => tracing::info!("a majority has space on its disks again"),
+            _ => {}
+        }
     }
 
     /// Chooses the followers that get each group at once: those that are not whole yet, and of the other members as

@@ -110,6 +110,26 @@ fn a_follower_whose_disk_is_full_delays_no_write_and_catches_up() {
     Scenario(mirror(Durability::Always), |cluster| fill_a_disk(cluster, 1)).holds();
 }
 
+/// The disks of both followers fill up, and have room again later.
+fn fill_the_disks_of_the_followers(cluster: &Rc<Cluster>) -> Verdict {
+    let [primary, followers @ ..] = roles(cluster)?;
+    followers.iter().for_each(|node| cluster.machine(*node, |it| it.disk.is_full = true));
+    cluster.sleep_ms(1_500);
+    let reply = reply_within(post(cluster, primary, &["SETRANGE", "long", "3000000", "x"])?, 1_000);
+    ensure(matches!(reply, Some(Reply::Error(text)) if text.starts_with("OOM")), "a write is not refused")?;
+    ensure(cluster.call(primary, &["DBSIZE"]).is_some(), "a read waits")?;
+    cluster.machine(followers[0], |it| it.disk.is_full = false);
+    cluster.sleep_ms(1_500);
+    write(cluster, primary)
+}
+
+#[test]
+fn values_are_refused_while_a_majority_needs_a_full_disk() {
+    Scenario(mirror(Durability::Always), fill_the_disks_of_the_followers)
+        .holds()
+        .finds(SeededBug::DisksOfFollowersIgnored, "is not refused");
+}
+
 /// Changes the durability of the cluster, and writes until all members have it.
 fn set_durability(cluster: &Cluster, durability: Durability) -> Verdict {
     cluster.served(0, &["CONFIG", "SET", "cluster-durability", durability.name()])?;
