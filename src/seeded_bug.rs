@@ -469,6 +469,10 @@ pub enum SeededBug {
     LimitsOfFollowersIgnored,
     /// A primary with too much that is not committed does not make the group that completes a follower's copy.
     CopyWaitsForCommit,
+    /// The files to which a member returns, after a restart while it saved a copy, do not say that they are whole.
+    PreviousFilesUnmarked,
+    /// The files that a member has left for a copy stay valid although it counts for groups without saving them.
+    LeftFilesForgotten,
     /// A switch-over to a member that cannot take over waits for it forever.
     SwitchOverNeverEnds,
     /// A primary without a lease delivers messages.

@@ -9,7 +9,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::durability::Disk;
-use crate::server::disk::files::{Directory, PREVIOUS, names_in};
+use crate::seeded_bug::seeded_bug;
+use crate::server::disk::files::{ACKNOWLEDGED, Directory, MARK, PREVIOUS, names_in};
 use crate::server::machine::files::{VALUES, create_directory, sync_path};
 
 /// The directories in that of a node for files that are damaged, and for intact ones that it does not use any more.
@@ -25,13 +26,13 @@ impl Directory {
             number += 1;
             aside.set_file_name(format!("{name}-{number}"));
         }
-        link_all(self.path(), &aside.join(VALUES)).map(|()| aside)
+        link(names_in(self.path())?, self.path(), &aside.join(VALUES)).map(|()| aside)
     }
 
-    /// Keeps the files until the next [`validate`](Self::validate).
+    /// Keeps the files, with their marks, until the next [`validate`](Self::validate).
     pub(super) fn keep_previous(&self) -> io::Result<()> {
         self.forget_previous()?;
-        link_all(self.path(), &self.path().join(PREVIOUS))
+        link_with_marks(self.path(), &self.path().join(PREVIOUS))
     }
 
     /// Puts those files back if their successors are incomplete; returns whether it did.
@@ -41,7 +42,7 @@ impl Directory {
             return self.forget_previous().map(|()| false);
         }
         self.void()?;
-        link_all(&previous, self.path())?;
+        link_with_marks(&previous, self.path())?;
         self.validate().map(|()| true)
     }
 
@@ -65,10 +66,17 @@ fn has_only_links(directory: &Path, originals: &Path) -> io::Result<bool> {
     Ok(!directory.exists() || names_in(directory)?.iter().all(is_link))
 }
 
-/// Links the files of values in `from` that `to` lacks, and returns when that is on disk.
-fn link_all(from: &Path, to: &Path) -> io::Result<()> {
+/// Links the files of values, and those that tell a member of a mirror that these have all groups for which it counted.
+fn link_with_marks(from: &Path, to: &Path) -> io::Result<()> {
+    seeded_bug!(PreviousFilesUnmarked => return link(names_in(from)?, from, to));
+    let marks = [ACKNOWLEDGED, MARK].into_iter().filter(|name| from.join(name).exists());
+    link(names_in(from)?.into_iter().chain(marks.map(String::from)).collect(), from, to)
+}
+
+/// Links those of these files in `from` that `to` lacks, and returns when that is on disk.
+fn link(names: Vec<String>, from: &Path, to: &Path) -> io::Result<()> {
     create_directory(to)?;
-    for name in names_in(from)? {
+    for name in names {
         let (from, to) = (from.join(&name), to.join(&name));
         // Some file systems have no links.
         if !to.exists() && fs::hard_link(&from, &to).is_err() {

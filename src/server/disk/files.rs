@@ -26,7 +26,7 @@ const LOCK: &str = "lock";
 /// The name of the mark that says what the values of a cluster's node are: if they are whole, the setting of the
 /// process that wrote them; then its owners, the identity of the lock file, the format, and the id of the system's
 /// start or [`SALVAGED`].
-const MARK: &str = "whole";
+pub(super) const MARK: &str = "whole";
 
 /// The name of a mark that says that the other files are not to be loaded: the node has begun to save its values while
 /// it ran and does not have all of them on disk yet, or it has stopped to save them.

@@ -159,7 +159,8 @@ pub(crate) fn open(
         return Ok(None);
     }
     let disk = Directory::open(&path).map_err(failed)?.ok_or_else(|| ValuesError::InUse(path.clone()))?;
-    if disk.restore_previous().map_err(failed)? || Directory::is_paused(&path) {
+    // The previous files of a mirror's member lack only a copy.
+    if disk.restore_previous().map_err(failed)? && shared.mirror.is_none() || Directory::is_paused(&path) {
         tracing::warn!("{} lacks the changes that were made while durability was none", path.display());
     }
     if Directory::is_void(&path) {

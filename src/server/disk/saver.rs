@@ -22,6 +22,7 @@ use crate::server::disk::synced_log::SyncedLog;
 use crate::server::machine::clock::{Clock, pause};
 use crate::server::machine::threads;
 use crate::server::shared::Shared;
+use crate::server::shared::mirror::MirrorHandle;
 use crate::store::Records;
 
 /// The state of the thread.
@@ -223,10 +224,12 @@ impl Saver {
             return Ok(());
         }
         self.log.sync()?;
-        self.disk.validate()?;
         self.durability = wanted;
+        // The mark comes first, because the previous files lose theirs when these count.
         self.shared.saving.mark_again();
         self.attend_mark()?;
+        self.disk.validate()?;
+        self.shared.mirror.iter().for_each(|mirror| mirror.handover.note_left_files_gone());
         self.shared.store.journal().set_partial(false);
         self.note_setting();
         Ok(())
@@ -261,6 +264,7 @@ impl Saver {
                 marked => marked?,
             }
             saving.set_marked(mark);
+            self.shared.mirror.iter().for_each(MirrorHandle::wake);
         }
         Ok(())
     }

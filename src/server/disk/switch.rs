@@ -60,6 +60,7 @@ pub(crate) fn save_while_wanted(
         // A member of a mirror that gets a copy keeps its files until the copy is on disk.
         if handover.is_none_or(Handover::is_taking) || shared.saving.wanted() == Durability::None {
             leave(&disk, shared).map_err(failed)?;
+            handover.into_iter().for_each(Handover::note_left_files_gone);
         }
         match handover {
             Some(handover) => {
@@ -78,6 +79,9 @@ pub(crate) fn save_while_wanted(
 /// Leaves files to which no change will be added.
 fn leave(disk: &Directory, shared: &Shared) -> io::Result<()> {
     disk.reserve().shrink_to(RESERVE_BYTES_LEAST);
+    if shared.mirror.is_some() {
+        disk.restore_previous()?;
+    }
     if !disk.has_values()? {
         tracing::warn!("changed durability to none before all values were saved");
         return disk.void();
@@ -144,12 +148,32 @@ fn wait_until_wanted(shared: &Shared, clock: Clock, data_dir: &Path, has_loaded:
                 ),
             }
             try_at = clock.now().after(SNAPSHOT_RETRY_PAUSE);
+        } else if saving.wanted() == Durability::None
+            && clock.now() >= try_at
+            && let Err(error) = give_up_left_files(shared, path)
+        {
+            tracing::error!("cannot set {} aside, so this member does not count: {error}", path.display());
+            try_at = clock.now().after(SNAPSHOT_RETRY_PAUSE);
         }
         if !saving.ends() {
             threads::park_timeout(IDLE);
         }
     }
     None
+}
+
+/// Sets aside the files that a member of a mirror has left for a copy, because it saves nothing any more.
+fn give_up_left_files(shared: &Shared, path: &Path) -> io::Result<()> {
+    let Some(mirror) = shared.mirror.as_ref().filter(|it| it.handover.has_left_files()) else {
+        return Ok(());
+    };
+    leave(&lock(path)?, shared)?;
+    mirror.handover.note_left_files_gone();
+    Ok(())
+}
+
+fn lock(path: &Path) -> io::Result<Directory> {
+    Directory::open(path)?.ok_or_else(|| io::Error::other("another process uses it"))
 }
 
 /// Loads the files that a member of a mirror has left for a copy that never came.
@@ -173,7 +197,7 @@ fn load_again(shared: &Shared, clock: Clock, data_dir: &Path) -> Option<Opened> 
 
 /// Begins new files; `None` if the store of a mirror's member has just been given up for a copy.
 fn begin(shared: &Shared, path: &Path, has_loaded: bool) -> io::Result<Option<Opened>> {
-    let disk = Directory::open(path)?.ok_or_else(|| io::Error::other("another process uses it"))?;
+    let disk = lock(path)?;
     disk.restore_previous()?;
     if disk.has_values()? && has_loaded {
         disk.keep_previous()?;

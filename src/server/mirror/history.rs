@@ -100,7 +100,7 @@ impl History {
     /// Records that the store has every group for which this node has ever counted.
     pub(super) fn remember(&mut self, host: &Host) {
         if std::mem::take(&mut self.is_forgetful) {
-            host.shared.saving.mark(KeptValues::All(Owners::joined(host.cluster.own.process_id)));
+            mark_whole(host);
         }
     }
 
@@ -248,9 +248,11 @@ impl History {
     /// Raises the standing once the files have followed the store.
     pub(super) fn attend_files(&mut self, host: &Host) {
         self.end_replacement(host);
-        if self.witness.is_none() && self.remembers_with.is_some_and(|group| self.held(host) >= group) {
-            self.remembers_with = None;
-            self.remember(host);
+        let has_all =
+            self.witness.is_none() && self.remembers_with.is_some_and(|group| self.held(host) >= group);
+        // A member that is shown as whole must still be so after a restart, or an operator would stop the next one.
+        if has_all && (!self.is_forgetful || mark_whole(host)) {
+            (self.remembers_with, self.is_forgetful) = (None, false);
         }
     }
 
@@ -259,7 +261,9 @@ impl History {
         let is_done = match stage {
             Replacement::Torn | Replacement::Emptied => false,
             Replacement::AwaitsGroup(group) => handover.held() >= group,
-            Replacement::AwaitsSnapshot => host.saves() || host.shared.saving.wanted() == Durability::None,
+            Replacement::AwaitsSnapshot => {
+                host.saves() || host.shared.saving.wanted() == Durability::None && !handover.has_left_files()
+            }
             Replacement::Loading => match handover.take_loaded() {
                 Some(position) => {
                     self.begin_at(position);
@@ -274,6 +278,12 @@ impl History {
             self.witness = None;
         }
     }
+}
+
+/// Has the files tell the next process that they have every group for which this node has counted. Returns whether they
+/// do.
+fn mark_whole(host: &Host) -> bool {
+    host.shared.saving.mark(KeptValues::All(Owners::joined(host.cluster.own.process_id)))
 }
 
 /// The record with which a group begins.

@@ -129,6 +129,12 @@ impl Saving {
         self.wake();
     }
 
+    /// Leaves the setting to the cluster from now on, if that of the cluster is at least as strict.
+    pub(crate) fn defer_to_cluster(&self) {
+        let is_covered = |own| (own <= self.of_cluster() as u8).then_some(Durability::None as u8);
+        let _ = self.own.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, is_covered);
+    }
+
     /// Records the cluster's setting.
     pub(crate) fn set_of_cluster(&self, durability: Durability) {
         self.of_cluster.set(durability);

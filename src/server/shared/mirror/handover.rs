@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::config::store::DOMAINS;
 use crate::message::topology::GroupPosition;
+use crate::seeded_bug::seeded_bug;
 use crate::store::{Journal, Records};
 
 /// What the saver does with the files that it has left.
@@ -31,6 +32,8 @@ struct State {
     /// Whether the saver has a log that the next group continues.
     is_taking: bool,
     left_files: LeftFiles,
+    /// Whether the next process would still load the files that were left.
+    has_left_files: bool,
     /// The last group that was taken from the journal, and the last one that is saved.
     last: u64,
     saved: u64,
@@ -105,7 +108,18 @@ impl Handover {
         journal.begin_group();
         let mut state = self.lock();
         state.left_files = LeftFiles::Keep;
+        state.has_left_files |= state.is_taking;
+        seeded_bug!(LeftFilesForgotten => state.has_left_files = false);
         state.stop_taking(journal);
+    }
+
+    pub(crate) fn has_left_files(&self) -> bool {
+        self.lock().has_left_files
+    }
+
+    /// Records that those files were replaced, or set aside.
+    pub(crate) fn note_left_files_gone(&self) {
+        self.lock().has_left_files = false;
     }
 
     pub(crate) fn left_files(&self) -> LeftFiles {
@@ -121,7 +135,7 @@ impl Handover {
         let mut state = self.lock();
         journal.take(&mut std::array::from_fn(|_| Records::default()));
         journal.begin(group);
-        (state.is_taking, state.left_files) = (true, LeftFiles::Replace);
+        (state.is_taking, state.left_files, state.has_left_files) = (true, LeftFiles::Replace, false);
         (state.last, state.saved, state.loaded) = (group, group, Some(position));
     }
 

@@ -69,7 +69,7 @@ fn followers_remove_the_keys_that_have_expired() {
 }
 
 /// Makes more pages than the stream of a copy can have under way.
-fn fill_pages(cluster: &Cluster, node: MachineId) -> Verdict {
+pub(super) fn fill_pages(cluster: &Cluster, node: MachineId) -> Verdict {
     keys().try_for_each(|key| cluster.served(node, &["SETRANGE", &key, "60000", "x"]).map(drop))
 }
 
@@ -197,4 +197,32 @@ fn a_witness_keeps_its_position_and_returns_to_its_files() {
         .holds()
         .finds(SeededBug::WitnessChosen, LOST)
         .finds(SeededBug::WitnessForgetsPosition, LOST);
+}
+
+/// The same, but the copy is complete, and the witness is killed while it saves that.
+fn restart_while_saving_a_copy(cluster: &Rc<Cluster>) -> Verdict {
+    let ([primary, witness, behind], stalls) = (roles(cluster)?, Stalls::new(cluster));
+    crash(cluster, behind);
+    write(cluster, primary)?;
+    stalls.stall(Stalled::Streams, primary, &[witness]);
+    reply_within(post(cluster, primary, &["SET", "other", "v"])?, 50);
+    crash(cluster, primary);
+    stalls.end_all();
+    cluster.start(primary);
+    let void = cluster.directory(witness).join("values").join("void");
+    watch(cluster, "the copy is being saved", || void.exists())?;
+    cluster.sleep_ms(20);
+    [primary, witness].into_iter().for_each(|node| crash(cluster, node));
+    ensure(void.exists(), "the copy was saved too early")?;
+    [witness, behind].into_iter().for_each(|node| cluster.start(node));
+    ensure(has_write(cluster, behind)? && losses(cluster, behind) == Some(0), LOST)?;
+    cluster.start(primary);
+    stores_agree(cluster)
+}
+
+#[test]
+fn a_witness_that_restarts_before_its_copy_is_saved_has_its_files() {
+    Scenario(mirror(Durability::Always), restart_while_saving_a_copy)
+        .holds()
+        .finds(SeededBug::PreviousFilesUnmarked, "is served");
 }

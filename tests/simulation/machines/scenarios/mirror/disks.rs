@@ -7,11 +7,13 @@ use annulus::config::Durability;
 use annulus::seeded_bug::SeededBug;
 use support::harness::Reply;
 
+use super::copies::fill_pages;
+use super::stalls::{Stalled, Stalls};
 use super::{
     LOST, crash, has_write, losses, member, mirror, post, reply_within, roles, stores_agree, tries_write,
-    write,
+    watch, write,
 };
-use crate::machines::cluster::{Cluster, Verdict};
+use crate::machines::cluster::{Cluster, Layout, Verdict};
 use crate::machines::scenarios::{Scenario, ensure, fill, keys};
 use crate::machines::system::MachineId;
 
@@ -164,6 +166,44 @@ fn raise_and_lower_durability(cluster: &Rc<Cluster>) -> Verdict {
 #[test]
 fn durability_is_raised_and_lowered_while_the_mirror_runs() {
     Scenario(mirror(Durability::None), raise_and_lower_durability).holds();
+}
+
+#[test]
+fn the_durability_with_which_the_members_were_started_can_be_lowered() {
+    let lower = |cluster: &Rc<Cluster>| {
+        set_durability(cluster, Durability::Interval)?;
+        cluster.sleep_ms(3_000);
+        let lowered = Reply::List(["durability", "interval"].map(Reply::bulk).into());
+        ensure(cluster.served(1, &["CONFIG", "GET", "durability"])? == lowered, "the change was undone")
+    };
+    Scenario(mirror(Durability::Always), lower).holds();
+}
+
+/// Durability ends while a follower gets a copy, for which it has left its files.
+fn lower_durability_during_a_copy(cluster: &Rc<Cluster>) -> Verdict {
+    set_durability(cluster, Durability::Always)?;
+    let ([primary, witness, _], stalls) = (roles(cluster)?, Stalls::new(cluster));
+    crash(cluster, witness);
+    fill_pages(cluster, primary)?;
+    stalls.stall(Stalled::Page, primary, &[witness]);
+    cluster.start(witness);
+    watch(cluster, "the copy begins", || stalls.has_caught())?;
+    cluster.sleep_ms(200);
+    cluster.served(primary, &["CONFIG", "SET", "cluster-durability", "none"])?;
+    stalls.end_all();
+    cluster.served(primary, &["AT", "ALL", "SET", "key", "new"])?;
+    let is_void = cluster.directory(witness).join("values").join("void").exists();
+    ensure(is_void, "files that lack an acknowledged write would be loaded as whole")?;
+    cluster.start(witness);
+    stores_agree(cluster)
+}
+
+#[test]
+fn files_that_were_left_for_a_copy_are_set_aside_when_durability_ends() {
+    let layout = Layout { memory_bytes_max: Some(12 << 20), ..mirror(Durability::None) };
+    Scenario(layout, lower_durability_during_a_copy)
+        .holds()
+        .finds(SeededBug::LeftFilesForgotten, "would be loaded as whole");
 }
 
 /// A standalone node becomes the first member of a new mirror, and is lost when two others have joined.
