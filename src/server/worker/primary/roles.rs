@@ -38,6 +38,10 @@ impl Worker {
             let has_commands =
                 !unfinished.is_empty() || !connections.deferred.is_empty() || !connections.blocked.is_empty();
             if role != WorkerRole::Serves && connections.primary.has_served && (has_clients || has_commands) {
+                // The client of a script is gone by now, and SCRIPT KILL would go to the next primary.
+                if role != WorkerRole::Drains {
+                    engine.shared.programs.kill_scripts();
+                }
                 connections.primary.attend_by(engine.now.after(ADOPTION_INTERVAL));
             } else {
                 connections.finish_adoption(engine);
