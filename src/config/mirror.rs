@@ -57,6 +57,9 @@ pub const BACKLOG_BYTES: usize = 32 << 20;
 /// The backlog grows up to this size for a follower that is connected and behind. Then that follower needs a copy.
 pub const BEHIND_BYTES_MAX: usize = 256 << 20;
 
+/// For so long, the memory of a backlog that has shrunk does not lower the limit of values.
+pub const FREEING_TIME: Duration = Duration::from_secs(10);
+
 /// While more bytes than these are not committed, a primary makes no further group, and its clients slow down.
 pub const UNCOMMITTED_BYTES_MAX: usize = 16 << 20;
 

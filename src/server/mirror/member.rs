@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::config::mirror::{BEAT_INTERVAL, CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, ISOLATION_MAX};
+use crate::config::mirror::{BEAT_INTERVAL, CHANGE_WAIT_MAX, CHOICE_WAIT_MAX, FREEING_TIME, ISOLATION_MAX};
 use crate::message::topology::{MemberProcess, MemberReport, Mirror, MirrorChange, Standing, Succession};
 use crate::seeded_bug::seeded_bug;
 use crate::server::machine::sockets::{Event, Registry};
@@ -56,6 +56,8 @@ pub(super) struct Member {
     /// Whether it has logged that its report waits for its clock.
     has_logged_wait: bool,
     status_at: Timestamp,
+    /// The most bytes that the backlog and the streams have lately taken, and when.
+    most_held: (u64, Timestamp),
 }
 
 impl Member {
@@ -69,6 +71,7 @@ impl Member {
             report: None,
             has_logged_wait: false,
             status_at: Timestamp::default(),
+            most_held: Default::default(),
         }
     }
 
@@ -386,6 +389,12 @@ impl Member {
             host.mirror().set_status(MemberStatus { standing, position, is_ready, followers });
             let bytes = self.history.backlog.bytes_after(0)
                 + (stream_bytes + host.mirror().handover.queued_bytes()) as u64;
+            // The allocator rounds each group up by as much as an eighth.
+            let bytes = bytes + bytes / 8;
+            if bytes >= self.most_held.0 || now >= self.most_held.1.after(FREEING_TIME) {
+                self.most_held = (bytes, now);
+            }
+            host.mirror().freed_bytes.store(self.most_held.0 - bytes, Ordering::Relaxed);
             host.mirror().held_bytes.store(bytes, Ordering::Relaxed);
         }
     }

@@ -98,6 +98,8 @@ pub(crate) struct MirrorHandle {
     pub(crate) earlier_time_ms: AtomicU64,
     /// Bytes of memory in the backlog and in the buffers of streams.
     pub(crate) held_bytes: AtomicU64,
+    /// How many more they were a moment ago. The allocator may not have returned those yet.
+    pub(crate) freed_bytes: AtomicU64,
     /// Whole copies that this node has received, repairs of its own groups, and differences from its primary.
     pub(crate) copies: AtomicU64,
     pub(crate) rewinds: AtomicU64,
@@ -135,6 +137,7 @@ impl MirrorHandle {
             clock_stepped_ms: AtomicI64::new(0),
             earlier_time_ms: AtomicU64::new(0),
             held_bytes: AtomicU64::new(0),
+            freed_bytes: AtomicU64::new(0),
             copies: AtomicU64::new(0),
             rewinds: AtomicU64::new(0),
             differences: AtomicU64::new(0),

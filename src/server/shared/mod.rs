@@ -198,10 +198,12 @@ impl Shared {
         }
         // Buffers have separate limits.
         let links = self.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
-        let buffers = (links + self.client_buffers.total()) as u64
-            + self.mirror.as_ref().map_or(0, |mirror| mirror.held_bytes.load(Ordering::Relaxed));
-        let unused_bytes =
-            self.store.note_resident_bytes(grown_bytes.saturating_sub(buffers), self.ring().is_some());
+        let of_mirror =
+            |it: &mirror::MirrorHandle| [&it.held_bytes, &it.freed_bytes].map(|it| it.load(Ordering::Relaxed));
+        let [held, freed] = self.mirror.as_ref().map_or([0, 0], of_mirror);
+        let bytes = grown_bytes.saturating_sub((links + self.client_buffers.total()) as u64 + held);
+        let freed = freed.min(bytes.saturating_sub(self.store.used_bytes() + self.store.dead_bytes()));
+        let unused_bytes = self.store.note_resident_bytes(bytes - freed, self.ring().is_some()) + freed;
         self.unused_bytes.store(unused_bytes, Ordering::Relaxed);
         Some((unused_bytes, self.store.memory_bytes_max().is_some_and(|max| grown_bytes >= max / 2)))
     }
