@@ -65,6 +65,8 @@ pub struct PassedSession<'a> {
     pub peer: Option<SocketAddr>,
     /// The names in its certificate, which decide who it is after RESET.
     pub certificate_names: Vec<&'a str>,
+    /// The id that HELLO may have told the client; `None` from a follower of protocol 18.
+    pub id: Option<u64>,
 }
 
 /// Encodes a session.
@@ -92,6 +94,7 @@ pub fn encode_session(session: &PassedSession<'_>) -> Vec<u8> {
     }
     body.extend(wire_length(session.certificate_names.len()).to_le_bytes());
     session.certificate_names.iter().for_each(|name| put_counted(name.as_bytes(), &mut body));
+    body.extend(session.id.into_iter().flat_map(u64::to_le_bytes));
     let mut message = Vec::with_capacity(size_of::<u32>() + body.len());
     put_counted(&body, &mut message);
     message
@@ -149,6 +152,7 @@ fn decode_body(mut reader: Reader<'_>) -> Result<PassedSession<'_>, Malformed> {
         certificate_names: (0..reader.u32(Field::Operands)?)
             .map(|_| reader.counted_text(Field::Operands))
             .collect::<Result<_, _>>()?,
+        id: reader.u64(Field::Operands).ok(),
     })
 }
 
@@ -194,6 +198,7 @@ mod tests {
             library_version: b"1",
             peer: Some("10.1.2.3:258".parse().unwrap()),
             certificate_names: vec!["c"],
+            id: None,
         }
     }
 
@@ -203,7 +208,8 @@ mod tests {
                          \x01\0\0\0n\0\0\0\0\x01\0\0\x001\x06\0\0\0\x02\x01\x0a\x01\x02\x03\x01\0\0\0\x01\0\0\0c";
         assert_eq!(encode_session(&sample()), expected);
         for peer in [None, sample().peer, Some("[2001:db8::7]:65535".parse().unwrap())] {
-            let session = PassedSession { peer, resp: None, misses_watch: true, ..sample() };
+            let session =
+                PassedSession { peer, resp: None, misses_watch: true, id: peer.map(|_| 1 << 50), ..sample() };
             let bytes = encode_session(&session);
             assert!((0..bytes.len()).all(|end| decode_session(&bytes[..end]) == Ok(None)));
             assert_eq!(decode_session(&[&bytes[..], b"PING\r\n"].concat()), Ok(Some((session, bytes.len()))));

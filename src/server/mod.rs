@@ -84,6 +84,7 @@ pub(crate) use net::unix::try_path;
 pub(crate) use preflight::check_directory;
 use replication::Replication;
 use sentinel::SentinelPort;
+use session::passed::first_id;
 use session::password::{NodePassword, WrongPasswords};
 use shared::Shared;
 use shared::aside::Helpers;
@@ -399,13 +400,15 @@ fn share(
         users,
         password: NodePassword::new(config.password.clone()),
         wrong_passwords: WrongPasswords::default(),
+        next_connection: AtomicU64::new(
+            mirror.as_ref().and(cluster.as_ref()).map_or(1, |it| first_id(&it.own)),
+        ),
         cluster,
         mirror,
         mailboxes,
         loads: (0..count).map(|_| AtomicUsize::new(0)).collect(),
         http_stop: Notify::new(),
         stopping: AtomicBool::new(false),
-        next_connection: AtomicU64::new(1),
         next_slow_entry: AtomicU64::new(0),
     }
 }

@@ -131,6 +131,22 @@ fn a_session_goes_to_the_primary_with_its_first_request_about_keys() {
 }
 
 #[test]
+fn a_client_keeps_the_id_that_its_follower_has_told_it() {
+    let mirror = Mirror::start(&[]);
+    let mut clients = [0, 1, 2].map(|node| mirror.cluster.resp(node));
+    let ids = clients.each_mut().map(|client| {
+        let Reply::List(hello) = call(client, "HELLO") else { panic!("it is a list") };
+        let id = number(hello.into_iter().skip_while(|field| *field != Reply::bulk("id")).nth(1).unwrap());
+        assert_eq!(number(call(client, "CLIENT ID")), id);
+        id
+    });
+    for (client, id) in clients.iter_mut().zip(ids) {
+        assert_eq!(call(&mut mirror.direct(), &format!("CLIENT KILL ID {id}")), Reply::Integer(1));
+        assert_eq!(client.next_reply(), None);
+    }
+}
+
+#[test]
 fn the_primarys_limit_of_connections_counts_the_clients_of_followers() {
     let mirror = Mirror::start(&[]);
     let mut direct = mirror.direct();

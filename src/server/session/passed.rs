@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use crate::protocol::handshake::Handshake;
 use crate::protocol::passed_session::{PassedSession, WantedReplies};
 use crate::server::session::password::Account;
 use crate::server::session::{Protocol, Replies, Session};
@@ -15,6 +16,12 @@ pub(crate) struct Credentials {
     pub(crate) is_encrypted: bool,
     /// The names in its certificate, the most specific first.
     pub(crate) certificate_names: Vec<String>,
+}
+
+/// The first id of a connection on this process of a mirror's member. A client keeps its id when it is passed on, so the
+/// ids of different nodes differ. They stay below 2^53, as JavaScript needs.
+pub(crate) fn first_id(own: &Handshake) -> u64 {
+    (u64::from(own.node.0 % 512) << 44) + ((own.process_id.0.get() % 256) << 36) + 1
 }
 
 impl Session {
@@ -44,12 +51,14 @@ impl Session {
             library_version: &self.library_version,
             peer,
             certificate_names: credentials.certificate_names.iter().map(String::as_str).collect(),
+            id: Some(self.id),
         }
     }
 
     /// Continues a session that a follower has passed on, as the user with this account.
     pub(crate) fn continue_passed(&mut self, passed: &PassedSession<'_>, account: Arc<Account>) {
         self.protocol = if passed.resp.is_some() { Protocol::Resp } else { Protocol::Native };
+        self.id = passed.id.unwrap_or(self.id);
         self.resp = passed.resp.unwrap_or(self.resp);
         (self.context.level, self.database) = (passed.level, passed.database);
         self.replies = match passed.replies {
