@@ -1,5 +1,8 @@
 //! The keys of a mirror under failovers, restarts and copies, and what its levels wait for.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use annulus::client::Operations;
@@ -9,6 +12,7 @@ use support::harness::{Client, Reply, request, wait_until};
 
 use crate::cluster::mirror_operations::{has_all_keys, mirror, primary, roles, settle};
 use crate::cluster::nodes::Cluster;
+use crate::cluster::rolling::number_in;
 
 fn call(client: &mut Client, line: &str) -> Reply {
     client.call(&line.split(' ').collect::<Vec<_>>())
@@ -65,6 +69,94 @@ fn a_killed_primary_takes_no_acknowledged_write_with_it() {
         has_all_keys(&cluster, 0);
         assert_eq!(total(&cluster, "mirror_differences"), 0);
     }
+}
+
+/// Pushes jobs and pops as many through one node, and connects again whenever it must. Returns the jobs whose push was
+/// acknowledged, and those that it has got.
+fn push_and_pop(address: SocketAddr, ends: &AtomicBool) -> (Vec<String>, Vec<String>) {
+    let (mut pushed, mut popped, mut jobs) =
+        (Vec::new(), Vec::new(), (0..).map(|it| format!("{address}:{it}")));
+    while !ends.load(Ordering::Relaxed) {
+        let Some(mut client) = Client::try_connect(address) else {
+            thread::yield_now();
+            continue;
+        };
+        'connected: while !ends.load(Ordering::Relaxed) {
+            let sent: Vec<String> = jobs.by_ref().take(4).collect();
+            let pair = |job: &String| [request(&["LPUSH", "jobs", job]), request(&["RPOP", "jobs"])].concat();
+            client.try_send(&sent.iter().flat_map(pair).collect::<Vec<u8>>());
+            for job in sent.iter().flat_map(|job| [job, job]) {
+                match client.next_reply() {
+                    Some(Reply::Integer(_)) => pushed.push(job.clone()),
+                    Some(Reply::Bulk(job)) => popped.push(String::from_utf8(job).unwrap()),
+                    Some(_) => {}
+                    None => break 'connected,
+                }
+            }
+        }
+    }
+    (pushed, popped)
+}
+
+/// `ROLLING_RESTARTS` is how often each node restarts.
+#[test]
+fn rolling_restarts_lose_no_popped_job() {
+    let (mut cluster, ends) = (mirror(3, &[]), AtomicBool::new(false));
+    let addresses = [0, 1, 2].map(|node| cluster.nodes[node].address);
+    let results = thread::scope(|scope| {
+        let clients = addresses.map(|address| (address, &ends));
+        let clients = clients.map(|(address, ends)| scope.spawn(move || push_and_pop(address, ends)));
+        let restarts = scope.spawn(|| {
+            for node in (0..3).cycle().take(3 * number_in("ROLLING_RESTARTS", 1)) {
+                cluster.nodes[node].signal(Signal::TERM);
+                assert_eq!(cluster.nodes[node].exit().0, Some(0));
+                cluster.restart_at(node, addresses[node]);
+                settle(&cluster, node);
+            }
+        });
+        let restarted = restarts.join();
+        ends.store(true, Ordering::Relaxed);
+        restarted.map(|()| clients.map(|client| client.join().unwrap())).unwrap()
+    });
+    let Reply::List(left) = call(&mut cluster.resp(0), "LRANGE jobs 0 -1") else { panic!("it is a list") };
+    let mut popped = BTreeSet::new();
+    for job in results.iter().flat_map(|(_, popped)| popped) {
+        assert!(popped.insert(job), "{job} was popped twice");
+    }
+    let is_lost = |job: &&String| !popped.contains(job) && !left.contains(&Reply::bulk(job));
+    let lost: Vec<&String> = results.iter().flat_map(|(pushed, _)| pushed).filter(is_lost).collect();
+    assert!(lost.is_empty() && popped.len() > 100, "{lost:?} are lost, {} were popped", popped.len());
+    println!("{} jobs were popped", popped.len());
+}
+
+#[test]
+fn a_script_without_end_does_not_keep_a_former_primary_from_following() {
+    let cluster = mirror(3, &["--program-time-max", "0"]);
+    let [old, follower, _] = roles(&cluster);
+    let mut looping = cluster.resp(old);
+    looping.send(&request(&["EVAL", "redis.call('SET', 'looped', 1) while true do end", "0"]));
+    let is_listed =
+        |list| matches!(list, Reply::Bulk(text) if String::from_utf8_lossy(&text).contains("cmd=eval"));
+    wait_until("it runs", || is_listed(call(&mut cluster.resp(old), "CLIENT LIST")));
+    assert_eq!(call(&mut cluster.resp(follower), "CLUSTER SWITCH-OVER"), Reply::ok());
+    assert_eq!(looping.next_reply(), None);
+    settle(&cluster, follower);
+    assert_eq!(call(&mut cluster.resp(old), "AT all GET looped"), Reply::Null);
+}
+
+#[test]
+fn the_backlog_for_a_stalled_follower_takes_no_room_from_values() {
+    let cluster = mirror(3, &["--memory-max", "64MiB"]);
+    let [primary, stalled, _] = roles(&cluster);
+    let (mut client, value) = (cluster.resp(primary), vec![b'v'; 1_000_000]);
+    cluster.nodes[stalled].signal(Signal::STOP);
+    for round in 0..400 {
+        for key in [format!("long:{}", round % 40), "new".into()] {
+            assert_eq!(client.call(&[b"SET", key.as_bytes(), &value]), Reply::ok(), "in round {round}");
+        }
+        call(&mut client, "DEL new");
+    }
+    cluster.nodes[stalled].signal(Signal::CONT);
 }
 
 #[test]

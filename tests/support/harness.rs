@@ -202,6 +202,11 @@ impl Client {
         Self::over(TcpStream::connect(address).expect("the node accepts"))
     }
 
+    /// The same, or `None` if the node does not accept.
+    pub fn try_connect(address: SocketAddr) -> Option<Self> {
+        TcpStream::connect(address).ok().map(Self::over)
+    }
+
     /// A client with small buffers in the kernel, whose slowness the node feels soon.
     pub fn narrow(address: SocketAddr) -> Self {
         let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)
