@@ -213,7 +213,7 @@ pub(super) fn replace(target: &Target, name: &str) -> Result<ExitCode, CliError>
         format!(
             "make sure that the process of {name} has ended for good. Then run this on the new machine, with an empty \
              --data-dir, its addresses, and the secrets of the cluster:\n\n  annulus node {}\n\nit gets the keys of \
-             {name} from their other replicas; `annulus cluster status` shows the progress",
+             {name} from the other nodes; `annulus cluster status` shows the progress",
             arguments.join(" ")
         )
     })

@@ -35,7 +35,8 @@ pub(super) fn differences(survey: &Survey) -> Vec<Difference> {
             reports.clone().map(|(name, report)| (name.clone(), value(report))).collect();
         (values.values().min() != values.values().max()).then_some(Difference { setting, values })
     };
-    SETTINGS.into_iter().filter_map(compare).collect()
+    let applies = |(setting, _): &Setting| *setting != "dead-max" || survey.cluster.mirror.is_none();
+    SETTINGS.into_iter().filter(applies).filter_map(compare).collect()
 }
 
 /// One line per difference.

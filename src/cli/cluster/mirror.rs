@@ -13,6 +13,7 @@ use super::operator::Operator;
 use super::wait::{Waiting, patient_operator};
 use crate::cli::output::{CliError, print};
 use crate::cli::target::Target;
+use crate::message::description::ClusterNode;
 use crate::message::description::survey::Survey;
 use crate::message::topology::{ClusterLayout, Denial};
 
@@ -67,11 +68,16 @@ fn refused(why: &str) -> CliError {
 
 /// Refuses a switch-over that would only interrupt clients, because no member that may take over is able to.
 fn check_heirs(survey: &Survey, to: Option<&str>) -> Result<(), CliError> {
+    // A primary with a full disk would hand over again at once.
+    let why_unfit = |node: &ClusterNode| match survey.has_full_disk(node) {
+        true => Some(format!("the disk of {} is full", node.name)),
+        false => survey.why_out_of_step(node),
+    };
     if let Some(to) = to {
-        return survey.why_out_of_step(find(&survey.cluster, to)?).map_or(Ok(()), |why| Err(refused(&why)));
+        return why_unfit(find(&survey.cluster, to)?).map_or(Ok(()), |why| Err(refused(&why)));
     }
     let followers = survey.cluster.nodes.iter().filter(|node| survey.role_of(node) == "follower");
-    match followers.map(|node| survey.why_out_of_step(node)).collect::<Option<Vec<String>>>() {
+    match followers.map(why_unfit).collect::<Option<Vec<String>>>() {
         Some(reasons) if !reasons.is_empty() => Err(refused(&reasons.join("; "))),
         _ => Ok(()),
     }

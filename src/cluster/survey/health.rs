@@ -83,8 +83,8 @@ const LOST: ProblemKind =
     warning("writes_lost", "The log of every node names the epoch and the share of the keys.");
 const NO_PRIMARY: ProblemKind = critical(
     "no_primary",
-    "A failover takes about a second. If this lasts, start the members that are missing. If they are gone for good, \
-     see `annulus cluster recover --help`.",
+    "A failover takes about a second. If this lasts, free full disks, and start the members that are missing. If they \
+     are gone for good, see `annulus cluster recover --help`.",
 );
 const NO_MAJORITY: ProblemKind = ProblemKind {
     advice: "Requests wait until most members follow the primary: start the others.",
@@ -165,6 +165,20 @@ const NODE_CHECKS: [NodeCheck; 9] = [
         |report| report.clock_offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX,
     ),
 ];
+
+/// The advice for a problem of single nodes in a mirror, where further nodes add no room.
+fn advice_in_mirror(kind: ProblemKind) -> &'static str {
+    match kind.problem {
+        "disk_full" => {
+            "Such a member falls behind, and writes are refused while a majority needs it: free space, or enlarge the \
+             disk."
+        }
+        "memory_full" | "memory_near_limit" => {
+            "Writes are refused at the limit: raise --memory-max on all members."
+        }
+        _ => kind.advice,
+    }
+}
 
 /// Whether the node makes room for writes by itself. A cache is meant to be full.
 fn evicts(report: &NodeReport) -> bool {
@@ -284,7 +298,12 @@ impl Survey {
             add(PAUSED, "A rebalance is paused", Vec::new());
         }
         problems.extend(self.missing_nodes());
-        problems.extend(problems_of_nodes(&self.reports));
+        for mut problem in problems_of_nodes(&self.reports) {
+            if cluster.mirror.is_some() {
+                problem.kind.advice = advice_in_mirror(problem.kind);
+            }
+            problems.push(problem);
+        }
         Health::of(problems)
     }
 

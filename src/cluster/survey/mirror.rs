@@ -60,10 +60,15 @@ impl Survey {
     }
 
     pub(super) fn lags(&self, node: &ClusterNode) -> bool {
-        let is_far = |it: &FollowerDescription| {
-            it.lag_ms > FOLLOWER_LAG_MS_MAX || it.lag_bytes > FOLLOWER_LAG_BYTES_MAX
-        };
-        self.follower(&node.name).is_some_and(is_far)
+        let bytes_max = if self.has_full_disk(node) { 0 } else { FOLLOWER_LAG_BYTES_MAX };
+        self.follower(&node.name)
+            .is_some_and(|it| it.lag_ms > FOLLOWER_LAG_MS_MAX || it.lag_bytes > bytes_max)
+    }
+
+    /// Whether a node reports that its disk is full.
+    #[must_use]
+    pub fn has_full_disk(&self, node: &ClusterNode) -> bool {
+        self.reports.get(&node.name).and_then(|report| report.disk).is_some_and(|disk| disk.full)
     }
 
     /// Whether the mirror has a primary, and a majority of its members serves.
