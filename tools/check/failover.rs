@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use annulus::local::ask;
 use annulus::message::description::Cluster;
-use annulus::message::topology::ClusterLayout;
 use annulus::types::Level;
 use annulus_tools::servers::Servers;
 use annulus_tools::statistics::Spread;
@@ -21,7 +20,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::fault_injection::WHOLE_WITHIN;
-use crate::faults::{scratch, start};
+use crate::faults::{scratch, setup, start};
 use crate::judge::{Judgement, judge};
 use crate::load::{Load, Told};
 use crate::options::{FailoverOptions, LoadOptions};
@@ -73,14 +72,8 @@ impl Failures {
 pub(crate) fn check(options: &FailoverOptions) -> Result<Judgement, Box<dyn Error>> {
     let directory = scratch(None, 0);
     let passages = std::sync::Arc::new(Passages::new(3));
-    let (mut nodes, proxies) = start(
-        options.program.as_deref(),
-        ClusterLayout::Ring,
-        3,
-        options.workers.into(),
-        &directory,
-        &passages,
-    )?;
+    let setup = setup(options.program.as_deref(), 3, options.workers.into(), &directory);
+    let (mut nodes, proxies) = start(setup, &passages)?;
     let mut judgement = Judgement::Kept;
     let (mut gaps, mut leaderless, mut failures) = (Vec::new(), Vec::new(), Failures::default());
     let (mut agreed, mut unknown) = (0, 0);

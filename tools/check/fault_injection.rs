@@ -1,8 +1,8 @@
 //! Trouble of every kind, one after the other, as the seed has it.
 //!
-//! Invariant: a node loses its memory only while all the others have theirs and count: a majority that forgets has lost
-//! what it acknowledged, and no cluster in memory promises otherwise. Anything else may come at any time. At the end
-//! all is healed.
+//! Invariant: a node without a disk loses its memory only while all the others have theirs and count: a majority that
+//! forgets has lost what it acknowledged, and no cluster in memory promises otherwise. Anything else may come at any
+//! time. At the end all is healed.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use annulus::local::{LocalError, ask};
 use annulus::message::topology::ClusterLayout;
 use annulus_tools::servers::{Servers, StartError};
+use annulus_tools::small_disk::SmallDisk;
 use rustix::process::Signal;
 
 use crate::proxy::{Passage, Passages};
@@ -43,10 +44,15 @@ enum Kind {
     Factor,
     /// In a mirror, which has no such number, a node is to become the primary.
     SwitchOver,
+    /// All nodes, which save their values, are killed at once.
+    KillAll,
+    /// The disk of a node is full, or those of all.
+    DiskFull,
 }
 
 impl Kind {
-    const ALL: [Self; 9] = [
+    /// The last two need disks.
+    const ALL: [Self; 11] = [
         Self::Kill,
         Self::Restart,
         Self::Pause,
@@ -56,6 +62,8 @@ impl Kind {
         Self::Swallow,
         Self::Reset,
         Self::Factor,
+        Self::KillAll,
+        Self::DiskFull,
     ];
 }
 
@@ -63,6 +71,8 @@ impl Kind {
 pub(crate) struct FaultInjection<'n> {
     pub(crate) nodes: &'n mut Servers,
     pub(crate) passages: &'n Passages,
+    /// The disk of each node, if the nodes save their values.
+    disks: &'n [SmallDisk],
     random: fastrand::Rng,
     pub(crate) made: BTreeMap<String, u64>,
     /// When nodes were killed.
@@ -70,10 +80,16 @@ pub(crate) struct FaultInjection<'n> {
 }
 
 impl<'n> FaultInjection<'n> {
-    pub(crate) fn new(nodes: &'n mut Servers, passages: &'n Passages, seed: u64) -> Self {
+    pub(crate) fn new(
+        nodes: &'n mut Servers,
+        passages: &'n Passages,
+        disks: &'n [SmallDisk],
+        seed: u64,
+    ) -> Self {
         Self {
             nodes,
             passages,
+            disks,
             random: fastrand::Rng::with_seed(seed),
             made: BTreeMap::new(),
             kills: Vec::new(),
@@ -82,7 +98,8 @@ impl<'n> FaultInjection<'n> {
 
     /// Injects one fault, and ends it.
     pub(crate) fn make(&mut self) -> Result<(), StartError> {
-        let kind = Kind::ALL[self.random.usize(..Kind::ALL.len())];
+        let kinds = Kind::ALL.len() - if self.disks.is_empty() { 2 } else { 0 };
+        let kind = Kind::ALL[self.random.usize(..kinds)];
         let is_mirror = self.nodes.setup().layout == ClusterLayout::Mirror;
         let kind = if kind == Kind::Factor && is_mirror { Kind::SwitchOver } else { kind };
         let node = self.random.usize(..self.nodes.count());
@@ -114,6 +131,13 @@ impl<'n> FaultInjection<'n> {
             }
             Kind::Reset => self.passages.reset(node),
             Kind::Factor => self.change_factor(node)?,
+            Kind::KillAll => self.kill_all()?,
+            Kind::DiskFull => {
+                let disks = if self.random.u8(..3) == 0 { self.disks } else { &self.disks[node..=node] };
+                disks.iter().try_for_each(SmallDisk::try_fill)?;
+                self.hold(1000, 4000);
+                disks.iter().try_for_each(|disk| std::fs::remove_file(disk.path.join("filler")))?;
+            }
             // It is refused while there is no primary.
             Kind::SwitchOver => _ = self.nodes.ask(node, &["CLUSTER", "SWITCH-OVER", &self.nodes.name(node)]),
         }
@@ -122,11 +146,23 @@ impl<'n> FaultInjection<'n> {
         Ok(())
     }
 
+    fn wait_until_whole(&self) -> Result<(), LocalError> {
+        let whole = ask(WHOLE_WITHIN, || self.nodes.whole());
+        whole.map(drop).ok_or_else(|| LocalError::Late(self.nodes.directory().to_owned()))
+    }
+
+    fn kill_all(&mut self) -> Result<(), StartError> {
+        let mut all = 0..self.nodes.count();
+        self.kills.push(Instant::now());
+        all.clone().try_for_each(|node| self.nodes.signal(node, Signal::KILL))?;
+        all.clone().try_for_each(|node| self.nodes.kill(node))?;
+        self.hold(50, 1000);
+        all.try_for_each(|node| self.nodes.start(node))
+    }
+
     /// Ends a node, and lets it return without what it knew.
     fn forget(&mut self, kind: Kind, node: usize) -> Result<(), StartError> {
-        if ask(WHOLE_WITHIN, || self.nodes.whole()).is_none() {
-            return Err(LocalError::Late(self.nodes.directory().to_owned()).into());
-        }
+        self.wait_until_whole()?;
         if kind == Kind::Kill {
             self.kills.push(Instant::now());
             self.nodes.kill(node)?;

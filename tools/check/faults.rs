@@ -1,16 +1,20 @@
 //! Checks of clusters of its own, with faults of every kind.
 
 use std::error::Error;
+use std::fs::DirBuilder;
+use std::io;
 use std::net::TcpListener;
+use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
+use annulus::cli::Durability;
 use annulus::local::{ask, free_addresses};
-use annulus::message::topology::ClusterLayout;
 use annulus_tools::servers::{Servers, Setup, beside_us};
+use annulus_tools::small_disk::SmallDisk;
 use annulus_tools::targets::Login;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -21,6 +25,8 @@ use crate::options::{FaultsOptions, LoadOptions};
 use crate::proxy::{Passages, Proxy};
 use crate::results::{RunResult, append, read, summary};
 use crate::transactions;
+
+const DISK_MIB: u64 = 768;
 
 pub(crate) fn check(options: &FaultsOptions) -> Result<Judgement, Box<dyn Error>> {
     let stop = Arc::new(AtomicBool::new(false));
@@ -59,9 +65,11 @@ pub(crate) fn check(options: &FaultsOptions) -> Result<Judgement, Box<dyn Error>
 fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResult, Box<dyn Error>> {
     let directory = scratch(options.keep.as_deref(), seed);
     let passages = Arc::new(Passages::new(options.nodes.into()));
-    let (count, workers) = (options.nodes.into(), options.workers.into());
-    let (mut nodes, proxies) =
-        start(options.program.as_deref(), options.layout, count, workers, &directory, &passages)?;
+    let (count, durability) =
+        (options.nodes.into(), Some(options.durability).filter(|it| *it != Durability::None));
+    let disks = if durability.is_some() { mount_disks(count, &directory)? } else { Vec::new() };
+    let setup = setup(options.program.as_deref(), count, options.workers.into(), &directory);
+    let (mut nodes, proxies) = start(Setup { layout: options.layout, durability, ..setup }, &passages)?;
     let load = Load {
         targets: (0..nodes.count()).map(|node| nodes.address(node).into()).collect(),
         login: Login::default(),
@@ -69,7 +77,7 @@ fn run(options: &FaultsOptions, seed: u64, stop: &AtomicBool) -> Result<RunResul
         // Its nodes have the default limit.
         options: LoadOptions { value_max: options.load.value_max.min(16 << 20), ..options.load.clone() },
     };
-    let mut faults = FaultInjection::new(&mut nodes, &passages, seed);
+    let mut faults = FaultInjection::new(&mut nodes, &passages, &disks, seed);
     let mut result = if options.transactions {
         run_transactions(options, seed, &load, &mut faults, stop)?
     } else {
@@ -171,20 +179,28 @@ pub(crate) fn scratch(keep: Option<&Path>, seed: u64) -> PathBuf {
     folder.join(format!("annulus-check-{}-{seed}", std::process::id()))
 }
 
-/// Starts the nodes one after the other, each behind its proxy, and waits until they are a cluster.
-pub(crate) fn start(
-    program: Option<&Path>,
-    layout: ClusterLayout,
-    count: usize,
-    workers: usize,
-    directory: &Path,
-    passages: &Arc<Passages>,
-) -> Result<(Servers, Vec<Proxy>), Box<dyn Error>> {
-    let advertised = free_addresses(count)?;
-    let listeners = advertised.iter().map(TcpListener::bind).collect::<Result<Vec<_>, _>>()?;
+/// Gives each node a disk of its own for its data.
+fn mount_disks(count: usize, directory: &Path) -> io::Result<Vec<SmallDisk>> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let mount = |node| {
+        let disk = SmallDisk::try_mount(DISK_MIB)?;
+        DirBuilder::new().mode(0o700).create(disk.path.join("data"))?;
+        symlink(disk.path.join("data"), directory.join(format!("n{node}"))).map(|()| disk)
+    };
+    (1..=count).map(mount).collect()
+}
+
+/// A ring of so many nodes.
+pub(crate) fn setup(program: Option<&Path>, count: usize, workers: usize, directory: &Path) -> Setup {
     let setup = Setup::annulus(program.map_or_else(|| beside_us("annulus"), Path::to_owned), count);
-    let mut nodes =
-        Setup { layout, workers, advertised, directory: Some(directory.to_owned()), ..setup }.prepare()?;
+    Setup { workers, directory: Some(directory.to_owned()), ..setup }
+}
+
+/// Starts the nodes one after the other, each behind its proxy, and waits until they are a cluster.
+pub(crate) fn start(setup: Setup, passages: &Arc<Passages>) -> Result<(Servers, Vec<Proxy>), Box<dyn Error>> {
+    let advertised = free_addresses(setup.count)?;
+    let listeners = advertised.iter().map(TcpListener::bind).collect::<Result<Vec<_>, _>>()?;
+    let mut nodes = Setup { advertised, ..setup }.prepare()?;
     let proxy = |(node, listener)| Proxy::start(listener, nodes.peer_address(node), node, passages);
     let proxies = listeners.into_iter().enumerate().map(proxy).collect::<Result<_, _>>()?;
     nodes.start_all()?;

@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         Command::Faults(options) => faults::check(options),
         Command::Failover(options) => failover::check(options),
         Command::Saturated(options) => saturated::check(options),
-        Command::Cutting(options) => options.check(long::cutting::run),
+        Command::Cutting(options) => options.check(),
         Command::Lasting(options) => options.check(long::lasting::run),
         Command::Moving(options) => options.check(long::moving::run),
     };

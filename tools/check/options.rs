@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use annulus::cli::Durability;
 use annulus::cli::{OutOfBounds, Seconds};
 use annulus::message::topology::ClusterLayout;
 use annulus_tools::quantities::count;
@@ -9,10 +10,9 @@ use annulus_tools::targets::LoginOptions;
 use annulus_tools::value_bytes;
 use clap::{Args, Parser, Subcommand};
 
-use crate::long::LongOptions;
-use crate::long::cutting::Cutting;
 use crate::long::lasting::Lasting;
 use crate::long::moving::Moving;
+use crate::long::{CuttingOptions, LongOptions};
 
 /// Loads a cluster, records the history of all requests, and verifies its consistency.
 #[derive(Parser, Debug)]
@@ -33,7 +33,7 @@ pub(crate) enum Command {
     /// Starts a cluster on a machine without idle cores, and checks that no live node is declared dead.
     Saturated(SaturatedOptions),
     /// Cuts the power of nodes on disks that lose what was not synced. Needs root and Debian's python3-fusepy.
-    Cutting(LongOptions<Cutting>),
+    Cutting(CuttingOptions),
     /// Checks that a cluster keeps nothing of keys that are gone, and the same cells on all replicas.
     Lasting(LongOptions<Lasting>),
     /// Measures what changes of the ring and recoveries cost.
@@ -164,6 +164,11 @@ pub(crate) struct FaultsOptions {
     /// Layout of each cluster.
     #[arg(long, value_name = "LAYOUT", default_value = "ring")]
     pub(crate) layout: ClusterLayout,
+
+    /// What the nodes save. With interval or always, further faults kill all nodes at once and fill their disks, which
+    /// take up to 768 MiB of memory each and need `unshare`.
+    #[arg(long, value_name = "WHEN", default_value = "none")]
+    pub(crate) durability: Durability,
 
     /// Nodes of each cluster.
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=7))]

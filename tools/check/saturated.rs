@@ -13,10 +13,9 @@ use std::time::Duration;
 
 use annulus::client::{Client, ClientOptions, Operations};
 use annulus::local::Nodes;
-use annulus::message::topology::ClusterLayout;
 use annulus_tools::targets::Login;
 
-use crate::faults::{scratch, start};
+use crate::faults::{scratch, setup, start};
 use crate::judge::{Judgement, judge};
 use crate::load::Load;
 use crate::options::{LoadOptions, SaturatedOptions};
@@ -34,14 +33,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) fn check(options: &SaturatedOptions) -> Result<Judgement, Box<dyn Error>> {
     let directory = scratch(None, 0);
     let passages = Arc::new(Passages::new(3));
-    let (mut nodes, proxies) = start(
-        options.program.as_deref(),
-        ClusterLayout::Ring,
-        3,
-        options.workers.into(),
-        &directory,
-        &passages,
-    )?;
+    let setup = setup(options.program.as_deref(), 3, options.workers.into(), &directory);
+    let (mut nodes, proxies) = start(setup, &passages)?;
     let load = Load {
         targets: (0..nodes.count()).map(|node| nodes.address(node).into()).collect(),
         login: Login::default(),

@@ -14,6 +14,7 @@ use std::thread;
 use std::time::Instant;
 
 use annulus::cli::Durability;
+use annulus::message::topology::ClusterLayout;
 use annulus_tools::servers::{Servers, Setup};
 use annulus_tools::targets::Login;
 use clap::ValueEnum;
@@ -38,7 +39,9 @@ pub(crate) enum Cutting {
 
 pub(crate) fn run(scenario: Cutting, setup: Setup, count: Option<u64>) -> Fallible<()> {
     let durability = if scenario == Cutting::Always { Durability::Always } else { Durability::Interval };
-    let setup = Setup { durability: Some(durability), ..setup }.with(&["--anti-entropy-interval", "1"]);
+    let options: &[&str] =
+        if setup.layout == ClusterLayout::Ring { &["--anti-entropy-interval", "1"] } else { &[] };
+    let setup = Setup { durability: Some(durability), ..setup }.with(options);
     let (mut lost, mut of_all, mut done) = (Vec::new(), 0, 0);
     while let left @ 1.. = count.unwrap_or(50).saturating_sub(lost.len() as u64) {
         let mut servers = setup.clone().prepare()?;

@@ -15,6 +15,7 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use annulus::message::topology::ClusterLayout;
 use annulus_tools::servers::{Setup, beside_us};
 use annulus_tools::{interrupt, quantities};
 use clap::{Args, ValueEnum};
@@ -43,13 +44,32 @@ impl<Scenario: ValueEnum + Copy + Send + Sync> LongOptions<Scenario> {
     /// Calls `run` with the scenario, the setup of three nodes, and the count.
     pub(crate) fn check(
         &self,
-        run: fn(Scenario, Setup, Option<u64>) -> Fallible<()>,
+        run: impl FnOnce(Scenario, Setup, Option<u64>) -> Fallible<()>,
     ) -> Result<Judgement, Box<dyn Error>> {
         interrupt::install()?;
         let setup = Setup::annulus(self.program.clone().unwrap_or_else(|| beside_us("annulus")), 3);
         let outcome = run(self.scenario, setup, self.count);
         interrupt::check()?;
         outcome.map(|()| Judgement::Kept).map_err(|error| error as _)
+    }
+}
+
+/// A run of [`cutting`], which is for both layouts.
+#[derive(Args, Debug)]
+pub(crate) struct CuttingOptions {
+    #[command(flatten)]
+    run: LongOptions<cutting::Cutting>,
+
+    /// Layout of the cluster.
+    #[arg(long, value_name = "LAYOUT", default_value = "ring")]
+    layout: ClusterLayout,
+}
+
+impl CuttingOptions {
+    pub(crate) fn check(&self) -> Result<Judgement, Box<dyn Error>> {
+        self.run.check(|scenario, setup, count| {
+            cutting::run(scenario, Setup { layout: self.layout, ..setup }, count)
+        })
     }
 }
 
