@@ -59,7 +59,8 @@ impl MirrorWishes {
         let topology = core.log.topology();
         let reign = topology.mirror.as_ref().and_then(|mirror| mirror.primary);
         let is_primary = reign.is_some_and(|it| it.is_open && it.process.node == core.metadata.number);
-        // The members have one durability. The setting of a node raises it once, so that an operator can lower it again.
+        // The members have one durability. The setting of a node raises it once, so that an operator can lower it
+        // again.
         core.shared.saving.defer_to_cluster();
         let durability = core.shared.saving.wanted();
         if durability > topology.settings.durability && core.shared.saving.of_cluster() < durability {

@@ -165,8 +165,8 @@ impl Leading {
         self.send_to(host, history, if flushes { Audience::All } else { Audience::Prompt });
     }
 
-    /// Refuses values while a majority needs a follower whose disk is full. They would use up the space that it keeps for
-    /// removals, and then every request would wait.
+    /// Refuses values while a majority needs a follower whose disk is full. They would use up the space that it keeps
+    /// for removals, and then every request would wait.
     fn heed_disks(&self, host: &Host, mirror: &Mirror, now: Timestamp) {
         let with_room =
             || self.fit_followers(now).filter(|(node, it)| !it.is_full && mirror.members.contains(node));

@@ -18,8 +18,8 @@ pub(crate) struct Credentials {
     pub(crate) certificate_names: Vec<String>,
 }
 
-/// The first id of a connection on this process of a mirror's member. A client keeps its id when it is passed on, so the
-/// ids of different nodes differ. They stay below 2^53, as JavaScript needs.
+/// The first id of a connection on this process of a mirror's member. A client keeps its id when it is passed on, so
+/// the ids of different nodes differ. They stay below 2^53, as JavaScript needs.
 pub(crate) fn first_id(own: &Handshake) -> u64 {
     (u64::from(own.node.0 % 512) << 44) + ((own.process_id.0.get() % 256) << 36) + 1
 }

@@ -198,8 +198,9 @@ impl Shared {
         }
         // Buffers have separate limits.
         let links = self.cluster.as_ref().map_or(0, |cluster| cluster.link_buffers.total());
-        let of_mirror =
-            |it: &mirror::MirrorHandle| [&it.held_bytes, &it.freed_bytes].map(|it| it.load(Ordering::Relaxed));
+        let of_mirror = |it: &mirror::MirrorHandle| {
+            [&it.held_bytes, &it.freed_bytes].map(|it| it.load(Ordering::Relaxed))
+        };
         let [held, freed] = self.mirror.as_ref().map_or([0, 0], of_mirror);
         let bytes = grown_bytes.saturating_sub((links + self.client_buffers.total()) as u64 + held);
         let freed = freed.min(bytes.saturating_sub(self.store.used_bytes() + self.store.dead_bytes()));
