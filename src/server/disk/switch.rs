@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use crate::cluster::kept_values::KeptValues;
 use crate::config::Durability;
-use crate::config::durability::{IDLE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE};
+use crate::config::durability::{FULL_SNAPSHOT_RETRY_PAUSE, IDLE, RESERVE_BYTES_LEAST, SNAPSHOT_RETRY_PAUSE};
 use crate::durability::{CommitLog, Loaded, Manifest, is_full};
 use crate::server::disk::acknowledged::Acknowledged;
 use crate::server::disk::aside::OUTDATED;
@@ -141,13 +141,16 @@ fn wait_until_wanted(shared: &Shared, clock: Clock, data_dir: &Path, has_loaded:
             match begin(shared, path, has_loaded && left_files == LeftFiles::Replace) {
                 Ok(Some(opened)) => return Some(opened),
                 Ok(None) => continue,
-                Err(error) => tracing::error!(
-                    "cannot begin to save values in {}: {error}; the next try is in {} s",
-                    path.display(),
-                    SNAPSHOT_RETRY_PAUSE.as_secs()
-                ),
+                Err(error) => {
+                    let pause =
+                        if is_full(&error) { FULL_SNAPSHOT_RETRY_PAUSE } else { SNAPSHOT_RETRY_PAUSE };
+                    let (path, seconds) = (path.display(), pause.as_secs());
+                    tracing::error!(
+                        "cannot begin to save values in {path}: {error}; the next try is in {seconds} s"
+                    );
+                    try_at = clock.now().after(pause);
+                }
             }
-            try_at = clock.now().after(SNAPSHOT_RETRY_PAUSE);
         } else if saving.wanted() == Durability::None
             && clock.now() >= try_at
             && let Err(error) = give_up_left_files(shared, path)

@@ -132,6 +132,25 @@ fn values_are_refused_while_a_majority_needs_a_full_disk() {
         .finds(SeededBug::DisksOfFollowersIgnored, "is not refused");
 }
 
+#[test]
+fn a_follower_saves_its_copy_soon_after_its_disk_has_space_again() {
+    let copy = |cluster: &Rc<Cluster>| {
+        let ([primary, witness, _], stalls) = (roles(cluster)?, Stalls::new(cluster));
+        crash(cluster, witness);
+        fill_pages(cluster, primary)?;
+        stalls.stall(Stalled::Page, primary, &[witness]);
+        cluster.start(witness);
+        watch(cluster, "the copy begins", || stalls.has_caught())?;
+        cluster.machine(witness, |it| it.disk.is_full = true);
+        stalls.end_all();
+        cluster.sleep_ms(1_000);
+        ensure(!member(cluster, witness).is_whole(), "a copy counts that is not saved")?;
+        cluster.machine(witness, |it| it.disk.is_full = false);
+        watch(cluster, "the copy is saved", || member(cluster, witness).is_whole())
+    };
+    Scenario(Layout { memory_bytes_max: Some(12 << 20), ..mirror(Durability::Always) }, copy).holds();
+}
+
 /// Changes the durability of the cluster, and writes until all members have it.
 fn set_durability(cluster: &Cluster, durability: Durability) -> Verdict {
     cluster.served(0, &["CONFIG", "SET", "cluster-durability", durability.name()])?;
