@@ -127,6 +127,8 @@ impl Faults {
             Fault::Revocation => Ok(revoke(cluster, node, lasts_ms)),
             Fault::Removal | Fault::Replacement if cluster.retiring.get() == Some(node) => Ok(false),
             Fault::Removal if !may_retire(cluster) => Ok(false),
+            // A node whose join is under way would seem to be gone already.
+            Fault::Removal if !cluster.directory(node).join("metadata").exists() => Ok(false),
             Fault::Removal => {
                 cluster.kill(node);
                 operator::retire(cluster, node, "REMOVE").map(|()| true)
@@ -240,13 +242,18 @@ fn restart(cluster: &Cluster, fault: Fault, nodes: &[MachineId], down_ms: u64) -
             Fault::PowerLoss | Fault::Blackout => cluster.cut_power(node),
             Fault::SyncFails => {
                 cluster.machine(node, |machine| machine.disk.fails_next_sync = true);
-                let has_stopped = cluster.wait_until("a node whose sync has failed has stopped", || {
-                    cluster.ending(node).is_some()
-                });
-                // A replacement that cannot join yet has nothing to sync.
-                if cluster.directory(node).join("metadata").exists() {
-                    has_stopped?;
-                }
+                // A replacement that has not joined yet, or a member that begins files for a copy, has promised
+                // nothing.
+                let has_no_files = || {
+                    let is_durable = cluster.layout.durability != Durability::None;
+                    let is_witness = || cluster.describe(node)?.mirror.filter(|it| !it.own.is_whole());
+                    let has_failed = !cluster.system.state.borrow().machines[node].disk.fails_next_sync;
+                    !cluster.directory(node).join("metadata").exists()
+                        || is_durable && has_failed && cluster.layout.is_mirror && is_witness().is_some()
+                };
+                cluster.wait_until("a node whose sync has failed has stopped", || {
+                    cluster.ending(node).is_some() || has_no_files()
+                })?;
                 cluster.machine(node, |machine| machine.disk.fails_next_sync = false);
             }
             _ => {}

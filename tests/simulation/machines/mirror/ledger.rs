@@ -91,7 +91,12 @@ impl Ledger {
     /// Reads the ledger, and returns the number of its entries.
     pub(super) fn judge(&self, cluster: &Cluster) -> Verdict<u64> {
         let read = cluster.call(cluster.any_member(), &["GET", "ledger"]);
-        let Some(Reply::Bulk(bytes)) = read else { return Err(format!("the ledger is {read:?}")) };
+        let bytes = match read {
+            Some(Reply::Bulk(bytes)) => bytes,
+            // Faults may have left no time for a first entry.
+            Some(Reply::Null) => Vec::new(),
+            _ => return Err(format!("the ledger is {read:?}")),
+        };
         self.note_length(bytes.len() as i64, self.length.get());
         self.violation.take().map_or(Ok(()), Err)?;
         let entries: BTreeSet<&[u8]> = bytes.chunks(ENTRY_BYTES).collect();
