@@ -139,6 +139,11 @@ class LossyDisk(Operations):
         del directory.entries[os.path.basename(path)]
         directory.changed()
 
+    rmdir = unlink
+
+    def link(self, new, old):
+        self.put(new, self.find(old))
+
     def rename(self, old, new):
         directory = self.find(os.path.dirname(old))
         self.put(new, directory.entries.pop(os.path.basename(old)))
