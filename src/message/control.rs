@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::message::consensus;
 use crate::message::description::MemberDescription;
 use crate::message::description::survey::NodeReport;
+use crate::message::endpoint::Endpoint;
 use crate::message::topology::{Denial, Topology, TopologyChange};
 use crate::types::{NodeNumber, ProcessId, Timestamp, Version, WallTime};
 
@@ -105,6 +106,8 @@ pub enum ControlMessage {
         /// Its part in the mirror.
         member: Box<MemberDescription>,
     },
+    /// Where the sender answers clients of Sentinel; repeated if it does.
+    SentinelAt(Endpoint),
 }
 
 /// What a node needs of the others.

@@ -38,6 +38,12 @@ impl Endpoint {
         self.port
     }
 
+    /// Another port of the same host.
+    #[must_use]
+    pub fn with_port(&self, port: u16) -> Self {
+        Self { host: self.host.clone(), port }
+    }
+
     /// The IP address; `None` if the host is a name.
     #[must_use]
     pub fn ip(&self) -> Option<IpAddr> {

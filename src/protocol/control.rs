@@ -62,6 +62,7 @@ control_messages! {
     78 TimedRequest(id) { command: change, until: deadline } Postcard,
     79 Needs { 0: needs } Postcard,
     80 MemberFound(id) { report: found, member: part } Postcard,
+    81 SentinelAt { 0: address } Postcard,
 }
 
 /// Decodes a frame.

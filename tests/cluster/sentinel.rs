@@ -384,6 +384,28 @@ fn a_ring_names_a_node_that_serves_until_it_dies() {
 }
 
 #[test]
+fn each_node_lists_the_sentinel_ports_of_the_others_also_after_a_restart() {
+    let mut cluster = Cluster::start_with_options(3, &LISTEN);
+    for _ in 0..2 {
+        let expected = [1, 2].map(|node| logged_address(&cluster.log(node), SENTINEL).unwrap());
+        let expected = expected.map(|address| format!("{address} sentinel"));
+        let mut sentinel = sentinel_of(&cluster, 0);
+        wait_until("the others are listed", || {
+            let listed = list(ask(&mut sentinel, "SENTINEL sentinels mymaster")).into_iter().map(fields);
+            let listed: Vec<_> =
+                listed.map(|it| format!("{}:{} {}", it["ip"], it["port"], it["flags"])).collect();
+            listed.len() == 2 && expected.iter().all(|it| listed.contains(it))
+        });
+        agreed(&cluster, &[0, 1, 2]);
+        assert_eq!(fields(ask(&mut sentinel, "SENTINEL master mymaster"))["num-other-sentinels"], "2");
+        cluster.nodes[2].signal(Signal::KILL);
+        cluster.nodes[2].exit();
+        cluster.restart(2);
+        wait_until("it listens", || logged_address(&cluster.log(2), SENTINEL).is_some());
+    }
+}
+
+#[test]
 fn a_mirror_names_its_primary_and_announces_the_next_one() {
     let mut cluster = Cluster::start_with_options(3, &[&LISTEN[..], &["--layout", "mirror"]].concat());
     for signal in [Signal::KILL, Signal::TERM] {

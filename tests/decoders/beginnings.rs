@@ -234,6 +234,7 @@ fn control() -> Vec<Vec<u8>> {
         ControlMessage::FindKey { id: 1, key: b"key".to_vec() },
         ControlMessage::KeyFound { id: 1, copy: Some(copy) },
         ControlMessage::Unreached(vec![NodeNumber(1), NodeNumber(300)]),
+        ControlMessage::SentinelAt("n1.example:26379".parse().expect("an address")),
     ];
     let encode = |control: &ControlMessage| {
         let mut input = Vec::new();

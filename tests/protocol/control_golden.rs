@@ -108,6 +108,10 @@ fn control_messages() {
         "10 00 00 00 44 00 00 00 00 00 00 00 80 04 01 80 06 01 80 02",
     );
     control_is(ControlMessage::Unreached(vec![NodeNumber(3)]), "0A 00 00 00 48 00 00 00 00 00 00 00 01 03");
+    control_is(
+        ControlMessage::SentinelAt("n:1".parse().expect("an address")),
+        "0C 00 00 00 51 00 00 00 00 00 00 00 03 6E 3A 31",
+    );
     let message = Message {
         kind: RaftKind::Append,
         from: NodeNumber(1),
@@ -352,7 +356,7 @@ fn handshakes() {
         let handshake = Handshake { purpose, cluster: ClusterId(7), node: NodeNumber(3), process_id };
         let mut bytes = encode_handshake(&handshake);
         let rest = "03 00 07 00 00 00 00 00 00 00 02 01 00 00 00 00 00 00 11 00 00 00 00 00 00 00";
-        assert_eq!(hex(&bytes), format!("8B 41 4E 50 12 {number} {rest}"));
+        assert_eq!(hex(&bytes), format!("8B 41 4E 50 13 {number} {rest}"));
         assert_eq!(decode_handshake(&bytes), Ok(handshake));
         // Release 0.5 speaks the versions 12 to 17.
         (bytes[4], bytes[24]) = (17, 12);

@@ -203,8 +203,17 @@ fn the_files_of_protocol_18_open() {
 }
 
 #[test]
-fn the_mirror_of_protocol_18_opens_whole() {
-    let sample = Sample::copy("protocol-18/mirror");
+fn the_files_of_protocol_19_open() {
+    opens("protocol-19", 19, Stores::Collections);
+}
+
+#[test]
+fn the_mirrors_of_protocols_18_and_19_open_whole() {
+    ["protocol-18/mirror", "protocol-19/mirror"].into_iter().for_each(mirror_opens_whole);
+}
+
+fn mirror_opens_whole(name: &str) {
+    let sample = Sample::copy(name);
     let stored = metadata(&sample.directory, 1).persistent_state.latest_topology();
     let term = stored.mirror.expect("it is a mirror").term;
     assert!(term > 1, "it has had several primaries");

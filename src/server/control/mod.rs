@@ -31,6 +31,7 @@ mod publish;
 mod removal;
 mod reports;
 mod seeds;
+mod sentinels;
 mod start;
 mod survivor;
 mod transfers;
@@ -82,6 +83,7 @@ use removal::Removal;
 pub(crate) use reports::OldValues;
 use reports::{Reports, note_revoked};
 use seeds::{SEEDS, Seeds};
+use sentinels::SentinelNotices;
 use survivor::Stopped;
 use transfers::Transfers;
 use unowned_cells::UnownedCells;
@@ -113,8 +115,11 @@ pub(crate) struct Control {
     unowned_cells: UnownedCells,
     flushing: Flushing,
     mirror_wishes: MirrorWishes,
+    sentinel_notices: SentinelNotices,
     next_tick_at: Timestamp,
     stop_at: Option<Timestamp>,
+    /// Until when a stopping node waits for its workers.
+    departs_until: Option<Timestamp>,
 }
 
 impl Control {
@@ -151,7 +156,9 @@ impl Control {
             unowned_cells: UnownedCells::default(),
             flushing: Flushing::default(),
             mirror_wishes: MirrorWishes::default(),
+            sentinel_notices: SentinelNotices::default(),
             next_tick_at: Timestamp::default(),
+            departs_until: None,
             stop_at: None,
         }
     }
@@ -204,6 +211,7 @@ impl Control {
                 Some(mirror) => self.mirror_wishes.attend(&mut self.core, mirror, now)?,
                 None => self.attend_ring(now),
             }
+            self.sentinel_notices.attend(&mut self.core, now);
             self.absences.attend(&self.core, &mut self.wanted, now);
             self.publish(now)?;
             self.wanted.send_outcomes(&self.core.shared);
@@ -332,6 +340,12 @@ impl Control {
             ControlMessage::Unreached(nodes) => {
                 if let Some(from) = speaker {
                     self.reach.handle(core, now, from, nodes);
+                }
+                Ok(())
+            }
+            ControlMessage::SentinelAt(address) => {
+                if let Some(from) = speaker {
+                    core.cluster.sentinels.note(core.log.topology(), from, address);
                 }
                 Ok(())
             }

@@ -17,7 +17,7 @@ use crate::server::session::password::{NodePassword, WrongPasswords};
 use crate::types::Timestamp;
 
 use super::error::SentinelError;
-use super::service::{NoMaster, Service};
+use super::service::{NoMaster, Server, Service};
 use super::subscriptions::{Kind, Subscriptions};
 
 const HELP: &[&str] = &[
@@ -73,6 +73,8 @@ pub(super) struct Facts<'a> {
     pub(super) name: &'a str,
     pub(super) id: &'a str,
     pub(super) service: Result<&'a Service, NoMaster>,
+    /// The other Sentinels.
+    pub(super) sentinels: &'a [Server],
     pub(super) password: &'a NodePassword,
     pub(super) wrong_passwords: &'a WrongPasswords,
     pub(super) connections: usize,
@@ -290,6 +292,7 @@ fn sentinel(
 ) -> Result<(), SentinelError> {
     let is_other_name = arguments.get(2).is_some_and(|name| name != facts.name.as_bytes());
     let mut write = |said: Reply<'_>| write_resp(&said, version, out);
+    let describe_master = |service: &Service| service.describe_master(facts.name, facts.sentinels.len());
     match (asked(arguments)?, facts.service) {
         (Asked::Address, Ok(Service { master, .. })) if !is_other_name => {
             let address = [master.address.host(), &master.address.port().to_string()].map(Reply::text);
@@ -300,17 +303,19 @@ fn sentinel(
         _ if is_other_name => return Err(SentinelError::OtherName),
         (Asked::Help, _) => reply::lines(out, HELP),
         (Asked::Id, _) => write(Reply::text(facts.id)),
-        (Asked::Master, Ok(service)) => write(service.describe_master(facts.name)),
+        (Asked::Master, Ok(service)) => write(describe_master(service)),
         (Asked::Master, Err(reason)) => return Err(SentinelError::NoMaster(reason)),
-        (Asked::Masters, known) => write(Reply::array(known.map(|it| it.describe_master(facts.name)))),
+        (Asked::Masters, known) => write(Reply::array(known.map(describe_master))),
         (Asked::Quorum, Ok(Service { quorum, .. })) => {
             let reached = "Quorum and failover authorization can be reached";
             reply::simple(out, &format!("OK {} usable Sentinels. {reached}", quorum.usable));
         }
         (Asked::Quorum, Err(reason)) => return Err(SentinelError::NoQuorum(reason)),
         (Asked::Replicas, Ok(service)) => write(service.describe_others()),
-        // Clients add every listed address to their Sentinels, and the topology does not know those of other nodes.
-        (Asked::Replicas, Err(_)) | (Asked::Sentinels, _) => write(Reply::array([])),
+        (Asked::Replicas, Err(_)) => write(Reply::array([])),
+        (Asked::Sentinels, _) => {
+            write(Reply::array(facts.sentinels.iter().map(Server::describe_as_sentinel)))
+        }
     }
     Ok(())
 }
@@ -327,7 +332,8 @@ fn info(facts: &Facts<'_>, arguments: &Arguments<'_>) -> String {
     let clients = format!("# Clients\r\nconnected_clients:{}\r\n", facts.connections);
     let master = facts.service.map(|Service { master, others, .. }| {
         let (name, address, replicas) = (facts.name, &master.address, others.len());
-        format!("master0:name={name},status=ok,address={address},slaves={replicas},sentinels=1\r\n")
+        let sentinels = facts.sentinels.len() + 1;
+        format!("master0:name={name},status=ok,address={address},slaves={replicas},sentinels={sentinels}\r\n")
     });
     let masters = usize::from(master.is_ok());
     let sentinel = format!(

@@ -37,7 +37,7 @@ use crate::types::Timestamp;
 
 use commands::{Facts, SentinelSession};
 use connection::{Next, SentinelConnection};
-use service::{NoMaster, Server, Service};
+use service::{NoMaster, Server, Service, other_sentinels};
 
 /// The token of the listener and of the waker. That of a connection is its id, and ids begin with 1.
 const PORT: Token = Token(0);
@@ -52,6 +52,7 @@ struct Inputs {
 
 /// The open port. It is closed when this is dropped.
 pub(crate) struct SentinelPort {
+    address: SocketAddr,
     inputs: Arc<Inputs>,
     waker: Waker,
     thread: Option<JoinHandle<()>>,
@@ -105,11 +106,12 @@ impl SentinelPort {
             }
         })?;
         tracing::info!("listening for clients of Sentinel on {address}, as the service {}", sentinel.name);
-        Ok(Self { inputs, waker, thread: Some(thread) })
+        Ok(Self { address, inputs, waker, thread: Some(thread) })
     }
 
     /// Answers from this cluster from now on.
     pub(crate) fn serve_cluster(&self, cluster: &Arc<ClusterHandle>) {
+        cluster.sentinels.set_own(self.address);
         self.inputs.cluster.get_or_init(|| Arc::clone(cluster));
     }
 
@@ -287,6 +289,8 @@ impl Sentinel {
     }
 
     fn step_connections(&mut self, now: Timestamp) {
+        let cluster = self.inputs.cluster.get().filter(|_| !self.due.is_empty());
+        let sentinels = cluster.map_or_else(Vec::new, |cluster| other_sentinels(cluster));
         for id in std::mem::take(&mut self.due) {
             let connections = self.connections.len();
             let Some(connection) = self.connections.get_mut(&id) else { continue };
@@ -302,6 +306,7 @@ impl Sentinel {
                 name: self.name.text(),
                 id: &self.id,
                 service,
+                sentinels: &sentinels,
                 password: &self.inputs.password,
                 wrong_passwords: &self.wrong_passwords,
                 connections,

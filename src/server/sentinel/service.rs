@@ -7,7 +7,7 @@ use crate::cluster::membership::Liveness;
 use crate::command::Reply;
 use crate::message::endpoint::Endpoint;
 use crate::message::topology::{Node, NodeState};
-use crate::server::shared::cluster::ClusterSnapshot;
+use crate::server::shared::cluster::{ClusterHandle, ClusterSnapshot};
 use crate::types::NodeNumber;
 
 /// A node, as clients see it.
@@ -96,11 +96,8 @@ impl Service {
             let serves = is_member(number, node) && node.state == NodeState::Active;
             (Some(**number) != primary, !is_alive(number), !serves, node.incarnation)
         };
-        let server = |(number, node): (&NodeNumber, &Node)| Server {
-            address: node.client_address.clone(),
-            id: format!("{:016x}{:024x}", topology.cluster.0, number.0),
-            is_alive: is_alive(number),
-        };
+        let server =
+            |(number, node): (&NodeNumber, &Node)| Server::of(snapshot, *number, node.client_address.clone());
         let chosen = topology.nodes.iter().min_by_key(rank).expect("a majority of the members is usable");
         Ok(Self {
             master: server(chosen),
@@ -112,15 +109,16 @@ impl Service {
     }
 
     /// The reply to `SENTINEL MASTER`.
-    pub(super) fn describe_master(&self, name: &str) -> Reply<'static> {
+    pub(super) fn describe_master(&self, name: &str, other_sentinels: usize) -> Reply<'static> {
         let details = [
+            ("role-reported", "master".to_owned()),
             ("config-epoch", self.epoch.to_string()),
             ("num-slaves", self.others.len().to_string()),
-            ("num-other-sentinels", "0".to_owned()),
+            ("num-other-sentinels", other_sentinels.to_string()),
             ("quorum", self.quorum.majority().to_string()),
         ];
         // Clients avoid a master with the flag `s_down`, but a suspected primary is the only one until it is replaced.
-        self.master.describe(name, "master", "master", details)
+        self.master.describe(name, "master", details)
     }
 
     /// The reply to `SENTINEL REPLICAS`.
@@ -128,22 +126,39 @@ impl Service {
         Reply::array(self.others.iter().map(|other| {
             let (flags, link) = if other.is_alive { ("slave", "ok") } else { ("s_down,slave", "err") };
             let details = [
+                ("role-reported", "slave".to_owned()),
                 ("master-link-status", link.to_owned()),
                 ("master-host", self.master.address.host().to_owned()),
                 ("master-port", self.master.address.port().to_string()),
             ];
-            other.describe(&other.address.to_string(), flags, "slave", details)
+            other.describe(&other.address.to_string(), flags, details)
         }))
     }
 }
 
+/// The ports for clients of Sentinel that the other nodes have.
+pub(super) fn other_sentinels(cluster: &ClusterHandle) -> Vec<Server> {
+    let snapshot = cluster.snapshot();
+    let others = cluster.sentinels.others(&snapshot.topology).into_iter();
+    others.map(|(node, address)| Server::of(&snapshot, node, address)).collect()
+}
+
 impl Server {
+    fn of(snapshot: &ClusterSnapshot, node: NodeNumber, address: Endpoint) -> Self {
+        let id = format!("{:016x}{:024x}", snapshot.topology.cluster.0, node.0);
+        Self { address, id, is_alive: !snapshot.suspected_or_dead.contains_key(&node) }
+    }
+
+    /// An element of the reply to `SENTINEL SENTINELS`.
+    pub(super) fn describe_as_sentinel(&self) -> Reply<'static> {
+        self.describe(&self.id, if self.is_alive { "sentinel" } else { "s_down,sentinel" }, [])
+    }
+
     /// The fields that Sentinel has for every kind of server, and then `details`. All values are strings.
     fn describe(
         &self,
         name: &str,
         flags: &str,
-        role: &str,
         details: impl IntoIterator<Item = (&'static str, String)>,
     ) -> Reply<'static> {
         let common = [
@@ -152,7 +167,6 @@ impl Server {
             ("port", self.address.port().to_string()),
             ("runid", self.id.clone()),
             ("flags", flags.to_owned()),
-            ("role-reported", role.to_owned()),
         ];
         Reply::fields(common.into_iter().chain(details).map(|(field, value)| (field, Reply::text(value))))
     }

@@ -20,6 +20,7 @@ use crate::server::net::mailbox::Mailbox;
 use crate::server::shared::background::BackgroundBudget;
 use crate::server::shared::events::{ClusterEvent, ClusterEvents};
 use crate::server::shared::messages::ToControl;
+use crate::server::shared::sentinels::SentinelAddresses;
 use crate::tls::{CurrentIdentity, Identity, Principal};
 use crate::types::{Epoch, NodeNumber, Timestamp, WallTime};
 
@@ -57,6 +58,10 @@ pub(crate) struct ClusterHandle {
     pub(crate) others_are_crowded: AtomicBool,
     /// Whether the node stops as soon as no recovery needs it.
     pub(crate) is_told_to_stop: AtomicBool,
+    /// When a node of a ring stops, the number of workers that have not completed each stage of its departure.
+    pub(crate) staying: [AtomicUsize; 3],
+    /// The addresses for clients of Sentinel.
+    pub(crate) sentinels: SentinelAddresses,
     /// Counters of cluster events.
     pub(crate) events: ClusterEvents,
     /// The mailbox of the control thread.
@@ -136,6 +141,8 @@ impl ClusterHandle {
             others_are_crowded: AtomicBool::new(false),
             is_told_to_stop: AtomicBool::new(false),
             silent: Mutex::default(),
+            staying: [workers; 3].map(AtomicUsize::new),
+            sentinels: SentinelAddresses::default(),
             events: ClusterEvents::default(),
             control,
             turns: AtomicU64::new(0),

@@ -18,6 +18,7 @@ pub(crate) mod monitors;
 pub(crate) mod programs;
 pub(crate) mod published_view;
 pub(crate) mod saving;
+pub(crate) mod sentinels;
 pub(crate) mod slow_log;
 pub(crate) mod time;
 pub(crate) mod traces;

@@ -1,0 +1,52 @@
+//! Where the nodes of a cluster answer clients of Sentinel.
+//!
+//! Invariant: an address counts only for the process that has told it, because the next one may have another, or none.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use crate::message::endpoint::Endpoint;
+use crate::message::topology::{Node, Topology};
+use crate::types::{NodeNumber, ProcessId};
+
+#[derive(Default)]
+pub(crate) struct SentinelAddresses {
+    listens_on: OnceLock<SocketAddr>,
+    others: Mutex<BTreeMap<NodeNumber, (ProcessId, Endpoint)>>,
+}
+
+impl SentinelAddresses {
+    pub(crate) fn set_own(&self, listens_on: SocketAddr) {
+        self.listens_on.get_or_init(|| listens_on);
+    }
+
+    /// The address that clients are told for this node, which is `own`. Its host is the one that they know the node by.
+    pub(crate) fn own(&self, own: &Node) -> Option<Endpoint> {
+        let address = *self.listens_on.get()?;
+        Some(if address.ip().is_loopback() {
+            address.into()
+        } else {
+            own.client_address.with_port(address.port())
+        })
+    }
+
+    /// Records what another node has told.
+    pub(crate) fn note(&self, topology: &Topology, node: NodeNumber, address: Endpoint) {
+        let mut others = self.lock();
+        others.retain(|other, _| topology.nodes.contains_key(other));
+        others.extend(topology.nodes.get(&node).map(|present| (node, (present.process_id, address))));
+    }
+
+    /// The addresses of the present processes of the other nodes.
+    pub(crate) fn others(&self, topology: &Topology) -> Vec<(NodeNumber, Endpoint)> {
+        let is_present = |node, process| topology.nodes.get(node).is_some_and(|it| it.process_id == process);
+        let others = self.lock();
+        let present = others.iter().filter(|(node, (process, _))| is_present(*node, *process));
+        present.map(|(node, (_, address))| (*node, address.clone())).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeNumber, (ProcessId, Endpoint)>> {
+        self.others.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
